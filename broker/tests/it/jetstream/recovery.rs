@@ -219,3 +219,24 @@ async fn a_start_that_takes_long_says_so() {
     js = JetStream::connect(&server).await;
     assert_eq!((js.publish("A", "x").await, js.publish("B", "x").await), (2, 2));
 }
+
+/// A publisher that missed its acknowledgement sends again, and the job was done meanwhile.
+#[tokio::test]
+async fn the_id_of_a_message_that_is_gone_is_known_after_a_restart() {
+    let mut server = Builder::new(&target()).config(CONFIG).start().await;
+    let mut js = JetStream::connect(&server).await;
+    js.stream(json!({"name": "Q", "subjects": ["q"], "retention": "workqueue"})).await;
+    js.consumer("Q", json!({"durable_name": "c", "ack_policy": "explicit"})).await;
+    js.publish_with("q", &[("Nats-Msg-Id", "job")], "x").await;
+    let job = js.fetch_wait("Q", "c", 1).await.remove(0);
+    js.ack(&job).await;
+    js.until("STREAM.INFO.Q", "the job is gone", |info| info["state"]["messages"] == 0).await;
+    server.stop().await;
+    server.restart().await;
+    let again = JetStream::connect(&server).await.publish_with("q", &[("Nats-Msg-Id", "job")], "x").await;
+    if target().is_myelin() {
+        assert_eq!(again, json!({"stream": "Q", "seq": 1, "duplicate": true}));
+    } else {
+        assert_eq!(again, json!({"stream": "Q", "seq": 2}));
+    }
+}

@@ -1,8 +1,4 @@
-//! What a checkpoint holds beside the messages: configuration, numbers, consumers.
-//!
-//! Message ids are not among it: the window is rebuilt from the headers of stored messages, and the replayed log adds the rest. So ids of messages
-//! that were removed before the last checkpoint are forgotten by a restart, as in the reference. How far there are ids is among it, so that a
-//! stream without any is not read at all.
+//! What a checkpoint holds beside the messages: configuration, numbers, consumers, schedules, positions of sources, message ids.
 
 use api::jetstream::stream::StreamConfig;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -16,8 +12,10 @@ const CONFIG: &str = "config";
 const FACTS: &str = "facts";
 const SCHEDULES: &str = "schedules";
 const SOURCES: &str = "sources";
-/// Highest sequence that an id came with; eight bytes, little endian.
-const IDS: &str = "ids";
+/// In front of the last sequence of a run of message ids.
+const IDS: &str = "ids/";
+/// What checkpoints of earlier versions have instead of runs.
+const IDS_IN_MESSAGES: &str = "ids";
 /// In front of the name of a consumer.
 const CONSUMER: &str = "consumer/";
 
@@ -46,7 +44,7 @@ impl Stream {
 
     /// Would a checkpoint hold anything but the index of the log that the last one lacks?
     pub fn lacks_checkpoint(&self) -> bool {
-        self.changed || self.dirty || self.store.wants_checkpoint()
+        self.changed || self.dirty || self.dedupe.has_expired_run() || self.store.wants_checkpoint()
     }
 
     /// Collects what changed since the last checkpoint. The job may run anywhere; its result goes to `checkpoint_done`.
@@ -61,6 +59,7 @@ impl Stream {
             facts.put_u64_le(self.consumers.next_id());
             facts.put_u8(u8::from(self.begun));
             changes.push((FACTS.into(), Some(facts.freeze())));
+            changes.push((IDS_IN_MESSAGES.into(), None));
         }
         self.consumers.changes(|id, consumer| {
             let mut item = Vec::new();
@@ -79,15 +78,13 @@ impl Stream {
         if let Some(positions) = self.positions.changes() {
             changes.push((SOURCES.into(), positions));
         }
-        let ids = self.dedupe.newest();
-        if self.ids_saved != Some(ids) {
-            changes.push((IDS.into(), Some(Bytes::copy_from_slice(&ids.to_le_bytes()))));
+        for (last, run) in self.dedupe.changes(self.store.state().last_sequence) {
+            changes.push((format!("{IDS}{last:016x}").into(), run));
         }
         let job = self.store.begin_checkpoint(self.applied, changes)?;
         self.bare = false;
         self.dirty = false;
         self.changed = false;
-        self.ids_saved = Some(ids);
         Ok(job)
     }
 
@@ -107,10 +104,7 @@ impl Stream {
             // Checkpoints of earlier versions do not tell.
             self.begun = facts.try_get_u8().is_ok_and(|begun| begun > 0);
         }
-        for (name, item) in items.range(Box::from(CONSUMER)..) {
-            if !name.starts_with(CONSUMER) {
-                break;
-            }
+        for (name, item) in with_prefix(items, CONSUMER) {
             let restored = restore_consumer(item);
             let (id, consumer) = restored.map_err(|reason| unreadable(name, reason))?;
             self.consumers.insert_restored(id, consumer);
@@ -126,33 +120,46 @@ impl Stream {
             return Err(unreadable(SOURCES, "ends too early"));
         }
         self.find_positions()?;
-        let ids = items.get(IDS).and_then(|item| item.first_chunk().copied()).map(u64::from_le_bytes);
-        self.restore_ids(ids.filter(|_| !damaged))?;
-        self.ids_saved = ids;
+        for (name, run) in with_prefix(items, IDS) {
+            if !self.dedupe.restore(run) {
+                return Err(unreadable(name, "ends too early"));
+            }
+        }
+        if damaged || items.contains_key(IDS_IN_MESSAGES) {
+            self.read_ids()?;
+        }
+        Ok(self.read_last_id()?)
+    }
+
+    /// Reads the id of the last message, if that is still there.
+    pub(super) fn read_last_id(&mut self) -> Result<(), StoreError> {
+        if let Some(message) = self.store.next(&Filter::All, self.store.state().last_sequence)? {
+            self.last_id = Known::parse(&message.headers).message_id.unwrap_or_default().to_vec();
+        }
         Ok(())
     }
 
-    /// Reads ids within the window from the headers of stored messages, up to the last that has one if it is known.
-    pub(super) fn restore_ids(&mut self, newest: Option<u64>) -> Result<(), StoreError> {
-        let state = self.store.state();
-        if let Some(message) = self.store.next(&Filter::All, state.last_sequence)? {
-            self.last_id = Known::parse(&message.headers).message_id.unwrap_or_default().to_vec();
-        }
+    /// Reads the ids of the window that no checkpoint has from the headers of stored messages.
+    pub(super) fn read_ids(&mut self) -> Result<(), StoreError> {
+        self.dirty = true;
         let window = self.facts.config.duplicate_window.duration();
-        let (Some(last), false) = (state.last_timestamp, window.is_zero()) else { return Ok(()) };
-        let end = newest.unwrap_or(state.last_sequence);
-        let mut next = self.store.sequence_at(last.saturating_sub(window))?;
-        while next <= end
-            && let Some(message) = self.store.next(&Filter::All, next)?
-        {
+        let (Some(last), false) = (self.store.state().last_timestamp, window.is_zero()) else {
+            return Ok(());
+        };
+        let mut next = self.store.sequence_at(last.saturating_sub(window))?.max(self.dedupe.newest() + 1);
+        while let Some(message) = self.store.next(&Filter::All, next)? {
             next = message.sequence + 1;
             if let Some(id) = Known::parse(&message.headers).message_id {
                 self.dedupe.insert(id, message.sequence, message.timestamp);
             }
         }
-        self.dedupe.reach(newest.unwrap_or(0));
         Ok(())
     }
+}
+
+/// Items whose names begin like this, in order.
+fn with_prefix<'a>(items: &'a Items, prefix: &'a str) -> impl Iterator<Item = (&'a Box<str>, &'a Bytes)> {
+    items.range(Box::from(prefix)..).take_while(move |(name, _)| name.starts_with(prefix))
 }
 
 fn item_name(consumer: &str) -> Box<str> {

@@ -2,31 +2,58 @@
 //!
 //! Only the leader asks, but every replica remembers. An id is remembered from the moment its message is proposed; whether that message is
 //! durable yet can be told by its sequence. Ids of messages that were refused never come here.
+//!
+//! An id outlives its message, which a work queue removes within moments, so checkpoints hold the window: each adds one item, a *run*, with the ids
+//! since the one before, and takes out the runs that have expired. An id stands there, little-endian, as
+//!
+//! ```text
+//! first 16 bytes of its SHA-256 | sequence u64 | time i64
+//! ```
+//!
+//! By the digest every id has the same size however long a client makes it, and that of an erased message is not left in clear.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
+use std::hash::BuildHasher;
 use std::time::Duration;
 
-use hashbrown::HashMap;
+use bytes::{Buf, BufMut, Bytes};
+use hashbrown::{DefaultHashBuilder, HashTable};
+use sha2::{Digest as _, Sha256};
 use store::Timestamp;
 
-/// Entries checked for expiry at each insertion, so that one publish never pays for a long pause.
+/// Ids in the window of one stream: 2 GiB of the 4 GiB that a checkpoint can hold.
+const IDS_MAX: usize = 1 << 26;
+/// Ids that expire at each insertion, so that one publish never pays for a long pause.
 const EXPIRE_PER_INSERT: usize = 64;
+/// Ids that expire at one timeout, for the same reason.
+const EXPIRE_PER_TIMEOUT: usize = 16_384;
+/// How long an expired id may take memory, so that many go at one timeout.
+const EXPIRE_WITHIN: Duration = Duration::from_secs(1);
+/// Length of an id in a run.
+const SEEN_BYTES: usize = 32;
+
+type Digest = [u8; 16];
 
 #[derive(Debug, Clone, Copy)]
 struct Seen {
+    digest: Digest,
     sequence: u64,
     timestamp: Timestamp,
 }
 
-/// The window. `order` holds every entry of `by_id`, and perhaps older times of the same ids.
+/// The window.
 #[derive(Debug, Default)]
 pub(crate) struct Dedupe {
     window: Duration,
-    by_id: HashMap<Arc<[u8]>, Seen>,
-    order: VecDeque<(Timestamp, Arc<[u8]>)>,
-    /// Highest sequence that an id came with, whatever the window; zero if none did.
-    newest: u64,
+    /// Ascending by sequence. An id that came again after it had expired may stand here twice.
+    order: VecDeque<Seen>,
+    /// Number of the first of `order`. The others count on from it, and wrap around.
+    first: u32,
+    /// Number of the newest entry with each digest.
+    by_digest: HashTable<u32>,
+    hasher: DefaultHashBuilder,
+    /// Runs of the last checkpoint by their last sequence, ascending.
+    runs: VecDeque<u64>,
 }
 
 impl Dedupe {
@@ -42,61 +69,160 @@ impl Dedupe {
 
     /// Sequence of the message that had this id within the window.
     pub(crate) fn find(&self, id: &[u8], now: Timestamp) -> Option<u64> {
-        let seen = self.by_id.get(id)?;
-        (now < seen.timestamp.saturating_add(self.window)).then_some(seen.sequence)
+        let digest = digest(id);
+        let seen = |number: &u32| &self.order[number.wrapping_sub(self.first) as usize];
+        let number = self.by_digest.find(self.hasher.hash_one(digest), |at| seen(at).digest == digest)?;
+        (now < self.end(seen(number))).then_some(seen(number).sequence)
     }
 
-    /// No message behind this sequence has an id.
+    /// Sequence of the newest id that it has; zero if it has none.
     pub(crate) fn newest(&self) -> u64 {
-        self.newest
+        self.order.back().map_or(0, |seen| seen.sequence)
     }
 
-    /// A message with this sequence had an id that need not be remembered any more.
-    pub(crate) fn reach(&mut self, sequence: u64) {
-        self.newest = self.newest.max(sequence);
+    /// No further id may come until some have expired.
+    pub(crate) fn is_full(&self) -> bool {
+        self.order.len() >= IDS_MAX
     }
 
     /// Remembers the id of a message.
     pub(crate) fn insert(&mut self, id: &[u8], sequence: u64, timestamp: Timestamp) {
-        self.newest = self.newest.max(sequence);
-        if self.window.is_zero() {
-            return;
+        if !self.window.is_zero() {
+            self.expire(timestamp, EXPIRE_PER_INSERT);
+            self.push(Seen { digest: digest(id), sequence, timestamp });
         }
-        self.expire(timestamp);
-        let id: Arc<[u8]> = id.into();
-        self.by_id.insert(id.clone(), Seen { sequence, timestamp });
-        self.order.push_back((timestamp, id));
     }
 
-    fn expire(&mut self, now: Timestamp) {
-        for _ in 0..EXPIRE_PER_INSERT {
-            let Some((timestamp, id)) = self.order.front() else { return };
-            if now < timestamp.saturating_add(self.window) {
-                return;
-            }
-            if self.by_id.get(id).is_some_and(|seen| seen.timestamp == *timestamp) {
-                self.by_id.remove(id);
-            }
-            self.order.pop_front();
+    /// Forgets ids behind this sequence: their messages were proposed and may never be stored.
+    pub(crate) fn truncate(&mut self, last_sequence: u64) {
+        while self.newest() > last_sequence {
+            self.unindex(self.order.len() - 1);
+            self.order.pop_back();
         }
     }
+
+    /// When `handle_timeout` is wanted.
+    pub(crate) fn poll_timeout(&self) -> Option<Timestamp> {
+        self.order.front().map(|oldest| self.end(oldest).saturating_add(EXPIRE_WITHIN))
+    }
+
+    /// Gives back the memory of expired ids although no new ones come.
+    pub(crate) fn handle_timeout(&mut self, now: Timestamp) {
+        self.expire(now, EXPIRE_PER_TIMEOUT);
+        let Self { order, first, by_digest, hasher, .. } = self;
+        if order.len() < order.capacity() / 4 {
+            order.shrink_to_fit();
+            by_digest.shrink_to_fit(|at| hasher.hash_one(order[at.wrapping_sub(*first) as usize].digest));
+        }
+    }
+
+    /// Does the last checkpoint hold a run of which nothing is left?
+    pub(crate) fn has_expired_run(&self) -> bool {
+        self.runs.front().is_some_and(|last| self.order.front().is_none_or(|oldest| *last < oldest.sequence))
+    }
+
+    /// Runs for a checkpoint of the messages up to this sequence, by the last sequence of each: `None` for those that go, and the new one.
+    pub(crate) fn changes(&mut self, last_sequence: u64) -> Vec<(u64, Option<Bytes>)> {
+        let mut changes = Vec::new();
+        while self.has_expired_run() {
+            changes.extend(self.runs.pop_front().map(|last| (last, None)));
+        }
+        let behind = |sequence: u64| self.order.partition_point(|seen| seen.sequence <= sequence);
+        let new = behind(self.runs.back().copied().unwrap_or(0))..behind(last_sequence);
+        if new.is_empty() {
+            return changes;
+        }
+        let last = self.order[new.end - 1].sequence;
+        let mut run = Vec::with_capacity(new.len() * SEEN_BYTES);
+        for seen in self.order.range(new) {
+            run.put_slice(&seen.digest);
+            run.put_u64_le(seen.sequence);
+            run.put_i64_le(seen.timestamp.0);
+        }
+        self.runs.push_back(last);
+        changes.push((last, Some(run.into())));
+        changes
+    }
+
+    /// Reads a run; the oldest comes first. False if it cannot be read.
+    pub(crate) fn restore(&mut self, mut run: &[u8]) -> bool {
+        while run.len() >= SEEN_BYTES {
+            let mut digest = Digest::default();
+            run.copy_to_slice(&mut digest);
+            self.push(Seen { digest, sequence: run.get_u64_le(), timestamp: Timestamp(run.get_i64_le()) });
+        }
+        self.runs.push_back(self.newest());
+        run.is_empty()
+    }
+
+    fn end(&self, seen: &Seen) -> Timestamp {
+        seen.timestamp.saturating_add(self.window)
+    }
+
+    fn push(&mut self, seen: Seen) {
+        // A store that lost its checkpoint has messages that the log brings again.
+        if seen.sequence <= self.newest() {
+            return;
+        }
+        let Self { order, first, by_digest, hasher, .. } = self;
+        let number = first.wrapping_add(order.len() as u32);
+        order.push_back(seen);
+        let digest = |at: &u32| order[at.wrapping_sub(*first) as usize].digest;
+        let hash = |at: &u32| hasher.hash_one(digest(at));
+        by_digest.entry(hash(&number), |at| digest(at) == seen.digest, hash).insert(number);
+    }
+
+    fn expire(&mut self, now: Timestamp, most: usize) {
+        for _ in 0..most {
+            if self.order.front().is_none_or(|oldest| now < self.end(oldest)) {
+                return;
+            }
+            self.unindex(0);
+            self.order.pop_front();
+            self.first = self.first.wrapping_add(1);
+        }
+    }
+
+    /// The entry at this place of `order` is not found any more. A newer one of the same id is.
+    fn unindex(&mut self, place: usize) {
+        let number = self.first.wrapping_add(place as u32);
+        let hash = self.hasher.hash_one(self.order[place].digest);
+        if let Ok(entry) = self.by_digest.find_entry(hash, |at| *at == number) {
+            entry.remove();
+        }
+    }
+}
+
+fn digest(id: &[u8]) -> Digest {
+    let whole = Sha256::digest(id);
+    std::array::from_fn(|at| whole[at])
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    const WINDOW: Duration = Duration::from_nanos(10);
+
+    /// Ids `1`, `2` and so on, with these sequences, at time 100.
+    fn filled(count: u64) -> Dedupe {
+        let mut dedupe = Dedupe { first: u32::MAX - 1, ..Dedupe::new(WINDOW) };
+        for sequence in 1..=count {
+            dedupe.insert(sequence.to_string().as_bytes(), sequence, Timestamp(100));
+        }
+        dedupe
+    }
+
     #[test]
     fn ids_are_forgotten_after_the_window() {
-        let mut dedupe = Dedupe::new(Duration::from_nanos(10));
-        dedupe.insert(b"a", 1, Timestamp(100));
-        assert_eq!(dedupe.find(b"a", Timestamp(109)), Some(1));
-        assert_eq!(dedupe.find(b"a", Timestamp(110)), None);
-        dedupe.insert(b"a", 2, Timestamp(111));
-        dedupe.insert(b"b", 3, Timestamp(120));
-        assert_eq!(dedupe.find(b"a", Timestamp(120)), Some(2));
-        dedupe.insert(b"c", 4, Timestamp(200));
-        assert_eq!((dedupe.by_id.len(), dedupe.order.len(), dedupe.newest()), (1, 1, 4));
+        let mut dedupe = filled(100);
+        assert_eq!(dedupe.find(b"100", Timestamp(109)), Some(100));
+        assert_eq!(dedupe.find(b"100", Timestamp(110)), None);
+        // It comes again before its old entry has gone, and stays when that goes.
+        dedupe.insert(b"100", 101, Timestamp(111));
+        dedupe.insert(b"b", 102, Timestamp(120));
+        assert_eq!(dedupe.find(b"100", Timestamp(120)), Some(101));
+        assert_eq!((dedupe.by_digest.len(), dedupe.order.len()), (2, 2));
     }
 
     #[test]
@@ -104,6 +230,45 @@ mod tests {
         let mut dedupe = Dedupe::new(Duration::ZERO);
         dedupe.insert(b"a", 1, Timestamp(100));
         assert!(dedupe.find(b"a", Timestamp(100)).is_none() && dedupe.order.is_empty());
-        assert_eq!(dedupe.newest(), 1);
+    }
+
+    #[test]
+    fn memory_is_given_back_when_nothing_more_comes() {
+        let mut dedupe = filled(1000);
+        dedupe.handle_timeout(dedupe.poll_timeout().unwrap());
+        assert_eq!((dedupe.order.capacity(), dedupe.by_digest.capacity()), (0, 0));
+        assert_eq!(dedupe.poll_timeout(), None);
+    }
+
+    #[test]
+    fn ids_of_messages_that_were_only_proposed_are_not_kept() {
+        let mut dedupe = filled(3);
+        let mut restored = Dedupe::new(WINDOW);
+        assert!(restored.restore(&dedupe.changes(2).remove(0).1.unwrap()));
+        dedupe.truncate(2);
+        for dedupe in [dedupe, restored] {
+            assert_eq!(
+                [b"1", b"2", b"3"].map(|id| dedupe.find(id, Timestamp(109))),
+                [Some(1), Some(2), None]
+            );
+        }
+    }
+
+    #[test]
+    fn each_id_is_saved_once_and_its_run_goes_when_it_has_expired() {
+        let changes = |dedupe: &mut Dedupe, last| {
+            let ids = |run: Option<Bytes>| run.map(|run| run.len() / SEEN_BYTES);
+            Vec::from_iter(dedupe.changes(last).into_iter().map(|(last, run)| (last, ids(run))))
+        };
+        let mut dedupe = filled(3);
+        assert_eq!(changes(&mut dedupe, 2), [(2, Some(2))]);
+        assert_eq!(changes(&mut dedupe, 2), []);
+        dedupe.insert(b"late", 7, Timestamp(105));
+        assert_eq!(changes(&mut dedupe, 9), [(7, Some(2))]);
+        dedupe.handle_timeout(Timestamp(110));
+        assert_eq!(changes(&mut dedupe, 9), [(2, None)]);
+        dedupe.handle_timeout(Timestamp(115));
+        assert_eq!(changes(&mut dedupe, 9), [(7, None)]);
+        assert!(!dedupe.restore(&[0; SEEN_BYTES - 1]));
     }
 }

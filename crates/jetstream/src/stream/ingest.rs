@@ -300,6 +300,11 @@ impl Stream {
         if self.flights.last_sequence() >= SEQUENCE_MAX {
             return Err(ErrorCode::STREAM_STORE_FAILED.because("all sequences are used up"));
         }
+        if self.dedupe.is_full() {
+            return Err(
+                ErrorCode::STREAM_STORE_FAILED.because("too many message ids, shorten duplicate_window")
+            );
+        }
         Ok(())
     }
 

@@ -95,8 +95,6 @@ pub struct Stream {
     after: BTreeMap<u64, Vec<Notice>>,
     waiting_notices: usize,
     dedupe: Dedupe,
-    /// How far there are ids, as the last checkpoint has it.
-    ids_saved: Option<u64>,
     /// Id of the newest message taken; empty if it had none.
     last_id: Vec<u8>,
     counters: Counters,
@@ -186,7 +184,6 @@ impl Stream {
             after: BTreeMap::new(),
             waiting_notices: 0,
             dedupe: Dedupe::new(window),
-            ids_saved: None,
             last_id: Vec::new(),
             counters: Counters::default(),
             batches: Batches::default(),
@@ -326,6 +323,7 @@ impl Stream {
     pub fn follow(&mut self, outside: &mut dyn Outside, effects: &mut Effects) {
         self.leading = false;
         self.flights = Flights::new(self.store.state().last_sequence);
+        self.dedupe.truncate(self.flights.last_sequence());
         self.deferred.clear();
         self.pauses.clear();
         self.after.clear();
@@ -365,6 +363,7 @@ impl Stream {
             self.expiry_timeout(),
             self.schedules.poll_timeout(),
             self.batches.poll_timeout(),
+            self.dedupe.poll_timeout(),
             self.sources.poll_timeout(),
         ];
         own.into_iter().flatten().chain(self.consumers.poll_timeout()).min()
@@ -378,6 +377,7 @@ impl Stream {
         self.expire_messages(outside, effects);
         self.fire_schedules(outside, effects);
         self.expire_batches(outside, effects);
+        self.dedupe.handle_timeout(outside.now());
         self.time_sources(outside, effects);
         let (consumers, mut ctx) = self.split(outside, effects);
         let unused = consumers.handle_timeout(&mut ctx);

@@ -202,7 +202,8 @@ impl Restore {
             let time = timestamp(self.state.last_ts);
             self.stream.store.skip_to(self.state.last_seq, time)?;
         }
-        self.stream.restore_ids(None)?;
+        self.stream.read_ids()?;
+        self.stream.read_last_id()?;
         self.stream.begin();
         self.stream.bare = false;
         self.stream.settle(outside);

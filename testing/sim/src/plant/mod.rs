@@ -63,8 +63,11 @@ pub(crate) struct Memory {
 }
 
 impl Memory {
-    /// Consumers as they were when the group was opened for the first time with any.
+    /// Items without message ids, or with consumers as they were when the group was opened for the first time with any.
     pub(crate) fn age_items(&mut self, plant: Plant, group: u64, recovered: &mut Recovered) {
+        if plant == Plant::IdsForgotten {
+            recovered.items.retain(|name, _| !name.starts_with("ids/"));
+        }
         if plant != Plant::ConsumersForgotten {
             return;
         }

@@ -33,7 +33,7 @@ impl BrokenStore {
         replaying: Arc<AtomicBool>,
     ) -> Box<dyn StreamStore> {
         match plant {
-            Plant::RemovalsForgotten | Plant::DoneKept | Plant::IdsForgotten => {
+            Plant::RemovalsForgotten | Plant::DoneKept => {
                 Box::new(Self { plant, inner, replaying, forgotten: BTreeSet::new() })
             }
             _ => inner,
@@ -55,9 +55,7 @@ impl StreamStore for BrokenStore {
     }
 
     fn append(&mut self, message: Append<'_>) -> Result<(), Error> {
-        // Ids are read from headers: those that are replayed are lost with them.
-        let headers = if self.plant == Plant::IdsForgotten { b"" } else { message.headers };
-        self.inner.append(Append { headers, ..message })
+        self.inner.append(message)
     }
 
     fn skip_to(&mut self, last: u64, timestamp: Timestamp) -> Result<(), Error> {

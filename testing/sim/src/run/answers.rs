@@ -128,7 +128,7 @@ impl Run {
         }
     }
 
-    /// A publish was taken as new: nothing that is still there may have had its id within the window.
+    /// A publish was taken as new: nothing that was stored may have had its id within the window, whether it is still there or not.
     fn check_first(&mut self, group: u64, operation: u64) {
         let Some(history) = self.history.streams.get(&group) else { return };
         let Some(message) = history.published.get(&operation) else { return };
@@ -136,14 +136,10 @@ impl Run {
         if history.is_tainted {
             return;
         }
-        let Some(stream) = self.server.as_ref().and_then(|server| server.stream(group)) else { return };
-        let clash = history.published.range(..operation).find(|(other, earlier)| {
-            let is_there = |sequence| matches!(stream.store().load(sequence), Ok(Some(_)));
+        let clash = history.published.range(..operation).find(|(_, earlier)| {
             earlier.id.as_ref() == Some(id)
-                && history.held.contains(other)
-                && message.at < earlier.at + history.window
+                && earlier.sequence.is_some()
                 && self.now < earlier.at + history.window
-                && earlier.sequence.is_some_and(is_there)
         });
         if let Some((other, _)) = clash {
             let text =

@@ -53,10 +53,11 @@ impl FileStore {
         self.blocks.flush()?;
         self.blocks.shared.make_place()?;
         for (name, value) in &changes {
-            match value {
+            let old = match value {
                 Some(value) => self.checkpoints.items.insert(name.clone(), value.clone()),
                 None => self.checkpoints.items.remove(name),
             };
+            self.checkpoints.journal.outdate(old.map_or(0, |old| old.len()));
         }
         let base = self.checkpoints.renew || self.checkpoints.journal.is_outgrown();
         let plan = compact::plan(&self.blocks, self.checkpoints.next_block)?;

@@ -146,7 +146,7 @@ pub(super) fn write_record(shared: &Shared, journal: Journal, record: &Record) -
         shared.disk.rename(&new, &path)?;
         shared.disk.sync_dir(&shared.dir)?;
         shared.sync_place()?;
-        return Ok(Journal { len: length, base: length, next: number + 1, sum });
+        return Ok(Journal { len: length, base: length, next: number + 1, sum, outdated: 0 });
     }
     let file = shared.disk.open(&path, Open::Write)?;
     file.write_at(&bytes, journal.len)?;

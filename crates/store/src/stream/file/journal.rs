@@ -7,7 +7,7 @@
 //! Numbers count up by one. The checksum covers length, number and body. **Every record stands twice**, so a flipped bit or a torn sector costs one copy
 //! and not what was deleted. A base of an encrypted stream begins with the stream's wrapped key; bodies are sealed.
 //!
-//! The file is replaced by a new base when the changes outgrow the last one.
+//! The file is replaced by a new base when the changes outgrow the last one, or when most of it is items that are gone.
 
 use std::ops::RangeInclusive;
 
@@ -39,12 +39,21 @@ pub(super) struct Journal {
     pub next: u64,
     /// Checksum of the last one, which no other record of the stream has: the name of the checkpoint.
     pub sum: u64,
+    /// Bytes of the file that hold items which were replaced or removed while the store was open.
+    pub outdated: u64,
 }
 
 impl Journal {
+    /// An item of this length, which stands in a record and its copy, counts no more.
+    pub(super) fn outdate(&mut self, length: usize) {
+        self.outdated += 2 * length as u64;
+    }
+
     /// Is it time for a new base?
     pub(super) fn is_outgrown(&self) -> bool {
-        self.base == 0 || self.len - self.base > self.base + CHANGES_MIN
+        self.base == 0
+            || self.len - self.base > self.base + CHANGES_MIN
+            || self.outdated > self.len / 2 + CHANGES_MIN
     }
 }
 
@@ -293,6 +302,15 @@ mod tests {
                 ("".into(), Some(Bytes::new())),
             ],
         }
+    }
+
+    #[test]
+    fn a_file_of_items_that_are_gone_is_replaced() {
+        let mut journal = Journal { len: 1 << 20, base: 1 << 20, ..Journal::default() };
+        journal.outdate(200 << 10);
+        assert!(!journal.is_outgrown());
+        journal.outdate(100 << 10);
+        assert!(journal.is_outgrown());
     }
 
     #[test]

@@ -127,8 +127,7 @@ impl History {
             history.replay(shared, frame)?;
         }
         if history.has_base {
-            let Journal { next, sum, .. } = history.journal;
-            history.journal = Journal { len: found.len, base: found.first, next, sum };
+            history.journal = Journal { len: found.len, base: found.first, ..history.journal };
         } else if !history.is_new {
             history.report(if missing { "file is missing" } else { "no base can be read" });
         }
