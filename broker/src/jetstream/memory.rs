@@ -93,8 +93,8 @@ impl Shared {
             None => {}
             Some(false) => tracing::info!("JetStream has working memory again"),
             Some(true) => tracing::warn!(
-                "JetStream: {} pull requests and {} messages that wait for their ack take {waiting} bytes of the {} of \
-                 max_working_memory: consumers deliver no more than they get acks for, and more pull requests are refused",
+                "JetStream: {} pull requests, {} messages that wait for their ack and open batches take {waiting} bytes of the {} of \
+                 max_working_memory: consumers deliver no more than they get acks for, and more pull requests and large batches are refused",
                 self.usage.waiting.pulls(),
                 self.usage.waiting.acks(),
                 self.memory.bytes_max()

@@ -13,6 +13,9 @@ use bytes::{Bytes, BytesMut};
 
 use crate::request::{Response, Token};
 
+/// Bytes of commands from which on they become an entry before any more is proposed: the log bounds its entries.
+pub(crate) const ENTRY_BYTES: usize = 16 << 20;
+
 /// One thing to do.
 #[derive(Debug)]
 pub enum Effect {
@@ -114,6 +117,12 @@ pub struct Effects {
 }
 
 impl Effects {
+    /// The commands are enough for an entry: the shell takes them now, not at the end of its turn.
+    #[inline]
+    pub fn is_entry_full(&self) -> bool {
+        self.proposal.len() > ENTRY_BYTES
+    }
+
     /// Adds one.
     #[inline]
     pub fn push(&mut self, effect: Effect) {

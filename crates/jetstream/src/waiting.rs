@@ -1,4 +1,4 @@
-//! Memory for what clients let wait: pull requests, and messages that wait for their acknowledgement.
+//! Memory for what clients let wait: pull requests, messages that wait for their acknowledgement, and atomic batches that are not committed.
 //!
 //! Each consumer that leads says at the end of its turn how much it has; the sum for the server decides whether consumers that have more than
 //! [`PULLS_FREE`] and [`ACKS_FREE`] get still more. So a client that hoards stops itself, and the others go on with little.
@@ -13,10 +13,12 @@ use crate::limits::ServerUsage;
 pub(crate) const PULLS_FREE: usize = 16;
 /// Acknowledgements that a consumer may always wait for.
 pub(crate) const ACKS_FREE: usize = 128;
+/// Bytes that an atomic batch may always have.
+pub(crate) const BATCH_BYTES_FREE: u64 = 64 << 10;
 /// Pause before a consumer that was stopped for want of memory tries again.
 pub(crate) const PAUSE: Duration = Duration::from_millis(100);
 
-/// Memory for what consumers that lead hold because of clients: requests that wait, and messages that wait for their acknowledgement.
+/// Memory for what leaders hold because of clients; see the module.
 #[derive(Debug, Default)]
 pub struct Waiting {
     bytes: AtomicU64,
@@ -50,7 +52,7 @@ const ACK_BYTES: u64 = 96;
 /// Memory that a request takes while it waits, without its reply subject.
 const PULL_BYTES: u64 = 256;
 
-/// What one consumer has of [`Waiting`]; given back when this goes.
+/// What one consumer or batch has of [`Waiting`]; given back when this goes.
 #[derive(Debug)]
 pub(crate) struct Charge {
     usage: Arc<ServerUsage>,
@@ -63,6 +65,13 @@ impl Charge {
     /// Nothing yet.
     pub(crate) fn new(usage: &Arc<ServerUsage>) -> Self {
         Self { usage: Arc::clone(usage), bytes: 0, pulls: 0, acks: 0 }
+    }
+
+    /// The batch has so many bytes more. Returns how many it has.
+    pub(crate) fn add(&mut self, bytes: usize) -> u64 {
+        self.usage.waiting.bytes.fetch_add(bytes as u64, Relaxed);
+        self.bytes += bytes as u64;
+        self.bytes
     }
 
     /// The consumer has so many requests with reply subjects of so many bytes together, and waits for so many acknowledgements.

@@ -39,9 +39,6 @@ use crate::clock;
 /// Bytes that may be on their way to the log before clients' messages are held back.
 const UNSYNCED_BYTES_MAX: u64 = 64 << 20;
 
-/// Commands of one stream that become an entry of its log before the turn ends: the log bounds its entries, and a turn may take more than that.
-const ENTRY_BYTES: usize = 16 << 20;
-
 /// A part of the log that was asked for, by group and ticket.
 pub type Persisted = (GroupId, Ticket);
 
@@ -327,7 +324,7 @@ impl Shard {
     /// Notes that the machine of a group has to be looked at before the turn ends.
     fn touch(&mut self, group: u64) {
         let Some(hosted) = self.hosted.get_mut(&group) else { return };
-        let is_large = hosted.effects.proposal.len() > ENTRY_BYTES;
+        let is_large = hosted.effects.is_entry_full();
         if !std::mem::replace(&mut hosted.touched, true) {
             self.touched.push(group);
         }

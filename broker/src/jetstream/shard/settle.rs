@@ -74,6 +74,10 @@ impl Shard {
         if hosted.failed.is_some() {
             // What would have to be written is not, so whoever waits for it is not answered.
             hosted.effects.proposal.clear();
+        } else if hosted.effects.proposal.len() > store::wal::PAYLOAD_BYTES_MAX {
+            // The log would refuse it, and that would end it for all streams.
+            let length = std::mem::take(&mut hosted.effects.proposal).len();
+            self.fail(group, &store::wal::Error::TooLarge { length }.to_string());
         } else if let Some(proposal) = hosted.take_proposal()
             && let Err(error) = self.node.propose(GroupId(group), proposal)
         {

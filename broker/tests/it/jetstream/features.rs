@@ -47,4 +47,5 @@ transcripts! { "features":
     stopping_within_a_batch,
     order_of_checks_of_batches,
     headers_as_they_came,
+    time_in_a_sealed_stream,
 }

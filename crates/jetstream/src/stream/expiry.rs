@@ -66,7 +66,7 @@ impl Stream {
     /// Proposes the removal of what is due.
     pub(crate) fn expire_messages(&mut self, outside: &mut dyn Outside, effects: &mut Effects) {
         let now = outside.now();
-        if self.expiry_timeout().is_none_or(|due| due > now) || self.facts.config.sealed {
+        if self.expiry_timeout().is_none_or(|due| due > now) {
             return;
         }
         let before = self.rules.max_age.map(|age| now.saturating_sub(age));
@@ -79,7 +79,7 @@ impl Stream {
         }
         self.expiries.not_before = None;
         self.expiries.in_flight = true;
-        let markers = match self.rules.marker_ttl {
+        let markers = match self.rules.marker_ttl.filter(|_| !self.facts.config.sealed) {
             Some(ttl) => self.markers(&due).into_iter().map(|subject| (subject, ttl)).collect(),
             None => Vec::new(),
         };

@@ -22,9 +22,6 @@ use crate::command::{Rollup, Store, Traits, encode_store};
 use crate::effect::{Effect, Effects, Send};
 use crate::outside::Outside;
 
-/// Messages that wait for a removal in flight. More are refused with 429.
-pub(crate) const DEFERRED_MAX: usize = 100_000;
-
 /// Publishers that wait until the message of another one is durable. More are refused.
 const WAITING_NOTICES_MAX: usize = 10_000;
 
@@ -90,7 +87,7 @@ impl Stream {
         let rest =
             if self.deferred.is_empty() { self.ingest(outside, effects, publish) } else { Some(publish) };
         let Some(publish) = rest else { return };
-        if self.deferred.len() < DEFERRED_MAX {
+        if !self.deferred.is_full() {
             self.deferred.push_back(Deferred::Publish(publish));
         } else if let Some(reply) = publish.reply {
             let payload = self.acks.refused(&ErrorCode::STREAM_TOO_MANY_REQUESTS.into());
@@ -99,9 +96,11 @@ impl Stream {
         }
     }
 
-    /// Takes what waited, as far as it need not wait on.
+    /// Takes what waited, as far as it need not wait on. What does not fit into one entry comes when that is applied.
     pub(crate) fn ingest_deferred(&mut self, outside: &mut dyn Outside, effects: &mut Effects) {
-        while let Some(deferred) = self.deferred.pop_front() {
+        while !effects.is_entry_full()
+            && let Some(deferred) = self.deferred.pop_front()
+        {
             match deferred {
                 Deferred::Publish(publish) => {
                     if let Some(publish) = self.ingest(outside, effects, publish) {

@@ -15,6 +15,7 @@ mod consumer_request;
 mod consumers;
 mod counter;
 mod dedupe;
+mod deferred;
 mod direct;
 mod expiry;
 pub mod facts;
@@ -35,7 +36,7 @@ mod schedule;
 mod sourced;
 mod ttl;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -49,7 +50,7 @@ use crate::command::Command;
 use crate::consumer::{Budget, Consumer};
 use crate::effect::{Effect, Effects};
 use crate::outside::Outside;
-use crate::request::{Request, Token};
+use crate::request::Token;
 use crate::source::mark::Positions;
 use ack::PubAcks;
 pub use ack::publish_error;
@@ -59,6 +60,7 @@ pub use consumer_request::Incoming;
 use consumers::Consumers;
 use counter::Counters;
 use dedupe::Dedupe;
+use deferred::{Backlog, Deferred};
 use direct::Direct;
 use expiry::Expiries;
 use facts::{Identity, StreamFacts};
@@ -88,7 +90,7 @@ pub struct Stream {
     leading: bool,
     flights: Flights,
     /// Messages that wait for a removal in flight, and requests behind them.
-    deferred: VecDeque<Deferred>,
+    deferred: Backlog,
     /// Pauses whose command is in flight: whom to answer, which consumer, until when.
     pauses: Vec<(Token, u64, api::Time)>,
     /// What publishers hear when a message in flight is stored, by its sequence.
@@ -119,13 +121,6 @@ pub struct Stream {
     begun: bool,
     /// Last sequence of the store when it was opened: what is replayed is above, unless the store lost its checkpoint and kept its blocks.
     opened_at: u64,
-}
-
-/// Something that waits until a removal in flight is applied.
-#[derive(Debug)]
-enum Deferred {
-    Publish(Publish),
-    Request(Token, Box<Request>),
 }
 
 /// What this stream has added to the counters of account and server.
@@ -179,7 +174,7 @@ impl Stream {
             failed: None,
             stopped: None,
             leading: false,
-            deferred: VecDeque::new(),
+            deferred: Backlog::default(),
             pauses: Vec::new(),
             after: BTreeMap::new(),
             waiting_notices: 0,
@@ -324,7 +319,7 @@ impl Stream {
         self.leading = false;
         self.flights = Flights::new(self.store.state().last_sequence);
         self.dedupe.truncate(self.flights.last_sequence());
-        self.deferred.clear();
+        self.deferred = Backlog::default();
         self.pauses.clear();
         self.after.clear();
         self.waiting_notices = 0;
@@ -361,7 +356,7 @@ impl Stream {
         }
         let own = [
             self.expiry_timeout(),
-            self.schedules.poll_timeout(),
+            self.schedule_timeout(),
             self.batches.poll_timeout(),
             self.dedupe.poll_timeout(),
             self.sources.poll_timeout(),
@@ -447,22 +442,26 @@ impl Stream {
         effects.push(Effect::Damaged(format!("stream {name:?}: {reason}")));
         let error = ErrorCode::STREAM_STORE_FAILED.because(&reason);
         self.failed = Some(reason);
-        self.refuse_requests(effects, &error);
-        self.refuse_deferred(effects, &error);
+        self.refuse_waiting(effects, &error, &error);
     }
 
     /// What it proposes does not get anywhere any more: it takes no changes, and whoever waits for what is in flight to be read hears why. Whether that is
     /// stored nobody knows, so publishers of it hear nothing.
     pub fn stop_changes(&mut self, effects: &mut Effects, reason: &str) {
         self.stopped = Some(reason.to_owned());
-        self.refuse_requests(effects, &ErrorCode::STREAM_OFFLINE_REASON.because(reason));
-        self.refuse_deferred(effects, &ErrorCode::STREAM_STORE_FAILED.because(reason));
+        let offline = ErrorCode::STREAM_OFFLINE_REASON.because(reason);
+        self.refuse_waiting(effects, &offline, &ErrorCode::STREAM_STORE_FAILED.because(reason));
     }
 
-    fn refuse_deferred(&mut self, effects: &mut Effects, error: &ApiError) {
-        for deferred in std::mem::take(&mut self.deferred) {
-            if let Deferred::Publish(publish) = deferred {
-                self.refuse(effects, publish.reply, error);
+    /// What is in flight is not applied any more: requests and messages that wait for it hear why.
+    fn refuse_waiting(&mut self, effects: &mut Effects, to_requests: &ApiError, to_messages: &ApiError) {
+        for (token, _) in self.flights.take_requests() {
+            effects.push(Effect::Reply(token, Err(to_requests.clone())));
+        }
+        while let Some(deferred) = self.deferred.pop_front() {
+            match deferred {
+                Deferred::Request(token, _) => effects.push(Effect::Reply(token, Err(to_requests.clone()))),
+                Deferred::Publish(publish) => self.refuse(effects, publish.reply, to_messages),
             }
         }
     }

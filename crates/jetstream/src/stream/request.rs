@@ -6,7 +6,6 @@ use api::jetstream::request::{MsgGet, Purge};
 use api::jetstream::stream::{Retention, SEQUENCE_MAX, StreamConfig};
 
 use super::flight::Flight;
-use super::ingest::DEFERRED_MAX;
 use super::{Deferred, Incoming, Stream, direct};
 use crate::command::Command;
 use crate::consumer::{Acknowledgement, FlowControlSubject};
@@ -41,7 +40,7 @@ impl Stream {
         if self.deferred.is_empty() {
             return self.order_request(outside, effects, (token, request));
         }
-        if self.deferred.len() >= DEFERRED_MAX {
+        if self.deferred.is_full() {
             return refuse(effects, token, request);
         }
         self.deferred.push_back(Deferred::Request(token, Box::new(request)));
@@ -130,20 +129,6 @@ impl Stream {
                 && request.seq <= self.store.state().last_sequence;
         }
         !subject::has_wildcard(subject) && self.flights.subject(subject).is_none()
-    }
-
-    /// What is in flight is not applied any more: whoever waits for it to be read hears why.
-    pub(super) fn refuse_requests(&mut self, effects: &mut Effects, error: &ApiError) {
-        for (token, _) in self.flights.take_requests() {
-            effects.push(Effect::Reply(token, Err(error.clone())));
-        }
-        self.deferred.retain(|deferred| match deferred {
-            Deferred::Publish(_) => true,
-            Deferred::Request(token, _) => {
-                effects.push(Effect::Reply(*token, Err(error.clone())));
-                false
-            }
-        });
     }
 
     /// Answers requests that everything before them is applied for. One that became a change of the consumers holds up those behind it.

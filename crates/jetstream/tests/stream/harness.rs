@@ -107,6 +107,14 @@ impl Bench {
         bench
     }
 
+    /// A stream in files on the subjects `s.>`, with these members of its configuration, at rest.
+    pub(crate) fn with(members: &str) -> Self {
+        let config = format!(r#"{{"name":"S","subjects":["s.>"],"num_replicas":1,{members}}}"#);
+        let mut bench = Self::new(serde_json::from_str(&config).expect("configuration"));
+        bench.settle();
+        bench
+    }
+
     /// Ends turns until nothing is left to do. What is proposed is committed, unless it is held back.
     pub(crate) fn settle(&mut self) -> Vec<Effect> {
         let mut done = Vec::new();

@@ -20,17 +20,26 @@ use crate::stream::counter::Count;
 use crate::stream::flight::{Ack, Detailed};
 use crate::stream::headers::{BATCH_COMMIT, Builder, Known};
 use crate::stream::ingest::{Plan, Publish, Verdict, parse_sequence};
+use crate::waiting::{BATCH_BYTES_FREE, Charge};
 
 /// Bytes that one batch may hold in memory.
-const BYTES_MAX: usize = 64 * 1024 * 1024;
+const BYTES_MAX: u64 = 64 * 1024 * 1024;
 
 /// A batch that is not committed yet.
 #[derive(Debug)]
 pub(super) struct Atomic {
     /// Messages, each with its subject in the store.
     messages: Vec<(Publish, Bytes)>,
-    bytes: usize,
+    /// Their bytes, in the working memory of the server.
+    charge: Charge,
     pub(super) deadline: Timestamp,
+}
+
+impl Atomic {
+    fn new(outside: &dyn Outside) -> Self {
+        let charge = Charge::new(&outside.limits().server_usage);
+        Self { messages: Vec::new(), charge, deadline: outside.now() }
+    }
 }
 
 /// What earlier messages of the same batch will have done; checks count it.
@@ -104,16 +113,18 @@ impl Stream {
         let deadline = outside.now().saturating_add(outside.limits().server.batch.timeout);
         let size = publish.headers.len() + publish.payload.len() + subject.len();
         let batch = self.batches.atomic.entry(Bytes::copy_from_slice(&place.id));
-        let batch = batch.or_insert_with(|| Atomic { messages: Vec::new(), bytes: 0, deadline });
+        let batch = batch.or_insert_with(|| Atomic::new(outside));
         batch.deadline = deadline;
-        batch.bytes += size;
+        let bytes = batch.charge.add(size);
         batch.messages.push((publish, subject));
-        let too_large = batch.bytes > BYTES_MAX;
         self.batches.arm(deadline);
-        if too_large {
+        if bytes > BYTES_MAX {
             self.abandon(outside, effects, (&id, Some(BatchAbandonReason::Large)));
             let error = ErrorCode::ATOMIC_PUBLISH_TOO_LARGE_BATCH.because(place.sequence);
             self.refuse(effects, reply, &error);
+        } else if bytes > BATCH_BYTES_FREE && outside.limits().waiting_exceeded() {
+            self.abandon(outside, effects, (&id, Some(BatchAbandonReason::Large)));
+            self.refuse(effects, reply, &ErrorCode::INSUFFICIENT_RESOURCES.into());
         } else if let Some(subject) = reply.filter(|_| !self.facts.config.no_ack) {
             let nothing = Bytes::new();
             effects.push(Effect::Send(Send {
@@ -196,8 +207,7 @@ impl Stream {
         let reply = publish.reply.clone();
         let batch = self.batches.atomic.remove(&place.id);
         let counted = batch.is_some();
-        let mut batch =
-            batch.unwrap_or_else(|| Atomic { messages: Vec::new(), bytes: 0, deadline: Timestamp(0) });
+        let mut batch = batch.unwrap_or_else(|| Atomic::new(outside));
         let staged = batch.messages.len();
         if place.commit == Commit::After {
             batch.messages.push((publish.clone(), subject));

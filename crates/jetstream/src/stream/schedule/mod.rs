@@ -6,6 +6,7 @@
 mod cron;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
@@ -23,12 +24,15 @@ use super::republish::time_text;
 use super::ttl::Ttl;
 use crate::command::{Rollup, Traits};
 use crate::consumer::RemoveReason;
-use crate::effect::Effects;
+use crate::effect::{ENTRY_BYTES, Effects};
 use crate::outside::Outside;
 use cron::{Pattern, PatternError};
 
 /// Schedules fired by one call.
 const FIRE_MAX: usize = 1_000;
+
+/// Pause of all schedules of a stream after a message of one found no room.
+const FULL_PAUSE: Duration = Duration::from_secs(1);
 
 /// What the next-time header says when there is none.
 const PURGE: &[u8] = b"purge";
@@ -50,17 +54,14 @@ pub(crate) struct Schedules {
     queue: BTreeSet<(Timestamp, Bytes)>,
     /// Due, but something for their subject is in flight.
     held: Vec<(Timestamp, Bytes)>,
+    /// None fires before it.
+    not_before: Option<Timestamp>,
     dirty: bool,
 }
 
 impl Schedules {
     pub(crate) fn is_empty(&self) -> bool {
         self.subjects.is_empty()
-    }
-
-    /// When the next one is due.
-    pub(crate) fn poll_timeout(&self) -> Option<Timestamp> {
-        self.queue.first().map(|(due, _)| *due)
     }
 
     /// A message with a schedule was stored. One in the past is due at once.
@@ -247,15 +248,21 @@ impl Stream {
         if is_schedule { Ok(true) } else { Err(ErrorCode::MESSAGE_SCHEDULES_SCHEDULER_INVALID.into()) }
     }
 
-    /// Proposes the messages of schedules that are due.
+    /// When the next schedule fires. None does while much is on its way to the log: many small ones may copy one large message each.
+    pub(crate) fn schedule_timeout(&self) -> Option<Timestamp> {
+        let (due, _) = self.schedules.queue.first()?;
+        let may_fire = !self.facts.config.sealed && self.flights.bytes() < ENTRY_BYTES as u64;
+        may_fire.then(|| self.schedules.not_before.map_or(*due, |not_before| not_before.max(*due)))
+    }
+
+    /// Proposes the messages of schedules that are due. One that the limits of server or account have no room for stays due.
     pub(crate) fn fire_schedules(&mut self, outside: &mut dyn Outside, effects: &mut Effects) {
         let now = outside.now();
         for _ in 0..FIRE_MAX {
-            let Some((due, subject)) = self.schedules.queue.first().cloned() else { break };
-            if due > now {
+            if self.schedule_timeout().is_none_or(|due| due > now) {
                 break;
             }
-            self.schedules.queue.remove(&(due, subject.clone()));
+            let Some((due, subject)) = self.schedules.queue.pop_first() else { break };
             // A newer schedule of the subject is on its way: the old one is not fired over it.
             if self.flights.subject(&subject).is_some() {
                 self.schedules.held.push((due, subject));
@@ -265,7 +272,12 @@ impl Stream {
             schedule.fired = true;
             let sequence = schedule.sequence;
             match self.store.load(sequence) {
-                Ok(Some(message)) => self.fire(effects, now, &message),
+                Ok(Some(message)) => {
+                    if self.fire(outside, effects, &message).is_err() {
+                        self.schedules.move_on(&subject, due);
+                        self.schedules.not_before = Some(now.saturating_add(FULL_PAUSE));
+                    }
+                }
                 Ok(None) => {
                     self.schedules.remove(&subject, sequence);
                 }
@@ -274,7 +286,13 @@ impl Stream {
         }
     }
 
-    fn fire(&mut self, effects: &mut Effects, now: Timestamp, schedule: &Message) {
+    fn fire(
+        &mut self,
+        outside: &dyn Outside,
+        effects: &mut Effects,
+        schedule: &Message,
+    ) -> Result<(), ApiError> {
+        let now = outside.now();
         let known = Known::parse(&schedule.headers);
         let pattern = known.schedule.and_then(|text| Pattern::parse(text, known.schedule_time_zone).ok());
         let next = pattern.filter(Pattern::repeats).and_then(|pattern| pattern.next(now));
@@ -307,9 +325,12 @@ impl Stream {
             headers: built.finish().into(),
             payload: content.payload.clone(),
         };
+        let size = self.rules.stored_size(&publish.subject, &publish.headers, &publish.payload);
+        self.check_resources(outside, size)?;
         let traits = Traits { rollup, scheduler: true, ..Traits::default() };
         let plan = Plan { traits, expiry, headers: None, payload: None, value: None };
         self.propose(effects, now, (publish, None), (plan, Ack::None));
+        Ok(())
     }
 
     /// A message was stored that a schedule produced, or that stops one.

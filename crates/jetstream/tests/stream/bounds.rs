@@ -1,0 +1,82 @@
+//! What a stream makes or holds by itself has a bound, whatever its clients do.
+
+use bytes::Bytes;
+use jetstream::Request;
+use jetstream::effect::Effect;
+
+use crate::harness::{Bench, block};
+
+const SECOND: i64 = 1_000_000_000;
+const MEBIBYTE: usize = 1 << 20;
+const SCHEDULES: &str = r#""allow_msg_schedules":true,"allow_rollup_hdrs":true"#;
+
+fn large() -> Bytes {
+    vec![b'x'; MEBIBYTE].into()
+}
+
+fn largest_entry(bench: &Bench) -> usize {
+    bench.log.iter().map(|(_, entry)| entry.len()).max().unwrap()
+}
+
+/// How many answers have this text.
+fn answers_with(effects: &[Effect], text: &str) -> usize {
+    let has = |payload: &[u8]| String::from_utf8_lossy(payload).contains(text);
+    effects.iter().filter(|effect| matches!(effect, Effect::Send(send) if has(&send.payload))).count()
+}
+
+#[test]
+fn schedules_that_copy_a_large_message_fire_in_several_entries() {
+    let mut bench = Bench::with(SCHEDULES);
+    bench.publish("s.source", Bytes::new(), large(), None);
+    let at = "Nats-Schedule: @at 2026-01-01T00:00:01Z";
+    let headers = block(&[at, "Nats-Schedule-Target: s.target", "Nats-Schedule-Source: s.source"]);
+    for number in 0..20 {
+        bench.publish(&format!("s.{number}"), headers.clone(), Bytes::new(), None);
+    }
+    bench.pass(2 * SECOND);
+    assert_eq!(bench.stream.store().subject_state(b"s.target").unwrap().messages, 20);
+    assert_eq!(largest_entry(&bench) / MEBIBYTE, 16);
+}
+
+#[test]
+fn a_schedule_waits_while_the_server_has_no_room() {
+    let mut bench = Bench::with(SCHEDULES);
+    bench.world.limits.server.storage_bytes_max = 35_000;
+    let headers = block(&["Nats-Schedule: @every 1s", "Nats-Schedule-Target: s.target"]);
+    bench.publish("s.schedule", headers, large().slice(..10_000), None);
+    bench.pass(10 * SECOND);
+    assert_eq!(bench.stream.state().last_sequence, 3);
+    bench.request(Request::DeleteMessage { sequence: 2, erase: false });
+    bench.pass(10 * SECOND);
+    assert_eq!(bench.stream.state().last_sequence, 4);
+}
+
+#[test]
+fn messages_behind_a_removal_are_bounded_in_bytes_and_go_on_in_several_entries() {
+    // Nobody wants the messages, so the test need not store them.
+    let mut bench = Bench::with(r#""retention":"interest""#);
+    bench.request(Request::DeleteMessage { sequence: 1, erase: false });
+    bench.publish("s.a", block(&["Nats-Expected-Last-Subject-Sequence: 0"]), Bytes::new(), None);
+    let payload = large();
+    for _ in 0..130 {
+        bench.publish("s.a", Bytes::new(), payload.clone(), Some("r"));
+    }
+    assert_eq!(answers_with(&bench.settle(), "too many requests"), 2);
+    assert_eq!((bench.stream.state().last_sequence, largest_entry(&bench) / MEBIBYTE), (129, 16));
+}
+
+#[test]
+fn open_batches_take_working_memory_and_small_ones_pass_without() {
+    let mut bench = Bench::with(r#""allow_atomic":true"#);
+    let is_refused = |bench: &mut Bench, id: &str, bytes: usize| {
+        let headers = block(&[&format!("Nats-Batch-Id: {id}"), "Nats-Batch-Sequence: 1"]);
+        bench.publish("s.a", headers, large().slice(..bytes), Some("r"));
+        answers_with(&bench.settle(), "insufficient resources") == 1
+    };
+    bench.world.limits.server.waiting_bytes_max = MEBIBYTE as u64 + 1000;
+    assert!(!is_refused(&mut bench, "first", MEBIBYTE));
+    assert!(is_refused(&mut bench, "second", MEBIBYTE));
+    assert!(!is_refused(&mut bench, "small", 10_000));
+    bench.pass(60 * SECOND);
+    assert_eq!(bench.world.limits.server_usage.waiting.bytes(), 0);
+}
