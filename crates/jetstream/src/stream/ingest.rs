@@ -630,11 +630,11 @@ impl Stream {
         if let Some(value) = view.and_then(|view| view.counters.get(subject)) {
             return Ok(Some(value.clone()));
         }
-        if let Some(value) = self.counters.ahead(subject) {
-            return Ok(Some(value.clone()));
-        }
         if self.flights.has_removals() {
             return Ok(None);
+        }
+        if let Some(value) = self.counters.ahead(subject) {
+            return Ok(Some(value.clone()));
         }
         let Some(state) = self.store.subject_state(subject) else { return Ok(Some(Count::default())) };
         match self.store.load(state.last) {

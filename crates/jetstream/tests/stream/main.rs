@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "helpers of tests")]
 
 mod bounds;
+mod changes;
 mod consumers;
 mod harness;
 mod model;
