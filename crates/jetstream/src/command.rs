@@ -22,6 +22,7 @@ const UPDATE_CONSUMER: u8 = 8;
 const DELETE_CONSUMER: u8 = 9;
 const CONSUMER: u8 = 10;
 const RESET_CONSUMER: u8 = 11;
+const FORGET_CONSUMER: u8 = 12;
 
 const EXPIRY_MAX_AGE: u8 = 0;
 const EXPIRY_AT: u8 = 1;
@@ -132,6 +133,11 @@ pub enum Command<'a> {
         /// The new one.
         config: &'a [u8],
     },
+    /// A consumer with its state in memory ended with a process. What it still needed stays, for its client to make it again.
+    ForgetConsumer {
+        /// Which.
+        id: u64,
+    },
     /// Delete a consumer.
     DeleteConsumer {
         /// Which.
@@ -239,6 +245,10 @@ impl Command<'_> {
                 out.put_u64_le(*id);
                 out.put_i64_le(time.0);
                 out.put_slice(config);
+            }
+            Self::ForgetConsumer { id } => {
+                out.put_u8(FORGET_CONSUMER);
+                out.put_u64_le(*id);
             }
             Self::DeleteConsumer { id } => {
                 out.put_u8(DELETE_CONSUMER);
@@ -394,6 +404,7 @@ fn decode(bytes: &[u8]) -> Result<Command<'_>, CommandError> {
         UPDATE_CONSUMER => {
             Command::UpdateConsumer { id: reader.u64()?, time: reader.time()?, config: reader.rest }
         }
+        FORGET_CONSUMER => Command::ForgetConsumer { id: reader.u64()? },
         DELETE_CONSUMER => Command::DeleteConsumer { id: reader.u64()? },
         RESET_CONSUMER => Command::ResetConsumer { id: reader.u64()?, sequence: reader.u64()? },
         CONSUMER => Command::Consumer { id: reader.u64()?, bytes: reader.rest },
@@ -491,6 +502,7 @@ mod tests {
             Command::Update { config: b"{}" },
             Command::CreateConsumer { id: 1, created: Timestamp(5), name: "c", config: b"{}" },
             Command::UpdateConsumer { id: 1, time: Timestamp(5), config: b"{}" },
+            Command::ForgetConsumer { id: 1 },
             Command::DeleteConsumer { id: 1 },
             Command::ResetConsumer { id: 1, sequence: 9 },
             Command::Consumer { id: 2, bytes: b"xyz" },

@@ -359,7 +359,14 @@ impl Stream {
         Ok(())
     }
 
-    /// Proposes the end of consumers that nobody uses, and at the beginning of a lead of those whose state did not survive.
+    /// At the beginning of a lead: proposes the end of consumers whose state was in memory.
+    pub(crate) fn forget_volatile(&mut self, effects: &mut Effects) {
+        for id in self.consumers.volatile() {
+            self.propose_consumers(effects, None, &Command::ForgetConsumer { id });
+        }
+    }
+
+    /// Proposes the end of consumers that nobody uses.
     pub(crate) fn propose_unused(&mut self, effects: &mut Effects, unused: Vec<u64>) {
         for id in unused {
             self.propose_consumers(effects, None, &Command::DeleteConsumer { id });
@@ -409,6 +416,11 @@ impl Stream {
                         info.map(|info| Response::Reset { info: Box::new(info), sequence: *sequence });
                     answer_request(effects, flight, answer);
                 }
+            }
+            Command::ForgetConsumer { id } => {
+                let (consumers, mut ctx) = self.split(outside, effects);
+                consumers.remove(&mut ctx, *id, false);
+                self.release_consumer(outside, effects, *id)?;
             }
             Command::DeleteConsumer { id } => {
                 self.apply_deletion(outside, effects, *id)?;

@@ -358,8 +358,13 @@ impl Consumers {
         self.for_each(ctx, Consumer::handle_retention);
     }
 
+    /// Those with their state in memory are about to be forgotten, and deliver nothing meanwhile.
     pub(crate) fn lead(&mut self, ctx: &mut Context<'_>) {
-        self.for_each(ctx, Consumer::lead);
+        self.for_each(ctx, |consumer, ctx| {
+            if !consumer.is_volatile() {
+                consumer.lead(ctx);
+            }
+        });
     }
 
     pub(crate) fn follow(&mut self, ctx: &mut Context<'_>) {
@@ -473,10 +478,11 @@ impl Consumers {
         volatile.map(|(id, _)| *id).collect()
     }
 
-    /// Shows each consumer that changed since the last checkpoint, and takes it as saved.
+    /// Shows each consumer that changed since the last checkpoint, and takes it as saved. Those in memory too: what their commands
+    /// in the log do to the stream depends on their state.
     pub(crate) fn changes(&mut self, mut saved: impl FnMut(u64, &Consumer)) {
         for (id, slot) in &mut self.slots {
-            if slot.consumer.is_dirty() && !slot.consumer.is_volatile() {
+            if slot.consumer.is_dirty() {
                 saved(*id, &slot.consumer);
                 slot.consumer.clear_dirty();
                 slot.saved = true;

@@ -279,9 +279,7 @@ impl Stream {
         let (consumers, mut ctx) = self.split(outside, effects);
         consumers.lead(&mut ctx);
         self.start_sources(outside, effects);
-        // What a consumer with state in memory had delivered is not known any more.
-        let lost = self.consumers.volatile();
-        self.propose_unused(effects, lost);
+        self.forget_volatile(effects);
     }
 
     /// The first command of a stream is its own configuration: the catalogue may have a later one by the time the log is replayed, and what was

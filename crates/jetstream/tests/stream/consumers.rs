@@ -21,7 +21,11 @@ fn create(bench: &mut Bench, config: &str) {
 
 /// Two messages that a pushing consumer has delivered; their acknowledgement subjects.
 fn delivered(bench: &mut Bench) -> [Bytes; 2] {
-    create(bench, r#"{"durable_name":"c","ack_policy":"explicit","deliver_subject":"p"}"#);
+    delivered_by(bench, r#"{"durable_name":"c","ack_policy":"explicit","deliver_subject":"p"}"#)
+}
+
+fn delivered_by(bench: &mut Bench, consumer: &str) -> [Bytes; 2] {
+    create(bench, consumer);
     bench.publish("s", Bytes::new(), Bytes::from_static(b"x"), None);
     bench.publish("s", Bytes::new(), Bytes::from_static(b"y"), None);
     let effects = bench.settle();
@@ -155,4 +159,35 @@ fn a_message_goes_to_all_who_wait_among_many_who_do_not() {
         };
         assert_eq!([receivers("s.x"), receivers("s.y")], [waiting, waiting.div_ceil(2)]);
     }
+}
+
+const IN_MEMORY: &str =
+    r#"{"durable_name":"c","ack_policy":"explicit","deliver_subject":"p","mem_storage":true}"#;
+
+#[test]
+fn what_a_consumer_in_memory_has_done_stays_done_and_the_rest_stays_there() {
+    for retention in ["workqueue", "interest"] {
+        let mut bench = Bench::with(&format!(r#""retention":"{retention}""#));
+        let [first, _] = delivered_by(&mut bench, IN_MEMORY);
+        bench.checkpoint();
+        bench.ack(&first, None, b"");
+        bench.settle();
+        bench.restart();
+        bench.settle();
+        let state = bench.stream.state();
+        assert_eq!((state.first_sequence, state.messages, bench.stream.consumers().count()), (2, 1, 0));
+    }
+}
+
+#[test]
+fn a_deleted_consumer_stays_so_when_one_in_memory_took_its_name() {
+    let mut bench = Bench::with(r#""retention":"limits""#);
+    delivered(&mut bench);
+    bench.checkpoint();
+    bench.request(Request::DeleteConsumer { consumer: "c".into() });
+    create(&mut bench, IN_MEMORY);
+    bench.checkpoint();
+    bench.restart();
+    bench.settle();
+    assert!(bench.stream.consumer("c").is_none());
 }
