@@ -36,4 +36,5 @@ transcripts! { "redelivery":
     restart_keeps_delays,
     restart_with_backoff,
     ack_all_naks,
+    given_up_and_purged_by_filter,
 }

@@ -12,6 +12,7 @@ use store::stream::{Error as StoreError, Removed};
 use super::ack::nanos;
 use super::advise::Delivery;
 use super::settings::{Settings, keeps_messages};
+use super::start::choose;
 use super::{Consumer, Context, RemoveReason};
 use crate::effect::Effect;
 
@@ -47,10 +48,10 @@ impl Consumer {
             lead.keys.removed(&self.settings, &removed.subject, sequence);
             lead.ready = true;
         }
-        if exhausted && reason == RemoveReason::Deleted {
+        if exhausted && matches!(reason, RemoveReason::Deleted | RemoveReason::SubjectPurged) {
             lead.acked_at = Some(ctx.outside.now());
         }
-        if exhausted && reason == RemoveReason::Purged {
+        if exhausted && matches!(reason, RemoveReason::Purged | RemoveReason::SubjectPurged) {
             // It was given up and held the floor down; now it is not there to be seen.
             lead.finished(&self.state, sequence);
         }
@@ -165,10 +166,17 @@ impl Consumer {
     }
 
     /// Starts over at `start`, which is above zero.
-    pub fn reset(&mut self, ctx: &mut Context<'_>, start: u64) {
-        self.state.reset(start);
+    pub fn reset(&mut self, ctx: &mut Context<'_>, start: u64) -> Result<(), StoreError> {
+        let chosen = match self.config.deliver_policy {
+            DeliverPolicy::LastPerSubject => {
+                let at_creation = ctx.store.sequence_at(self.created)?.saturating_sub(1);
+                choose(ctx.store, &self.settings.filter, start..=at_creation)?
+            }
+            _ => None,
+        };
+        self.state.reset(start, chosen);
         self.dirty = true;
-        let Some(lead) = &mut self.lead else { return };
+        let Some(lead) = &mut self.lead else { return Ok(()) };
         lead.next = start;
         lead.floor = self.state.floor();
         lead.queue.clear();
@@ -179,6 +187,7 @@ impl Consumer {
         (lead.delivered_at, lead.acked_at) = (None, None);
         self.recount();
         self.count_keys(ctx);
+        Ok(())
     }
 
     /// Whether a client may set the consumer back to `sequence` (zero: to the first message that is not done), and where it goes on then.

@@ -86,8 +86,10 @@ impl Budget {
 pub enum RemoveReason {
     /// A limit of the stream: size, number, age, time to live.
     Limits,
-    /// Somebody deleted it, or purged its subject.
+    /// Somebody deleted it.
     Deleted,
+    /// Somebody purged its subject.
+    SubjectPurged,
     /// The whole stream was purged, or a roll-up took its place: single messages are not told of.
     Purged,
     /// Nobody needs it.

@@ -1,5 +1,8 @@
 //! Where a new consumer begins.
 
+use std::collections::VecDeque;
+use std::ops::RangeInclusive;
+
 use api::jetstream::consumer::{ConsumerConfig, DeliverPolicy};
 use store::Timestamp;
 use store::stream::{Error, Filter, StreamStore};
@@ -27,11 +30,23 @@ pub(super) fn state(
             store.sequence_at(Timestamp(time))?.clamp(begin, end)
         }
         DeliverPolicy::LastPerSubject => {
-            let chosen = store.last_per_subject(filter, held.last_sequence, usize::MAX)?.unwrap_or_default();
-            let start = chosen.first().copied().unwrap_or(end);
-            let chosen = Chosen { sequences: chosen.into(), up_to: held.last_sequence };
-            return Ok(State::starting_at(start, (start < end).then_some(chosen)));
+            let chosen = choose(store, filter, begin..=held.last_sequence)?;
+            let first = chosen.as_ref().and_then(|chosen| chosen.sequences.front().copied());
+            return Ok(State::starting_at(first.unwrap_or(end), chosen));
         }
     };
     Ok(State::starting_at(start, None))
+}
+
+/// The last message of each subject among these sequences; `None` if there is none.
+pub(super) fn choose(
+    store: &dyn StreamStore,
+    filter: &Filter,
+    among: RangeInclusive<u64>,
+) -> Result<Option<Chosen>, Error> {
+    let up_to = *among.end();
+    let mut sequences =
+        VecDeque::from(store.last_per_subject(filter, up_to, usize::MAX)?.unwrap_or_default());
+    sequences.retain(|sequence| among.contains(sequence));
+    Ok((!sequences.is_empty()).then_some(Chosen { sequences, up_to }))
 }

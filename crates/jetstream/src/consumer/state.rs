@@ -278,9 +278,9 @@ impl State {
     }
 
     /// Starts over: the next message is the first at or after `start`.
-    pub(super) fn reset(&mut self, start: u64) {
+    pub(super) fn reset(&mut self, start: u64, chosen: Option<Chosen>) {
         let generation = self.generation + 1;
-        *self = Self { generation, ..Self::starting_at(start, None) };
+        *self = Self { generation, ..Self::starting_at(start, chosen) };
     }
 }
 

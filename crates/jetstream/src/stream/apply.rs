@@ -112,7 +112,7 @@ impl Stream {
         let (store, flight) = command;
         let Store { sequence, timestamp, expiry, traits, subject, headers, payload } = *store;
         let kept =
-            self.facts.config.retention != Retention::Interest || self.consumers.is_interested(subject);
+            self.facts.config.retention != Retention::Interest || self.consumers.needs(sequence, subject);
         let republish = kept && self.leading && self.rules.republish.is_some();
         let previous =
             if republish { self.store.subject_state(subject).map_or(0, |state| state.last) } else { 0 };

@@ -406,9 +406,7 @@ impl Stream {
                 self.answer_info(outside, effects, (*id, flight));
             }
             Command::ResetConsumer { id, sequence } => {
-                let (consumers, mut ctx) = self.split(outside, effects);
-                consumers.call(&mut ctx, *id, |consumer, ctx| consumer.reset(ctx, *sequence));
-                self.release_consumer(outside, effects, *id)?;
+                self.apply_reset(outside, effects, (*id, *sequence))?;
                 if let Some(Flight::Consumers(Some(_))) = &flight {
                     let info = self.info_of(outside, effects, *id);
                     let info = info.ok_or_else(|| ErrorCode::CONSUMER_NOT_FOUND.into());
@@ -440,6 +438,23 @@ impl Stream {
             _ => {}
         }
         Ok(())
+    }
+
+    /// A consumer starts over at a sequence, and what only it needed before that goes.
+    fn apply_reset(
+        &mut self,
+        outside: &mut dyn Outside,
+        effects: &mut Effects,
+        (id, start): (u64, u64),
+    ) -> Result<(), ApplyError> {
+        let (consumers, mut ctx) = self.split(outside, effects);
+        let reset = consumers.call(&mut ctx, id, |consumer, ctx| {
+            consumer.reset(ctx, start).map(|()| consumer.filter().clone())
+        });
+        if let Some(filter) = reset.transpose()? {
+            self.sweep(outside, effects, (&filter, Some(id)))?;
+        }
+        Ok(self.release_consumer(outside, effects, id)?)
     }
 
     /// A consumer goes, and with it the messages that only it needed.

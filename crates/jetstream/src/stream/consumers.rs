@@ -300,9 +300,16 @@ impl Consumers {
 
     /// Does any consumer still need this message, as far as applied commands say?
     pub(crate) fn needs(&self, sequence: u64, subject: &[u8]) -> bool {
-        self.wanting(subject)
-            .into_iter()
-            .any(|id| self.get(id).is_some_and(|consumer| consumer.needs(sequence, subject)))
+        let needs = |id: &u64| self.get(*id).is_some_and(|consumer| consumer.needs(sequence, subject));
+        if self.slots.len() < TRIE_MIN {
+            return self.slots.keys().any(needs);
+        }
+        if self.others.iter().any(needs) {
+            return true;
+        }
+        let mut ids = Ids(Vec::new());
+        self.filtered.matching(subject, &mut ids);
+        ids.0.iter().any(needs)
     }
 
     /// A message was stored.

@@ -58,7 +58,7 @@ impl Stream {
             self.store.state().last_sequence
         };
         if up_to > 0 {
-            let reason = if all { RemoveReason::Purged } else { RemoveReason::Deleted };
+            let reason = if all { RemoveReason::Purged } else { RemoveReason::SubjectPurged };
             self.purge_up_to(outside, effects, (&filter, up_to, reason))?;
         }
         Ok(before - self.store.state().messages)

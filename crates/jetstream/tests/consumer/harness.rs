@@ -157,7 +157,7 @@ impl Replica {
             Entry::Update(config) => {
                 self.with(world, |consumer, ctx| consumer.update(ctx, config.clone())).unwrap();
             }
-            Entry::Reset(start) => self.with(world, |consumer, ctx| consumer.reset(ctx, *start)),
+            Entry::Reset(start) => self.with(world, |consumer, ctx| consumer.reset(ctx, *start).unwrap()),
             Entry::Command(command) => {
                 let Applied { acked, .. } =
                     self.with(world, |consumer, ctx| consumer.apply(ctx, command, live)).unwrap();

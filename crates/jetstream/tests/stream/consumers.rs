@@ -191,3 +191,13 @@ fn a_deleted_consumer_stays_so_when_one_in_memory_took_its_name() {
     bench.settle();
     assert!(bench.stream.consumer("c").is_none());
 }
+
+#[test]
+fn a_stream_of_interest_does_not_keep_what_comes_before_the_start_of_its_consumers() {
+    let mut bench = Bench::with(r#""retention":"interest""#);
+    let late = r#"{"durable_name":"c","ack_policy":"explicit","deliver_policy":"by_start_sequence","opt_start_seq":4}"#;
+    create(&mut bench, late);
+    (0..5).for_each(|_| bench.publish("s.a", Bytes::new(), Bytes::new(), None));
+    bench.settle();
+    assert_eq!((bench.stream.state().first_sequence, bench.stream.state().messages), (4, 2));
+}
