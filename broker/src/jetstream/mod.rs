@@ -164,6 +164,11 @@ impl Shared {
 
     /// Puts a stream into the directory. It gets no messages yet.
     fn add_stream(&self, account: &Arc<AccountEntry>, asset: &Asset) -> Arc<StreamEntry> {
+        let began = match asset.config.storage {
+            stream::Storage::File => asset.created,
+            // It counts from the beginning after every start: for those that read it, it is another one then.
+            stream::Storage::Memory => asset.created.max(store::Timestamp(self.server.identity.started_unix)),
+        };
         let entry = Arc::new(StreamEntry {
             name: asset.config.name.as_str().into(),
             group: asset.group,
@@ -173,7 +178,7 @@ impl Shared {
             config: ArcSwap::new(Arc::clone(&asset.config)),
             subscriptions: Mutex::default(),
             sink: self.server.next_id(),
-            identity: jetstream::source::identity(asset.created).into(),
+            identity: jetstream::source::identity(began).into(),
             answers_for_origin: AtomicBool::new(false),
         });
         account.streams.write().insert(entry.name.clone(), Arc::clone(&entry));

@@ -1,8 +1,77 @@
 //! Mirrors and sources of one server: what they take, what they leave at their origin, and changes under way.
 
+use serde_json::json;
+use testkit::Builder;
+use testkit::jetstream::{self, JetStream};
+
+use crate::target;
+
 transcripts! { "sources":
     mirror_of_a_queue,
     source_of_a_queue,
     queues_after_a_restart,
     queue_with_other_sources,
+}
+
+async fn until_it_has(js: &mut JetStream, stream: &str, messages: u64) {
+    js.until(&format!("STREAM.INFO.{stream}"), "all have come", |info| info["state"]["messages"] == messages)
+        .await;
+}
+
+#[tokio::test]
+async fn a_source_gets_everything_of_an_origin_in_memory_after_a_restart() {
+    let mut server = jetstream::server(&target()).await;
+    for round in 1..=2 {
+        let mut js = JetStream::connect(&server).await;
+        js.stream(json!({"name": "M", "subjects": ["m"], "storage": "memory"})).await;
+        js.stream(json!({"name": "F", "sources": [{"name": "M"}]})).await;
+        for _ in 0..3 {
+            js.publish("m", "x").await;
+        }
+        until_it_has(&mut js, "F", 3 * round).await;
+        server.stop().await;
+        server.restart().await;
+    }
+}
+
+/// Account `B` may read the streams of `A`.
+const ACCOUNTS: &str = r#"
+jetstream { store_dir: "%DIR%/js" }
+accounts {
+  A { jetstream: enabled, users: [{user: a, password: a}], exports: [
+    {service: "$JS.API.CONSUMER.>", response_type: stream}, {service: "$JS.FC.>"}, {stream: "to.b.>"}
+  ] }
+  B { jetstream: enabled, users: [{user: b, password: b}], imports: [
+    {service: {account: A, subject: "$JS.API.CONSUMER.>"}, to: "of.a.CONSUMER.>"}
+    {service: {account: A, subject: "$JS.FC.>"}}
+    {stream: {account: A, subject: "to.b.>"}}
+  ] }
+}
+"#;
+
+#[tokio::test]
+async fn mirrors_and_sources_read_another_account_and_go_on_after_a_crash() {
+    let mut server = Builder::new(&target()).config(ACCOUNTS).start().await;
+    let external = json!({"api": "of.a", "deliver": "to.b"});
+    let transforms = json!([{"src": "o.even", "dest": "taken"}]);
+    let source = json!({"name": "O", "external": external, "subject_transforms": transforms});
+    // So much that flow control has to find its way back.
+    let body = "x".repeat(100_000);
+    for round in 1..=2 {
+        let mut a = JetStream::user(&server, "a", "a").await;
+        let mut b = JetStream::user(&server, "b", "b").await;
+        a.stream(json!({"name": "O", "subjects": ["o.*"]})).await;
+        b.stream(json!({"name": "M", "mirror": {"name": "O", "external": external}})).await;
+        b.stream(json!({"name": "S", "sources": [source]})).await;
+        for subject in ["o.odd", "o.even"].repeat(30) {
+            a.publish(subject, &body).await;
+        }
+        for (stream, last, subject) in [("M", 60 * round, "o.even"), ("S", 30 * round, "taken")] {
+            until_it_has(&mut b, stream, last).await;
+            let got = b.ok(&format!("STREAM.MSG.GET.{stream}"), json!({"seq": last})).await;
+            assert_eq!(got["message"]["subject"], subject);
+        }
+        server.kill().await;
+        server.restart().await;
+    }
 }
