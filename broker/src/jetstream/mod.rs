@@ -35,7 +35,7 @@ use std::sync::mpsc::sync_channel;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use ::api::jetstream::stream::{self, StreamConfig};
+use ::api::jetstream::stream::Storage;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use config::options::Options;
@@ -44,7 +44,7 @@ use jetstream::meta::Asset;
 use parking_lot::{Mutex, RwLock};
 use store::crypt::Keyring;
 use store::disk::Disk;
-use store::stream::{Above, Cache, Compression, Error as StoreError, FileOptions, FileStore, Recovered};
+use store::stream::{Above, Cache, Error as StoreError, FileOptions, FileStore, Recovered};
 use tokio::sync::mpsc;
 
 pub use directory::{AccountEntry, Directory, StreamEntry};
@@ -129,15 +129,10 @@ impl Shared {
     fn open_files(
         &self,
         group: u64,
-        config: &StreamConfig,
         confirmed: u64,
         is_replayed: bool,
     ) -> Result<(FileStore, Recovered), StoreError> {
         let options = FileOptions {
-            compression: match config.compression {
-                stream::Compression::None => Compression::None,
-                stream::Compression::S2 => Compression::S2,
-            },
             keyring: self.keyring.clone(),
             confirmed,
             is_replayed,
@@ -165,9 +160,9 @@ impl Shared {
     /// Puts a stream into the directory. It gets no messages yet.
     fn add_stream(&self, account: &Arc<AccountEntry>, asset: &Asset) -> Arc<StreamEntry> {
         let began = match asset.config.storage {
-            stream::Storage::File => asset.created,
+            Storage::File => asset.created,
             // It counts from the beginning after every start: for those that read it, it is another one then.
-            stream::Storage::Memory => asset.created.max(store::Timestamp(self.server.identity.started_unix)),
+            Storage::Memory => asset.created.max(store::Timestamp(self.server.identity.started_unix)),
         };
         let entry = Arc::new(StreamEntry {
             name: asset.config.name.as_str().into(),

@@ -111,8 +111,7 @@ impl Shard {
             return Ok((Box::new(MemoryStore::new()), Recovered::default()));
         }
         let StreamSpec { entry, log, is_replayed, .. } = spec;
-        let (store, recovered) =
-            self.shared.open_files(entry.group, &entry.config.load(), log.checkpoint, *is_replayed)?;
+        let (store, recovered) = self.shared.open_files(entry.group, log.checkpoint, *is_replayed)?;
         Ok((Box::new(store), recovered))
     }
 

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use testkit::jetstream::{CONFIG, JetStream, delivery};
 use testkit::{Builder, Server};
 
+use super::files;
 use crate::target;
 
 /// Messages of a stream.
@@ -327,4 +328,25 @@ async fn a_hole_in_the_catalogue_stops_the_start_and_is_named() {
     js = JetStream::connect(&server).await;
     assert_eq!(names(&mut js).await, json!(["A", "B"]));
     assert_eq!((js.publish("a", "2").await, js.publish("b", "2").await), (2, 2));
+}
+
+#[tokio::test]
+async fn an_update_of_compression_counts_without_a_restart() {
+    if !target().is_myelin() {
+        // The reference compresses only blocks that are full.
+        return;
+    }
+    let mut server = Builder::new(&target()).config(CONFIG).start().await;
+    let mut js = JetStream::connect(&server).await;
+    let body = "x".repeat(500_000);
+    js.stream(json!({"name": "S"})).await;
+    js.publish("S", "before").await;
+    js.ok("STREAM.UPDATE.S", json!({"name": "S", "compression": "s2", "allow_direct": true})).await;
+    js.publish("S", &body).await;
+    server.stop().await;
+    let bytes: u64 = files(&stream_dirs(&server)[0]).iter().map(|file| file.metadata().unwrap().len()).sum();
+    assert!(bytes < 50_000, "{bytes} bytes");
+    server.restart().await;
+    let mut js = JetStream::connect(&server).await;
+    assert!(js.request("$JS.API.DIRECT.GET.S.S", "", "").await.payload == body);
 }

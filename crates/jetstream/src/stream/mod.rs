@@ -67,7 +67,7 @@ use facts::{Identity, StreamFacts};
 use flight::{Flights, Notice};
 use held::Held;
 pub use ingest::Publish;
-use rules::Rules;
+use rules::{Rules, compression};
 use schedule::Schedules;
 use sourced::Sources;
 
@@ -152,7 +152,7 @@ impl Stream {
     pub fn new(
         identity: Identity,
         config: impl Into<Arc<StreamConfig>>,
-        store: Box<dyn StreamStore>,
+        mut store: Box<dyn StreamStore>,
         recovered: stream::Recovered,
     ) -> Result<Self, OpenError> {
         let fresh = recovered.applied == 0 && recovered.items.is_empty();
@@ -160,6 +160,7 @@ impl Stream {
         let saved = checkpoint::config(&recovered.items)?.filter(|saved| *saved != *config);
         let config = saved.map_or(config, Arc::new);
         let rules = Rules::new(&config);
+        store.set_compression(compression(&config));
         let window = config.duplicate_window.duration();
         let mut stream = Self {
             acks: PubAcks::new(&identity),

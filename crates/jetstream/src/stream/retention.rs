@@ -6,7 +6,7 @@ use api::jetstream::stream::{Discard, Retention, StreamConfig};
 use store::stream::{Error as StoreError, Filter};
 
 use super::Stream;
-use super::rules::Rules;
+use super::rules::{Rules, compression};
 use crate::consumer::{Applied, RemoveReason};
 use crate::effect::Effects;
 use crate::outside::Outside;
@@ -99,6 +99,7 @@ impl Stream {
         self.charge(outside, charged);
         self.rules = Rules::new(&self.facts.config);
         self.dedupe.set_window(self.facts.config.duplicate_window.duration());
+        self.store.set_compression(compression(&self.facts.config));
         self.expiries.wake();
         self.dirty = true;
         if before.retention != self.facts.config.retention {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use api::jetstream::stream::{Republish, Storage, StreamConfig};
+use api::jetstream::stream::{Compression, Republish, Storage, StreamConfig};
 use subject::Transform;
 
 /// What a file store counts for a message beside its bytes.
@@ -69,6 +69,14 @@ impl Rules {
 fn republish(republish: &Republish) -> Option<Transform> {
     let source = if republish.source.is_empty() { ">" } else { &republish.source };
     Transform::new(source.as_bytes(), republish.destination.as_bytes()).ok()
+}
+
+/// How the store packs what it writes.
+pub(crate) fn compression(config: &StreamConfig) -> store::stream::Compression {
+    match config.compression {
+        Compression::None => store::stream::Compression::None,
+        Compression::S2 => store::stream::Compression::S2,
+    }
 }
 
 #[cfg(test)]

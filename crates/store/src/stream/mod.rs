@@ -204,6 +204,9 @@ pub trait StreamStore: fmt::Debug + Send {
     /// Subjects, some tens of them, of messages that are about to be stored. Changes nothing, but may make that faster.
     fn expect(&self, subjects: &mut dyn Iterator<Item = &[u8]>);
 
+    /// What is written to disk from now on is packed like this; what is there stays as it is.
+    fn set_compression(&mut self, compression: Compression);
+
     /// Stores a message.
     fn append(&mut self, message: Append<'_>) -> Result<(), Error>;
 

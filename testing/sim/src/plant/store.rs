@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use bytes::Bytes;
 use store::Timestamp;
 use store::stream::{
-    Append, CheckpointDone, CheckpointJob, Damage, Error, Filter, Message, Removed, State, StreamStore,
-    SubjectState,
+    Append, CheckpointDone, CheckpointJob, Compression, Damage, Error, Filter, Message, Removed, State,
+    StreamStore, SubjectState,
 };
 
 use super::Plant;
@@ -52,6 +52,10 @@ impl StreamStore for BrokenStore {
 
     fn expect(&self, subjects: &mut dyn Iterator<Item = &[u8]>) {
         self.inner.expect(subjects);
+    }
+
+    fn set_compression(&mut self, compression: Compression) {
+        self.inner.set_compression(compression);
     }
 
     fn append(&mut self, message: Append<'_>) -> Result<(), Error> {

@@ -146,6 +146,10 @@ impl StreamStore for FileStore {
         self.subjects.expect(subjects);
     }
 
+    fn set_compression(&mut self, compression: Compression) {
+        self.blocks.shared.set_compression(compression);
+    }
+
     fn append(&mut self, message: Append<'_>) -> Result<(), Error> {
         self.check()?;
         let Append { sequence, timestamp, subject, expiry, .. } = message;

@@ -384,8 +384,7 @@ impl Builder {
             FoundIn::Scan => block.place = Place::Memory(Arc::new(index)),
             FoundIn::ScanOfGrowing => {
                 block.place = Place::Growing;
-                let packer = self.blocks.shared.packer(facts.number);
-                self.blocks.growing = Some(Growing::new(index, packer));
+                self.blocks.growing = Some(Growing::new(index));
             }
         }
         self.blocks.list.push_back(block);

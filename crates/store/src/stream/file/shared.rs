@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use super::cache::{Cache, Key, Part};
 use super::chunk::Packer;
 use super::key;
-use super::options::{BLOCK_BYTES_MAX, BLOCK_BYTES_MIN, FileOptions};
+use super::options::{BLOCK_BYTES_MAX, BLOCK_BYTES_MIN, Compression, FileOptions};
 use crate::crypt::{Envelope, FileKey, SEAL_BYTES};
 use crate::disk::{self, Disk, File, Open};
 use crate::record::Identity;
@@ -38,6 +38,8 @@ pub(super) struct Shared {
     pub envelope: Option<Envelope>,
     /// Number of the store in the cache.
     pub store: u64,
+    /// That of the options, until it is changed.
+    compression: Mutex<Compression>,
     place: Mutex<Place>,
 }
 
@@ -71,7 +73,22 @@ impl Shared {
         options.block_bytes = options.block_bytes.clamp(BLOCK_BYTES_MIN, BLOCK_BYTES_MAX);
         let (identity, store) = (Identity::new(&[options.identity]), options.cache.register());
         let place = Mutex::new(Place { is_made: true, has_key: true, ..Place::default() });
-        Self { disk, dir: dir.to_owned(), options, identity, key: None, envelope: None, store, place }
+        let compression = Mutex::new(options.compression);
+        Self {
+            disk,
+            dir: dir.to_owned(),
+            options,
+            identity,
+            key: None,
+            envelope: None,
+            store,
+            compression,
+            place,
+        }
+    }
+
+    pub(super) fn set_compression(&self, compression: Compression) {
+        *self.compression.lock().unwrap_or_else(PoisonError::into_inner) = compression;
     }
 
     /// The store is new, and so will be its directory.
@@ -139,7 +156,8 @@ impl Shared {
     }
 
     pub(super) fn packer(&self, block: u64) -> Packer {
-        Packer::new(self.options.identity, block, self.options.compression, self.key.clone())
+        let compression = *self.compression.lock().unwrap_or_else(PoisonError::into_inner);
+        Packer::new(self.options.identity, block, compression, self.key.clone())
     }
 
     pub(super) fn path(&self, name: &str) -> PathBuf {

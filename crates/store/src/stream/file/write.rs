@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::block::{Block, Place};
 use super::blocks::Blocks;
 use super::cache::{Cached, Part};
-use super::chunk::{HEADER, Packer, RAW_MAX};
+use super::chunk::{HEADER, RAW_MAX};
 use super::index::{Entry, Index};
 use super::record;
 use crate::Timestamp;
@@ -21,7 +21,6 @@ pub(super) const CHUNK_BYTES: usize = 128 << 10;
 #[derive(Debug)]
 pub(super) struct Growing {
     pub index: Index,
-    packer: Packer,
     /// Opened at the first write.
     pub file: Option<Arc<dyn File>>,
     /// Room for the header of a chunk and records that are not written yet; empty if there are none.
@@ -33,8 +32,8 @@ pub(super) struct Growing {
 }
 
 impl Growing {
-    pub(super) fn new(index: Index, packer: Packer) -> Self {
-        Self { index, packer, file: None, buffer: Vec::new(), first: 0, guess: 0 }
+    pub(super) fn new(index: Index) -> Self {
+        Self { index, file: None, buffer: Vec::new(), first: 0, guess: 0 }
     }
 
     /// Records that are not written yet.
@@ -80,7 +79,7 @@ impl Blocks {
     fn begin(&mut self, sequence: u64, next_number: &mut u64) {
         let number = *next_number;
         *next_number += 1;
-        self.growing = Some(Growing::new(Index::growing(sequence), self.shared.packer(number)));
+        self.growing = Some(Growing::new(Index::growing(sequence)));
         self.list.push_back(Block::new(number, sequence));
     }
 
@@ -103,7 +102,7 @@ impl Blocks {
         };
         let records = growing.index.slots() - growing.first;
         let (first, at) = (growing.index.sequence(growing.first), block.facts.len);
-        let packed = growing.packer.pack(at, &mut growing.buffer, records, first);
+        let packed = self.shared.packer(number).pack(at, &mut growing.buffer, records, first);
         let packed = packed.map_err(|error| Error::Failed { reason: error.to_string() })?;
         let chunk = packed.as_deref().unwrap_or(&growing.buffer);
         file.write_at(chunk, u64::from(at))?;

@@ -20,8 +20,8 @@ use self::by_subject::BySubject;
 use self::page::{Lifetime, Slot};
 use self::pages::Pages;
 use super::{
-    Append, CheckpointDone, CheckpointJob, Damage, Error, Expiry, Filter, Message, Removed, State,
-    StreamStore, SubjectState,
+    Append, CheckpointDone, CheckpointJob, Compression, Damage, Error, Expiry, Filter, Message, Removed,
+    State, StreamStore, SubjectState,
 };
 use crate::Timestamp;
 
@@ -112,6 +112,8 @@ impl StreamStore for MemoryStore {
     fn expect(&self, subjects: &mut dyn Iterator<Item = &[u8]>) {
         self.subjects.index().expect(subjects);
     }
+
+    fn set_compression(&mut self, _: Compression) {}
 
     fn append(&mut self, message: Append<'_>) -> Result<(), Error> {
         self.check()?;
