@@ -8,7 +8,7 @@ use std::time::Duration;
 use api::duration::Nanos;
 use api::jetstream::API_LEVEL;
 use api::jetstream::account::ApiStats;
-use api::jetstream::stream::Storage;
+use api::jetstream::stream::{PersistMode, Storage};
 use api::monitor::{
     JetStreamAccount, JetStreamConfig, JetStreamLimits, JetStreamStats, JetStreamVarz, Jsz, JszOptions,
 };
@@ -129,6 +129,11 @@ pub fn consumers(entry: &AccountEntry) -> i64 {
     counts.sum()
 }
 
+fn async_streams(entry: &AccountEntry) -> u64 {
+    let streams = entry.streams.read();
+    streams.values().filter(|stream| stream.config.load().persist_mode == PersistMode::Async).count() as u64
+}
+
 /// Use of the server.
 fn stats(shared: &Shared) -> JetStreamStats {
     let entries = shared.directory.accounts();
@@ -166,6 +171,7 @@ fn config(shared: &Shared, options: &Options) -> JetStreamConfig {
         store_dir: shared.dir().display().to_string(),
         sync_interval,
         sync_always,
+        async_streams: shared.directory.accounts().iter().map(|entry| async_streams(entry)).sum(),
         domain: shared.domain.clone().unwrap_or_default(),
         compress_ok: false,
         unique_tag: options.jetstream.unique_tag.clone().unwrap_or_default(),

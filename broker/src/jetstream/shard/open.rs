@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use api::error::jetstream::ErrorCode;
 use api::jetstream::request::StreamInfoDetails;
-use api::jetstream::stream::Storage;
+use api::jetstream::stream::{PersistMode, Storage};
 use jetstream::stream::facts::Identity;
 use jetstream::{Request, Stream, Token};
 use multiraft::GroupId;
@@ -38,6 +38,13 @@ impl Shard {
     pub(super) fn open(&mut self, mut spec: StreamSpec) {
         let config = spec.entry.config.load_full();
         let durable = config.storage == Storage::File;
+        if config.persist_mode == PersistMode::Async {
+            tracing::warn!(
+                "JetStream stream '{} > {}' has persist_mode async: a crash may lose what it has acknowledged",
+                spec.entry.account.account.name(),
+                spec.entry.name
+            );
+        }
         if let Some(stream) = spec.draft.take().and_then(|draft| draft.adopt()) {
             return self.host(stream, durable, spec);
         }

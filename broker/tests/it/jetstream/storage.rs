@@ -350,3 +350,17 @@ async fn an_update_of_compression_counts_without_a_restart() {
     let mut js = JetStream::connect(&server).await;
     assert!(js.request("$JS.API.DIRECT.GET.S.S", "", "").await.payload == body);
 }
+
+#[tokio::test]
+async fn a_stream_that_acknowledges_before_it_writes_is_warned_of_and_counted() {
+    if !target().is_myelin() {
+        return;
+    }
+    let server = Builder::new(&target()).config(CONFIG).monitoring().start().await;
+    let mut js = JetStream::connect(&server).await;
+    js.stream(json!({"name": "SAFE"})).await;
+    js.stream(json!({"name": "FAST", "persist_mode": "async"})).await;
+    assert_eq!(server.get_json("/varz").await["jetstream"]["config"]["async_streams"], 1);
+    let log = server.log();
+    assert!(log.contains("'$G > FAST' has persist_mode async") && !log.contains("SAFE"), "{log}");
+}

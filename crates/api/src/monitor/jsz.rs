@@ -117,6 +117,9 @@ pub struct JetStreamConfig {
     /// Disks write before each acknowledgement.
     #[serde(skip_serializing_if = "is_zero")]
     pub sync_always: bool,
+    /// Streams that acknowledge before they write all the same (`persist_mode: async`). The reference does not tell.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub async_streams: u64,
     /// Domain of the server.
     #[serde(skip_serializing_if = "is_zero")]
     pub domain: String,
