@@ -2,13 +2,16 @@
 //!
 //! Nothing is written unless somebody listens, here or on a peer: busy consumers have much to tell and mostly nobody asks.
 
+use std::ops::RangeInclusive;
+
 use api::Time;
 use api::jetstream::advisory::{self, Action, Kind};
 use jetstream::effect::Advisory;
 use serde::Serialize;
+use store::stream::Damage;
 
-use super::Shared;
 use super::shard::{Outbound, Outgoing};
+use super::{Report, Shared, Trouble};
 use crate::net::sink::Account;
 
 /// Tells what a machine has to tell.
@@ -80,6 +83,63 @@ pub fn stream_action(
     let domain = shared.domain.clone().unwrap_or_default();
     let body = advisory::StreamAction { stream: stream.to_owned(), action, domain };
     Teller { shared, outgoing, account }.tell(&format!("ADVISORY.STREAM.{verb}.{stream}"), body);
+}
+
+/// Tells the troubles that were not told yet.
+pub fn troubles(shared: &Shared, outgoing: &mut Outgoing) {
+    for report in shared.health.take_untold() {
+        trouble(shared, outgoing, report);
+    }
+}
+
+/// Tells the account of the stream, whose data it is, and the system account, whose disk it is.
+pub fn trouble(shared: &Shared, outgoing: &mut Outgoing, report: Report) {
+    let (verb, damage, is_full) = match report.trouble {
+        Trouble::Damaged(damage) => ("DAMAGED", damage, false),
+        Trouble::Lost(failure) | Trouble::Failed(failure) => {
+            ("FAILED", Damage::somewhere(failure.reason.to_string()), failure.is_full)
+        }
+    };
+    let subject = match &*report.stream {
+        "" => format!("ADVISORY.SERVER.LOG_{verb}"),
+        stream => format!("ADVISORY.STREAM.{verb}.{stream}"),
+    };
+    let (first_seq, last_seq) = damage.sequences.map_or((0, 0), RangeInclusive::into_inner);
+    let body = advisory::StorageFault {
+        server: shared.server.identity.name.clone(),
+        account: report.account.into(),
+        stream: report.stream.into(),
+        file: damage.file,
+        first_seq,
+        last_seq,
+        reason: damage.reason,
+        domain: shared.domain.clone().unwrap_or_default(),
+    };
+    let accounts = &shared.server.accounts;
+    for account in accounts.get(&body.account).iter().chain(&accounts.system()) {
+        tell(shared, outgoing, account, (&subject, body.clone()));
+    }
+    if is_full && shared.health.note_full() {
+        out_of_storage(shared, outgoing, body.stream);
+    }
+}
+
+fn out_of_storage(shared: &Shared, outgoing: &mut Outgoing, stream: String) {
+    let server = &shared.server;
+    let Some(system) = server.accounts.system() else { return };
+    let body = advisory::ServerOutOfSpace {
+        server: server.identity.name.clone(),
+        server_id: server.identity.id.clone(),
+        stream,
+        cluster: server
+            .options()
+            .cluster
+            .as_ref()
+            .map(|_| server.routes().cluster_name())
+            .unwrap_or_default(),
+        domain: shared.domain.clone().unwrap_or_default(),
+    };
+    tell(shared, outgoing, &system, ("ADVISORY.SERVER.OUT_OF_STORAGE", body));
 }
 
 /// Tells of an answered request.

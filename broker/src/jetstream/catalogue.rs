@@ -293,8 +293,11 @@ impl Shard {
                     respond.call(&mut self.outgoing, Ok(Response::Done));
                     return;
                 };
-                let done =
-                    Call::new(move |outgoing: &mut Outgoing| respond.call(outgoing, Ok(Response::Done)));
+                let health = Arc::clone(&self.shared.health);
+                let done = Call::new(move |outgoing: &mut Outgoing| {
+                    health.forget(account.account.name(), &asset.config.name);
+                    respond.call(outgoing, Ok(Response::Done));
+                });
                 stream.inbox.push(Input::Destroy { group: stream.group, done });
             }
             Change::Nothing => respond.call(&mut self.outgoing, Err(ErrorCode::STREAM_NOT_FOUND.into())),

@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::atomic::{AtomicU8, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering::Relaxed};
 
 use parking_lot::Mutex;
+use store::disk::Failure;
+use store::stream::Damage;
 
 /// Reports of each kind kept for one stream. More say nothing new.
 const REPORTS_MAX: usize = 8;
@@ -24,6 +26,8 @@ type Troubles = BTreeMap<(Box<str>, Box<str>), Vec<Trouble>>;
 #[derive(Debug, Default)]
 pub struct Health {
     troubles: Mutex<Troubles>,
+    untold: Mutex<Vec<Report>>,
+    was_full: AtomicBool,
     phase: AtomicU8,
     to_recover: AtomicU64,
     recovered: AtomicU64,
@@ -59,41 +63,77 @@ impl fmt::Display for Progress {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Trouble {
     /// The stream is on disk and could not be opened.
-    Lost(String),
-    /// The stream takes no more changes.
-    Failed(String),
+    Lost(Failure),
+    /// It takes no more changes.
+    Failed(Failure),
     /// Part of it is lost.
-    Damaged(String),
+    Damaged(Damage),
+}
+
+/// A trouble and whose it is.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Report {
+    /// Account of the stream.
+    pub account: Box<str>,
+    /// The stream; empty, like the account, for the log.
+    pub stream: Box<str>,
+    /// What is wrong.
+    pub trouble: Trouble,
+}
+
+impl Report {
+    /// Of a stream.
+    pub fn new(account: &str, stream: &str, trouble: Trouble) -> Self {
+        Self { account: account.into(), stream: stream.into(), trouble }
+    }
+
+    /// Of the log that all streams share.
+    pub fn of_log(trouble: Trouble) -> Self {
+        Self::new("", "", trouble)
+    }
+}
+
+impl fmt::Display for Report {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &*self.stream {
+            "" => f.write_str("JetStream log")?,
+            stream => write!(f, "JetStream stream '{} > {stream}'", self.account)?,
+        }
+        match &self.trouble {
+            Trouble::Lost(failure) => write!(f, " does not open: {}", failure.reason),
+            Trouble::Failed(failure) => write!(f, " failed: {}", failure.reason),
+            Trouble::Damaged(damage) => write!(f, " is damaged: {damage}"),
+        }
+    }
 }
 
 impl Health {
-    /// A stream could not be opened.
-    pub fn lost(&self, account: &str, stream: &str, reason: &str) {
-        self.add(account, stream, Trouble::Lost(reason.to_owned()));
-    }
-
-    /// A stream takes no more changes.
-    pub fn failed(&self, account: &str, stream: &str, reason: &str) {
-        self.add(account, stream, Trouble::Failed(reason.to_owned()));
-    }
-
-    /// Part of a stream is lost.
-    pub fn damaged(&self, account: &str, stream: &str, reason: &str) {
-        self.add(account, stream, Trouble::Damaged(reason.to_owned()));
-    }
-
-    fn add(&self, account: &str, stream: &str, trouble: Trouble) {
+    /// Writes a report to the log and keeps it, for `/healthz` and for an advisory, unless it is known or there are too many.
+    pub fn report(&self, report: Report) {
+        tracing::error!("{report}");
         let mut troubles = self.troubles.lock();
-        let key = (account.into(), stream.into());
+        let key = (report.account.clone(), report.stream.clone());
         if troubles.len() >= STREAMS_MAX && !troubles.contains_key(&key) {
             return;
         }
         let reports = troubles.entry(key).or_default();
-        let kind = std::mem::discriminant(&trouble);
-        let known = reports.iter().filter(|report| std::mem::discriminant(*report) == kind).count();
-        if known < REPORTS_MAX && !reports.contains(&trouble) {
-            reports.push(trouble);
+        let kind = std::mem::discriminant(&report.trouble);
+        let known = reports.iter().filter(|known| std::mem::discriminant(*known) == kind).count();
+        if known < REPORTS_MAX && !reports.contains(&report.trouble) {
+            reports.push(report.trouble.clone());
+            self.untold.lock().push(report);
         }
+    }
+
+    /// Reports that have had no advisory. None before the start is over: streams that keep advisories are not there yet.
+    pub fn take_untold(&self) -> Vec<Report> {
+        let mut untold = self.untold.lock();
+        if self.progress() == Progress::Done { std::mem::take(&mut untold) } else { Vec::new() }
+    }
+
+    /// The disk was found full. True the first time.
+    pub fn note_full(&self) -> bool {
+        !self.was_full.swap(true, Relaxed)
     }
 
     /// A stream is gone, and its troubles with it.
@@ -102,10 +142,10 @@ impl Health {
     }
 
     /// All troubles, by account and stream.
-    pub fn troubles(&self) -> Vec<(Box<str>, Box<str>, Trouble)> {
+    pub fn troubles(&self) -> Vec<Report> {
         let troubles = self.troubles.lock();
         let each = troubles.iter().flat_map(|((account, stream), reports)| {
-            reports.iter().map(|report| (account.clone(), stream.clone(), report.clone()))
+            reports.iter().map(|trouble| Report::new(account, stream, trouble.clone()))
         });
         each.collect()
     }
@@ -171,12 +211,17 @@ mod tests {
     fn reports_are_kept_once_and_bounded() {
         let health = Health::default();
         for n in 0..2 * REPORTS_MAX {
-            health.damaged("A", "S", &format!("block {n}"));
-            health.damaged("A", "S", &format!("block {n}"));
+            let report = Report::new("A", "S", Trouble::Damaged(Damage::somewhere(format!("block {n}"))));
+            health.report(report.clone());
+            health.report(report);
         }
         assert_eq!(health.troubles().len(), REPORTS_MAX);
-        health.failed("A", "S", "no space");
-        health.lost("B", "T", "no key");
+        assert_eq!(health.take_untold(), []);
+        health.started();
+        assert_eq!((health.take_untold(), health.take_untold()), (health.troubles(), Vec::new()));
+        let failure = Failure::of(&fmt::Error);
+        health.report(Report::new("A", "S", Trouble::Failed(failure.clone())));
+        health.report(Report::new("B", "T", Trouble::Lost(failure)));
         assert_eq!(health.counts(), (2, 1));
         health.forget("A", "S");
         assert_eq!(health.counts(), (1, 0));

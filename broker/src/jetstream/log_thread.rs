@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
+use store::disk::Failure;
 use store::wal::{self, GroupId, Wal};
 
 use super::inbox::Inbox;
@@ -434,9 +435,9 @@ impl Writer {
         tracing::error!(
             "JetStream log failed, nothing more is acknowledged until the server is started again: {error}"
         );
-        let reason: Arc<str> = error.to_string().into();
+        let failure = Failure::of(error);
         for inbox in &self.inboxes {
-            inbox.push(Input::LogFailed(Arc::clone(&reason)));
+            inbox.push(Input::LogFailed(failure.clone()));
         }
     }
 }

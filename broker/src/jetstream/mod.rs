@@ -48,7 +48,7 @@ use store::stream::{Above, Cache, Error as StoreError, FileOptions, FileStore, R
 use tokio::sync::mpsc;
 
 pub use directory::{AccountEntry, Directory, StreamEntry};
-pub use health::{Health, Progress, Trouble};
+pub use health::{Health, Progress, Report, Trouble};
 pub use log_thread::{Log, SYNC_BUCKETS};
 pub use recover::StartError;
 pub use shard::Shard;

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use store::crypt::{self, Keyring, MasterKey};
 use store::disk::Disk;
 use store::disk::os::OsDisk;
-use store::stream::Cache;
+use store::stream::{Cache, Damage};
 use store::wal::Wal;
 use tokio::sync::{mpsc, oneshot};
 
@@ -22,15 +22,15 @@ use super::api::ApiRequest;
 use super::catalogue::Keeper;
 use super::directory::Directory;
 use super::entropy::SystemEntropy;
-use super::health::{Health, Progress};
+use super::health::{Health, Progress, Report, Trouble};
 use super::inbox::{Bounds, Inbox};
 use super::limits::{self, Capacity};
 use super::log_thread::{self, Batch, Log, Record, SyncPolicy};
 use super::memory::WorkingMemory;
 use super::recover::{self, GroupLog, StartError};
-use super::shard::{Call, Input, Shard, StreamSpec};
+use super::shard::{Call, Input, Outgoing, Shard, StreamSpec};
 use super::workers::Workers;
-use super::{JetStream, SHARDS_MAX, Shared, accounts, api, calls, draft};
+use super::{JetStream, SHARDS_MAX, Shared, accounts, advise, api, calls, draft};
 use crate::server::Server;
 
 /// Directory inside of `store_dir`.
@@ -60,8 +60,7 @@ pub async fn start(server: &Arc<Server>) -> Result<Option<JetStream>, StartError
     let shared = Arc::new(share(server, &options, parts)?);
     announce(&shared, &options);
     for damage in &damage {
-        tracing::error!("JetStream log is damaged: {damage}");
-        shared.health.damaged("", "", damage);
+        report_damage(&shared, damage.clone());
     }
     let sync = sync_policy(&options);
     let mut threads = vec![log_thread::start(Arc::clone(&shared.log), wal, shared.inboxes.clone(), sync)?];
@@ -83,9 +82,7 @@ pub async fn start(server: &Arc<Server>) -> Result<Option<JetStream>, StartError
     let (assets, lost) = recovered.unwrap_or_default();
     open_streams(&shared, assets, &mut groups, damage.is_empty());
     for group in lost {
-        let lost = recover::catalogue_lacks(&shared.stream_dir(group));
-        tracing::error!("JetStream log is damaged: {lost}");
-        shared.health.damaged("", "", &lost);
+        report_damage(&shared, recover::catalogue_lacks(&shared.stream_dir(group)));
         groups.remove(&group);
     }
     if is_known {
@@ -95,8 +92,15 @@ pub async fn start(server: &Arc<Server>) -> Result<Option<JetStream>, StartError
     tokio::spawn(api::serve(Arc::clone(&shared), queue));
     accounts::serve(&shared, &options);
     shared.health.started();
+    let mut outgoing = Outgoing::new(Arc::clone(server), server.seed());
+    advise::troubles(&shared, &mut outgoing);
+    outgoing.flush();
     tracing::info!("  JetStream recovered {} streams in {:?}", shared.health.streams(), began.elapsed());
     Ok(Some(JetStream { shared, threads: Mutex::new(threads) }))
+}
+
+fn report_damage(shared: &Shared, reason: String) {
+    shared.health.report(Report::of_log(Trouble::Damaged(Damage::somewhere(reason))));
 }
 
 /// What there was on disk.

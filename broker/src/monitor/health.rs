@@ -4,12 +4,10 @@
 //! details sees it.
 
 use api::monitor::{HealthError, HealthErrorKind, HealthStatus, HealthzOptions, JetStreamFault};
+use store::disk::Failure;
 
-use crate::jetstream::{Progress, Shared, Trouble};
+use crate::jetstream::{Progress, Report, Shared, Trouble};
 use crate::server::{Life, Server};
-
-/// What is wrong with a stream: account, stream, trouble.
-type Report = (Box<str>, Box<str>, Trouble);
 
 /// The answer to a health check.
 pub fn healthz(server: &Server, options: &HealthzOptions) -> HealthStatus {
@@ -57,7 +55,7 @@ fn streams(shared: &Shared, options: &HealthzOptions) -> HealthStatus {
     let (damage, ill): (Vec<_>, Vec<_>) = troubles
         .iter()
         .filter(|report| concerns(report, options))
-        .partition(|(_, _, trouble)| matches!(trouble, Trouble::Damaged(_)));
+        .partition(|report| matches!(report.trouble, Trouble::Damaged(_)));
     faults.extend(ill.into_iter().filter_map(fault));
     let mut status = HealthStatus::of_jetstream(&faults, options.details);
     if options.details {
@@ -86,32 +84,30 @@ fn missing<'a>(shared: &Shared, options: &'a HealthzOptions) -> Option<JetStream
 }
 
 /// Is the report about what was asked for? Damage of the log, which has no stream, is about everything.
-fn concerns((account, stream, _): &Report, options: &HealthzOptions) -> bool {
+fn concerns(Report { account, stream, .. }: &Report, options: &HealthzOptions) -> bool {
     let fits = |wanted: &str, actual: &str| wanted.is_empty() || actual.is_empty() || wanted == actual;
     fits(&options.account, account) && fits(&options.stream, stream)
 }
 
-fn fault((account, stream, trouble): &Report) -> Option<JetStreamFault<'_>> {
+fn fault(Report { account, stream, trouble }: &Report) -> Option<JetStreamFault<'_>> {
     match trouble {
         Trouble::Lost(_) => Some(JetStreamFault::StreamLost { account, stream }),
-        Trouble::Failed(reason) => Some(JetStreamFault::StreamUnwritable { account, stream, reason }),
+        Trouble::Failed(Failure { reason, .. }) => {
+            Some(JetStreamFault::StreamUnwritable { account, stream, reason })
+        }
         Trouble::Damaged(_) => None,
     }
 }
 
-fn damaged((account, stream, trouble): &Report) -> HealthError {
-    let (Trouble::Damaged(reason) | Trouble::Lost(reason) | Trouble::Failed(reason)) = trouble;
-    let (kind, error) = if stream.is_empty() {
-        (HealthErrorKind::JetStream, format!("JetStream log is damaged: {reason}"))
-    } else {
-        (HealthErrorKind::Stream, format!("JetStream stream '{account} > {stream}' is damaged: {reason}"))
-    };
+fn damaged(report: &Report) -> HealthError {
+    let Report { account, stream, .. } = report;
+    let kind = if stream.is_empty() { HealthErrorKind::JetStream } else { HealthErrorKind::Stream };
     HealthError {
         kind,
         account: account.to_string(),
         stream: stream.to_string(),
         consumer: String::new(),
-        error,
+        error: report.to_string(),
     }
 }
 
@@ -156,7 +152,7 @@ mod tests {
     #[test]
     fn troubles_are_told_of_the_stream_that_was_asked_for() {
         let report = |account: &str, stream: &str| -> Report {
-            (account.into(), stream.into(), Trouble::Damaged("x".to_owned()))
+            Report::new(account, stream, Trouble::Damaged(store::stream::Damage::somewhere("x".to_owned())))
         };
         let options = HealthzOptions { account: "A".to_owned(), ..HealthzOptions::default() };
         assert!(concerns(&report("A", "S"), &options) && !concerns(&report("B", "S"), &options));

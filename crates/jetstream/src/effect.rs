@@ -10,6 +10,7 @@ use api::ApiError;
 use api::jetstream::advisory;
 use api::jetstream::consumer::ConsumerConfig;
 use bytes::{Bytes, BytesMut};
+use store::stream::Damage;
 
 use crate::request::{Response, Token};
 
@@ -48,8 +49,8 @@ pub enum Effect {
     AnswerForOrigin(bool),
     /// A checkpoint is wanted soon, because something must be destroyed on disk.
     CheckpointSoon,
-    /// The disk failed or data is damaged; the text names stream, block and range. For log, health and advisory.
-    Damaged(String),
+    /// Something of the stream could not be read. For log, health and advisory.
+    Damaged(Damage),
 }
 
 /// What an advisory or metric tells. The shell adds id, time and domain, and finds its subject by kind, stream and consumer.

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
 use api::jetstream::API_LEVEL;
-use api::jetstream::advisory::{Advisory, ApiAudit, ApiLimitReached};
+use api::jetstream::advisory::{ApiAudit, ApiLimitReached};
 use api::jetstream::decode::{self, Mode};
 use api::jetstream::request::StreamRequest;
 use api::jetstream::response::{Body, Response as Document};
@@ -165,10 +165,5 @@ pub(super) fn limit_reached(shared: &Shared, outgoing: &mut Outgoing, dropped: i
         domain: shared.domain.clone().unwrap_or_default(),
         dropped,
     };
-    let timestamp = api::Time::from_unix_nanos(i128::from(crate::clock::unix_nanos()));
-    let advisory = Advisory::new(crate::system::event_id(&shared.server), timestamp, body);
-    let Ok(payload) = api::json::to_vec(&advisory) else { unreachable!("plain data has a JSON form") };
-    let subject = b"$JS.EVENT.ADVISORY.API.LIMIT_REACHED";
-    let message = Outbound { to: subject, subject, reply: None, headers: b"", payload: &payload };
-    outgoing.send(&system, &message);
+    advise::tell(shared, outgoing, &system, ("ADVISORY.API.LIMIT_REACHED", body));
 }

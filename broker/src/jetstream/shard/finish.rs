@@ -41,7 +41,7 @@ impl Shard {
             for input in inputs.drain(..) {
                 match input {
                     Input::CheckpointDone { group, result } => self.checkpoint_done(group, result),
-                    Input::LogFailed(reason) => self.fail_all(&reason),
+                    Input::LogFailed(failure) => self.fail_all(&failure),
                     // Too late: nothing more is taken in.
                     _ => {}
                 }

@@ -12,6 +12,7 @@ use jetstream::source::Sourced;
 use jetstream::stream::{Incoming, Publish};
 use jetstream::{Request, Token};
 use multiraft::{GroupId, Position};
+use store::disk::Failure;
 
 use super::hosted::Checkpoint;
 use super::{Input, Outbound, Respond, Shard, direct};
@@ -48,7 +49,7 @@ impl Shard {
                 self.unsynced_bytes = self.unsynced_bytes.saturating_sub(bytes);
                 self.confirm(persisted);
             }
-            Input::LogFailed(reason) => self.fail_all(&reason),
+            Input::LogFailed(failure) => self.fail_all(&failure),
             Input::CheckpointDone { group, result } => self.checkpoint_done(group, result),
             Input::Checkpoint { group } => self.give_back_log(group),
             Input::Serve { group } => self.serve(group),
@@ -238,7 +239,7 @@ impl Shard {
                 self.jobs += 1;
                 self.shared.workers.checkpoint(group, Arc::clone(&self.inbox), job);
             }
-            Err(error) => self.fail(group, &error.to_string()),
+            Err(error) => self.fail(group, &Failure::of(&error)),
         }
     }
 
@@ -260,49 +261,7 @@ impl Shard {
                     self.begin_checkpoint(group);
                 }
             }
-            Err(error) => self.fail(group, &error.to_string()),
-        }
-    }
-
-    /// A stream whose disk failed takes no more changes; the others go on.
-    pub(super) fn fail(&mut self, group: u64, reason: &str) {
-        let Some(hosted) = self.hosted.get_mut(&group) else { return };
-        if hosted.failed.is_some() {
-            return;
-        }
-        let entry = &hosted.entry;
-        tracing::error!(
-            "JetStream stream '{} > {}' failed: {reason}",
-            entry.account.account.name(),
-            entry.name
-        );
-        hosted.failed = Some(reason.into());
-        self.shared.health.failed(entry.account.account.name(), &entry.name, reason);
-        let error = ErrorCode::STREAM_OFFLINE_REASON.because(reason);
-        self.refuse_early(group, &error);
-        let Some(hosted) = self.hosted.get_mut(&group) else { return };
-        hosted.with(&mut self.outgoing, self.now, |stream, _, effects| {
-            stream.stop_changes(effects, reason);
-        });
-        self.touch(group);
-    }
-
-    /// The stream does not lead: whoever has asked it, or waits for it to be made, hears why.
-    pub(super) fn refuse_early(&mut self, group: u64, error: &ApiError) {
-        let Some(hosted) = self.hosted.get_mut(&group) else { return };
-        for respond in hosted.take_early() {
-            respond.call(&mut self.outgoing, Err(error.clone()));
-        }
-    }
-
-    pub(super) fn fail_all(&mut self, reason: &Arc<str>) {
-        self.log_failed = Some(Arc::clone(reason));
-        // What is on its way never arrives: streams in memory, and requests, are not held back for it.
-        self.unsynced_bytes = 0;
-        let groups: Vec<u64> =
-            self.hosted.values().filter(|hosted| hosted.durable).map(|h| h.entry.group).collect();
-        for group in groups {
-            self.fail(group, reason);
+            Err(error) => self.fail(group, &Failure::of(&error)),
         }
     }
 }

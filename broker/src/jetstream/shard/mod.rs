@@ -12,6 +12,7 @@ pub mod open;
 pub mod outgoing;
 mod rest;
 mod settle;
+mod trouble;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -23,6 +24,7 @@ use hashbrown::HashMap;
 use jetstream::Request;
 use multiraft::{GroupId, Node, NodeConfig, PeerId, Ticket};
 use store::Timestamp;
+use store::disk::Failure;
 use store::stream::{CheckpointDone, Error as StoreError};
 
 pub use call::{Call, Respond};
@@ -140,7 +142,7 @@ pub enum Input {
         bytes: u64,
     },
     /// The log has failed; nothing that waits for it will be acknowledged.
-    LogFailed(Arc<str>),
+    LogFailed(Failure),
     /// A checkpoint's job is over.
     CheckpointDone {
         /// Group of the stream.

@@ -9,9 +9,11 @@ use jetstream::stream::facts::Identity;
 use jetstream::{Request, Stream, Token};
 use multiraft::GroupId;
 use store::Timestamp;
-use store::stream::{MemoryStore, Recovered, StreamStore};
+use store::disk::Failure;
+use store::stream::{Damage, MemoryStore, Recovered, StreamStore};
 
 use super::{Hosted, Respond, Shard};
+use crate::jetstream::Trouble;
 use crate::jetstream::directory::{ConsumerEntry, StreamEntry};
 use crate::jetstream::draft::Draft;
 use crate::jetstream::log_thread::Record;
@@ -50,16 +52,10 @@ impl Shard {
         }
         let (store, recovered) = match self.open_store(&spec, durable) {
             Ok(opened) => opened,
-            Err(error) => return self.open_failed(&spec.entry, spec.respond, &error.to_string()),
+            Err(error) => return self.open_failed(&spec.entry, spec.respond, &error),
         };
         for damage in &recovered.damage {
-            let text = damage.to_string();
-            tracing::error!(
-                "JetStream stream '{} > {}' is damaged: {text}",
-                spec.entry.account.account.name(),
-                spec.entry.name
-            );
-            self.shared.health.damaged(spec.entry.account.account.name(), &spec.entry.name, &text);
+            self.report(&spec.entry, Trouble::Damaged(damage.clone()));
         }
         let identity = Identity {
             account: spec.entry.account.account.name().into(),
@@ -70,7 +66,7 @@ impl Shard {
         };
         let stream = match Stream::new(identity, config, store, recovered) {
             Ok(stream) => stream,
-            Err(error) => return self.open_failed(&spec.entry, spec.respond, &error.to_string()),
+            Err(error) => return self.open_failed(&spec.entry, spec.respond, &error),
         };
         self.host(stream, durable, spec);
     }
@@ -82,16 +78,11 @@ impl Shard {
         let (start, lost) = recover::start(spec.log, stream.applied(), stream.newest_checkpoint());
         stream.cover(start.applied);
         if let Some(lost) = lost {
-            self.shared.health.damaged(spec.entry.account.account.name(), &spec.entry.name, &lost);
-            tracing::error!(
-                "JetStream stream '{} > {}' is damaged: {lost}",
-                spec.entry.account.account.name(),
-                spec.entry.name
-            );
+            self.report(&spec.entry, Trouble::Damaged(Damage::somewhere(lost)));
             // What is left is where the stream goes on from, also after the next crash: nothing is acknowledged before that is on disk.
             let renewed = stream.checkpoint().and_then(|job| stream.checkpoint_done(job()));
             if let Err(error) = renewed {
-                return self.open_failed(&spec.entry, spec.respond, &error.to_string());
+                return self.open_failed(&spec.entry, spec.respond, &error);
             }
         }
         let begins = start.applied == 0 && start.entries.is_empty() && stream.is_bare();
@@ -104,7 +95,7 @@ impl Shard {
         self.hosted.insert(group, Box::new(hosted));
         let started = self.node.add_group(GroupId(group), start);
         if let Err(error) = started {
-            self.fail(group, &error.to_string());
+            self.fail(group, &Failure::of(&error));
             self.recovered(group);
         }
     }
@@ -123,10 +114,8 @@ impl Shard {
     }
 
     /// The stream is there, but nothing can be done with it.
-    fn open_failed(&mut self, entry: &StreamEntry, respond: Option<Respond>, reason: &str) {
-        let account = entry.account.account.name();
-        tracing::error!("JetStream stream '{account} > {}' does not open: {reason}", entry.name);
-        self.shared.health.lost(account, &entry.name, reason);
+    fn open_failed(&mut self, entry: &StreamEntry, respond: Option<Respond>, reason: &dyn std::error::Error) {
+        self.report(entry, Trouble::Lost(Failure::of(reason)));
         let Some(respond) = respond else { return self.shared.health.recovered() };
         let error = ErrorCode::STREAM_OFFLINE_REASON.because(reason);
         respond.call(&mut self.outgoing, Err(error));
@@ -182,7 +171,6 @@ impl Shard {
             respond.call(&mut self.outgoing, Err(ErrorCode::STREAM_NOT_FOUND.into()));
         }
         self.node.remove_group(GroupId(group));
-        self.shared.health.forget(hosted.entry.account.account.name(), &hosted.entry.name);
         if hosted.durable {
             // A job that is out works on open files; what it writes goes with the directory.
             drop(hosted.stream);

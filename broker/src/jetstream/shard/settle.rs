@@ -1,16 +1,17 @@
 //! Second half of a turn: commands go to their groups, committed ones are applied, effects are carried out, until nothing is left to do.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use jetstream::consumer::Budget;
 use jetstream::effect::Effect;
 use multiraft::{Entry, GroupId, HardState, Output, Position as Place, Role, Ticket};
+use store::disk::Failure;
 
 use super::{Outbound, Shard};
-use crate::jetstream::advise;
 use crate::jetstream::directory::ConsumerEntry;
 use crate::jetstream::log_thread::Record;
-use crate::jetstream::watch;
+use crate::jetstream::{Trouble, advise, watch};
 use jetstream::meta::META_GROUP;
 
 /// What the consumers of one stream may deliver in one turn, so that other streams of the shard get theirs.
@@ -48,9 +49,9 @@ impl Shard {
         let Some(hosted) = self.hosted.get_mut(&group) else { return };
         hosted.touched = false;
         if hosted.failed.is_none()
-            && let Some(reason) = hosted.stream.failure().map(ToOwned::to_owned)
+            && let Some(failure) = hosted.stream.failure().cloned()
         {
-            self.fail(group, &reason);
+            self.fail(group, &failure);
         }
         let Some(hosted) = self.hosted.get_mut(&group) else { return };
         if hosted.leads {
@@ -77,11 +78,11 @@ impl Shard {
         } else if hosted.effects.proposal.len() > store::wal::PAYLOAD_BYTES_MAX {
             // The log would refuse it, and that would end it for all streams.
             let length = std::mem::take(&mut hosted.effects.proposal).len();
-            self.fail(group, &store::wal::Error::TooLarge { length }.to_string());
+            self.fail(group, &Failure::of(&store::wal::Error::TooLarge { length }));
         } else if let Some(proposal) = hosted.take_proposal()
             && let Err(error) = self.node.propose(GroupId(group), proposal)
         {
-            self.fail(group, &error.to_string());
+            self.fail(group, &Failure::of(&error));
         }
     }
 
@@ -144,7 +145,10 @@ impl Shard {
                     hosted.entry.answers_for_origin.store(answers, Relaxed);
                 }
                 Effect::CheckpointSoon => self.begin_checkpoint(group),
-                Effect::Damaged(text) => self.report_damage(group, &text),
+                Effect::Damaged(damage) => {
+                    let entry = Arc::clone(&hosted.entry);
+                    self.report(&entry, Trouble::Damaged(damage));
+                }
                 Effect::ConsumerAdded(name, number, config) => {
                     hosted.entry.put_consumer(name, ConsumerEntry { number, config });
                 }
@@ -153,13 +157,6 @@ impl Shard {
                 }
             }
         }
-    }
-
-    fn report_damage(&mut self, group: u64, text: &str) {
-        let Some(hosted) = self.hosted.get(&group) else { return };
-        let (account, name) = (hosted.entry.account.account.name(), &hosted.entry.name);
-        tracing::error!("JetStream stream '{account} > {name}' is damaged: {text}");
-        self.shared.health.damaged(account, name, text);
     }
 
     fn take_output(&mut self, output: Output) {

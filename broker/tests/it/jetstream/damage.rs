@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 use testkit::jetstream::{CONFIG, JetStream, delivery, header, is_status};
-use testkit::{Builder, Server};
+use testkit::{Builder, Client, Server};
 
 use super::files;
 use crate::target;
@@ -16,6 +16,8 @@ const MESSAGES: u64 = 60;
 const BODY: usize = 160_000;
 /// The same where each is sealed and compressed, which takes its time in a test.
 const BODY_SEALED: usize = 60_000;
+/// Where damage of the stream `S` is told.
+const DAMAGED: &str = "$JS.EVENT.ADVISORY.STREAM.DAMAGED.S";
 
 /// Files of streams whose names end like this.
 fn with_ending(server: &Server, ending: &str) -> Vec<PathBuf> {
@@ -278,4 +280,55 @@ async fn few_messages_of_compressed_and_sealed_blocks_can_be_read() {
         js = restart(&mut server).await;
         assert!(agrees(&mut js, "S").await[..] == before[before.len() - 2..], "{config} {compression}");
     }
+}
+
+/// No client is there to listen during a start, so a stream keeps the advisory.
+#[tokio::test]
+async fn damage_that_a_start_finds_is_told_by_advisory_and_in_the_info() {
+    if !target().is_myelin() {
+        return;
+    }
+    let mut server = Builder::new(&target()).config(CONFIG).start().await;
+    let mut js = JetStream::connect(&server).await;
+    js.stream(json!({"name": "S"})).await;
+    js.stream(json!({"name": "TOLD", "subjects": [DAMAGED], "allow_direct": true})).await;
+    js.publish("S", "1").await;
+    js.publish("S", "2").await;
+    server.stop().await;
+    cut(&blocks(&server)[0], 5);
+    js = restart(&mut server).await;
+    assert_eq!(state(&mut js, "S").await["lost"]["msgs"], json!([1, 2]));
+    js.until("STREAM.INFO.TOLD", "it is told", |info| info["state"]["messages"] == 1).await;
+    expect_told(&read(&mut js, "TOLD", 1).await[0].1, 1, 2);
+}
+
+#[tokio::test]
+async fn damage_that_a_read_finds_is_told_by_advisory_once() {
+    if !target().is_myelin() {
+        return;
+    }
+    let mut server = Builder::new(&target()).config(CONFIG).start().await;
+    several_blocks(&mut JetStream::connect(&server).await, "none", BODY).await;
+    server.stop().await;
+    let block = blocks(&server).remove(0);
+    let mut bytes = fs::read(&block).unwrap();
+    bytes[BODY * 19 / 2] ^= 1;
+    fs::write(&block, bytes).unwrap();
+    let mut js = restart(&mut server).await;
+    let mut listener = Client::ready(&server).await;
+    listener.subscribe(DAMAGED, "1").await;
+    listener.flush().await;
+    for _ in 0..2 {
+        assert_eq!(read(&mut js, "S", 12).await.len(), 11);
+    }
+    expect_told(&listener.message().await.payload, 10, 10);
+    listener.expect_silence().await;
+}
+
+/// The advisory says that these sequences of the first block of `S` are lost.
+fn expect_told(advisory: &str, first: u64, last: u64) {
+    let told: Value = serde_json::from_str(advisory).unwrap();
+    assert_eq!(told["type"], "io.myelin.jetstream.advisory.v1.storage_fault");
+    let place = ["server", "account", "stream", "file", "first_seq", "last_seq"].map(|name| &told[name]);
+    assert_eq!(json!(place), json!(["js", "$G", "S", "1.blk", first, last]), "{told}");
 }

@@ -364,3 +364,18 @@ async fn a_stream_that_acknowledges_before_it_writes_is_warned_of_and_counted() 
     let log = server.log();
     assert!(log.contains("'$G > FAST' has persist_mode async") && !log.contains("SAFE"), "{log}");
 }
+
+#[tokio::test]
+async fn the_server_is_healthy_again_when_a_stream_that_does_not_open_is_deleted() {
+    if !target().is_myelin() {
+        return;
+    }
+    let mut server = Builder::new(&target()).config(CONFIG).monitoring().obeys_modes().start().await;
+    fill(&mut JetStream::connect(&server).await).await;
+    server.stop().await;
+    lock(&stream_dirs(&server)[0].join("checkpoint"));
+    server.restart().await;
+    assert_eq!(server.get("/healthz").await.status, 503);
+    JetStream::connect(&server).await.ok("STREAM.DELETE.A", Value::Null).await;
+    assert_eq!(server.get("/healthz").await.status, 200);
+}

@@ -404,6 +404,38 @@ impl Kind for DeadLetterFailed {
     const TYPE: &'static str = "io.myelin.jetstream.advisory.v1.dead_letter_failed";
 }
 
+/// Stored data is lost, or cannot be written any more; the subject says which. The reference has no such advisory.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct StorageFault {
+    /// The server that tells.
+    pub server: String,
+    /// Account of the stream.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub account: String,
+    /// The stream; empty for the log that all streams share.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub stream: String,
+    /// The damaged file in the directory of the stream, if it is known.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub file: String,
+    /// First sequence that is lost; zero if none is, or nobody knows.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub first_seq: u64,
+    /// The last one.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub last_seq: u64,
+    /// What was found.
+    pub reason: String,
+    /// Domain of the server.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub domain: String,
+}
+
+impl Kind for StorageFault {
+    const TYPE: &'static str = "io.myelin.jetstream.advisory.v1.storage_fault";
+}
+
 advisory! {
     /// A batch will not be stored.
     StreamBatchAbandoned = "advisory.v1.stream_batch_abandoned" {

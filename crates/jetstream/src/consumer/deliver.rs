@@ -1,6 +1,5 @@
 //! Which message goes next, and sending it.
 
-use std::ops::RangeInclusive;
 use std::sync::atomic::Ordering::Relaxed;
 
 use api::jetstream::consumer::PriorityPolicy;
@@ -37,14 +36,6 @@ fn with_header(headers: &[u8], name: &str, value: &str) -> Bytes {
         out.extend_from_slice(part.as_bytes());
     }
     out.freeze()
-}
-
-/// Sequences that an error says are lost.
-fn lost(error: &Error) -> Option<RangeInclusive<u64>> {
-    match error {
-        Error::Damaged(damage) => damage.sequences.clone(),
-        _ => None,
-    }
 }
 
 impl Lead {
@@ -192,10 +183,10 @@ impl Consumer {
             let message = match self.next_new(ctx) {
                 Ok(message) => message.ok_or(Idle::Empty)?,
                 Err(error) => {
-                    ctx.effects.push(Effect::Damaged(error.to_string()));
+                    ctx.effects.push(Effect::Damaged(error.damage()));
                     let Some(lead) = &mut self.lead else { return Err(Idle::Empty) };
                     // Whatever is lost there must not hold up what is behind.
-                    match lost(&error) {
+                    match error.damage().sequences {
                         Some(range) if *range.end() >= lead.next => lead.next = range.end().saturating_add(1),
                         _ => return Err(Idle::NoReceiver),
                     }
@@ -232,7 +223,7 @@ impl Consumer {
             match (count, ctx.store.load(sequence)) {
                 (Some(count), _) if count >= self.settings.deliver_max => self.give_up(ctx, sequence),
                 (Some(count), Ok(Some(message))) => return Some(Candidate { message, delivery: count + 1 }),
-                (_, Err(error)) => ctx.effects.push(Effect::Damaged(error.to_string())),
+                (_, Err(error)) => ctx.effects.push(Effect::Damaged(error.damage())),
                 _ => {}
             }
             self.lead.as_mut()?.queue.remove(sequence);
@@ -331,7 +322,7 @@ impl Consumer {
         match lead.remaining.get(ctx.store, &self.settings.filter) {
             Ok(count) => own + count,
             Err(error) => {
-                ctx.effects.push(Effect::Damaged(error.to_string()));
+                ctx.effects.push(Effect::Damaged(error.damage()));
                 own
             }
         }

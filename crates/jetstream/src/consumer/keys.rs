@@ -125,7 +125,7 @@ impl Consumer {
             }
             // It was removed, and `handle_removed` has told us.
             Ok(None) => {}
-            Err(error) => ctx.effects.push(Effect::Damaged(error.to_string())),
+            Err(error) => ctx.effects.push(Effect::Damaged(error.damage())),
         }
     }
 

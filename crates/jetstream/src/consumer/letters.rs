@@ -279,7 +279,7 @@ impl Consumer {
             Err(error) => {
                 let text = error.to_string();
                 if self.letter_failed(ctx, sequence, (&text, now.saturating_add(RETRY))) {
-                    ctx.effects.push(Effect::Damaged(text));
+                    ctx.effects.push(Effect::Damaged(error.damage()));
                 }
                 return;
             }

@@ -50,7 +50,7 @@ impl Stream {
                 .map_err(ApplyError::from)
                 .and_then(|command| self.apply_command(outside, effects, &command));
             if let Err(error) = applied {
-                self.fail(effects, error.to_string());
+                self.fail(effects, &error);
                 return;
             }
             self.handle_ordered_requests(outside, effects);

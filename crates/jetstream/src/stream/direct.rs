@@ -84,7 +84,7 @@ impl Stream {
             Ok(Ok(None)) => self.direct_one(effects, reply, request),
             Ok(Err(text)) => status(effects, reply, text),
             Err(error) => {
-                effects.push(Effect::Damaged(format!("stream {:?}: {error}", self.facts.name())));
+                effects.push(Effect::Damaged(error.damage()));
                 status(effects, reply, NOT_FOUND);
             }
         }
@@ -218,8 +218,7 @@ impl Stream {
                     Ok(Some(message)) => self.direct_send(effects, &mut batch, (message, budget)),
                     Ok(None) => break end(effects, &batch),
                     Err(error) => {
-                        let reason = format!("stream {:?}: {error}", self.facts.name());
-                        effects.push(Effect::Damaged(reason));
+                        effects.push(Effect::Damaged(error.damage()));
                         break end(effects, &batch);
                     }
                 }

@@ -3,9 +3,9 @@
 use api::Time;
 use api::jetstream::request::StreamInfoDetails;
 use api::jetstream::response::SUBJECTS_LIMIT;
-use api::jetstream::stream::{StreamInfo, StreamState};
+use api::jetstream::stream::{LostMessages, StreamInfo, StreamState};
 use store::Timestamp;
-use store::stream::Filter;
+use store::stream::{Damage, Filter};
 
 use super::Stream;
 use crate::outside::Outside;
@@ -13,6 +13,8 @@ use crate::request::Response;
 
 /// Deleted sequences listed at most; a longer list is cut.
 const DELETED_MAX: usize = 1_000_000;
+/// The same for lost sequences, which stand in every info.
+const LOST_MAX: usize = 1_000;
 
 /// A time as documents carry it.
 pub(crate) fn api_time(time: Timestamp) -> Time {
@@ -25,7 +27,7 @@ impl Stream {
         StreamInfo {
             config: (*self.facts.config).clone(),
             created: api_time(self.facts.created()),
-            state: self.api_state(),
+            state: StreamState { lost: self.lost_messages(), ..self.api_state() },
             domain: self.facts.domain().unwrap_or_default().to_owned(),
             mirror: self.mirror_info(outside.now()),
             sources: self.sources_info(outside.now()),
@@ -50,6 +52,18 @@ impl Stream {
             consumer_count: self.consumers.shown() as i64,
             ..StreamState::default()
         }
+    }
+
+    /// Remembers what damage has taken, for the info.
+    pub(super) fn note_lost(&mut self, damage: &Damage) {
+        let (last, room) = (self.store.state().last_sequence, LOST_MAX - self.lost.len());
+        let sequences = damage.sequences.clone().into_iter().flatten().take(room);
+        self.lost.extend(sequences.filter(|sequence| (1..=last).contains(sequence)));
+    }
+
+    /// How large they were is lost with them.
+    fn lost_messages(&self) -> Option<LostMessages> {
+        (!self.lost.is_empty()).then(|| LostMessages { msgs: self.lost.iter().copied().collect(), bytes: 0 })
     }
 
     /// Answers `STREAM.INFO`: a page of subjects if they are asked for, and deleted sequences.

@@ -287,7 +287,7 @@ impl Stream {
 
     /// The checks that come before those of batches.
     pub(crate) fn check_size(&self, publish: &Publish) -> Result<(), ApiError> {
-        if let Some(reason) = self.failed.as_ref().or(self.stopped.as_ref()) {
+        if let Some(reason) = self.failure().map(|failure| &*failure.reason).or(self.stopped.as_deref()) {
             return Err(ErrorCode::STREAM_STORE_FAILED.because(reason));
         }
         if self.facts.config.sealed {

@@ -36,13 +36,14 @@ mod schedule;
 mod sourced;
 mod ttl;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
 use api::jetstream::stream::{Retention, StreamConfig};
+use store::disk::Failure;
 use store::stream::{Error as StoreError, State, StreamStore};
 use store::{Timestamp, stream};
 
@@ -84,7 +85,9 @@ pub struct Stream {
     /// Log index of the newest entry applied.
     applied: u64,
     /// The store is not to be believed any more.
-    failed: Option<String>,
+    failed: Option<Failure>,
+    /// Sequences that were found lost since the store was opened.
+    lost: BTreeSet<u64>,
     /// What is proposed does not get anywhere any more. The store can be read.
     stopped: Option<String>,
     leading: bool,
@@ -173,6 +176,7 @@ impl Stream {
             schedules: Schedules::default(),
             applied: recovered.applied,
             failed: None,
+            lost: BTreeSet::new(),
             stopped: None,
             leading: false,
             deferred: Backlog::default(),
@@ -201,6 +205,7 @@ impl Stream {
         }
         stream.restore(&recovered.items, !recovered.damage.is_empty())?;
         stream.restore_held()?;
+        recovered.damage.iter().for_each(|damage| stream.note_lost(damage));
         Ok(stream)
     }
 
@@ -245,8 +250,8 @@ impl Stream {
     }
 
     /// Why the store is not to be believed any more, if it is not.
-    pub fn failure(&self) -> Option<&str> {
-        self.failed.as_deref()
+    pub fn failure(&self) -> Option<&Failure> {
+        self.failed.as_ref()
     }
 
     /// Its consumers, in the order of their making.
@@ -408,7 +413,8 @@ impl Stream {
     /// Messages that could not be read back are lost, and that is told.
     fn tell_damage(&mut self, effects: &mut Effects) {
         for damage in self.store.take_damage() {
-            effects.push(Effect::Damaged(format!("stream {:?}: {damage}", self.facts.name())));
+            self.note_lost(&damage);
+            effects.push(Effect::Damaged(damage));
         }
     }
 
@@ -436,11 +442,9 @@ impl Stream {
     }
 
     /// The store failed: nothing is believed and nothing accepted any more.
-    pub(crate) fn fail(&mut self, effects: &mut Effects, reason: String) {
-        let name = self.facts.name();
-        effects.push(Effect::Damaged(format!("stream {name:?}: {reason}")));
-        let error = ErrorCode::STREAM_STORE_FAILED.because(&reason);
-        self.failed = Some(reason);
+    pub(crate) fn fail(&mut self, effects: &mut Effects, cause: &dyn std::error::Error) {
+        self.failed = Some(Failure::of(cause));
+        let error = ErrorCode::STREAM_STORE_FAILED.because(cause);
         self.refuse_waiting(effects, &error, &error);
     }
 

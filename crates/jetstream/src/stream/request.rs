@@ -82,7 +82,7 @@ impl Stream {
         if !self.leading {
             return Some(ErrorCode::CLUSTER_NOT_LEADER.into());
         }
-        self.failed.as_ref().map(|reason| ErrorCode::STREAM_GENERAL.because(reason))
+        self.failed.as_ref().map(|failure| ErrorCode::STREAM_GENERAL.because(&failure.reason))
     }
 
     /// Gives a request its place among the commands in flight, if it needs one.

@@ -325,7 +325,7 @@ impl Net {
                 self.refresh_interest();
             }
             Effect::Reply(token, result) => self.reply(name, token, result),
-            Effect::Damaged(text) => panic!("{text}"),
+            Effect::Damaged(damage) => panic!("{damage}"),
             _ => {}
         }
     }

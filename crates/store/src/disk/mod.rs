@@ -91,6 +91,28 @@ impl Error {
 
     /// Is the disk, or the quota on it, full?
     pub fn is_full(&self) -> bool {
-        matches!(self.source.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+        is_full(&self.source)
     }
+}
+
+/// Why a log or a stream takes no more changes: what is kept of the error, to be told to everybody who asks.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Failure {
+    /// The error in words.
+    pub reason: Arc<str>,
+    /// The disk, or the quota on it, is full.
+    pub is_full: bool,
+}
+
+impl Failure {
+    /// From an error that may have one of the system among its causes.
+    pub fn of(error: &dyn std::error::Error) -> Self {
+        let mut causes = std::iter::successors(error.source(), |cause| cause.source());
+        let is_full = causes.any(|cause| cause.downcast_ref().is_some_and(is_full));
+        Self { reason: error.to_string().into(), is_full }
+    }
+}
+
+fn is_full(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }

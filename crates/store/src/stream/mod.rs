@@ -136,7 +136,7 @@ pub struct Removed {
 /// Part of a stream that could not be read back.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Damage {
-    /// File, relative to the stream's directory.
+    /// File, relative to the stream's directory; empty if it is none of those, or not known.
     pub file: String,
     /// Sequences that are lost; `None` if the file held none or cannot tell.
     pub sequences: Option<RangeInclusive<u64>>,
@@ -144,9 +144,20 @@ pub struct Damage {
     pub reason: String,
 }
 
+impl Damage {
+    /// Damage of which no more is known than these words.
+    #[must_use]
+    pub fn somewhere(reason: String) -> Self {
+        Self { file: String::new(), sequences: None, reason }
+    }
+}
+
 impl fmt::Display for Damage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.file, self.reason)?;
+        if !self.file.is_empty() {
+            write!(f, "{}: ", self.file)?;
+        }
+        f.write_str(&self.reason)?;
         match &self.sequences {
             None => Ok(()),
             Some(lost) if lost.start() == lost.end() => write!(f, ", lost sequence {}", lost.start()),
@@ -170,6 +181,17 @@ pub enum Error {
         /// That failure.
         reason: String,
     },
+}
+
+impl Error {
+    /// What could not be read, if this is the error of a read.
+    #[must_use]
+    pub fn damage(&self) -> Damage {
+        match self {
+            Self::Damaged(damage) => damage.clone(),
+            other => Damage::somewhere(other.to_string()),
+        }
+    }
 }
 
 /// Named values that a checkpoint holds beside the messages, such as the state of each consumer.

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use lossyfs::Mounted;
 use serde_json::{Value, json};
-use testkit::Builder;
 use testkit::jetstream::JetStream;
+use testkit::{Builder, Client};
 use tokio::time::timeout;
 
 use crate::files::sync_directory;
@@ -21,6 +21,9 @@ const BODY: usize = 200_000;
 const MESSAGES: u64 = 400;
 /// Whoever gets no answer meanwhile published when the log failed.
 const ANSWER: Duration = Duration::from_secs(5);
+
+/// A user who hears what the server tells of itself; everybody else is in the global account.
+const SYSTEM: &str = "accounts { $SYS { users: [{user: s, password: s}] } }\n";
 
 fn body(number: u64) -> String {
     format!("{number},").repeat(BODY / 8)
@@ -50,12 +53,20 @@ async fn changes_are_refused(js: &mut JetStream) {
     }
 }
 
+async fn each_is_told_once(system: &mut Client) {
+    let mut told = [system.message().await.payload, system.message().await.payload];
+    told.sort();
+    assert!(told[0].contains("v1.storage_fault") && told[0].contains("No space left"), "{told:?}");
+    assert!(told[1].contains("v1.server_out_of_space") && told[1].contains(r#""server":"js""#), "{told:?}");
+    system.expect_silence().await;
+}
+
 async fn fill_and_end(kills: bool) {
     let disk = Mounted::new(CAPACITY).unwrap();
     let ballast = disk.path().join("ballast");
     fs::write(&ballast, vec![1; BALLAST]).unwrap();
     let config = format!(
-        "server_name: js\njetstream {{ store_dir: \"{}/js\", max_file_store: 1GB }}\n",
+        "server_name: js\njetstream {{ store_dir: \"{}/js\", max_file_store: 1GB }}\n{SYSTEM}",
         disk.path().display()
     );
     let mut server = Builder::new(&target()).config(config).monitoring().start().await;
@@ -65,6 +76,10 @@ async fn fill_and_end(kills: bool) {
         js.stream(config).await;
     }
     js.publish("OTHER", "x").await;
+    let mut system = Client::user(&server, "s", "s").await;
+    system.subscribe("$JS.EVENT.ADVISORY.SERVER.OUT_OF_STORAGE", "full").await;
+    system.subscribe("$JS.EVENT.ADVISORY.STREAM.FAILED.S", "failed").await;
+    system.flush().await;
     let mut stored = 0;
     while let Ok(answer) = timeout(ANSWER, js.publish_with("S", &[], &body(stored + 1))).await
         && answer.get("error").is_none()
@@ -74,6 +89,7 @@ async fn fill_and_end(kills: bool) {
     }
     let mut js = JetStream::connect(&server).await;
     changes_are_refused(&mut js).await;
+    each_is_told_once(&mut system).await;
     assert_eq!(get(&mut js, stored).await, body(stored));
     let read = js.ok("STREAM.MSG.GET.S", json!({"last_by_subj": "S"})).await;
     assert_eq!(read["message"]["seq"], stored, "{read}");

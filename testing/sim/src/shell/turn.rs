@@ -59,6 +59,9 @@ impl Server {
     }
 
     fn finish_group(&mut self, group: u64) {
+        if let Some(failure) = self.hosted.get(&group).and_then(|hosted| hosted.stream.failure().cloned()) {
+            self.fail(group, &failure.reason);
+        }
         let Some(hosted) = self.hosted.get_mut(&group) else { return };
         if hosted.leads {
             let mut budget = BUDGET;
@@ -103,7 +106,7 @@ impl Server {
                     self.out.push_back(Out::Reply { token, result });
                 }
                 Effect::CheckpointSoon => self.begin_checkpoint(group),
-                Effect::Damaged(text) => self.tell_damage(group, text),
+                Effect::Damaged(damage) => self.tell_damage(group, damage.to_string()),
                 // Advisories, interest and the directory of consumers: nothing here depends on them.
                 _ => {}
             }

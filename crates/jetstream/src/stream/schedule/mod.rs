@@ -281,7 +281,7 @@ impl Stream {
                 Ok(None) => {
                     self.schedules.remove(&subject, sequence);
                 }
-                Err(error) => return self.fail(effects, error.to_string()),
+                Err(error) => return self.fail(effects, &error),
             }
         }
     }
