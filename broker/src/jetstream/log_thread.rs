@@ -30,6 +30,8 @@ const SEGMENTS_MAX: usize = 4;
 const ASK_AGAIN: Duration = Duration::from_secs(1);
 /// Quiet time after which the last sync gets its mark.
 const MARK_AFTER: Duration = Duration::from_millis(200);
+/// Time after an erasure at which the files of the log are replaced. That takes a checkpoint of every stream with entries, so many erasures share it.
+const RENEW_WITHIN: Duration = Duration::from_secs(60);
 
 /// When what was written goes to stable storage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -77,24 +79,13 @@ pub enum Record {
         /// Which.
         group: u64,
     },
-}
-
-impl Record {
-    fn view(&self) -> wal::Record<'_> {
-        match self {
-            Self::Entry { group, index, term, payload } => {
-                wal::Record::Entry { group: GroupId(*group), index: *index, term: *term, payload }
-            }
-            Self::HardState { group, state } => {
-                wal::Record::HardState { group: GroupId(*group), state: *state }
-            }
-            Self::Released { group, index, term, checkpoint } => {
-                let (index, term, checkpoint) = (*index, *term, *checkpoint);
-                wal::Record::Released { group: GroupId(*group), index, term, checkpoint }
-            }
-            Self::Removed { group } => wal::Record::Removed { group: GroupId(*group) },
-        }
-    }
+    /// The group cannot release its entries, and must not hold the log back.
+    SetAside {
+        /// Which.
+        group: u64,
+    },
+    /// Something that was written before must not stay on disk.
+    Erased,
 }
 
 /// What one shard wants written in one turn.
@@ -269,7 +260,7 @@ impl Log {
         let rest_at = self.writer.lock().as_ref().and_then(Writer::rest_at);
         let mut queue = self.queue.lock();
         queue.busy = false;
-        let earlier = rest_at.is_some() && queue.rest_at.is_none();
+        let earlier = rest_at.is_some_and(|at| queue.rest_at.is_none_or(|before| at < before));
         // It found the time had come, but somebody wrote: it waits for the end of that.
         let due = rest_at.is_some_and(|at| at <= clock::now());
         queue.rest_at = rest_at;
@@ -321,6 +312,8 @@ struct Writer {
     sync_due: Option<Instant>,
     /// When a mark is to prove the last sync, if none does yet.
     mark_due: Option<Instant>,
+    /// When the files are to be replaced, if they may hold an erased message.
+    renewal_due: Option<Instant>,
     /// The segment for whose sake checkpoints were asked for last, and when.
     asked: Option<(u64, Instant)>,
 }
@@ -332,20 +325,27 @@ pub fn start(
     inboxes: Vec<Arc<Inbox>>,
     policy: SyncPolicy,
 ) -> std::io::Result<JoinHandle<()>> {
-    *log.writer.lock() = Some(Writer { wal, inboxes, policy, sync_due: None, mark_due: None, asked: None });
+    *log.writer.lock() = Some(Writer::new(wal, inboxes, policy));
     std::thread::Builder::new().name("log".to_owned()).spawn(move || log.run())
 }
 
 impl Writer {
+    fn new(wal: Wal, inboxes: Vec<Arc<Inbox>>, policy: SyncPolicy) -> Self {
+        // The last process may have died between an erasure and the renewal.
+        let renewal_due = (wal.segments() > 1).then(|| clock::now() + RENEW_WITHIN);
+        Self { wal, inboxes, policy, sync_due: None, mark_due: None, renewal_due, asked: None }
+    }
+
     /// When something has to be done although nothing arrives.
     fn rest_at(&self) -> Option<Instant> {
-        self.sync_due.or(self.mark_due)
+        let ask_due = self.asked.filter(|_| self.wal.is_renewing()).map(|(_, at)| at + ASK_AGAIN);
+        [self.sync_due.or(self.mark_due), self.renewal_due, ask_due].into_iter().flatten().min()
     }
 
     /// Writes batches, and syncs as the policy says. False if the log has failed.
     fn complete(&mut self, stats: &LogStats, batches: &[Batch], stop: bool) -> bool {
         let written = self.write(stats, batches, stop);
-        if let Err(error) = written.and_then(|()| if stop { self.wal.close() } else { Ok(()) }) {
+        if let Err(error) = written.and_then(|()| if stop { self.close() } else { Ok(()) }) {
             self.fail(stats, &error);
             return false;
         }
@@ -358,18 +358,46 @@ impl Writer {
     fn write(&mut self, stats: &LogStats, batches: &[Batch], stop: bool) -> Result<(), wal::Error> {
         for batch in batches {
             for record in &batch.records {
-                self.wal.append(record.view())?;
+                self.append(record)?;
             }
             stats.bytes.fetch_add(batch.bytes, Relaxed);
         }
         match self.policy {
-            SyncPolicy::Every(interval) if !stop => {
+            // A log that is never idle never rests, so the sync that is due comes here.
+            SyncPolicy::Every(interval) if !stop && self.sync_due.is_none_or(|due| clock::now() < due) => {
                 self.wal.flush()?;
                 self.sync_due.get_or_insert_with(|| clock::now() + interval);
             }
             SyncPolicy::BeforeAck | SyncPolicy::Every(_) => self.sync(stats)?,
         }
         Ok(())
+    }
+
+    fn append(&mut self, record: &Record) -> Result<(), wal::Error> {
+        let record = match *record {
+            Record::Entry { group, index, term, ref payload } => {
+                wal::Record::Entry { group: GroupId(group), index, term, payload }
+            }
+            Record::HardState { group, state } => wal::Record::HardState { group: GroupId(group), state },
+            Record::Released { group, index, term, checkpoint } => {
+                wal::Record::Released { group: GroupId(group), index, term, checkpoint }
+            }
+            Record::Removed { group } => wal::Record::Removed { group: GroupId(group) },
+            Record::SetAside { group } => return self.wal.set_aside(GroupId(group)).map(drop),
+            Record::Erased => {
+                self.renewal_due.get_or_insert_with(|| clock::now() + RENEW_WITHIN);
+                return Ok(());
+            }
+        };
+        self.wal.append(record)
+    }
+
+    fn close(&mut self) -> Result<(), wal::Error> {
+        if self.renewal_due.take().is_some() {
+            self.wal.renew()?;
+        }
+        self.wal.recycle()?;
+        self.wal.close()
     }
 
     fn sync(&mut self, stats: &LogStats) -> Result<(), wal::Error> {
@@ -387,16 +415,17 @@ impl Writer {
 
     /// Nothing has come for a while: what has to be synced by now is, and a mark proves the last sync.
     fn rest(&mut self, stats: &LogStats) {
-        let due = self.sync_due.is_some_and(|due| due <= clock::now());
-        let done = if due {
+        let now = clock::now();
+        let done = if self.sync_due.is_some_and(|due| due <= now) {
             self.sync(stats)
-        } else if self.mark_due.take().is_some() {
+        } else if self.mark_due.take_if(|due| *due <= now).is_some() {
             self.wal.mark()
         } else {
             Ok(())
         };
-        if let Err(error) = done {
-            self.fail(stats, &error);
+        match done {
+            Ok(()) => self.reclaim(stats),
+            Err(error) => self.fail(stats, &error),
         }
     }
 
@@ -406,16 +435,18 @@ impl Writer {
         }
     }
 
-    /// Asks for checkpoints of those who hold back the oldest segment once the log is large.
+    /// Asks for checkpoints of those who hold back the oldest segment once the log is large, or is being renewed.
     fn reclaim(&mut self, stats: &LogStats) {
-        if let Err(error) = self.wal.recycle() {
+        let now = clock::now();
+        let renewed = self.renewal_due.take_if(|due| *due <= now).map_or(Ok(()), |_| self.wal.renew());
+        if let Err(error) = renewed.and_then(|()| self.wal.recycle()) {
             return self.fail(stats, &error);
         }
         stats.held.store(self.wal.bytes(), Relaxed);
-        if self.wal.segments() <= SEGMENTS_MAX {
+        if self.wal.segments() <= SEGMENTS_MAX && !self.wal.is_renewing() {
             return;
         }
-        let (oldest, now) = (self.wal.oldest_segment(), clock::now());
+        let oldest = self.wal.oldest_segment();
         if self.asked.is_some_and(|(segment, at)| segment == oldest && now < at + ASK_AGAIN) {
             return;
         }
@@ -427,8 +458,7 @@ impl Writer {
 
     /// The log is at its end: nothing that was not written can be trusted to be, and nothing more is taken.
     fn fail(&mut self, stats: &LogStats, error: &wal::Error) {
-        self.sync_due = None;
-        self.mark_due = None;
+        (self.sync_due, self.mark_due, self.renewal_due, self.asked) = (None, None, None, None);
         if stats.failure.set(error.to_string()).is_err() {
             return;
         }
@@ -443,45 +473,4 @@ impl Writer {
 }
 
 #[cfg(test)]
-mod tests {
-    use store::disk::fault::FaultDisk;
-
-    use super::*;
-    use crate::jetstream::entropy::SystemEntropy;
-    use crate::jetstream::inbox::Bounds;
-
-    const INTERVAL: Duration = Duration::from_millis(5);
-
-    fn batch(index: u64) -> Batch {
-        let records = vec![Record::Entry { group: 1, index, term: 1, payload: Bytes::from_static(b"x") }];
-        Batch { shard: 0, records, persisted: Vec::new(), bytes: 1 }
-    }
-
-    #[test]
-    fn a_sync_that_comes_due_while_a_shard_writes_is_done_after_it() {
-        let log = Log::new();
-        let options = wal::Options::new(Arc::new(SystemEntropy));
-        let disk = Arc::new(FaultDisk::new(1));
-        let (wal, _) = Wal::open(disk, std::path::Path::new("/log"), options, &mut |_| {}).unwrap();
-        let inbox = Arc::new(Inbox::new(Bounds { messages: 1, bytes: 1 }));
-        let thread = start(Arc::clone(&log), wal, vec![inbox], SyncPolicy::Every(INTERVAL)).unwrap();
-        let synced = log.stats.syncs.load(Relaxed);
-        let claim = log.claim().unwrap();
-        assert!(claim.write(&batch(1)));
-        drop(claim);
-        if let Some(claim) = log.claim() {
-            let until = clock::now() + 4 * INTERVAL;
-            while clock::now() < until {
-                std::thread::yield_now();
-            }
-            drop(claim);
-        }
-        let until = clock::now() + Duration::from_secs(30);
-        while log.stats.syncs.load(Relaxed) == synced {
-            assert!(clock::now() < until, "nothing was synced");
-            std::thread::yield_now();
-        }
-        log.stop();
-        thread.join().unwrap();
-    }
-}
+mod tests;

@@ -110,7 +110,7 @@ pub fn open_log(
     let mut groups: HashMap<u64, GroupLog> = HashMap::new();
     let options = wal::Options { crypt: keyring, ..wal::Options::new(Arc::new(SystemEntropy)) };
     let opened = Wal::open(Arc::clone(disk), &path, options, &mut |record| {
-        groups.entry(group_of(&record)).or_default().take(record);
+        groups.entry(record.group().0).or_default().take(record);
     });
     let (wal, report) = opened.map_err(|source| StartError::Log { path, source })?;
     if report.torn_bytes > 0 {
@@ -139,15 +139,6 @@ pub fn catalogue_lacks(dir: &Path) -> String {
         "group {META_GROUP:016x}, the catalogue, lacks the entry that created the stream in {}: its files are kept and not used",
         dir.display()
     )
-}
-
-fn group_of(record: &wal::Record<'_>) -> u64 {
-    match record {
-        wal::Record::Entry { group, .. }
-        | wal::Record::HardState { group, .. }
-        | wal::Record::Released { group, .. }
-        | wal::Record::Removed { group } => group.0,
-    }
 }
 
 /// The catalogue as it was written last; an empty one if it never was. If that was with the former key, it is written with the new one.

@@ -16,6 +16,7 @@ use store::disk::Failure;
 
 use super::hosted::Checkpoint;
 use super::{Input, Outbound, Respond, Shard, direct};
+use crate::jetstream::Progress;
 use crate::jetstream::directory::AccountEntry;
 use crate::jetstream::inbox::{Ack, Inbound};
 use crate::jetstream::log_thread::Record;
@@ -206,18 +207,20 @@ impl Shard {
 
     /// The log wants its space back. A checkpoint that is being taken covers what is so old, or the log asks again.
     fn give_back_log(&mut self, group: u64) {
-        let running = self.hosted.get(&group).is_some_and(|hosted| hosted.checkpoint != Checkpoint::Idle);
-        if !running {
-            self.begin_checkpoint(group);
+        match self.hosted.get(&group) {
+            Some(hosted) if hosted.checkpoint != Checkpoint::Idle => {}
+            Some(hosted) if hosted.failed.is_none() => self.begin_checkpoint(group),
+            None if group == META_GROUP => self.save_catalogue(),
+            // It may be on its way here.
+            None if self.shared.health.progress() != Progress::Done => {}
+            // It has failed, or did not open: there will be no checkpoint before the next start.
+            _ => self.records.push(Record::SetAside { group }),
         }
     }
 
     /// Starts a checkpoint of a stream, or notes that another one is wanted. If it would hold nothing new, the last one covers what came since, which
     /// is what Raft itself writes at each start.
     pub(super) fn begin_checkpoint(&mut self, group: u64) {
-        if group == META_GROUP {
-            return self.save_catalogue();
-        }
         let Some(hosted) = self.hosted.get_mut(&group) else { return };
         if !hosted.durable || hosted.failed.is_some() {
             return;

@@ -144,7 +144,10 @@ impl Shard {
                 Effect::AnswerForOrigin(answers) => {
                     hosted.entry.answers_for_origin.store(answers, Relaxed);
                 }
-                Effect::CheckpointSoon => self.begin_checkpoint(group),
+                Effect::Erased => {
+                    self.records.extend(hosted.durable.then_some(Record::Erased));
+                    self.begin_checkpoint(group);
+                }
                 Effect::Damaged(damage) => {
                     let entry = Arc::clone(&hosted.entry);
                     self.report(&entry, Trouble::Damaged(damage));

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 use testkit::jetstream::{CONFIG, JetStream, delivery};
-use testkit::{Builder, Server};
+use testkit::{Builder, Server, eventually};
 
 use super::files;
 use crate::target;
@@ -378,4 +378,62 @@ async fn the_server_is_healthy_again_when_a_stream_that_does_not_open_is_deleted
     assert_eq!(server.get("/healthz").await.status, 503);
     JetStream::connect(&server).await.ok("STREAM.DELETE.A", Value::Null).await;
     assert_eq!(server.get("/healthz").await.status, 200);
+}
+
+#[tokio::test]
+async fn an_erased_message_is_in_no_file() {
+    for crashes in [false, true] {
+        let mut server = Builder::new(&target()).config(CONFIG).start().await;
+        let mut js = JetStream::connect(&server).await;
+        js.stream(json!({"name": "S"})).await;
+        js.publish_with("S", &[("Nats-Msg-Id", "secret")], "secret").await;
+        js.publish("S", "public").await;
+        js.ok("STREAM.MSG.DELETE.S", json!({"seq": 1})).await;
+        if crashes {
+            server.kill().await;
+            server.restart().await;
+        }
+        server.stop().await;
+        let having = |word: &str| {
+            let mut found = files(&store(&server));
+            found.retain(|file| String::from_utf8_lossy(&fs::read(file).unwrap()).contains(word));
+            found
+        };
+        assert_eq!((having("secret"), having("public").len()), (Vec::new(), 1));
+    }
+}
+
+#[tokio::test]
+async fn a_stream_that_does_not_open_keeps_its_messages_and_does_not_hold_the_log() {
+    if !target().is_myelin() {
+        return;
+    }
+    let mut server = Builder::new(&target()).config(CONFIG).obeys_modes().start().await;
+    fill(&mut JetStream::connect(&server).await).await;
+    server.stop().await;
+    server.restart().await;
+    let mut js = JetStream::connect(&server).await;
+    js.publish("A", "in the log alone").await;
+    js.publish("B", "x").await;
+    let locked = stream_dirs(&server).remove(0);
+    lock(&locked);
+    let (log, mut held) = (store(&server).join("log"), None);
+    // Each start begins a segment, which is quicker than to fill one.
+    for round in 0..6 {
+        server.kill().await;
+        held =
+            held.or_else(|| files(&log).into_iter().rfind(|file| !file.to_string_lossy().contains("spare")));
+        server.restart().await;
+        js = JetStream::connect(&server).await;
+        js.stream(json!({"name": format!("OTHER{round}")})).await;
+    }
+    eventually("the segment goes", async || {
+        js.publish("OTHER0", "x").await;
+        held.as_ref().filter(|segment| !segment.exists()).map(drop)
+    })
+    .await;
+    server.kill().await;
+    unlock(&locked);
+    server.restart().await;
+    check(&mut JetStream::connect(&server).await, 1).await;
 }

@@ -21,7 +21,7 @@ impl Stream {
         let (sequence, erase) = what;
         if self.remove(outside, effects, (sequence, erase, RemoveReason::Deleted))? {
             if erase {
-                effects.push(Effect::CheckpointSoon);
+                effects.push(Effect::Erased);
             }
             return Ok(Ok(()));
         }

@@ -19,6 +19,10 @@ impl Wal {
     /// writes.
     pub fn append(&mut self, record: Record<'_>) -> Result<(), Error> {
         self.check()?;
+        if self.aside.remove(&record.group()) {
+            let result = self.take_back(record.group(), &mut |_| {});
+            self.keep_failure(result)?;
+        }
         if let Record::Entry { group, index, payload, .. } = record {
             if payload.len() > PAYLOAD_BYTES_MAX {
                 return Err(Error::TooLarge { length: payload.len() });
@@ -204,7 +208,7 @@ impl Wal {
     }
 
     /// Ends the newest segment and begins the next.
-    fn roll(&mut self) -> Result<(), Error> {
+    pub(super) fn roll(&mut self) -> Result<(), Error> {
         self.write_and_sync()?;
         let (previous, previous_end) = (self.table.newest().sequence, self.written);
         self.start_segment(Place { sequence: previous + 1, previous, previous_end })?;

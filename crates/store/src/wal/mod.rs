@@ -34,6 +34,7 @@
 //! - Released entries are not needed any more. The oldest segment is recycled once all entries in it are released, void or of removed groups; hard
 //!   states and release marks that only it holds are written again first and synced. Segments go in order, each with a sync of the directory, so the record
 //!   that removes a group outlives all entries of that group.
+//! - Entries that cannot be released are moved out of the way by [`Wal::set_aside`]; [`Wal::renew`] gets rid of the bytes of released ones.
 //! - A segment is synced before the next one gets its header. The header is synced before the file gets its name, and the name before anything in
 //!   the segment is.
 //! - A log that is opened never continues a segment: it begins a new one, with a stamp of its own. What a torn tail leaves behind can so never become valid.
@@ -51,6 +52,7 @@
 //! What is behind the last proof is written and synced again before it is trusted: after a failed sync a page may be read that is nowhere on disk.
 
 mod append;
+mod aside;
 mod format;
 mod groups;
 mod read;
@@ -58,7 +60,7 @@ mod recover;
 mod recycle;
 mod segment;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::fmt;
 use std::ops::Range;
 use std::path::PathBuf;
@@ -126,6 +128,18 @@ pub enum Record<'a> {
         /// Whose.
         group: GroupId,
     },
+}
+
+impl Record<'_> {
+    /// Whose it is.
+    #[must_use]
+    pub fn group(&self) -> GroupId {
+        let (Self::Entry { group, .. }
+        | Self::HardState { group, .. }
+        | Self::Released { group, .. }
+        | Self::Removed { group }) = self;
+        *group
+    }
 }
 
 /// Term, vote and commit of a group.
@@ -238,6 +252,9 @@ pub enum Error {
     /// The disk failed. If it was a write or sync, the log is at its end.
     #[error(transparent)]
     Disk(#[from] disk::Error),
+    /// The file with entries that are set aside cannot be written or read.
+    #[error(transparent)]
+    Aside(#[from] crate::state_file::Error),
     /// An earlier failure ended the log: what is on disk is unknown until it is opened again.
     #[error("the log takes nothing after an earlier failure: {reason}")]
     Failed {
@@ -307,8 +324,12 @@ pub struct Wal {
     options: Options,
     table: Table,
     spares: VecDeque<Spare>,
+    /// Groups whose entries are set aside.
+    aside: BTreeSet<GroupId>,
     /// The oldest segment that must exist.
     floor: u64,
+    /// Segments before this one are removed when they are free, and not used again.
+    renewed: u64,
     /// Appended and not written.
     buffer: Vec<u8>,
     /// Offset in the newest segment at which `buffer` will stand.

@@ -1,7 +1,7 @@
 //! Opening: what is there, what was torn, and what is damaged.
 
 use std::borrow::Cow;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
@@ -45,7 +45,9 @@ impl Wal {
             options: Options { segment_bytes, ..options },
             table: Table::default(),
             spares: VecDeque::new(),
+            aside: BTreeSet::new(),
             floor: 1,
+            renewed: 0,
             buffer: Vec::new(),
             written: 0,
             synced: 0,
@@ -57,6 +59,9 @@ impl Wal {
         found.iter().try_for_each(|found| wal.rewrap(found))?;
         let recovery = Recovery { wal: &mut wal, report: Report::default(), visit, bytes: Vec::new() };
         let report = recovery.run(found)?;
+        while let Some(group) = wal.aside.pop_first() {
+            wal.take_back(group, visit)?;
+        }
         Ok((wal, report))
     }
 
@@ -76,6 +81,7 @@ impl Wal {
                     let len = self.disk.open(&self.path(&spare_name(number)), Open::Read)?.len()?;
                     self.spares.push_back(Spare { number, len });
                 }
+                Some(Name::Aside(group)) => drop(self.aside.insert(group)),
                 None => {}
             }
         }

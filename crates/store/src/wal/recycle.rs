@@ -19,6 +19,28 @@ impl Wal {
         Ok(free)
     }
 
+    /// Goes on in a new file, and uses none of those that there are again: spare ones are removed now, segments when [`Self::recycle`] finds them free.
+    /// Then nothing that was appended so far is left in any of them.
+    pub fn renew(&mut self) -> Result<(), Error> {
+        self.check()?;
+        let result = self.remove_spares().and_then(|()| self.roll());
+        self.renewed = self.table.newest().sequence;
+        self.keep_failure(result)
+    }
+
+    /// Are segments left of the time before the last [`Self::renew`]?
+    #[must_use]
+    pub fn is_renewing(&self) -> bool {
+        self.table.oldest() < self.renewed
+    }
+
+    fn remove_spares(&mut self) -> Result<(), Error> {
+        while let Some(spare) = self.spares.pop_front() {
+            self.disk.remove_file(&self.path(&spare_name(spare.number)))?;
+        }
+        Ok(())
+    }
+
     pub(super) fn free_oldest(&mut self, count: usize) -> Result<(), Error> {
         let floor = self.table.segments[count].sequence;
         self.carry(count, floor)?;
@@ -66,6 +88,7 @@ impl Wal {
         let path = self.path(&segment_name(segment.sequence));
         let is_fit = segment.len <= self.options.segment_bytes
             && segment.key.is_some() == self.options.crypt.is_some()
+            && segment.sequence >= self.renewed
             && self.spares.len() < SPARES_MAX;
         if is_fit {
             let spare = Spare { number: segment.sequence, len: segment.len };

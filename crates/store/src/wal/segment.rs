@@ -44,6 +44,11 @@ pub(super) fn spare_name(number: u64) -> String {
     format!("spare-{number:016x}.wal")
 }
 
+/// Name of the file with the entries of a group that are set aside.
+pub(super) fn aside_name(group: GroupId) -> String {
+    format!("{:016x}.aside", group.0)
+}
+
 /// What the key of a segment is bound to.
 pub(super) fn key_context(sequence: u64) -> String {
     format!("wal {sequence:016x}")
@@ -54,11 +59,16 @@ pub(super) fn key_context(sequence: u64) -> String {
 pub(super) enum Name {
     Segment(u64),
     Spare(u64),
+    /// Entries that are set aside, or what a crash has left of the attempt.
+    Aside(GroupId),
 }
 
 impl Name {
     /// `None` for files that are not of the log.
     pub(super) fn parse(name: &str) -> Option<Self> {
+        if let Some((stem, "aside" | "aside.new")) = name.split_once('.') {
+            return u64::from_str_radix(stem, 16).ok().map(|group| Self::Aside(GroupId(group)));
+        }
         let stem = name.strip_suffix(".wal")?;
         let number = u64::from_str_radix(stem.strip_prefix("spare-").unwrap_or(stem), 16).ok()?;
         if name == segment_name(number) {

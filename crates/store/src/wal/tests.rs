@@ -416,3 +416,82 @@ fn a_closed_log_keeps_what_is_needed_and_proves_it() {
     let (_, report) = open(&damaged, 2);
     assert_eq!((report.torn_bytes, report.damage.len()), (0, 1), "it had been synced");
 }
+
+/// Group one has entries in the first three segments, and the first two are released; group two has filled more and needs none.
+fn held_back(disk: &FaultDisk) -> Wal {
+    let (mut wal, _) = open(disk, 1);
+    wal.append(Record::HardState { group: ONE, state: HardState { term: 1, vote: 1, commit: 2 } }).unwrap();
+    fill(&mut wal, ONE, 3);
+    wal.append(Record::Released { group: ONE, index: 2, term: 1, checkpoint: 77 }).unwrap();
+    let next = fill(&mut wal, TWO, 6);
+    wal.release(TWO, next - 1, 1).unwrap();
+    assert_eq!(wal.recycle().unwrap(), 0);
+    wal
+}
+
+fn all_of(wal: &Wal, group: GroupId) -> (GroupState, Vec<Entry>) {
+    let state = wal.group(group).unwrap();
+    (state.clone(), wal.read(group, state.entries, usize::MAX).unwrap())
+}
+
+#[test]
+fn entries_that_are_set_aside_hold_nothing_back_and_survive_a_crash_at_any_point() {
+    for change in 1.. {
+        let disk = FaultDisk::new(change);
+        let mut wal = held_back(&disk);
+        let before = all_of(&wal, ONE);
+        disk.crash_at(change);
+        if let Ok(freed) = wal.set_aside(ONE).and_then(|_| wal.recycle()) {
+            assert_eq!(freed, 5);
+        }
+        let is_through =
+            Wal::open(Arc::new(disk.clone()), Path::new("/log"), options(2), &mut |_| {}).is_ok();
+        disk.crash(Loss::Random);
+        let (wal, report) = open(&disk, 3);
+        assert_eq!((all_of(&wal, ONE), report.damage, report.gaps), (before, vec![], vec![]), "{change}");
+        assert!(names(&disk).iter().all(|name| name.ends_with(".wal")), "{change}");
+        if is_through {
+            break;
+        }
+    }
+}
+
+#[test]
+fn a_group_that_was_set_aside_can_go_on_or_be_removed() {
+    let disk = FaultDisk::new(1);
+    let mut wal = held_back(&disk);
+    let next = wal.group(ONE).unwrap().entries.end;
+    assert!(wal.set_aside(ONE).unwrap() && !wal.set_aside(ONE).unwrap());
+    entry(&mut wal, ONE, next, b"more");
+    assert_eq!(all_of(&wal, ONE).0.entries, 3..next + 1);
+    assert!(wal.set_aside(ONE).unwrap());
+    wal.remove(ONE).unwrap();
+    wal.sync().unwrap();
+    assert_eq!(open(&disk, 2).0.groups(), [TWO]);
+}
+
+#[test]
+fn entries_whose_file_is_lost_are_released_by_no_checkpoint() {
+    let disk = FaultDisk::new(1);
+    let mut wal = held_back(&disk);
+    let last = wal.group(ONE).unwrap().entries.end - 1;
+    wal.set_aside(ONE).unwrap();
+    wal.recycle().unwrap();
+    disk.remove_file(Path::new("/log/0000000000000001.aside")).unwrap();
+    let state = open(&disk, 2).0.group(ONE).unwrap();
+    assert_eq!((state.released, state.checkpoint), (last, 0));
+}
+
+#[test]
+fn a_renewed_log_keeps_none_of_its_files() {
+    let disk = FaultDisk::new(1);
+    let mut wal = held_back(&disk);
+    wal.release(ONE, 20, 1).unwrap();
+    assert_eq!(wal.recycle().unwrap(), 1);
+    wal.renew().unwrap();
+    assert!(wal.is_renewing());
+    wal.remove(ONE).unwrap();
+    wal.recycle().unwrap();
+    assert!(!wal.is_renewing());
+    assert_eq!(names(&disk), ["0000000000000007.wal"]);
+}

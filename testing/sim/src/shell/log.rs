@@ -145,13 +145,7 @@ pub(super) fn open(
         entropy: Arc::new(SeededEntropy::new(seed)),
     };
     let (wal, report) = Wal::open(Arc::clone(disk), &dir.join("log"), options, &mut |record| {
-        let group = match &record {
-            wal::Record::Entry { group, .. }
-            | wal::Record::HardState { group, .. }
-            | wal::Record::Released { group, .. }
-            | wal::Record::Removed { group } => group.0,
-        };
-        groups.entry(group).or_default().take(record);
+        groups.entry(record.group().0).or_default().take(record);
     })?;
     let mut damage: Vec<String> = report.damage.iter().map(ToString::to_string).collect();
     damage.extend(

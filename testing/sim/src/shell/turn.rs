@@ -105,7 +105,7 @@ impl Server {
                     }
                     self.out.push_back(Out::Reply { token, result });
                 }
-                Effect::CheckpointSoon => self.begin_checkpoint(group),
+                Effect::Erased => self.begin_checkpoint(group),
                 Effect::Damaged(damage) => self.tell_damage(group, damage.to_string()),
                 // Advisories, interest and the directory of consumers: nothing here depends on them.
                 _ => {}

@@ -1,0 +1,99 @@
+//! Entries that nobody can release for now, moved to a file of their own so that their segments can go.
+//!
+//! While `<group>.aside` is there, it is all that counts of its group: a [`state_file`] with the bodies of the group's records, each behind its length
+//! as u32. The segments say that these entries are released by no checkpoint, so their owner misses them if the file is lost. They go back into the
+//! segments before anything else of the group does, and when the log is opened.
+
+use std::path::PathBuf;
+
+use super::format::Body;
+use super::segment::aside_name;
+use super::{Entry, Error, GroupId, Record, Wal};
+use crate::state_file::{self, CONTENT_BYTES_MAX, Kind};
+
+impl Wal {
+    /// Moves the entries of a group out of the segments. False, and nothing is changed, if it has none, if they cannot be read, or if they are
+    /// more than a file holds.
+    pub fn set_aside(&mut self, group: GroupId) -> Result<bool, Error> {
+        self.check()?;
+        let Some(state) = self.group(group).filter(|state| !state.entries.is_empty()) else {
+            return Ok(false);
+        };
+        let Some(content) = self.gather(group) else { return Ok(false) };
+        let (path, name) = self.aside_file(group);
+        let written =
+            state_file::write(&*self.disk, &path, &kind(&name), &content, self.options.crypt.as_deref());
+        self.keep_failure(written.map_err(Error::from))?;
+        self.release(group, state.entries.end - 1, state.last_term)?;
+        self.aside.insert(group);
+        Ok(true)
+    }
+
+    /// Records that make the group what it is now, whatever it was before.
+    fn gather(&self, group: GroupId) -> Option<Vec<u8>> {
+        let known = self.table.get(group)?;
+        let mut content = Vec::new();
+        put(&mut content, Record::Removed { group });
+        if let Some(state) = known.hard_state {
+            put(&mut content, Record::HardState { group, state });
+        }
+        let (index, term, checkpoint) = (known.released, known.released_term, known.checkpoint);
+        put(&mut content, Record::Released { group, index, term, checkpoint });
+        // Run by run, for damage may have left gaps.
+        for run in &known.runs {
+            let wanted = run.first.max(known.released + 1)..run.end();
+            for Entry { index, term, payload } in self.read(group, wanted, usize::MAX).ok()? {
+                put(&mut content, Record::Entry { group, index, term, payload: &payload });
+            }
+            if content.len() > CONTENT_BYTES_MAX {
+                return None;
+            }
+        }
+        Some(content)
+    }
+
+    /// Appends what was set aside of a group, shows it to `visit`, and removes the file. A crash in between makes the next opening do it again.
+    pub(super) fn take_back(
+        &mut self,
+        group: GroupId,
+        visit: &mut dyn FnMut(Record<'_>),
+    ) -> Result<(), Error> {
+        let (path, name) = self.aside_file(group);
+        let content = match state_file::read(&*self.disk, &path, &kind(&name), self.options.crypt.as_deref())
+        {
+            Ok(Some(content)) => content.bytes,
+            Ok(None) | Err(state_file::Error::Damaged { .. }) => Vec::new(),
+            Err(error) => return Err(error.into()),
+        };
+        let mut rest = &content[..];
+        while let Some(record) = take(&mut rest) {
+            self.append_unchecked(record)?;
+            visit(record);
+        }
+        self.write_and_sync()?;
+        Ok(state_file::remove(&*self.disk, &path)?)
+    }
+
+    fn aside_file(&self, group: GroupId) -> (PathBuf, String) {
+        let name = aside_name(group);
+        (self.path(&name), name)
+    }
+}
+
+fn kind(name: &str) -> Kind<'_> {
+    Kind { magic: *b"MYELNASD", version: 1, name }
+}
+
+fn put(content: &mut Vec<u8>, record: Record<'_>) {
+    let body = Body::Record(record);
+    content.extend_from_slice(&(body.length() as u32).to_le_bytes());
+    body.encode(content);
+}
+
+fn take<'a>(content: &mut &'a [u8]) -> Option<Record<'a>> {
+    let (length, rest) = content.split_first_chunk()?;
+    let (body, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+    *content = rest;
+    let Body::Record(record) = Body::decode(body)? else { return None };
+    Some(record)
+}
