@@ -119,3 +119,8 @@ fn a_batch_that_is_stored_in_part_is_noticed() {
 fn a_key_that_is_needed_after_it_was_replaced_is_missed() {
     is_found(Plant::KeysKept, &[Rule::UncausedDamage]);
 }
+
+#[test]
+fn schedules_that_a_restart_forgets_never_fire() {
+    is_found(Plant::SchedulesForgotten, &[Rule::Schedule]);
+}

@@ -15,6 +15,8 @@ pub(crate) struct ConsumerHistory {
     pub(crate) epoch: u64,
     /// It may begin behind messages that are still to come.
     begins_late: bool,
+    /// It ends with the process.
+    pub(crate) is_volatile: bool,
     /// It exists for certain.
     pub(crate) is_sure: bool,
     /// It does not exist for certain.
@@ -90,9 +92,9 @@ impl ConsumerHistory {
             || !may_want && !self.delivered.contains(&sequence)
     }
 
-    /// Is everything known of it?
+    /// Is everything known of it? One in memory leaves what it needed behind.
     pub(super) fn is_known(&self) -> bool {
-        self.is_gone || self.is_sure && self.is_whole
+        !self.is_volatile && (self.is_gone || self.is_sure && self.is_whole)
     }
 
     /// The floor is not below this: the last confirmed sequence below everything that was given out and not confirmed.

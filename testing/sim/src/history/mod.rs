@@ -8,6 +8,7 @@ mod consumer;
 mod excuse;
 mod letters;
 mod observe;
+mod schedules;
 mod stream;
 
 use std::collections::BTreeMap;
@@ -18,6 +19,7 @@ use api::jetstream::stream::StreamConfig;
 pub(crate) use batches::Batch;
 pub(crate) use consumer::{ConsumerHistory, lets_through};
 pub(crate) use observe::operation_of;
+pub(crate) use schedules::{FIRED, SCHEDULE};
 pub(crate) use stream::{Published, PurgeAsked, StreamHistory};
 
 /// A rule of durability.
@@ -41,6 +43,8 @@ pub enum Rule {
     FloorBack,
     /// A batch is stored as a whole or not at all.
     Batch,
+    /// A schedule fires once, when it is due.
+    Schedule,
     /// An id is taken once within its window.
     Dedupe,
     /// Streams and consumers are there, and as they were configured, from answer to answer.
@@ -94,6 +98,7 @@ pub(crate) enum Asked {
     Delete { group: u64, sequence: u64 },
     ConfigureConsumer { group: u64, name: String, filter: String },
     DeleteConsumer { group: u64, name: String },
+    ResetConsumer { group: u64, name: String },
     ConsumerInfo { group: u64, name: String },
     CreateStream(Box<StreamConfig>),
     UpdateStream(Box<StreamConfig>),
@@ -160,9 +165,9 @@ impl History {
     /// Is a change of this consumer asked for and not answered?
     pub(crate) fn is_changing(&self, in_group: u64, consumer: &str) -> bool {
         self.asked.values().any(|asked| match asked {
-            Asked::ConfigureConsumer { group, name, .. } | Asked::DeleteConsumer { group, name } => {
-                *group == in_group && name == consumer
-            }
+            Asked::ConfigureConsumer { group, name, .. }
+            | Asked::DeleteConsumer { group, name }
+            | Asked::ResetConsumer { group, name } => *group == in_group && name == consumer,
             _ => false,
         })
     }
@@ -181,7 +186,7 @@ impl History {
     pub(crate) fn server_died(&mut self) {
         self.asked.clear();
         for stream in self.streams.values_mut() {
-            stream.server_died();
+            stream.server_died(self.operations + 1);
         }
     }
 }

@@ -7,7 +7,7 @@ use api::jetstream::stream::Retention;
 use jetstream::Stream;
 use store::stream::Filter;
 
-use super::{ConsumerHistory, History, Rule, StreamHistory, Violation};
+use super::{ConsumerHistory, FIRED, History, Rule, StreamHistory, Violation};
 
 /// Operation of a message, from the front of its payload.
 pub(crate) fn operation_of(payload: &[u8]) -> Option<u64> {
@@ -29,6 +29,7 @@ impl History {
             history.check_lingering(stream, &present, &mut found);
             history.check_ids(&times, &mut found);
             history.check_batches(&present, now, &mut found);
+            history.check_schedules(&present, now, &mut found);
             history.present = present;
         }
         if !history.is_tainted {
@@ -76,6 +77,9 @@ impl StreamHistory {
         subject: &[u8],
         payload: &[u8],
     ) -> Option<Violation> {
+        if self.has_markers && payload.is_empty() {
+            return None;
+        }
         let name = self.name.clone();
         let published = operation_of(payload)
             .and_then(|operation| self.published.get(&operation).map(|published| (operation, published)));
@@ -83,6 +87,9 @@ impl StreamHistory {
             let text = format!("{name}: {sequence} holds {:?}", String::from_utf8_lossy(payload));
             return Some(Violation::new(Rule::Content, text));
         };
+        if subject.ends_with(FIRED.as_bytes()) {
+            return self.check_fired(operation, sequence);
+        }
         if published.payload != payload || published.subject.as_bytes() != subject {
             let text = format!("{name}: message {operation} at {sequence} is not what was published");
             return Some(Violation::new(Rule::Content, text));

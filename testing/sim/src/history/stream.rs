@@ -72,6 +72,10 @@ pub(crate) struct StreamHistory {
     pub(crate) consumers: BTreeMap<String, ConsumerHistory>,
     pub(crate) letters: LetterHistory,
     pub(crate) batches: Vec<Batch>,
+    /// Sequence of the message that each schedule made, by its operation.
+    pub(crate) fired: BTreeMap<u64, u64>,
+    /// Does it leave delete markers?
+    pub(crate) has_markers: bool,
     /// A fault may have damaged it.
     pub(crate) is_injected: bool,
     /// Damage or failure of it was reported.
@@ -127,6 +131,8 @@ impl StreamHistory {
             consumers: BTreeMap::new(),
             letters: LetterHistory::default(),
             batches: Vec::new(),
+            fired: BTreeMap::new(),
+            has_markers: config.subject_delete_marker_ttl.0 > 0,
             is_injected: false,
             is_reported: false,
             must_adopt: false,
@@ -134,7 +140,20 @@ impl StreamHistory {
         }
     }
 
-    pub(super) fn server_died(&mut self) {
+    /// What a consumer did before this operation may count no more.
+    pub(crate) fn starts_over(&mut self, consumer: &str, operation: u64) {
+        if let Some(known) = self.consumers.get_mut(consumer) {
+            known.deleting();
+            self.consumer_gone = operation;
+        }
+    }
+
+    /// `next` is the number of the next operation.
+    pub(super) fn server_died(&mut self, next: u64) {
+        for known in self.consumers.values_mut().filter(|known| known.is_volatile) {
+            known.deleting();
+            self.consumer_gone = next;
+        }
         if self.storage == Storage::File {
             return;
         }

@@ -37,6 +37,8 @@ pub enum Plant {
     StreamDeleteForgotten,
     /// Message ids are forgotten by a restart.
     IdsForgotten,
+    /// Schedules are forgotten by a restart.
+    SchedulesForgotten,
     /// Acknowledgements are confirmed when they arrive.
     ConfirmEarly,
     /// Consumers come back as their first checkpoint knew them.
@@ -63,10 +65,13 @@ pub(crate) struct Memory {
 }
 
 impl Memory {
-    /// Items without message ids, or with consumers as they were when the group was opened for the first time with any.
+    /// Items without message ids or schedules, or with consumers as they were when the group was opened for the first time with any.
     pub(crate) fn age_items(&mut self, plant: Plant, group: u64, recovered: &mut Recovered) {
         if plant == Plant::IdsForgotten {
             recovered.items.retain(|name, _| !name.starts_with("ids/"));
+        }
+        if plant == Plant::SchedulesForgotten {
+            recovered.items.remove("schedules");
         }
         if plant != Plant::ConsumersForgotten {
             return;

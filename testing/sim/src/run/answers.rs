@@ -80,7 +80,8 @@ impl Run {
         match operation.filter(|operation| history.published.contains_key(operation)) {
             Some(operation) if is_stored => drop(history.letters.stored.insert(operation)),
             Some(_) => {}
-            None if history.is_tainted => {}
+            // A delete marker has no body.
+            None if history.is_tainted || payload.is_empty() => {}
             None => {
                 let text = format!("{}: the dead letter {payload:?} is no message", history.name);
                 self.history.violate(Rule::Content, text);
@@ -191,6 +192,12 @@ impl Run {
                 self.consumer_answered(group, &name, is_done, Some(filter));
             }
             Asked::DeleteConsumer { group, name } => self.consumer_answered(group, &name, is_done, None),
+            Asked::ResetConsumer { group, name } => {
+                let next = self.history.operations() + 1;
+                if let Some(history) = self.history.streams.get_mut(&group) {
+                    history.starts_over(&name, next);
+                }
+            }
             Asked::ConsumerInfo { group, name } => {
                 if let Ok(Response::Consumer(info)) = result {
                     self.check_pending(group, &name, &info);

@@ -4,7 +4,7 @@ use api::jetstream::consumer::{ConsumerInfo, DeliverPolicy};
 use jetstream::{Request, Token};
 use store::stream::Filter;
 
-use super::{Run, configs};
+use super::{Run, Work, configs};
 use crate::history::{Asked, History, Rule, lets_through};
 use crate::shell::Server;
 
@@ -46,6 +46,9 @@ impl Run {
             server.write_log();
             while server.jobs() > 0 {
                 server.run_job(0);
+            }
+            if self.work >= Work::Third {
+                server.pass(0);
             }
             if server.is_idle() {
                 self.take_out();

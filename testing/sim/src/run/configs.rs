@@ -1,7 +1,7 @@
 //! Streams and consumers of a run.
 
 use api::jetstream::consumer::{AckPolicy, ConsumerConfig};
-use api::jetstream::stream::StreamConfig;
+use api::jetstream::stream::{Discard, StreamConfig};
 use serde_json::json;
 
 use crate::random::Random;
@@ -61,6 +61,14 @@ pub(crate) fn stream(name: &str, random: &mut Random) -> StreamConfig {
         merge(&mut config, json!({"first_seq": 1 + random.below(50)}));
     }
     parse(config)
+}
+
+/// Lets a stream make messages by itself, unless it has limits that the history holds against those of clients.
+pub(crate) fn add_timers(config: &mut StreamConfig, random: &mut Random) {
+    if config.discard == Discard::Old && config.max_bytes < 0 && config.max_msgs_per_subject < 0 {
+        config.allow_msg_schedules = true;
+        config.subject_delete_marker_ttl.0 = random.below(3) as i64 * SECOND;
+    }
 }
 
 /// Other limits for a stream, tighter or wider.

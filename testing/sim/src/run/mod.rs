@@ -37,20 +37,22 @@ const TRACE_MAX: usize = 500;
 /// Which operations a run may do. What is added to the work gets a new one, so that kept seeds go on to show what they were kept for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Work {
-    /// All but what the next one has.
+    /// All but what the next ones have.
     First,
     /// Atomic batches, and new encryption keys.
     Second,
+    /// Schedules, delete markers, resets, consumers in memory, and a log that sets entries aside and is renewed.
+    Third,
 }
 
 impl Work {
     /// All that there is.
-    pub const ALL: Self = Self::Second;
+    pub const ALL: Self = Self::Third;
 
     /// By its number, from 1.
     #[must_use]
     pub fn numbered(number: u64) -> Option<Self> {
-        [Self::First, Self::Second].get(usize::try_from(number).ok()?.checked_sub(1)?).copied()
+        [Self::First, Self::Second, Self::Third].get(usize::try_from(number).ok()?.checked_sub(1)?).copied()
     }
 }
 

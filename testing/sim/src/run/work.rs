@@ -5,9 +5,10 @@ use api::jetstream::request::Purge;
 use api::jetstream::stream::StreamConfig;
 use bytes::Bytes;
 use jetstream::{Publish, Request, Token};
+use store::wal::{GroupId, Wal};
 
 use super::{Run, Work, configs};
-use crate::history::{Asked, Batch, ConsumerHistory, Published, PurgeAsked, StreamHistory};
+use crate::history::{Asked, Batch, ConsumerHistory, FIRED, Published, PurgeAsked, SCHEDULE, StreamHistory};
 use crate::shell::Wanted;
 use crate::world::SECOND;
 
@@ -25,6 +26,14 @@ impl Run {
         }
         if self.work >= Work::Second && self.random.one_in(15) {
             self.publish_batch();
+            return self.take_out();
+        }
+        if self.work >= Work::Third && self.random.one_in(10) {
+            match self.random.below(4) {
+                0 => self.rearrange_log(),
+                1 => self.reset_consumer(),
+                _ => self.publish_schedule(),
+            }
             return self.take_out();
         }
         match self.random.below(100) {
@@ -54,6 +63,16 @@ impl Run {
 
     fn write_log(&mut self) {
         self.with_server(crate::shell::Server::write_log);
+    }
+
+    /// What a server does for failed streams and erased messages must be harmless at any time.
+    fn rearrange_log(&mut self) {
+        match self.some_group().filter(|_| self.random.one_in(2)) {
+            Some(group) => {
+                self.with_server(|server| server.with_log(|wal| wal.set_aside(GroupId(group)).map(drop)))
+            }
+            None => self.with_server(|server| server.with_log(Wal::renew)),
+        }
     }
 
     fn run_job(&mut self) {
@@ -128,6 +147,29 @@ impl Run {
             sequence: None,
         };
         self.hand_over(group, operation, published, (headers, true));
+    }
+
+    /// A message that is published again once, within seconds, and goes then.
+    fn publish_schedule(&mut self) {
+        let Some(group) = self.some_group() else { return };
+        let operation = self.history.ask(Asked::Publish { group });
+        let name = &self.history.streams[&group].name;
+        let due = (self.now / SECOND + self.random.below(4) as i64) * SECOND;
+        let at = api::Time::from_unix_nanos(due.into());
+        let headers =
+            format!("NATS/1.0\r\nNats-Schedule: @at {at}\r\nNats-Schedule-Target: {name}{FIRED}\r\n\r\n");
+        let published = Published {
+            subject: format!("{name}{SCHEDULE}{}", self.random.below(3)),
+            payload: format!("{operation}:").into(),
+            id: None,
+            at: self.now,
+            ends: Some(due),
+            rolls_up: true,
+            wanted: false,
+            sequence: None,
+        };
+        self.hand_over(group, operation, published, (headers.into(), true));
+        self.with_server(|_| ());
     }
 
     /// Gives a message to the server, with its headers and whether it asks for an answer, and notes what was published.
@@ -317,7 +359,10 @@ impl Run {
             let stream = self.server.as_ref().and_then(|server| server.stream(group));
             let before = stream.and_then(|stream| stream.consumer(&name)).map(|consumer| consumer.config());
             let before = before.map(|config| &**config);
-            let config = Box::new(configs::consumer(&name, &filter, before, &mut self.random));
+            let mut config = Box::new(configs::consumer(&name, &filter, before, &mut self.random));
+            config.mem_storage =
+                self.work >= Work::Third && name == configs::CONSUMERS[0] && group.is_multiple_of(2);
+            consumer.is_volatile = config.mem_storage;
             let begins_late = config.deliver_policy == DeliverPolicy::ByStartSequence;
             if consumer.configuring(&filter, begins_late) {
                 history.consumer_gone = next;
@@ -327,6 +372,21 @@ impl Run {
             (Asked::ConfigureConsumer { group, name, filter }, request)
         };
         let operation = self.history.ask(asked);
+        self.with_server(|server| server.request(group, Token(operation), request));
+    }
+
+    fn reset_consumer(&mut self) {
+        let Some(group) = self.some_group() else { return };
+        let Some(name) = self.random.pick(&configs::CONSUMERS).copied() else { return };
+        let is_sure = self.history.streams[&group].consumers.get(name).is_some_and(|known| known.is_sure);
+        if !is_sure || self.history.is_changing(group, name) {
+            return;
+        }
+        let operation = self.history.ask(Asked::ResetConsumer { group, name: name.to_owned() });
+        let Some(history) = self.history.streams.get_mut(&group) else { return };
+        history.starts_over(name, operation);
+        let sequence = self.random.below(2) * self.random.below(history.last + 1);
+        let request = Request::ResetConsumer { consumer: name.into(), sequence };
         self.with_server(|server| server.request(group, Token(operation), request));
     }
 
@@ -343,6 +403,9 @@ impl Run {
             None => {
                 let mut config = Box::new(configs::stream(name, &mut self.random));
                 config.allow_atomic = self.work >= Work::Second && !self.random.one_in(3);
+                if self.work >= Work::Third {
+                    configs::add_timers(&mut config, &mut self.random);
+                }
                 (Asked::CreateStream(config.clone()), Wanted::Create(config))
             }
             Some((group, config)) if self.random.one_in(2) => self.update(group, &config),

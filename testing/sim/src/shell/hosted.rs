@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use api::jetstream::stream::{Compression, Storage, StreamConfig};
+use api::jetstream::stream::{Storage, StreamConfig};
 use jetstream::effect::Effects;
 use jetstream::meta::Asset;
 use jetstream::stream::facts::Identity;
@@ -69,7 +69,7 @@ impl Server {
         let is_replayed = log.as_ref().map_or(!self.is_damaged, GroupLog::is_whole);
         let confirmed = log.as_ref().map_or(0, |log| log.checkpoint);
         let known = durable.then_some((confirmed, is_replayed));
-        let opened = self.open_store(group, config.compression, known);
+        let opened = self.open_store(group, known);
         let (store, recovered) = match opened {
             Ok(opened) => opened,
             Err(error) => return self.open_failed(group, error.to_string()),
@@ -133,17 +133,12 @@ impl Server {
     fn open_store(
         &self,
         group: u64,
-        compression: Compression,
         known: Option<(u64, bool)>,
     ) -> Result<(Box<dyn StreamStore>, Recovered), files::Error> {
         let Some((confirmed, is_replayed)) = known else {
             return Ok((Box::new(MemoryStore::new()), Recovered::default()));
         };
         let options = FileOptions {
-            compression: match compression {
-                Compression::None => files::Compression::None,
-                Compression::S2 => files::Compression::S2,
-            },
             keyring: self.settings.keyring.clone(),
             block_bytes: files::BLOCK_BYTES_MIN,
             confirmed,

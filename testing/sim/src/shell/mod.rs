@@ -325,8 +325,13 @@ impl Server {
 
     /// The log's thread has nothing to do: it leaves a mark.
     pub(crate) fn mark_log(&mut self) {
-        let marked = if self.settings.sync { Ok(()) } else { self.wal.sync() };
-        if let Err(error) = marked.and_then(|()| self.wal.mark()) {
+        let is_synced = self.settings.sync;
+        self.with_log(|wal| if is_synced { wal.mark() } else { wal.sync().and_then(|()| wal.mark()) });
+    }
+
+    /// The log's thread does something between two batches.
+    pub(crate) fn with_log(&mut self, work: impl FnOnce(&mut Wal) -> Result<(), wal::Error>) {
+        if let Err(error) = work(&mut self.wal) {
             self.inbox.push_back(Input::LogFailed(error.to_string()));
         }
     }
