@@ -4,10 +4,12 @@
 //! bounded by what it has outstanding and always goes in, so that a full inbox can be emptied.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
 use jetstream::consumer::AckTokens;
+use jetstream::meta::META_GROUP;
 use parking_lot::{Condvar, Mutex};
 
 use super::shard::Input;
@@ -222,6 +224,11 @@ impl Inbox {
         let queue = self.queue.lock();
         (queue.messages.len(), queue.bytes)
     }
+}
+
+/// Of the inboxes of all shards, that of the one that owns a group. The first shard keeps the catalogue.
+pub fn of_group(inboxes: &[Arc<Inbox>], group: u64) -> &Arc<Inbox> {
+    &inboxes[if group == META_GROUP { 0 } else { group as usize % inboxes.len() }]
 }
 
 #[cfg(test)]

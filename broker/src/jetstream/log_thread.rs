@@ -16,7 +16,7 @@ use parking_lot::{Condvar, Mutex};
 use store::disk::Failure;
 use store::wal::{self, GroupId, Wal};
 
-use super::inbox::Inbox;
+use super::inbox::{self, Inbox};
 use super::shard::{Input, Persisted};
 use super::slow::Watch;
 use crate::clock;
@@ -452,7 +452,7 @@ impl Writer {
         }
         self.asked = Some((oldest, now));
         for group in self.wal.oldest_segment_groups() {
-            self.inboxes[group.0 as usize % self.inboxes.len()].push(Input::Checkpoint { group: group.0 });
+            inbox::of_group(&self.inboxes, group.0).push(Input::Checkpoint { group: group.0 });
         }
     }
 

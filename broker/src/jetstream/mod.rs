@@ -154,7 +154,7 @@ impl Shared {
 
     /// Inbox of the shard that owns a group.
     fn inbox(&self, group: u64) -> &Arc<Inbox> {
-        &self.inboxes[group as usize % self.inboxes.len()]
+        inbox::of_group(&self.inboxes, group)
     }
 
     /// Puts a stream into the directory. It gets no messages yet.

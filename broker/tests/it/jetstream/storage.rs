@@ -437,3 +437,21 @@ async fn a_stream_that_does_not_open_keeps_its_messages_and_does_not_hold_the_lo
     server.restart().await;
     check(&mut JetStream::connect(&server).await, 1).await;
 }
+
+/// The entry of the catalogue that made the stream stands in the first segment.
+#[tokio::test]
+async fn the_log_does_not_grow_with_what_passes_through_a_stream() {
+    if !target().is_myelin() {
+        return;
+    }
+    let server = Builder::new(&target()).config(CONFIG).start().await;
+    let mut js = JetStream::connect(&server).await;
+    js.stream(json!({"name": "S", "retention": "interest"})).await;
+    let first = files(&store(&server).join("log")).remove(0);
+    let body = "x".repeat(1_000_000);
+    // A little more than four segments.
+    for _ in 0..280 {
+        js.publish("S", &body).await;
+    }
+    eventually("the first segment goes", async || (!first.exists()).then_some(())).await;
+}
