@@ -157,9 +157,11 @@ fn sync_measures_the_disk() {
     let directory = tempfile::tempdir().unwrap();
     let output = bench(&["sync", "--directory", directory.path().to_str().unwrap(), "--seconds", "0.2"]);
     let text = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success() && text.lines().count() == 8, "{output:?}");
+    assert!(output.status.success() && text.lines().count() == 9, "{output:?}");
     assert!(
-        text.contains("| sync | 4 KiB: sync p50 | ") && text.contains("| sync | 1 MiB: bytes per second | "),
+        text.contains("| sync | bare server: rate | ")
+            && text.contains("| sync | 4 KiB: sync p50 | ")
+            && text.contains("| sync | 1 MiB: bytes per second | "),
         "{text}"
     );
     assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 0, "something was left behind");
