@@ -1,6 +1,9 @@
 //! The way in: gather, write, sync, and go on to the next segment.
 
+use std::ops::Range;
+
 use crate::crypt::SEAL_BYTES;
+use crate::disk::File;
 use crate::record::{self, HEADER_BYTES};
 
 use super::format::{Body, DATA_START, NOTE_BYTES, aligned};
@@ -9,6 +12,8 @@ use super::{BUFFER_BYTES_MAX, Error, GroupId, PAYLOAD_BYTES_MAX, Record, Wal};
 
 /// Zeros are written this far ahead: a sync that has metadata to write then comes once per so many bytes, until segments are recycled.
 const GROW_BYTES: u64 = 1 << 20;
+/// The least of them in one write.
+const ZEROS_BYTES_MIN: u64 = 16 << 10;
 /// A log that is closed while no entry of it is needed keeps what it has if that is less than one part in this many of a segment.
 const SHORT_DIVISOR: u64 = 64;
 /// Space of the nonce in front of what is sealed.
@@ -184,10 +189,7 @@ impl Wal {
         let end = self.written + self.buffer.len() as u64;
         if end > segment.len {
             let target = (end + GROW_BYTES).min(self.options.segment_bytes).max(end);
-            let zeros = vec![0; (target - end) as usize];
-            if !zeros.is_empty() {
-                segment.file.write_at(&zeros, end)?;
-            }
+            write_zeros(&*segment.file, end..target, self.buffer.len())?;
             segment.len = target;
         }
         self.written = end;
@@ -226,6 +228,19 @@ impl Wal {
         segment.len = segment.len.max(segment.end + frame.len() as u64);
         Ok(())
     }
+}
+
+/// Prepares space for writes of about this length. Linux caches a file in pieces as large as they were first written, and every later write and sync
+/// goes through all of its piece: small writes want small ones.
+fn write_zeros(file: &dyn File, mut space: Range<u64>, write_bytes: usize) -> Result<(), Error> {
+    let piece = (write_bytes as u64).next_power_of_two().clamp(ZEROS_BYTES_MIN, GROW_BYTES);
+    let zeros = vec![0; piece as usize];
+    while !space.is_empty() {
+        let end = (space.start + 1).next_multiple_of(piece).min(space.end);
+        file.write_at(&zeros[..(end - space.start) as usize], space.start)?;
+        space.start = end;
+    }
+    Ok(())
 }
 
 /// Appends the frame of a body that will stand at the offset of the segment.
