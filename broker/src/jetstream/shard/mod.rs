@@ -8,6 +8,7 @@ mod direct;
 mod finish;
 mod handle;
 pub mod hosted;
+mod linger;
 pub mod open;
 pub mod outgoing;
 mod rest;
@@ -37,6 +38,7 @@ use super::catalogue::{CatalogueRequest, Keeper};
 use super::inbox::{Ack, Inbound, Inbox};
 use super::log_thread::{Batch, Record};
 use crate::clock;
+use linger::Linger;
 
 /// Bytes that may be on their way to the log before clients' messages are held back.
 const UNSYNCED_BYTES_MAX: u64 = 64 << 20;
@@ -275,6 +277,7 @@ impl Shard {
         self.start_keeper();
         self.settle();
         let mut inputs = VecDeque::new();
+        let mut linger = Linger::default();
         while !self.stopping {
             let hold_back = self.unsynced_bytes > UNSYNCED_BYTES_MAX;
             self.inbox.take(&mut inputs, self.deadline(), hold_back);
@@ -289,8 +292,19 @@ impl Shard {
                 self.touch(group);
             }
             self.settle();
+            if self.may_linger() {
+                linger.wait(|| self.inbox.is_empty());
+            }
         }
         self.finish();
+    }
+
+    /// A few clients were served in full, and there is another core to bring their next requests.
+    fn may_linger(&self) -> bool {
+        self.small_turn
+            && self.unsynced_bytes == 0
+            && self.unfinished.is_empty()
+            && self.shared.inboxes.len() > 1
     }
 
     /// Reads the clock once a turn. It never runs backwards, so that what a turn decides is not undone by a step of the system's clock.
