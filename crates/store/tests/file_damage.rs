@@ -512,3 +512,31 @@ fn dead_space_is_given_back() {
         check_counters(&store);
     }
 }
+
+/// With one of these numbers of equal bytes, compression saves just what the seal adds.
+#[test]
+fn a_sealed_chunk_as_long_as_its_records_survives_an_erasure() {
+    for equal in 0..100 {
+        let (disk, mut numbers) = (FaultDisk::new(1), Numbers(1));
+        let (mut store, _) = open(&disk, Form::Sealed).unwrap();
+        for (sequence, equal) in [(1, equal), (2, 0), (3, 0)] {
+            let mut payload = vec![b'z'; equal];
+            payload.extend((0..500).map(|_| numbers.below(256) as u8));
+            let (timestamp, expiry) = (Timestamp(1), Expiry::MaxAge);
+            store
+                .append(Append {
+                    sequence,
+                    timestamp,
+                    subject: b"s",
+                    headers: b"",
+                    payload: &payload,
+                    expiry,
+                })
+                .unwrap();
+        }
+        store.remove(2, true).unwrap();
+        checkpoint(&mut store, 1).unwrap();
+        let (store, recovered) = open(&disk, Form::Sealed).unwrap();
+        assert_eq!((messages(&store).len(), recovered.damage), (2, Vec::new()), "{equal}");
+    }
+}

@@ -252,7 +252,7 @@ impl Blocks {
     /// Is a small record wanted from a plain chunk that nothing was read of just before? Then its neighbours are not likely to be wanted.
     fn is_scattered(&self, block: u64, index: &Index, place: Stored) -> bool {
         let chunk = index.chunks[place.chunk as usize];
-        let plain = chunk.stored == index.chunk_length(place.chunk);
+        let plain = self.shared.packer(block).is_plain(chunk.stored, index.chunk_length(place.chunk));
         let mut hand = self.hand.borrow_mut();
         let again = hand.single == Some((block, place.chunk));
         let next = hand
@@ -409,7 +409,7 @@ pub(super) fn unpack(
     let stored = chunk.slice(HEADER..);
     let raw = match packer.header(reference.at, chunk) {
         Some(header) if header.stored == reference.stored => packer.unpack(&header, stored)?,
-        _ if reference.stored == length => stored,
+        _ if packer.is_plain(reference.stored, length) => stored,
         _ => return Err("chunk header is damaged"),
     };
     if raw.len() == length as usize { Ok(raw) } else { Err("length of a chunk differs") }

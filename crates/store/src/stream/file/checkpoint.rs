@@ -8,7 +8,7 @@ use super::FileStore;
 use super::block::{Block, Place};
 use super::blocks::Blocks;
 use super::cache::{Cached, Part};
-use super::chunk::HEADER;
+use super::chunk::{HEADER, Packer};
 use super::compact;
 use super::index::Index;
 use super::job::{Outcome, Wipe, Work};
@@ -121,7 +121,8 @@ impl FileStore {
         self.blocks.flush()?;
         let Some(block) = self.blocks.list.back() else { return Ok(()) };
         let Some(growing) = &self.blocks.growing else { return Ok(()) };
-        if block.erase.iter().any(|slot| plain_place(&growing.index, *slot).is_none()) {
+        let packer = self.blocks.shared.packer(block.facts.number);
+        if block.erase.iter().any(|slot| plain_place(&packer, &growing.index, *slot).is_none()) {
             self.blocks.close()?;
             let at = self.blocks.list.len() - 1;
             if self.blocks.list[at].live == 0 {
@@ -153,7 +154,7 @@ impl FileStore {
             let mut wipe = Wipe { number, places: Vec::new() };
             let mut packed = Vec::new();
             for slot in &block.erase {
-                match plain_place(&index, *slot) {
+                match plain_place(&self.blocks.shared.packer(number), &index, *slot) {
                     Some((offset, length)) => wipe.places.push((index.sequence(*slot), offset, length)),
                     None => packed.push(*slot),
                 }
@@ -285,11 +286,11 @@ fn closed_indexes(blocks: &Blocks) -> Vec<(u64, Arc<Index>)> {
 
 /// Offset and length of a record in its file, if its chunk is plain, so that it can be overwritten. A slot that was given to a lost message may be
 /// too short for a record.
-fn plain_place(index: &Index, slot: u32) -> Option<(u64, u32)> {
+fn plain_place(packer: &Packer, index: &Index, slot: u32) -> Option<(u64, u32)> {
     let number = index.chunk_of(slot);
     let chunk = index.chunks[number as usize];
     let (position, length) = index.place(slot);
     let offset = u64::from(chunk.at) + HEADER as u64 + u64::from(position - chunk.raw);
-    let is_plain = chunk.stored == index.chunk_length(number);
+    let is_plain = packer.is_plain(chunk.stored, index.chunk_length(number));
     (is_plain && length as usize >= record::FIXED).then_some((offset, length))
 }

@@ -95,6 +95,12 @@ impl Packer {
         Ok(packed)
     }
 
+    /// Do records of `raw` bytes stand as they are in a chunk of `stored` bytes? With a key the lengths do not tell: compression may save just what the
+    /// seal adds.
+    pub(super) fn is_plain(&self, stored: u32, raw: u32) -> bool {
+        self.key.is_none() && stored == raw
+    }
+
     /// The header at the start of `bytes`, which stand at this offset, if there is a whole one.
     pub(super) fn header(&self, at: u32, bytes: &[u8]) -> Option<Header> {
         let bytes = bytes.get(..HEADER)?;
