@@ -326,7 +326,7 @@ pub fn start(
     policy: SyncPolicy,
 ) -> std::io::Result<JoinHandle<()>> {
     *log.writer.lock() = Some(Writer::new(wal, inboxes, policy));
-    std::thread::Builder::new().name("log".to_owned()).spawn(move || log.run())
+    super::spawn_vital("log".to_owned(), move || log.run())
 }
 
 impl Writer {

@@ -28,6 +28,7 @@ pub mod validate;
 pub mod watch;
 pub mod workers;
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -314,8 +315,18 @@ impl JetStream {
     }
 }
 
+/// Starts a thread that streams cannot do without. Its panic ends the process: a new start has all that was acknowledged, while a server that went on
+/// would look healthy and answer nothing.
+fn spawn_vital(name: String, work: impl FnOnce() + Send + 'static) -> std::io::Result<JoinHandle<()>> {
+    std::thread::Builder::new().name(name).spawn(move || {
+        if catch_unwind(AssertUnwindSafe(work)).is_err() {
+            tracing::error!("a JetStream thread ended in a panic, and the server ends with it");
+            std::process::abort();
+        }
+    })
+}
+
 fn join(thread: JoinHandle<()>) {
-    if thread.join().is_err() {
-        tracing::error!("a JetStream thread ended in a panic");
-    }
+    // After a panic nobody would be here to hear of it.
+    let _ = thread.join();
 }

@@ -182,8 +182,7 @@ fn start_shards(
     let mut keeper = Some(keeper);
     for number in 0..shared.inboxes.len() {
         let (shared, runtime, keeper) = (Arc::clone(shared), runtime.clone(), keeper.take());
-        let thread = std::thread::Builder::new().name(format!("shard-{number}"));
-        threads.push(thread.spawn(move || {
+        threads.push(super::spawn_vital(format!("shard-{number}"), move || {
             // Sockets that would block are written to by tasks.
             let _runtime = runtime.enter();
             Shard::new(number, shared, keeper).run();

@@ -10,6 +10,8 @@ use store::stream::Expiry;
 
 /// Bytes of the length in front of each command.
 const LENGTH: usize = 4;
+/// Longest subject of a stored message.
+pub(crate) const SUBJECT_BYTES_MAX: usize = u16::MAX as usize;
 
 const STORE: u8 = 1;
 const SKIP: u8 = 2;
@@ -320,7 +322,7 @@ pub fn encode_store(store: &Store<'_>, out: &mut BytesMut) {
     let fixed = 1 + 1 + 1 + 8 + 8 + expires.map_or(0, |_| 8) + 2 + 4;
     let length = fixed + subject.len() + headers.len() + payload.len();
     assert!(u32::try_from(length).is_ok(), "message of {length} bytes");
-    assert!(u16::try_from(subject.len()).is_ok(), "subject of {} bytes", subject.len());
+    assert!(subject.len() <= SUBJECT_BYTES_MAX, "subject of {} bytes", subject.len());
     out.reserve(LENGTH + length);
     // What has a fixed place is put together first: one copy instead of many small ones.
     let mut head = [0u8; 23];

@@ -179,6 +179,8 @@ impl Shard {
                 hosted.with(&mut self.outgoing, self.now, |stream, outside, effects| {
                     stream.handle_request(outside, effects, token, request);
                 });
+                // Small requests have large answers, which are bounded only in the buffers of their receivers.
+                self.carry_out(group);
                 self.touch(group);
             }
             Err(status) => {

@@ -215,7 +215,7 @@ pub struct Shard {
     /// Groups that something happened to in this turn.
     pub(super) touched: Vec<u64>,
     /// Groups whose streams have more to deliver than one turn's budget.
-    pub(super) unfinished: Vec<u64>,
+    pub(super) unfinished: BTreeSet<u64>,
     pub(super) deadlines: BTreeSet<(Timestamp, u64)>,
     /// For the log thread at the end of the turn.
     pub(super) records: Vec<Record>,
@@ -253,7 +253,7 @@ impl Shard {
             keeper,
             outgoing: Outgoing::new(Arc::clone(&shared.server), seed),
             touched: Vec::new(),
-            unfinished: Vec::new(),
+            unfinished: BTreeSet::new(),
             deadlines: BTreeSet::new(),
             records: Vec::new(),
             record_bytes: 0,

@@ -55,12 +55,14 @@ impl Shard {
         }
         let Some(hosted) = self.hosted.get_mut(&group) else { return };
         if hosted.leads {
-            let mut budget = BUDGET;
+            // A stream in memory commits at once and is here again within the turn.
+            let mut budget =
+                if self.unfinished.contains(&group) { Budget { messages: 0, bytes: 0 } } else { BUDGET };
             let more = hosted.with(&mut self.outgoing, self.now, |stream, outside, effects| {
                 stream.turn(outside, effects, &mut budget)
             });
             if more {
-                self.unfinished.push(group);
+                self.unfinished.insert(group);
             }
             self.awaited |= std::mem::take(&mut hosted.effects.awaited);
         }

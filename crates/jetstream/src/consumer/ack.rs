@@ -379,6 +379,7 @@ impl Consumer {
         self.postpone(ctx, sequence, at);
         if let Some(lead) = &mut self.lead {
             lead.queue.remove(sequence);
+            lead.deadlines.trim(&self.state, &self.settings);
             lead.deadlines.push(Timestamp(now.0.saturating_add(delay)), sequence);
         }
         self.mark_delivered(now);

@@ -30,6 +30,10 @@ const SWEPT_ALWAYS: usize = 512;
 const SWEEP_PAUSE: Duration = Duration::from_millis(100);
 /// Highest number of a priority.
 const PRIORITY_MAX: i64 = 9;
+/// Nanoseconds between two heartbeats at least, whatever a request asks for.
+const HEARTBEAT_MIN: i64 = 1_000_000;
+/// No pin has a longer id, and a request that waits would keep it in memory.
+const PIN_ID_MAX: usize = 64;
 
 /// A request that waits.
 #[derive(Debug)]
@@ -373,10 +377,13 @@ fn parse(body: &[u8]) -> Result<Request, String> {
     }
     // The type has no name in the texts that clients know.
     let named = |error: DecodeError| error.to_string().replace("JSApiConsumerGetNextRequest", "");
-    let request: Request = decode(body, Mode::Lenient).map_err(named)?;
+    let mut request: Request = decode(body, Mode::Lenient).map_err(named)?;
     let silence = request.idle_heartbeat.0;
     if silence != 0 && silence.saturating_mul(2) > request.expires.0 {
         return Err("heartbeat value too large".to_owned());
+    }
+    if silence > 0 {
+        request.idle_heartbeat.0 = silence.max(HEARTBEAT_MIN);
     }
     Ok(request)
 }
@@ -446,7 +453,7 @@ impl Consumer {
         if !self.config.priority_groups.contains(&request.group) {
             return bad("Invalid Priority Group");
         }
-        if !request.id.is_empty() && !self.refresh_pin(ctx, &request.id) {
+        if request.id.len() > PIN_ID_MAX || !request.id.is_empty() && !self.refresh_pin(ctx, &request.id) {
             return Err("423 Nats-Pin-Id mismatch".to_owned());
         }
         Ok(())

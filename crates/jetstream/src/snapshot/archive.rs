@@ -14,7 +14,7 @@ pub const STATE: &[u8] = b"state.json";
 /// In front of the name of a consumer.
 pub const CONSUMER: &[u8] = b"consumers/";
 /// Longest name: of a subject that a server could take.
-pub const NAME_BYTES_MAX: usize = 64 << 10;
+pub const NAME_BYTES_MAX: usize = crate::command::SUBJECT_BYTES_MAX;
 
 /// Bytes of the longest number.
 const NUMBER_BYTES_MAX: usize = 10;

@@ -18,7 +18,7 @@ use super::headers::{self, Builder, Known};
 use super::schedule;
 use super::ttl::Ttl;
 use super::{Deferred, Stream, imported};
-use crate::command::{Rollup, Store, Traits, encode_store};
+use crate::command::{Rollup, SUBJECT_BYTES_MAX, Store, Traits, encode_store};
 use crate::effect::{Effect, Effects, Send};
 use crate::outside::Outside;
 
@@ -557,7 +557,7 @@ impl Stream {
         self.facts.config.retention == Retention::Interest && !self.consumers.is_interested(subject)
     }
 
-    /// Limits of a stream that refuses what does not fit. False if it cannot be told yet.
+    /// Limits of the store, and of a stream that refuses what does not fit. False if it cannot be told yet.
     pub(super) fn check_room(
         &mut self,
         message: (&[u8], u64),
@@ -565,6 +565,11 @@ impl Stream {
         view: Option<&View>,
     ) -> Result<bool, ApiError> {
         let (subject, size) = message;
+        // A transform can make it longer than any that a client may send.
+        if subject.len() > SUBJECT_BYTES_MAX {
+            return Err(ErrorCode::STREAM_STORE_FAILED
+                .because(format_args!("subject is longer than {SUBJECT_BYTES_MAX} bytes")));
+        }
         if self.facts.config.discard == Discard::Old || rollup == Rollup::All {
             return Ok(true);
         }

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use jetstream::Request;
 use jetstream::effect::Effect;
 
+use crate::consumers::create;
 use crate::harness::{Bench, block};
 
 const SECOND: i64 = 1_000_000_000;
@@ -21,7 +22,10 @@ fn largest_entry(bench: &Bench) -> usize {
 /// How many answers have this text.
 fn answers_with(effects: &[Effect], text: &str) -> usize {
     let has = |payload: &[u8]| String::from_utf8_lossy(payload).contains(text);
-    effects.iter().filter(|effect| matches!(effect, Effect::Send(send) if has(&send.payload))).count()
+    effects
+        .iter()
+        .filter(|effect| matches!(effect, Effect::Send(send) if has(&send.payload) || has(&send.headers)))
+        .count()
 }
 
 #[test]
@@ -79,4 +83,44 @@ fn open_batches_take_working_memory_and_small_ones_pass_without() {
     assert!(!is_refused(&mut bench, "small", 10_000));
     bench.pass(60 * SECOND);
     assert_eq!(bench.world.limits.server_usage.waiting.bytes(), 0);
+}
+
+#[test]
+fn a_subject_that_a_transform_makes_too_long_is_refused() {
+    for (length, stored) in [(65_535, 3), (65_536, 0)] {
+        let transform = format!(r#""subject_transform":{{"src":"s.a","dest":"{}"}}"#, "x".repeat(length));
+        let mut bench = Bench::with(&format!(r#"{transform},"allow_atomic":true,"allow_batched":true"#));
+        let batch = block(&["Nats-Batch-Id: b", "Nats-Batch-Sequence: 1", "Nats-Batch-Commit: 1"]);
+        for (headers, reply) in [(Bytes::new(), "r"), (batch, "r"), (Bytes::new(), "r.f.10.fail.1.2.$FI")] {
+            bench.publish("s.a", headers, Bytes::new(), Some(reply));
+        }
+        assert_eq!(answers_with(&bench.settle(), "subject is longer than 65535 bytes"), 3 - stored);
+        bench.checkpoint();
+        assert_eq!(bench.replayed().state().messages, stored as u64);
+    }
+}
+
+#[test]
+fn a_fast_batch_cannot_go_to_the_end_of_numbers() {
+    let mut bench = Bench::with(r#""allow_batched":true"#);
+    bench.publish("s.a", Bytes::new(), Bytes::new(), Some("r.f.10.ok.1.0.$FI"));
+    bench.publish("s.a", Bytes::new(), Bytes::new(), Some(&format!("r.f.10.ok.{}.4.$FI", u64::MAX)));
+    assert_eq!(answers_with(&bench.settle(), "pattern"), 1);
+}
+
+#[test]
+fn heartbeats_of_a_pull_come_once_a_millisecond_at_most() {
+    let mut bench = Bench::with(r#""retention":"limits""#);
+    create(&mut bench, r#"{"durable_name":"c","ack_policy":"explicit"}"#);
+    bench.pull(r#"{"batch":1,"expires":1000000000,"idle_heartbeat":1000}"#);
+    assert_eq!(answers_with(&bench.pass(SECOND / 100), "Idle Heartbeat"), 10);
+}
+
+#[test]
+fn a_pull_with_an_id_that_no_pin_can_have_does_not_wait() {
+    let mut bench = Bench::with(r#""retention":"limits""#);
+    let pinned = r#"{"durable_name":"c","ack_policy":"explicit","priority_policy":"pinned_client","priority_groups":["g"]}"#;
+    create(&mut bench, pinned);
+    bench.pull(&format!(r#"{{"batch":1,"group":"g","id":"{}"}}"#, "x".repeat(65)));
+    assert_eq!(answers_with(&bench.settle(), "423 Nats-Pin-Id mismatch"), 1);
 }

@@ -13,7 +13,7 @@ fn bench(stream: &str) -> Bench {
     bench
 }
 
-fn create(bench: &mut Bench, config: &str) {
+pub(crate) fn create(bench: &mut Bench, config: &str) {
     let config = serde_json::from_str(config).unwrap();
     bench.request(Request::CreateConsumer { config, action: ConsumerAction::default(), pedantic: false });
     bench.settle();

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use jetstream::consumer::{AckSubject, Acknowledgement, Budget};
 use jetstream::effect::{Effect, Effects};
 use jetstream::limits::Limits;
+use jetstream::stream::Incoming;
 use jetstream::stream::facts::Identity;
 use jetstream::{Outside, Publish, Request, Stream, Token};
 use store::Timestamp;
@@ -157,6 +158,13 @@ impl Bench {
         let Some(consumer) = self.stream.consumer_number(consumer) else { return };
         let ack = Acknowledgement { consumer, tokens, reply, body };
         self.stream.handle_ack(&mut self.world, &mut self.effects, &ack);
+    }
+
+    /// A client at `p` asks the consumer `c` for messages.
+    pub(crate) fn pull(&mut self, body: &str) {
+        let reply = Bytes::from_static(b"p");
+        let pull = Incoming { subject: b"", reply: Some(&reply), headers: b"", payload: body.as_bytes() };
+        self.stream.handle_pull(&mut self.world, &mut self.effects, "c", pull);
     }
 
     pub(crate) fn request(&mut self, request: Request) {

@@ -103,7 +103,8 @@ impl Pattern {
             b"fail" => true,
             _ => return Err(INVALID),
         };
-        let sequence = parse_sequence(sequence).filter(|sequence| *sequence > 0).ok_or(INVALID)?;
+        let sequence =
+            parse_sequence(sequence).filter(|sequence| (1..u64::MAX).contains(sequence)).ok_or(INVALID)?;
         let first = sequence == 1;
         match operation {
             Operation::Start if !first => return Err(INVALID),
