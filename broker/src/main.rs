@@ -10,6 +10,7 @@ use broker::signals::Signals;
 use broker::{Server, files, logging, signal_sender};
 use config::Diagnostic;
 use config::flags::{self, Action, CommandLine};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// Caches and batches come and go beside indexes that stay: the system's allocator keeps what lies between them for ever, this one gives it
 /// back. Its own thread does that, also for a server that idles.
@@ -75,11 +76,20 @@ fn run(program: &str, command: CommandLine) -> ExitCode {
     for warning in warnings {
         tracing::warn!("{warning}");
     }
+    raise_open_files();
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(e) => return fail(&format!("{program}: starting threads: {e}")),
     };
     runtime.block_on(serve(program, loaded))
+}
+
+/// Each connection and each busy stream takes a descriptor, and the soft limit is 1,024 in most places.
+fn raise_open_files() {
+    let limit = getrlimit(Resource::Nofile);
+    if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }) {
+        tracing::warn!("the limit of open files cannot be raised to the hard one: {error}");
+    }
 }
 
 async fn serve(program: &str, loaded: Loaded) -> ExitCode {

@@ -47,6 +47,8 @@ pub enum Effect {
     Unsubscribe(u64),
     /// From now on this mirror answers direct gets for its origin as well, or does no longer.
     AnswerForOrigin(bool),
+    /// A checkpoint is wanted, to remove files.
+    Checkpoint,
     /// A message was erased: a checkpoint has to destroy it in its block, and the log has to get rid of it.
     Erased,
     /// Something of the stream could not be read. For log, health and advisory.

@@ -35,7 +35,8 @@ pub struct Builder {
     files: Vec<(String, String)>,
     client_port: bool,
     monitoring: bool,
-    obeys_modes: bool,
+    /// A program with its arguments that starts the server.
+    wrapper: Vec<String>,
 }
 
 /// A program that ran to its end.
@@ -76,7 +77,7 @@ impl Builder {
             files: Vec::new(),
             client_port: true,
             monitoring: false,
-            obeys_modes: false,
+            wrapper: Vec::new(),
         }
     }
 
@@ -118,7 +119,16 @@ impl Builder {
 
     /// As a process that may read and write only what the modes of files say, as root too.
     pub fn obeys_modes(mut self) -> Self {
-        self.obeys_modes = true;
+        if rustix::process::geteuid().is_root() {
+            self.wrapper
+                .extend(["setpriv", "--bounding-set", "-dac_override,-dac_read_search"].map(String::from));
+        }
+        self
+    }
+
+    /// With these limits of open files.
+    pub fn open_files(mut self, soft: u32, hard: u32) -> Self {
+        self.wrapper.extend(["prlimit".to_owned(), format!("--nofile={soft}:{hard}")]);
         self
     }
 
@@ -169,9 +179,9 @@ impl Builder {
     }
 
     fn command(&self, dir: &TempDir, ports: &Ports, listen: bool) -> Command {
-        let mut command = if self.obeys_modes && rustix::process::geteuid().is_root() {
-            let mut command = Command::new("setpriv");
-            command.args(["--bounding-set", "-dac_override,-dac_read_search"]).arg(&self.target.binary);
+        let mut command = if let Some((program, arguments)) = self.wrapper.split_first() {
+            let mut command = Command::new(program);
+            command.args(arguments).arg(&self.target.binary);
             command
         } else {
             Command::new(&self.target.binary)

@@ -265,6 +265,8 @@ impl Shard {
                 if again {
                     self.begin_checkpoint(group);
                 }
+                // It may have found damage, or left garbage for the next one.
+                self.touch(group);
             }
             Err(error) => self.fail(group, &Failure::of(&error)),
         }

@@ -146,6 +146,7 @@ impl Shard {
                 Effect::AnswerForOrigin(answers) => {
                     hosted.entry.answers_for_origin.store(answers, Relaxed);
                 }
+                Effect::Checkpoint => self.begin_checkpoint(group),
                 Effect::Erased => {
                     self.records.extend(hosted.durable.then_some(Record::Erased));
                     self.begin_checkpoint(group);

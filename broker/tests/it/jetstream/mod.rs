@@ -52,6 +52,7 @@ mod snapshot;
 mod snapshot_cli;
 mod snapshot_refused;
 mod sources;
+mod space;
 mod storage;
 mod stream;
 mod system;

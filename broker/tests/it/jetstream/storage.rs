@@ -48,11 +48,11 @@ async fn check(js: &mut JetStream, more: u64) {
     }
 }
 
-fn store(server: &Server) -> PathBuf {
+pub(super) fn store(server: &Server) -> PathBuf {
     server.dir().join("js/jetstream")
 }
 
-fn stream_dirs(server: &Server) -> Vec<PathBuf> {
+pub(super) fn stream_dirs(server: &Server) -> Vec<PathBuf> {
     let mut dirs: Vec<_> =
         fs::read_dir(store(server).join("streams")).unwrap().map(|entry| entry.unwrap().path()).collect();
     dirs.sort();
@@ -331,27 +331,6 @@ async fn a_hole_in_the_catalogue_stops_the_start_and_is_named() {
 }
 
 #[tokio::test]
-async fn an_update_of_compression_counts_without_a_restart() {
-    if !target().is_myelin() {
-        // The reference compresses only blocks that are full.
-        return;
-    }
-    let mut server = Builder::new(&target()).config(CONFIG).start().await;
-    let mut js = JetStream::connect(&server).await;
-    let body = "x".repeat(500_000);
-    js.stream(json!({"name": "S"})).await;
-    js.publish("S", "before").await;
-    js.ok("STREAM.UPDATE.S", json!({"name": "S", "compression": "s2", "allow_direct": true})).await;
-    js.publish("S", &body).await;
-    server.stop().await;
-    let bytes: u64 = files(&stream_dirs(&server)[0]).iter().map(|file| file.metadata().unwrap().len()).sum();
-    assert!(bytes < 50_000, "{bytes} bytes");
-    server.restart().await;
-    let mut js = JetStream::connect(&server).await;
-    assert!(js.request("$JS.API.DIRECT.GET.S.S", "", "").await.payload == body);
-}
-
-#[tokio::test]
 async fn a_stream_that_acknowledges_before_it_writes_is_warned_of_and_counted() {
     if !target().is_myelin() {
         return;
@@ -378,29 +357,6 @@ async fn the_server_is_healthy_again_when_a_stream_that_does_not_open_is_deleted
     assert_eq!(server.get("/healthz").await.status, 503);
     JetStream::connect(&server).await.ok("STREAM.DELETE.A", Value::Null).await;
     assert_eq!(server.get("/healthz").await.status, 200);
-}
-
-#[tokio::test]
-async fn an_erased_message_is_in_no_file() {
-    for crashes in [false, true] {
-        let mut server = Builder::new(&target()).config(CONFIG).start().await;
-        let mut js = JetStream::connect(&server).await;
-        js.stream(json!({"name": "S"})).await;
-        js.publish_with("S", &[("Nats-Msg-Id", "secret")], "secret").await;
-        js.publish("S", "public").await;
-        js.ok("STREAM.MSG.DELETE.S", json!({"seq": 1})).await;
-        if crashes {
-            server.kill().await;
-            server.restart().await;
-        }
-        server.stop().await;
-        let having = |word: &str| {
-            let mut found = files(&store(&server));
-            found.retain(|file| String::from_utf8_lossy(&fs::read(file).unwrap()).contains(word));
-            found
-        };
-        assert_eq!((having("secret"), having("public").len()), (Vec::new(), 1));
-    }
 }
 
 #[tokio::test]
@@ -436,22 +392,4 @@ async fn a_stream_that_does_not_open_keeps_its_messages_and_does_not_hold_the_lo
     unlock(&locked);
     server.restart().await;
     check(&mut JetStream::connect(&server).await, 1).await;
-}
-
-/// The entry of the catalogue that made the stream stands in the first segment.
-#[tokio::test]
-async fn the_log_does_not_grow_with_what_passes_through_a_stream() {
-    if !target().is_myelin() {
-        return;
-    }
-    let server = Builder::new(&target()).config(CONFIG).start().await;
-    let mut js = JetStream::connect(&server).await;
-    js.stream(json!({"name": "S", "retention": "interest"})).await;
-    let first = files(&store(&server).join("log")).remove(0);
-    let body = "x".repeat(1_000_000);
-    // A little more than four segments.
-    for _ in 0..280 {
-        js.publish("S", &body).await;
-    }
-    eventually("the first segment goes", async || (!first.exists()).then_some(())).await;
 }

@@ -1,12 +1,16 @@
 //! What a checkpoint holds beside the messages: configuration, numbers, consumers, schedules, positions of sources, message ids.
 
+use std::time::Duration;
+
 use api::jetstream::stream::StreamConfig;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use store::Timestamp;
 use store::stream::{CheckpointDone, CheckpointJob, Error as StoreError, Filter, Items};
 
 use super::headers::Known;
 use super::{OpenError, Stream};
 use crate::consumer::Consumer;
+use crate::effect::{Effect, Effects};
 
 const CONFIG: &str = "config";
 const FACTS: &str = "facts";
@@ -22,6 +26,9 @@ const CONSUMER: &str = "consumer/";
 /// What stands for the checkpoint of a bare stream: it has none, and what came before is covered by the configuration that the catalogue has. Only for a
 /// stream to which nothing more is done before it is opened again: then its first command is its configuration of that time.
 pub const BARE: u64 = u64::MAX;
+
+/// How long files that nothing needs may wait for a checkpoint that comes anyway.
+const GARBAGE_WITHIN: Duration = Duration::from_secs(3);
 
 /// Version of the items that are not JSON.
 const VERSION: u8 = 1;
@@ -45,6 +52,15 @@ impl Stream {
     /// Would a checkpoint hold anything but the index of the log that the last one lacks?
     pub fn lacks_checkpoint(&self) -> bool {
         self.changed || self.dirty || self.dedupe.has_expired_run() || self.store.wants_checkpoint()
+    }
+
+    /// Asks for a checkpoint when the store has had garbage for a while.
+    pub(super) fn watch_garbage(&mut self, now: Timestamp, effects: &mut Effects) {
+        if self.checkpoint_due.take_if(|due| *due <= now).is_some() {
+            effects.push(Effect::Checkpoint);
+        } else if self.store.has_garbage() {
+            self.checkpoint_due.get_or_insert_with(|| now.saturating_add(GARBAGE_WITHIN));
+        }
     }
 
     /// Collects what changed since the last checkpoint. The job may run anywhere; its result goes to `checkpoint_done`.
@@ -85,6 +101,7 @@ impl Stream {
         self.bare = false;
         self.dirty = false;
         self.changed = false;
+        self.checkpoint_due = None;
         Ok(job)
     }
 

@@ -116,6 +116,8 @@ pub struct Stream {
     dirty: bool,
     /// A command was applied since the last checkpoint.
     changed: bool,
+    /// When to ask for a checkpoint, if the store has garbage.
+    checkpoint_due: Option<Timestamp>,
     /// Nothing was ever applied.
     fresh: bool,
     /// Nothing was ever applied but configurations.
@@ -195,6 +197,7 @@ impl Stream {
             usage: Charged::default(),
             dirty: fresh,
             changed: false,
+            checkpoint_due: None,
             fresh,
             bare: fresh && recovered.damage.is_empty(),
             begun: false,
@@ -363,6 +366,7 @@ impl Stream {
             self.schedule_timeout(),
             self.batches.poll_timeout(),
             self.dedupe.poll_timeout(),
+            self.checkpoint_due,
             self.sources.poll_timeout(),
         ];
         own.into_iter().flatten().chain(self.consumers.poll_timeout()).min()
@@ -390,6 +394,7 @@ impl Stream {
             return false;
         }
         self.tell_damage(effects);
+        self.watch_garbage(outside.now(), effects);
         let more_direct = self.continue_direct(effects, budget);
         let (consumers, mut ctx) = self.split(outside, effects);
         let more = consumers.deliver(&mut ctx, budget);

@@ -297,6 +297,9 @@ pub trait StreamStore: fmt::Debug + Send {
     /// erased ones to be overwritten, files to be removed?
     fn wants_checkpoint(&self) -> bool;
 
+    /// Are there files that the next checkpoint removes? Costs nothing to ask.
+    fn has_garbage(&self) -> bool;
+
     /// Has anything been lost that was noticed while reading? Handed out once.
     fn take_damage(&mut self) -> Vec<Damage>;
 }

@@ -146,6 +146,10 @@ impl StreamStore for BrokenStore {
         self.inner.wants_checkpoint()
     }
 
+    fn has_garbage(&self) -> bool {
+        self.inner.has_garbage()
+    }
+
     fn take_damage(&mut self) -> Vec<Damage> {
         self.inner.take_damage()
     }

@@ -258,14 +258,15 @@ fn bury(block: &mut Block, index: &Index, slot: u32) {
     }
 }
 
-/// Files with writes that are to be synced. Those of blocks that grow no more are let go.
+/// Files with writes that are to be synced. The store lets go of them, so that one at rest has none open.
 fn capture_files(blocks: &mut Blocks) -> Vec<Arc<dyn crate::disk::File>> {
     let mut files = Vec::new();
     for block in blocks.list.iter_mut().filter(|block| block.unsynced) {
         block.unsynced = false;
-        let growing = blocks.growing.as_ref().and_then(|growing| growing.file.clone());
-        let file = if matches!(block.place, Place::Growing) { growing } else { block.writer.take() };
-        files.extend(file);
+        files.extend(match (&block.place, &mut blocks.growing) {
+            (Place::Growing, Some(growing)) => growing.file.take(),
+            _ => block.writer.take(),
+        });
     }
     files
 }

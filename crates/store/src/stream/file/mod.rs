@@ -270,6 +270,10 @@ impl StreamStore for FileStore {
         self.is_disordered()
     }
 
+    fn has_garbage(&self) -> bool {
+        !self.checkpoints.dropped.is_empty()
+    }
+
     fn take_damage(&mut self) -> Vec<Damage> {
         self.write_off()
     }

@@ -21,7 +21,7 @@ pub(super) const CHUNK_BYTES: usize = 128 << 10;
 #[derive(Debug)]
 pub(super) struct Growing {
     pub index: Index,
-    /// Opened at the first write.
+    /// Open from a write until the next checkpoint.
     pub file: Option<Arc<dyn File>>,
     /// Room for the header of a chunk and records that are not written yet; empty if there are none.
     buffer: Vec<u8>,

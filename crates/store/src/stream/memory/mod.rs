@@ -275,6 +275,10 @@ impl StreamStore for MemoryStore {
         false
     }
 
+    fn has_garbage(&self) -> bool {
+        false
+    }
+
     fn take_damage(&mut self) -> Vec<Damage> {
         Vec::new()
     }
