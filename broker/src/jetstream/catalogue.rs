@@ -223,15 +223,17 @@ impl Shard {
     }
 
     /// Decides requests until one has to wait for another.
-    fn next_change(&mut self) {
+    pub(super) fn next_change(&mut self) {
+        if let (Some(reason), Some(keeper)) = (&self.log_failed, &mut self.keeper) {
+            // What is on its way never arrives, so nobody waits behind it.
+            for request in keeper.queue.drain(..) {
+                tracing::error!("JetStream takes no changes: {reason}");
+                request.respond.call(&mut self.outgoing, Err(ErrorCode::INSUFFICIENT_RESOURCES.into()));
+            }
+        }
         loop {
             let Some(keeper) = &mut self.keeper else { return };
             let Some(request) = keeper.next() else { return };
-            if let Some(reason) = &self.log_failed {
-                tracing::error!("JetStream takes no changes: {reason}");
-                request.respond.call(&mut self.outgoing, Err(ErrorCode::INSUFFICIENT_RESOURCES.into()));
-                continue;
-            }
             match decide(&mut keeper.catalogue, &request, self.now) {
                 Err(error) => request.respond.call(&mut self.outgoing, Err(error)),
                 Ok(Decision::Exists(stream)) => inspect(&stream, request.respond),

@@ -48,6 +48,7 @@ impl Shard {
                 Report::of_log(Trouble::Failed(failure.clone())),
             );
         }
+        self.next_change();
         // What is on its way never arrives: streams in memory, and requests, are not held back for it.
         self.unsynced_bytes = 0;
         let durable = self.hosted.values().filter(|hosted| hosted.durable);

@@ -332,3 +332,23 @@ fn expect_told(advisory: &str, first: u64, last: u64) {
     let place = ["server", "account", "stream", "file", "first_seq", "last_seq"].map(|name| &told[name]);
     assert_eq!(json!(place), json!(["js", "$G", "S", "1.blk", first, last]), "{told}");
 }
+
+#[tokio::test]
+async fn a_consumer_goes_on_when_the_message_that_it_waits_for_is_lost() {
+    if !target().is_myelin() {
+        return;
+    }
+    let mut server = Builder::new(&target()).config(CONFIG).start().await;
+    let mut js = JetStream::connect(&server).await;
+    js.stream(json!({"name": "S"})).await;
+    let one_at_a_time =
+        json!({"durable_name": "c", "ack_policy": "explicit", "max_ack_pending": 1, "ack_wait": 200_000_000});
+    js.consumer("S", one_at_a_time).await;
+    js.publish("S", "lost").await;
+    js.fetch_wait("S", "c", 1).await;
+    server.stop().await;
+    cut(&blocks(&server)[0], 5);
+    js = restart(&mut server).await;
+    js.publish("S", "next").await;
+    assert_eq!(js.fetch_wait("S", "c", 1).await[0].payload, "next");
+}

@@ -11,6 +11,7 @@ use super::command::Operation;
 use super::keys::PARKED_MAX;
 use super::lead::{Idle, Lead, put_decimal, send_status};
 use super::pull::{Choice, Receiver};
+use super::redeliver::READ_AGAIN;
 use super::state::{Await, State};
 use super::{Budget, Consumer, Context};
 use crate::effect::{Deliver, Effect};
@@ -223,7 +224,14 @@ impl Consumer {
             match (count, ctx.store.load(sequence)) {
                 (Some(count), _) if count >= self.settings.deliver_max => self.give_up(ctx, sequence),
                 (Some(count), Ok(Some(message))) => return Some(Candidate { message, delivery: count + 1 }),
-                (_, Err(error)) => ctx.effects.push(Effect::Damaged(error.damage())),
+                (Some(_), Ok(None)) => self.write_off(ctx, sequence),
+                (_, Err(error)) => {
+                    ctx.effects.push(Effect::Damaged(error.damage()));
+                    self.lead
+                        .as_mut()?
+                        .deadlines
+                        .push(ctx.outside.now().saturating_add(READ_AGAIN), sequence);
+                }
                 _ => {}
             }
             self.lead.as_mut()?.queue.remove(sequence);

@@ -275,7 +275,7 @@ impl Consumer {
         };
         let message = match ctx.store.load(sequence) {
             Ok(Some(message)) => message,
-            Ok(None) => return,
+            Ok(None) => return self.write_off(ctx, sequence),
             Err(error) => {
                 let text = error.to_string();
                 if self.letter_failed(ctx, sequence, (&text, now.saturating_add(RETRY))) {

@@ -3,6 +3,8 @@
 //! Given up means: the consumer does not deliver the message any more, while the stream keeps it. With a dead letter subject it is done once its
 //! letter is stored (`letters`).
 
+use std::time::Duration;
+
 use store::Timestamp;
 
 use super::command::Operation;
@@ -11,6 +13,8 @@ use super::{Consumer, Context};
 
 /// Messages whose wait is over that are looked at in one call, so that one call never takes long.
 const OVERDUE_PER_CALL: usize = 4_096;
+/// Pause before a message that could not be read for its redelivery is tried again.
+pub(super) const READ_AGAIN: Duration = Duration::from_secs(1);
 
 impl Consumer {
     /// Queues what waited too long: what is found at once is queued by sequence, whatever the order of the deadlines was.
@@ -58,6 +62,13 @@ impl Consumer {
         } else {
             self.exhaust(ctx, sequence, now);
         }
+    }
+
+    /// The message is pending and was lost to damage, so nobody will acknowledge it.
+    pub(super) fn write_off(&mut self, ctx: &mut Context<'_>, sequence: u64) {
+        self.exhaust(ctx, sequence, ctx.outside.now());
+        // The store may not know its subject any more.
+        self.count_keys(ctx);
     }
 
     /// The message is not delivered any more, and stays in the stream.

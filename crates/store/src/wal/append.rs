@@ -25,7 +25,7 @@ impl Wal {
     pub fn append(&mut self, record: Record<'_>) -> Result<(), Error> {
         self.check()?;
         if self.aside.remove(&record.group()) {
-            let result = self.take_back(record.group(), &mut |_| {});
+            let result = self.end_aside(record);
             self.keep_failure(result)?;
         }
         if let Record::Entry { group, index, payload, .. } = record {

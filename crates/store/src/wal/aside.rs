@@ -12,7 +12,7 @@ use super::{Entry, Error, GroupId, Record, Wal};
 use crate::state_file::{self, CONTENT_BYTES_MAX, Kind};
 
 impl Wal {
-    /// Moves the entries of a group out of the segments. False, and nothing is changed, if it has none, if they cannot be read, or if they are
+    /// Moves the entries of a group out of the segments. False, and nothing is changed, if it has none, if they cannot be read or written, or if they are
     /// more than a file holds.
     pub fn set_aside(&mut self, group: GroupId) -> Result<bool, Error> {
         self.check()?;
@@ -23,7 +23,11 @@ impl Wal {
         let (path, name) = self.aside_file(group);
         let written =
             state_file::write(&*self.disk, &path, &kind(&name), &content, self.options.crypt.as_deref());
-        self.keep_failure(written.map_err(Error::from))?;
+        if written.is_err() {
+            // The segments still have everything, so the log goes on unless a file may be left that would count instead of them.
+            let removed = state_file::remove(&*self.disk, &path).map_err(Error::from);
+            return self.keep_failure(removed).map(|()| false);
+        }
         self.release(group, state.entries.end - 1, state.last_term)?;
         self.aside.insert(group);
         Ok(true)
@@ -50,6 +54,14 @@ impl Wal {
             }
         }
         Some(content)
+    }
+
+    /// A record comes for a group that is set aside. One that removes it needs no room for what it had.
+    pub(super) fn end_aside(&mut self, record: Record<'_>) -> Result<(), Error> {
+        let Record::Removed { group } = record else { return self.take_back(record.group(), &mut |_| {}) };
+        self.append_unchecked(record)?;
+        self.write_and_sync()?;
+        Ok(state_file::remove(&*self.disk, &self.aside_file(group).0)?)
     }
 
     /// Appends what was set aside of a group, shows it to `visit`, and removes the file. A crash in between makes the next opening do it again.

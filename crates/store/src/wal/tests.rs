@@ -461,6 +461,8 @@ fn a_group_that_was_set_aside_can_go_on_or_be_removed() {
     let disk = FaultDisk::new(1);
     let mut wal = held_back(&disk);
     let next = wal.group(ONE).unwrap().entries.end;
+    disk.inject(Rule::new(Operation::Write, Effect::Fail(ENOSPC)).at(".aside").once());
+    assert!(!wal.set_aside(ONE).unwrap());
     assert!(wal.set_aside(ONE).unwrap() && !wal.set_aside(ONE).unwrap());
     entry(&mut wal, ONE, next, b"more");
     assert_eq!(all_of(&wal, ONE).0.entries, 3..next + 1);

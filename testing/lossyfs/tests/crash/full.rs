@@ -125,10 +125,27 @@ async fn fill_and_end(kills: bool) {
     assert_eq!(server.get("/healthz").await.status, 200);
 }
 
+/// Nobody knows what became of the creation that the log failed on; who asks again hears that nothing can be done.
+async fn fill_with_streams() {
+    let disk = Mounted::new(2 << 20).unwrap();
+    let config = format!("jetstream {{ store_dir: \"{}/js\" }}", disk.path().display());
+    let server = Builder::new(&target()).config(config).start().await;
+    let mut js = JetStream::connect(&server).await;
+    for number in 0..MESSAGES {
+        let config = json!({"name": format!("S{number}"), "storage": "memory", "metadata": {"a": body(0)}});
+        if timeout(ANSWER, js.stream(config.clone())).await.is_err() {
+            let refused = js.api(&format!("STREAM.CREATE.S{number}"), &config).await;
+            return assert_eq!(refused["error"]["err_code"], 10023);
+        }
+    }
+    panic!("the disk takes everything");
+}
+
 /// O17: in the middle of a load, then killed with the power lost, or stopped.
 pub(crate) fn a_full_disk_refuses_and_loses_nothing() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     for kills in [true, false] {
         runtime.block_on(fill_and_end(kills));
     }
+    runtime.block_on(fill_with_streams());
 }
