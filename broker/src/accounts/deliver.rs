@@ -68,6 +68,7 @@ impl Deliver<Sink> for Imported<'_, '_> {
                 // What came in as a request or an answer is not passed on as a stream.
                 Import::Shadow(_) => false,
             },
+            Sink::Stream(stream) => stream.deliver(&self.dispatch.as_sent()),
             _ => self.dispatch.local(subscription),
         }
     }

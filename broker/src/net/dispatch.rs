@@ -121,7 +121,13 @@ pub struct Dispatch<'a> {
     pub stall: &'a mut bool,
 }
 
-impl Dispatch<'_> {
+impl<'a> Dispatch<'a> {
+    /// The message under the subject that exports were checked against, for receivers that act on a subject. That of a stored message is whatever
+    /// the owner of its stream likes.
+    pub fn as_sent(&self) -> Message<'a> {
+        Message { subject: self.routed_by, ..self.message }
+    }
+
     /// Writes the message for one subscription of a client.
     #[inline]
     fn write_to(&mut self, client: &Arc<Client>, sid: &[u8]) -> bool {
@@ -182,12 +188,12 @@ impl Deliver<Sink> for Dispatch<'_> {
                 self.write_to(client, &subscription.sid)
             }
             Sink::Internal(internal) => {
-                internal.deliver(&self.message, self.publisher.map(|origin| origin.client.id))
+                internal.deliver(&self.as_sent(), self.publisher.map(|origin| origin.client.id))
             }
             Sink::Import(taken) => import(self, taken),
             Sink::Stream(stream) => stream.deliver(&self.message),
             Sink::Source(source) => source.deliver(&self.message),
-            Sink::Api(api) => api.deliver(&self.message, self.publisher.map(|origin| origin.client.id)),
+            Sink::Api(api) => api.deliver(&self.as_sent(), self.publisher.map(|origin| origin.client.id)),
             Sink::Route(_) => false,
         }
     }

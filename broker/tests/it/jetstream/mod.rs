@@ -37,6 +37,7 @@ mod ephemeral;
 mod features;
 mod groups;
 mod imports;
+mod isolation;
 mod lifecycle;
 mod limits;
 mod messages;
