@@ -135,14 +135,15 @@ impl ApiSink {
 
     fn request(&self, path: &[u8], message: &Message<'_>, publisher: Option<u64>) -> bool {
         let Some(reply) = message.reply else { return false };
-        let request = ApiRequest {
+        let request = self.overflow.admit(Inbound::size_of(message)).map(|room| ApiRequest {
             account: Arc::clone(&self.account),
             path: path.to_vec(),
             reply: reply.to_vec(),
             message: Inbound::copy(message, publisher),
-        };
-        if let Err(error) = self.requests.try_send(request) {
-            self.overflow.dropped(error);
+            room,
+        });
+        if request.is_none_or(|request| self.requests.try_send(request).is_err()) {
+            self.overflow.dropped();
         }
         true
     }

@@ -96,7 +96,9 @@ pub fn write(
     content: &[u8],
     keyring: Option<&Keyring>,
 ) -> Result<(), Error> {
-    assert!(content.len() <= CONTENT_BYTES_MAX, "{} bytes for {}", content.len(), path.display());
+    if content.len() > CONTENT_BYTES_MAX {
+        return Err(disk::Error::new("write", path, std::io::ErrorKind::FileTooLarge.into()).into());
+    }
     let bytes = encode(path, kind, content, keyring)?;
     let temporary = temporary(path);
     match disk.remove_file(&temporary) {

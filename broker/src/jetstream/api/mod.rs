@@ -14,8 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 
 use api::error::jetstream::ErrorCode;
-use tokio::sync::mpsc;
-use tokio::sync::mpsc::error::TrySendError;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 pub use answer::Ctx;
 
@@ -26,6 +25,9 @@ use super::shard::Outgoing;
 
 /// Requests taken in one go before the answers are flushed.
 const BATCH_MAX: usize = 256;
+/// Bytes of all requests that are not answered yet, wherever they wait, and what each counts beside its message.
+const UNANSWERED_BYTES_MAX: usize = 256 << 20;
+const REQUEST_BYTES: usize = 1024;
 
 /// A request as it came.
 #[derive(Debug)]
@@ -38,22 +40,34 @@ pub struct ApiRequest {
     pub reply: Vec<u8>,
     /// The whole message.
     pub message: Inbound,
+    /// Its share of the memory for requests, until it is answered.
+    pub room: OwnedSemaphorePermit,
 }
 
-/// Requests that were dropped because too many wait.
-#[derive(Debug, Default)]
+/// Room for requests, and those that were dropped because too many wait.
+#[derive(Debug)]
 pub struct Overflow {
+    room: Arc<Semaphore>,
     dropped: AtomicI64,
     total: AtomicU64,
 }
 
+impl Default for Overflow {
+    fn default() -> Self {
+        Self { room: Arc::new(Semaphore::new(UNANSWERED_BYTES_MAX)), dropped: 0.into(), total: 0.into() }
+    }
+}
+
 impl Overflow {
-    /// The request found no room.
-    pub fn dropped(&self, error: TrySendError<ApiRequest>) {
-        if let TrySendError::Full(_) = error {
-            self.dropped.fetch_add(1, Relaxed);
-            self.total.fetch_add(1, Relaxed);
-        }
+    /// Room for a request of so many bytes, if there is any.
+    pub fn admit(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
+        Arc::clone(&self.room).try_acquire_many_owned(u32::try_from(bytes + REQUEST_BYTES).ok()?).ok()
+    }
+
+    /// A request found no room.
+    pub fn dropped(&self) {
+        self.dropped.fetch_add(1, Relaxed);
+        self.total.fetch_add(1, Relaxed);
     }
 
     /// How many ever.
@@ -135,4 +149,18 @@ fn dispatch(ctx: Ctx, outgoing: &mut Outgoing) {
 /// A time as documents carry it, from nanoseconds since 1970.
 fn time_of(nanos: i64) -> api::Time {
     api::Time::from_unix_nanos(i128::from(nanos))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_request_has_its_room_until_it_is_gone() {
+        let overflow = Overflow::default();
+        let mut admitted: Vec<_> = (0..300).filter_map(|_| overflow.admit(1 << 20)).collect();
+        assert_eq!(admitted.len(), 255);
+        admitted.pop();
+        assert!(overflow.admit(1 << 20).is_some());
+    }
 }

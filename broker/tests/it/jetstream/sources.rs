@@ -75,3 +75,25 @@ async fn mirrors_and_sources_read_another_account_and_go_on_after_a_crash() {
         server.restart().await;
     }
 }
+
+#[tokio::test]
+async fn layers_of_many_sources_and_long_transforms_cost_little() {
+    if !target().is_myelin() {
+        return;
+    }
+    let server = jetstream::server(&target()).await;
+    let mut js = JetStream::connect(&server).await;
+    js.stream(json!({"name": "L0"})).await;
+    for layer in 1..=7 {
+        let source =
+            |number| json!({"name": format!("L{}", layer - 1), "filter_subject": format!("s.{number}")});
+        js.stream(json!({"name": format!("L{layer}"), "sources": Vec::from_iter((0..16).map(source))})).await;
+    }
+    for (uses, is_refused) in [(65, true), (64, false)] {
+        let republish = json!({"src": "a.*", "dest": format!("b{}", ".$1".repeat(uses))});
+        let answer = js
+            .api("STREAM.CREATE.R", &json!({"name": "R", "subjects": ["a.*"], "republish": republish}))
+            .await;
+        assert_eq!(answer.get("error").is_some(), is_refused, "{answer}");
+    }
+}

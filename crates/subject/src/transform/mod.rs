@@ -14,6 +14,10 @@ use crate::matching::{is_subset, matches};
 use crate::subject::{ONE, REST, SEPARATOR, has_empty_token, has_wildcard, tokens};
 use parse::Function;
 
+/// Uses of wildcards in a destination, and its length: together they bound what a subject can become.
+const USES_MAX: usize = 64;
+const DESTINATION_BYTES_MAX: usize = 64 << 10;
+
 /// Why a transform was refused. Texts are those that clients see.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TransformError {
@@ -190,6 +194,9 @@ impl Transform {
                 used += indexes.len();
             }
             parts.push(part);
+        }
+        if used > USES_MAX || destination.len() > DESTINATION_BYTES_MAX {
+            return Err(TransformError::InvalidSubject);
         }
         if reversible && used < from.wildcards.len() {
             return Err(TransformError::WildcardUnused(text(destination)));

@@ -243,7 +243,10 @@ pub(super) fn check_cycle(config: &StreamConfig, account: &AccountView<'_>) -> R
     let mut waiting = VecDeque::from([config]);
     let mut visited: BTreeSet<&str> = BTreeSet::new();
     while let Some(stream) = waiting.pop_front() {
-        visited.insert(&stream.name);
+        // Many sources may name one stream, and so may those of that one.
+        if !visited.insert(&stream.name) {
+            continue;
+        }
         for source in stream.sources.iter().filter(|source| source.external.is_none()) {
             if visited.contains(source.name.as_str()) {
                 if passes(&stream.subjects, &source.filter_subject) {
