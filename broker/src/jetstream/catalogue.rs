@@ -414,7 +414,7 @@ fn update(
     stream.config.store(Arc::clone(&asset.config));
     stream.resubscribe(shared);
     let request = Box::new(Request::UpdateStream(Box::new(Arc::unwrap_or_clone(asset.config))));
-    stream.inbox.push_request(Input::Request { group: stream.group, request, respond });
+    stream.inbox.push_in_order(Input::Request { group: stream.group, request, respond });
 }
 
 /// Asks a stream for its info.

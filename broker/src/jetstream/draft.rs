@@ -20,6 +20,7 @@ use store::stream::{Error as StoreError, MemoryStore, Recovered, StreamStore};
 use super::Shared;
 use super::directory::AccountEntry;
 use crate::clock;
+use crate::server::Life;
 
 /// Bytes of an archive after which what is stored is put on stable storage, so that memory and open files stay few.
 const CHECKPOINT_BYTES: u64 = 64 << 20;
@@ -195,7 +196,8 @@ impl Drop for Draft {
         let Some(mut restore) = self.restore.take() else { return };
         restore.cancel(&mut self.view());
         drop(restore);
-        if !self.durable {
+        // At a stop its entry may be on the way to the log: the next start sees whether the catalogue has it.
+        if !self.durable || self.shared.server.life() == Life::Stopping {
             return;
         }
         match self.shared.disk.remove_dir_all(&self.shared.stream_dir(self.asset.group)) {

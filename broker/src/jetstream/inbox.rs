@@ -152,6 +152,13 @@ impl Inbox {
         self.wake(queue);
     }
 
+    /// Puts in a request that must not overtake any before it, however full the inbox is.
+    pub fn push_in_order(&self, input: Input) {
+        let mut queue = self.queue.lock();
+        queue.messages.push_back(input);
+        self.wake(queue);
+    }
+
     /// Puts in a client's message of `size` bytes, as [`Input::size`] will say. If there is no room, `refuse` is put in instead, if it is given.
     /// False if it was refused.
     pub fn push_message(&self, size: usize, input: impl FnOnce() -> Input, refuse: Option<Input>) -> bool {

@@ -1,7 +1,10 @@
 //! Lists of streams: names from the directory, infos gathered from the shards.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use api::ApiError;
+use api::error::jetstream::ErrorCode;
 use api::jetstream::request::{StreamInfoDetails, StreamList, StreamNames};
 use api::jetstream::response::{self, LIST_LIMIT, NAMES_LIMIT, Paged};
 use api::jetstream::stream::StreamInfo;
@@ -31,12 +34,17 @@ pub(super) fn stream_list(ctx: Ctx, outgoing: &mut Outgoing) {
     if streams.is_empty() {
         return ctx.answer(outgoing, Ok(response::StreamList { page, ..response::StreamList::default() }));
     }
-    let gather =
-        Gather { infos: vec![None; streams.len()], waiting: streams.len(), finish: Some((ctx, page)) };
+    let gather = Gather {
+        infos: vec![None; streams.len()],
+        offline: BTreeMap::new(),
+        waiting: streams.len(),
+        finish: Some((ctx, page)),
+    };
     let gather = Arc::new(Mutex::new(gather));
     for (place, stream) in streams.iter().enumerate() {
         let gather = Arc::clone(&gather);
-        let respond = Respond::new(move |outgoing, result| arrived(&gather, place, result.ok(), outgoing));
+        let name = stream.name.to_string();
+        let respond = Respond::new(move |outgoing, result| arrived(&gather, (place, name), result, outgoing));
         let request = Box::new(Request::StreamInfo(StreamInfoDetails::default()));
         stream.inbox.push_request(Input::Request { group: stream.group, request, respond });
     }
@@ -46,15 +54,26 @@ pub(super) fn stream_list(ctx: Ctx, outgoing: &mut Outgoing) {
 #[derive(Debug)]
 struct Gather {
     infos: Vec<Option<StreamInfo>>,
+    /// Streams that are there and cannot tell, with the reason.
+    offline: BTreeMap<String, String>,
     waiting: usize,
     finish: Option<(Ctx, Paged)>,
 }
 
 /// An info has come, or a stream is gone; the last one answers the request.
-fn arrived(gather: &Mutex<Gather>, place: usize, answer: Option<Response>, outgoing: &mut Outgoing) {
+fn arrived(
+    gather: &Mutex<Gather>,
+    (place, name): (usize, String),
+    answer: Result<Response, ApiError>,
+    outgoing: &mut Outgoing,
+) {
     let mut gather = gather.lock();
-    if let Some(Response::StreamPage { info, .. }) = answer {
-        gather.infos[place] = Some(*info);
+    match answer {
+        Ok(Response::StreamPage { info, .. }) => gather.infos[place] = Some(*info),
+        Err(error) if !ErrorCode::STREAM_NOT_FOUND.is(&error) => {
+            drop(gather.offline.insert(name, error.description))
+        }
+        _ => {}
     }
     gather.waiting -= 1;
     if gather.waiting > 0 {
@@ -62,7 +81,9 @@ fn arrived(gather: &Mutex<Gather>, place: usize, answer: Option<Response>, outgo
     }
     let streams = std::mem::take(&mut gather.infos).into_iter().flatten().collect();
     if let Some((ctx, page)) = gather.finish.take() {
-        ctx.answer(outgoing, Ok(response::StreamList { page, streams, ..response::StreamList::default() }));
+        let offline = std::mem::take(&mut gather.offline);
+        let missing = offline.keys().cloned().collect();
+        ctx.answer(outgoing, Ok(response::StreamList { page, streams, missing, offline }));
     }
 }
 

@@ -69,7 +69,7 @@ impl Shard {
 
     fn request(&mut self, group: u64, request: Box<Request>, respond: Respond) {
         let Some(hosted) = self.hosted.get_mut(&group) else {
-            return respond.call(&mut self.outgoing, Err(ErrorCode::STREAM_NOT_FOUND.into()));
+            return self.refuse_absent(group, respond);
         };
         if hosted.failed.is_some() {
             // Nothing in flight is applied any more, so nobody waits for it.
@@ -106,7 +106,7 @@ impl Shard {
 
     fn glance(&mut self, group: u64, request: Request, respond: Respond) {
         let Some(hosted) = self.hosted.get_mut(&group) else {
-            return respond.call(&mut self.outgoing, Err(ErrorCode::STREAM_NOT_FOUND.into()));
+            return self.refuse_absent(group, respond);
         };
         let token = hosted.token(respond);
         hosted.with(&mut self.outgoing, self.now, |stream, outside, effects| {
@@ -254,7 +254,7 @@ impl Shard {
         result: Result<store::stream::CheckpointDone, store::stream::Error>,
     ) {
         self.jobs -= 1;
-        let Some(hosted) = self.hosted.get_mut(&group) else { return };
+        let Some(hosted) = self.hosted.get_mut(&group) else { return self.remove_files(group) };
         let again = std::mem::replace(&mut hosted.checkpoint, Checkpoint::Idle) == Checkpoint::Again;
         let Position { index, term } = hosted.covered;
         match hosted.stream.checkpoint_done(result) {

@@ -209,6 +209,8 @@ pub struct Shard {
     pub(super) node: Node,
     /// Boxed: the table has empty places, and moves all when it grows.
     pub(super) hosted: HashMap<u64, Box<Hosted>>,
+    /// Streams that could not be opened, and what those hear who ask them.
+    pub(super) unopened: HashMap<u64, api::ApiError>,
     /// The catalogue, on shard 0.
     pub(super) keeper: Option<Keeper>,
     pub(super) outgoing: Outgoing,
@@ -250,6 +252,7 @@ impl Shard {
             inbox: Arc::clone(&shared.inboxes[number]),
             node: Node::new(config),
             hosted: HashMap::new(),
+            unopened: HashMap::new(),
             keeper,
             outgoing: Outgoing::new(Arc::clone(&shared.server), seed),
             touched: Vec::new(),

@@ -116,8 +116,9 @@ impl Shard {
     /// The stream is there, but nothing can be done with it.
     fn open_failed(&mut self, entry: &StreamEntry, respond: Option<Respond>, reason: &dyn std::error::Error) {
         self.report(entry, Trouble::Lost(Failure::of(reason)));
-        let Some(respond) = respond else { return self.shared.health.recovered() };
         let error = ErrorCode::STREAM_OFFLINE_REASON.because(reason);
+        self.unopened.insert(entry.group, error.clone());
+        let Some(respond) = respond else { return self.shared.health.recovered() };
         respond.call(&mut self.outgoing, Err(error));
     }
 
@@ -160,8 +161,11 @@ impl Shard {
             hosted.effects.proposal.clear();
         }
         self.carry_out(group);
+        self.unopened.remove(&group);
         // One that could not be opened has a log and files too.
         let Some(mut hosted) = self.hosted.remove(&group) else { return self.remove_files(group) };
+        // It may have come to lead after the catalogue let it go.
+        hosted.entry.unsubscribe(&self.shared);
         hosted.sources.close_all(&self.shared, &hosted.entry);
         if let Some(deadline) = hosted.deadline {
             self.deadlines.remove(&(deadline, group));
@@ -172,13 +176,13 @@ impl Shard {
         }
         self.node.remove_group(GroupId(group));
         if hosted.durable {
-            // A job that is out works on open files; what it writes goes with the directory.
+            // What a job that is out still writes goes when it is done.
             drop(hosted.stream);
             self.remove_files(group);
         }
     }
 
-    fn remove_files(&mut self, group: u64) {
+    pub(super) fn remove_files(&mut self, group: u64) {
         self.records.push(Record::Removed { group });
         self.unhurried += 1;
         if let Err(error) = self.shared.disk.remove_dir_all(&self.shared.stream_dir(group)) {

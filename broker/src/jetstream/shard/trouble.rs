@@ -6,7 +6,7 @@ use api::ApiError;
 use api::error::jetstream::ErrorCode;
 use store::disk::Failure;
 
-use super::Shard;
+use super::{Respond, Shard};
 use crate::jetstream::{Report, StreamEntry, Trouble, advise};
 
 impl Shard {
@@ -35,6 +35,12 @@ impl Shard {
         for respond in hosted.take_early() {
             respond.call(&mut self.outgoing, Err(error.clone()));
         }
+    }
+
+    /// Answers for a stream that is not hosted: it did not open, or is deleted.
+    pub(super) fn refuse_absent(&mut self, group: u64, respond: Respond) {
+        let error = self.unopened.get(&group).cloned().unwrap_or_else(|| ErrorCode::STREAM_NOT_FOUND.into());
+        respond.call(&mut self.outgoing, Err(error));
     }
 
     /// The log has failed, and with it every stream in files.

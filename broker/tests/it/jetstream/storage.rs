@@ -355,7 +355,12 @@ async fn the_server_is_healthy_again_when_a_stream_that_does_not_open_is_deleted
     lock(&stream_dirs(&server)[0].join("checkpoint"));
     server.restart().await;
     assert_eq!(server.get("/healthz").await.status, 503);
-    JetStream::connect(&server).await.ok("STREAM.DELETE.A", Value::Null).await;
+    let mut js = JetStream::connect(&server).await;
+    assert_eq!(js.api("STREAM.INFO.A", &Value::Null).await["error"]["err_code"], 10194);
+    let list = js.ok("STREAM.LIST", Value::Null).await;
+    assert_eq!(list["missing"], json!(["A"]));
+    assert!(list["offline"]["A"].as_str().unwrap().contains("Permission denied"), "{list}");
+    js.ok("STREAM.DELETE.A", Value::Null).await;
     assert_eq!(server.get("/healthz").await.status, 200);
 }
 

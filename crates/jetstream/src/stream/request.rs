@@ -40,7 +40,8 @@ impl Stream {
         if self.deferred.is_empty() {
             return self.order_request(outside, effects, (token, request));
         }
-        if self.deferred.is_full() {
+        // The catalogue has an update already.
+        if self.deferred.is_full() && !matches!(request, Request::UpdateStream(_)) {
             return refuse(effects, token, request);
         }
         self.deferred.push_back(Deferred::Request(token, Box::new(request)));
