@@ -51,7 +51,7 @@ pub(crate) fn run(directory: &Path, duration: Duration) -> Result<Vec<Measure>> 
     Ok(measures)
 }
 
-/// Requests a second, one in flight, to a thread that only reads from its socket, writes, syncs and answers: no server that syncs can do less.
+/// Requests a second, one in flight, to a thread that only reads from its socket, writes, syncs and answers: the least work that a server which syncs can do.
 fn bare_server(file: &File, duration: Duration) -> Result<Measure> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     let mut client = TcpStream::connect(listener.local_addr()?)?;
