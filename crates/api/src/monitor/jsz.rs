@@ -174,6 +174,9 @@ pub struct MetaClusterInfo {
     /// Name of the cluster.
     #[serde(skip_serializing_if = "is_zero")]
     pub name: String,
+    /// ID of the JetStream cluster, as 16 hex digits. A Myelin extension.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub cluster_id: String,
     /// Name of the server that leads.
     #[serde(skip_serializing_if = "is_zero")]
     pub leader: String,

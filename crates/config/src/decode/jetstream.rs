@@ -146,6 +146,7 @@ fn queues(
 fn placement(field: &Field<'_>, options: &mut JetStream, report: &mut Report) -> bool {
     match field.name() {
         "domain" => set(&mut options.domain, field.optional_string(report)),
+        "cluster_id" => options.cluster_id = cluster_id(field, report),
         "unique_tag" => {
             let tag = field.text(report).map(|text| text.trim().to_lowercase());
             set(&mut options.unique_tag, tag.map(|tag| (!tag.is_empty()).then_some(tag)));
@@ -161,6 +162,18 @@ fn placement(field: &Field<'_>, options: &mut JetStream, report: &mut Report) ->
         _ => return false,
     }
     true
+}
+
+fn cluster_id(field: &Field<'_>, report: &mut Report) -> Option<u64> {
+    let text = field.text(report).filter(|text| !text.is_empty())?;
+    let is_hex = text.len() == 16 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let id = u64::from_str_radix(text, 16).ok().filter(|id| is_hex && *id != 0);
+    if id.is_none() {
+        let message =
+            format!("invalid cluster_id {text:?}: use the 16 hex digits of meta_cluster.cluster_id in /jsz");
+        report.error(&field.value.position, message);
+    }
+    id
 }
 
 fn limits(map: &Map, limits: &mut JetStreamLimits, report: &mut Report) {

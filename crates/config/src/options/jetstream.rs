@@ -59,6 +59,8 @@ pub struct JetStream {
     pub previous_encryption_key: Option<Secret>,
     /// `cipher`.
     pub cipher: Cipher,
+    /// `cluster_id`: the only JetStream cluster that this server may join. Never zero.
+    pub cluster_id: Option<u64>,
     /// `unique_tag`, in lower case: no two replicas on servers that share a tag with this beginning.
     pub unique_tag: Option<String>,
     /// `max_outstanding_catchup`, bytes.
@@ -89,6 +91,7 @@ impl Default for JetStream {
             encryption_key: None,
             previous_encryption_key: None,
             cipher: Cipher::ChaCha,
+            cluster_id: None,
             unique_tag: None,
             max_outstanding_catchup: CATCHUP_BYTES_MAX_DEFAULT,
             max_buffered_bytes: BUFFERED_BYTES_MAX_DEFAULT,

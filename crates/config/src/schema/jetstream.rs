@@ -23,6 +23,7 @@ pub(super) const KEYS: &[Key] = &[
     key(Section::JetStream, "encryption_key", &["key", "ek"], RESTART, ["string", "", "Key of encryption at rest."]),
     key(Section::JetStream, "prev_encryption_key", &["prev_key", "prev_ek"], RESTART, ["string", "", "The key before; what it encrypted is encrypted anew."]),
     key(Section::JetStream, "cipher", &[], RESTART, ["`chacha` or `aes`", "chacha", "Cipher of encryption at rest."]),
+    key(Section::JetStream, "cluster_id", &[], HOT, ["16 hex digits", "", "ID of the JetStream cluster that this server belongs to, as shown by `meta_cluster.cluster_id` in `/jsz`. When set, the server joins only that cluster and never founds a new one."]),
     key(Section::JetStream, "unique_tag", &[], RESTART, ["string", "", "Beginning of a server tag that no two replicas share."]),
     key(Section::JetStream, "max_outstanding_catchup", &[], RESTART, ["size", "64MB", "Bytes on their way to replicas that catch up."]),
     key(Section::JetStream, "max_buffered_size", &[], RESTART, ["size", "128MB", "Bytes of messages that wait for one stream."]),

@@ -35,7 +35,7 @@ fn every_key_of_the_block_is_decoded() {
     let options = options(
         "jetstream { store_dir: /d, strict: false, max_mem: '2G', max_file: 10k, sync_interval: always, domain: hub\n\
          key: k1, prev_key: k0, cipher: AES, unique_tag: ' AZ: ', max_outstanding_catchup: '32M'\n\
-         max_buffered_size: '1M', max_buffered_msgs: 7, max_working_memory: 9M, request_queue_limit: 8\n\
+         max_buffered_size: '1M', max_buffered_msgs: 7, cluster_id: '00000000000000aB', max_working_memory: 9M, request_queue_limit: 8\n\
          limits { max_request_batch: 1, max_ack_pending: 2, max_ha_assets: 3, default_max_consumers: 4\n\
          duplicate_window: 5s, batch { max_inflight_per_stream: 6, max_inflight_total: 7, max_msgs: 8, timeout: 9s } } }",
     );
@@ -50,6 +50,7 @@ fn every_key_of_the_block_is_decoded() {
         encryption_key: Some(Secret::new("k1")),
         previous_encryption_key: Some(Secret::new("k0")),
         cipher: Cipher::Aes,
+        cluster_id: Some(0xab),
         unique_tag: Some("az:".into()),
         max_outstanding_catchup: 32 << 20,
         max_buffered_bytes: 1 << 20,
@@ -225,4 +226,16 @@ fn accounts_have_limits_of_their_own() {
         let errors = errors(&format!("accounts {{ A {{ jetstream: {text} }} }}"));
         assert!(errors[0].ends_with(expected), "{text}: {errors:?}");
     }
+}
+
+#[test]
+fn cluster_id_is_validated_and_reloadable() {
+    for id in ["ab", "+00000000000000a", "0000000000000000", "000000000000000g"] {
+        let found = errors(&format!("jetstream {{ cluster_id: '{id}' }}"));
+        assert!(found[0].contains(&format!("invalid cluster_id {id:?}")), "{found:?}");
+    }
+    let changes =
+        crate::diff(&options("jetstream {}"), &options("jetstream { cluster_id: '00000000000000ab' }"));
+    assert_eq!(changes.len(), 1);
+    assert_eq!((changes[0].class, changes[0].new.as_str()), (crate::ReloadClass::Hot, "00000000000000ab"));
 }
