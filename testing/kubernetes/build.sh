@@ -1,27 +1,60 @@
 #!/usr/bin/env bash
-# Builds kubenode (with kubectl and the pause program beside it) once per state of its sources and prints the directory.
+# Builds kubenode, links the prebuilt Kubernetes programs next to it, and prints that directory.
+# With --check it only tests whether that is possible, and prints the reason if it is not.
 set -euo pipefail
 cd "$(dirname "$0")"
 
-version=1.34.4
-sources=$(find . -name '*.go' ! -name '*_test.go' -o -name manifests.yaml -o -name go.mod -o -name go.sum -o -name build.sh | LC_ALL=C sort)
-# shellcheck disable=SC2086 # a list of names without spaces
-hash=$( (go env GOVERSION GOARCH; sha256sum $sources) | sha256sum | cut -c1-16)
-target=${XDG_CACHE_HOME:-$HOME/.cache}/myelin/kubenode/$hash
+minor=1.34
+packages=(kubernetes-{server,node,client}="$minor.3" etcd=3.4.16 coredns=1.8.4)
+programs=(kube-apiserver kube-controller-manager kube-scheduler kube-proxy kubelet kubectl etcd coredns)
+cache=${XDG_CACHE_HOME:-$HOME/.cache}/myelin
+prefix=$cache/conda/$(sha256sum <<< "${packages[*]}" | cut -c1-16)
+installer=$(type -P micromamba || type -P mamba || type -P conda || true)
+
+programs_on_path() {
+  type -P "${programs[@]}" > /dev/null &&
+    [[ $(kube-apiserver --version) == *" v$minor."* && $(kubelet --version) == *" v$minor."* ]]
+}
+
+refuse() {
+  echo "the one-node Kubernetes needs $1" >&2
+  exit 1
+}
+
+[ "$(uname -s)" = Linux ] || refuse Linux
+command -v go > /dev/null || refuse Go
+[ -e "$prefix/.complete" ] || [ -n "$installer" ] || programs_on_path ||
+  refuse "micromamba, mamba or conda, or else these on PATH (Kubernetes $minor): ${programs[*]}"
+if [ "${1:-}" = --check ]; then exit; fi
+
+mapfile -t sources < <(find . -type f ! -name '*_test.go' | LC_ALL=C sort)
+hash=$( (go env GOVERSION GOARCH; sha256sum "${sources[@]}") | sha256sum | cut -c1-16)
+target=$cache/kubenode/$hash
 mkdir -p "$target"
 
-# Two builds of the same state wait for each other instead of doing the work twice.
-exec 9>"$target/.lock"
+# Concurrent runs wait for each other.
+exec 9> "$cache/kubenode/.lock"
 flock 9
+
+if ! programs_on_path; then
+  if [ ! -e "$prefix/.complete" ]; then
+    echo "Installing from conda-forge into $prefix (about 700 MB): ${packages[*]}" >&2
+    rm -rf "$prefix"
+    "$installer" create --yes --quiet --prefix "$prefix" --override-channels --channel conda-forge \
+      "${packages[@]}" >&2
+    touch "$prefix/.complete"
+  fi
+  PATH=$prefix/bin:$PATH
+fi
+for program in "${programs[@]}"; do
+  path=$(realpath "$(type -P "$program")")
+  [ "$path" -ef "$target/$program" ] || ln -sf "$path" "$target/$program"
+done
+
 if [ ! -x "$target/kubenode" ]; then
-  echo "building the one-node Kubernetes; the first time takes ten minutes or more" >&2
-  started=$SECONDS
-  flags="-s -w -X k8s.io/component-base/version.gitVersion=v$version"
-  flags="$flags -X k8s.io/component-base/version.gitMajor=1 -X k8s.io/component-base/version.gitMinor=34"
-  CGO_ENABLED=0 go build -trimpath -ldflags '-s -w' -o "$target/pause" ./pause >&2
-  CGO_ENABLED=0 go build -trimpath -ldflags "$flags" -o "$target/kubenode.partial" . >&2
-  ln -sf kubenode "$target/kubectl"
+  echo "Building kubenode" >&2
+  CGO_ENABLED=0 go build -buildvcs=false -trimpath -ldflags '-s -w' -o "$target/pause" ./pause >&2
+  CGO_ENABLED=0 go build -buildvcs=false -trimpath -ldflags '-s -w' -o "$target/kubenode.partial" . >&2
   mv "$target/kubenode.partial" "$target/kubenode"
-  echo "built in $((SECONDS - started)) s" >&2
 fi
 echo "$target"

@@ -6,6 +6,7 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"net"
 	"net/http"
 	"os"
@@ -17,6 +18,7 @@ import (
 	"time"
 
 	"kubenode/pki"
+	"kubenode/programs"
 )
 
 // readyTimeout bounds the wait for an API server on a busy machine; it takes about four seconds on an idle one.
@@ -46,31 +48,29 @@ func Command(args []string) error {
 	if err != nil {
 		return err
 	}
-	output := os.Stdout
-	if err := redirectLogs(filepath.Join(path, "apiserver.log")); err != nil {
-		return err
-	}
 	endWith(*watchInput)
+	failed := make(chan error)
+	go func() { failed <- runChild(path, "etcd", c.EtcdArguments()) }()
+	go func() { failed <- runChild(path, "kube-apiserver", c.APIServerArguments()) }()
 	go func() {
-		kubeconfig := filepath.Join(path, "kubeconfig")
 		if err := awaitReady(c); err != nil {
-			fmt.Fprintf(output, "error: %v; see %s\n", err, filepath.Join(path, "apiserver.log"))
-			os.Exit(1)
+			failed <- fmt.Errorf("%w; see the logs in %s", err, path)
+			return
 		}
+		fmt.Println(filepath.Join(path, "kubeconfig"))
 		if *controllers != "" {
-			go runControllers(path, kubeconfig, *controllers)
+			failed <- runChild(path, "kube-controller-manager", controllerArguments(path, *controllers))
 		}
-		fmt.Fprintln(output, kubeconfig)
 	}()
-	return c.run()
+	return <-failed
 }
 
 // portsFile holds the ports of a control plane, for a later run with the same data.
 const portsFile = "ports"
 
 // prepare empties the directory, chooses ports, and writes certificates and the kubeconfig.
-func prepare(path string) (*config, error) {
-	for _, part := range []string{"etcd", "pki", "kubeconfig", portsFile, "apiserver.log", "controllers.log"} {
+func prepare(path string) (*Config, error) {
+	for _, part := range []string{"etcd", "pki", "kubeconfig", portsFile} {
 		if err := os.RemoveAll(filepath.Join(path, part)); err != nil {
 			return nil, err
 		}
@@ -93,7 +93,7 @@ func prepare(path string) (*config, error) {
 }
 
 // resume takes up what prepare left, and what was stored since.
-func resume(path string) (*config, error) {
+func resume(path string) (*Config, error) {
 	text, err := os.ReadFile(filepath.Join(path, portsFile))
 	if err != nil {
 		return nil, fmt.Errorf("nothing to go on with: %w", err)
@@ -102,42 +102,50 @@ func resume(path string) (*config, error) {
 	if _, err := fmt.Sscan(string(text), &ports[0], &ports[1], &ports[2]); err != nil {
 		return nil, fmt.Errorf("%s: %w", filepath.Join(path, portsFile), err)
 	}
-	return configOf(path, ports), nil
+	return configOf(path, ports), awaitFree(ports[:])
 }
 
 // configOf is a control plane in a directory; the ports are those of the API server, of etcd and of its peers.
-func configOf(path string, ports [3]int) *config {
-	return &config{
+func configOf(path string, ports [3]int) *Config {
+	return &Config{
 		data: filepath.Join(path, "etcd"), pki: filepath.Join(path, "pki"), address: "127.0.0.1",
 		port: ports[0], etcdPort: ports[1], peerPort: ports[2],
 	}
 }
 
-// freePorts finds ports that nobody listens on. They are held together first, so that they differ.
+// freePorts picks unused ports below the ephemeral range. The programs bind them only seconds later, and the
+// kernel could hand an ephemeral port to another test in between.
 func freePorts(count int) ([]int, error) {
-	ports := make([]int, 0, count)
-	for range count {
-		listener, err := net.ListenTCP("tcp4", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
-		if err != nil {
-			return nil, err
+	const first, last = 12000, 20000
+	var ports []int
+	for _, offset := range rand.Perm(last - first) {
+		if isFree(first + offset) {
+			ports = append(ports, first+offset)
 		}
-		defer listener.Close()
-		address, ok := listener.Addr().(*net.TCPAddr)
-		if !ok {
-			return nil, fmt.Errorf("%v is not a TCP address", listener.Addr())
+		if len(ports) == count {
+			return ports, nil
 		}
-		ports = append(ports, address.Port)
 	}
-	return ports, nil
+	return nil, fmt.Errorf("no free ports between %d and %d", first, last)
 }
 
-// redirectLogs sends the standard error, where all parts log to, into a file.
-func redirectLogs(path string) error {
-	file, err := os.Create(path)
-	if err != nil {
-		return err
+func isFree(port int) bool {
+	listener, err := net.ListenTCP("tcp4", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: port})
+	return err == nil && listener.Close() == nil
+}
+
+// awaitFree waits until the children of a killed earlier run have released their ports.
+func awaitFree(ports []int) error {
+	deadline := time.Now().Add(readyTimeout)
+	for _, port := range ports {
+		for !isFree(port) {
+			if time.Now().After(deadline) {
+				return fmt.Errorf("port %d is still in use after %v", port, readyTimeout)
+			}
+			time.Sleep(50 * time.Millisecond)
+		}
 	}
-	return syscall.Dup3(int(file.Fd()), int(os.Stderr.Fd()), 0)
+	return nil
 }
 
 // endWith ends the process at once on a signal: there is no state worth an orderly end.
@@ -156,7 +164,7 @@ func endWith(standardInput bool) {
 	}
 }
 
-func awaitReady(c *config) error {
+func awaitReady(c *Config) error {
 	settings, err := pki.ClientConfig(c.pki, pki.Admin)
 	if err != nil {
 		return err
@@ -177,21 +185,27 @@ func awaitReady(c *config) error {
 	return fmt.Errorf("the API server was not ready after %v", readyTimeout)
 }
 
-// runControllers runs the controller manager as a process of its own, which dies with this one.
-func runControllers(path, kubeconfig, controllers string) {
-	// The kernel ties the death of the child to this thread, so the thread has to stay.
-	runtime.LockOSThread()
-	log, err := os.Create(filepath.Join(path, "controllers.log"))
-	if err != nil {
-		fmt.Fprintln(os.Stderr, "no controllers:", err)
-		return
+func controllerArguments(path, controllers string) []string {
+	return []string{
+		"--kubeconfig=" + filepath.Join(path, "kubeconfig"),
+		"--controllers=" + controllers,
+		"--service-account-private-key-file=" + filepath.Join(path, "pki", pki.ServiceAccounts+".key"),
+		"--root-ca-file=" + filepath.Join(path, "pki", "ca.crt"),
+		"--leader-elect=false", "--secure-port=0", "--kube-api-qps=500", "--kube-api-burst=1000",
 	}
-	file := func(name string) string { return filepath.Join(path, "pki", name) }
-	command := exec.Command("/proc/self/exe", "kube-controller-manager",
-		"--kubeconfig="+kubeconfig, "--controllers="+controllers, "--leader-elect=false", "--secure-port=0",
-		"--service-account-private-key-file="+file(pki.ServiceAccounts+".key"), "--root-ca-file="+file("ca.crt"),
-		"--kube-api-qps=500", "--kube-api-burst=1000")
+}
+
+// runChild runs a program that dies with this process. Any exit of the program is an error.
+func runChild(path, name string, arguments []string) error {
+	// Pdeathsig fires when the starting thread exits, so that thread has to stay.
+	runtime.LockOSThread()
+	log, err := os.Create(filepath.Join(path, name+".log"))
+	if err != nil {
+		return err
+	}
+	defer log.Close()
+	command := exec.Command(programs.Path(name), arguments...)
 	command.Stdout, command.Stderr = log, log
 	command.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	fmt.Fprintln(os.Stderr, "the controllers ended:", command.Run())
+	return errors.Join(fmt.Errorf("%s exited; see %s", name, log.Name()), command.Run())
 }

@@ -1,88 +1,58 @@
-// Package controlplane runs etcd and the API server in one process, which saves a small cluster a process and a second.
+// Package controlplane configures etcd and the API server, and runs them without a node.
 package controlplane
 
 import (
-	"flag"
-	"fmt"
 	"net"
-	"net/url"
 	"path/filepath"
 	"strconv"
-	"time"
 
-	"go.etcd.io/etcd/server/v3/embed"
-
-	"kubenode/components"
 	"kubenode/pki"
 )
 
-// config is what one control plane needs to know.
-type config struct {
-	data     string // directory of etcd
-	pki      string // directory of pki.NewCluster
-	address  string // where the API server listens besides loopback
+// Config describes one control plane.
+type Config struct {
+	data     string // etcd's data directory
+	pki      string // directory written by pki.NewCluster
+	address  string // advertised address of the API server
 	port     int    // of the API server
 	etcdPort int
 	peerPort int
-	hasNode  bool // there are pods that reach the API server through its service
+	hasNode  bool // pods reach the API server through its Service
 }
 
-// Serve is the control plane of a node; its arguments come from the node package.
-func Serve(args []string) error {
-	var c config
-	flags := flag.NewFlagSet("control-plane", flag.ExitOnError)
-	flags.StringVar(&c.data, "data", "", "directory of etcd")
-	flags.StringVar(&c.pki, "pki", "", "directory of the certificates")
-	flags.StringVar(&c.address, "address", "", "address of the node")
-	flags.IntVar(&c.port, "port", 6443, "port of the API server")
-	_ = flags.Parse(args) // ExitOnError: it does not return an error
-	c.etcdPort, c.peerPort, c.hasNode = 2379, 2380, true
-	return c.run()
-}
-
-// run returns when the API server ends.
-func (c *config) run() error {
-	etcd, err := c.startEtcd()
-	if err != nil {
-		return fmt.Errorf("cannot start etcd: %w", err)
+// ForNode returns the control plane of a node, which has its own network namespace.
+func ForNode(data, certificates, address string, port int) *Config {
+	return &Config{
+		data: data, pki: certificates, address: address, port: port,
+		etcdPort: 2379, peerPort: 2380, hasNode: true,
 	}
-	defer etcd.Close()
-	if status := components.Run("kube-apiserver", c.apiServerArguments()); status != 0 {
-		return fmt.Errorf("the API server ended with status %d", status)
-	}
-	return nil
 }
 
-func (c *config) startEtcd() (*embed.Etcd, error) {
+// EtcdArguments returns the command line of etcd.
+func (c *Config) EtcdArguments() []string {
 	client, peer := loopbackURL(c.etcdPort), loopbackURL(c.peerPort)
-	settings := embed.NewConfig()
-	settings.Dir = c.data
-	settings.ListenClientUrls, settings.AdvertiseClientUrls = []url.URL{client}, []url.URL{client}
-	settings.ListenPeerUrls, settings.AdvertisePeerUrls = []url.URL{peer}, []url.URL{peer}
-	settings.InitialCluster = settings.InitialClusterFromName(settings.Name)
-	// The data does not outlive the cluster, so there is nothing to protect from a power cut.
-	settings.UnsafeNoFsync = true
-	// A member alone wins its election as soon as the time for others to call is over.
-	settings.TickMs, settings.ElectionMs = 20, 200
-	settings.LogLevel = "warn"
-	settings.WarningUnaryRequestDuration = time.Second
-	settings.LogOutputs = []string{"stderr"}
-	etcd, err := embed.StartEtcd(settings)
-	if err != nil {
-		return nil, err
-	}
-	select {
-	case <-etcd.Server.ReadyNotify():
-		return etcd, nil
-	case err := <-etcd.Err():
-		return nil, err
+	return []string{
+		"--data-dir=" + c.data,
+		"--listen-client-urls=" + client,
+		"--advertise-client-urls=" + client,
+		"--listen-peer-urls=" + peer,
+		"--initial-advertise-peer-urls=" + peer,
+		"--initial-cluster=default=" + peer,
+		// A single member becomes leader after one election timeout.
+		"--heartbeat-interval=40",
+		"--election-timeout=200",
+		"--logger=zap",
+		"--log-level=warn",
 	}
 }
 
-func (c *config) apiServerArguments() []string {
+// APIServerArguments returns the command line of kube-apiserver.
+func (c *Config) APIServerArguments() []string {
 	file := func(name string) string { return filepath.Join(c.pki, name) }
 	arguments := []string{
-		"--etcd-servers=" + "http://" + net.JoinHostPort("127.0.0.1", strconv.Itoa(c.etcdPort)),
+		"--etcd-servers=" + loopbackURL(c.etcdPort),
+		// These two rely on watch progress requests, which need etcd 3.4.31 or later.
+		"--feature-gates=WatchList=false,SizeBasedListCostEstimate=false",
 		"--advertise-address=" + c.address,
 		"--secure-port=" + strconv.Itoa(c.port),
 		"--service-cluster-ip-range=10.96.0.0/16",
@@ -116,6 +86,6 @@ func (c *config) apiServerArguments() []string {
 	)
 }
 
-func loopbackURL(port int) url.URL {
-	return url.URL{Scheme: "http", Host: net.JoinHostPort("127.0.0.1", strconv.Itoa(port))}
+func loopbackURL(port int) string {
+	return "http://" + net.JoinHostPort("127.0.0.1", strconv.Itoa(port))
 }

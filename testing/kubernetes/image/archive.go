@@ -11,8 +11,11 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"maps"
 	"os"
+	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 )
 
@@ -23,6 +26,8 @@ type Image struct {
 	Env        []string // NAME=VALUE
 	User       string   // numeric uid:gid; empty for root
 	Files      []File
+	Links      []File   // symbolic links at Path that point to Source
+	Writable   []string // empty directories that every user may write to
 }
 
 // File is a regular file of the image, readable and executable by everyone.
@@ -38,6 +43,16 @@ func Command(args []string) error {
 	name := flags.String("name", "", "name and tag of the image")
 	user := flags.String("user", "65532:65532", "numeric user and group of its process")
 	env := flags.String("env", "PATH=/", "environment, separated by commas")
+	var image Image
+	flags.Func("writable", "add a world-writable `/DIRECTORY` (repeatable)", func(path string) error {
+		image.Writable = append(image.Writable, path)
+		return nil
+	})
+	flags.Func("link", "add a symbolic link, as `TARGET=/PATH` (repeatable)", func(argument string) error {
+		link, err := parseFile(argument)
+		image.Links = append(image.Links, link)
+		return err
+	})
 	flags.Usage = func() {
 		fmt.Fprintln(flags.Output(), "usage: kubenode image -output FILE -name NAME:TAG [FLAGS] BINARY=/PATH...; the first is the entry point")
 		flags.PrintDefaults()
@@ -47,16 +62,24 @@ func Command(args []string) error {
 		flags.Usage()
 		return errors.New("an image needs -output, -name and a binary")
 	}
-	image := Image{Name: *name, User: *user, Env: strings.Split(*env, ",")}
+	image.Name, image.User, image.Env = *name, *user, strings.Split(*env, ",")
 	for _, argument := range flags.Args() {
-		source, path, found := strings.Cut(argument, "=")
-		if !found || !strings.HasPrefix(path, "/") {
-			return fmt.Errorf("%q is not of the form BINARY=/PATH", argument)
+		file, err := parseFile(argument)
+		if err != nil {
+			return err
 		}
-		image.Files = append(image.Files, File{Source: source, Path: path})
+		image.Files = append(image.Files, file)
 	}
 	image.Entrypoint = []string{image.Files[0].Path}
 	return image.WriteFile(*output)
+}
+
+func parseFile(argument string) (File, error) {
+	source, path, found := strings.Cut(argument, "=")
+	if !found || !strings.HasPrefix(path, "/") {
+		return File{}, fmt.Errorf("%q is not of the form SOURCE=/PATH", argument)
+	}
+	return File{Source: source, Path: path}, nil
 }
 
 // WriteFile writes the archive so that a reader never sees half of it.
@@ -111,6 +134,11 @@ func (i *Image) Write(w io.Writer) error {
 func (i *Image) layer() ([]byte, error) {
 	var buffer bytes.Buffer
 	layer := tar.NewWriter(&buffer)
+	for _, header := range i.directoriesAndLinks() {
+		if err := layer.WriteHeader(&header); err != nil {
+			return nil, err
+		}
+	}
 	for _, file := range i.Files {
 		content, err := os.ReadFile(file.Source)
 		if err != nil {
@@ -122,6 +150,30 @@ func (i *Image) layer() ([]byte, error) {
 	}
 	err := layer.Close()
 	return buffer.Bytes(), err
+}
+
+// directoriesAndLinks lists parent directories too: runtimes differ in the mode they give to implied ones.
+func (i *Image) directoriesAndLinks() []tar.Header {
+	modes := map[string]int64{}
+	for _, file := range slices.Concat(i.Files, i.Links) {
+		for parent := filepath.Dir(file.Path); len(parent) > 1; parent = filepath.Dir(parent) {
+			modes[parent] = 0o755
+		}
+	}
+	for _, path := range i.Writable {
+		modes[path] = 0o1777
+	}
+	var headers []tar.Header
+	for _, path := range slices.Sorted(maps.Keys(modes)) {
+		name := strings.Trim(path, "/") + "/"
+		headers = append(headers, tar.Header{Typeflag: tar.TypeDir, Name: name, Mode: modes[path]})
+	}
+	for _, link := range i.Links {
+		headers = append(headers, tar.Header{
+			Typeflag: tar.TypeSymlink, Name: strings.TrimPrefix(link.Path, "/"), Linkname: link.Source, Mode: 0o777,
+		})
+	}
+	return headers
 }
 
 func writeEntry(w *tar.Writer, name string, mode int64, content []byte) error {

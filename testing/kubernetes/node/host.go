@@ -11,8 +11,8 @@ import (
 	"strings"
 )
 
-// programs that a node needs besides this binary, and the Debian packages that have them.
-var programs = []struct{ name, debianPackage string }{
+// systemPrograms lists the container runtime and network tools, and the Debian packages that have them.
+var systemPrograms = []struct{ name, debianPackage string }{
 	{"containerd", "containerd"},
 	{"ctr", "containerd"},
 	{"runc", "runc"},
@@ -43,7 +43,7 @@ func requireHost(directory string) error {
 	if _, err := exec.LookPath("apt-get"); err != nil {
 		return fmt.Errorf("this machine lacks programs that Debian has in these packages; please install them: %s", strings.Join(missing, " "))
 	}
-	fmt.Println("installing", strings.Join(missing, " "))
+	fmt.Println("Installing with apt-get:", strings.Join(missing, " "))
 	for _, line := range []string{"apt-get update --quiet --quiet", install} {
 		command := exec.Command("/bin/sh", "-c", line)
 		// Nobody asks to start the system's own containerd; the run level keeps the package from doing so.
@@ -60,7 +60,7 @@ func requireHost(directory string) error {
 
 func missingPackages() []string {
 	var missing []string
-	for _, program := range programs {
+	for _, program := range systemPrograms {
 		if lookSystem(program.name) == "" && !slices.Contains(missing, program.debianPackage) {
 			missing = append(missing, program.debianPackage)
 		}

@@ -2,20 +2,19 @@ package node
 
 import (
 	"context"
-	"encoding/json"
 	"flag"
 	"fmt"
-	"io"
 	"net"
 	"net/http"
 	"os"
-	"path/filepath"
 	"time"
 
 	"golang.org/x/sys/unix"
 
+	"kubenode/controlplane"
 	"kubenode/image"
 	"kubenode/pki"
+	"kubenode/programs"
 )
 
 // pollPause is the time between two looks at something that becomes ready within seconds.
@@ -28,7 +27,7 @@ type first struct {
 	server     string // address of the API server as seen from the machine's loopback
 	progress   *os.File
 	authority  *pki.Authority
-	client     *http.Client
+	api        apiClient
 	supervisor *supervisor
 }
 
@@ -50,13 +49,16 @@ func Init(args []string) int {
 	return 0
 }
 
-// run reads as the story of a start.
+// run starts the components in order and returns when one of them has failed.
 func (f *first) run() error {
 	if err := f.prepare(); err != nil {
 		return err
 	}
-	f.say("namespaces, certificates and settings made")
-	f.supervisor.component(ControlPlaneCommand, controlPlaneArguments()...)
+	f.say("namespaces, certificates and configuration created")
+	controlPlane := controlplane.ForNode(in("etcd"), in("pki"), nodeAddress.String(), apiPort)
+	// The node's data is never read after a stop, so etcd need not sync it.
+	f.supervisor.component("etcd", append(controlPlane.EtcdArguments(), "--unsafe-no-fsync")...)
+	f.supervisor.component("kube-apiserver", controlPlane.APIServerArguments()...)
 	f.supervisor.keep("containerd", lookSystem("containerd"), "--config", in("containerd.toml"))
 	go f.forwardAPI()
 
@@ -85,7 +87,7 @@ func (f *first) run() error {
 	if err := f.await(ctx, "the default service account", func() bool { return f.get(account, nil) }); err != nil {
 		return err
 	}
-	f.say("names and volumes ready")
+	f.say("DNS and volumes ready")
 	// Written here, not by the command that started the cluster: that one may have been interrupted.
 	if err := os.WriteFile(f.outside.path("ready"), nil, 0o644); err != nil {
 		return err
@@ -103,10 +105,6 @@ func (f *first) say(line string) {
 
 // prepare makes everything that has to exist before the first component starts.
 func (f *first) prepare() error {
-	executable, err := os.Executable()
-	if err != nil {
-		return err
-	}
 	data := f.outside.path("data")
 	if err := os.MkdirAll(data, 0o755); err != nil {
 		return err
@@ -123,6 +121,7 @@ func (f *first) prepare() error {
 	if err := makeCgroups(f.cgroup); err != nil {
 		return err
 	}
+	var err error
 	if f.authority, err = pki.NewCluster(in("pki"), nodeAddress); err != nil {
 		return err
 	}
@@ -138,31 +137,30 @@ func (f *first) prepare() error {
 	if err != nil {
 		return err
 	}
-	f.client = &http.Client{Transport: &http.Transport{TLSClientConfig: settings}, Timeout: 5 * time.Second}
-	f.supervisor = newSupervisor(executable, f.outside.path("log"))
+	f.api.client = &http.Client{Transport: &http.Transport{TLSClientConfig: settings}, Timeout: 5 * time.Second}
+	f.supervisor = newSupervisor(f.outside.path("log"))
 	return writeSettings(f.cgroup)
 }
 
 func (f *first) startComponents() {
-	admin := "-kubeconfig=" + kubeconfig(pki.Admin)
 	f.supervisor.component("kubelet", kubeletArguments()...)
 	f.supervisor.component("kube-controller-manager", controllerManagerArguments()...)
 	f.supervisor.component("kube-scheduler", "--kubeconfig="+kubeconfig(pki.Admin), "--leader-elect=false")
 	f.supervisor.component("kube-proxy", "--config="+in("kube-proxy.yaml"))
-	f.supervisor.component("dns", admin, "-bind="+nodeAddress.String())
-	f.supervisor.component("volumes", admin, "-base="+in("volumes"))
+	f.supervisor.component("coredns", "-conf="+in("Corefile"))
+	go provisioner{f.api}.run()
 }
 
 func (f *first) applyManifests() error {
-	return f.supervisor.run("manifests", f.supervisor.executable,
-		"kubectl", "--kubeconfig="+kubeconfig(pki.Admin), "create", "--validate=false", "-f", in("manifests.yaml"))
+	return f.supervisor.run("manifests", programs.Path("kubectl"),
+		"--kubeconfig="+kubeconfig(pki.Admin), "create", "--validate=false", "-f", in("manifests.yaml"))
 }
 
 // importPause makes the image of every pod's sandbox from the program beside this binary and imports it.
 func (f *first) importPause(ctx context.Context) error {
 	pause := image.Image{
 		Name: pauseImage, Entrypoint: []string{"/pause"}, User: "65535:65535",
-		Files: []image.File{{Source: filepath.Join(filepath.Dir(f.supervisor.executable), "pause"), Path: "/pause"}},
+		Files: []image.File{{Source: programs.Path("pause"), Path: "/pause"}},
 	}
 	archive := in("pause.tar")
 	if err := pause.WriteFile(archive); err != nil {
@@ -202,15 +200,7 @@ func (f *first) await(ctx context.Context, what string, holds func() bool) error
 
 // get reads an object of the API into the target, and says whether that worked.
 func (f *first) get(path string, target any) bool {
-	response, err := f.client.Get("https://" + apiAddress + path)
-	if err != nil {
-		return false
-	}
-	defer response.Body.Close()
-	if response.StatusCode != http.StatusOK {
-		return false
-	}
-	return target == nil || json.NewDecoder(io.LimitReader(response.Body, 1<<20)).Decode(target) == nil
+	return f.api.call(http.MethodGet, path, nil, target) == nil
 }
 
 func (f *first) nodeReady() bool {

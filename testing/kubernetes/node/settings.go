@@ -39,12 +39,14 @@ func writeSettings(cgroup string) error {
 	values := strings.NewReplacer(
 		"@ROOT@", root, "@CGROUP@", cgroup, "@NODE@", pki.NodeName, "@PODS@", podRange, "@DNS@", dnsAddress,
 		"@PLUGINS@", networkPlugins(), "@SNAPSHOTTER@", snapshotter, "@SOCKET@", containerdSocket, "@PAUSE@", pauseImage,
+		"@ADDRESS@", nodeAddress.String(),
 	)
 	for name, text := range map[string]string{
 		"containerd.toml":          containerdSettings,
 		"cni/10-bridge.conflist":   networkSettings,
 		"kubelet.yaml":             kubeletSettings,
 		"kube-proxy.yaml":          proxySettings,
+		"Corefile":                 dnsSettings,
 		"resolv.conf":              "nameserver 127.0.0.1\n",
 		"manifests.yaml":           string(manifests),
 		"volumes/.keep":            "",
@@ -131,6 +133,25 @@ tlsPrivateKeyFile: @ROOT@/pki/kubelet.key
 volumePluginDir: @ROOT@/volume-plugins
 `
 
+// The cluster has no route out, so other names get NXDOMAIN at once instead of a timeout.
+const dnsSettings = `cluster.local:53 in-addr.arpa:53 ip6.arpa:53 {
+    bind @ADDRESS@
+    errors
+    kubernetes cluster.local in-addr.arpa ip6.arpa {
+        kubeconfig @ROOT@/admin.kubeconfig
+        pods insecure
+        ttl 5
+    }
+    loadbalance
+}
+.:53 {
+    bind @ADDRESS@
+    template ANY ANY {
+        rcode NXDOMAIN
+    }
+}
+`
+
 const proxySettings = `apiVersion: kubeproxy.config.k8s.io/v1alpha1
 kind: KubeProxyConfiguration
 mode: iptables
@@ -165,11 +186,5 @@ func kubeletArguments() []string {
 		"--node-ip=" + nodeAddress.String(),
 		"--root-dir=" + in("kubelet"),
 		"--cert-dir=" + in("pki"),
-	}
-}
-
-func controlPlaneArguments() []string {
-	return []string{
-		"-data=" + in("etcd"), "-pki=" + in("pki"), "-address=" + nodeAddress.String(), "-port=" + strconv.Itoa(apiPort),
 	}
 }

@@ -17,11 +17,8 @@ import (
 	"syscall"
 )
 
-// Names of subcommands that this package starts in processes of their own.
-const (
-	InitCommand         = "node-init"
-	ControlPlaneCommand = "control-plane"
-)
+// InitCommand is the hidden subcommand that runs as PID 1 of the namespaces.
+const InitCommand = "node-init"
 
 // state is the directory of one cluster, as seen from outside.
 type state struct{ directory string }

@@ -7,6 +7,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"kubenode/programs"
 )
 
 // A component that ends is started again this often; after that the whole node ends, because it would only limp.
@@ -17,19 +19,17 @@ const restartPause = time.Second
 // supervisor starts the processes of the node. It is also the parent of every orphan of the process namespace, so it
 // collects all children in one place; the standard library's own waiting would race with that.
 type supervisor struct {
-	executable string
-	logs       string
-	mutex      sync.Mutex
-	waiting    map[int]chan syscall.WaitStatus
-	failed     chan error
+	logs    string
+	mutex   sync.Mutex
+	waiting map[int]chan syscall.WaitStatus
+	failed  chan error
 }
 
-func newSupervisor(executable, logs string) *supervisor {
+func newSupervisor(logs string) *supervisor {
 	s := &supervisor{
-		executable: executable,
-		logs:       logs,
-		waiting:    map[int]chan syscall.WaitStatus{},
-		failed:     make(chan error, 1),
+		logs:    logs,
+		waiting: map[int]chan syscall.WaitStatus{},
+		failed:  make(chan error, 1),
 	}
 	go s.reap()
 	return s
@@ -112,9 +112,9 @@ func (s *supervisor) keep(name, path string, arguments ...string) {
 	}()
 }
 
-// component keeps one of the subcommands of this binary running.
+// component keeps one of the prebuilt programs running.
 func (s *supervisor) component(name string, arguments ...string) {
-	s.keep(name, s.executable, append([]string{name}, arguments...)...)
+	s.keep(name, programs.Path(name), arguments...)
 }
 
 // fail ends the node with the first failure; later ones are its consequence.

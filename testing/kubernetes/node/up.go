@@ -47,7 +47,7 @@ func Up(args []string) error {
 		if err := s.awaitOther(); err != nil {
 			return err
 		}
-		fmt.Println("the cluster runs already")
+		fmt.Println("the cluster is already running")
 		return s.describe()
 	}
 	defer lock.Close()
@@ -174,7 +174,7 @@ func (s state) describe() error {
 	}
 	fmt.Printf("kubeconfig:  %s\n", s.path("kubeconfig"))
 	fmt.Printf("inside:      %s exec%s COMMAND\n", executable, suffix)
-	fmt.Printf("end it:      %s down%s\n", executable, suffix)
+	fmt.Printf("stop it:     %s down%s\n", executable, suffix)
 	return nil
 }
 
