@@ -413,7 +413,8 @@ fn update(
     };
     stream.config.store(Arc::clone(&asset.config));
     stream.resubscribe(shared);
-    let request = Box::new(Request::UpdateStream(Box::new(Arc::unwrap_or_clone(asset.config))));
+    let request =
+        Box::new(Request::UpdateStream { config: Box::new(Arc::unwrap_or_clone(asset.config)), version: 0 });
     stream.inbox.push_in_order(Input::Request { group: stream.group, request, respond });
 }
 

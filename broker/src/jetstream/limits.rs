@@ -110,6 +110,7 @@ fn of_server(options: &Options, capacity: Capacity) -> ServerLimits {
             ..default
         },
         features: Features::OWN,
+        clustered: false,
     }
 }
 

@@ -25,6 +25,7 @@ const DELETE_CONSUMER: u8 = 9;
 const CONSUMER: u8 = 10;
 const RESET_CONSUMER: u8 = 11;
 const FORGET_CONSUMER: u8 = 12;
+const UPDATE_VERSIONED: u8 = 13;
 
 const EXPIRY_MAX_AGE: u8 = 0;
 const EXPIRY_AT: u8 = 1;
@@ -114,6 +115,8 @@ pub enum Command<'a> {
     Update {
         /// The new one.
         config: &'a [u8],
+        /// Its version in the catalogue; zero for none.
+        version: u64,
     },
     /// Make a consumer.
     CreateConsumer {
@@ -230,8 +233,13 @@ impl Command<'_> {
                 out.put_u64_le(*keep);
                 out.put_slice(filter);
             }
-            Self::Update { config } => {
+            Self::Update { config, version: 0 } => {
                 out.put_u8(UPDATE);
+                out.put_slice(config);
+            }
+            Self::Update { config, version } => {
+                out.put_u8(UPDATE_VERSIONED);
+                out.put_u64_le(*version);
                 out.put_slice(config);
             }
             Self::CreateConsumer { id, created, name, config } => {
@@ -396,7 +404,8 @@ fn decode(bytes: &[u8]) -> Result<Command<'_>, CommandError> {
         EXPIRE if reader.rest.len().is_multiple_of(8) => Command::Expire(Sequences(reader.rest)),
         EXPIRE => return Err(reader.invalid("sequence")),
         PURGE => Command::Purge { below: reader.u64()?, keep: reader.u64()?, filter: reader.rest },
-        UPDATE => Command::Update { config: reader.rest },
+        UPDATE => Command::Update { version: 0, config: reader.rest },
+        UPDATE_VERSIONED => Command::Update { version: reader.u64()?, config: reader.rest },
         CREATE_CONSUMER => {
             let (id, created) = (reader.u64()?, reader.time()?);
             let length = reader.u32()? as usize;
@@ -501,7 +510,8 @@ mod tests {
             Command::Skip { sequence: 9, timestamp: Timestamp(3) },
             Command::Remove { sequence: 4, erase: true },
             Command::Purge { filter: b"x.*", below: 3, keep: 2 },
-            Command::Update { config: b"{}" },
+            Command::Update { config: b"{}", version: 0 },
+            Command::Update { config: b"{}", version: 7 },
             Command::CreateConsumer { id: 1, created: Timestamp(5), name: "c", config: b"{}" },
             Command::UpdateConsumer { id: 1, time: Timestamp(5), config: b"{}" },
             Command::ForgetConsumer { id: 1 },

@@ -117,6 +117,9 @@ pub struct Effects {
     pub queue: VecDeque<Effect>,
     /// Somebody waits for a command to last. Unless this is set, what consumers know of their messages may wait for company on its way to the log.
     pub awaited: bool,
+    /// A queued answer depends on the leader's state without following a commit of its own. The driver holds the
+    /// queue until a quorum has confirmed the leadership, and clears this flag.
+    pub needs_barrier: bool,
 }
 
 impl Effects {

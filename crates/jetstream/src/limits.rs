@@ -63,6 +63,8 @@ pub struct ServerLimits {
     pub batch: BatchLimits,
     /// Options beyond the reference that all servers know which may hold a replica of a stream.
     pub features: Features,
+    /// The server is part of a JetStream cluster, so consumers may have several replicas.
+    pub clustered: bool,
 }
 
 impl Default for ServerLimits {
@@ -77,6 +79,7 @@ impl Default for ServerLimits {
             waiting_bytes_max: u64::MAX,
             batch: BatchLimits::default(),
             features: Features::OWN,
+            clustered: false,
         }
     }
 }
@@ -271,9 +274,19 @@ pub struct TierUsage {
 #[derive(Debug, Default)]
 pub struct AccountUsage {
     tiers: [TierUsage; REPLICAS_MAX],
+    /// Usage of streams without a replica on this server. It counts in the totals, not in a tier.
+    remote_bytes: Bytes,
+    remote_consumers: AtomicI64,
 }
 
 impl AccountUsage {
+    /// Replaces the usage of the account's streams that have no replica on this server.
+    pub fn set_remote(&self, memory: u64, storage: u64, consumers: i64) {
+        self.remote_bytes.memory.store(memory, Relaxed);
+        self.remote_bytes.storage.store(storage, Relaxed);
+        self.remote_consumers.store(consumers, Relaxed);
+    }
+
     /// The part of streams with this many replicas.
     pub fn tier(&self, replicas: usize) -> &TierUsage {
         &self.tiers[replicas.clamp(1, REPLICAS_MAX) - 1]
@@ -281,7 +294,8 @@ impl AccountUsage {
 
     /// Bytes held, over all tiers.
     pub fn used(&self, storage: Storage) -> u64 {
-        self.tiers.iter().map(|tier| tier.used.get(storage)).sum()
+        let local: u64 = self.tiers.iter().map(|tier| tier.used.get(storage)).sum();
+        local.saturating_add(self.remote_bytes.get(storage))
     }
 
     /// Bytes promised, over all tiers.
@@ -296,7 +310,8 @@ impl AccountUsage {
 
     /// Consumers, over all tiers.
     pub fn consumers(&self) -> i64 {
-        self.tiers.iter().map(|tier| tier.consumers.load(Relaxed)).sum()
+        let local: i64 = self.tiers.iter().map(|tier| tier.consumers.load(Relaxed)).sum();
+        local.saturating_add(self.remote_consumers.load(Relaxed))
     }
 }
 

@@ -34,7 +34,12 @@ pub enum Request {
     /// `STREAM.INFO`. Subjects asked for come from the offset on, one page of them.
     StreamInfo(StreamInfoDetails),
     /// Second half of `STREAM.UPDATE`: the catalogue has accepted this configuration.
-    UpdateStream(Box<StreamConfig>),
+    UpdateStream {
+        /// The whole configuration.
+        config: Box<StreamConfig>,
+        /// Its version in the catalogue. Versions up to the stream's current one are ignored; zero always applies.
+        version: u64,
+    },
     /// `STREAM.PURGE`.
     Purge(Purge),
     /// `STREAM.MSG.DELETE`.

@@ -47,7 +47,8 @@ impl Waiting {
     }
 }
 
-/// Memory that one acknowledgement takes while it is waited for: its place in the state of the consumer, and its deadline.
+/// Memory that one acknowledgement takes while it is waited for: its entries in the committed and the
+/// working state, and its deadline.
 const ACK_BYTES: u64 = 96;
 /// Memory that a request takes while it waits, without its reply subject.
 const PULL_BYTES: u64 = 256;

@@ -142,7 +142,7 @@ impl Shard {
                     outside,
                     effects,
                     Token(0),
-                    Request::UpdateStream(Box::new((*config).clone())),
+                    Request::UpdateStream { config: Box::new((*config).clone()), version: 0 },
                 );
             });
         }

@@ -9,8 +9,7 @@ use store::Timestamp;
 
 use super::advise::Delivery;
 use super::command::Operation;
-use super::lead::send_empty;
-use super::settings::{SAMPLE_ALL, keeps_messages};
+use super::settings::SAMPLE_ALL;
 use super::state::State;
 use super::{Consumer, Context};
 
@@ -174,7 +173,7 @@ impl Consumer {
         if sequence > self.state.delivered.stream || self.state.parked.contains(&sequence) {
             return self.answer_undelivered(ctx, &verb, reply);
         }
-        let now = ctx.outside.now();
+        let now = ctx.now();
         let delivery =
             Delivery { stream: sequence, consumer: tokens.consumer_sequence, count: tokens.deliveries };
         self.touch(now);
@@ -287,16 +286,11 @@ impl Consumer {
         if !done && self.state.exhausted.remove(&sequence).is_none() {
             return;
         }
-        let now = ctx.outside.now();
+        let now = ctx.now();
         if done {
             self.free_key(ctx, sequence);
-            self.close_letter(sequence);
             self.state.finish(sequence);
         }
-        if keeps_messages(ctx) {
-            self.state.unapplied.insert(sequence);
-        }
-        self.dirty = true;
         let Some(lead) = &mut self.lead else { return };
         lead.queue.remove(sequence);
         if done {
@@ -310,8 +304,7 @@ impl Consumer {
     /// All messages up to this one are done.
     pub(super) fn ack_up_to(&mut self, ctx: &mut Context<'_>, sequence: u64) {
         let sequence = sequence.min(self.state.delivered.stream);
-        let now = ctx.outside.now();
-        let keeps = keeps_messages(ctx);
+        let now = ctx.now();
         let mut changed = false;
         while let Some((first, _)) = self.state.pending.first_key_value()
             && *first <= sequence
@@ -319,11 +312,7 @@ impl Consumer {
             let first = *first;
             changed = true;
             self.free_key(ctx, first);
-            self.close_letter(first);
             self.state.finish(first);
-            if keeps {
-                self.state.unapplied.insert(first);
-            }
             if let Some(lead) = &mut self.lead {
                 lead.queue.remove(first);
             }
@@ -332,9 +321,6 @@ impl Consumer {
         for first in exhausted {
             changed = true;
             self.state.exhausted.remove(&first);
-            if keeps {
-                self.state.unapplied.insert(first);
-            }
         }
         if let Some(lead) = &mut self.lead
             && (changed || sequence > lead.floor.stream)
@@ -349,7 +335,6 @@ impl Consumer {
         if !changed {
             return;
         }
-        self.dirty = true;
         if let Some(lead) = &mut self.lead {
             lead.acked_at = Some(now);
             lead.record(Operation::AckedUpTo { sequence }, now);
@@ -387,13 +372,12 @@ impl Consumer {
 
     /// The wait for the message's acknowledgement begins at this time. One that is queued already keeps its place.
     fn postpone(&mut self, ctx: &mut Context<'_>, sequence: u64, at: Timestamp) {
-        let now = ctx.outside.now();
+        let now = ctx.now();
         if self.state.is_given_up(sequence) {
             return;
         }
         let Some(pending) = self.state.pending.get_mut(&sequence) else { return };
         pending.at = at;
-        self.dirty = true;
         let Some(lead) = &mut self.lead else { return };
         lead.record(Operation::Moved { sequence, at }, now);
     }
@@ -402,14 +386,6 @@ impl Consumer {
     fn mark_delivered(&mut self, now: Timestamp) {
         if let Some(lead) = &mut self.lead {
             lead.delivered_at = Some(now);
-        }
-    }
-
-    /// A command that clients wait for is applied: they are told.
-    pub(super) fn confirm_applied(&mut self, ctx: &mut Context<'_>) {
-        let Some(lead) = &mut self.lead else { return };
-        for reply in lead.in_flight.pop_front().unwrap_or_default() {
-            send_empty(ctx, reply);
         }
     }
 }

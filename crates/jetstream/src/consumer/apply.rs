@@ -1,16 +1,16 @@
-//! Doing what a command says.
+//! Applies a consumer's commands to its committed state, with the same code on every replica.
 
 use std::ops::RangeInclusive;
 
-use store::stream::Filter;
+use store::Timestamp;
+use store::stream::StreamStore;
 
 use super::command::{CommandError, Operation, Operations};
-use super::settings::keeps_messages;
-use super::state::{Await, Cause};
+use super::state::{Await, Cause, State};
 use super::{Applied, Consumer, Context};
 
 impl Consumer {
-    /// Applies a command. With `live` this replica changed its state already when it proposed it, and only confirms.
+    /// Applies a command. `live` means that this replica proposed it and still leads.
     pub fn apply(
         &mut self,
         ctx: &mut Context<'_>,
@@ -18,191 +18,147 @@ impl Consumer {
         live: bool,
     ) -> Result<Applied, CommandError> {
         let mut operations = Operations::read(command)?;
-        let current = operations.generation == self.state.generation;
-        let at = operations.at;
-        let mut applied = Applied::default();
+        let unacknowledged = self.is_unacknowledged();
+        let state = self.lead.as_mut().map_or(&mut self.state, |lead| &mut lead.committed);
+        // A reset cancels commands that were written before it, wherever they are in the log.
+        let current = operations.generation == state.generation;
+        let applied = Applied { time: operations.at, ..Applied::default() };
+        let mut transition = Transition { state, store: ctx.store, unacknowledged, applied };
         while let Some(operation) = operations.next() {
             let operation = operation?;
-            // What was done before a reset is undone by it, wherever it stands in the log.
-            if !current {
-                continue;
-            }
-            self.acknowledge_applied(ctx, operation, &mut applied);
-            if live {
-                self.closed_applied(operation);
-            } else {
-                self.replay(ctx, operation, at);
-            }
-            if let Operation::GivenUp { sequence } = operation {
-                self.given_up_applied(ctx, sequence, (operations.cause.take(), live));
+            if current {
+                transition.apply(operation, operations.at, operations.cause.take());
             }
         }
+        let applied = transition.applied;
         self.dirty = true;
         if live {
-            self.confirm_applied(ctx);
+            for sequence in &applied.given_up {
+                self.publish_letter(ctx, *sequence);
+            }
+            if let Some(lead) = &mut self.lead {
+                lead.release_committed(ctx);
+            }
         }
         Ok(applied)
     }
 
-    /// It lasts that messages are done, among them some that waited for letters.
-    fn closed_applied(&mut self, operation: Operation) {
-        let Some(letters) = self.lead.as_mut().and_then(|lead| lead.letters.as_mut()) else { return };
-        let done = match operation {
-            Operation::Acked { first, count } => first..=first + (count - 1),
-            Operation::AckedUpTo { sequence } => 0..=sequence,
-            Operation::Buried { sequence } | Operation::Exhausted { sequence } => sequence..=sequence,
-            _ => return,
-        };
-        letters.closed(done);
-    }
-
-    /// It lasts that a message is given up.
-    fn given_up_applied(&mut self, ctx: &mut Context<'_>, sequence: u64, how: (Option<Cause>, bool)) {
-        match how {
-            (_, true) => self.publish_letter(ctx, sequence),
-            (Some(cause), false) => {
-                self.state.give_up(sequence, cause);
-            }
-            (None, false) => {}
-        }
-    }
-
-    /// What the stream may count as done from here on.
-    fn acknowledge_applied(&mut self, ctx: &Context<'_>, operation: Operation, applied: &mut Applied) {
-        match operation {
-            Operation::Acked { first, count } => {
-                let range = first..=first + (count - 1);
-                range.clone().for_each(|sequence| {
-                    self.state.unapplied.remove(&sequence);
-                });
-                applied.acked.push(range);
-            }
-            Operation::Buried { sequence } => {
-                self.state.count_letter();
-                self.state.unapplied.remove(&sequence);
-                applied.acked.push(sequence..=sequence);
-            }
-            Operation::AckedUpTo { sequence } if self.is_unacknowledged() => {
-                self.finish_delivered(self.state.applied + 1..=sequence, applied);
-            }
-            Operation::AckedUpTo { sequence } => {
-                let rest = self.state.unapplied.split_off(&sequence.saturating_add(1));
-                for done in std::mem::replace(&mut self.state.unapplied, rest) {
-                    push_sequence(&mut applied.acked, done);
-                }
-                if keeps_messages(ctx) {
-                    // Those that this replica learns of now; on the leader there are none left.
-                    let pending = self.state.pending.range(..=sequence).map(|(pending, _)| *pending);
-                    let exhausted = self.state.exhausted.range(..=sequence).map(|(given_up, _)| *given_up);
-                    pending.chain(exhausted).for_each(|done| push_sequence(&mut applied.acked, done));
-                }
-            }
-            Operation::GivenUp { sequence } => applied.given_up.push(sequence),
-            Operation::Exhausted { sequence } => applied.exhausted.push(sequence),
-            Operation::Delivered { first, count, .. } if self.is_unacknowledged() => {
-                self.finish_delivered(first..=first + (count - 1), applied);
-            }
-            _ => {}
-        }
-    }
-
-    /// Without acknowledgements a delivered message is done. What lies before does not match, or was done earlier.
-    fn finish_delivered(&mut self, range: RangeInclusive<u64>, applied: &mut Applied) {
-        let (first, last) = (*range.start(), *range.end());
-        if last > self.state.applied {
-            applied.acked.push(first.max(self.state.applied + 1)..=last);
-            self.state.apply_delivery(last);
-        }
-    }
-
-    /// Brings the state of a replica that did not lead to that of the leader.
-    fn replay(&mut self, ctx: &Context<'_>, operation: Operation, at: store::Timestamp) {
-        let state = &mut self.state;
-        match operation {
-            Operation::Delivered { first, count, position } => {
-                let tracked = self.settings.ack != api::jetstream::consumer::AckPolicy::None;
-                for offset in 0..count {
-                    let awaits = match tracked {
-                        false => Await::Apply,
-                        true if matches!(ctx.store.subject_of(first + offset), Ok(Some(_)) | Err(_)) => {
-                            Await::Ack
-                        }
-                        // It cannot be acknowledged; on the leader its removal ended the wait.
-                        true => Await::Nothing,
-                    };
-                    state.deliver(first + offset, position + offset, at, awaits);
-                }
-            }
-            Operation::Redelivered { sequence, position, deliveries } => {
-                state.redeliver(sequence, position, at, deliveries);
-            }
-            Operation::Acked { first, count } => {
-                for sequence in first..first + count {
-                    state.finish(sequence);
-                    state.exhausted.remove(&sequence);
-                }
-            }
-            Operation::AckedUpTo { sequence } => {
-                let done: Vec<u64> = state.pending.range(..=sequence).map(|(done, _)| *done).collect();
-                for sequence in done {
-                    state.finish(sequence);
-                }
-                state.exhausted = state.exhausted.split_off(&sequence.saturating_add(1));
-            }
-            Operation::Moved { sequence, at } => {
-                if let Some(pending) = state.pending.get_mut(&sequence) {
-                    pending.at = at;
-                }
-            }
-            Operation::Exhausted { sequence } => {
-                state.exhaust(sequence);
-            }
-            Operation::Buried { sequence } => {
-                state.finish(sequence);
-            }
-            // Done with its cause, which is not in the operation.
-            Operation::GivenUp { .. } => {}
-            Operation::Parked { sequence } => {
-                // One that was removed since was passed over all the same; on the leader its removal ended the wait.
-                let there = matches!(ctx.store.subject_of(sequence), Ok(Some(_)) | Err(_));
-                state.park(sequence, there);
-            }
-        }
-    }
-
-    /// Whether the stream must keep the message for this consumer, as far as applied commands say.
+    /// Whether the stream must keep the message for this consumer, according to the committed state.
     pub fn needs(&self, sequence: u64, subject: &[u8]) -> bool {
-        let state = &self.state;
-        if let Filter::Any(_) = &self.settings.filter
-            && !self.settings.filter.matches(subject)
-        {
+        let state = self.committed();
+        if !self.settings.filter.matches(subject) {
             return false;
         }
         if self.is_unacknowledged() {
-            return sequence > state.applied && self.will_deliver(sequence);
+            return sequence > state.applied && will_deliver(state, sequence);
         }
         if sequence > state.delivered.stream {
-            return self.will_deliver(sequence);
+            return will_deliver(state, sequence);
         }
         state.pending.contains_key(&sequence)
             || state.exhausted.contains_key(&sequence)
             || state.parked.contains(&sequence)
             || state.unapplied.contains(&sequence)
     }
+}
 
-    /// Whether a message that was not delivered yet will be.
-    fn will_deliver(&self, sequence: u64) -> bool {
-        match &self.state.chosen {
-            Some(chosen) if sequence <= chosen.up_to => chosen.sequences.binary_search(&sequence).is_ok(),
-            _ => true,
-        }
+/// Whether a matching message that was not delivered yet will be.
+fn will_deliver(state: &State, sequence: u64) -> bool {
+    match &state.chosen {
+        Some(chosen) if sequence <= chosen.up_to => chosen.sequences.binary_search(&sequence).is_ok(),
+        _ => true,
     }
 }
 
-/// Adds a sequence, to the last range if it follows it.
-fn push_sequence(ranges: &mut Vec<RangeInclusive<u64>>, sequence: u64) {
-    match ranges.last_mut() {
-        Some(last) if *last.end() + 1 == sequence => *last = *last.start()..=sequence,
-        _ => ranges.push(sequence..=sequence),
+/// Everything that applying a command may read or change.
+struct Transition<'a> {
+    state: &'a mut State,
+    store: &'a dyn StreamStore,
+    /// The ack policy is `none`.
+    unacknowledged: bool,
+    applied: Applied,
+}
+
+impl Transition<'_> {
+    fn apply(&mut self, operation: Operation, at: Timestamp, cause: Option<Cause>) {
+        match operation {
+            Operation::Delivered { first, count, position } => {
+                self.deliver(first..=first + (count - 1), position, at)
+            }
+            Operation::Redelivered { sequence, position, deliveries } => {
+                self.state.redeliver(sequence, position, at, deliveries);
+            }
+            Operation::Acked { first, count } => {
+                (first..first + count).for_each(|sequence| self.ack(sequence))
+            }
+            Operation::AckedUpTo { sequence } if self.unacknowledged => self.finish_delivered(0..=sequence),
+            Operation::AckedUpTo { sequence } => self.ack_up_to(sequence),
+            Operation::Moved { sequence, at } => {
+                if let Some(pending) = self.state.pending.get_mut(&sequence) {
+                    pending.at = at;
+                }
+            }
+            Operation::Exhausted { sequence } => {
+                self.state.exhaust(sequence);
+                self.applied.exhausted.push(sequence);
+            }
+            Operation::Parked { sequence } => self.state.park(sequence, self.is_stored(sequence)),
+            Operation::GivenUp { sequence } => {
+                self.state.give_up(sequence, cause.unwrap_or(Cause::MaxDeliver));
+                self.applied.given_up.push(sequence);
+            }
+            Operation::Buried { sequence } => {
+                self.state.count_letter();
+                self.ack(sequence);
+            }
+        }
+    }
+
+    fn deliver(&mut self, sequences: RangeInclusive<u64>, position: u64, at: Timestamp) {
+        let (first, last) = (*sequences.start(), *sequences.end());
+        if self.unacknowledged {
+            self.state.deliver(last, position + (last - first), at, Await::Apply);
+            return self.finish_delivered(sequences);
+        }
+        let stored = self.store.state();
+        let all_stored =
+            stored.deleted == 0 && stored.first_sequence <= first && last <= stored.last_sequence;
+        for (sequence, position) in sequences.zip(position..) {
+            // A message that was removed since its delivery needs no acknowledgement.
+            let awaits = if all_stored || self.is_stored(sequence) { Await::Ack } else { Await::Nothing };
+            self.state.deliver(sequence, position, at, awaits);
+        }
+    }
+
+    fn is_stored(&self, sequence: u64) -> bool {
+        !matches!(self.store.subject_of(sequence), Ok(None))
+    }
+
+    fn ack(&mut self, sequence: u64) {
+        if self.state.finish(sequence).is_none() {
+            self.state.exhausted.remove(&sequence);
+            self.state.unapplied.remove(&sequence);
+        }
+        match self.applied.acked.last_mut() {
+            Some(last) if *last.end() + 1 == sequence => *last = *last.start()..=sequence,
+            _ => self.applied.acked.push(sequence..=sequence),
+        }
+    }
+
+    fn ack_up_to(&mut self, last: u64) {
+        let State { unapplied, pending, exhausted, .. } = &*self.state;
+        let pending = pending.range(..=last).map(|(sequence, _)| sequence);
+        let exhausted = exhausted.range(..=last).map(|(sequence, _)| sequence);
+        let done: Vec<u64> = unapplied.range(..=last).chain(pending).chain(exhausted).copied().collect();
+        done.into_iter().for_each(|sequence| self.ack(sequence));
+    }
+
+    /// With ack policy `none`, a delivered message is done.
+    fn finish_delivered(&mut self, sequences: RangeInclusive<u64>) {
+        let (first, last) = sequences.into_inner();
+        if last > self.state.applied {
+            self.applied.acked.push(first.max(self.state.applied + 1)..=last);
+            self.state.apply_delivery(last);
+        }
     }
 }

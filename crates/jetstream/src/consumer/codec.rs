@@ -161,9 +161,17 @@ impl State {
 }
 
 impl Consumer {
-    /// Writes everything that a replica must know.
+    /// Writes the configuration and the committed state.
     pub fn encode_state(&self, out: &mut Vec<u8>) {
-        let state = self.lasting_state();
+        self.encode(self.committed(), out);
+    }
+
+    /// Like `encode_state`, but includes the leader's uncommitted changes, as consumer info does. For backups.
+    pub fn encode_working_state(&self, out: &mut Vec<u8>) {
+        self.encode(&self.state, out);
+    }
+
+    fn encode(&self, state: &State, out: &mut Vec<u8>) {
         out.put_byte(state.version());
         out.put_string(self.name.as_bytes());
         out.put_signed(self.created.0);

@@ -3,11 +3,12 @@
 //! A command is a version, the generation of the consumer, a time, and operations. Consecutive messages share one operation. Replicas
 //! that get it do what the leader did.
 
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 use store::Timestamp;
 
 use super::state::Cause;
 use super::wire::{Put, Reader};
+use crate::effect::Effect;
 
 /// Format of commands; another one is refused.
 const VERSION: u8 = 1;
@@ -82,8 +83,8 @@ pub(super) struct Batch {
     open: Option<Operation>,
     /// Something is about dead letters.
     letters: bool,
-    /// Who waits for the operations to last.
-    pub(super) replies: Vec<Bytes>,
+    /// Messages to send once the operations are committed.
+    pub(super) output: Vec<Effect>,
 }
 
 impl Batch {
@@ -132,7 +133,7 @@ impl Batch {
     }
 
     /// Moves the command to `out` and gives back who waits for it.
-    pub(super) fn take(&mut self, generation: u64, out: &mut BytesMut) -> Vec<Bytes> {
+    pub(super) fn take(&mut self, generation: u64, out: &mut BytesMut) -> Vec<Effect> {
         self.close();
         let letters = std::mem::take(&mut self.letters);
         out.put_byte(if letters { VERSION_LETTERS } else { VERSION });
@@ -143,7 +144,7 @@ impl Batch {
         if self.bytes.capacity() > CAPACITY_KEPT {
             self.bytes = BytesMut::new();
         }
-        std::mem::take(&mut self.replies)
+        std::mem::take(&mut self.output)
     }
 
     /// Drops the operations, but not who waits for them.

@@ -9,7 +9,8 @@ use store::stream::{Error, Message};
 
 use super::command::Operation;
 use super::keys::PARKED_MAX;
-use super::lead::{Idle, Lead, put_decimal, send_status};
+use super::lead::{Idle, Lead, POSITION_INTERVAL, put_decimal, send_status};
+use super::pending::Remaining;
 use super::pull::{Choice, Receiver};
 use super::redeliver::READ_AGAIN;
 use super::state::{Await, State};
@@ -67,8 +68,16 @@ impl Lead {
 impl Consumer {
     /// Sends what can be sent, redeliveries first, until the budget is spent. True if there is more.
     pub fn deliver(&mut self, ctx: &mut Context<'_>, budget: &mut Budget) -> bool {
-        let now = ctx.outside.now();
+        self.with_ordered_output(ctx, |consumer, ctx| consumer.deliver_within(ctx, budget))
+    }
+
+    fn deliver_within(&mut self, ctx: &mut Context<'_>, budget: &mut Budget) -> bool {
+        let now = ctx.now();
         let Some(lead) = &mut self.lead else { return false };
+        if lead.is_output_full(ctx) {
+            lead.rest();
+            return false;
+        }
         lead.turn += 1;
         lead.deadlines.trim(&self.state, &self.settings);
         let idle = loop {
@@ -111,7 +120,7 @@ impl Consumer {
         let message = &candidate.message;
         let size = message.subject.len() + reply.len() + message.headers.len() + message.payload.len();
         let receiver = self.receiver(ctx, now, size, &mut candidate)?;
-        self.record_delivery(&candidate, position, now);
+        self.record_delivery(ctx, &candidate, position, now);
         self.send(ctx, candidate.message, reply, receiver, now);
         Ok(size as u64)
     }
@@ -212,7 +221,7 @@ impl Consumer {
         }
         limits.server_usage.waiting.held.fetch_add(1, Relaxed);
         if let Some(lead) = &mut self.lead {
-            lead.pace.not_before = Some(ctx.outside.now().saturating_add(PAUSE));
+            lead.pace.not_before = Some(ctx.now().saturating_add(PAUSE));
         }
         Err(Idle::Later)
     }
@@ -227,10 +236,7 @@ impl Consumer {
                 (Some(_), Ok(None)) => self.write_off(ctx, sequence),
                 (_, Err(error)) => {
                     ctx.effects.push(Effect::Damaged(error.damage()));
-                    self.lead
-                        .as_mut()?
-                        .deadlines
-                        .push(ctx.outside.now().saturating_add(READ_AGAIN), sequence);
+                    self.lead.as_mut()?.deadlines.push(ctx.now().saturating_add(READ_AGAIN), sequence);
                 }
                 _ => {}
             }
@@ -265,10 +271,10 @@ impl Consumer {
     }
 
     /// The state after a delivery.
-    fn record_delivery(&mut self, candidate: &Candidate, position: u64, now: Timestamp) {
+    fn record_delivery(&mut self, ctx: &Context<'_>, candidate: &Candidate, position: u64, now: Timestamp) {
         let tracked = !self.is_unacknowledged();
         let sequence = candidate.message.sequence;
-        let Self { lead, state, settings, .. } = self;
+        let Self { lead, state, settings, config, .. } = self;
         let Some(lead) = lead else { return };
         let at = lead.batch.time(now);
         let operation = if candidate.delivery == 1 {
@@ -276,10 +282,7 @@ impl Consumer {
             state.deliver(sequence, position, at, if tracked { Await::Ack } else { Await::Apply });
             if !tracked {
                 lead.floor = state.floor();
-                if !lead.replicated && state.chosen.as_ref().is_some_and(|chosen| sequence > chosen.up_to) {
-                    // No command will say so.
-                    state.chosen = None;
-                }
+                state.apply_delivery(sequence);
             }
             lead.keys.delivered(settings, &candidate.message.subject, sequence);
             Operation::Delivered { first: sequence, count: 1, position }
@@ -294,10 +297,12 @@ impl Consumer {
             lead.deadlines.push(Timestamp(at.0.saturating_add(wait)), sequence);
         }
         lead.delivered_at = Some(now);
-        if lead.replicated {
+        if lead.logged {
             lead.record(operation, now);
+        } else if (ctx.facts.replicated && !config.direct) || lead.committed.chosen.is_some() {
+            // The position limits repeats after a failover, and frees the committed list of chosen messages.
+            lead.position_due.get_or_insert_with(|| now.saturating_add(POSITION_INTERVAL));
         }
-        self.dirty = true;
     }
 
     fn send(
@@ -324,10 +329,12 @@ impl Consumer {
     /// Number of messages still to deliver.
     pub fn num_pending(&mut self, ctx: &mut Context<'_>) -> u64 {
         let State { chosen, parked, delivered, .. } = &self.state;
+        let passed = chosen.as_ref().map_or(0, |chosen| chosen.up_to).max(delivered.stream);
         let chosen = chosen.as_ref().map_or(0, |chosen| chosen.after(delivered.stream).len());
         let own = (chosen + parked.len()) as u64;
-        let Some(lead) = &mut self.lead else { return own };
-        match lead.remaining.get(ctx.store, &self.settings.filter) {
+        let mut uncounted = Remaining::from(passed.saturating_add(1));
+        let remaining = self.lead.as_mut().map_or(&mut uncounted, |lead| &mut lead.remaining);
+        match remaining.get(ctx.store, &self.settings.filter) {
             Ok(count) => own + count,
             Err(error) => {
                 ctx.effects.push(Effect::Damaged(error.damage()));
@@ -340,7 +347,7 @@ impl Consumer {
     pub(super) fn recount(&mut self) {
         let chosen = self.state.chosen.as_ref().map_or(0, |chosen| chosen.up_to.saturating_add(1));
         if let Some(lead) = &mut self.lead {
-            lead.remaining = super::pending::Remaining::from(lead.next.max(chosen));
+            lead.remaining = Remaining::from(lead.next.max(chosen));
         }
     }
 }

@@ -16,7 +16,11 @@ fn time(timestamp: Timestamp) -> Time {
 impl Consumer {
     /// Everything about it; the shell adds what it knows of the cluster.
     pub fn info(&mut self, ctx: &mut Context<'_>) -> ConsumerInfo {
-        let now = ctx.outside.now();
+        self.with_ordered_output(ctx, Self::describe)
+    }
+
+    fn describe(&mut self, ctx: &mut Context<'_>) -> ConsumerInfo {
+        let now = ctx.now();
         let num_pending = self.num_pending(ctx);
         let paused = self.pause_remaining(now);
         let mut info = ConsumerInfo {
@@ -56,10 +60,8 @@ impl Consumer {
         if !self.settings.dead_letters {
             return None;
         }
-        let (stored, pending) = match &self.state.letters {
-            Some(letters) => (letters.stored, letters.open.len() as u64),
-            None => (0, 0),
-        };
+        let stored = self.committed().letters.as_ref().map_or(0, |letters| letters.stored);
+        let pending = self.state.letters.as_ref().map_or(0, |letters| letters.open.len() as u64);
         let lead = self.lead.as_ref().and_then(|lead| lead.letters.as_ref());
         let last_error = lead.map_or_else(String::new, |letters| letters.error().to_owned());
         Some(DeadLetterState { stored, pending, last_error })

@@ -101,15 +101,12 @@ impl Consumer {
 
     /// Passes a message over until its subject has a place.
     pub(super) fn park(&mut self, ctx: &mut Context<'_>, message: &Message) {
-        let now: Timestamp = ctx.outside.now();
+        let now: Timestamp = ctx.now();
         let Some(lead) = &mut self.lead else { return };
         lead.taken(&self.state, message.sequence);
         self.state.park(message.sequence, true);
         lead.keys.parked.entry(message.subject.clone()).or_default().insert(message.sequence);
-        if lead.replicated {
-            lead.record(Operation::Parked { sequence: message.sequence }, now);
-        }
-        self.dirty = true;
+        lead.record(Operation::Parked { sequence: message.sequence }, now);
     }
 
     /// A pending message is done: its subject has a place more.

@@ -26,8 +26,11 @@ const SCRATCH_BYTES: usize = 8 * 1024;
 /// A block with less space than this is given up. Longer subjects make it grow.
 const SCRATCH_REST_BYTES: usize = 256;
 
-/// A consumer without clients goes this much later than its threshold says, at least and at most, so that many of them do not go at once.
-const INACTIVE_JITTER_MILLIS: std::ops::Range<u64> = 100..1_000;
+/// A consumer with unlogged deliveries logs its position this long after the first of them.
+pub(super) const POSITION_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Status for clients whose requests end with the leadership.
+pub(crate) const LEADERSHIP_CHANGE: &[u8] = b"NATS/1.0 409 Leadership Change\r\n\r\n";
 
 /// Why deliveries stopped.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -45,6 +48,8 @@ pub(super) enum Idle {
 
 #[derive(Debug)]
 pub(super) struct Lead {
+    /// The state that the applied commands produce.
+    pub(super) committed: State,
     /// Where the search for the next new message begins.
     pub(super) next: u64,
     pub(super) remaining: Remaining,
@@ -54,16 +59,19 @@ pub(super) struct Lead {
     pub(super) queue: Queue,
     pub(super) deadlines: Deadlines,
     pub(super) batch: Batch,
-    /// Who waits for each command that is proposed and not applied.
-    pub(super) in_flight: VecDeque<Vec<Bytes>>,
+    /// For each proposed command, the messages to send when it is applied.
+    pub(super) in_flight: VecDeque<Vec<Effect>>,
+    /// Size of the deliveries and status messages that wait for a commit.
+    pub(super) held_bytes: usize,
     pub(super) pulls: Pulls,
     pub(super) push: Option<Box<Push>>,
     pub(super) pace: Pace,
     pub(super) pin: Option<Box<Pin>>,
     pub(super) letters: Option<Box<DeadLetters>>,
     pub(super) keys: Keys,
-    /// Changes are written into commands.
-    pub(super) replicated: bool,
+    /// Every delivery is logged. Otherwise only the position is, at `position_due`.
+    pub(super) logged: bool,
+    pub(super) position_due: Option<Timestamp>,
     /// Deliveries may be possible.
     pub(super) ready: bool,
     /// Changes whenever `deliver` is called, so that interest is looked up once a call.
@@ -112,38 +120,13 @@ impl Lead {
 
     /// Says how much memory it holds because of clients.
     pub(super) fn account(&mut self, state: &State) {
-        self.charge.set(self.pulls.len(), self.pulls.reply_bytes(), state.pending.len());
+        self.charge.set(self.pulls.len(), self.pulls.reply_bytes() + self.held_bytes, state.pending.len());
     }
 
     /// Records a change of the state.
     pub(super) fn record(&mut self, operation: Operation, now: Timestamp) {
         self.batch.push(operation, now);
     }
-
-    /// Drops what this turn changed so far; whoever waits for it gets the confirmation with what is before.
-    pub(super) fn forget_turn(&mut self, ctx: &mut Context<'_>) {
-        self.batch.forget_operations();
-        let mut replies = std::mem::take(&mut self.batch.replies);
-        match self.in_flight.back_mut() {
-            Some(last) => last.append(&mut replies),
-            None => replies.into_iter().for_each(|reply| send_empty(ctx, reply)),
-        }
-    }
-
-    /// Confirms to `reply` as soon as everything that happened so far lasts.
-    pub(super) fn confirm(&mut self, ctx: &mut Context<'_>, reply: Bytes) {
-        if self.batch.is_empty() && self.in_flight.is_empty() {
-            send_empty(ctx, reply);
-        } else {
-            self.batch.replies.push(reply);
-        }
-    }
-}
-
-/// Publishes an empty message.
-pub(super) fn send_empty(ctx: &mut Context<'_>, subject: Bytes) {
-    let message = Send { subject, reply: None, headers: Bytes::new(), payload: Bytes::new() };
-    ctx.effects.push(Effect::Send(message));
 }
 
 /// Publishes a status line, which is a header block.
@@ -160,9 +143,10 @@ pub(super) fn put_decimal(out: &mut BytesMut, value: u64) {
 impl Consumer {
     /// Takes the lead: watches for clients, sets timers, proposes again what was acknowledged but may be lost.
     pub fn lead(&mut self, ctx: &mut Context<'_>) {
-        let now = ctx.outside.now();
+        let now = ctx.now();
         let ack_prefix = format!("$JS.ACK.{}.{}.", ctx.facts.name(), self.name).into_bytes().into();
         let mut lead = Lead {
+            committed: self.state.clone(),
             next: self.state.delivered.stream.saturating_add(1),
             remaining: Remaining::default(),
             floor: self.state.floor(),
@@ -170,13 +154,15 @@ impl Consumer {
             deadlines: Deadlines::default(),
             batch: Batch::default(),
             in_flight: VecDeque::new(),
+            held_bytes: 0,
             pulls: Pulls::default(),
             push: None,
             pace: Pace::default(),
             pin: None,
             letters: None,
             keys: Keys::default(),
-            replicated: Settings::is_replicated(&self.config, ctx),
+            logged: Settings::is_logged(&self.config, ctx),
+            position_due: None,
             ready: true,
             turn: 0,
             delivered_at: None,
@@ -191,10 +177,13 @@ impl Consumer {
             charge: Charge::new(&ctx.outside.limits().server_usage),
         };
         lead.deadlines.rebuild(&self.state, &self.settings);
-        if keeps_messages(ctx) {
-            self.propose_again(&mut lead, now);
+        for sequence in std::mem::take(&mut self.state.unapplied) {
+            lead.record(Operation::Acked { first: sequence, count: 1 }, now);
         }
         self.lead = Some(Box::new(lead));
+        if keeps_messages(ctx) {
+            self.log_position(now);
+        }
         self.recount();
         self.count_keys(ctx);
         self.resume_letters(ctx, now);
@@ -206,13 +195,42 @@ impl Consumer {
         self.arm_inactive(ctx, now);
     }
 
-    /// Acknowledgements in the state whose commands never came are proposed once more.
-    pub(super) fn propose_again(&self, lead: &mut Lead, now: Timestamp) {
-        for sequence in &self.state.unapplied {
-            lead.record(Operation::Acked { first: *sequence, count: 1 }, now);
+    /// Logs how far a consumer with ack policy `none` has come, if the committed state lags behind.
+    pub(super) fn log_position(&mut self, now: Timestamp) {
+        let unacknowledged = self.is_unacknowledged();
+        let Some(lead) = &mut self.lead else { return };
+        let Position { consumer, stream } = self.state.delivered;
+        lead.position_due = None;
+        if unacknowledged && (lead.committed.applied < stream || lead.committed.delivered.consumer < consumer)
+        {
+            lead.record(Operation::AckedUpTo { sequence: stream }, now);
+            lead.record(Operation::Delivered { first: stream, count: 1, position: consumer }, now);
         }
-        if self.is_unacknowledged() && self.state.applied < self.state.delivered.stream {
-            lead.record(Operation::AckedUpTo { sequence: self.state.delivered.stream }, now);
+    }
+
+    /// Logs the position and every later delivery, so that the next leader continues without repeating any.
+    pub(crate) fn prepare_transfer(&mut self, ctx: &mut Context<'_>) {
+        if let Some(lead) = &mut self.lead
+            && !lead.logged
+            && !self.config.direct
+        {
+            lead.logged = true;
+            self.log_position(ctx.now());
+        }
+    }
+
+    /// Whether a new leader removes the consumer instead of continuing it.
+    ///
+    /// A mirror or source detects loss by delivery numbers, which an unlogged consumer would reuse.
+    pub(crate) fn ends_with_leader(&self, ctx: &Context<'_>) -> bool {
+        let unlogged_direct = self.config.direct && !Settings::is_logged(&self.config, ctx);
+        unlogged_direct || (self.is_volatile() && !ctx.facts.replicated)
+    }
+
+    /// Tells a mirror or source to replace this consumer without waiting for missed heartbeats.
+    pub(crate) fn dismiss_receiver(&self, ctx: &mut Context<'_>) {
+        if self.config.direct && !self.config.is_pull() {
+            send_status(ctx, self.config.deliver_subject.clone().into(), LEADERSHIP_CHANGE);
         }
     }
 
@@ -223,23 +241,30 @@ impl Consumer {
 
     /// Gives up the lead: clients are told, and what only the leader knows is forgotten.
     pub fn step_down(&mut self, ctx: &mut Context<'_>) {
-        self.keep_lasting();
-        self.leave(ctx, b"NATS/1.0 409 Leadership Change\r\n\r\n");
+        self.leave(ctx, LEADERSHIP_CHANGE);
     }
 
     /// The consumer was deleted.
     pub fn shut(&mut self, ctx: &mut Context<'_>) {
+        if let Some(lead) = self.lead.as_mut().filter(|lead| lead.held_bytes > 0) {
+            lead.release_all(ctx);
+        }
         self.leave(ctx, b"NATS/1.0 409 Consumer Deleted\r\n\r\n");
     }
 
     fn leave(&mut self, ctx: &mut Context<'_>, status: &'static [u8]) {
         let Some(mut lead) = self.lead.take() else { return };
+        // A fully served request has left the queue, but its client has not received the held messages.
+        let mut served = lead.held_receivers();
         for pull in lead.pulls.drain() {
-            send_status(ctx, pull.reply, Bytes::from_static(status));
+            served.remove(&pull.reply);
+            send_status(ctx, pull.reply, status);
         }
-        if let Some(push) = lead.push {
-            ctx.effects.push(Effect::Unwatch(push.subject));
+        match lead.push {
+            Some(push) => ctx.effects.push(Effect::Unwatch(push.subject)),
+            None => served.into_iter().for_each(|reply| send_status(ctx, reply, status)),
         }
+        self.state = lead.committed;
     }
 
     /// Whether `deliver` may find something to do.
@@ -265,57 +290,6 @@ impl Consumer {
         }
     }
 
-    /// Something was done by a client.
-    pub(super) fn touch(&mut self, now: Timestamp) {
-        if let Some(lead) = &mut self.lead {
-            lead.active_at = now;
-        }
-    }
-
-    /// Sets the time at which it is looked whether anybody uses the consumer.
-    pub(super) fn arm_inactive(&mut self, ctx: &mut Context<'_>, now: Timestamp) {
-        let threshold = self.config.inactive_threshold.0;
-        let Some(lead) = &mut self.lead else { return };
-        let bound = lead.push.as_ref().is_some_and(|push| push.active);
-        if threshold <= 0 || bound {
-            lead.inactive_at = None;
-            return;
-        }
-        let spread = INACTIVE_JITTER_MILLIS.end - INACTIVE_JITTER_MILLIS.start;
-        let jitter = INACTIVE_JITTER_MILLIS.start + ctx.outside.random() % spread;
-        let pull = lead.push.is_none();
-        let since = if pull { lead.active_at } else { now };
-        let jitter = if pull { Duration::from_millis(jitter) } else { Duration::ZERO };
-        lead.inactive_at =
-            Some(since.saturating_add(Duration::from_nanos(threshold as u64)).saturating_add(jitter));
-    }
-
-    /// The threshold passed: is it really unused?
-    fn check_inactive(&mut self, ctx: &mut Context<'_>, now: Timestamp) {
-        let threshold = Duration::from_nanos(self.config.inactive_threshold.0.max(0) as u64);
-        if self.state.has_open_letters() {
-            // With the consumer its letters would go.
-            self.touch(now);
-            return self.arm_inactive(ctx, now);
-        }
-        let Some(lead) = &mut self.lead else { return };
-        if lead.push.is_none() {
-            let waiting = lead.pulls.any_interest(ctx, now);
-            // A client may work on what it has for longer than it asks for more.
-            let working = !self.state.pending.is_empty()
-                && lead.delivered_at.is_some_and(|at| at.saturating_add(threshold) > now);
-            if waiting || working || lead.active_at.saturating_add(threshold) > now {
-                if waiting || working {
-                    lead.active_at = lead.active_at.max(now.saturating_sub(threshold / 2));
-                }
-                self.arm_inactive(ctx, now);
-                return;
-            }
-        }
-        lead.inactive_at = None;
-        lead.wants_deletion = true;
-    }
-
     /// When `handle_timeout` is wanted.
     pub fn poll_timeout(&self) -> Option<Timestamp> {
         let lead = self.lead.as_ref()?;
@@ -324,6 +298,7 @@ impl Consumer {
             lead.pulls.first_timeout(),
             lead.inactive_at,
             lead.paused_until,
+            lead.position_due,
             lead.letters.as_ref().and_then(|letters| letters.first()),
             lead.pace.not_before,
             lead.pin.as_ref().map(|pin| pin.until),
@@ -334,7 +309,14 @@ impl Consumer {
 
     /// The time that `poll_timeout` named has come.
     pub fn handle_timeout(&mut self, ctx: &mut Context<'_>) {
-        let now = ctx.outside.now();
+        self.with_ordered_output(ctx, Self::run_timers);
+    }
+
+    fn run_timers(&mut self, ctx: &mut Context<'_>) {
+        let now = ctx.now();
+        if self.lead.as_ref().and_then(|lead| lead.position_due).is_some_and(|due| due <= now) {
+            self.log_position(now);
+        }
         self.check_overdue(ctx, now);
         self.send_letters(ctx, now);
         self.expire_pin(ctx, now);
@@ -360,6 +342,6 @@ mod tests {
     fn what_an_idle_consumer_holds_is_small() {
         let config = size_of::<api::jetstream::consumer::ConsumerConfig>();
         let sizes = [size_of::<Consumer>(), size_of::<Lead>(), config];
-        assert!(sizes.iter().sum::<usize>() <= 1_408, "{sizes:?}");
+        assert!(sizes.iter().sum::<usize>() <= 1_600, "{sizes:?}");
     }
 }

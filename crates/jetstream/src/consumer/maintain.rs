@@ -23,6 +23,14 @@ impl Consumer {
     /// A message left the store.
     pub fn handle_removed(&mut self, ctx: &mut Context<'_>, removed: &Removed, reason: RemoveReason) {
         let sequence = removed.sequence;
+        let committed = self.lead.as_mut().map_or(&mut self.state, |lead| &mut lead.committed);
+        if committed.covers(sequence) && committed.is_holding() {
+            committed.remove(sequence);
+            self.dirty = true;
+        }
+        if self.lead.is_none() {
+            return;
+        }
         let fresh = self.lead.as_ref().is_some_and(|lead| sequence >= lead.next);
         let chosen = self.state.chosen.as_ref().is_some_and(|chosen| sequence <= chosen.up_to);
         if fresh
@@ -32,24 +40,19 @@ impl Consumer {
         {
             lead.remaining.removed(sequence);
         }
-        if sequence > self.state.delivered.stream && !chosen {
+        if !self.state.covers(sequence) {
             return;
         }
         let parked = self.state.parked.contains(&sequence);
         let exhausted = self.state.exhausted.contains_key(&sequence);
-        let unapplied = self.state.unapplied.contains(&sequence);
         let pending = self.state.remove(sequence);
-        self.dirty |= chosen || parked || exhausted || unapplied || pending.is_some();
         let Some(lead) = &mut self.lead else { return };
-        if let Some(letters) = &mut lead.letters {
-            self.dirty |= letters.closed(sequence..=sequence);
-        }
         if parked {
             lead.keys.removed(&self.settings, &removed.subject, sequence);
             lead.ready = true;
         }
         if exhausted && matches!(reason, RemoveReason::Deleted | RemoveReason::SubjectPurged) {
-            lead.acked_at = Some(ctx.outside.now());
+            lead.acked_at = Some(ctx.now());
         }
         if exhausted && matches!(reason, RemoveReason::Purged | RemoveReason::SubjectPurged) {
             // It was given up and held the floor down; now it is not there to be seen.
@@ -63,7 +66,7 @@ impl Consumer {
         if reason == RemoveReason::Acked {
             return;
         }
-        lead.acked_at = Some(ctx.outside.now());
+        lead.acked_at = Some(ctx.now());
         if reason == RemoveReason::Purged {
             return;
         }
@@ -75,14 +78,10 @@ impl Consumer {
     /// All messages up to this one left the store.
     pub fn handle_purged(&mut self, ctx: &mut Context<'_>, up_to: u64) {
         let waited = self.state.pending.first_key_value().is_some_and(|(first, _)| *first <= up_to);
-        self.state.purge(up_to);
-        self.dirty = true;
-        let now = ctx.outside.now();
+        self.change_states(|state| state.purge(up_to));
+        let now = ctx.now();
         let Some(lead) = &mut self.lead else { return };
         lead.queue.remove_up_to(up_to);
-        if let Some(letters) = &mut lead.letters {
-            letters.closed(0..=up_to);
-        }
         lead.next = lead.next.max(up_to.saturating_add(1));
         lead.finished(&self.state, up_to);
         if waited {
@@ -103,14 +102,12 @@ impl Consumer {
 
     /// The stream keeps messages by another rule.
     pub(crate) fn handle_retention(&mut self, ctx: &mut Context<'_>) {
-        let now = ctx.outside.now();
-        let Some(mut lead) = self.lead.take() else { return };
-        lead.replicated = Settings::is_replicated(&self.config, ctx);
+        let Some(lead) = &mut self.lead else { return };
+        lead.logged = Settings::is_logged(&self.config, ctx);
         if keeps_messages(ctx) {
-            // Deliveries that are acknowledgements too did not count so far.
-            self.propose_again(&mut lead, now);
+            // Unlogged deliveries now count as acknowledgements.
+            self.log_position(ctx.now());
         }
-        self.lead = Some(lead);
     }
 
     /// A new configuration is in force; pausing is one.
@@ -122,7 +119,7 @@ impl Consumer {
         if refiltered {
             self.restrict_chosen(ctx)?;
         }
-        let now = ctx.outside.now();
+        let now = ctx.now();
         if self.lead.is_none() {
             return Ok(());
         }
@@ -132,7 +129,6 @@ impl Consumer {
         }
         if let Some(lead) = &mut self.lead {
             lead.deadlines.rebuild(&self.state, &self.settings);
-            lead.replicated = Settings::is_replicated(&self.config, ctx);
             lead.refiltering = false;
             if refiltered {
                 // What the old filter let the search pass over behind the last delivery may match now; a new leader would find it too.
@@ -153,15 +149,17 @@ impl Consumer {
 
     /// Of the messages chosen at the start only those that match now are left.
     fn restrict_chosen(&mut self, ctx: &Context<'_>) -> Result<(), StoreError> {
-        let Some(chosen) = &mut self.state.chosen else { return Ok(()) };
-        let mut kept = std::collections::VecDeque::new();
-        for sequence in &chosen.sequences {
-            let subject = ctx.store.subject_of(*sequence)?;
-            if subject.is_some_and(|subject| self.settings.filter.matches(&subject)) {
-                kept.push_back(*sequence);
+        let committed = self.lead.as_mut().and_then(|lead| lead.committed.chosen.as_mut());
+        for chosen in self.state.chosen.iter_mut().chain(committed) {
+            let mut kept = std::collections::VecDeque::new();
+            for sequence in &chosen.sequences {
+                let subject = ctx.store.subject_of(*sequence)?;
+                if subject.is_some_and(|subject| self.settings.filter.matches(&subject)) {
+                    kept.push_back(*sequence);
+                }
             }
+            chosen.sequences = kept;
         }
-        chosen.sequences = kept;
         Ok(())
     }
 
@@ -174,13 +172,13 @@ impl Consumer {
             }
             _ => None,
         };
-        self.state.reset(start, chosen);
-        self.dirty = true;
+        self.change_states(|state| state.reset(start, chosen.clone()));
         let Some(lead) = &mut self.lead else { return Ok(()) };
         lead.next = start;
         lead.floor = self.state.floor();
         lead.queue.clear();
-        lead.forget_turn(ctx);
+        lead.batch.forget_operations();
+        lead.release_all(ctx);
         lead.ready = true;
         lead.deadlines.rebuild(&self.state, &self.settings);
         lead.letters = None;
@@ -217,12 +215,17 @@ impl Consumer {
 
     /// Deliveries are stopped if the configuration says so.
     pub(super) fn set_pause(&mut self, now: Timestamp) {
-        let until = self.config.pause_until.map_or(0, api::Time::unix_nanos);
-        let until = Timestamp(i64::try_from(until).unwrap_or(if until < 0 { i64::MIN } else { i64::MAX }));
+        let until = self.pause_end();
         if let Some(lead) = &mut self.lead {
             lead.paused_until = (until > now).then_some(until);
             lead.ready = true;
         }
+    }
+
+    /// End of the configured pause; in the past if there is none.
+    pub(super) fn pause_end(&self) -> Timestamp {
+        let until = self.config.pause_until.map_or(0, api::Time::unix_nanos);
+        Timestamp(i64::try_from(until).unwrap_or(if until < 0 { i64::MIN } else { i64::MAX }))
     }
 
     /// The pause may be over.
@@ -237,7 +240,7 @@ impl Consumer {
 
     /// How long deliveries are still stopped.
     pub(super) fn pause_remaining(&self, now: Timestamp) -> Option<std::time::Duration> {
-        let until = self.lead.as_ref()?.paused_until?;
+        let until = self.pause_end();
         (until > now).then(|| nanos(until.0 - now.0))
     }
 }

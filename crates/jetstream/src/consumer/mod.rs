@@ -1,7 +1,8 @@
 //! One consumer: which message of its stream goes to whom and when, and what came of it.
 //!
-//! The leader holds the part with clients and timers (`Lead`); all replicas hold `State`. What the leader does to the state at once is gathered
-//! into one command a turn (`take_command`), which brings the other replicas and a restarted server to the same state.
+//! Every replica holds the committed `State`, which only applied commands change. The leader also holds
+//! clients and timers (`Lead`) and works on a copy of the state that runs ahead of the log. Its changes become
+//! one command per turn (`take_command`). Stepping down discards the copy.
 
 mod ack;
 mod advise;
@@ -10,11 +11,13 @@ mod codec;
 mod command;
 mod deliver;
 mod document;
+mod inactivity;
 mod info;
 mod keys;
 mod lead;
 mod letters;
 mod maintain;
+mod output;
 mod pending;
 mod priority;
 mod pull;
@@ -39,6 +42,7 @@ pub use ack::{AckSubject, AckTokens, Acknowledgement, FlowControlSubject};
 pub use codec::StateError;
 pub use command::CommandError;
 pub use document::DocumentError;
+pub(crate) use lead::LEADERSHIP_CHANGE;
 pub use state::Position;
 
 use crate::effect::Effects;
@@ -58,6 +62,13 @@ pub struct Context<'a> {
     pub store: &'a dyn StreamStore,
     /// Its stream.
     pub facts: &'a StreamFacts,
+}
+
+impl Context<'_> {
+    /// The stream's current time.
+    pub fn now(&self) -> Timestamp {
+        self.facts.now(self.outside)
+    }
 }
 
 /// How much may still be delivered in this turn, shared by the consumers of a stream.
@@ -105,6 +116,8 @@ pub struct Applied {
     pub given_up: Vec<u64>,
     /// Messages that it was given as often as allowed, and that get no letter.
     pub exhausted: Vec<u64>,
+    /// The leader's time when it wrote the command.
+    pub time: Timestamp,
 }
 
 /// A consumer.
@@ -114,8 +127,9 @@ pub struct Consumer {
     created: Timestamp,
     config: Arc<ConsumerConfig>,
     settings: Settings,
+    /// The working copy on the leader, the committed state elsewhere. See `committed`.
     state: State,
-    /// The state changed since the last checkpoint.
+    /// The committed state changed since the last checkpoint.
     dirty: bool,
     /// It never led: whoever listens is told if it begins paused.
     fresh: bool,
@@ -166,14 +180,33 @@ impl Consumer {
         self.state.delivered
     }
 
-    /// Whether it is lost with the process, like the reference's consumers with state in memory.
+    /// Whether its state is configured to be in memory only.
     pub fn is_volatile(&self) -> bool {
         self.config.mem_storage
     }
 
+    /// The state that the applied commands produce.
+    fn committed(&self) -> &State {
+        self.lead.as_ref().map_or(&self.state, |lead| &lead.committed)
+    }
+
+    /// Makes a committed change that the leader has not anticipated in its working copy.
+    fn change_states(&mut self, mut change: impl FnMut(&mut State)) {
+        change(&mut self.state);
+        if let Some(lead) = &mut self.lead {
+            change(&mut lead.committed);
+        }
+        self.dirty = true;
+    }
+
+    /// Another replica has announced the consumer's creation.
+    pub(crate) fn mark_announced(&mut self) {
+        self.fresh = false;
+    }
+
     /// Whether it holds any message that it has delivered, passed over or chosen.
     pub fn is_holding(&self) -> bool {
-        self.state.is_holding()
+        self.state.is_holding() || self.committed().is_holding()
     }
 
     /// Whether the state changed since `clear_dirty`.
@@ -192,14 +225,10 @@ impl Consumer {
         let Some(lead) = &mut self.lead else { return false };
         lead.account(&self.state);
         if lead.batch.is_empty() {
-            // A confirmation without a change of its own waits for the changes before it.
-            if let Some(last) = lead.in_flight.back_mut() {
-                last.append(&mut lead.batch.replies);
-            }
             return false;
         }
-        let replies = lead.batch.take(generation, out);
-        lead.in_flight.push_back(replies);
+        let output = lead.batch.take(generation, out);
+        lead.in_flight.push_back(output);
         true
     }
 
@@ -208,7 +237,7 @@ impl Consumer {
         let Some(lead) = &mut self.lead else { return };
         lead.account(&self.state);
         lead.batch.forget_operations();
-        lead.batch.replies.clear();
+        lead.batch.output.clear();
         // Something stays in flight for ever: who asks again, after a change that is not recorded, is not answered either.
         lead.in_flight = VecDeque::from([Vec::new()]);
     }
@@ -216,6 +245,6 @@ impl Consumer {
     /// Whether a client waits for the newest command to last.
     pub fn is_awaited(&self) -> bool {
         let newest = self.lead.as_ref().and_then(|lead| lead.in_flight.back());
-        newest.is_some_and(|replies| !replies.is_empty())
+        newest.is_some_and(|output| !output.is_empty())
     }
 }

@@ -40,7 +40,7 @@ impl Consumer {
 
     /// A client names itself as the pinned one. False if another one is.
     pub(super) fn refresh_pin(&mut self, ctx: &mut Context<'_>, id: &str) -> bool {
-        let until = ctx.outside.now().saturating_add(self.pin_timeout());
+        let until = ctx.now().saturating_add(self.pin_timeout());
         let Some(pin) = self.lead.as_mut().and_then(|lead| lead.pin.as_mut()) else { return true };
         if *pin.id != *id {
             return false;

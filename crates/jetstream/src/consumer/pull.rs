@@ -409,7 +409,9 @@ impl Consumer {
             refuse(ctx, reply, "412 Required Api Level");
         } else {
             match parse(body) {
-                Ok(request) => self.accept(ctx, reply, &request, (headers, body)),
+                Ok(request) => self.with_ordered_output(ctx, |consumer, ctx| {
+                    consumer.accept(ctx, reply, &request, (headers, body));
+                }),
                 Err(text) => refuse(ctx, reply, &format!("400 Bad Request - {text}")),
             }
         }
@@ -461,7 +463,7 @@ impl Consumer {
 
     fn accept(&mut self, ctx: &mut Context<'_>, reply: &Bytes, request: &Request, message: (&[u8], &[u8])) {
         let (headers, body) = message;
-        let now = ctx.outside.now();
+        let now = ctx.now();
         self.touch(now);
         // Only a document can name a group; what is none may ask for messages all the same.
         let is_document = body.first() == Some(&b'{');
@@ -562,10 +564,11 @@ impl Consumer {
 impl Consumer {
     /// The server ends: clients that wait are told.
     pub(crate) fn take_leave(&mut self, ctx: &mut Context<'_>) {
-        let Some(lead) = &mut self.lead else { return };
-        for pull in lead.pulls.drain() {
-            send_status(ctx, pull.reply.clone(), ended("409 Server Shutdown", &pull));
-        }
+        self.with_ordered_output(ctx, |consumer, ctx| {
+            for pull in consumer.lead.iter_mut().flat_map(|lead| lead.pulls.drain()) {
+                send_status(ctx, pull.reply.clone(), ended("409 Server Shutdown", &pull));
+            }
+        });
     }
 }
 

@@ -127,7 +127,7 @@ impl Consumer {
 
     /// Interest in the deliver subject changed.
     pub fn handle_interest(&mut self, ctx: &mut Context<'_>) {
-        let (now, present) = (ctx.outside.now(), self.is_heard(ctx));
+        let (now, present) = (ctx.now(), self.is_heard(ctx));
         let Some(lead) = &mut self.lead else { return };
         let Some(push) = &mut lead.push else { return };
         if push.active == present {

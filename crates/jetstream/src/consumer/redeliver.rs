@@ -51,7 +51,7 @@ impl Consumer {
 
     /// The message was delivered as often as allowed.
     pub(super) fn give_up(&mut self, ctx: &mut Context<'_>, sequence: u64) {
-        let now = ctx.outside.now();
+        let now = ctx.now();
         let Some(pending) = self.state.pending.get(&sequence).copied() else { return };
         if self.state.is_given_up(sequence) {
             return;
@@ -66,7 +66,7 @@ impl Consumer {
 
     /// The message is pending and was lost to damage, so nobody will acknowledge it.
     pub(super) fn write_off(&mut self, ctx: &mut Context<'_>, sequence: u64) {
-        self.exhaust(ctx, sequence, ctx.outside.now());
+        self.exhaust(ctx, sequence, ctx.now());
         // The store may not know its subject any more.
         self.count_keys(ctx);
     }
@@ -74,14 +74,10 @@ impl Consumer {
     /// The message is not delivered any more, and stays in the stream.
     pub(super) fn exhaust(&mut self, ctx: &mut Context<'_>, sequence: u64, now: Timestamp) {
         self.free_key(ctx, sequence);
-        self.close_letter(sequence);
         self.state.exhaust(sequence);
-        self.dirty = true;
         let Some(lead) = &mut self.lead else { return };
         lead.queue.remove(sequence);
         lead.ready = true;
-        if lead.replicated {
-            lead.record(Operation::Exhausted { sequence }, now);
-        }
+        lead.record(Operation::Exhausted { sequence }, now);
     }
 }

@@ -77,10 +77,9 @@ impl Settings {
         (wait > 0).then_some(wait)
     }
 
-    /// Whether deliveries and acknowledgements must outlive the process.
-    pub(super) fn is_replicated(config: &ConsumerConfig, ctx: &Context<'_>) -> bool {
-        let lasting = !config.durable_name.is_empty() && !config.mem_storage;
-        config.ack_policy != AckPolicy::None || lasting || keeps_messages(ctx)
+    /// Whether every delivery is logged. Ordered consumers and those of mirrors read without writing.
+    pub(super) fn is_logged(config: &ConsumerConfig, ctx: &Context<'_>) -> bool {
+        config.ack_policy != AckPolicy::None || !(config.mem_storage || config.direct) || keeps_messages(ctx)
     }
 }
 

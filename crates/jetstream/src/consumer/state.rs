@@ -1,8 +1,7 @@
 //! What every replica knows of a consumer: where it is, what waits for its acknowledgement, what was given up.
 //!
-//! The leader changes it at once and proposes the change; a replica changes it when the change is applied. A checkpoint may hold changes
-//! whose commands are applied again afterwards, so every change here may come twice: a delivery of a message that was delivered before does
-//! not bring it back. What must happen once, at apply, is remembered in `unapplied`.
+//! Checkpoints of the first release hold the leader's working copy, so replay may repeat changes that they
+//! already contain. Every change is therefore idempotent.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -84,7 +83,7 @@ pub(super) struct State {
     pub(super) exhausted: BTreeMap<u64, u32>,
     /// Passed over, because their subject had enough messages pending.
     pub(super) parked: BTreeSet<u64>,
-    /// Acknowledged, but the command is not applied yet: still needed as far as the stream is concerned.
+    /// Acknowledged before the command was applied. Only checkpoints of the first release fill this set.
     pub(super) unapplied: BTreeSet<u64>,
     /// Without acknowledgements: last delivery that is applied.
     pub(super) applied: u64,
@@ -184,15 +183,6 @@ impl State {
         Some(pending)
     }
 
-    /// A message is pending again as it was, whatever was done with it since.
-    pub(super) fn reopen(&mut self, sequence: u64, pending: Pending) {
-        self.exhausted.remove(&sequence);
-        self.unapplied.remove(&sequence);
-        if self.pending.insert(sequence, pending).is_none() {
-            self.redelivered += u64::from(pending.count > 1);
-        }
-    }
-
     /// A pending message is not delivered any more, and waits for its letter. False if nothing changed.
     pub(super) fn give_up(&mut self, sequence: u64, cause: Cause) -> bool {
         if !self.pending.contains_key(&sequence) || self.is_given_up(sequence) {
@@ -247,6 +237,12 @@ impl State {
         let Self { pending, exhausted, parked, unapplied, chosen, .. } = self;
         let open = [pending.is_empty(), exhausted.is_empty(), parked.is_empty(), unapplied.is_empty()];
         open.contains(&false) || chosen.is_some()
+    }
+
+    /// Whether the state may refer to this message.
+    pub(super) fn covers(&self, sequence: u64) -> bool {
+        sequence <= self.delivered.stream
+            || self.chosen.as_ref().is_some_and(|chosen| sequence <= chosen.up_to)
     }
 
     /// The message left the stream.

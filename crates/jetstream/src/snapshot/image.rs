@@ -40,7 +40,7 @@ impl Image {
         let state = stream.state();
         let consumers = stream.consumers().filter(|_| with_consumers).map(|consumer| {
             let mut bytes = Vec::new();
-            consumer.encode_state(&mut bytes);
+            consumer.encode_working_state(&mut bytes);
             (bytes, consumer.ack_floor())
         });
         Self {

@@ -139,11 +139,13 @@ impl Positions {
 
     /// The item for a checkpoint, if it changed. The inner `None` removes it.
     pub(crate) fn changes(&mut self) -> Option<Option<Bytes>> {
-        if !std::mem::take(&mut self.dirty) {
-            return None;
-        }
+        std::mem::take(&mut self.dirty).then(|| self.encode())
+    }
+
+    /// The checkpoint item; `None` without sources.
+    pub(crate) fn encode(&self) -> Option<Bytes> {
         if self.known.is_empty() {
-            return Some(None);
+            return None;
         }
         let mut item = BytesMut::new();
         item.put_u8(VERSION);
@@ -153,7 +155,7 @@ impl Positions {
             item.put_u64_le(position.sequence);
             put_text(&mut item, &position.identity);
         }
-        Some(Some(item.freeze()))
+        Some(item.freeze())
     }
 
     /// Reads the item of a checkpoint. False if it cannot be read.

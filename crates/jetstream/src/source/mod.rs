@@ -25,6 +25,7 @@ use store::Timestamp;
 use store::stream::State;
 use subject::Transform;
 
+use crate::consumer::LEADERSHIP_CHANGE;
 use crate::effect::{Effect, Effects, Send};
 use crate::outside::Outside;
 use crate::stream::facts::StreamFacts;
@@ -120,6 +121,12 @@ pub(crate) struct Context<'a> {
     pub(crate) state: State,
     /// The last sequence given to a message, stored or not yet.
     pub(crate) last_sequence: u64,
+}
+
+impl Context<'_> {
+    fn now(&self) -> Timestamp {
+        self.facts.now(self.outside)
+    }
 }
 
 /// Where a source is.
@@ -220,7 +227,7 @@ impl Source {
             index: index_name(&config).into(),
             transforms,
             config,
-            phase: Phase::Waiting { at: ctx.outside.now().saturating_add(jitter(ctx.outside)), probe: None },
+            phase: Phase::Waiting { at: ctx.now().saturating_add(jitter(ctx.outside)), probe: None },
             subscriptions: 0,
             consumer: Box::default(),
             sequence: position.sequence,
@@ -265,7 +272,7 @@ impl Source {
 
     /// Something may be due.
     pub(crate) fn handle_timeout(&mut self, ctx: &mut Context<'_>) {
-        let now = ctx.outside.now();
+        let now = ctx.now();
         if self.poll_timeout() > now {
             return;
         }
@@ -352,7 +359,7 @@ impl Source {
         self.early_bytes = 0;
         self.owed = None;
         self.stalled = None;
-        self.phase = Phase::Waiting { at: ctx.outside.now(), probe: None };
+        self.phase = Phase::Waiting { at: ctx.now(), probe: None };
         self.answer_for_origin(ctx, false);
     }
 
@@ -446,7 +453,7 @@ impl Source {
 
     fn ask(&mut self, ctx: &mut Context<'_>, level: Level) {
         self.stop(ctx);
-        let now = ctx.outside.now();
+        let now = ctx.now();
         if self.kind == Kind::Mirror {
             self.sequence = ctx.last_sequence;
         }
@@ -504,7 +511,7 @@ impl Source {
     /// Gives the consumer up and asks for another one after a pause.
     fn restart(&mut self, ctx: &mut Context<'_>) {
         self.stop(ctx);
-        let now = ctx.outside.now();
+        let now = ctx.now();
         let allowed = self.asked_at.map_or(now, |asked| asked.saturating_add(REQUEST_PAUSE));
         let at = allowed.max(now).saturating_add(back_off(self.failures)).saturating_add(jitter(ctx.outside));
         self.phase = Phase::Waiting { at, probe: None };
@@ -540,7 +547,7 @@ impl Source {
             };
             return self.give_up(ctx, error.into());
         }
-        let now = ctx.outside.now();
+        let now = ctx.now();
         ctx.effects.push(Effect::Unsubscribe(answered));
         self.consumer = std::mem::take(&mut answer.name).into();
         self.number = 0;
@@ -614,7 +621,11 @@ impl Source {
 
     /// Something came from the consumer.
     fn received(&mut self, ctx: &mut Context<'_>, message: Sourced) -> Outcome {
-        self.heard = Some(ctx.outside.now());
+        self.heard = Some(ctx.now());
+        if message.reply.is_none() && message.headers == LEADERSHIP_CHANGE {
+            self.restart(ctx);
+            return Outcome::Nothing;
+        }
         let has_reply = message.reply.as_ref().is_some_and(|reply| !reply.is_empty());
         if let Some(control) = Control::parse(&message.headers, &message.payload, has_reply) {
             self.control(ctx, &control, message.reply.as_ref());

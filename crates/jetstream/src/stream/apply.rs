@@ -57,7 +57,7 @@ impl Stream {
         }
         self.applied = index;
         self.changed = true;
-        self.fresh = false;
+        self.dirty |= std::mem::take(&mut self.fresh);
         self.settle(outside);
         if self.leading {
             self.schedules.release_held();
@@ -93,8 +93,8 @@ impl Stream {
                 let purged = self.apply_purge(outside, effects, (filter, *below, *keep))?;
                 answer_request(effects, flight, Ok(Response::Purged(purged)));
             }
-            Command::Update { config } => {
-                self.apply_update(outside, effects, serde_json::from_slice(config)?)?;
+            Command::Update { config, version } => {
+                self.apply_config(outside, effects, config, *version)?;
                 let info = self.info(outside);
                 answer_request(effects, flight, Ok(Response::Stream(Box::new(info))));
             }
@@ -123,9 +123,7 @@ impl Stream {
         } else {
             self.store.skip_to(sequence, timestamp)?;
         }
-        if !self.leading {
-            self.remember_id(store);
-        }
+        self.remember_id(store);
         if !self.positions.is_empty() {
             self.note_source(headers);
         }
@@ -177,16 +175,36 @@ impl Stream {
         }
     }
 
-    /// Remembers the id of a message that another leader took, or this one before it was restarted.
+    /// Records the id of a committed message. The leader's window has it since the proposal, except on a mirror.
     fn remember_id(&mut self, store: &Store<'_>) {
-        self.last_id.clear();
-        if !store.traits.id {
-            return;
-        }
-        if let Some(id) = headers::find(store.headers, headers::MESSAGE_ID) {
+        let id = if store.traits.id { headers::find(store.headers, headers::MESSAGE_ID) } else { None };
+        self.latest.note_message(store.sequence, id);
+        if let Some(id) = id
+            && store.sequence > self.dedupe.newest()
+        {
             self.dedupe.insert(id, store.sequence, store.timestamp);
-            self.last_id.extend_from_slice(id);
         }
+    }
+
+    /// Applies a configuration, unless a newer one is active.
+    fn apply_config(
+        &mut self,
+        outside: &mut dyn Outside,
+        effects: &mut Effects,
+        config: &[u8],
+        version: u64,
+    ) -> Result<(), ApplyError> {
+        if self.is_outdated(version) {
+            return Ok(());
+        }
+        self.config_version = self.config_version.max(version);
+        self.apply_update(outside, effects, serde_json::from_slice(config)?)?;
+        // Logs of the first release have no purge command for `first_seq`.
+        let first = self.facts.config.first_seq;
+        if self.fresh && first > 1 && self.store.state().last_sequence == 0 {
+            self.store.purge(&Filter::All, first - 1, &mut |_| {})?;
+        }
+        Ok(())
     }
 
     /// Removes one message and tells the consumers.

@@ -8,12 +8,14 @@ use store::Timestamp;
 use store::stream::{CheckpointDone, CheckpointJob, Error as StoreError, Filter, Items};
 
 use super::headers::Known;
+use super::latest::Latest;
 use super::{OpenError, Stream};
 use crate::consumer::Consumer;
 use crate::effect::{Effect, Effects};
 
 const CONFIG: &str = "config";
 const FACTS: &str = "facts";
+const LATEST: &str = "latest";
 const SCHEDULES: &str = "schedules";
 const SOURCES: &str = "sources";
 /// In front of the last sequence of a run of message ids.
@@ -70,18 +72,14 @@ impl Stream {
             if let Ok(config) = serde_json::to_vec(&*self.facts.config) {
                 changes.push((CONFIG.into(), Some(config.into())));
             }
-            let mut facts = BytesMut::new();
-            facts.put_u8(VERSION);
-            facts.put_u64_le(self.consumers.next_id());
-            facts.put_u8(u8::from(self.begun));
-            changes.push((FACTS.into(), Some(facts.freeze())));
+            changes.push((FACTS.into(), Some(self.encode_facts())));
             changes.push((IDS_IN_MESSAGES.into(), None));
         }
+        if self.dirty || self.changed {
+            changes.push((LATEST.into(), Some(self.latest.encode())));
+        }
         self.consumers.changes(|id, consumer| {
-            let mut item = Vec::new();
-            item.put_u64_le(id);
-            consumer.encode_state(&mut item);
-            changes.push((item_name(consumer.name()), Some(item.into())));
+            changes.push((item_name(consumer.name()), Some(encode_consumer(id, consumer))));
         });
         for name in self.consumers.take_deleted() {
             if self.consumers.find(&name).is_none() {
@@ -95,7 +93,7 @@ impl Stream {
             changes.push((SOURCES.into(), positions));
         }
         for (last, run) in self.dedupe.changes(self.store.state().last_sequence) {
-            changes.push((format!("{IDS}{last:016x}").into(), run));
+            changes.push((run_name(last), run));
         }
         let job = self.store.begin_checkpoint(self.applied, changes)?;
         self.bare = false;
@@ -103,6 +101,35 @@ impl Stream {
         self.changed = false;
         self.checkpoint_due = None;
         Ok(job)
+    }
+
+    /// All checkpoint items of the committed state. With the same messages, `new` rebuilds the stream from them.
+    pub fn items(&self) -> Items {
+        let mut items = Items::from([
+            (FACTS.into(), self.encode_facts()),
+            (LATEST.into(), self.latest.encode()),
+            (SCHEDULES.into(), self.schedules.encode()),
+        ]);
+        items.extend(serde_json::to_vec(&*self.facts.config).map(|config| (CONFIG.into(), config.into())));
+        items.extend(self.positions.encode().map(|positions| (SOURCES.into(), positions)));
+        items.extend(
+            self.dedupe.run(0, self.store.state().last_sequence).map(|(last, run)| (run_name(last), run)),
+        );
+        for (id, consumer) in self.consumers.iter_with_ids() {
+            items.insert(item_name(consumer.name()), encode_consumer(id, consumer));
+        }
+        items
+    }
+
+    /// The checkpoint item with the stream's own counters and flags.
+    pub(super) fn encode_facts(&self) -> Bytes {
+        let mut facts = BytesMut::new();
+        facts.put_u8(VERSION);
+        facts.put_u64_le(self.consumers.next_id());
+        facts.put_u8(u8::from(self.begun));
+        facts.put_u8(u8::from(self.fresh));
+        facts.put_u64_le(self.config_version);
+        facts.freeze()
     }
 
     /// Takes the result of a checkpoint's job.
@@ -120,6 +147,8 @@ impl Stream {
             self.consumers.set_next_id(facts.get_u64_le());
             // Checkpoints of earlier versions do not tell.
             self.begun = facts.try_get_u8().is_ok_and(|begun| begun > 0);
+            self.fresh = facts.try_get_u8().is_ok_and(|fresh| fresh > 0);
+            self.config_version = facts.try_get_u64_le().unwrap_or(0);
         }
         for (name, item) in with_prefix(items, CONSUMER) {
             let restored = restore_consumer(item);
@@ -145,13 +174,20 @@ impl Stream {
         if damaged || items.contains_key(IDS_IN_MESSAGES) {
             self.read_ids()?;
         }
-        Ok(self.read_last_id()?)
+        if let Some(item) = items.get(LATEST) {
+            self.latest = Latest::decode(item).ok_or_else(|| unreadable(LATEST, "ends too early"))?;
+        }
+        if damaged || !items.contains_key(LATEST) {
+            self.read_last_id()?;
+        }
+        Ok(())
     }
 
     /// Reads the id of the last message, if that is still there.
     pub(super) fn read_last_id(&mut self) -> Result<(), StoreError> {
         if let Some(message) = self.store.next(&Filter::All, self.store.state().last_sequence)? {
-            self.last_id = Known::parse(&message.headers).message_id.unwrap_or_default().to_vec();
+            self.latest.id_sequence = message.sequence;
+            self.latest.id = Known::parse(&message.headers).message_id.unwrap_or_default().to_vec();
         }
         Ok(())
     }
@@ -177,6 +213,16 @@ impl Stream {
 /// Items whose names begin like this, in order.
 fn with_prefix<'a>(items: &'a Items, prefix: &'a str) -> impl Iterator<Item = (&'a Box<str>, &'a Bytes)> {
     items.range(Box::from(prefix)..).take_while(move |(name, _)| name.starts_with(prefix))
+}
+
+fn run_name(last_sequence: u64) -> Box<str> {
+    format!("{IDS}{last_sequence:016x}").into()
+}
+
+fn encode_consumer(id: u64, consumer: &Consumer) -> Bytes {
+    let mut item = id.to_le_bytes().to_vec();
+    consumer.encode_state(&mut item);
+    item.into()
 }
 
 fn item_name(consumer: &str) -> Box<str> {

@@ -70,6 +70,7 @@ fn server_limits(limits: &Limits) -> ServerLimits {
         max_request_batch: server.request_batch_max.unwrap_or(0),
         default_max_consumers: server.consumers_default.unwrap_or(0),
         features: server.features,
+        clustered: server.clustered,
         ..ServerLimits::default()
     }
 }
@@ -177,7 +178,7 @@ impl Stream {
         admission: (Token, Admission),
     ) -> Option<Result<Response, ApiError>> {
         let (token, admission) = admission;
-        let now = outside.now();
+        let now = self.facts.now(outside);
         match admission {
             Admission::Create(mut config) => {
                 if config.name.is_empty() {
@@ -231,7 +232,7 @@ impl Stream {
             serde_json::to_vec(config).map_err(|error| ErrorCode::CONSUMER_CREATE.because(error))?;
         let (consumers, mut ctx) = self.split(outside, effects);
         consumers.call(&mut ctx, id, |consumer, _| consumer.announce(config));
-        let command = Command::UpdateConsumer { id, time: outside.now(), config: &written };
+        let command = Command::UpdateConsumer { id, time: self.facts.now(outside), config: &written };
         self.propose_consumers(effects, Some(token), &command);
         Ok(())
     }
@@ -307,7 +308,7 @@ impl Stream {
         metadata::set_required_level(&mut config.metadata, level);
         let config =
             serde_json::to_vec(&config).map_err(|error| ErrorCode::CONSUMER_CREATE.because(error))?;
-        let command = Command::UpdateConsumer { id, time: outside.now(), config: &config };
+        let command = Command::UpdateConsumer { id, time: self.facts.now(outside), config: &config };
         self.propose_consumers(effects, None, &command);
         self.pauses.push((token, id, until));
         Ok(())
@@ -315,7 +316,7 @@ impl Stream {
 
     /// Answers the pauses whose command is applied.
     fn answer_pauses(&mut self, outside: &dyn Outside, effects: &mut Effects, id: u64) {
-        let now = api_time(outside.now());
+        let now = api_time(self.facts.now(outside));
         let (done, waiting) = std::mem::take(&mut self.pauses).into_iter().partition(|pause| pause.1 == id);
         self.pauses = waiting;
         let done: Vec<(Token, u64, api::Time)> = done;
@@ -359,9 +360,9 @@ impl Stream {
         Ok(())
     }
 
-    /// At the beginning of a lead: proposes the end of consumers whose state was in memory.
-    pub(crate) fn forget_volatile(&mut self, effects: &mut Effects) {
-        for id in self.consumers.volatile() {
+    /// Proposes to remove consumers that ended with the previous leader.
+    pub(crate) fn propose_ended(&mut self, effects: &mut Effects, ended: Vec<u64>) {
+        for id in ended {
             self.propose_consumers(effects, None, &Command::ForgetConsumer { id });
         }
     }
@@ -431,6 +432,7 @@ impl Stream {
                 if let Some(applied) = applied {
                     let applied = applied
                         .map_err(|error| ApplyError::Consumer { id: *id, reason: error.to_string() })?;
+                    self.latest.note_time(applied.time);
                     self.remove_acked(outside, effects, (*id, &applied))?;
                     self.apply_letters(outside, effects, (*id, &applied))?;
                 }

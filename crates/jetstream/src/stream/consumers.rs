@@ -135,7 +135,10 @@ impl Consumers {
     }
 
     /// Adds a new consumer; with `lead` it begins to work.
-    pub(crate) fn insert(&mut self, ctx: &mut Context<'_>, id: u64, consumer: Consumer, lead: bool) {
+    pub(crate) fn insert(&mut self, ctx: &mut Context<'_>, id: u64, mut consumer: Consumer, lead: bool) {
+        if !lead {
+            consumer.mark_announced();
+        }
         ctx.effects.push(Effect::ConsumerAdded(consumer.name().into(), id, Arc::clone(consumer.config())));
         self.insert_slot(id, Slot { consumer, timeout: None, deleting: false, saved: false });
         if lead {
@@ -365,13 +368,26 @@ impl Consumers {
         self.for_each(ctx, Consumer::handle_retention);
     }
 
-    /// Those with their state in memory are about to be forgotten, and deliver nothing meanwhile.
-    pub(crate) fn lead(&mut self, ctx: &mut Context<'_>) {
-        self.for_each(ctx, |consumer, ctx| {
-            if !consumer.is_volatile() {
-                consumer.lead(ctx);
-            }
+    /// Starts the consumers that outlive a change of leader and returns the others.
+    pub(crate) fn lead(&mut self, ctx: &mut Context<'_>) -> Vec<u64> {
+        let mut ended: Vec<u64> = self.slots.keys().copied().collect();
+        ended.retain(|id| {
+            let ends = self.call(ctx, *id, |consumer, ctx| {
+                let ends = consumer.ends_with_leader(ctx);
+                if ends {
+                    consumer.dismiss_receiver(ctx)
+                } else {
+                    consumer.lead(ctx)
+                }
+                ends
+            });
+            ends == Some(true)
         });
+        ended
+    }
+
+    pub(crate) fn prepare_transfer(&mut self, ctx: &mut Context<'_>) {
+        self.for_each(ctx, Consumer::prepare_transfer);
     }
 
     pub(crate) fn follow(&mut self, ctx: &mut Context<'_>) {
@@ -416,7 +432,7 @@ impl Consumers {
 
     /// Calls the consumers whose time has come. Those that nobody uses any more, each told once.
     pub(crate) fn handle_timeout(&mut self, ctx: &mut Context<'_>) -> Vec<u64> {
-        let now = ctx.outside.now();
+        let now = ctx.now();
         let mut due = Vec::new();
         while let Some((timeout, id)) = self.timeouts.first().copied().filter(|(timeout, _)| *timeout <= now)
         {
@@ -477,12 +493,6 @@ impl Consumers {
                 slot.consumer.drop_command();
             }
         }
-    }
-
-    /// Consumers whose state is in memory only.
-    pub(crate) fn volatile(&self) -> Vec<u64> {
-        let volatile = self.slots.iter().filter(|(_, slot)| slot.consumer.is_volatile());
-        volatile.map(|(id, _)| *id).collect()
     }
 
     /// Shows each consumer that changed since the last checkpoint, and takes it as saved. Those in memory too: what their commands

@@ -127,21 +127,25 @@ impl Dedupe {
         while self.has_expired_run() {
             changes.extend(self.runs.pop_front().map(|last| (last, None)));
         }
-        let behind = |sequence: u64| self.order.partition_point(|seen| seen.sequence <= sequence);
-        let new = behind(self.runs.back().copied().unwrap_or(0))..behind(last_sequence);
-        if new.is_empty() {
-            return changes;
+        if let Some((last, run)) = self.run(self.runs.back().copied().unwrap_or(0), last_sequence) {
+            self.runs.push_back(last);
+            changes.push((last, Some(run)));
         }
-        let last = self.order[new.end - 1].sequence;
-        let mut run = Vec::with_capacity(new.len() * SEEN_BYTES);
-        for seen in self.order.range(new) {
+        changes
+    }
+
+    /// Encodes the ids of the sequences above `after` and up to `up_to`. Also returns the last of those sequences.
+    pub(crate) fn run(&self, after: u64, up_to: u64) -> Option<(u64, Bytes)> {
+        let behind = |sequence: u64| self.order.partition_point(|seen| seen.sequence <= sequence);
+        let range = behind(after)..behind(up_to);
+        let last = self.order[range.clone().next_back()?].sequence;
+        let mut run = Vec::with_capacity(range.len() * SEEN_BYTES);
+        for seen in self.order.range(range) {
             run.put_slice(&seen.digest);
             run.put_u64_le(seen.sequence);
             run.put_i64_le(seen.timestamp.0);
         }
-        self.runs.push_back(last);
-        changes.push((last, Some(run.into())));
-        changes
+        Some((last, run.into()))
     }
 
     /// Reads a run; the oldest comes first. False if it cannot be read.

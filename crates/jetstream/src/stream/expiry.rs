@@ -65,7 +65,7 @@ impl Stream {
 
     /// Proposes the removal of what is due.
     pub(crate) fn expire_messages(&mut self, outside: &mut dyn Outside, effects: &mut Effects) {
-        let now = outside.now();
+        let now = self.facts.now(outside);
         if self.expiry_timeout().is_none_or(|due| due > now) {
             return;
         }

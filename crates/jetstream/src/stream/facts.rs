@@ -5,6 +5,9 @@ use std::sync::Arc;
 use api::jetstream::stream::StreamConfig;
 use store::Timestamp;
 
+use super::clock::Clock;
+use crate::outside::Outside;
+
 /// Who a stream is. None of it changes while the stream lives.
 #[derive(Debug, Clone)]
 pub struct Identity {
@@ -27,9 +30,23 @@ pub struct StreamFacts {
     pub identity: Identity,
     /// Configuration in force.
     pub config: Arc<StreamConfig>,
+    /// The stream's Raft group has other members.
+    pub replicated: bool,
+    pub(super) clock: Clock,
 }
 
 impl StreamFacts {
+    /// Facts of a stream without peers.
+    pub fn new(identity: Identity, config: Arc<StreamConfig>) -> Self {
+        Self { identity, config, replicated: false, clock: Clock::default() }
+    }
+
+    /// The stream's current time: the server's, unless an earlier leader's clock was ahead of it.
+    #[inline]
+    pub fn now(&self, outside: &dyn Outside) -> Timestamp {
+        self.clock.stream_time(outside.now())
+    }
+
     /// Account it belongs to.
     pub fn account(&self) -> &str {
         &self.identity.account

@@ -84,6 +84,7 @@ struct Subject {
 #[derive(Debug, Default)]
 pub(crate) struct Flights {
     queue: VecDeque<Flight>,
+    last_message: u64,
     last_sequence: u64,
     messages: u64,
     bytes: u64,
@@ -110,6 +111,11 @@ impl Flights {
     /// Messages in flight.
     pub(crate) fn messages(&self) -> u64 {
         self.messages
+    }
+
+    /// Sequence of the newest message in flight.
+    pub(crate) fn last_message(&self) -> Option<u64> {
+        (self.messages > 0).then_some(self.last_message)
     }
 
     /// Their bytes.
@@ -139,6 +145,7 @@ impl Flights {
             Flight::Message(message) => {
                 assert!(message.sequence > self.last_sequence, "sequence {} again", message.sequence);
                 self.last_sequence = message.sequence;
+                self.last_message = message.sequence;
                 self.messages += 1;
                 self.bytes += message.size;
                 self.removals += usize::from(message.removes);

@@ -29,9 +29,9 @@ impl Stream {
             created: api_time(self.facts.created()),
             state: StreamState { lost: self.lost_messages(), ..self.api_state() },
             domain: self.facts.domain().unwrap_or_default().to_owned(),
-            mirror: self.mirror_info(outside.now()),
-            sources: self.sources_info(outside.now()),
-            ts: api_time(outside.now()),
+            mirror: self.mirror_info(self.facts.now(outside)),
+            sources: self.sources_info(self.facts.now(outside)),
+            ts: api_time(self.facts.now(outside)),
             ..StreamInfo::default()
         }
     }
@@ -43,7 +43,11 @@ impl Stream {
             messages: state.messages,
             bytes: state.bytes,
             // A stream that never held anything has no first sequence, unless it began with one.
-            first_seq: if self.begun || state.last_sequence > 0 { state.first_sequence } else { 0 },
+            first_seq: if self.begun || self.led_with_first_seq || state.last_sequence > 0 {
+                state.first_sequence
+            } else {
+                0
+            },
             first_ts: state.first_timestamp.map_or(Time::ZERO, api_time),
             last_seq: state.last_sequence,
             last_ts: state.last_timestamp.map_or(Time::ZERO, api_time),

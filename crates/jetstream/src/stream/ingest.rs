@@ -25,6 +25,12 @@ use crate::outside::Outside;
 /// Publishers that wait until the message of another one is durable. More are refused.
 const WAITING_NOTICES_MAX: usize = 10_000;
 
+/// Refusals from which a client concludes that another message is stored.
+const CONFLICTS: [ErrorCode; 3] = [
+    ErrorCode::STREAM_WRONG_LAST_SEQUENCE,
+    ErrorCode::STREAM_WRONG_LAST_MSG_ID,
+    ErrorCode::ATOMIC_PUBLISH_CONTAINS_DUPLICATE_MESSAGE,
+];
 /// Largest header block.
 pub(super) const HEADERS_MAX: usize = u16::MAX as usize;
 
@@ -169,7 +175,7 @@ impl Stream {
                     (Some(reply), None) => Ack::Plain(reply),
                     (None, _) => Ack::None,
                 };
-                self.propose(effects, outside.now(), (publish, transformed), (plan, ack));
+                self.propose(effects, self.facts.now(outside), (publish, transformed), (plan, ack));
             }
             Ok(Verdict::Duplicate(sequence)) => self.answer_duplicate(effects, publish.reply, sequence),
             Err(error) => self.refuse(effects, publish.reply, &error),
@@ -187,11 +193,18 @@ impl Stream {
         reply.filter(|_| !self.facts.config.no_ack)
     }
 
-    /// The answer to what will not be stored.
+    /// Answers a message that will not be stored.
     pub(crate) fn refuse(&mut self, effects: &mut Effects, reply: Option<Bytes>, error: &ApiError) {
-        let Some(reply) = self.answered(reply) else { return };
+        let Some(subject) = self.answered(reply) else { return };
         let payload = self.acks.refused(error);
-        effects.push(Effect::Send(Send { subject: reply, reply: None, headers: Bytes::new(), payload }));
+        let notice = Notice::Send(Send { subject, reply: None, headers: Bytes::new(), payload });
+        match self.flights.last_message() {
+            // The conflicting message may be in flight, and the next leader may never have it.
+            Some(sequence) if self.facts.replicated && CONFLICTS.iter().any(|code| code.is(error)) => {
+                self.tell_after(effects, sequence, notice);
+            }
+            _ => self.tell(effects, notice),
+        }
     }
 
     /// A duplicate of a message in flight is answered after that one is durable.
@@ -221,6 +234,7 @@ impl Stream {
     }
 
     pub(crate) fn tell(&mut self, effects: &mut Effects, notice: Notice) {
+        effects.needs_barrier = true;
         match notice {
             Notice::Send(message) => effects.push(Effect::Send(message)),
             Notice::Fast(ack) => self.fast_stored(effects, &ack),
@@ -262,7 +276,7 @@ impl Stream {
         if let Some(value) = plan.value {
             self.counters.propose(&subject, sequence, value);
         }
-        if self.facts.config.persist_mode == PersistMode::Async {
+        if self.facts.config.persist_mode == PersistMode::Async && !self.facts.replicated {
             let done = std::mem::replace(&mut ack, Ack::None);
             self.acknowledge(effects, done, sequence);
         }
@@ -334,7 +348,7 @@ impl Stream {
         if known.source.is_some() {
             return Err(ErrorCode::MESSAGE_SOURCE_HDR_NOT_ALLOWED.into());
         }
-        if let Some(sequence) = self.seen_before(outside.now(), known, None) {
+        if let Some(sequence) = self.seen_before(self.facts.now(outside), known, None) {
             return Ok(Verdict::Duplicate(sequence));
         }
         self.check_last_id(known)?;
@@ -388,7 +402,7 @@ impl Stream {
         };
         let traits =
             Traits { id: known.message_id.is_some(), rollup, schedule, scheduler: known.scheduler.is_some() };
-        Ok(Verdict::Store(self.plan(outside.now(), publish, (known, ttl, traits, value))))
+        Ok(Verdict::Store(self.plan(self.facts.now(outside), publish, (known, ttl, traits, value))))
     }
 
     /// Sequence of the message that had the same id. One of the same batch counts as not stored yet.

@@ -11,11 +11,13 @@ mod ack;
 mod apply;
 mod batch;
 mod checkpoint;
+mod clock;
 mod consumer_request;
 mod consumers;
 mod counter;
 mod dedupe;
 mod deferred;
+mod digest;
 mod direct;
 mod expiry;
 pub mod facts;
@@ -26,19 +28,21 @@ mod held;
 mod imported;
 pub(crate) mod info;
 mod ingest;
+mod latest;
 mod purge;
 mod republish;
 mod request;
 pub mod restore;
 mod retention;
+mod role;
 mod rules;
 mod schedule;
 mod sourced;
 mod ttl;
+mod usage;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
@@ -47,7 +51,6 @@ use store::disk::Failure;
 use store::stream::{Error as StoreError, State, StreamStore};
 use store::{Timestamp, stream};
 
-use crate::command::Command;
 use crate::consumer::{Budget, Consumer};
 use crate::effect::{Effect, Effects};
 use crate::outside::Outside;
@@ -68,9 +71,11 @@ use facts::{Identity, StreamFacts};
 use flight::{Flights, Notice};
 use held::Held;
 pub use ingest::Publish;
+use latest::Latest;
 use rules::{Rules, compression};
 use schedule::Schedules;
 use sourced::Sources;
+use usage::Usage;
 
 /// A stream with its consumers.
 #[derive(Debug)]
@@ -100,8 +105,13 @@ pub struct Stream {
     after: BTreeMap<u64, Vec<Notice>>,
     waiting_notices: usize,
     dedupe: Dedupe,
-    /// Id of the newest message taken; empty if it had none.
+    /// On the leader, the id of the newest message, committed or not; empty if it had none.
     last_id: Vec<u8>,
+    latest: Latest,
+    /// Catalogue version of the committed configuration.
+    config_version: u64,
+    /// Catalogue version of the configuration that the stream was opened with.
+    initial_version: u64,
     counters: Counters,
     batches: Batches,
     expiries: Expiries,
@@ -111,7 +121,9 @@ pub struct Stream {
     sources: Sources,
     /// How far they are, by what is stored.
     positions: Positions,
-    usage: Charged,
+    usage: Option<Usage>,
+    /// It was closed or deleted, and charges nothing any more.
+    closed: bool,
     /// The configuration or the facts changed since the last checkpoint.
     dirty: bool,
     /// A command was applied since the last checkpoint.
@@ -122,17 +134,12 @@ pub struct Stream {
     fresh: bool,
     /// Nothing was ever applied but configurations.
     bare: bool,
-    /// It was told where to begin when it was last opened, or was emptied or restored, so it has a first sequence even if it never had a message.
+    /// It was emptied or restored, so it reports a first sequence even if it never had a message.
     begun: bool,
+    /// The same, because `first_seq` was configured when this replica became leader.
+    led_with_first_seq: bool,
     /// Last sequence of the store when it was opened: what is replayed is above, unless the store lost its checkpoint and kept its blocks.
     opened_at: u64,
-}
-
-/// What this stream has added to the counters of account and server.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-struct Charged {
-    bytes: u64,
-    consumers: i64,
 }
 
 /// What opening a stream can stumble over.
@@ -169,7 +176,7 @@ impl Stream {
         let window = config.duplicate_window.duration();
         let mut stream = Self {
             acks: PubAcks::new(&identity),
-            facts: StreamFacts { identity, config },
+            facts: StreamFacts::new(identity, config),
             flights: Flights::new(store.state().last_sequence),
             opened_at: store.state().last_sequence,
             store,
@@ -187,6 +194,9 @@ impl Stream {
             waiting_notices: 0,
             dedupe: Dedupe::new(window),
             last_id: Vec::new(),
+            latest: Latest::default(),
+            config_version: 0,
+            initial_version: 0,
             counters: Counters::default(),
             batches: Batches::default(),
             expiries: Expiries::default(),
@@ -194,18 +204,16 @@ impl Stream {
             direct: Direct::default(),
             sources: Sources::default(),
             positions: Positions::default(),
-            usage: Charged::default(),
+            usage: None,
+            closed: false,
             dirty: fresh,
             changed: false,
             checkpoint_due: None,
             fresh,
             bare: fresh && recovered.damage.is_empty(),
             begun: false,
+            led_with_first_seq: false,
         };
-        if fresh && stream.facts.config.first_seq > 1 {
-            let below = stream.facts.config.first_seq - 1;
-            stream.store.purge(&stream::Filter::All, below, &mut |_| {})?;
-        }
         stream.restore(&recovered.items, !recovered.damage.is_empty())?;
         stream.restore_held()?;
         recovered.damage.iter().for_each(|damage| stream.note_lost(damage));
@@ -222,6 +230,28 @@ impl Stream {
         &self.facts.config
     }
 
+    /// Catalogue version of the committed configuration; zero if no command had one.
+    pub fn config_version(&self) -> u64 {
+        self.config_version
+    }
+
+    /// Sets the catalogue version of the configuration given to `new`. The stream's first entry carries it.
+    pub fn set_initial_version(&mut self, version: u64) {
+        // A checkpoint may have replaced that configuration with an older one.
+        if self.bare {
+            self.initial_version = version;
+        }
+    }
+
+    fn is_outdated(&self, version: u64) -> bool {
+        (1..=self.config_version).contains(&version)
+    }
+
+    /// Bytes charged to the account: the stored bytes times the configured replicas.
+    pub fn account_bytes(&self) -> u64 {
+        self.store.state().bytes * self.replicas() as u64
+    }
+
     /// What the store holds.
     pub fn state(&self) -> State {
         self.store.state()
@@ -234,7 +264,7 @@ impl Stream {
 
     /// Was nothing ever given to it but its configuration, and is nothing on its way? Then it can be made again from that, and needs no checkpoint.
     pub fn is_bare(&self) -> bool {
-        self.bare && !self.is_unsettled()
+        self.bare && !self.facts.replicated && !self.is_unsettled()
     }
 
     /// Log index of the newest entry applied.
@@ -276,111 +306,40 @@ impl Stream {
         usize::try_from(self.facts.config.num_replicas).unwrap_or(1).max(1)
     }
 
-    /// From now on this replica leads: everything committed so far is applied.
-    pub fn lead(&mut self, outside: &mut dyn Outside, effects: &mut Effects) {
-        self.leading = true;
-        self.flights = Flights::new(self.store.state().last_sequence);
-        self.counters = Counters::default();
-        self.settle(outside);
-        self.begun |= self.facts.config.first_seq > 0;
-        self.propose_first(effects);
-        self.propose_beginning(effects);
-        let (consumers, mut ctx) = self.split(outside, effects);
-        consumers.lead(&mut ctx);
-        self.start_sources(outside, effects);
-        self.forget_volatile(effects);
-    }
-
-    /// The first command of a stream is its own configuration: the catalogue may have a later one by the time the log is replayed, and what was
-    /// removed by the rules of this one must not come back under the rules of that one.
-    fn propose_first(&mut self, effects: &mut Effects) {
-        // A stream that was made from an archive has a checkpoint before it leads.
-        if self.fresh
-            && self.store.state().messages == 0
-            && let Ok(config) = serde_json::to_vec(&*self.facts.config)
-        {
-            Command::Update { config: &config }.encode(&mut effects.proposal);
-            // Nobody waits for it and it changes nothing, like a command of a consumer.
-            self.flights.push(flight::Flight::Consumer);
-        }
-    }
-
-    /// An update may have told an empty stream to begin later than it does. It takes that up when it is opened the next time.
-    fn propose_beginning(&mut self, effects: &mut Effects) {
-        let (state, first) = (self.store.state(), self.facts.config.first_seq);
-        if state.messages == 0 && first > state.last_sequence + 1 {
-            Command::Purge { filter: b"", below: first, keep: 0 }.encode(&mut effects.proposal);
-            self.flights.raise(first - 1);
-            self.flights.push(flight::Flight::Removal(None));
-        }
-    }
-
     /// It has a first sequence from now on, whatever becomes of its messages.
     fn begin(&mut self) {
         self.dirty |= !self.begun;
         self.begun = true;
     }
 
-    /// This replica leads no longer. Whoever waits hears nothing: what is in flight may still be committed.
-    pub fn follow(&mut self, outside: &mut dyn Outside, effects: &mut Effects) {
-        self.leading = false;
-        self.flights = Flights::new(self.store.state().last_sequence);
-        self.dedupe.truncate(self.flights.last_sequence());
-        self.deferred = Backlog::default();
-        self.pauses.clear();
-        self.after.clear();
-        self.waiting_notices = 0;
-        self.batches.close(outside);
-        self.expiries = Expiries::default();
-        self.direct = Direct::default();
-        self.schedules.forget_fired();
-        self.stop_sources(outside, effects);
-        let (consumers, mut ctx) = self.split(outside, effects);
-        consumers.follow(&mut ctx);
-    }
-
-    /// The server is about to end: clients that wait for messages are told, while they can be.
-    pub fn take_leave(&mut self, outside: &mut dyn Outside, effects: &mut Effects) {
-        let (consumers, mut ctx) = self.split(outside, effects);
-        consumers.take_leave(&mut ctx);
-    }
-
-    /// The stream is deleted: its consumers tell those who wait, and its part of the counters is given back. The shell drops it then.
-    pub fn delete(&mut self, outside: &mut dyn Outside, effects: &mut Effects) {
-        self.batches.close(outside);
-        let leading = self.leading;
-        let (consumers, mut ctx) = self.split(outside, effects);
-        consumers.delete_all(&mut ctx, leading);
-        self.remove_sources(outside, effects);
-        self.charge(outside, Charged::default());
-        self.leading = false;
-    }
-
-    /// When `handle_timeout` is due.
+    /// When `handle_timeout` is due, in the time of `Outside::now`. The driver calls `turn` after it.
     pub fn poll_timeout(&self) -> Option<Timestamp> {
-        if !self.leading || self.failed.is_some() {
+        if self.failed.is_some() {
             return None;
         }
-        let own = [
-            self.expiry_timeout(),
-            self.schedule_timeout(),
-            self.batches.poll_timeout(),
-            self.dedupe.poll_timeout(),
-            self.checkpoint_due,
-            self.sources.poll_timeout(),
-        ];
-        own.into_iter().flatten().chain(self.consumers.poll_timeout()).min()
+        let local = [self.dedupe.poll_timeout(), self.checkpoint_due];
+        let leader = self.leading.then(|| {
+            [
+                self.expiry_timeout(),
+                self.schedule_timeout(),
+                self.batches.poll_timeout(),
+                self.sources.poll_timeout(),
+                self.consumers.poll_timeout(),
+            ]
+        });
+        let due = local.into_iter().chain(leader.unwrap_or_default()).flatten().min()?;
+        Some(self.facts.clock.server_time(due))
     }
 
     /// Time has come for something.
     pub fn handle_timeout(&mut self, outside: &mut dyn Outside, effects: &mut Effects) {
+        self.dedupe.handle_timeout(self.facts.now(outside));
         if !self.leading || self.failed.is_some() {
             return;
         }
         self.expire_messages(outside, effects);
         self.fire_schedules(outside, effects);
         self.expire_batches(outside, effects);
-        self.dedupe.handle_timeout(outside.now());
         self.time_sources(outside, effects);
         let (consumers, mut ctx) = self.split(outside, effects);
         let unused = consumers.handle_timeout(&mut ctx);
@@ -390,12 +349,16 @@ impl Stream {
     /// Ends a turn: lets consumers deliver and long answers go on, both within the budget, and proposes what consumers did. True if there is more
     /// to do.
     pub fn turn(&mut self, outside: &mut dyn Outside, effects: &mut Effects, budget: &mut Budget) -> bool {
-        if !self.leading || self.failed.is_some() {
+        self.settle(outside);
+        if self.failed.is_some() {
             return false;
         }
         self.tell_damage(effects);
-        self.watch_garbage(outside.now(), effects);
+        self.watch_garbage(self.facts.now(outside), effects);
         let more_direct = self.continue_direct(effects, budget);
+        if !self.leading {
+            return more_direct;
+        }
         let (consumers, mut ctx) = self.split(outside, effects);
         let more = consumers.deliver(&mut ctx, budget);
         self.propose_states(effects);
@@ -423,27 +386,15 @@ impl Stream {
         }
     }
 
-    /// Brings the shared counters in line with what the store holds.
-    pub(crate) fn settle(&mut self, outside: &dyn Outside) {
-        let charged = Charged { bytes: self.store.state().bytes, consumers: self.consumers.len() as i64 };
-        if charged != self.usage {
-            self.charge(outside, charged);
+    /// Updates the usage counters of server and account. `turn` and `apply` call it too.
+    pub fn settle(&mut self, outside: &dyn Outside) {
+        if self.closed {
+            return;
         }
-    }
-
-    fn charge(&mut self, outside: &dyn Outside, now: Charged) {
-        let limits = outside.limits();
-        let storage = self.facts.config.storage;
-        let replicas = self.replicas();
-        let before = self.usage;
-        let tier = limits.account_usage.tier(replicas);
-        tier.used.replace(storage, before.bytes * replicas as u64, now.bytes * replicas as u64);
-        limits.server_usage.used.replace(storage, before.bytes, now.bytes);
-        if now.consumers != before.consumers {
-            tier.consumers.fetch_add(now.consumers - before.consumers, Relaxed);
-            limits.server_usage.consumers.fetch_add(now.consumers - before.consumers, Relaxed);
-        }
-        self.usage = now;
+        let (limits, storage, replicas) = (outside.limits(), self.facts.config.storage, self.replicas());
+        self.usage.take_if(|usage| !usage.is_for(limits, storage, replicas));
+        let usage = self.usage.get_or_insert_with(|| Usage::new(limits, storage, replicas));
+        usage.set(self.store.state().bytes, self.consumers.len() as i64);
     }
 
     /// The store failed: nothing is believed and nothing accepted any more.

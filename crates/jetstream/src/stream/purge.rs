@@ -21,6 +21,7 @@ impl Stream {
         let (sequence, erase) = what;
         if self.remove(outside, effects, (sequence, erase, RemoveReason::Deleted))? {
             if erase {
+                self.latest.note_erased(sequence);
                 effects.push(Effect::Erased);
             }
             return Ok(Ok(()));

@@ -29,11 +29,12 @@ impl Stream {
         token: Token,
         request: Request,
     ) {
+        if !self.leading && !matches!(request, Request::DirectGet { .. }) {
+            return effects.push(Effect::Reply(token, Err(ErrorCode::CLUSTER_NOT_LEADER.into())));
+        }
         if let Some(refusal) = self.refusal() {
             return match request {
-                Request::DirectGet { reply, .. } if self.leading => {
-                    direct::status(effects, reply, direct::OFFLINE)
-                }
+                Request::DirectGet { reply, .. } => direct::status(effects, reply, direct::OFFLINE),
                 _ => effects.push(Effect::Reply(token, Err(refusal))),
             };
         }
@@ -41,7 +42,7 @@ impl Stream {
             return self.order_request(outside, effects, (token, request));
         }
         // The catalogue has an update already.
-        if self.deferred.is_full() && !matches!(request, Request::UpdateStream(_)) {
+        if self.deferred.is_full() && !matches!(request, Request::UpdateStream { .. }) {
             return refuse(effects, token, request);
         }
         self.deferred.push_back(Deferred::Request(token, Box::new(request)));
@@ -80,9 +81,6 @@ impl Stream {
 
     /// Why there are no answers, if there are none.
     fn refusal(&self) -> Option<ApiError> {
-        if !self.leading {
-            return Some(ErrorCode::CLUSTER_NOT_LEADER.into());
-        }
         self.failed.as_ref().map(|failure| ErrorCode::STREAM_GENERAL.because(&failure.reason))
     }
 
@@ -107,7 +105,7 @@ impl Stream {
     fn must_wait(&mut self, effects: &mut Effects, request: &Request) -> bool {
         match request {
             // They become commands, which are applied in their turn.
-            Request::UpdateStream(_) | Request::Purge(_) | Request::DeleteMessage { .. } => false,
+            Request::UpdateStream { .. } | Request::Purge(_) | Request::DeleteMessage { .. } => false,
             Request::DirectGet { request, .. } if self.is_settled(request) => false,
             // Elsewhere acknowledgements remove messages.
             _ if self.facts.config.retention != Retention::Limits => {
@@ -156,7 +154,12 @@ impl Stream {
                 self.get_message(&request).map(|message| Response::Message(Box::new(message)))
             }
             Request::DirectGet { reply, request } => return self.handle_direct(effects, reply, &request),
-            Request::UpdateStream(config) => return self.propose_update(effects, token, &config),
+            Request::UpdateStream { version, .. } if self.is_outdated(version) => {
+                Ok(Response::Stream(Box::new(self.info(outside))))
+            }
+            Request::UpdateStream { config, version } => {
+                return self.propose_update(effects, token, &config, version);
+            }
             Request::Purge(purge) => match self.propose_purge(effects, token, &purge) {
                 Ok(()) => return,
                 Err(error) => Err(error),
@@ -172,10 +175,10 @@ impl Stream {
         effects.push(Effect::Reply(token, answer));
     }
 
-    fn propose_update(&mut self, effects: &mut Effects, token: Token, config: &StreamConfig) {
+    fn propose_update(&mut self, effects: &mut Effects, token: Token, config: &StreamConfig, version: u64) {
         match serde_json::to_vec(config) {
             Ok(config) => {
-                Command::Update { config: &config }.encode(&mut effects.proposal);
+                Command::Update { config: &config, version }.encode(&mut effects.proposal);
                 self.flights.push(Flight::Removal(Some(token)));
             }
             Err(error) => {

@@ -89,14 +89,10 @@ impl Stream {
         effects: &mut Effects,
         config: StreamConfig,
     ) -> Result<(), StoreError> {
-        // What was charged was charged by the rules of the old one.
-        let charged = self.usage;
-        self.charge(outside, super::Charged::default());
         let before = Arc::clone(&self.facts.config);
         if *before != config {
             self.facts.config = Arc::new(config);
         }
-        self.charge(outside, charged);
         self.rules = Rules::new(&self.facts.config);
         self.dedupe.set_window(self.facts.config.duplicate_window.duration());
         self.store.set_compression(compression(&self.facts.config));

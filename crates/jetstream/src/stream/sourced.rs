@@ -267,7 +267,7 @@ impl Stream {
                 self.propose_mirrored(effects, publish, (taken.sequence, taken.timestamp), &plan);
             }
             Ok(Verdict::Store(plan)) => {
-                self.propose(effects, outside.now(), (publish, None), (plan, Ack::None));
+                self.propose(effects, self.facts.now(outside), (publish, None), (plan, Ack::None));
             }
             Err(_) => self.refuse_sourced(outside, effects, (taken.source, taken.sequence)),
         }
@@ -290,7 +290,7 @@ impl Stream {
         let original = block.clone();
         let known = Known::parse(&original);
         let mirrored = taken.kind == Kind::Mirror;
-        if !mirrored && let Some(sequence) = self.seen_before(outside.now(), &known, None) {
+        if !mirrored && let Some(sequence) = self.seen_before(self.facts.now(outside), &known, None) {
             return Ok(Verdict::Duplicate(sequence));
         }
         let ttl = known.ttl.filter(|_| config.allow_msg_ttl).map(Ttl::parse).transpose()?;
@@ -314,7 +314,7 @@ impl Stream {
         };
         let traits = Traits { id: known.message_id.is_some(), rollup, ..Traits::default() };
         publish.headers = block;
-        let stored_at = if mirrored { taken.timestamp } else { outside.now() };
+        let stored_at = if mirrored { taken.timestamp } else { self.facts.now(outside) };
         Ok(Verdict::Store(self.plan(stored_at, publish, (&known, ttl, traits, value))))
     }
 

@@ -88,7 +88,7 @@ pub(crate) struct Replica {
 pub(crate) fn facts(retention: Retention) -> StreamFacts {
     let identity =
         Identity { account: "A".into(), name: "S".into(), group: 1, domain: None, created: Timestamp(START) };
-    StreamFacts { identity, config: Arc::new(StreamConfig { retention, ..StreamConfig::default() }) }
+    StreamFacts::new(identity, Arc::new(StreamConfig { retention, ..StreamConfig::default() }))
 }
 
 impl Replica {

@@ -80,22 +80,14 @@ fn what_is_needed_without_acknowledgements_follows_from_what_is_applied() {
 }
 
 #[test]
-fn acknowledgements_in_a_checkpoint_whose_commands_are_lost_are_proposed_again() {
-    let mut harness = filled(&explicit(), 2);
-    harness.pull("in", "2");
-    harness.settle();
-    let reply = harness.deliveries().remove(0).reply;
-    harness.ack(&reply, b"+ACK", None);
-    harness.turn();
-    let state = harness.replica.state();
-    let lost = harness.log.pop();
-    assert!(matches!(lost, Some(Entry::Command(_))));
-    harness.replica.consumer = Consumer::restore(&state).unwrap();
+fn an_uncommitted_ack_in_a_released_checkpoint_is_proposed_again() {
+    let mut harness = filled(&explicit(), 3);
+    harness.replica.consumer = Consumer::restore(&released_state()).unwrap();
     harness.with(|consumer, ctx| consumer.lead(ctx));
-    assert!(harness.replica.consumer.needs(1, b"a"));
-    harness.settle();
-    assert!(harness.replica.acked.contains(&1) && !harness.replica.consumer.needs(1, b"a"));
     assert!(harness.replica.consumer.needs(2, b"a"));
+    harness.settle();
+    assert!(harness.replica.acked.contains(&2) && !harness.replica.consumer.needs(2, b"a"));
+    assert!(harness.replica.consumer.needs(3, b"a"));
 }
 
 #[test]
@@ -215,16 +207,22 @@ fn states_survive_a_round_trip_and_damage_is_told() {
     assert!(matches!(Consumer::restore(&newer), Err(StateError::Version { found: 3 })));
 }
 
+fn released_state() -> Vec<u8> {
+    (0..STATE_1.len() / 2)
+        .map(|index| u8::from_str_radix(&STATE_1[2 * index..2 * index + 2], 16).unwrap())
+        .collect()
+}
+
 #[test]
 fn states_of_version_1_stay_readable() {
-    let bytes: Vec<u8> = (0..STATE_1.len() / 2)
-        .map(|index| u8::from_str_radix(&STATE_1[2 * index..2 * index + 2], 16).unwrap())
-        .collect();
+    let bytes = released_state();
     let restored = Consumer::restore(&bytes).unwrap();
     assert_eq!((restored.name(), restored.config().durable_name.as_str()), ("c", "c"));
     assert_eq!(restored.delivered().consumer, 4);
     assert_eq!(restored.ack_floor().stream, 2);
-    assert_eq!(hex(&bytes), hex(&busy().replica.state()));
+    let mut encoded = Vec::new();
+    restored.encode_state(&mut encoded);
+    assert_eq!(hex(&encoded), STATE_1);
 }
 
 #[test]

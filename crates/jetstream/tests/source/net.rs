@@ -200,7 +200,7 @@ impl Net {
     pub(crate) fn update(&mut self, config: &str) {
         let config: StreamConfig = serde_json::from_str(config).expect("configuration");
         let name = config.name.clone();
-        self.request(&name, Request::UpdateStream(Box::new(config)));
+        self.request(&name, Request::UpdateStream { config: Box::new(config), version: 0 });
     }
 
     pub(crate) fn request(&mut self, name: &str, request: Request) {

@@ -69,12 +69,12 @@ pub(crate) struct Bench {
     /// Proposed entries that are held back.
     pub(crate) held: Vec<Bytes>,
     pub(crate) holding: bool,
-    disk: FaultDisk,
-    config: StreamConfig,
+    pub(crate) disk: FaultDisk,
+    pub(crate) config: StreamConfig,
     token: u64,
 }
 
-fn open(disk: &FaultDisk, config: &StreamConfig) -> Stream {
+pub(crate) fn open(disk: &FaultDisk, config: &StreamConfig) -> Stream {
     let options = FileOptions { block_bytes: 4096, ..FileOptions::new(7, Arc::new(Cache::new(1 << 20))) };
     let (store, recovered) =
         FileStore::open(Arc::new(disk.clone()), Path::new("/stream"), options).expect("store");
@@ -90,10 +90,17 @@ fn open(disk: &FaultDisk, config: &StreamConfig) -> Stream {
 
 impl Bench {
     pub(crate) fn new(config: StreamConfig) -> Self {
+        let mut bench = Self::follower(config);
+        bench.stream.lead(&mut bench.world, &mut bench.effects);
+        bench
+    }
+
+    /// An empty replica that does not lead.
+    pub(crate) fn follower(config: StreamConfig) -> Self {
         let disk = FaultDisk::new(1);
         let stream = open(&disk, &config);
         let world = World::new();
-        let mut bench = Self {
+        Self {
             stream,
             world,
             effects: Effects::default(),
@@ -103,9 +110,7 @@ impl Bench {
             disk,
             config,
             token: 0,
-        };
-        bench.stream.lead(&mut bench.world, &mut bench.effects);
-        bench
+        }
     }
 
     /// A stream in files on the subjects `s.>`, with these members of its configuration, at rest.

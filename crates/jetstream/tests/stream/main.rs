@@ -7,5 +7,6 @@ mod changes;
 mod consumers;
 mod harness;
 mod model;
+mod replicated;
 mod script;
 mod speed;

@@ -12,10 +12,10 @@ use crate::harness::{Bench, block};
 /// Steps of one run.
 const STEPS: u64 = 250;
 
-struct Random(u64);
+pub(crate) struct Random(pub(crate) u64);
 
 impl Random {
-    fn below(&mut self, bound: u64) -> u64 {
+    pub(crate) fn below(&mut self, bound: u64) -> u64 {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
         self.0 ^= self.0 << 17;
@@ -23,7 +23,7 @@ impl Random {
     }
 }
 
-fn config(retention: Retention) -> StreamConfig {
+pub(crate) fn config(retention: Retention) -> StreamConfig {
     let text = r#"{"name":"S","subjects":["s.>"],"num_replicas":1,"duplicate_window":5000000000,"max_msgs":60,"max_msgs_per_subject":9,
         "max_age":20000000000,"allow_msg_ttl":true,"allow_rollup_hdrs":true,"subject_delete_marker_ttl":2000000000,"allow_msg_schedules":true,
         "allow_atomic":true}"#;
@@ -31,7 +31,7 @@ fn config(retention: Retention) -> StreamConfig {
 }
 
 /// One message with headers drawn at random.
-fn publish(bench: &mut Bench, random: &mut Random) {
+pub(crate) fn publish(bench: &mut Bench, random: &mut Random) {
     let subject = format!("s.{}", random.below(6));
     let id = format!("Nats-Msg-Id: {}", random.below(30));
     let ttl = format!("Nats-TTL: {}", 1 + random.below(4));
@@ -110,7 +110,7 @@ fn step(bench: &mut Bench, random: &mut Random, unacked: &mut Vec<Bytes>) {
             let mut config = (**bench.stream.config()).clone();
             config.max_msgs = 20 + random.below(60) as i64;
             config.max_msgs_per_subject = 2 + random.below(9) as i64;
-            bench.request(Request::UpdateStream(Box::new(config)));
+            bench.request(Request::UpdateStream { config: Box::new(config), version: 0 });
         }
         _ if bench.holding => {}
         _ => bench.checkpoint(),

@@ -122,7 +122,7 @@ fn request(verb: &str, rest: &str) -> Request {
         "update" => {
             let mut config: StreamConfig = serde_json::from_str(rest).expect(rest);
             config.num_replicas = 1;
-            Request::UpdateStream(Box::new(config))
+            Request::UpdateStream { config: Box::new(config), version: 0 }
         }
         _ => Request::CreateConsumer {
             config: serde_json::from_str(rest).expect(rest),
@@ -142,7 +142,7 @@ impl Run {
         if verb == "stream" {
             let mut config: StreamConfig = serde_json::from_str(rest).expect(rest);
             config.num_replicas = config.num_replicas.max(1);
-            self.bench = Some(Bench::new(config));
+            self.bench.insert(Bench::new(config)).settle();
             return String::new();
         }
         let bench = self.bench.as_mut().expect("stream first");

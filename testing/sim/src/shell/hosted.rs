@@ -189,7 +189,8 @@ impl Server {
         let Some(hosted) = self.hosted.get(&group) else { return };
         let Some(asset) = self.keeper.in_force.get(&group) else { return };
         if *hosted.stream.config() != asset.config {
-            let request = Request::UpdateStream(Box::new(StreamConfig::clone(&asset.config)));
+            let request =
+                Request::UpdateStream { config: Box::new(StreamConfig::clone(&asset.config)), version: 0 };
             self.handle_request(group, Token(0), request);
         }
     }

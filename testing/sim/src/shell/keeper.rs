@@ -236,7 +236,7 @@ impl Server {
             }
             Change::Updated { asset, .. } => {
                 let config = StreamConfig::clone(&asset.config);
-                let request = Box::new(Request::UpdateStream(Box::new(config)));
+                let request = Box::new(Request::UpdateStream { config: Box::new(config), version: 0 });
                 self.inbox.push_back(Input::Request(asset.group, request, token));
                 self.keeper.in_force.insert(asset.group, asset);
             }

@@ -38,7 +38,7 @@ pub(super) struct Atomic {
 impl Atomic {
     fn new(outside: &dyn Outside) -> Self {
         let charge = Charge::new(&outside.limits().server_usage);
-        Self { messages: Vec::new(), charge, deadline: outside.now() }
+        Self { messages: Vec::new(), charge, deadline: Timestamp::default() }
     }
 }
 
@@ -110,7 +110,7 @@ impl Stream {
         if place.commit != Commit::No {
             return self.commit(outside, effects, (publish, subject, place));
         }
-        let deadline = outside.now().saturating_add(outside.limits().server.batch.timeout);
+        let deadline = self.facts.now(outside).saturating_add(outside.limits().server.batch.timeout);
         let size = publish.headers.len() + publish.payload.len() + subject.len();
         let batch = self.batches.atomic.entry(Bytes::copy_from_slice(&place.id));
         let batch = batch.or_insert_with(|| Atomic::new(outside));
@@ -274,7 +274,7 @@ impl Stream {
         batch: (Atomic, Vec<Plan>, (Place, Option<Bytes>)),
     ) {
         let (batch, plans, (place, reply)) = batch;
-        let now = outside.now();
+        let now = self.facts.now(outside);
         let count = batch.messages.len() as u64;
         let id = Bytes::copy_from_slice(&place.id);
         let reply = self.answered(reply);

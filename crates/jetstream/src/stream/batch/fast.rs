@@ -214,7 +214,7 @@ impl Stream {
             flow: pattern.flow,
             group: if alone { pattern.flow.min(FLOW_SHARED) } else { 1 },
             acknowledged: 0,
-            deadline: outside.now().saturating_add(limits.server.batch.timeout),
+            deadline: self.facts.now(outside).saturating_add(limits.server.batch.timeout),
         };
         self.batches.fast.insert(pattern.id.clone(), batch);
         true
@@ -222,7 +222,7 @@ impl Stream {
 
     /// A message of the batch came.
     fn touch_fast(&mut self, outside: &dyn Outside, pattern: &Pattern) {
-        let deadline = outside.now().saturating_add(outside.limits().server.batch.timeout);
+        let deadline = self.facts.now(outside).saturating_add(outside.limits().server.batch.timeout);
         if let Some(batch) = self.batches.fast.get_mut(&pattern.id) {
             batch.last = batch.last.max(pattern.sequence);
             batch.deadline = deadline;
@@ -246,7 +246,8 @@ impl Stream {
                 } else {
                     Ack::Fast(Box::new(FastAck::new(&pattern, reply)))
                 };
-                let sequence = self.propose(effects, outside.now(), (publish, Some(subject)), (plan, ack));
+                let sequence =
+                    self.propose(effects, self.facts.now(outside), (publish, Some(subject)), (plan, ack));
                 if commits {
                     self.close_fast(outside, &pattern.id);
                 } else if let Some(batch) = self.batches.fast.get_mut(&pattern.id) {

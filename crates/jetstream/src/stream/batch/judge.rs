@@ -51,7 +51,7 @@ impl Stream {
             return Err(ErrorCode::MESSAGE_TTL_DISABLED.into());
         }
         let ttl = known.ttl.map(Ttl::parse).transpose()?;
-        if let Some(sequence) = self.seen_before(outside.now(), known, view) {
+        if let Some(sequence) = self.seen_before(self.facts.now(outside), known, view) {
             return Ok(Verdict::Duplicate(sequence));
         }
         if known.source.is_some() {

@@ -67,7 +67,7 @@ fn take_place(counter: &AtomicI64, max: i64) -> bool {
 impl Stream {
     /// Gives up batches for which nothing came for too long.
     pub(crate) fn expire_batches(&mut self, outside: &mut dyn Outside, effects: &mut Effects) {
-        let now = outside.now();
+        let now = self.facts.now(outside);
         if self.batches.not_before.is_none_or(|due| due > now) {
             return;
         }

@@ -125,9 +125,11 @@ impl Schedules {
 
     /// The schedules as an item of a checkpoint, if they changed since the last one.
     pub(crate) fn changes(&mut self) -> Option<Bytes> {
-        if !std::mem::take(&mut self.dirty) {
-            return None;
-        }
+        std::mem::take(&mut self.dirty).then(|| self.encode())
+    }
+
+    /// The checkpoint item.
+    pub(crate) fn encode(&self) -> Bytes {
         let mut item = Vec::new();
         for (subject, schedule) in &self.subjects {
             item.put_u64_le(schedule.sequence);
@@ -135,7 +137,7 @@ impl Schedules {
             item.put_u32_le(subject.len() as u32);
             item.put_slice(subject);
         }
-        Some(item.into())
+        item.into()
     }
 
     /// Reads such an item. False if it cannot be read.
@@ -257,7 +259,7 @@ impl Stream {
 
     /// Proposes the messages of schedules that are due. One that the limits of server or account have no room for stays due.
     pub(crate) fn fire_schedules(&mut self, outside: &mut dyn Outside, effects: &mut Effects) {
-        let now = outside.now();
+        let now = self.facts.now(outside);
         for _ in 0..FIRE_MAX {
             if self.schedule_timeout().is_none_or(|due| due > now) {
                 break;
@@ -278,9 +280,8 @@ impl Stream {
                         self.schedules.not_before = Some(now.saturating_add(FULL_PAUSE));
                     }
                 }
-                Ok(None) => {
-                    self.schedules.remove(&subject, sequence);
-                }
+                // Lost on this replica. It stays marked as fired, because only commands may remove it.
+                Ok(None) => {}
                 Err(error) => return self.fail(effects, &error),
             }
         }
@@ -292,7 +293,7 @@ impl Stream {
         effects: &mut Effects,
         schedule: &Message,
     ) -> Result<(), ApiError> {
-        let now = outside.now();
+        let now = self.facts.now(outside);
         let known = Known::parse(&schedule.headers);
         let pattern = known.schedule.and_then(|text| Pattern::parse(text, known.schedule_time_zone).ok());
         let next = pattern.filter(Pattern::repeats).and_then(|pattern| pattern.next(now));

@@ -1,0 +1,68 @@
+//! A stream's time, which continues from the newest time in its log when the leader's clock is behind it.
+//!
+//! Clamping timestamps would keep them monotonic but stop TTLs, ack waits and schedules until the server's clock
+//! has caught up. Instead, stream time runs at nine tenths of the server's rate until the two meet.
+
+use std::time::Duration;
+
+use store::Timestamp;
+
+/// A log that is further ahead was written with a broken clock, and its time is not continued.
+const SKEW_MAX: Duration = Duration::from_secs(24 * 60 * 60);
+/// Stream time loses one part in this many while it is ahead.
+const SLEW: i64 = 10;
+
+/// Converts between server time and stream time.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Clock {
+    /// Server time at which both are equal again, if they ever differed.
+    meets_at: Option<Timestamp>,
+}
+
+impl Clock {
+    /// A clock that shows at least `logged` at the server time `now`.
+    pub(super) fn continuing(logged: Timestamp, now: Timestamp) -> Self {
+        let ahead = now < logged && logged <= now.saturating_add(SKEW_MAX);
+        Self { meets_at: ahead.then(|| Timestamp(now.0.saturating_add((logged.0 - now.0) * SLEW))) }
+    }
+
+    #[inline]
+    pub(super) fn stream_time(self, server: Timestamp) -> Timestamp {
+        Timestamp(server.0 + self.remaining(server) / SLEW)
+    }
+
+    /// A server time at which stream time has just reached `stream`.
+    pub(super) fn server_time(self, stream: Timestamp) -> Timestamp {
+        Timestamp(stream.0.saturating_sub(self.remaining(stream) / (SLEW - 1)))
+    }
+
+    #[inline]
+    fn remaining(self, time: Timestamp) -> i64 {
+        self.meets_at.map_or(0, |end| end.0.saturating_sub(time.0).max(0))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stream_time_continues_and_converges() {
+        let clock = Clock::continuing(Timestamp(1_100), Timestamp(1_000));
+        let times = [1_000, 1_100, 2_000, 3_000].map(|now| clock.stream_time(Timestamp(now)).0);
+        assert_eq!(times, [1_100, 1_190, 2_000, 3_000]);
+        for due in (1_000..2_100).map(Timestamp) {
+            assert_eq!(clock.stream_time(clock.server_time(due)), due);
+        }
+    }
+
+    #[test]
+    fn past_and_far_future_times_are_not_continued() {
+        for logged in [0, i64::MAX] {
+            assert_eq!(
+                Clock::continuing(Timestamp(logged), Timestamp(5)).stream_time(Timestamp(5)),
+                Timestamp(5)
+            );
+        }
+    }
+}

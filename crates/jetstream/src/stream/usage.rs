@@ -1,0 +1,52 @@
+//! A replica's share of the usage counters of its server and account.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use api::jetstream::stream::Storage;
+
+use crate::limits::{AccountUsage, Limits, ServerUsage};
+
+/// Charges the server once and the account once per configured replica. Dropping it refunds both.
+#[derive(Debug)]
+pub(super) struct Usage {
+    server: Arc<ServerUsage>,
+    account: Arc<AccountUsage>,
+    storage: Storage,
+    replicas: usize,
+    bytes: u64,
+    consumers: i64,
+}
+
+impl Usage {
+    pub(super) fn new(limits: &Limits, storage: Storage, replicas: usize) -> Self {
+        let (server, account) = (Arc::clone(&limits.server_usage), Arc::clone(&limits.account_usage));
+        Self { server, account, storage, replicas, bytes: 0, consumers: 0 }
+    }
+
+    /// Whether it charges the right counters. A reload or a stream update can select others.
+    pub(super) fn is_for(&self, limits: &Limits, storage: Storage, replicas: usize) -> bool {
+        Arc::ptr_eq(&self.server, &limits.server_usage)
+            && Arc::ptr_eq(&self.account, &limits.account_usage)
+            && (self.storage, self.replicas) == (storage, replicas)
+    }
+
+    pub(super) fn set(&mut self, bytes: u64, consumers: i64) {
+        let (tier, copies) = (self.account.tier(self.replicas), self.replicas as u64);
+        if bytes != self.bytes {
+            tier.used.replace(self.storage, self.bytes * copies, bytes * copies);
+            self.server.used.replace(self.storage, self.bytes, bytes);
+        }
+        if consumers != self.consumers {
+            tier.consumers.fetch_add(consumers - self.consumers, Relaxed);
+            self.server.consumers.fetch_add(consumers - self.consumers, Relaxed);
+        }
+        (self.bytes, self.consumers) = (bytes, consumers);
+    }
+}
+
+impl Drop for Usage {
+    fn drop(&mut self) {
+        self.set(0, 0);
+    }
+}
