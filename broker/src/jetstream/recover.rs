@@ -7,7 +7,7 @@ use bytes::Bytes;
 use hashbrown::HashMap;
 use jetstream::meta::{Catalogue, META_GROUP};
 use jetstream::stream::BARE;
-use multiraft::{Entry, HardState, PeerId, Position, Start};
+use multiraft::{Entry, HardState, Membership, PeerId, Position, Start};
 use store::crypt::Keyring;
 use store::disk::Disk;
 use store::state_file;
@@ -79,7 +79,12 @@ impl GroupLog {
                 while self.entries.last().is_some_and(|entry| entry.index >= index) {
                     self.entries.pop();
                 }
-                self.entries.push(Entry { index, term, payload: Bytes::copy_from_slice(payload) });
+                self.entries.push(Entry {
+                    index,
+                    term,
+                    payload: Bytes::copy_from_slice(payload),
+                    is_membership: false,
+                });
             }
             wal::Record::HardState { state, .. } => {
                 let vote = Some(PeerId(state.vote)).filter(|peer| peer.0 != 0);
@@ -210,7 +215,16 @@ pub fn start(log: GroupLog, applied: u64, checkpoint: u64) -> (Start, Option<Str
         commit: state.commit.clamp(snapshot.index, last.index),
     };
     let applied = snapshot.index;
-    (Start { peers: vec![THIS_SERVER], hard_state, applied, snapshot, entries }, lost)
+    (
+        Start {
+            hard_state,
+            applied,
+            snapshot,
+            entries,
+            ..Start::new(THIS_SERVER, Membership::of([THIS_SERVER]))
+        },
+        lost,
+    )
 }
 
 #[cfg(test)]
@@ -218,7 +232,12 @@ mod tests {
     use super::*;
 
     fn log(indexes: std::ops::RangeInclusive<u64>) -> GroupLog {
-        let entries = indexes.map(|index| Entry { index, term: 3, payload: Bytes::from_static(b"x") });
+        let entries = indexes.map(|index| Entry {
+            index,
+            term: 3,
+            payload: Bytes::from_static(b"x"),
+            is_membership: false,
+        });
         GroupLog {
             hard_state: Some(HardState { term: 3, vote: Some(THIS_SERVER), commit: 0 }),
             entries: entries.collect(),

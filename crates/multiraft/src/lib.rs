@@ -1,57 +1,58 @@
-//! Many small Raft groups as one state machine: bytes in, bytes out.
+//! Many Raft groups as one state machine, without clock, sockets or files.
 //!
-//! A [`Node`] holds this server's part of every group it is a member of. It reads no clock, owns no socket and no file. Whoever owns it (a
-//! shard) works in turns:
+//! A [`Node`] holds the local replicas of one shard. Its owner works in turns: it reports events
+//! ([`Node::step`], [`Node::propose`], [`Node::persisted`], [`Node::tick`]) and then calls [`Node::poll`] until
+//! no [`Output`] is left. Election timeouts are drawn from [`NodeConfig::seed`], so runs are repeatable.
 //!
-//! 1. put in what happened: [`Node::step`] for a batch of a peer, [`Node::propose`] for payloads, [`Node::persisted`] for what the log has
-//!    synced, [`Node::tick`] at a steady pace;
-//! 2. take out what is to be done: [`Node::poll`] until it returns `None`.
+//! # Guarantees
 //!
-//! | Output | What the owner does |
-//! |---|---|
-//! | [`Output::Persist`] | writes it to the shared log, in this order, and calls [`Node::persisted`] with its ticket once it is synced |
-//! | [`Output::Send`] | sends the bytes to the peer, after everything else of this turn; losing them is allowed |
-//! | [`Output::Committed`] | applies the payloads, in order |
-//! | [`Output::Role`] | starts or stops to lead |
-//! | [`Output::NeedEntries`] | reads entries from the log and calls [`Node::supply_entries`] |
-//! | [`Output::NeedSnapshot`] | has the peer catch up by other means: its entries are gone |
+//! - A committed entry is durable on a majority of the voters, and on the replica that hands it out.
+//! - `Committed` hands out each index once and in order, after [`Start::applied`] or a restored snapshot.
+//! - [`Role::Leader`] is reported only after all entries of earlier terms have been handed out.
+//! - Messages may be lost, repeated, delayed and reordered.
 //!
-//! # Promises
+//! # Membership
 //!
-//! - A committed payload is on stable storage of a majority, as far as every `persisted` was true.
-//! - `Committed` hands out each index once and in order, beginning behind [`Start::applied`].
-//! - `Output::Role` with [`Role::Leader`] comes after `Committed` has handed out everything that earlier leaders committed; a leader that was
-//!   told so may decide on top of what it has applied. Proposals are taken from then on.
-//! - Several `Persist` may be outstanding, of one group too. An entry with the index of an earlier one replaces it and all that follow it.
+//! The owner declares the desired members with [`Node::set_target`]. The leader adds new replicas as learners,
+//! waits until they have caught up, and swaps the voters by joint consensus. If it is not among the new voters,
+//! it transfers the leadership during the joint phase.
 //!
-//! # What an idle group costs
+//! # Snapshots
 //!
-//! Only groups that something happened to are looked at in `poll`. A group stops being ticked when all its members are at the same point and
-//! nothing happens (hibernation, described in `heartbeat.rs`); one small message per peer then stands for all groups shared with it.
+//! Snapshot data never passes through this crate. On [`Output::NeedSnapshot`] the owner calls [`Node::hold`],
+//! copies the leader's state and its [`Node::snapshot_meta`], stores both atomically, and calls
+//! [`Node::restore`]. If a crash leaves a log that does not contain the snapshot's position, the owner resets the
+//! log to that position before it starts the group again.
 //!
-//! A group of one needs no votes and no replication: `solo.rs` does for it what the engine would come to, at a fraction of the cost. Its applied
-//! entries are not kept in memory; those of a group with peers are kept up to [`Limits::tail_bytes_max`].
+//! # Hibernation
 //!
-//! # Chance
-//!
-//! The only chance is in election timeouts. They are drawn from [`NodeConfig::seed`], so a run is repeatable.
-//!
-//! # Deliberately absent
-//!
-//! Membership changes, transfer of snapshots and linearizable reads on followers. Messages of those kinds are refused when they arrive.
+//! A leader that was unused for an election timeout, and whose reachable followers are up to date, tells them to
+//! hibernate. The group then needs no ticks and sends nothing. The owner watches the other servers instead, and
+//! calls [`Node::peer_down`], [`Node::peer_up`] and [`Node::wake_followers_of`]. A follower that restarted or
+//! missed the order asks the leader for a heartbeat. Safety does not depend on any of these reports.
 
-mod core;
+mod codec;
+mod config;
 mod group;
-mod heartbeat;
-mod link;
 mod log;
+mod membership;
 mod message;
 mod node;
+mod outbox;
 mod output;
+mod ready;
+mod replica;
 mod solo;
 mod start;
+#[cfg(test)]
+mod tests;
+mod types;
 
-pub use message::DecodeError;
-pub use node::{Node, ProposeError, StepError};
-pub use output::{Output, Role, Status, Ticket};
-pub use start::{Entry, GroupId, HardState, Limits, NodeConfig, PeerId, Position, Start, StartError};
+pub use codec::DecodeError;
+pub use config::{Limits, NodeConfig};
+pub use membership::{MEMBERS_MAX, Membership, SnapshotMeta};
+pub use message::split_batch;
+pub use node::Node;
+pub use output::{Output, Progress, ProposeError, Role, Status, Ticket};
+pub use start::{Start, StartError};
+pub use types::{Entry, GroupId, HardState, NodeId, PeerId, Position};

@@ -1,47 +1,69 @@
-//! What members of groups tell each other, and the batches that carry it.
-//!
-//! A batch holds everything that one node has for another at the end of a turn, of all groups. A batch without messages is a beat: it says
-//! that the sender lives ([`crate::heartbeat`]).
+//! Messages between replicas, and the batches that carry them from one server to another.
 //!
 //! ```text
-//! batch    version (1 byte, 1)  checksum (4 bytes, little endian, CRC-32 of all that follows)  message*
-//! message  kind (1 byte, below)  fields (1 byte: which of the six numbers follow)  group  number*  [count  entry*]
-//! entry    term  length  payload
+//! batch  version (1 byte, 2)  frame*
+//! frame  length of body (4 bytes)  CRC-32 of body (4 bytes)  body
+//! body   group  from  to  kind (1 byte)  flags (1 byte)  fields (1 byte)  number*  [count  entry*]
+//! entry  term  length * 2 + is_membership  payload
 //! ```
-//! Numbers are in base 128, lowest first, the top bit saying that more follows. Entries are there for an append only; their indexes follow the
-//! message's `index`. Top bit of the kind: rejected.
+//!
+//! Fixed-width integers are little endian and the others LEB128. `fields` has one bit for each number that is not
+//! zero. Only appends have entries. Frames are self-contained, so a batch can be split without decoding them.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-use crate::start::{Entry, GroupId, PeerId};
+use crate::codec::{DecodeError, NUMBER_MAX, put_number, take_byte, take_bytes, take_number, take_version};
+use crate::membership::Membership;
+use crate::types::{Entry, GroupId, PeerId};
 
-/// The only version there is.
-const VERSION: u8 = 1;
-/// Version and checksum.
-pub(crate) const HEADER_LEN: usize = 5;
-const REJECT: u8 = 0x80;
-/// Numbers above this are nobody's honest index or term; refusing them here lets the engine add to them.
-const NUMBER_MAX: u64 = 1 << 62;
-/// A payload of at least this part of its batch shares the batch's memory; a smaller one is copied, so that it does not keep the batch alive.
-const SHARE_PART: usize = 4;
+const VERSION: u8 = 2;
+const FRAME_HEADER_LEN: usize = 8;
+/// An append smaller than this fraction of its batch is copied, so that its entries do not pin the batch.
+const SHARED_FRACTION: usize = 4;
 
-/// What a message is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// Bits of [`Message::flags`].
+pub(crate) mod flag {
+    /// A negative response.
+    pub(crate) const REJECT: u8 = 1;
+    /// A vote request that the leader asked for. It overrides the leader's lease.
+    pub(crate) const TRANSFER: u8 = 1 << 1;
+    /// An append at the start of the leader's log. A follower that rejects it needs a snapshot.
+    pub(crate) const LOG_START: u8 = 1 << 2;
+    /// The sender ignores appends until it has restored a snapshot.
+    pub(crate) const HELD: u8 = 1 << 3;
+    /// The sender will not lead.
+    pub(crate) const INELIGIBLE: u8 = 1 << 4;
+    /// The sender lost entries that it had acknowledged.
+    pub(crate) const FORGOT: u8 = 1 << 5;
+}
+
+/// The type of a message. The first six use their fields as raft-rs does.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum Kind {
-    Append,
+    #[default]
+    Append = 1,
     AppendResponse,
     Vote,
     VoteResponse,
     PreVote,
     PreVoteResponse,
+    /// `index` and `log_term` name the last entry that the follower acknowledged, `commit` and `commit_term` a
+    /// committed entry that it was sent. `hint` is the leader's commit index.
     Heartbeat,
+    /// Echoes `round` and reports the follower's `commit`.
     HeartbeatResponse,
-    /// The leader of `term` sees all members at `commit`, with nothing to do: stop ticking.
+    /// A heartbeat without response that lets an up-to-date follower stop ticking.
     Hibernate,
+    /// A heartbeat without response that announces a new commit index.
+    Commit,
+    /// A heartbeat that asks the follower to take over.
+    TimeoutNow,
+    /// A follower asks for a heartbeat, because the leader may be hibernating.
+    Wake,
 }
 
 impl Kind {
-    const ALL: [Self; 9] = [
+    pub(crate) const ALL: [Self; 12] = [
         Self::Append,
         Self::AppendResponse,
         Self::Vote,
@@ -51,381 +73,286 @@ impl Kind {
         Self::Heartbeat,
         Self::HeartbeatResponse,
         Self::Hibernate,
+        Self::Commit,
+        Self::TimeoutNow,
+        Self::Wake,
     ];
-
-    fn code(self) -> u8 {
-        self as u8 + 1
-    }
 
     fn from_code(code: u8) -> Option<Self> {
         Self::ALL.get(usize::from(code).checked_sub(1)?).copied()
     }
 }
 
-/// One message of one group, from one member to another. What a number means depends on the kind, as in the engine.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// One message between two replicas of a group.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Message {
     pub(crate) group: GroupId,
+    pub(crate) from: PeerId,
     pub(crate) to: PeerId,
     pub(crate) kind: Kind,
-    pub(crate) reject: bool,
+    pub(crate) flags: u8,
     pub(crate) term: u64,
     pub(crate) log_term: u64,
     pub(crate) index: u64,
     pub(crate) commit: u64,
     pub(crate) commit_term: u64,
-    pub(crate) reject_hint: u64,
+    pub(crate) hint: u64,
+    /// The leader's latest round of read barriers.
+    pub(crate) round: u64,
     pub(crate) entries: Vec<Entry>,
 }
 
 impl Message {
-    pub(crate) fn new(group: GroupId, to: PeerId, kind: Kind) -> Self {
-        Self {
-            group,
-            to,
-            kind,
-            reject: false,
-            term: 0,
-            log_term: 0,
-            index: 0,
-            commit: 0,
-            commit_term: 0,
-            reject_hint: 0,
-            entries: Vec::new(),
-        }
+    pub(crate) fn has(&self, flag: u8) -> bool {
+        self.flags & flag != 0
     }
 
-    fn numbers(&self) -> [u64; 6] {
-        [self.term, self.log_term, self.index, self.commit, self.commit_term, self.reject_hint]
-    }
-
-    /// Puts the message at the end of a batch begun with [`begin_batch`].
+    /// Appends the message to a batch, which may be empty.
     pub(crate) fn encode(&self, out: &mut BytesMut) {
-        out.put_u8(self.kind.code() | if self.reject { REJECT } else { 0 });
-        let numbers = self.numbers();
-        let fields =
-            numbers.iter().enumerate().fold(0, |fields, (at, number)| fields | u8::from(*number != 0) << at);
-        out.put_u8(fields);
-        put_number(out, self.group.0);
-        for number in numbers.into_iter().filter(|number| *number != 0) {
-            put_number(out, number);
+        out.reserve(self.entries.iter().map(|entry| entry.payload.len() + 8).sum::<usize>() + 64);
+        if out.is_empty() {
+            out.put_u8(VERSION);
         }
-        if self.kind != Kind::Append {
-            assert!(self.entries.is_empty(), "{:?} of group {} carries entries", self.kind, self.group.0);
-            return;
-        }
-        put_number(out, self.entries.len() as u64);
-        for (at, entry) in self.entries.iter().enumerate() {
-            assert!(
-                entry.index == self.index + 1 + at as u64,
-                "append behind {} has entry {}",
-                self.index,
-                entry.index
-            );
-            put_number(out, entry.term);
-            put_number(out, entry.payload.len() as u64);
-            out.put_slice(&entry.payload);
-        }
-    }
-}
-
-/// Why bytes are no batch.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum DecodeError {
-    /// It ends too early.
-    #[error("batch ends within a message, {missing} bytes or more are missing")]
-    Short {
-        /// The least that is missing.
-        missing: usize,
-    },
-    /// Of another version.
-    #[error("batch has version {version}, expected 1")]
-    Version {
-        /// The version it claims.
-        version: u8,
-    },
-    /// Damaged.
-    #[error("batch has checksum {found:#010x}, expected {expected:#010x}")]
-    Checksum {
-        /// What the batch says.
-        found: u32,
-        /// What its bytes give.
-        expected: u32,
-    },
-    /// A message of a kind that this version does not know.
-    #[error("message has unknown kind {code}")]
-    Kind {
-        /// The kind.
-        code: u8,
-    },
-    /// A number that no honest member sends.
-    #[error("number {number} is out of range")]
-    Number {
-        /// The number.
-        number: u64,
-    },
-    /// Terms of an append that cannot be.
-    #[error("entry {index} has term {term}, expected {floor} to {ceiling}")]
-    Term {
-        /// Index of the entry.
-        index: u64,
-        /// Its term.
-        term: u64,
-        /// The term before it.
-        floor: u64,
-        /// The term of the leader.
-        ceiling: u64,
-    },
-}
-
-/// Begins a batch: messages are encoded behind this.
-pub(crate) fn begin_batch(out: &mut BytesMut) {
-    out.put_u8(VERSION);
-    out.put_u32_le(0);
-}
-
-/// Ends the batch that fills `out`, and takes it out.
-pub(crate) fn end_batch(out: &mut BytesMut) -> Bytes {
-    let checksum = crc32fast::hash(&out[HEADER_LEN..]);
-    out[1..HEADER_LEN].copy_from_slice(&checksum.to_le_bytes());
-    out.split().freeze()
-}
-
-/// Takes a batch apart. `to` is this node.
-pub(crate) fn decode_batch(batch: Bytes, to: PeerId) -> Result<Vec<Message>, DecodeError> {
-    let size = batch.len();
-    if size < HEADER_LEN {
-        return Err(DecodeError::Short { missing: HEADER_LEN - size });
-    }
-    let mut reader = Reader { rest: batch, batch_len: size };
-    let version = reader.rest.get_u8();
-    if version != VERSION {
-        return Err(DecodeError::Version { version });
-    }
-    let found = reader.rest.get_u32_le();
-    let expected = crc32fast::hash(&reader.rest);
-    if found != expected {
-        return Err(DecodeError::Checksum { found, expected });
-    }
-    let mut messages = Vec::new();
-    while reader.rest.has_remaining() {
-        messages.push(reader.message(to)?);
-    }
-    Ok(messages)
-}
-
-struct Reader {
-    rest: Bytes,
-    batch_len: usize,
-}
-
-impl Reader {
-    fn message(&mut self, to: PeerId) -> Result<Message, DecodeError> {
-        let head = self.byte()?;
-        let code = head & !REJECT;
-        let kind = Kind::from_code(code).ok_or(DecodeError::Kind { code })?;
-        let fields = self.byte()?;
-        let mut message = Message::new(GroupId(self.number(u64::MAX)?), to, kind);
-        message.reject = head & REJECT != 0;
-        let mut numbers = [0; 6];
-        for (at, number) in numbers.iter_mut().enumerate() {
-            if fields & (1 << at) != 0 {
-                *number = self.number(NUMBER_MAX)?;
+        let header = out.len();
+        out.put_bytes(0, FRAME_HEADER_LEN);
+        [self.group.0, self.from.0, self.to.0].into_iter().for_each(|id| put_number(out, id));
+        let numbers =
+            [self.term, self.log_term, self.index, self.commit, self.commit_term, self.hint, self.round];
+        let fields = numbers.iter().rev().fold(0, |fields, number| fields << 1 | u8::from(*number != 0));
+        out.put_slice(&[self.kind as u8, self.flags, fields]);
+        numbers.into_iter().filter(|number| *number != 0).for_each(|number| put_number(out, number));
+        if self.kind == Kind::Append {
+            put_number(out, self.entries.len() as u64);
+            for entry in &self.entries {
+                put_number(out, entry.term);
+                put_number(out, (entry.payload.len() as u64) << 1 | u64::from(entry.is_membership));
+                out.put_slice(&entry.payload);
             }
         }
-        [
-            message.term,
-            message.log_term,
-            message.index,
-            message.commit,
-            message.commit_term,
-            message.reject_hint,
-        ] = numbers;
-        // The engine takes a message without a term for one of its own.
-        if message.term == 0 {
+        let (mut header, body) = out[header..].split_at_mut(FRAME_HEADER_LEN);
+        header.put_u32_le(body.len() as u32);
+        header.put_u32_le(crc32fast::hash(body));
+    }
+
+    fn decode(mut body: Bytes, batch_len: usize) -> Result<Self, DecodeError> {
+        let input = &mut body;
+        let group = GroupId(take_number(input, u64::MAX)?);
+        let (from, to) = (PeerId(take_number(input, u64::MAX)?), PeerId(take_number(input, u64::MAX)?));
+        let (code, flags, fields) = (take_byte(input)?, take_byte(input)?, take_byte(input)?);
+        let kind = Kind::from_code(code).ok_or(DecodeError::Kind { code })?;
+        let mut numbers = [0; 7];
+        for (bit, number) in numbers.iter_mut().enumerate() {
+            if fields & (1 << bit) != 0 {
+                *number = take_number(input, NUMBER_MAX)?;
+            }
+        }
+        let [term, log_term, index, commit, commit_term, hint, round] = numbers;
+        // raft-rs treats a message without term or sender as a local command.
+        if term == 0 || from.0 == 0 {
             return Err(DecodeError::Number { number: 0 });
         }
+        let entries = Vec::new();
+        let mut message = Self {
+            group,
+            from,
+            to,
+            kind,
+            flags,
+            term,
+            log_term,
+            index,
+            commit,
+            commit_term,
+            hint,
+            round,
+            entries,
+        };
         if kind == Kind::Append {
-            self.entries(&mut message)?;
+            let is_small = body.len() * SHARED_FRACTION < batch_len;
+            message.decode_entries(&mut if is_small { Bytes::copy_from_slice(&body) } else { body })?;
         }
         Ok(message)
     }
 
-    fn entries(&mut self, message: &mut Message) -> Result<(), DecodeError> {
-        let count = self.number(NUMBER_MAX)?;
-        // An entry takes two bytes at least, so this bounds what is allocated.
-        if count > self.rest.len() as u64 / 2 {
-            return Err(DecodeError::Short { missing: 1 });
-        }
-        message.entries.reserve_exact(count as usize);
-        let mut floor = message.log_term.max(1);
-        for at in 0..count {
-            let index = message.index + 1 + at;
-            let term = self.number(NUMBER_MAX)?;
-            if term < floor || term > message.term {
-                return Err(DecodeError::Term { index, term, floor, ceiling: message.term });
+    fn decode_entries(&mut self, input: &mut Bytes) -> Result<(), DecodeError> {
+        // An entry takes at least two bytes, which bounds the allocation.
+        let count_max = input.len() as u64 / 2;
+        let count = take_number(input, count_max)?;
+        self.entries.reserve_exact(count as usize);
+        let mut floor = self.log_term.max(1);
+        for index in self.index + 1..=self.index + count {
+            let term = take_number(input, NUMBER_MAX)?;
+            if term < floor || term > self.term {
+                return Err(DecodeError::Term { index, term, floor, ceiling: self.term });
             }
             floor = term;
-            message.entries.push(Entry { index, term, payload: self.payload()? });
+            let tagged_len = take_number(input, u64::from(u32::MAX))?;
+            let payload = take_bytes(input, (tagged_len >> 1) as usize)?;
+            let is_membership = tagged_len & 1 != 0;
+            if is_membership {
+                Membership::from_entry(index, &payload)?;
+            }
+            self.entries.push(Entry { index, term, payload, is_membership });
         }
         Ok(())
     }
-
-    fn payload(&mut self) -> Result<Bytes, DecodeError> {
-        let len = self.number(u64::from(u32::MAX))? as usize;
-        if len > self.rest.len() {
-            return Err(DecodeError::Short { missing: len - self.rest.len() });
-        }
-        let shared = self.rest.split_to(len);
-        Ok(if len * SHARE_PART >= self.batch_len { shared } else { Bytes::copy_from_slice(&shared) })
-    }
-
-    fn byte(&mut self) -> Result<u8, DecodeError> {
-        if self.rest.is_empty() {
-            return Err(DecodeError::Short { missing: 1 });
-        }
-        Ok(self.rest.get_u8())
-    }
-
-    fn number(&mut self, max: u64) -> Result<u64, DecodeError> {
-        let mut number = 0;
-        for shift in (0..64).step_by(7) {
-            let byte = self.byte()?;
-            let part = u64::from(byte & 0x7f);
-            if shift == 63 && part > 1 {
-                return Err(DecodeError::Number { number: u64::MAX });
-            }
-            number |= part << shift;
-            if byte & 0x80 == 0 {
-                return if number > max { Err(DecodeError::Number { number }) } else { Ok(number) };
-            }
-        }
-        Err(DecodeError::Number { number: u64::MAX })
-    }
 }
 
-fn put_number(out: &mut BytesMut, mut number: u64) {
-    while number >= 0x80 {
-        out.put_u8(number as u8 | 0x80);
-        number >>= 7;
+/// Takes the next frame, including its header.
+fn take_frame<'a>(input: &mut &'a [u8]) -> Result<&'a [u8], DecodeError> {
+    let len = FRAME_HEADER_LEN + input.first_chunk().map_or(0, |len| u32::from_le_bytes(*len) as usize);
+    let Some((frame, rest)) = input.split_at_checked(len) else {
+        return Err(DecodeError::Short { missing: len - input.len() });
+    };
+    *input = rest;
+    Ok(frame)
+}
+
+pub(crate) fn decode_batch(batch: &Bytes) -> Result<Vec<Message>, DecodeError> {
+    let mut input = &batch[..];
+    take_version(&mut input, VERSION)?;
+    let mut messages = Vec::new();
+    while !input.is_empty() {
+        let (header, body) = take_frame(&mut input)?.split_at(FRAME_HEADER_LEN);
+        let (found, expected) = ((&header[4..]).get_u32_le(), crc32fast::hash(body));
+        if found != expected {
+            return Err(DecodeError::Checksum { found, expected });
+        }
+        messages.push(Message::decode(batch.slice_ref(body), batch.len())?);
     }
-    out.put_u8(number as u8);
+    Ok(messages)
+}
+
+/// Splits a batch into one batch per shard, keeping the order of messages. A batch for a single shard is not
+/// copied. Checksums are left to [`crate::Node::step`].
+///
+/// # Errors
+///
+/// If the framing is malformed.
+pub fn split_batch(
+    bytes: Bytes,
+    shard_of: impl Fn(GroupId) -> usize,
+) -> Result<Vec<(usize, Bytes)>, DecodeError> {
+    let mut input = &bytes[..];
+    take_version(&mut input, VERSION)?;
+    let mut frames = Vec::new();
+    while !input.is_empty() {
+        let frame = take_frame(&mut input)?;
+        let group = GroupId(take_number(&mut &frame[FRAME_HEADER_LEN..], u64::MAX)?);
+        frames.push((shard_of(group), frame));
+    }
+    if let Some(&(first, _)) = frames.first()
+        && frames.iter().all(|(shard, _)| *shard == first)
+    {
+        return Ok(vec![(first, bytes)]);
+    }
+    frames.sort_by_key(|(shard, _)| *shard);
+    let join = |frames: &[(usize, &[u8])]| {
+        let mut batch = Vec::with_capacity(1 + frames.iter().map(|(_, frame)| frame.len()).sum::<usize>());
+        batch.push(VERSION);
+        frames.iter().for_each(|(_, frame)| batch.extend_from_slice(frame));
+        (frames[0].0, Bytes::from(batch))
+    };
+    Ok(frames.chunk_by(|left, right| left.0 == right.0).map(join).collect())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const OWN: PeerId = PeerId(9);
-
-    fn append() -> Message {
-        let mut message = Message::new(GroupId(u64::MAX), OWN, Kind::Append);
-        message.term = 300;
-        message.log_term = 7;
-        message.index = 127;
-        message.commit = NUMBER_MAX;
-        message.entries = vec![
-            Entry { index: 128, term: 7, payload: Bytes::new() },
-            Entry { index: 129, term: 300, payload: Bytes::from(vec![1; 200]) },
-        ];
-        message
+    fn message(group: u64, kind: Kind) -> Message {
+        Message {
+            group: GroupId(group),
+            from: PeerId(1),
+            to: PeerId(2),
+            kind,
+            term: 300,
+            ..Message::default()
+        }
     }
 
-    fn refusal() -> Message {
-        let mut message = Message::new(GroupId(0), OWN, Kind::AppendResponse);
-        message.term = 1;
-        message.index = 12;
-        message.reject = true;
-        message.reject_hint = 11;
-        message.log_term = 1;
-        message
+    fn append(payload: Bytes, is_membership: bool) -> Message {
+        let entries = vec![Entry { index: 128, term: 7, payload, is_membership }];
+        Message { index: 127, log_term: 7, commit: NUMBER_MAX, entries, ..message(u64::MAX, Kind::Append) }
     }
 
     fn batch(messages: &[Message]) -> Bytes {
         let mut out = BytesMut::new();
-        begin_batch(&mut out);
         messages.iter().for_each(|message| message.encode(&mut out));
-        end_batch(&mut out)
-    }
-
-    /// The bytes as a batch with a good checksum.
-    fn sealed(body: &[u8]) -> Bytes {
-        let mut out = BytesMut::new();
-        begin_batch(&mut out);
-        out.put_slice(body);
-        end_batch(&mut out)
+        out.freeze()
     }
 
     #[test]
-    fn messages_come_back_as_they_were() {
-        let mut messages = vec![append(), refusal()];
-        for kind in Kind::ALL {
-            let mut message = Message::new(GroupId(5), OWN, kind);
-            message.term = 2;
-            message.commit_term = 1;
-            messages.push(message);
-        }
-        assert_eq!(decode_batch(batch(&messages), OWN), Ok(messages));
-        assert_eq!(decode_batch(batch(&[]), OWN), Ok(Vec::new()));
+    fn messages_round_trip() {
+        let mut messages =
+            vec![append(Bytes::new(), false), append(Membership::of([PeerId(4)]).encode(), true)];
+        messages.extend(Kind::ALL.map(|kind| Message {
+            flags: 5,
+            hint: 3,
+            round: 9,
+            commit_term: 2,
+            ..message(5, kind)
+        }));
+        assert_eq!(decode_batch(&batch(&messages)), Ok(messages));
     }
 
     #[test]
-    fn layout_of_version_one() {
-        let sample = [1, 253, 138, 85, 26, 0x82, 0x27, 0, 1, 1, 12, 11];
-        assert_eq!(batch(&[refusal()])[..], sample);
+    fn layouts_are_stable() {
+        let bytes = batch(&[Message { flags: flag::REJECT, index: 12, ..message(7, Kind::AppendResponse) }]);
+        assert_eq!(bytes[..5], [2, 9, 0, 0, 0]);
+        assert_eq!(bytes[9..], [7, 1, 2, 2, 1, 0b101, 0xac, 2, 12]);
+        let membership =
+            Membership { version: 8, index: 9, learners: vec![PeerId(5)], ..Membership::of([PeerId(4)]) };
+        assert_eq!(membership.encode()[..], [1, 8, 9, 1, 4, 0, 1, 5]);
     }
 
     #[test]
-    fn small_payloads_do_not_keep_a_large_batch() {
-        let big = batch(&[append()]);
-        let within = |payload: &Bytes| big.as_ptr_range().contains(&payload.as_ptr());
-        assert!(within(&decode_batch(big.clone(), OWN).unwrap()[0].entries[1].payload));
-        let mut small = append();
-        small.entries[1].payload = Bytes::from_static(b"small");
-        let big = batch(&[append(), small]);
-        let within = |payload: &Bytes| big.as_ptr_range().contains(&payload.as_ptr());
-        let messages = decode_batch(big.clone(), OWN).unwrap();
-        assert!(within(&messages[0].entries[1].payload));
-        assert!(!within(&messages[1].entries[1].payload));
+    fn small_appends_do_not_pin_a_large_batch() {
+        let bytes = batch(&[append(vec![1; 400].into(), false), append("small".into(), false)]);
+        let is_shared =
+            |message: &Message| bytes.as_ptr_range().contains(&message.entries[0].payload.as_ptr());
+        assert_eq!(Vec::from_iter(decode_batch(&bytes).unwrap().iter().map(is_shared)), [true, false]);
     }
 
     #[test]
-    fn every_damage_is_noticed() {
-        let good = batch(&[append(), refusal()]);
+    fn damage_and_truncation_are_detected() {
+        let good = batch(&[append("payload".into(), false)]);
         for at in 0..good.len() {
-            let mut bad = BytesMut::from(&good[..]);
+            let mut bad = good.to_vec();
             bad[at] ^= 0x10;
-            assert!(decode_batch(bad.freeze(), OWN).is_err(), "byte {at}");
-            assert!(decode_batch(good.slice(..at), OWN).is_err(), "cut at {at}");
+            assert!(decode_batch(&bad.into()).is_err(), "byte {at}");
+            // The version byte alone is an empty batch.
+            assert_eq!(decode_batch(&good.slice(..at)).is_ok(), at == 1);
+            assert_eq!(split_batch(good.slice(..at), |_| 0).is_ok(), at == 1);
         }
-        assert_eq!(decode_batch(good.slice(..3), OWN), Err(DecodeError::Short { missing: 2 }));
     }
 
     #[test]
-    fn nonsense_with_a_good_checksum_is_refused() {
-        let cases: [(&[u8], DecodeError); 8] = [
-            (&[10, 0, 0], DecodeError::Kind { code: 10 }),
-            (&[0, 0, 0], DecodeError::Kind { code: 0 }),
-            // No term.
-            (&[7, 0, 1], DecodeError::Number { number: 0 }),
-            // A term above the bound.
+    fn impossible_messages_are_refused() {
+        let cases = [
+            (Message { term: 0, ..message(1, Kind::Vote) }, DecodeError::Number { number: 0 }),
+            (Message { index: u64::MAX, ..message(1, Kind::Vote) }, DecodeError::Number { number: u64::MAX }),
             (
-                &[7, 1, 1, 0x81, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x40],
-                DecodeError::Number { number: NUMBER_MAX + 1 },
+                Message { term: 6, ..append(Bytes::new(), false) },
+                DecodeError::Term { index: 128, term: 7, floor: 7, ceiling: 6 },
             ),
-            (
-                &[7, 1, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x02],
-                DecodeError::Number { number: u64::MAX },
-            ),
-            // More entries than fit.
-            (&[1, 1, 1, 1, 100, 1, 0], DecodeError::Short { missing: 1 }),
-            // An entry of a later term than its leader's.
-            (&[1, 1, 1, 1, 1, 2, 0], DecodeError::Term { index: 1, term: 2, floor: 1, ceiling: 1 }),
-            // A payload that is not there.
-            (&[1, 1, 1, 1, 1, 1, 9, 0], DecodeError::Short { missing: 8 }),
+            (append(Membership::default().encode(), true), DecodeError::Membership),
+            (append(Membership::of([PeerId(1); 2]).encode(), true), DecodeError::Membership),
         ];
-        for (body, error) in cases {
-            assert_eq!(decode_batch(sealed(body), OWN), Err(error), "{body:?}");
+        for (message, error) in cases {
+            assert_eq!(decode_batch(&batch(&[message])), Err(error));
         }
+    }
+
+    #[test]
+    fn batches_split_by_shard_in_order() {
+        let of =
+            |groups: &[u64]| batch(&Vec::from_iter(groups.iter().map(|group| message(*group, Kind::Wake))));
+        let bytes = of(&[5, 2, 3]);
+        assert_eq!(
+            split_batch(bytes.clone(), |group| group.0 as usize % 2),
+            Ok(vec![(0, of(&[2])), (1, of(&[5, 3]))])
+        );
+        assert_eq!(split_batch(bytes.clone(), |_| 4).unwrap()[0].1.as_ptr(), bytes.as_ptr());
     }
 }

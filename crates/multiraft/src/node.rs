@@ -1,69 +1,70 @@
-//! All groups of one server: the door of this crate.
+//! All groups of one shard: the public interface of this crate.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use hashbrown::HashMap;
-use slog::{Discard, Logger, o};
-use smallvec::SmallVec;
 
-use crate::core::{Engine, GroupCore};
-use crate::group::{Group, Outbox};
-use crate::heartbeat;
-use crate::link::Links;
-use crate::message::{DecodeError, Kind, Message, decode_batch};
-use crate::output::{Output, Status, Ticket};
-use crate::solo::Solo;
-use crate::start::{Entry, GroupId, NodeConfig, PeerId, Start, StartError};
+use crate::codec::DecodeError;
+use crate::config::{NodeConfig, Shared};
+use crate::group::{Group, Stepped};
+use crate::membership::{MEMBERS_MAX, Membership, SnapshotMeta};
+use crate::message::{Kind, Message, decode_batch};
+use crate::outbox::Outbox;
+use crate::output::{Output, Progress, ProposeError, Status, Ticket};
+use crate::replica::Replica;
+use crate::start::{Start, StartError};
+use crate::types::{Entry, GroupId, NodeId, PeerId};
 
-/// Why a payload was not taken.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum ProposeError {
-    /// Another member leads, or none.
-    #[error("this peer does not lead the group; leader: {}", .leader.map_or(0, |peer| peer.0))]
-    NotLeader {
-        /// Who leads, if known.
-        leader: Option<PeerId>,
-    },
-    /// Too much is in flight. Some of it is committed later, and then there is room.
-    #[error("{inflight_bytes} bytes are in flight, limit {limit}")]
-    Busy {
-        /// Bytes in flight.
-        inflight_bytes: u64,
-        /// How many may be.
-        limit: u64,
-    },
-    /// There is no such group here.
-    #[error("no such group")]
-    UnknownGroup,
-}
+/// The most messages kept for groups that have not been added yet.
+const EARLY_MESSAGES_MAX: usize = 1024;
 
-/// Why a batch of a peer was not taken.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum StepError {
-    /// No group is shared with the sender.
-    #[error("no group is shared with peer {}", .peer.0)]
-    Stranger {
-        /// The sender.
-        peer: PeerId,
-    },
-    /// The bytes are no batch. Nothing of it was taken.
-    #[error(transparent)]
-    Decode(#[from] DecodeError),
-}
-
-/// This server's part of all its groups. See the crate's description for how it is driven.
-pub struct Node {
-    config: NodeConfig,
-    groups: HashMap<GroupId, Box<Group>>,
-    /// Groups that something happened to, each once, and some that are gone.
+/// The groups that need attention.
+#[derive(Default)]
+struct Schedule {
+    /// Groups to process in this turn. May name removed groups.
     dirty: VecDeque<GroupId>,
-    /// Groups that are ticked, each once.
-    awake: Vec<GroupId>,
+    /// Groups to tick.
+    awake: BTreeSet<GroupId>,
+}
+
+impl Schedule {
+    fn mark(&mut self, id: GroupId, group: &mut Group) {
+        if !std::mem::replace(&mut group.is_dirty, true) {
+            self.dirty.push_back(id);
+        }
+    }
+
+    fn wake(&mut self, id: GroupId, group: &mut Group) {
+        if !std::mem::replace(&mut group.is_awake, true) {
+            self.awake.insert(id);
+        }
+        self.mark(id, group);
+    }
+
+    /// Wakes a group and keeps it awake for at least an election timeout.
+    fn touch(&mut self, id: GroupId, group: &mut Group) {
+        group.quiet_ticks = 0;
+        self.wake(id, group);
+    }
+
+    fn sleep(&mut self, id: GroupId, group: &mut Group) {
+        group.is_awake = false;
+        group.shrink();
+        self.awake.remove(&id);
+        self.mark(id, group);
+    }
+}
+
+/// The local replicas of many groups. Calls that name an unknown group have no effect.
+pub struct Node {
+    shared: Shared,
+    groups: HashMap<GroupId, Box<Group>>,
+    schedule: Schedule,
     outbox: Outbox,
-    /// Ticks since the start.
-    now: u64,
-    logger: Logger,
+    /// Vote requests and probes for unknown groups, each with the tick at which it expires.
+    early_messages: VecDeque<(u64, Message)>,
+    ticks: u64,
 }
 
 impl Node {
@@ -71,30 +72,27 @@ impl Node {
     ///
     /// # Panics
     ///
-    /// If the configuration is impossible: peer 0, no heartbeat, or an election that does not outlast one.
+    /// If the heartbeat interval is zero or not below the election timeout, or a limit allows no progress.
     #[must_use]
     pub fn new(config: NodeConfig) -> Self {
-        assert!(config.peer.0 != 0, "peer 0 stands for none");
-        let (heartbeat, election) = (config.heartbeat_ticks, config.election_ticks);
+        let NodeConfig { heartbeat_ticks: heartbeat, election_ticks: election, limits, .. } = config;
         assert!(
             heartbeat > 0 && election > heartbeat,
             "heartbeat of {heartbeat} ticks, election after {election}"
         );
-        assert!(config.limits.appends_max > 0, "no message may be on its way to a member");
-        let outbox =
-            Outbox { outputs: VecDeque::new(), links: Links::new(config.limits.batch_bytes_max), ticket: 0 };
+        assert!(limits.appends_max > 0 && limits.window_bytes_max > 0, "the append window is empty");
+        assert!(limits.elections_per_tick > 0, "no election may start");
         Self {
-            config,
+            shared: Shared::new(config),
             groups: HashMap::new(),
-            dirty: VecDeque::new(),
-            awake: Vec::new(),
-            outbox,
-            now: 0,
-            logger: Logger::root(Discard, o!()),
+            schedule: Schedule::default(),
+            outbox: Outbox::new(limits.batch_bytes_max),
+            early_messages: VecDeque::new(),
+            ticks: 0,
         }
     }
 
-    /// How many groups there are.
+    /// The number of groups.
     #[must_use]
     pub fn len(&self) -> usize {
         self.groups.len()
@@ -106,254 +104,333 @@ impl Node {
         self.groups.is_empty()
     }
 
-    /// Starts a group. One of one member leads as soon as its first `Persist` is confirmed.
+    /// Whether the node needs no ticks until the next call that changes it.
+    #[must_use]
+    pub fn is_idle(&self) -> bool {
+        self.schedule.awake.is_empty() && self.early_messages.is_empty()
+    }
+
+    /// Starts a replica. A sole voter leads as soon as its first `Persist` is confirmed.
     ///
     /// # Errors
     ///
-    /// If the group exists, or what was recovered contradicts itself. Nothing is changed then.
+    /// If the group exists or the recovered state contradicts itself. The node is unchanged then.
     pub fn add_group(&mut self, id: GroupId, start: Start) -> Result<(), StartError> {
         if self.groups.contains_key(&id) {
             return Err(StartError::Exists { group: id });
         }
-        start.validate(self.config.peer)?;
-        let own = self.config.peer;
-        let others: SmallVec<[PeerId; 2]> = start.peers.iter().copied().filter(|peer| *peer != own).collect();
-        let core: Box<dyn GroupCore> = if others.is_empty() {
-            Box::new(Solo::new(own, self.config.limits.committed_bytes_max, id, start))
-        } else {
-            Box::new(Engine::new(&self.config, id, start, &self.logger))
-        };
-        let mut group = Box::new(Group::new(id, core, others));
-        for peer in &group.others {
-            self.outbox.links.add(*peer, self.now);
-        }
-        if group.others.is_empty() {
-            group.core.campaign();
-        }
+        let mut group = Box::new(Group::new(&self.shared, id, start.validated()?));
+        self.early_messages.retain_mut(|(_, message)| {
+            let is_for_group = message.group == id;
+            if is_for_group {
+                group.step(&self.shared, std::mem::take(message));
+            }
+            !is_for_group
+        });
+        self.schedule.touch(id, &mut group);
         self.groups.insert(id, group);
-        self.touch(id);
         Ok(())
     }
 
-    /// Forgets a group, and outputs of it that were not polled. Confirmations that come later are ignored. False if there is none.
+    /// Drops a group and its unpolled outputs; later confirmations are ignored. Returns whether it existed.
     pub fn remove_group(&mut self, id: GroupId) -> bool {
-        let Some(group) = self.groups.remove(&id) else { return false };
-        for peer in &group.others {
-            self.outbox.links.remove(*peer);
-        }
-        if group.awake {
-            self.awake.retain(|awake| *awake != id);
-        }
+        self.schedule.awake.remove(&id);
         self.outbox.outputs.retain(|output| output.group() != Some(id));
-        true
+        self.groups.remove(&id).is_some()
     }
 
-    /// Appends a payload to the log of a group that this node leads.
-    ///
-    /// It is committed when `Committed` hands it out. If the role changes before, its fate is open: it may be committed later or be lost.
+    /// Appends a payload to the log. If the role changes before `Committed` hands it out, it may or may not
+    /// commit later.
     ///
     /// # Errors
     ///
-    /// If this node does not lead the group, or too much is in flight.
+    /// If this replica does not lead, is transferring its leadership, or has too many bytes in flight.
     ///
     /// # Panics
     ///
-    /// If the payload is empty: empty entries are Raft's own.
+    /// If the payload is empty.
     pub fn propose(&mut self, id: GroupId, payload: Bytes) -> Result<(), ProposeError> {
         assert!(!payload.is_empty(), "empty payload proposed to group {}", id.0);
         let group = self.groups.get_mut(&id).ok_or(ProposeError::UnknownGroup)?;
-        group.propose(payload, self.config.limits.inflight_bytes_max)?;
-        self.touch(id);
+        group.propose(payload, self.shared.config.limits.inflight_bytes_max)?;
+        self.schedule.touch(id, group);
         Ok(())
     }
 
-    /// Takes a batch of a peer, and says how many of its messages were of no use here: of unknown groups, or in contradiction to what was
-    /// persisted here.
+    /// Handles a batch from another server. Returns the number of messages dropped because they are for an
+    /// unknown group or another replica id, name a sender on another server, or contradict the local log.
     ///
     /// # Errors
     ///
-    /// If the bytes are no batch or no group is shared with the sender.
-    pub fn step(&mut self, from: PeerId, batch: Bytes) -> Result<usize, StepError> {
-        let now = self.now;
-        let link = self.outbox.links.get_mut(from).ok_or(StepError::Stranger { peer: from })?;
-        let messages = decode_batch(batch, self.config.peer)?;
-        link.heard_at = now;
-        link.silent = false;
-        let mut refused = 0;
-        for message in messages {
-            refused += usize::from(!self.step_one(from, message));
+    /// If the batch is malformed. None of it is handled then.
+    pub fn step(&mut self, from: NodeId, batch: Bytes) -> Result<usize, DecodeError> {
+        let mut dropped = 0;
+        for message in decode_batch(&batch)? {
+            dropped += usize::from(message.from.node() != from || !self.step_message(message));
         }
-        Ok(refused)
+        Ok(dropped)
     }
 
-    fn step_one(&mut self, from: PeerId, message: Message) -> bool {
+    fn step_message(&mut self, message: Message) -> bool {
         let id = message.group;
-        let Some(group) = self.groups.get_mut(&id) else { return false };
-        if !group.others.contains(&from) {
-            return false;
+        let Some(group) = self.groups.get_mut(&id) else { return self.keep_early(message) };
+        let stepped = group.step(&self.shared, message);
+        match stepped {
+            Stepped::Refused | Stepped::Unchanged => self.schedule.mark(id, group),
+            Stepped::Wake => self.schedule.wake(id, group),
+            Stepped::Sleep => self.schedule.sleep(id, group),
         }
-        if message.kind == Kind::Hibernate {
-            if group.awake {
-                heartbeat::obey(group, from, &message, &self.outbox.links);
-                if !group.awake {
-                    self.awake.retain(|awake| *awake != id);
-                }
-            }
-            return true;
-        }
-        let wakes = heartbeat::wakes(&message);
-        let taken = group.core.step(from, message);
-        if wakes {
-            self.touch(id);
-        } else {
-            self.mark(id);
-        }
-        taken
+        stepped != Stepped::Refused
     }
 
-    /// A tick passed. Costs nothing for groups that hibernate.
-    pub fn tick(&mut self) {
-        self.now += 1;
-        self.outbox.links.beat(self.now, u64::from(self.config.heartbeat_ticks));
-        self.find_silence();
-        let mut at = 0;
-        while at < self.awake.len() {
-            let id = self.awake[at];
-            if self.tick_one(id) {
-                at += 1;
-            } else {
-                self.awake.swap_remove(at);
-            }
-        }
-    }
-
-    /// Ticks one group. False if it fell asleep.
-    fn tick_one(&mut self, id: GroupId) -> bool {
-        let Some(group) = self.groups.get_mut(&id) else { return false };
-        group.quiet_ticks = group.quiet_ticks.saturating_add(1);
-        // Before the tick: with it may come a heartbeat, and then the group has something to do.
-        let orders = heartbeat::try_hibernate(group, id, self.config.election_ticks, &self.outbox.links);
-        for order in &orders {
-            self.outbox.links.push(order, &mut self.outbox.outputs);
-        }
-        if !group.awake {
+    /// Servers add a new group at slightly different times. Keeping its first messages avoids a timeout.
+    fn keep_early(&mut self, message: Message) -> bool {
+        let is_small =
+            message.entries.len() <= 1 && message.entries.iter().all(|entry| entry.payload.is_empty());
+        if !is_small || !matches!(message.kind, Kind::PreVote | Kind::Vote | Kind::Append) {
             return false;
         }
-        group.core.tick();
-        if group.core.has_ready() {
-            self.mark(id);
+        if self.early_messages.len() == EARLY_MESSAGES_MAX {
+            self.early_messages.pop_front();
         }
+        self.early_messages.push_back((self.ticks + u64::from(self.shared.config.election_ticks), message));
         true
     }
 
-    /// Wakes the groups of peers that fell silent.
-    fn find_silence(&mut self) {
-        let (now, limit) = (self.now, u64::from(self.config.election_ticks));
-        let fell_silent = |link: &mut crate::link::Link| {
-            let silent = !link.silent && now - link.heard_at >= limit;
-            link.silent |= silent;
-            silent.then_some(link.peer)
-        };
-        let silent: Vec<PeerId> = self.outbox.links.iter_mut().filter_map(fell_silent).collect();
-        for peer in silent {
-            // A walk over all groups, once for a peer that goes. Their order must not depend on the table.
-            let mut shared: Vec<GroupId> = self
-                .groups
-                .iter()
-                .filter(|(_, group)| group.others.contains(&peer))
-                .map(|(id, _)| *id)
-                .collect();
-            shared.sort_unstable();
-            for id in shared {
-                if let Some(group) = self.groups.get_mut(&id) {
-                    heartbeat::hear_silence(group, peer);
-                    self.touch(id);
-                }
+    /// Advances time by one tick. Hibernating groups cost nothing.
+    pub fn tick(&mut self) {
+        self.ticks += 1;
+        self.early_messages.retain(|(expiry, _)| *expiry > self.ticks);
+        for id in self.schedule.awake.iter().copied().collect::<Vec<_>>() {
+            let Some(group) = self.groups.get_mut(&id) else { continue };
+            if !group.tick(&self.shared) {
+                self.schedule.sleep(id, group);
+            } else if group.replica().is_some() {
+                self.schedule.mark(id, group);
             }
         }
     }
 
-    /// The `Persist` of this ticket, and all of the group before it, is on stable storage. A group that is gone is ignored.
+    /// Confirms that the `Persist` with this ticket, and all earlier ones of the group, are durable.
     ///
     /// # Panics
     ///
-    /// If no such ticket was given out.
+    /// If the ticket was never issued.
     pub fn persisted(&mut self, id: GroupId, ticket: Ticket) {
+        let last = self.outbox.ticket;
         assert!(
-            ticket.0 <= self.outbox.ticket,
-            "ticket {} of group {} confirmed, the last given out is {}",
+            ticket.0 <= last,
+            "ticket {} of group {} confirmed, the last given out is {last}",
             ticket.0,
-            id.0,
-            self.outbox.ticket
+            id.0
         );
-        let Some(group) = self.groups.get_mut(&id) else { return };
-        if group.persisted(ticket, &mut self.outbox) {
-            self.mark(id);
+        if let Some(group) = self.groups.get_mut(&id)
+            && group.persisted(ticket, &mut self.outbox)
+        {
+            self.schedule.mark(id, group);
         }
     }
 
-    /// Drops the log of a group up to `index`, which a checkpoint covers. Going back is no change.
+    /// Drops the log up to `index`. Followers that are further behind will need a snapshot.
     ///
     /// # Panics
     ///
-    /// If `index` was not yet handed out as committed.
+    /// If `index` has not been handed out as committed.
     pub fn compact(&mut self, id: GroupId, index: u64) {
         if let Some(group) = self.groups.get_mut(&id) {
-            group.core.compact(index);
+            group.compact(index);
         }
     }
 
-    /// The answer to [`Output::NeedEntries`]: persisted entries from `first` on, or none if they could not be read. False if they are not of
-    /// this group's log, or there is no such group.
+    /// Answers [`Output::NeedEntries`] with entries from `first` on, or with none if the read failed. Returns
+    /// false if they are not from this group's log.
     pub fn supply_entries(&mut self, id: GroupId, first: u64, entries: Vec<Entry>) -> bool {
         let Some(group) = self.groups.get_mut(&id) else { return false };
-        let taken = group.supply(first, entries);
-        self.mark(id);
-        taken
+        self.schedule.mark(id, group);
+        group.replica_mut().is_none_or(|replica| replica.supply(&self.shared.config.limits, first, &entries))
     }
 
-    /// How a group stands.
-    #[must_use]
-    pub fn status(&self, id: GroupId) -> Option<Status> {
-        self.groups.get(&id).map(|group| group.status())
-    }
-
-    /// The next thing to be done; none at the end of the turn. Batches for peers come last.
+    /// The next output, or `None` at the end of the turn. Batches for other servers come last.
     pub fn poll(&mut self) -> Option<Output> {
         loop {
             if let Some(output) = self.outbox.outputs.pop_front() {
                 return Some(output);
             }
-            let Some(id) = self.dirty.pop_front() else {
-                self.outbox.links.flush(self.now, &mut self.outbox.outputs);
+            let Some(id) = self.schedule.dirty.pop_front() else {
+                self.outbox.flush();
                 return self.outbox.outputs.pop_front();
             };
             let Some(group) = self.groups.get_mut(&id) else { continue };
-            if !std::mem::take(&mut group.dirty) {
-                continue;
+            if std::mem::take(&mut group.is_dirty) && group.process(&self.shared, &mut self.outbox) {
+                self.schedule.mark(id, group);
             }
-            if group.process(&self.config.limits, &mut self.outbox) {
-                self.mark(id);
+            if !group.is_awake && group.must_wake(&self.shared) {
+                self.schedule.wake(id, group);
             }
         }
     }
 
-    /// Has a group looked at in this turn.
-    fn mark(&mut self, id: GroupId) {
-        let Some(group) = self.groups.get_mut(&id) else { return };
-        if !std::mem::replace(&mut group.dirty, true) {
-            self.dirty.push_back(id);
+    /// Wakes a group and applies `action` to it.
+    fn with_group<T>(&mut self, id: GroupId, action: impl FnOnce(&mut Group, &Shared) -> T) -> Option<T> {
+        let group = self.groups.get_mut(&id)?;
+        self.schedule.touch(id, group);
+        Some(action(group, &self.shared))
+    }
+}
+
+/// Leadership and membership.
+impl Node {
+    /// Starts an election now. Voters that hear from a leader ignore it.
+    pub fn campaign(&mut self, id: GroupId) {
+        self.with_group(id, |group, _| group.replica_mut().map(Replica::campaign));
+    }
+
+    /// Hands the leadership to `to`, or to the most up-to-date voter. Proposals fail until the role changes or an
+    /// election timeout passes. Returns false if this replica does not lead or there is no fit successor.
+    pub fn transfer(&mut self, id: GroupId, to: Option<PeerId>) -> bool {
+        self.with_group(id, |group, shared| {
+            group.replica_mut().is_some_and(|replica| replica.transfer(shared, to))
+        }) == Some(true)
+    }
+
+    /// Gives up the leadership at once, without waiting for the disk or a successor. A sole member keeps leading.
+    pub fn step_down(&mut self, id: GroupId) {
+        self.with_group(id, |group, _| group.replica_mut().map(Replica::step_down));
+    }
+
+    /// An ineligible replica votes and replicates, but neither campaigns nor accepts a transfer. If it leads
+    /// already, it continues.
+    pub fn set_eligible(&mut self, id: GroupId, is_eligible: bool) {
+        if let Some(group) = self.groups.get_mut(&id)
+            && group.set_eligible(is_eligible)
+        {
+            self.schedule.mark(id, group);
         }
     }
 
-    /// Something happened to a group: it is looked at, and ticked for a while.
-    fn touch(&mut self, id: GroupId) {
-        let Some(group) = self.groups.get_mut(&id) else { return };
-        group.quiet_ticks = 0;
-        if !group.awake {
-            group.awake = true;
-            self.awake.push(id);
+    /// Requests an [`Output::ReadReady`] for when a quorum has confirmed this leadership and all entries
+    /// committed before the call are handed out. Tokens must increase. A role change voids all barriers.
+    pub fn read_barrier(&mut self, id: GroupId, token: u64) {
+        self.with_group(id, |group, _| group.read_barrier(token));
+    }
+
+    /// Sets the membership that this replica works towards whenever it leads. A version below that of the
+    /// current membership or target has no effect. Returns false for an unknown group, and for a target without
+    /// voters, with a repeated id, or with more than [`MEMBERS_MAX`] members.
+    pub fn set_target(&mut self, id: GroupId, version: u64, voters: &[PeerId], learners: &[PeerId]) -> bool {
+        let target = Membership { version, learners: learners.to_vec(), ..Membership::of(voters) };
+        let is_valid = voters.len() + learners.len() <= MEMBERS_MAX && target.is_valid();
+        let Some(group) = self.groups.get_mut(&id).filter(|_| is_valid) else { return false };
+        group.set_target(&self.shared, target);
+        self.schedule.mark(id, group);
+        true
+    }
+
+    /// The membership in effect.
+    #[must_use]
+    pub fn membership(&self, id: GroupId) -> Option<&Membership> {
+        self.groups.get(&id).map(|group| group.membership())
+    }
+
+    /// Whether a target is set and the membership in effect equals it, including the version.
+    #[must_use]
+    pub fn is_settled(&self, id: GroupId) -> bool {
+        self.groups.get(&id).is_some_and(|group| group.is_settled())
+    }
+
+    /// The state of the local replica.
+    #[must_use]
+    pub fn status(&self, id: GroupId) -> Option<Status> {
+        self.groups.get(&id).map(|group| group.status())
+    }
+
+    /// The progress of every member, including this one. Empty unless this replica leads.
+    #[must_use]
+    pub fn progress(&self, id: GroupId) -> Vec<Progress> {
+        self.groups.get(&id).map_or_else(Vec::new, |group| group.progress())
+    }
+
+    /// The term of an entry in the log, or of the last compacted entry.
+    #[must_use]
+    pub fn term_at(&self, id: GroupId, index: u64) -> Option<u64> {
+        self.groups.get(&id)?.log().term_at(index)
+    }
+}
+
+/// Snapshots.
+impl Node {
+    /// Suspends a replica until [`Self::restore`]. It keeps its log, votes and answers heartbeats, but ignores
+    /// appends, hands out no entries and does not lead.
+    pub fn hold(&mut self, id: GroupId) {
+        self.with_group(id, |group, shared| group.leave_solo(shared).hold());
+    }
+
+    /// The Raft state at the applied index; drain [`Self::poll`] first. `None` if the replica has applied nothing
+    /// or is itself waiting for a snapshot.
+    #[must_use]
+    pub fn snapshot_meta(&self, id: GroupId) -> Option<SnapshotMeta> {
+        let group =
+            self.groups.get(&id).filter(|group| !group.replica().is_some_and(Replica::awaits_snapshot))?;
+        let (position, membership) = (group.log().applied(), group.membership());
+        (position.index >= membership.index.max(1))
+            .then(|| SnapshotMeta { position, membership: membership.clone() })
+    }
+
+    /// Continues after a snapshot, which must be durable together with `snapshot`, and ends the hold. Later
+    /// entries are kept if the log contains the snapshot's position. Returns false, without effect, if the
+    /// snapshot is malformed, is older than the applied index, or contradicts a committed entry.
+    pub fn restore(&mut self, id: GroupId, snapshot: SnapshotMeta) -> bool {
+        self.with_group(id, |group, shared| group.leave_solo(shared).restore(snapshot)) == Some(true)
+    }
+}
+
+/// Liveness of other servers. Each call visits all groups once.
+impl Node {
+    /// Reports a server as unreachable. The groups it led hold elections, lowest group id first, and hibernating
+    /// leaders that are left without a quorum step down.
+    pub fn peer_down(&mut self, node: NodeId) {
+        if self.shared.down.contains(&node) {
+            return;
         }
-        self.mark(id);
+        self.shared.down.push(node);
+        for (id, position) in self.followers_of(node).into_iter().zip(0..) {
+            let delay = position / self.shared.config.limits.elections_per_tick;
+            self.with_group(id, |group, shared| {
+                group.replica_mut().map(|replica| replica.replace_leader(shared, delay))
+            });
+        }
+        for id in self.select(|group, replica| !group.is_awake && replica.has_lost_quorum(&self.shared)) {
+            self.step_down(id);
+        }
+    }
+
+    /// Reports a server as reachable, which is the initial assumption. Wakes the leaders that have work for it.
+    pub fn peer_up(&mut self, node: NodeId) {
+        self.shared.down.retain(|down| *down != node);
+        for id in self.select(|group, replica| replica.has_work_for(node) || group.needs_reconfiguration()) {
+            self.with_group(id, |_, _| ());
+        }
+    }
+
+    /// Makes the followers of a server's groups check on their leader, because it may have stopped.
+    pub fn wake_followers_of(&mut self, node: NodeId) {
+        for id in self.followers_of(node) {
+            self.with_group(id, |group, _| group.replica_mut().map(Replica::ask_for_heartbeat));
+        }
+    }
+
+    fn followers_of(&self, node: NodeId) -> Vec<GroupId> {
+        self.select(|_, replica| replica.followed().is_some_and(|leader| leader.node() == node))
+    }
+
+    /// The replicated groups that match, sorted so that hash order decides nothing.
+    fn select(&self, matches: impl Fn(&Group, &Replica) -> bool) -> Vec<GroupId> {
+        let groups = self
+            .groups
+            .iter()
+            .filter(|(_, group)| group.replica().is_some_and(|replica| matches(group, replica)));
+        let mut ids: Vec<GroupId> = groups.map(|(id, _)| *id).collect();
+        ids.sort_unstable();
+        ids
     }
 }

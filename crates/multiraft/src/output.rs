@@ -1,8 +1,9 @@
-//! What a node wants done, and what it tells of a group.
+//! A node's requests to its owner, and its reports about a group.
 
 use bytes::Bytes;
 
-use crate::start::{Entry, GroupId, HardState, PeerId};
+use crate::membership::Membership;
+use crate::types::{Entry, GroupId, HardState, NodeId, PeerId, Position};
 
 /// Names one [`Output::Persist`]. Grows from one to the next within a node, whatever their groups.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -22,9 +23,8 @@ pub enum Role {
 /// Something that the owner of a node has to do.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Output {
-    /// Put this on stable storage, then call [`crate::Node::persisted`] with the ticket. Outputs of one group must reach the log in the order
-    /// they came in; confirming one confirms all of the group before it. At least one of `entries` and `hard_state` is there; entries must not survive a crash without the
-    /// hard state that came with them.
+    /// Write `hard_state`, `reset`, `entries` and `membership` in this order, sync, and call
+    /// [`crate::Node::persisted`]. A group's writes must stay in order; a crash may keep any prefix of them.
     Persist {
         /// The group.
         group: GroupId,
@@ -34,11 +34,15 @@ pub enum Output {
         entries: Vec<Entry>,
         /// Replaces the last one. There whenever term or vote changed.
         hard_state: Option<HardState>,
+        /// Discard all entries; the log continues after this position.
+        reset: Option<Position>,
+        /// Replaces the last one.
+        membership: Option<Membership>,
     },
     /// Send these bytes to the peer: everything of this turn in one batch. They may be lost, doubled, late and out of order.
     Send {
         /// The receiver.
-        peer: PeerId,
+        node: NodeId,
         /// For [`crate::Node::step`] of the receiver.
         bytes: Bytes,
     },
@@ -77,11 +81,32 @@ pub enum Output {
         /// Bytes of payloads that are of use; one entry always is.
         bytes_max: u64,
     },
-    /// A member lags behind the beginning of the log. Told once for a member and beginning of the log.
+    /// This replica is a joiner, is held, or is behind the start of the leader's log. Fetch a snapshot and call
+    /// [`crate::Node::restore`]. Repeats until then.
     NeedSnapshot {
         /// The group.
         group: GroupId,
-        /// The member.
+        /// The leader.
+        from: PeerId,
+    },
+    /// A new membership took effect; see [`crate::Node::membership`].
+    Membership {
+        /// The group.
+        group: GroupId,
+    },
+    /// All read barriers up to `token` have passed.
+    ReadReady {
+        /// The group.
+        group: GroupId,
+        /// The token given to [`crate::Node::read_barrier`].
+        token: u64,
+    },
+    /// A replica lost entries that it had acknowledged, and must be replaced under a new id. It abstains until
+    /// then. The leader and the replica both report this, repeatedly.
+    Forgot {
+        /// The group.
+        group: GroupId,
+        /// The replica.
         peer: PeerId,
     },
 }
@@ -95,6 +120,9 @@ impl Output {
             Self::Persist { group, .. }
             | Self::Committed { group, .. }
             | Self::Role { group, .. }
+            | Self::Membership { group }
+            | Self::ReadReady { group, .. }
+            | Self::Forgot { group, .. }
             | Self::NeedEntries { group, .. }
             | Self::NeedSnapshot { group, .. } => Some(*group),
         }
@@ -122,4 +150,47 @@ pub struct Status {
     pub inflight_bytes: u64,
     /// Whether the group has stopped being ticked until something happens to it.
     pub hibernates: bool,
+    /// Term of the entry at `last`.
+    pub last_term: u64,
+    /// This replica's vote in `term`.
+    pub vote: Option<PeerId>,
+    /// Whether this leader is handing over, and therefore refuses proposals.
+    pub is_transferring: bool,
+    /// The highest commit index known from any leader. It may exceed `last`.
+    pub leader_commit: u64,
+}
+
+/// A leader's view of one member.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Progress {
+    /// The member.
+    pub peer: PeerId,
+    /// The highest index that it has confirmed as durable in this term.
+    pub matched: u64,
+    /// Whether it is an old or a new voter.
+    pub is_voter: bool,
+    /// Whether it is waiting for a snapshot or installing one.
+    pub needs_snapshot: bool,
+}
+
+/// Why a payload was not taken.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum ProposeError {
+    /// Another member leads, or none.
+    #[error("this peer does not lead the group; leader: {}", .leader.map_or(0, |peer| peer.0))]
+    NotLeader {
+        /// Who leads, if known.
+        leader: Option<PeerId>,
+    },
+    /// Too much is in flight. Some of it is committed later, and then there is room.
+    #[error("{inflight_bytes} bytes are in flight, limit {limit}")]
+    Busy {
+        /// Bytes in flight.
+        inflight_bytes: u64,
+        /// How many may be.
+        limit: u64,
+    },
+    /// There is no such group here.
+    #[error("no such group")]
+    UnknownGroup,
 }

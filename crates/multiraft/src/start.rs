@@ -1,103 +1,83 @@
-//! What a node and a group begin with, and the checks of what was recovered.
+//! The recovered state that a group starts from, and its validation.
 
-use bytes::Bytes;
+use crate::membership::Membership;
+use crate::types::{Entry, GroupId, HardState, PeerId, Position};
 
-/// Members that a group may have at most.
-pub(crate) const MEMBERS_MAX: usize = 15;
-
-/// A server, the same number in every group. Not zero.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct PeerId(pub u64);
-
-/// A group, the same number on every member.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct GroupId(pub u64);
-
-/// A place in the log of a group.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Position {
-    /// From 1; 0 is the place before the first entry.
-    pub index: u64,
-    /// Term of the leader that appended the entry at `index`; 0 at index 0.
-    pub term: u64,
-}
-
-/// One entry of the log of a group.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Entry {
-    /// From 1, without gaps.
-    pub index: u64,
-    /// Term of the leader that appended it.
-    pub term: u64,
-    /// What was proposed. Empty for an entry of Raft itself (a new leader appends one): it is persisted like the others, and never handed out
-    /// to be applied.
-    pub payload: Bytes,
-}
-
-/// What a member of a group must never forget, apart from entries.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct HardState {
-    /// The highest term the member has seen.
-    pub term: u64,
-    /// Whom it voted for in that term.
-    pub vote: Option<PeerId>,
-    /// What was known to be committed when this was written. A lower bound: it alone is no reason to write a new hard state.
-    pub commit: u64,
-}
-
-/// A group at its start, new or recovered.
+/// A new or recovered replica.
 #[derive(Debug, Clone, Default)]
 pub struct Start {
-    /// All members, this server among them.
-    pub peers: Vec<PeerId>,
-    /// The last hard state that was persisted.
+    /// The id of this replica. It need not be in `membership`.
+    pub id: PeerId,
+    /// The last persisted membership, or that of an installed snapshot if its index is higher. It may be ahead
+    /// of `applied`. Empty for a joiner, which waits for a snapshot.
+    pub membership: Membership,
+    /// The last persisted hard state.
     pub hard_state: HardState,
-    /// Index up to which the state machine has applied: what its checkpoint says.
+    /// The applied index of the state machine's checkpoint.
     pub applied: u64,
-    /// The log begins behind this place. Must be known to be applied.
+    /// The log starts after this position, which is at most `applied`.
     pub snapshot: Position,
-    /// The log behind `snapshot`, without gaps. All of it must be on stable storage by now: a group of one takes it for committed.
+    /// The log after `snapshot`, without gaps. It must be durable: a sole voter treats it as committed.
     pub entries: Vec<Entry>,
+    /// Hand out entries only once a restart would hand them out again without a leader.
+    pub durable_commit: bool,
 }
 
 impl Start {
-    /// A group that has never run.
+    /// A replica that has never run.
     #[must_use]
-    pub fn new(peers: Vec<PeerId>) -> Self {
-        Self { peers, ..Self::default() }
+    pub fn new(id: PeerId, membership: Membership) -> Self {
+        Self { id, membership, ..Self::default() }
     }
 
-    /// Index of the last entry, or of the snapshot without entries.
     pub(crate) fn last_index(&self) -> u64 {
         self.entries.last().map_or(self.snapshot.index, |entry| entry.index)
     }
 
-    pub(crate) fn validate(&self, own: PeerId) -> Result<(), StartError> {
-        self.validate_members(own)?;
+    /// Indexes of the membership entries that are not in effect yet.
+    pub(crate) fn pending_changes(&self) -> impl DoubleEndedIterator<Item = u64> {
+        let floor = self.membership.index.max(self.applied);
+        self.entries
+            .iter()
+            .filter(move |entry| entry.is_membership && entry.index > floor)
+            .map(|entry| entry.index)
+    }
+
+    /// The highest index that the recovered state proves to be committed.
+    pub(crate) fn known_commit(&self) -> u64 {
+        // A leader proposes a membership change only after the previous one has committed.
+        let mut commit = self.pending_changes().nth_back(1).unwrap_or(0);
+        if self.membership.is_sole_voter(self.id) {
+            commit = commit.max(self.pending_changes().next().unwrap_or_else(|| self.last_index()));
+        }
+        commit.max(self.hard_state.commit).max(self.applied).max(self.membership.index)
+    }
+
+    /// Checks the state and brings it into the form that the cores expect.
+    pub(crate) fn validated(mut self) -> Result<Self, StartError> {
+        if self.id.0 == 0 {
+            return Err(StartError::ZeroId);
+        }
+        if !self.membership.is_empty() && !self.membership.is_valid() {
+            return Err(StartError::Membership { index: self.membership.index });
+        }
         self.validate_log()?;
         let (first, last) = (self.snapshot.index, self.last_index());
         if self.applied < first || self.applied > last {
             return Err(StartError::Applied { applied: self.applied, first, last });
         }
-        if self.hard_state.commit > last {
-            return Err(StartError::Commit { commit: self.hard_state.commit, last });
+        if self.membership.is_sole_member(self.id) {
+            // An unreplicated group continues with the part of its log that could be salvaged.
+            self.membership.index = self.membership.index.min(last);
         }
-        Ok(())
-    }
-
-    fn validate_members(&self, own: PeerId) -> Result<(), StartError> {
-        if self.peers.len() > MEMBERS_MAX {
-            return Err(StartError::TooManyMembers { members: self.peers.len(), limit: MEMBERS_MAX });
+        if first == 0 {
+            self.snapshot.term = 0;
         }
-        for (at, peer) in self.peers.iter().enumerate() {
-            if peer.0 == 0 || self.peers[..at].contains(peer) {
-                return Err(StartError::Member { peer: *peer });
-            }
+        let commit = self.known_commit();
+        if commit > last {
+            return Err(StartError::Commit { commit, last });
         }
-        if !self.peers.contains(&own) {
-            return Err(StartError::NotMember { peer: own });
-        }
-        Ok(())
+        Ok(self)
     }
 
     fn validate_log(&self) -> Result<(), StartError> {
@@ -112,6 +92,9 @@ impl Start {
                     term: entry.term,
                     floor: before.term.max(1),
                 });
+            }
+            if entry.is_membership && Membership::from_entry(entry.index, &entry.payload).is_err() {
+                return Err(StartError::Membership { index: entry.index });
             }
             before = Position { index: entry.index, term: entry.term };
         }
@@ -131,25 +114,16 @@ pub enum StartError {
         /// The number.
         group: GroupId,
     },
-    /// This server is not among the members.
-    #[error("peer {} is not a member of the group", .peer.0)]
-    NotMember {
-        /// This server.
-        peer: PeerId,
-    },
-    /// A member is zero or named twice.
-    #[error("member {} of the group is zero or named twice", .peer.0)]
-    Member {
-        /// The member.
-        peer: PeerId,
-    },
-    /// More members than a group may have.
-    #[error("group of {members} members exceeds the limit of {limit}")]
-    TooManyMembers {
-        /// How many are named.
-        members: usize,
-        /// How many are allowed.
-        limit: usize,
+    /// The replica id is zero.
+    #[error("replica id must not be zero")]
+    ZeroId,
+    /// A membership is malformed.
+    #[error(
+        "membership at index {index} has no voter, too many members, or one that is zero or listed twice"
+    )]
+    Membership {
+        /// Index of the membership.
+        index: u64,
     },
     /// The recovered log has a hole or goes back.
     #[error("log has index {index} after {before}")]
@@ -188,64 +162,11 @@ pub enum StartError {
         last: u64,
     },
     /// Entries known to be committed are missing.
-    #[error("commit index {commit} is behind the end of the log at {last}")]
+    #[error("commit index {commit} is beyond the end of the log at {last}")]
     Commit {
         /// What the hard state says.
         commit: u64,
         /// Index of the last entry.
         last: u64,
     },
-}
-
-/// Bounds of a node. All of one group unless said otherwise.
-#[derive(Debug, Clone, Copy)]
-pub struct Limits {
-    /// Bytes of payloads that were proposed and are not yet handed out as committed. One payload is always taken.
-    pub inflight_bytes_max: u64,
-    /// Bytes of applied payloads that are kept in memory for members that lag a little. Groups of one keep none.
-    pub tail_bytes_max: u64,
-    /// Bytes of payloads in one message that appends; one entry is always sent.
-    pub append_bytes_max: u64,
-    /// Messages that append, on their way to one member.
-    pub appends_max: usize,
-    /// Bytes of payloads in one `Committed`; one entry is always handed out.
-    pub committed_bytes_max: u64,
-    /// Bytes of a batch for one peer, of all groups, after which a new batch is begun.
-    pub batch_bytes_max: usize,
-}
-
-impl Default for Limits {
-    fn default() -> Self {
-        Self {
-            inflight_bytes_max: 16 << 20,
-            tail_bytes_max: 1 << 20,
-            append_bytes_max: 1 << 20,
-            appends_max: 64,
-            committed_bytes_max: 4 << 20,
-            batch_bytes_max: 1 << 20,
-        }
-    }
-}
-
-/// What a node is told when it is made.
-#[derive(Debug, Clone, Copy)]
-pub struct NodeConfig {
-    /// This server. Not zero.
-    pub peer: PeerId,
-    /// Ticks without a word from the leader after which a follower may stand for election; each draws between this and twice this.
-    pub election_ticks: u32,
-    /// Ticks between heartbeats of a leader. Below `election_ticks`.
-    pub heartbeat_ticks: u32,
-    /// Where election timeouts are drawn from. Two members need not have different ones.
-    pub seed: u64,
-    /// Bounds.
-    pub limits: Limits,
-}
-
-impl NodeConfig {
-    /// The usual pace (an election after 10 to 20 ticks, a heartbeat every 2) and bounds.
-    #[must_use]
-    pub fn new(peer: PeerId, seed: u64) -> Self {
-        Self { peer, election_ticks: 10, heartbeat_ticks: 2, seed, limits: Limits::default() }
-    }
 }

@@ -5,14 +5,18 @@
 use std::time::Instant;
 
 use bytes::Bytes;
-use multiraft::{GroupId, Node, NodeConfig, Output, PeerId, Start};
+use multiraft::{GroupId, Membership, Node, NodeConfig, Output, PeerId, Start};
 
 const OWN: PeerId = PeerId(1);
 
 fn with_groups(count: u64, members: u64) -> Node {
-    let mut node = Node::new(NodeConfig::new(OWN, 1));
+    let mut node = Node::new(NodeConfig::new(1));
     for id in 1..=count {
-        node.add_group(GroupId(id), Start::new((1..=members).map(PeerId).collect())).unwrap();
+        node.add_group(
+            GroupId(id),
+            Start::new(OWN, Membership::of(Vec::from_iter((1..=members).map(PeerId)))),
+        )
+        .unwrap();
         confirm(&mut node);
         if id % 1000 == 0 {
             // Those that are there fall asleep, so that what they give back can be used.

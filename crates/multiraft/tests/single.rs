@@ -2,15 +2,19 @@
 
 use bytes::Bytes;
 use multiraft::{
-    Entry, GroupId, HardState, Limits, Node, NodeConfig, Output, PeerId, Position, ProposeError, Role, Start,
-    StartError, Ticket,
+    Entry, GroupId, HardState, Limits, Membership, Node, NodeConfig, Output, PeerId, Position, ProposeError,
+    Role, Start, StartError, Ticket,
 };
 
 const GROUP: GroupId = GroupId(7);
 const OWN: PeerId = PeerId(1);
 
 fn node() -> Node {
-    Node::new(NodeConfig::new(OWN, 1))
+    Node::new(NodeConfig::new(1))
+}
+
+fn alone() -> Start {
+    Start::new(OWN, Membership::of([OWN]))
 }
 
 fn poll_all(node: &mut Node) -> Vec<Output> {
@@ -18,7 +22,7 @@ fn poll_all(node: &mut Node) -> Vec<Output> {
 }
 
 fn entry(index: u64, term: u64, payload: &'static str) -> Entry {
-    Entry { index, term, payload: Bytes::from_static(payload.as_bytes()) }
+    Entry { index, term, payload: Bytes::from_static(payload.as_bytes()), is_membership: false }
 }
 
 /// Confirms every `Persist` until nothing happens any more. Gives all outputs.
@@ -56,11 +60,18 @@ fn through(outputs: &[Output]) -> Option<u64> {
 #[test]
 fn new_group_leads_once_its_first_entry_is_persisted() {
     let mut node = node();
-    node.add_group(GROUP, Start::new(vec![OWN])).unwrap();
+    node.add_group(GROUP, alone()).unwrap();
     let outputs = poll_all(&mut node);
     let hard_state = Some(HardState { term: 1, vote: Some(OWN), commit: 0 });
     let expected = [
-        Output::Persist { group: GROUP, ticket: Ticket(1), entries: vec![entry(1, 1, "")], hard_state },
+        Output::Persist {
+            group: GROUP,
+            ticket: Ticket(1),
+            entries: vec![entry(1, 1, "")],
+            hard_state,
+            reset: None,
+            membership: None,
+        },
         Output::Role { group: GROUP, role: Role::Candidate, term: 1, leader: None },
     ];
     assert_eq!(outputs, expected);
@@ -79,7 +90,7 @@ fn new_group_leads_once_its_first_entry_is_persisted() {
 #[test]
 fn payload_is_committed_when_its_own_persist_is_confirmed_and_not_before() {
     let mut node = node();
-    node.add_group(GROUP, Start::new(vec![OWN])).unwrap();
+    node.add_group(GROUP, alone()).unwrap();
     run(&mut node);
     let mut tickets = Vec::new();
     for payload in ["a", "b", "c"] {
@@ -113,7 +124,9 @@ fn restart_hands_out_what_is_behind_the_applied_index_once() {
     let mut node = node();
     let entries = vec![entry(5, 2, "five"), entry(6, 2, ""), entry(7, 3, "seven"), entry(8, 3, "eight")];
     let start = Start {
-        peers: vec![OWN],
+        id: OWN,
+        membership: Membership::of([OWN]),
+        durable_commit: false,
         hard_state: HardState { term: 3, vote: Some(OWN), commit: 5 },
         applied: 6,
         snapshot: Position { index: 4, term: 2 },
@@ -142,7 +155,7 @@ fn group_goes_on_when_all_of_its_log_is_compacted() {
         hard_state: HardState { term: 3, vote: None, commit: 0 },
         applied: 12,
         snapshot: Position { index: 12, term: 3 },
-        ..Start::new(vec![OWN])
+        ..alone()
     };
     node.add_group(GROUP, start).unwrap();
     assert_eq!(through(&run(&mut node)), Some(13));
@@ -155,11 +168,11 @@ fn group_goes_on_when_all_of_its_log_is_compacted() {
 
 #[test]
 fn bytes_in_flight_are_bounded_and_come_back() {
-    let mut config = NodeConfig::new(OWN, 1);
+    let mut config = NodeConfig::new(1);
     // Each of these payloads counts 100 bytes.
     config.limits = Limits { inflight_bytes_max: 300, ..Limits::default() };
     let mut node = Node::new(config);
-    node.add_group(GROUP, Start::new(vec![OWN])).unwrap();
+    node.add_group(GROUP, alone()).unwrap();
     run(&mut node);
     let payload = Bytes::from(vec![b'x'; 36]);
     for _ in 0..3 {
@@ -179,7 +192,7 @@ fn bytes_in_flight_are_bounded_and_come_back() {
 #[test]
 fn removed_group_is_forgotten_and_late_confirmations_are_ignored() {
     let mut node = node();
-    node.add_group(GROUP, Start::new(vec![OWN])).unwrap();
+    node.add_group(GROUP, alone()).unwrap();
     run(&mut node);
     node.propose(GROUP, Bytes::from_static(b"lost")).unwrap();
     let outputs = poll_all(&mut node);
@@ -192,7 +205,7 @@ fn removed_group_is_forgotten_and_late_confirmations_are_ignored() {
     assert_eq!(node.propose(GROUP, Bytes::from_static(b"x")), Err(ProposeError::UnknownGroup));
 
     // One with the same number does not take them for its own.
-    node.add_group(GROUP, Start::new(vec![OWN])).unwrap();
+    node.add_group(GROUP, alone()).unwrap();
     poll_all(&mut node);
     node.persisted(GROUP, old);
     assert_eq!(poll_all(&mut node), []);
@@ -203,7 +216,7 @@ fn removed_group_is_forgotten_and_late_confirmations_are_ignored() {
 fn idle_groups_do_nothing_on_ticks() {
     let mut node = node();
     for id in 1..=100 {
-        node.add_group(GroupId(id), Start::new(vec![OWN])).unwrap();
+        node.add_group(GroupId(id), alone()).unwrap();
     }
     run(&mut node);
     for _ in 0..100 {
@@ -216,7 +229,9 @@ fn idle_groups_do_nothing_on_ticks() {
 #[test]
 fn start_that_contradicts_itself_is_refused() {
     let good = Start {
-        peers: vec![OWN],
+        id: OWN,
+        membership: Membership::of([OWN]),
+        durable_commit: false,
         hard_state: HardState { term: 3, vote: Some(OWN), commit: 6 },
         applied: 5,
         snapshot: Position { index: 4, term: 2 },
@@ -224,10 +239,10 @@ fn start_that_contradicts_itself_is_refused() {
     };
     type Spoil = fn(&mut Start);
     let cases: [(Spoil, StartError); 9] = [
-        (|s| s.peers = vec![PeerId(2)], StartError::NotMember { peer: OWN }),
-        (|s| s.peers = vec![OWN, PeerId(0)], StartError::Member { peer: PeerId(0) }),
-        (|s| s.peers = vec![OWN, OWN], StartError::Member { peer: OWN }),
-        (|s| s.peers = (1..=16).map(PeerId).collect(), StartError::TooManyMembers { members: 16, limit: 15 }),
+        (|s| s.id = PeerId(0), StartError::ZeroId),
+        (|s| s.membership.voters = vec![OWN, PeerId(0)], StartError::Membership { index: 0 }),
+        (|s| s.membership.voters = vec![OWN, OWN], StartError::Membership { index: 0 }),
+        (|s| s.membership.voters = (1..=513).map(PeerId).collect(), StartError::Membership { index: 0 }),
         (|s| s.entries[1].index = 7, StartError::Gap { before: 5, index: 7 }),
         (|s| s.entries[0].term = 1, StartError::Term { index: 5, term: 1, floor: 2 }),
         (|s| s.hard_state.term = 2, StartError::HardState { term: 2, last: 3 }),
@@ -249,7 +264,7 @@ fn start_that_contradicts_itself_is_refused() {
 #[should_panic(expected = "ticket 9 of group 7 confirmed, the last given out is 1")]
 fn confirming_what_was_never_asked_is_a_bug() {
     let mut node = node();
-    node.add_group(GROUP, Start::new(vec![OWN])).unwrap();
+    node.add_group(GROUP, alone()).unwrap();
     poll_all(&mut node);
     node.persisted(GROUP, Ticket(9));
 }
@@ -258,7 +273,7 @@ fn confirming_what_was_never_asked_is_a_bug() {
 #[should_panic(expected = "group 7 is compacted to 2, but applied to 1")]
 fn compacting_what_is_not_applied_is_a_bug() {
     let mut node = node();
-    node.add_group(GROUP, Start::new(vec![OWN])).unwrap();
+    node.add_group(GROUP, alone()).unwrap();
     run(&mut node);
     node.propose(GROUP, Bytes::from_static(b"a")).unwrap();
     poll_all(&mut node);

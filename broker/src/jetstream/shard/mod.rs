@@ -243,7 +243,7 @@ impl Shard {
     /// An empty shard; its peer number in groups is that of this server.
     pub fn new(number: usize, shared: Arc<Shared>, keeper: Option<Keeper>) -> Self {
         let seed = shared.server.seed() ^ (number as u64).wrapping_mul(0x9E37_79B9_7F4A_7C15);
-        let mut config = NodeConfig::new(THIS_SERVER, seed);
+        let mut config = NodeConfig::new(seed);
         // Clients are held back by what all streams of the shard have on its way to the log. A group that refused would lose what its stream has
         // promised.
         config.limits.inflight_bytes_max = u64::MAX;

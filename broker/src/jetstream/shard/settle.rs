@@ -167,7 +167,7 @@ impl Shard {
 
     fn take_output(&mut self, output: Output) {
         match output {
-            Output::Persist { group, ticket, entries, hard_state } => {
+            Output::Persist { group, ticket, entries, hard_state, .. } => {
                 self.persist(group, ticket, entries, hard_state);
             }
             Output::Committed { group, entries, through, term } if group.0 == META_GROUP => {
@@ -179,7 +179,7 @@ impl Shard {
             Output::Role { group, role: Role::Leader, .. } => self.lead(group.0),
             Output::Role { .. } => {}
             // Groups have one member: there is nobody to send to, and nobody who lags.
-            Output::Send { .. } | Output::NeedEntries { .. } | Output::NeedSnapshot { .. } => {
+            _ => {
                 unreachable!("a group of one has no peers")
             }
         }
@@ -210,7 +210,7 @@ impl Shard {
             let state = store::wal::HardState { term, vote: vote.map_or(0, |peer| peer.0), commit };
             self.records.push(Record::HardState { group: group.0, state });
         }
-        for Entry { index, term, payload } in entries {
+        for Entry { index, term, payload, .. } in entries {
             bytes += payload.len() as u64;
             self.records.push(Record::Entry { group: group.0, index, term, payload });
         }

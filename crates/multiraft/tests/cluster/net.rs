@@ -1,397 +1,464 @@
-//! A cluster in one thread: servers with a disk that loses what was not synced, and a network that loses, delays, doubles and reorders.
+//! A cluster in one thread, with a lossy network and disks that lose unsynced writes.
 //!
-//! It checks while it runs: two leaders of one term, two payloads at one index, an index handed out twice or left out end the test.
+//! While it runs it checks that a term has one leader, that an index has one payload, that entries are handed out
+//! in order, and that no read barrier passes on stale state.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use multiraft::{
-    Entry, GroupId, HardState, Limits, Node, NodeConfig, Output, PeerId, Position, Role, Start, Ticket,
+    Entry, GroupId, Limits, Membership, Node, NodeConfig, NodeId, Output, PeerId, Role, SnapshotMeta, Start,
 };
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-/// What the shared log of one server holds of one group, and the group's last checkpoint.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Disk {
-    hard_state: HardState,
-    snapshot: Position,
-    entries: Vec<Entry>,
-    pub(crate) checkpoint: u64,
+use crate::disk::{Disk, Record};
+
+pub(crate) const STEPS_PER_TICK: u64 = 10;
+
+/// The state of a replica that a crash discards.
+#[derive(Default)]
+pub(crate) struct Running {
+    pub(crate) applied: u64,
+    pub(crate) leader_term: Option<u64>,
+    pub(crate) role_changes: u32,
+    /// Tokens of open barriers, each with the index that any replica had applied by then.
+    reads: VecDeque<(u64, u64)>,
+    download: Option<SnapshotMeta>,
 }
 
-impl Disk {
-    fn append(&mut self, entries: &[Entry], hard_state: Option<HardState>) {
-        for entry in entries {
-            let keep = (entry.index - self.snapshot.index - 1) as usize;
-            assert!(keep <= self.entries.len(), "hole in the log before {}", entry.index);
-            self.entries.truncate(keep);
-            self.entries.push(entry.clone());
-        }
-        self.hard_state = hard_state.unwrap_or(self.hard_state);
-    }
-
-    fn compact(&mut self, index: u64) {
-        if index <= self.snapshot.index {
-            return;
-        }
-        let drop = (index - self.snapshot.index) as usize;
-        self.snapshot = Position { index, term: self.entries[drop - 1].term };
-        self.entries.drain(..drop);
-    }
-
-    fn read(&self, first: u64, last: u64) -> Vec<Entry> {
-        self.entries.iter().filter(|entry| (first..=last).contains(&entry.index)).cloned().collect()
-    }
-}
-
-/// A write on its way to the disk.
-struct Write {
-    group: GroupId,
-    ticket: Ticket,
-    entries: Vec<Entry>,
-    hard_state: Option<HardState>,
-}
-
+#[derive(Default)]
 pub(crate) struct Server {
     pub(crate) node: Option<Node>,
-    disks: BTreeMap<GroupId, Disk>,
-    writes: VecDeque<Write>,
-    /// Index up to which each group was handed out.
-    pub(crate) through: BTreeMap<GroupId, u64>,
-    pub(crate) leads: BTreeMap<GroupId, u64>,
+    pub(crate) disks: BTreeMap<GroupId, Disk>,
+    pub(crate) running: BTreeMap<GroupId, Running>,
+    writes: VecDeque<(GroupId, Record)>,
+    down: BTreeSet<NodeId>,
 }
 
-struct Flight {
-    due: u64,
-    from: PeerId,
-    to: PeerId,
-    bytes: Bytes,
-}
-
-/// How bad the network is, in percent and steps.
+/// Fault rates in percent, and the longest message delay in steps.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Weather {
+pub(crate) struct Faults {
     pub(crate) loss: u32,
-    pub(crate) double: u32,
+    pub(crate) duplication: u32,
     pub(crate) delay: u64,
-    /// How likely it is that nothing is synced in a step.
     pub(crate) slow_disk: u32,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Counts {
+    pub(crate) batches: u64,
+    pub(crate) log_reads: u64,
+    pub(crate) snapshots: u64,
+    pub(crate) barriers: u64,
+    /// The reporting server and the replica.
+    pub(crate) forgot: BTreeSet<(NodeId, PeerId)>,
 }
 
 pub(crate) struct Net {
     pub(crate) rng: StdRng,
-    limits: Limits,
-    pub(crate) servers: Vec<Server>,
-    groups: Vec<GroupId>,
-    flights: Vec<Flight>,
-    cut: Vec<(PeerId, PeerId)>,
-    pub(crate) weather: Weather,
+    pub(crate) faults: Faults,
+    pub(crate) counts: Counts,
     pub(crate) step: u64,
-    /// What was committed, by group and index; none for an entry of Raft.
-    pub(crate) chosen: BTreeMap<(GroupId, u64), Option<Bytes>>,
-    leaders: BTreeMap<(GroupId, u64), PeerId>,
-    pub(crate) sent: u64,
-    pub(crate) asked: u64,
-    pub(crate) snapshots_needed: Vec<(GroupId, PeerId)>,
+    pub(crate) targets: BTreeMap<GroupId, Membership>,
+    /// Directions in which messages are dropped.
+    pub(crate) cut: BTreeSet<(NodeId, NodeId)>,
+    servers: BTreeMap<NodeId, Server>,
+    in_flight: BTreeMap<u64, Vec<(NodeId, NodeId, Bytes)>>,
+    /// The committed log of each group; `None` for Raft's own entries.
+    committed: BTreeMap<GroupId, Vec<Option<Bytes>>>,
+    leaders: BTreeMap<(GroupId, u64), NodeId>,
     seed: u64,
 }
 
 impl Net {
-    pub(crate) fn new(servers: u64, groups: u64, limits: Limits, seed: u64) -> Self {
-        let groups: Vec<GroupId> = (1..=groups).map(GroupId).collect();
-        let disks: BTreeMap<GroupId, Disk> = groups.iter().map(|group| (*group, Disk::default())).collect();
-        let server = |_| Server {
-            node: None,
-            disks: disks.clone(),
-            writes: VecDeque::new(),
-            through: BTreeMap::new(),
-            leads: BTreeMap::new(),
-        };
+    /// Every group starts on the first `voters` servers.
+    pub(crate) fn new(servers: u32, voters: u64, groups: u64, seed: u64) -> Self {
         let mut net = Self {
             rng: StdRng::seed_from_u64(seed),
-            limits,
-            servers: (0..servers).map(server).collect(),
-            groups,
-            flights: Vec::new(),
-            cut: Vec::new(),
-            weather: Weather::default(),
+            faults: Faults::default(),
+            counts: Counts::default(),
             step: 0,
-            chosen: BTreeMap::new(),
+            targets: BTreeMap::new(),
+            cut: BTreeSet::new(),
+            servers: (1..=servers).map(|id| (NodeId(id), Server::default())).collect(),
+            in_flight: BTreeMap::new(),
+            committed: BTreeMap::new(),
             leaders: BTreeMap::new(),
-            sent: 0,
-            asked: 0,
-            snapshots_needed: Vec::new(),
             seed,
         };
-        for peer in net.peers() {
-            net.start(peer);
+        net.start_all();
+        let membership = Membership::of(Vec::from_iter((1..=voters).map(PeerId)));
+        for group in (1..=groups).map(GroupId) {
+            net.targets.insert(group, membership.clone());
+            net.committed.insert(group, Vec::new());
+            membership.members().for_each(|peer| net.create(group, peer, membership.clone()));
         }
         net
     }
 
-    pub(crate) fn peers(&self) -> Vec<PeerId> {
-        (1..=self.servers.len() as u64).map(PeerId).collect()
+    pub(crate) fn ids(&self) -> Vec<NodeId> {
+        self.servers.keys().copied().collect()
     }
 
     pub(crate) fn groups(&self) -> Vec<GroupId> {
-        self.groups.clone()
+        self.targets.keys().copied().collect()
     }
 
-    pub(crate) fn server(&mut self, peer: PeerId) -> &mut Server {
-        &mut self.servers[peer.0 as usize - 1]
+    pub(crate) fn server(&mut self, id: NodeId) -> &mut Server {
+        self.servers.get_mut(&id).unwrap()
     }
 
-    fn chance(&mut self, percent: u32) -> bool {
-        self.rng.random_range(0..100) < percent
+    pub(crate) fn node(&mut self, id: NodeId) -> &mut Node {
+        self.server(id).node.as_mut().unwrap()
     }
 
-    /// Starts a server from its disk.
-    pub(crate) fn start(&mut self, peer: PeerId) {
-        let mut config = NodeConfig::new(peer, self.seed);
-        config.limits = self.limits;
-        let peers = self.peers();
-        let mut node = Node::new(config);
-        let server = self.server(peer);
-        for (group, disk) in &server.disks {
-            let start = Start {
-                peers: peers.clone(),
-                hard_state: disk.hard_state,
-                applied: disk.checkpoint,
-                snapshot: disk.snapshot,
-                entries: disk.entries.clone(),
-            };
-            node.add_group(*group, start).unwrap();
-            server.through.insert(*group, disk.checkpoint);
-        }
-        server.node = Some(node);
+    pub(crate) fn running(&mut self, id: NodeId, group: GroupId) -> &mut Running {
+        self.server(id).running.get_mut(&group).unwrap()
     }
 
-    /// Stops a server. Of what was on its way to the disk, the first `kept` writes made it.
-    pub(crate) fn crash(&mut self, peer: PeerId, kept: usize) {
-        let server = self.server(peer);
-        server.node = None;
-        server.leads.clear();
-        for write in std::mem::take(&mut server.writes).into_iter().take(kept) {
-            server.disks.get_mut(&write.group).unwrap().append(&write.entries, write.hard_state);
+    pub(crate) fn chance(&mut self, percent: u32) -> bool {
+        percent > 0 && self.rng.random_range(0..100) < percent
+    }
+
+    /// Creates an empty replica, replacing the server's previous one. Even groups use `durable_commit`.
+    pub(crate) fn create(&mut self, group: GroupId, peer: PeerId, membership: Membership) {
+        self.delete(peer.node(), group);
+        let state = Start { durable_commit: group.0.is_multiple_of(2), ..Start::new(peer, membership) };
+        self.server(peer.node()).disks.insert(group, Disk { state, installed: SnapshotMeta::default() });
+        self.open(peer.node(), group);
+    }
+
+    pub(crate) fn delete(&mut self, id: NodeId, group: GroupId) {
+        let server = self.server(id);
+        server.disks.remove(&group);
+        server.running.remove(&group);
+        server.writes.retain(|(of, _)| *of != group);
+        if let Some(node) = &mut server.node {
+            node.remove_group(group);
         }
     }
 
-    pub(crate) fn writes(&mut self, peer: PeerId) -> usize {
-        self.server(peer).writes.len()
+    fn open(&mut self, id: NodeId, group: GroupId) {
+        let (target, server) = (&self.targets[&group], self.servers.get_mut(&id).unwrap());
+        let (Some(node), Some(disk)) = (&mut server.node, server.disks.get_mut(&group)) else { return };
+        node.add_group(group, disk.recover()).unwrap();
+        assert!(node.set_target(group, target.version, &target.voters, &target.learners));
+        server.running.insert(group, Running { applied: disk.state.applied, ..Running::default() });
     }
 
-    /// Cuts every connection between the two sides.
-    pub(crate) fn partition(&mut self, side: &[PeerId]) {
-        self.cut.clear();
-        for a in self.peers() {
-            for b in self.peers() {
-                if side.contains(&a) != side.contains(&b) {
-                    self.cut.push((a, b));
-                }
+    /// Moves a group. Servers without a replica get a joiner under a new id.
+    pub(crate) fn retarget(&mut self, group: GroupId, voters: &[NodeId], learners: &[NodeId]) {
+        let version = self.targets[&group].version + 1;
+        let mut replica_on = |id: &NodeId| {
+            if !self.servers[id].disks.contains_key(&group) {
+                self.create(group, PeerId::new(*id, version as u32), Membership::default());
+            }
+            self.servers[id].disks[&group].state.id
+        };
+        let [voters, learners] =
+            [voters, learners].map(|ids| Vec::from_iter(ids.iter().map(&mut replica_on)));
+        for node in self.servers.values_mut().filter_map(|server| server.node.as_mut()) {
+            node.set_target(group, version, &voters, &learners);
+        }
+        self.targets.insert(group, Membership { version, learners, ..Membership::of(voters) });
+    }
+
+    pub(crate) fn start_all(&mut self) {
+        // Small limits, so that followers that lag a little are served from the disk.
+        let limits = Limits {
+            tail_bytes_max: 300,
+            append_bytes_max: 400,
+            appends_max: 3,
+            committed_bytes_max: 500,
+            elections_per_tick: 10,
+            ..Limits::default()
+        };
+        for id in self.ids() {
+            if self.servers[&id].node.is_none() {
+                self.server(id).node = Some(Node::new(NodeConfig { limits, ..NodeConfig::new(self.seed) }));
+                self.groups().into_iter().for_each(|group| self.open(id, group));
+                self.servers
+                    .values_mut()
+                    .filter_map(|server| server.node.as_mut())
+                    .for_each(|node| node.wake_followers_of(id));
             }
         }
     }
 
-    pub(crate) fn heal(&mut self) {
-        self.cut.clear();
+    /// Stops a server. A random prefix of its unsynced records survives.
+    pub(crate) fn crash(&mut self, id: NodeId) {
+        self.server(id).node = None;
+        self.sync_some(id);
+        let server = self.server(id);
+        *server = Server { disks: std::mem::take(&mut server.disks), ..Server::default() };
     }
 
-    /// Proposes at a server. True if it was taken.
-    pub(crate) fn propose(&mut self, peer: PeerId, group: GroupId, payload: &str) -> bool {
-        let Some(node) = &mut self.server(peer).node else { return false };
-        node.propose(group, Bytes::copy_from_slice(payload.as_bytes())).is_ok()
+    pub(crate) fn isolate(&mut self, id: NodeId) {
+        self.cut = self
+            .ids()
+            .into_iter()
+            .filter(|other| *other != id)
+            .flat_map(|other| [(id, other), (other, id)])
+            .collect();
     }
 
-    /// The running server that was last told to lead, if it has the highest term of those.
-    pub(crate) fn leader(&self, group: GroupId) -> Option<PeerId> {
-        let leads = |(at, server): (usize, &Server)| {
-            server.leads.get(&group).map(|term| (*term, PeerId(at as u64 + 1)))
-        };
-        self.servers.iter().enumerate().filter_map(leads).max_by_key(|(term, _)| *term).map(|(_, peer)| peer)
+    pub(crate) fn propose(&mut self, id: NodeId, group: GroupId, payload: &str) -> bool {
+        self.server(id)
+            .node
+            .as_mut()
+            .is_some_and(|node| node.propose(group, payload.to_owned().into()).is_ok())
     }
 
-    /// One moment: what is due arrives, disks sync, every tenth time clocks tick, and all servers do what is to be done.
+    pub(crate) fn read(&mut self, id: NodeId, group: GroupId) {
+        let (token, floor) = (self.step, self.committed[&group].len() as u64);
+        self.running(id, group).reads.push_back((token, floor));
+        self.node(id).read_barrier(group, token);
+    }
+
+    /// The servers that believe they lead, highest term last.
+    pub(crate) fn claimants(&self, group: GroupId) -> Vec<NodeId> {
+        let claims = self
+            .servers
+            .iter()
+            .filter_map(|(id, server)| Some((server.running.get(&group)?.leader_term?, *id)));
+        BTreeMap::from_iter(claims).into_values().collect()
+    }
+
+    pub(crate) fn leader(&self, group: GroupId) -> Option<NodeId> {
+        self.claimants(group).pop()
+    }
+
     pub(crate) fn advance(&mut self) {
         self.step += 1;
-        self.deliver();
-        for peer in self.peers() {
-            let ticks = self.step.is_multiple_of(10);
-            if let Some(node) = self.server(peer).node.as_mut().filter(|_| ticks) {
-                node.tick();
+        for (from, to, bytes) in self.in_flight.remove(&self.step).unwrap_or_default() {
+            if !self.cut.contains(&(from, to))
+                && let Some(node) = &mut self.server(to).node
+            {
+                node.step(from, bytes).unwrap();
             }
-            self.drain(peer);
-            if !self.chance(self.weather.slow_disk) {
-                let waiting = self.writes(peer);
-                let some = self.rng.random_range(0..=waiting);
-                self.sync(peer, some);
+        }
+        for id in self.ids() {
+            if self.servers[&id].node.is_none() {
+                continue;
             }
-            self.drain(peer);
+            if (self.step + u64::from(id.0)).is_multiple_of(STEPS_PER_TICK) {
+                self.tick(id);
+            }
+            self.drain(id);
+            if !self.servers[&id].writes.is_empty() && !self.chance(self.faults.slow_disk) {
+                self.sync_some(id);
+                self.drain(id);
+            }
+        }
+    }
+
+    fn tick(&mut self, id: NodeId) {
+        for other in self.ids() {
+            let is_down = self.servers[&other].node.is_none() || self.cut.contains(&(other, id));
+            if self.chance(3 * self.faults.loss) {
+                continue;
+            }
+            if is_down && self.server(id).down.insert(other) {
+                self.node(id).peer_down(other);
+            } else if !is_down && self.server(id).down.remove(&other) {
+                self.node(id).peer_up(other);
+            }
+        }
+        let Server { node: Some(node), running, disks, .. } = self.servers.get_mut(&id).unwrap() else {
+            return;
+        };
+        for (group, running) in running {
+            if let Some(snapshot) =
+                running.download.take().filter(|snapshot| snapshot.position.index >= running.applied)
+            {
+                let disk = disks.get_mut(group).unwrap();
+                (running.applied, disk.state.applied) = (snapshot.position.index, snapshot.position.index);
+                disk.installed = snapshot.clone();
+                assert!(node.restore(*group, snapshot));
+                self.counts.snapshots += 1;
+            }
+        }
+        if !node.is_idle() {
+            node.tick();
         }
     }
 
     pub(crate) fn advance_by(&mut self, steps: u64) {
-        for _ in 0..steps {
-            self.advance();
-        }
+        (0..steps).for_each(|_| self.advance());
     }
 
-    /// Goes on until the condition holds.
-    pub(crate) fn advance_until(&mut self, what: &str, mut holds: impl FnMut(&mut Self) -> bool) {
-        for _ in 0..20_000 {
+    /// Returns the number of steps taken.
+    #[track_caller]
+    pub(crate) fn advance_until(&mut self, mut holds: impl FnMut(&mut Self) -> bool) -> u64 {
+        for steps in 0..10_000 {
             if holds(self) {
-                return;
+                return steps;
             }
             self.advance();
         }
-        panic!("seed {}: {what} does not come to pass: {}", self.seed, self.describe());
-    }
-
-    /// How every group stands on every server.
-    fn describe(&self) -> String {
-        let of = |(at, server): (usize, &Server)| match &server.node {
-            Some(node) => self
-                .groups
-                .iter()
-                .map(|group| format!("\n{} {group:?} {:?}", at + 1, node.status(*group)))
-                .collect(),
-            None => format!("\n{} is down", at + 1),
-        };
-        self.servers.iter().enumerate().map(of).collect()
-    }
-
-    fn deliver(&mut self) {
-        let step = self.step;
-        let (due, later) =
-            std::mem::take(&mut self.flights).into_iter().partition(|flight| flight.due <= step);
-        self.flights = later;
-        for Flight { from, to, bytes, .. } in due {
-            if self.cut.contains(&(from, to)) {
-                continue;
+        let mut report = format!("{:?}", self.targets);
+        for (id, server) in &self.servers {
+            for (group, node) in server.running.keys().zip(server.node.iter().cycle()) {
+                report += &format!(
+                    "\n{id:?} {group:?} {:?} {:?} {:?}",
+                    node.status(*group),
+                    node.membership(*group),
+                    node.progress(*group)
+                );
             }
-            if let Some(node) = &mut self.server(to).node {
-                assert_eq!(node.step(from, bytes), Ok(0), "from {from:?} to {to:?}");
+        }
+        panic!("seed {}: the condition never held: {report}", self.seed);
+    }
+
+    fn sync_some(&mut self, id: NodeId) {
+        let server = self.servers.get_mut(&id).unwrap();
+        let is_complete = server.node.is_some() && self.faults.slow_disk == 0;
+        let count =
+            if is_complete { server.writes.len() } else { self.rng.random_range(0..=server.writes.len()) };
+        for (group, record) in server.writes.drain(..count) {
+            match (record, &mut server.node) {
+                (Record::Confirm(ticket), Some(node)) => node.persisted(group, ticket),
+                (record, _) => server.disks.get_mut(&group).unwrap().write(record),
             }
         }
     }
 
-    fn sync(&mut self, peer: PeerId, count: usize) {
-        let server = self.server(peer);
-        for write in server.writes.drain(..count) {
-            server.disks.get_mut(&write.group).unwrap().append(&write.entries, write.hard_state);
-            if let Some(node) = &mut server.node {
-                node.persisted(write.group, write.ticket);
-            }
+    fn drain(&mut self, id: NodeId) {
+        while let Some(output) = self.node(id).poll() {
+            self.handle(id, output);
         }
     }
 
-    fn drain(&mut self, peer: PeerId) {
-        while let Some(output) = self.server(peer).node.as_mut().and_then(Node::poll) {
-            self.take(peer, output);
-        }
-    }
-
-    fn take(&mut self, peer: PeerId, output: Output) {
+    fn handle(&mut self, id: NodeId, output: Output) {
         match output {
-            Output::Persist { group, ticket, entries, hard_state } => {
-                assert!(!entries.is_empty() || hard_state.is_some());
-                self.server(peer).writes.push_back(Write { group, ticket, entries, hard_state });
+            Output::Persist { group, ticket, entries, hard_state, reset, membership } => {
+                let records = hard_state
+                    .map(Record::HardState)
+                    .into_iter()
+                    .chain(reset.map(Record::Reset))
+                    .chain(entries.into_iter().map(Record::Entry))
+                    .chain(membership.map(Record::Membership))
+                    .chain([Record::Confirm(ticket)]);
+                self.server(id).writes.extend(records.map(|record| (group, record)));
             }
-            Output::Send { peer: to, bytes } => self.send(peer, to, &bytes),
-            Output::Committed { group, entries, through, .. } => self.apply(peer, group, &entries, through),
-            Output::Role { group, role, term, leader } => {
+            Output::Send { node, bytes } => self.send(id, node, &bytes),
+            Output::Committed { group, entries, through, .. } => self.apply(id, group, entries, through),
+            Output::Role { group, role, term, .. } => {
                 if role == Role::Leader {
-                    assert_eq!(leader, Some(peer));
-                    let first = *self.leaders.entry((group, term)).or_insert(peer);
-                    assert_eq!(first, peer, "two leaders of {group:?} in term {term}");
-                    self.server(peer).leads.insert(group, term);
-                } else {
-                    self.server(peer).leads.remove(&group);
+                    assert_eq!(
+                        *self.leaders.entry((group, term)).or_insert(id),
+                        id,
+                        "two leaders in term {term}"
+                    );
                 }
+                let running = self.running(id, group);
+                running.leader_term = (role == Role::Leader).then_some(term);
+                running.role_changes += 1;
+                running.reads.clear();
             }
             Output::NeedEntries { group, first, last, .. } => {
-                self.asked += 1;
-                let fails = self.chance(20);
-                let count = self.rng.random_range(1..4);
-                let server = self.server(peer);
-                let mut entries = server.disks[&group].read(first, last);
-                entries.truncate(if fails { 0 } else { count });
-                assert!(server.node.as_mut().unwrap().supply_entries(group, first, entries));
+                self.counts.log_reads += 1;
+                let count = self.rng.random_range(0..8).min(last + 1 - first) as usize;
+                let entries =
+                    self.server(id).disks[&group].entries_from(first).iter().take(count).cloned().collect();
+                assert!(self.node(id).supply_entries(group, first, entries));
             }
-            Output::NeedSnapshot { group, peer } => self.snapshots_needed.push((group, peer)),
-        }
-    }
-
-    fn send(&mut self, from: PeerId, to: PeerId, bytes: &Bytes) {
-        self.sent += 1;
-        let copies = if self.chance(self.weather.loss) {
-            0
-        } else {
-            1 + usize::from(self.chance(self.weather.double))
-        };
-        for _ in 0..copies {
-            let due = self.step + 1 + self.rng.random_range(0..=self.weather.delay);
-            self.flights.push(Flight { due, from, to, bytes: bytes.clone() });
-        }
-    }
-
-    fn apply(&mut self, peer: PeerId, group: GroupId, entries: &[Entry], through: u64) {
-        let before = self.server(peer).through.insert(group, through).unwrap();
-        assert!(through > before, "{group:?} of {peer:?} goes from {before} to {through}");
-        let mut rest = entries;
-        for index in before + 1..=through {
-            let payload = match rest {
-                [entry, others @ ..] if entry.index == index => {
-                    rest = others;
-                    Some(entry.payload.clone())
+            Output::NeedSnapshot { group, from } => {
+                self.node(id).hold(group);
+                self.running(id, group).download =
+                    self.servers[&from.node()].node.as_ref().and_then(|node| node.snapshot_meta(group));
+            }
+            Output::ReadReady { group, token } => {
+                self.counts.barriers += 1;
+                let running = self.running(id, group);
+                assert!(running.reads.iter().any(|(open, _)| *open == token), "barrier {token} is void");
+                assert!(
+                    running.reads.iter().all(|(open, floor)| *open > token || *floor <= running.applied),
+                    "stale read"
+                );
+                running.reads.retain(|(open, _)| *open > token);
+            }
+            Output::Forgot { peer, .. } => self.counts.forgot.extend([(id, peer)]),
+            Output::Membership { group } => {
+                let target = self.targets[&group].clone();
+                if self.node(id).is_settled(group) {
+                    let unused =
+                        self.ids().into_iter().filter(|id| target.members().all(|peer| peer.node() != *id));
+                    unused.for_each(|id| self.delete(id, group));
                 }
-                _ => None,
-            };
-            let chosen = self.chosen.entry((group, index)).or_insert_with(|| payload.clone());
-            assert_eq!(*chosen, payload, "{group:?} at {index} on {peer:?}");
+            }
         }
-        assert!(rest.is_empty(), "{group:?} of {peer:?}: {rest:?} is not within {before} to {through}");
     }
 
-    /// Checkpoints a group of a server where it is now.
-    pub(crate) fn checkpoint(&mut self, peer: PeerId, group: GroupId) {
-        let server = self.server(peer);
-        let through = server.through[&group];
-        server.disks.get_mut(&group).unwrap().checkpoint = through;
+    fn send(&mut self, from: NodeId, to: NodeId, bytes: &Bytes) {
+        self.counts.batches += 1;
+        for _ in
+            0..u32::from(!self.chance(self.faults.loss)) + u32::from(self.chance(self.faults.duplication))
+        {
+            let due = self.step + 1 + self.rng.random_range(0..=self.faults.delay);
+            self.in_flight.entry(due).or_default().push((from, to, bytes.clone()));
+        }
     }
 
-    /// Drops what all checkpoints of a group cover, on a server that runs.
-    pub(crate) fn compact(&mut self, peer: PeerId, group: GroupId) {
-        let index = self.servers.iter().map(|server| server.disks[&group].checkpoint).min().unwrap();
-        self.compact_to(peer, group, index);
+    fn apply(&mut self, id: NodeId, group: GroupId, entries: Vec<Entry>, through: u64) {
+        let before = std::mem::replace(&mut self.running(id, group).applied, through);
+        assert!(through > before, "{group:?} on {id:?} goes from {before} to {through}");
+        let disk = &self.servers[&id].disks[&group].state;
+        if disk.durable_commit && through > disk.hard_state.commit {
+            let mut restarted = Node::new(NodeConfig::new(0));
+            restarted.add_group(group, self.servers[&id].disks[&group].clone().recover()).unwrap();
+            assert!(
+                restarted.status(group).unwrap().commit >= through,
+                "a restart would not replay {through}"
+            );
+        }
+        let (log, mut entries) = (self.committed.get_mut(&group).unwrap(), entries.into_iter().peekable());
+        for index in before + 1..=through {
+            let payload = entries.next_if(|entry| entry.index == index).map(|entry| entry.payload);
+            match log.get(index as usize - 1) {
+                Some(known) => assert_eq!(*known, payload, "{group:?} at {index} on {id:?}"),
+                None => log.push(payload),
+            }
+        }
+        assert_eq!(entries.next(), None);
     }
 
-    pub(crate) fn compact_to(&mut self, peer: PeerId, group: GroupId, index: u64) {
-        let server = self.server(peer);
-        let Some(node) = &mut server.node else { return };
-        node.compact(group, index);
-        server.disks.get_mut(&group).unwrap().compact(index);
+    /// Checkpoints the server's replicas and drops all but `retained` of their applied entries.
+    pub(crate) fn checkpoint(&mut self, id: NodeId, retained: u64) {
+        let Server { node: Some(node), running, disks, writes, .. } = self.server(id) else { return };
+        for (group, running) in running {
+            let (disk, index) = (disks.get_mut(group).unwrap(), running.applied.saturating_sub(retained));
+            disk.state.applied = running.applied;
+            node.compact(*group, index);
+            if writes.is_empty() || index > disk.installed.position.index {
+                disk.compact(index);
+            }
+        }
     }
 
-    /// Whether every server runs and has handed out all that any had.
-    pub(crate) fn all_equal(&mut self) -> bool {
-        let same = |group: &GroupId| {
-            let last = self
-                .chosen
-                .range((*group, 0)..=(*group, u64::MAX))
-                .next_back()
-                .map_or(0, |((_, index), _)| *index);
-            self.servers.iter().all(|server| server.node.is_some() && server.through[group] == last)
-        };
-        self.groups.iter().all(same)
+    pub(crate) fn has_leaders(&mut self) -> bool {
+        self.targets.keys().all(|group| self.leader(*group).is_some())
     }
 
-    /// Payloads that were committed in a group.
-    pub(crate) fn payloads(&self, group: GroupId) -> Vec<String> {
-        let range = self.chosen.range((group, 0)..=(group, u64::MAX));
-        range
-            .filter_map(|(_, payload)| payload.as_ref())
-            .map(|payload| String::from_utf8(payload.to_vec()).unwrap())
-            .collect()
+    /// Whether every group has a leader and has reached its target, and every member has applied everything.
+    pub(crate) fn has_converged(&mut self) -> bool {
+        self.has_leaders()
+            && self.targets.iter().all(|(group, target)| {
+                target.members().map(|peer| &self.servers[&peer.node()]).all(|server| {
+                    server.node.as_ref().is_some_and(|node| node.is_settled(*group))
+                        && server.running[group].applied == self.committed[group].len() as u64
+                        && server.running[group].reads.is_empty()
+                })
+            })
+    }
+
+    pub(crate) fn is_idle(&mut self) -> bool {
+        self.in_flight.is_empty()
+            && self.servers.values().filter_map(|server| server.node.as_ref()).all(Node::is_idle)
+    }
+
+    pub(crate) fn payloads(&self, group: GroupId) -> Vec<Bytes> {
+        self.committed[&group].iter().flatten().cloned().collect()
     }
 }

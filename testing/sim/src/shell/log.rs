@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use jetstream::stream::BARE;
-use multiraft::{Entry, GroupId, HardState, PeerId, Position, Start, Ticket};
+use multiraft::{Entry, GroupId, HardState, Membership, PeerId, Position, Start, Ticket};
 use store::crypt::SeededEntropy;
 use store::disk::Disk;
 use store::wal::{self, Wal};
@@ -75,7 +75,12 @@ impl GroupLog {
                 while self.entries.last().is_some_and(|entry| entry.index >= index) {
                     self.entries.pop();
                 }
-                self.entries.push(Entry { index, term, payload: Bytes::copy_from_slice(payload) });
+                self.entries.push(Entry {
+                    index,
+                    term,
+                    payload: Bytes::copy_from_slice(payload),
+                    is_membership: false,
+                });
             }
             wal::Record::HardState { state, .. } => {
                 let vote = Some(PeerId(state.vote)).filter(|peer| peer.0 != 0);
@@ -125,7 +130,16 @@ impl GroupLog {
             commit: state.commit.clamp(snapshot.index, last.index),
         };
         let applied = snapshot.index;
-        (Start { peers: vec![THIS_SERVER], hard_state, applied, snapshot, entries }, lost)
+        (
+            Start {
+                hard_state,
+                applied,
+                snapshot,
+                entries,
+                ..Start::new(THIS_SERVER, Membership::of([THIS_SERVER]))
+            },
+            lost,
+        )
     }
 }
 

@@ -35,7 +35,7 @@ use crate::plant::{Memory, Plant};
 use crate::witness::Witness;
 use crate::world::World;
 use keeper::Keeper;
-use log::{Batch, GroupLog, THIS_SERVER};
+use log::{Batch, GroupLog};
 
 /// Account of all streams.
 pub(crate) const ACCOUNT: &str = "A";
@@ -150,7 +150,7 @@ impl Server {
             disk,
             witness,
             wal,
-            node: Node::new(NodeConfig::new(THIS_SERVER, seed)),
+            node: Node::new(NodeConfig::new(seed)),
             hosted: BTreeMap::new(),
             keeper,
             logs,

@@ -115,7 +115,7 @@ impl Server {
 
     fn take_output(&mut self, output: Output) {
         match output {
-            Output::Persist { group, ticket, entries, hard_state } => {
+            Output::Persist { group, ticket, entries, hard_state, .. } => {
                 self.persist(group, ticket, entries, hard_state);
             }
             Output::Committed { group, entries, through, term } => {
@@ -129,7 +129,7 @@ impl Server {
             Output::Role { group, role: Role::Leader, .. } if group.0 == META_GROUP => self.catalogue_ready(),
             Output::Role { group, role: Role::Leader, .. } => self.lead(group.0),
             Output::Role { .. } => {}
-            Output::Send { .. } | Output::NeedEntries { .. } | Output::NeedSnapshot { .. } => {
+            _ => {
                 unreachable!("a group of one has no peers")
             }
         }
@@ -152,7 +152,7 @@ impl Server {
             self.batch.records.push(Record::HardState { group: group.0, state });
         }
         let mut bytes = 0;
-        for Entry { index, term, payload } in entries {
+        for Entry { index, term, payload, .. } in entries {
             bytes += payload.len() as u64;
             self.batch.records.push(Record::Entry { group: group.0, index, term, payload });
         }

@@ -1,0 +1,79 @@
+//! Timing and limits of a node.
+
+use crate::types::{NodeId, PeerId};
+
+/// Limits of a node, per group unless stated otherwise. A single entry may exceed any byte limit.
+#[derive(Debug, Clone, Copy)]
+pub struct Limits {
+    /// Bytes proposed and not yet handed out as committed.
+    pub inflight_bytes_max: u64,
+    /// Bytes of entries cached for lagging followers. Unapplied entries always stay in memory.
+    pub tail_bytes_max: u64,
+    /// Bytes of entries in one append message.
+    pub append_bytes_max: u64,
+    /// Unacknowledged append messages per follower.
+    pub appends_max: usize,
+    /// Unacknowledged bytes of entries per follower.
+    pub window_bytes_max: u64,
+    /// Bytes of entries in one `Committed`.
+    pub committed_bytes_max: u64,
+    /// Size at which a batch for one server, across all groups, is closed.
+    pub batch_bytes_max: usize,
+    /// Elections that the node starts per tick after a server went down.
+    pub elections_per_tick: u32,
+}
+
+impl Default for Limits {
+    fn default() -> Self {
+        Self {
+            inflight_bytes_max: 16 << 20,
+            tail_bytes_max: 1 << 20,
+            append_bytes_max: 1 << 20,
+            appends_max: 64,
+            window_bytes_max: 4 << 20,
+            committed_bytes_max: 4 << 20,
+            batch_bytes_max: 1 << 20,
+            elections_per_tick: 512,
+        }
+    }
+}
+
+/// Settings of a node.
+#[derive(Debug, Clone, Copy)]
+pub struct NodeConfig {
+    /// Shortest election timeout. Each timeout is drawn between this and twice this.
+    pub election_ticks: u32,
+    /// Ticks between a leader's heartbeats. Below `election_ticks`.
+    pub heartbeat_ticks: u32,
+    /// Seeds the election timeouts. Servers may share a seed.
+    pub seed: u64,
+    /// Limits.
+    pub limits: Limits,
+}
+
+impl NodeConfig {
+    /// The defaults: an election after 10 to 20 ticks and a heartbeat every 2.
+    #[must_use]
+    pub fn new(seed: u64) -> Self {
+        Self { election_ticks: 10, heartbeat_ticks: 2, seed, limits: Limits::default() }
+    }
+}
+
+/// State that all groups of a node read.
+pub(crate) struct Shared {
+    pub(crate) config: NodeConfig,
+    /// Servers that the owner reported down.
+    pub(crate) down: Vec<NodeId>,
+    /// Discards the log lines of raft-rs; the owner logs role changes itself.
+    pub(crate) logger: slog::Logger,
+}
+
+impl Shared {
+    pub(crate) fn new(config: NodeConfig) -> Self {
+        Self { config, down: Vec::new(), logger: slog::Logger::root(slog::Discard, slog::o!()) }
+    }
+
+    pub(crate) fn is_down(&self, peer: PeerId) -> bool {
+        self.down.contains(&peer.node())
+    }
+}

@@ -1,0 +1,213 @@
+//! The leader's appends and heartbeats, with flow control, and the responses to them.
+
+use raft::ProgressState;
+use raft::eraftpb::MessageType;
+
+use super::state::{Follower, Replica};
+use crate::config::Limits;
+use crate::log::measure;
+use crate::message::{Kind, Message, flag};
+use crate::output::Output;
+use crate::types::{Entry, PeerId};
+
+impl Replica {
+    /// The progress of a member.
+    pub(super) fn tracked(&self, peer: PeerId) -> &raft::Progress {
+        self.raft.prs().get(peer.0).unwrap_or_else(|| panic!("member {} is not tracked", peer.0))
+    }
+
+    fn tracked_mut(&mut self, peer: PeerId) -> &mut raft::Progress {
+        self.raft.mut_prs().get_mut(peer.0).unwrap_or_else(|| panic!("member {} is not tracked", peer.0))
+    }
+
+    /// Sends every follower the messages it is due. `supplied` holds entries that were read from the WAL.
+    pub(super) fn replicate(&mut self, limits: &Limits, supplied: &[Entry]) {
+        let Some(mut leadership) = self.leadership.take() else { return };
+        for follower in &mut leadership.followers {
+            if follower.flags & (flag::HELD | flag::FORGOT) == 0 {
+                self.probe(follower);
+                if let Some(first) = self.send_entries(follower, limits, supplied)
+                    && !leadership.has_read_failed
+                    && !leadership.requested.contains(&first)
+                {
+                    leadership.requested.push(first);
+                    let (last, bytes_max) = (self.log().first_cached() - 1, limits.append_bytes_max);
+                    self.effects.events.push(Output::NeedEntries {
+                        group: self.group,
+                        first,
+                        last,
+                        bytes_max,
+                    });
+                }
+            }
+            // While entries are uncommitted, a later message will carry the commit index anyway.
+            let is_commit_due = follower.sent_commit < self.commit()
+                && self.commit() == self.log().last()
+                && self.sent_through(follower.id) == self.commit();
+            if follower.needs_heartbeat || is_commit_due {
+                let kind = if std::mem::take(&mut follower.needs_heartbeat) {
+                    Kind::Heartbeat
+                } else {
+                    Kind::Commit
+                };
+                let heartbeat = Message { round: leadership.round, ..self.heartbeat(follower.id, kind) };
+                follower.sent_commit = heartbeat.commit;
+                self.effects.messages.push(heartbeat);
+            }
+        }
+        self.leadership = Some(leadership);
+    }
+
+    /// The last index that a follower has, unless messages were lost.
+    fn sent_through(&self, peer: PeerId) -> u64 {
+        let progress = self.tracked(peer);
+        if progress.state == ProgressState::Replicate { progress.next_idx - 1 } else { progress.matched }
+    }
+
+    pub(super) fn heartbeat(&self, to: PeerId, kind: Kind) -> Message {
+        let (index, commit) = (self.tracked(to).matched, self.commit().min(self.sent_through(to)));
+        let [log_term, commit_term] = [index, commit].map(|index| self.log().term_at(index).unwrap_or(0));
+        Message { index, log_term, commit, commit_term, hint: self.commit(), ..self.message(to, kind) }
+    }
+
+    /// Sends an append without payload, to find where the follower's log ends.
+    fn probe(&mut self, follower: &mut Follower) {
+        let start = self.log().start().index;
+        let progress = self.tracked_mut(follower.id);
+        if progress.next_idx <= start {
+            // The follower may have more than it has acknowledged.
+            progress.become_probe();
+            progress.next_idx = start + 1;
+            follower.window.clear();
+            follower.needs_probe |= !follower.is_behind_log;
+        }
+        if std::mem::take(&mut follower.needs_probe) {
+            // Including a new leader's empty entry saves a round trip after each election.
+            let next = progress.next_idx;
+            let first = self.log().cached_from(next).and_then(|mut entries| entries.next());
+            let entries = first.filter(|entry| entry.payload.is_empty()).cloned().into_iter().collect();
+            self.send_append(follower, next, entries);
+        }
+    }
+
+    /// Fills the follower's window. Returns the next index if that entry must be read from the WAL.
+    fn send_entries(&mut self, follower: &mut Follower, limits: &Limits, supplied: &[Entry]) -> Option<u64> {
+        loop {
+            let progress = self.tracked(follower.id);
+            let next = progress.next_idx;
+            if progress.state != ProgressState::Replicate
+                || next > self.log().last()
+                || follower.window.len() >= limits.appends_max
+                || follower.window.iter().map(|(_, bytes)| bytes).sum::<u64>() >= limits.window_bytes_max
+            {
+                return None;
+            }
+            let (entries, bytes) = if let Some(cached) = self.log().cached_from(next) {
+                take_within(cached, limits.append_bytes_max)
+            } else if let Ok(offset) = supplied.binary_search_by_key(&next, |entry| entry.index) {
+                take_within(supplied[offset..].iter(), limits.append_bytes_max)
+            } else {
+                return Some(next);
+            };
+            let last = next + entries.len() as u64 - 1;
+            self.tracked_mut(follower.id).optimistic_update(last);
+            follower.window.push_back((last, bytes));
+            self.send_append(follower, next, entries);
+        }
+    }
+
+    fn send_append(&mut self, follower: &mut Follower, next: u64, entries: Vec<Entry>) {
+        let (index, commit) = (next - 1, self.commit());
+        follower.sent_commit = commit.min(index + entries.len() as u64);
+        let log_term = self.log().term_at(index).unwrap_or(0);
+        // A pipelined append can be rejected merely because it overtook another.
+        let is_last_resort =
+            index == self.log().start().index && self.tracked(follower.id).state == ProgressState::Probe;
+        let flags = if is_last_resort { flag::LOG_START } else { 0 };
+        let append =
+            Message { index, log_term, commit, flags, entries, ..self.message(follower.id, Kind::Append) };
+        self.effects.messages.push(append);
+    }
+
+    /// Handles the answer to `NeedEntries`. Returns false if the entries are not from this log.
+    pub(crate) fn supply(&mut self, limits: &Limits, first: u64, entries: &[Entry]) -> bool {
+        let is_valid = entries.iter().zip(first..).all(|(entry, index)| {
+            entry.index == index
+                && (index <= self.log().start().index || self.log().term_at(index) == Some(entry.term))
+        });
+        if let Some(leadership) = &mut self.leadership {
+            leadership.requested.retain(|requested| *requested != first);
+            leadership.has_read_failed |= !is_valid || entries.is_empty();
+        }
+        if is_valid {
+            self.replicate(limits, entries);
+        }
+        is_valid
+    }
+
+    pub(super) fn on_response(&mut self, message: Message) -> bool {
+        if message.term > self.raft.term {
+            self.become_follower(message.term, None);
+        }
+        let (peer, last) = (message.from, self.log().last());
+        let leadership = self.leadership.as_mut().filter(|_| message.term == self.raft.term);
+        let Some(follower) = leadership.and_then(|leadership| leadership.follower_mut(peer)) else {
+            return true;
+        };
+        if message.index > last {
+            return false;
+        }
+        if message.has(flag::FORGOT) && follower.flags & flag::FORGOT == 0 {
+            self.effects.events.push(Output::Forgot { group: self.group, peer });
+        }
+        follower.flags = (message.flags & !flag::REJECT) | (follower.flags & flag::FORGOT);
+        if follower.flags & flag::FORGOT != 0 {
+            // It may have forgotten a vote as well, so it confirms nothing.
+            return true;
+        }
+        follower.silent_ticks = 0;
+        follower.reported_commit = follower.reported_commit.max(message.commit);
+        if message.kind == Kind::AppendResponse {
+            self.on_append_response(message);
+        } else {
+            follower.round = follower.round.max(message.round);
+            follower.needs_probe |= std::mem::take(&mut follower.is_stalled);
+        }
+        true
+    }
+
+    fn on_append_response(&mut self, message: Message) {
+        let (peer, index, is_rejected) = (message.from, message.index, message.has(flag::REJECT));
+        let start = self.log().start().index;
+        let before = (self.tracked(peer).state, self.tracked(peer).next_idx);
+        self.step_raft(MessageType::MsgAppendResponse, message);
+        let follower = self.leadership.as_mut().and_then(|leadership| leadership.follower_mut(peer));
+        let (Some(follower), Some(progress)) = (follower, self.raft.mut_prs().get_mut(peer.0)) else {
+            return;
+        };
+        if is_rejected {
+            // raft-rs 0.7 lets a delayed rejection move `next_idx` to or below `matched` (tikv/raft-rs#557).
+            progress.next_idx = progress.next_idx.max(progress.matched + 1);
+            if (progress.state, progress.next_idx) != before {
+                follower.window.clear();
+                follower.is_behind_log = before.0 == ProgressState::Probe && index <= start;
+                follower.needs_probe = !follower.is_behind_log;
+            }
+            return;
+        }
+        // raft-rs ends probing only when `matched` grows, which an empty probe need not achieve.
+        if progress.state == ProgressState::Probe && index + 1 == progress.next_idx {
+            progress.become_replicate();
+        }
+        follower.is_behind_log &= index < start;
+        follower.is_stalled = false;
+        while follower.window.front().is_some_and(|(last, _)| *last <= index) {
+            follower.window.pop_front();
+        }
+    }
+}
+
+fn take_within<'a>(entries: impl Iterator<Item = &'a Entry> + Clone, bytes_max: u64) -> (Vec<Entry>, u64) {
+    let (count, bytes) = measure(entries.clone(), bytes_max);
+    (entries.take(count).cloned().collect(), bytes)
+}

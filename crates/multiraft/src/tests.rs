@@ -1,0 +1,310 @@
+//! Tests that drive one node with hand-made messages.
+
+use bytes::{Bytes, BytesMut};
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+
+use crate::message::{Kind, Message, decode_batch, flag};
+use crate::{
+    Entry, GroupId, HardState, Membership, Node, NodeConfig, Output, PeerId, Position, Role, SnapshotMeta,
+    Start,
+};
+
+const GROUP: GroupId = GroupId(1);
+const OWN: PeerId = PeerId(1);
+const PEER: PeerId = PeerId(2);
+
+fn trio() -> Start {
+    Start::new(OWN, Membership::of([OWN, PEER, PeerId(3)]))
+}
+
+fn node(start: Start) -> Node {
+    let mut node = Node::new(NodeConfig::new(1));
+    node.add_group(GROUP, start).unwrap();
+    node
+}
+
+fn message(kind: Kind) -> Message {
+    Message { group: GROUP, from: PEER, to: OWN, kind, term: 1, ..Message::default() }
+}
+
+fn entry(index: u64, term: u64) -> Entry {
+    Entry { index, term, payload: "x".into(), is_membership: false }
+}
+
+fn deliver(node: &mut Node, message: &Message) -> Option<usize> {
+    let mut batch = BytesMut::new();
+    message.encode(&mut batch);
+    node.step(message.from.node(), batch.freeze()).ok()
+}
+
+fn poll(node: &mut Node) -> Vec<Output> {
+    std::iter::from_fn(|| node.poll()).collect()
+}
+
+fn confirm(node: &mut Node, outputs: &[Output]) {
+    for output in outputs {
+        if let Output::Persist { group, ticket, .. } = output {
+            node.persisted(*group, *ticket);
+        }
+    }
+}
+
+/// Polls and confirms writes until nothing is left.
+fn settle(node: &mut Node) -> Vec<Output> {
+    let next = || node.poll().inspect(|output| confirm(node, std::slice::from_ref(output)));
+    std::iter::from_fn(next).collect()
+}
+
+fn sent_to_peer(outputs: &[Output]) -> Vec<Message> {
+    let messages = |output: &Output| match output {
+        Output::Send { node, bytes } if *node == PEER.node() => decode_batch(bytes).unwrap(),
+        _ => Vec::new(),
+    };
+    outputs.iter().flat_map(messages).collect()
+}
+
+fn exchange(node: &mut Node, message: &Message) -> Vec<Message> {
+    assert_eq!(deliver(node, message), Some(0));
+    sent_to_peer(&settle(node))
+}
+
+fn ack(index: u64) -> Message {
+    Message { index, ..message(Kind::AppendResponse) }
+}
+
+fn leader() -> Node {
+    let mut node = node(trio());
+    node.campaign(GROUP);
+    settle(&mut node);
+    for response in [message(Kind::PreVoteResponse), message(Kind::VoteResponse), ack(1)] {
+        exchange(&mut node, &response);
+    }
+    assert_eq!(node.status(GROUP).unwrap().role, Role::Leader);
+    node
+}
+
+/// tikv/raft-rs#557.
+#[test]
+fn a_delayed_rejection_does_not_rewind_below_the_matched_index() {
+    let mut node = leader();
+    (0..5).for_each(|_| node.propose(GROUP, "x".into()).unwrap());
+    settle(&mut node);
+    exchange(&mut node, &ack(4));
+    let rejection = |index, hint| Message { flags: flag::REJECT, hint, log_term: 1, ..ack(index) };
+    assert_eq!(exchange(&mut node, &rejection(5, 4))[0].index, 4);
+    assert_eq!(exchange(&mut node, &rejection(4, 1)), []);
+    assert_eq!(exchange(&mut node, &ack(4))[0].entries, [entry(5, 1), entry(6, 1)]);
+}
+
+#[test]
+fn a_commit_takes_one_append_before_the_sync_and_one_notice() {
+    let mut node = leader();
+    (0..3).for_each(|_| node.propose(GROUP, "x".into()).unwrap());
+    let outputs = poll(&mut node);
+    assert_eq!(Vec::from_iter(sent_to_peer(&outputs).iter().map(|append| append.entries.len())), [3]);
+    confirm(&mut node, &outputs);
+    let notices = exchange(&mut node, &ack(4));
+    assert_eq!(
+        Vec::from_iter(notices.iter().map(|notice| (notice.kind, notice.commit))),
+        [(Kind::Commit, 4)]
+    );
+}
+
+#[test]
+fn unacknowledged_bytes_per_follower_are_bounded() {
+    let mut node = leader();
+    let payload = Bytes::from(vec![0; 1 << 20]);
+    (0..10).for_each(|_| node.propose(GROUP, payload.clone()).unwrap());
+    assert_eq!(sent_to_peer(&settle(&mut node)).len(), 4);
+    assert_eq!(exchange(&mut node, &ack(3)).len(), 2);
+}
+
+#[test]
+fn votes_and_acknowledgements_wait_for_the_sync() {
+    let append = Message { entries: vec![entry(1, 1)], ..message(Kind::Append) };
+    let cases = [
+        (message(Kind::Vote), Kind::VoteResponse),
+        (append, Kind::AppendResponse),
+        (message(Kind::PreVoteResponse), Kind::Vote),
+    ];
+    for (input, expected) in cases {
+        let mut node = node(trio());
+        node.campaign(GROUP);
+        settle(&mut node);
+        deliver(&mut node, &input);
+        let outputs = poll(&mut node);
+        assert_eq!(sent_to_peer(&outputs), []);
+        confirm(&mut node, &outputs);
+        assert_eq!(sent_to_peer(&poll(&mut node))[0].kind, expected);
+    }
+}
+
+#[test]
+fn a_hard_state_does_not_commit_the_entries_that_its_write_replaces() {
+    let hard_state = HardState { term: 1, ..HardState::default() };
+    let mut node = node(Start { hard_state, entries: vec![entry(1, 1), entry(2, 1)], ..trio() });
+    deliver(
+        &mut node,
+        &Message {
+            term: 2,
+            index: 1,
+            log_term: 1,
+            commit: 2,
+            entries: vec![entry(2, 2)],
+            ..message(Kind::Append)
+        },
+    );
+    assert!(matches!(
+        node.poll(),
+        Some(Output::Persist { hard_state: Some(HardState { term: 2, commit: 1, .. }), .. })
+    ));
+}
+
+#[test]
+fn only_the_receiver_id_must_be_known() {
+    let mut node = node(trio());
+    assert_eq!(
+        deliver(&mut node, &Message { to: PeerId::new(OWN.node(), 1), ..message(Kind::Heartbeat) }),
+        Some(1)
+    );
+    assert_eq!(deliver(&mut node, &Message { from: PeerId(9), ..message(Kind::Heartbeat) }), Some(0));
+    assert_eq!(node.status(GROUP).unwrap().leader, Some(PeerId(9)));
+}
+
+#[test]
+fn a_read_barrier_needs_a_response_to_a_later_heartbeat() {
+    let mut node = leader();
+    let mut passed = Vec::new();
+    for (token, round) in [(5, 0), (6, 1), (7, 1), (8, 2), (9, 3)] {
+        node.read_barrier(GROUP, token);
+        settle(&mut node);
+        deliver(&mut node, &Message { round, ..message(Kind::HeartbeatResponse) });
+        passed.push(settle(&mut node).iter().find_map(|output| match output {
+            Output::ReadReady { token, .. } => Some(*token),
+            _ => None,
+        }));
+    }
+    assert_eq!(passed, [None, Some(5), None, Some(6), Some(8)]);
+}
+
+#[test]
+fn restore_keeps_a_matching_suffix_and_otherwise_resets() {
+    for (term, last, expected_reset) in [(1, 3, None), (2, 2, Some(Position { index: 2, term: 2 }))] {
+        let hard_state = HardState { term: 1, ..HardState::default() };
+        let mut node =
+            node(Start { hard_state, entries: (1..=3).map(|index| entry(index, 1)).collect(), ..trio() });
+        let snapshot =
+            |index| SnapshotMeta { position: Position { index, term }, membership: trio().membership };
+        node.hold(GROUP);
+        assert!(node.restore(GROUP, snapshot(2)));
+        let reset = settle(&mut node).iter().find_map(|output| match output {
+            Output::Persist { reset, .. } => *reset,
+            _ => None,
+        });
+        assert_eq!((reset, node.status(GROUP).unwrap().last), (expected_reset, last));
+        assert!(!node.restore(GROUP, snapshot(1)));
+    }
+}
+
+#[test]
+fn a_rescued_survivor_commits_its_log_and_skips_old_membership_entries() {
+    let id = PeerId::new(OWN.node(), 7);
+    let membership = Membership { index: 3, ..Membership::of([id]) };
+    let change = Entry { payload: trio().membership.encode(), is_membership: true, ..entry(2, 1) };
+    let hard_state = HardState { term: 1, vote: Some(PEER), commit: 0 };
+    let mut node = node(Start {
+        hard_state,
+        entries: vec![entry(1, 1), change, entry(3, 1)],
+        ..Start::new(id, membership.clone())
+    });
+    let committed =
+        Output::Committed { group: GROUP, entries: vec![entry(1, 1), entry(3, 1)], through: 3, term: 1 };
+    assert!(settle(&mut node).contains(&committed));
+    assert_eq!((node.membership(GROUP), node.status(GROUP).unwrap().role), (Some(&membership), Role::Leader));
+}
+
+/// A silent learner keeps the second node on raft-rs.
+#[test]
+fn the_fast_path_produces_the_same_outputs_as_raft_rs() {
+    for seed in 0..200 {
+        let random = &mut StdRng::seed_from_u64(seed);
+        let last = random.random_range(0..5);
+        let start = Start {
+            hard_state: HardState { term: 1, vote: Some(OWN), commit: 0 },
+            applied: random.random_range(0..=last),
+            entries: (1..=last).map(|index| entry(index, 1)).collect(),
+            ..Start::new(OWN, Membership::of([OWN]))
+        };
+        let membership = Membership { learners: vec![PEER], ..start.membership.clone() };
+        let mut nodes = [node(start.clone()), node(Start { membership, ..start })];
+        let mut unconfirmed = Vec::new();
+        for step in 0..40 {
+            let count = random.random_range(0..=unconfirmed.len());
+            let (confirmed, action) = (Vec::from_iter(unconfirmed.drain(..count)), random.random_range(0..3));
+            let [fast, general] = nodes.each_mut().map(|node| {
+                confirm(node, &confirmed);
+                let proposed = (action == 0).then(|| node.propose(GROUP, "x".into()));
+                if action == 1 {
+                    node.read_barrier(GROUP, step);
+                }
+                let mut outputs = poll(node);
+                outputs.retain(|output| output.group().is_some());
+                (outputs, proposed, node.status(GROUP))
+            });
+            assert_eq!(fast, general, "seed {seed}, step {step}");
+            unconfirmed.extend(fast.0);
+        }
+    }
+}
+
+fn arbitrary_message(random: &mut StdRng, term: u64, last: u64) -> Message {
+    let mut near = |value: u64| match random.random_range(0..10) {
+        0 => 0,
+        1 => random.random_range(0..value + 3),
+        2 => value + 1,
+        _ => value,
+    };
+    let [term, log_term, commit_term, index, commit, hint, round] =
+        [term, term, term, last, last, last, 1].map(&mut near);
+    let mut entries = Vec::new();
+    for index in index + 1..index + random.random_range(0..4) {
+        let [voters, outgoing] =
+            [0.7, 0.2].map(|share| (1..=4).filter(|_| random.random_bool(share)).map(PeerId).collect());
+        let payload = Membership { voters, outgoing, ..Membership::default() }.encode();
+        entries.push(Entry { index, term, payload, is_membership: random.random_bool(0.3) });
+    }
+    let (from, kind) =
+        (PeerId(random.random_range(1..5)), Kind::ALL[random.random_range(0..Kind::ALL.len())]);
+    let flags = if random.random_bool(0.2) { random.random() } else { 0 };
+    Message { from, flags, term, log_term, index, commit, commit_term, hint, round, entries, ..message(kind) }
+}
+
+#[test]
+fn arbitrary_messages_keep_the_log_indexes_in_order() {
+    for seed in 0..500 {
+        let random = &mut StdRng::seed_from_u64(seed);
+        let mut node = match seed % 5 {
+            0 => node(Start::new(OWN, Membership::default())),
+            1 | 2 => node(trio()),
+            _ => leader(),
+        };
+        for _ in 0..80 {
+            let before = node.status(GROUP).unwrap();
+            deliver(&mut node, &arbitrary_message(random, before.term, before.last));
+            match random.random_range(0..8) {
+                0 => node.tick(),
+                1 => node.campaign(GROUP),
+                2 => node.compact(GROUP, before.applied),
+                3 => drop(node.propose(GROUP, "x".into())),
+                4 => drop(poll(&mut node)),
+                _ => drop(settle(&mut node)),
+            }
+            let after = node.status(GROUP).unwrap();
+            assert!(
+                [before.applied, after.applied, after.commit, after.last].is_sorted(),
+                "seed {seed}: {after:?}"
+            );
+        }
+    }
+}
