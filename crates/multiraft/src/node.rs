@@ -350,6 +350,13 @@ impl Node {
         self.groups.get(&id).map_or_else(Vec::new, |group| group.progress())
     }
 
+    /// All entries after the applied index, committed or not.
+    #[must_use]
+    pub fn unapplied(&self, id: GroupId) -> Vec<Entry> {
+        let log = self.groups.get(&id).map(|group| group.log());
+        log.and_then(|log| log.cached_from(log.applied().index + 1)).into_iter().flatten().cloned().collect()
+    }
+
     /// The term of an entry in the log, or of the last compacted entry.
     #[must_use]
     pub fn term_at(&self, id: GroupId, index: u64) -> Option<u64> {

@@ -199,10 +199,11 @@ fn restore_keeps_a_matching_suffix_and_otherwise_resets() {
         node.hold(GROUP);
         assert!(node.restore(GROUP, snapshot(2)));
         let reset = settle(&mut node).iter().find_map(|output| match output {
-            Output::Persist { reset, .. } => *reset,
+            Output::Persist { reset, membership: Some(_), .. } => Some(*reset),
             _ => None,
         });
-        assert_eq!((reset, node.status(GROUP).unwrap().last), (expected_reset, last));
+        assert_eq!((reset, node.status(GROUP).unwrap().last), (Some(expected_reset), last));
+        assert_eq!(node.unapplied(GROUP).len() as u64, last - 2);
         assert!(!node.restore(GROUP, snapshot(1)));
     }
 }

@@ -156,11 +156,11 @@ impl Replica {
         self.become_follower(self.raft.term.max(position.term), leader);
         self.restore_log(position, matches);
         if membership.index >= self.membership.index && membership != self.membership {
-            self.is_membership_unwritten = membership.index >= self.written_membership;
             self.install_membership(membership);
             self.effects.events.push(Output::Membership { group: self.group });
         }
         self.is_held = false;
+        self.is_membership_unwritten = true;
         // The snapshot may come from a later leader than the known one, so the log is not acknowledged unasked.
         // The leader probes it after this heartbeat.
         self.ask_for_heartbeat();

@@ -81,7 +81,9 @@ impl Replica {
 
     fn take_unwritten_membership(&mut self) -> Option<Membership> {
         let membership = if std::mem::take(&mut self.is_membership_unwritten) {
-            self.membership.clone()
+            // The stored membership must not go back behind a change that is written but not in effect yet.
+            let written = self.pending_change().filter(|entry| entry.index <= self.written_membership);
+            written.map_or_else(|| self.membership.clone(), membership_of)
         } else {
             let unwritten = self.written_membership + 1..=self.commit();
             membership_of(

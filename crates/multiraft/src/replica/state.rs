@@ -49,7 +49,7 @@ pub(crate) struct Replica {
     pub(super) durable: Receipt,
     /// A log reset that the next write must carry.
     pub(super) unwritten_reset: Option<Position>,
-    /// The next write must carry `membership`, which came from a snapshot.
+    /// The next write must carry the membership, because a snapshot was restored.
     pub(super) is_membership_unwritten: bool,
 }
 

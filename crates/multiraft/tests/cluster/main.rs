@@ -1,6 +1,6 @@
 //! Replicated groups on a simulated network.
 
-#![allow(clippy::unwrap_used, reason = "helpers of a test")]
+#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "helpers of a test")]
 
 mod disk;
 mod net;
