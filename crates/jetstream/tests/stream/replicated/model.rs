@@ -235,10 +235,12 @@ impl Run {
 
 fn run(seeds: std::ops::Range<u64>) {
     for seed in seeds {
-        println!("seed {seed}");
-        let mut run = Run::new(seed);
-        (0..STEPS).for_each(|_| run.step());
-        run.settle();
+        let outcome = std::panic::catch_unwind(|| {
+            let mut run = Run::new(seed);
+            (0..STEPS).for_each(|_| run.step());
+            run.settle();
+        });
+        assert!(outcome.is_ok(), "seed {seed}");
     }
 }
 
