@@ -10,6 +10,7 @@
 
 mod file;
 mod memory;
+mod snapshot;
 mod subjects;
 
 use std::collections::BTreeMap;
@@ -22,6 +23,7 @@ pub use file::{
     Above, BLOCK_BYTES_DEFAULT, BLOCK_BYTES_MAX, BLOCK_BYTES_MIN, Cache, Compression, FileOptions, FileStore,
 };
 pub use memory::MemoryStore;
+pub use snapshot::{Integrity, ReplicaStore, Snapshot};
 pub use subjects::{SubjectId, SubjectIndex};
 
 use crate::Timestamp;
@@ -150,6 +152,13 @@ impl Damage {
     pub fn somewhere(reason: String) -> Self {
         Self { file: String::new(), sequences: None, reason }
     }
+
+    /// The same finding on a replica, where the sequences are not lost.
+    fn repairable(self) -> Self {
+        let Some((first, last)) = self.sequences.clone().map(RangeInclusive::into_inner) else { return self };
+        let reason = format!("{}; sequences {first} to {last} await repair from a replica", self.reason);
+        Self { file: self.file, sequences: None, reason }
+    }
 }
 
 impl fmt::Display for Damage {
@@ -175,6 +184,12 @@ pub enum Error {
     /// What was read is not what was written.
     #[error("damaged {}: {}", .0.file, .0.reason)]
     Damaged(Damage),
+    /// A replicated store cannot read a message. It is not lost, so readers must not skip it.
+    #[error("{0}")]
+    AwaitsRepair(Damage),
+    /// The snapshot can no longer be read.
+    #[error("the snapshot was cancelled because a message was erased or the stream was closed")]
+    Cancelled,
     /// An earlier failure made the state on disk unknown.
     #[error("the store refuses changes after an earlier failure: {reason}")]
     Failed {
@@ -188,7 +203,7 @@ impl Error {
     #[must_use]
     pub fn damage(&self) -> Damage {
         match self {
-            Self::Damaged(damage) => damage.clone(),
+            Self::Damaged(damage) | Self::AwaitsRepair(damage) => damage.clone(),
             other => Damage::somewhere(other.to_string()),
         }
     }
@@ -219,7 +234,7 @@ pub struct CheckpointDone {
 }
 
 /// A stream's messages. All answers are exact. See the module for what survives a crash.
-pub trait StreamStore: fmt::Debug + Send {
+pub trait StreamStore: ReplicaStore + fmt::Debug + Send {
     /// Counters.
     fn state(&self) -> State;
 

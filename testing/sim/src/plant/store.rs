@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use bytes::Bytes;
 use store::Timestamp;
 use store::stream::{
-    Append, CheckpointDone, CheckpointJob, Compression, Damage, Error, Filter, Message, Removed, State,
-    StreamStore, SubjectState,
+    Append, CheckpointDone, CheckpointJob, Compression, Damage, Error, Filter, Message, Removed,
+    ReplicaStore, Snapshot, State, StreamStore, SubjectState,
 };
 
 use super::Plant;
@@ -42,6 +42,16 @@ impl BrokenStore {
 
     fn forgets_removals(&self) -> bool {
         self.plant == Plant::RemovalsForgotten && self.replaying.load(Relaxed)
+    }
+}
+
+impl ReplicaStore for BrokenStore {
+    fn pin(&mut self, range: RangeInclusive<u64>) -> Result<Box<dyn Snapshot>, Error> {
+        self.inner.pin(range)
+    }
+
+    fn set_last(&mut self, sequence: u64, timestamp: Option<Timestamp>) -> Result<(), Error> {
+        self.inner.set_last(sequence, timestamp)
     }
 }
 

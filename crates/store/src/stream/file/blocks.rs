@@ -1,24 +1,25 @@
 //! The blocks of a stream in order of their sequences, and how their indexes, chunks and messages are read.
 //!
 //! Reading changes nothing that counts, but it remembers: what was read last stays at hand, and damage that was met is noted until the store asks
-//! for it. A damaged message is passed over, as if it were deleted.
+//! for it. A damaged message is passed over, as if it were deleted, unless the store is replicated.
 
-use std::cell::RefCell;
-use std::collections::VecDeque;
-use std::ops::{Deref, RangeInclusive};
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::{Deref, Range, RangeInclusive};
 use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::bitmap::Bitmap;
 use super::block::{Block, Place};
 use super::cache::{Cached, Part};
 use super::chunk::{HEADER, Packer};
 use super::index::{ChunkRef, Index};
-use super::index_file;
+use super::reader::read_index;
 use super::record;
 use super::scan::{self, Lost, Scanned};
 use super::select::Selections;
-use super::shared::{Shared, block_name, index_name, read};
+use super::shared::{Shared, block_name, read};
 use super::write::Growing;
 use crate::disk::{self, File, Open};
 use crate::stream::{Damage, Error, Message};
@@ -49,6 +50,12 @@ pub(super) struct Blocks {
     hand: RefCell<Hand>,
     damage: RefCell<Vec<Damage>>,
     pub selections: RefCell<Selections>,
+    pub is_replicated: bool,
+    /// Slots that await repair, by block number. Empty unless the store is replicated.
+    pub unreadable: RefCell<BTreeMap<u64, Bitmap>>,
+    /// See [`Integrity`](crate::stream::Integrity) for these two.
+    pub is_incomplete: Cell<bool>,
+    pub failed_lookups: Cell<u64>,
 }
 
 /// An index, borrowed from where it is.
@@ -106,7 +113,18 @@ impl From<disk::Error> for Unreadable {
 impl Blocks {
     pub(super) fn new(shared: Arc<Shared>) -> Self {
         let (hand, damage, selections) = (RefCell::default(), RefCell::default(), RefCell::default());
-        Self { shared, list: VecDeque::new(), growing: None, hand, damage, selections }
+        Self {
+            is_replicated: shared.options.is_replicated,
+            unreadable: RefCell::default(),
+            is_incomplete: Cell::new(false),
+            failed_lookups: Cell::new(0),
+            shared,
+            list: VecDeque::new(),
+            growing: None,
+            hand,
+            damage,
+            selections,
+        }
     }
 
     /// Position of the last block that starts at or before a sequence.
@@ -136,7 +154,9 @@ impl Blocks {
         match (&block.place, &self.growing) {
             (Place::Growing, Some(growing)) => Ok(IndexRef::Growing(&growing.index)),
             (Place::Memory(index), _) => Ok(IndexRef::Held(index)),
-            _ => self.index_at_hand(block).map(IndexRef::Shared),
+            _ => self.index_at_hand(block).map(IndexRef::Shared).inspect_err(|_| {
+                self.failed_lookups.set(self.failed_lookups.get() + u64::from(self.is_replicated));
+            }),
         }
     }
 
@@ -161,29 +181,27 @@ impl Blocks {
         Ok(index)
     }
 
-    /// The index from its file, or made anew from the block if that file is no good.
+    /// Reads the index file, or scans the block if that file is damaged.
     fn load_index(&self, block: &Block) -> Result<Index, Error> {
         let facts = &block.facts;
-        let reason = match self.shared.read_all(&self.shared.index_path(facts.number)) {
-            Ok(bytes) => match index_file::open(&self.shared, facts, bytes) {
-                Ok(index) => return Ok(index),
-                Err(reason) => reason.to_owned(),
-            },
-            Err(error) if error.is_not_found() => "file is missing".to_owned(),
-            Err(error) => return Err(error.into()),
-        };
-        self.note(Damage { file: index_name(facts.number), sequences: None, reason });
-        let Scanned { index, lost, .. } = scan::block(&self.shared, facts)?;
-        // Slots are what deletions are known by: the scan must not move any.
-        if index.slots() != facts.slots {
+        match read_index(&self.shared, facts) {
+            Err(Error::Damaged(damage)) => self.note(damage),
+            read => return read,
+        }
+        let Scanned { index, mut lost, .. } = scan::block(&self.shared, facts)?;
+        lost.retain(|Lost { sequences, .. }| block.count(index.slots_of(sequences)) > 0);
+        // Deletions refer to slots, so the scan must not move any. A replica also needs every live subject.
+        if index.slots() != facts.slots || self.is_replicated && !lost.is_empty() {
             let (file, reason) = (block_name(facts.number), "neither block nor index can be read".to_owned());
-            return Err(Error::Damaged(Damage { file, sequences: Some(facts.base..=facts.last), reason }));
+            let damage = Damage { file, sequences: Some(facts.base..=facts.last), reason };
+            if self.is_replicated {
+                self.is_incomplete.set(true);
+                return Err(Error::AwaitsRepair(damage.repairable()));
+            }
+            return Err(Error::Damaged(damage));
         }
         for Lost { sequences, reason, .. } in lost {
-            let slots = index.slot_from(*sequences.start())..index.slots_to(*sequences.end());
-            if block.count(slots) > 0 {
-                self.note_lost(block, sequences, reason);
-            }
+            self.note_lost(block, sequences, reason)?;
         }
         Ok(index)
     }
@@ -200,9 +218,31 @@ impl Blocks {
         std::mem::take(self.damage.get_mut())
     }
 
-    fn note_lost(&self, block: &Block, sequences: RangeInclusive<u64>, reason: String) {
-        let file = block_name(block.facts.number);
-        self.note(Damage { file, sequences: Some(sequences), reason });
+    /// Reports unreadable messages. Fails in a replicated store, where the reader must not skip them.
+    fn note_lost(&self, block: &Block, sequences: RangeInclusive<u64>, reason: String) -> Result<(), Error> {
+        let damage = Damage { file: block_name(block.facts.number), sequences: Some(sequences), reason };
+        self.report(damage.clone());
+        if self.is_replicated { Err(Error::AwaitsRepair(damage.repairable())) } else { Ok(()) }
+    }
+
+    /// Notes damage to a block, unless the block has been replaced. A replica marks the messages for repair.
+    pub(super) fn report(&self, damage: Damage) {
+        let Some(sequences) = &damage.sequences else { return self.note(damage) };
+        let at = self.position_from(*sequences.start());
+        let number = self.list.get(at).map(|block| block.facts.number);
+        let Some(number) = number.filter(|number| block_name(*number) == damage.file) else { return };
+        if !self.is_replicated {
+            self.note(damage);
+        } else if self.index(at).is_ok_and(|index| self.mark_unreadable(number, index.slots_of(sequences))) {
+            self.note(damage.repairable());
+        }
+    }
+
+    /// Marks slots of a block for repair. Returns whether any of them is new.
+    pub(super) fn mark_unreadable(&self, number: u64, slots: Range<u32>) -> bool {
+        let mut unreadable = self.unreadable.borrow_mut();
+        let marked = unreadable.entry(number).or_default();
+        slots.filter(|slot| marked.insert(*slot)).count() > 0
     }
 
     /// Handle of a block's file, for reading.
@@ -243,7 +283,7 @@ impl Blocks {
             Err(Unreadable::Damaged(reason)) => {
                 let slots = index.chunk_slots(number);
                 let sequences = index.sequence(slots.start)..=index.sequence(slots.end - 1);
-                self.note_lost(block, sequences, reason);
+                self.note_lost(block, sequences, reason)?;
                 Ok(None)
             }
         }
@@ -341,11 +381,11 @@ impl Blocks {
                     block,
                     sequence..=sequence,
                     format!("{what} of {} in its place", parts.sequence),
-                );
+                )?;
                 Ok(None)
             }
             Err(reason) => {
-                self.note_lost(block, sequence..=sequence, reason.to_owned());
+                self.note_lost(block, sequence..=sequence, reason.to_owned())?;
                 Ok(None)
             }
         }

@@ -14,6 +14,7 @@ use super::index::Index;
 use super::job::{Outcome, Wipe, Work};
 use super::journal::{Journal, Record, Sequences};
 use super::record;
+use super::snapshot::Pins;
 use crate::stream::{CheckpointDone, CheckpointJob, Error, Items};
 
 /// Where a job leaves what it did beside the checkpoint.
@@ -39,6 +40,26 @@ pub(super) struct Checkpoints {
     pub renew: bool,
     /// Of the job that is out.
     pub out: Option<Mailbox>,
+    /// A block was repaired while the job was out, so the job's compaction is discarded.
+    pub is_compaction_stale: bool,
+    pub pins: Pins,
+    /// Blocks recorded as dropped whose files were kept for a snapshot.
+    pub retained: Vec<Garbage>,
+}
+
+impl Checkpoints {
+    pub(super) fn has_garbage(&self) -> bool {
+        !self.dropped.is_empty() || self.retained.iter().any(|garbage| !self.pins.holds(garbage.number))
+    }
+
+    /// Returns the dropped blocks for the next record, and those of them whose files can be removed.
+    fn take_garbage(&mut self) -> (Vec<Garbage>, Vec<Garbage>) {
+        let mut dropped = std::mem::take(&mut self.dropped);
+        dropped.append(&mut self.retained);
+        let removable;
+        (self.retained, removable) = dropped.iter().partition(|garbage| self.pins.holds(garbage.number));
+        (dropped, removable)
+    }
 }
 
 impl FileStore {
@@ -60,17 +81,21 @@ impl FileStore {
             self.checkpoints.journal.outdate(old.map_or(0, |old| old.len()));
         }
         let base = self.checkpoints.renew || self.checkpoints.journal.is_outgrown();
-        let plan = compact::plan(&self.blocks, self.checkpoints.next_block)?;
+        // Compaction waits for repairs: it would stop at the same unreadable message every time.
+        let plan = match self.next_damaged() {
+            None => compact::plan(&self.blocks, self.checkpoints.next_block)?,
+            Some(_) => None,
+        };
         self.checkpoints.next_block += u64::from(plan.is_some());
         let (dead, erase, wipes) = self.capture_deleted(base)?;
-        let garbage = std::mem::take(&mut self.checkpoints.dropped);
+        let (dropped, garbage) = self.checkpoints.take_garbage();
         let record = Record {
             base,
             applied,
             last_sequence: self.last_sequence,
             last_timestamp: self.last_timestamp,
             next_block: self.checkpoints.next_block,
-            dropped: garbage.clone(),
+            dropped,
             blocks: self.capture_facts(base),
             dead,
             erase,
@@ -99,12 +124,14 @@ impl FileStore {
 
     /// Does the state differ from that of the newest checkpoint in more than its numbers and items, or did that one leave something undone?
     pub(super) fn is_disordered(&self) -> bool {
-        let Checkpoints { dropped, renew, .. } = &self.checkpoints;
         let is_in_order = |block: &Block| {
             !block.changed && !block.unsynced && block.fresh.is_empty() && block.erase.is_empty()
         };
         let is_first = self.checkpoints.journal.base == 0;
-        is_first || *renew || !dropped.is_empty() || !self.blocks.list.iter().all(is_in_order)
+        is_first
+            || self.checkpoints.renew
+            || self.checkpoints.has_garbage()
+            || !self.blocks.list.iter().all(is_in_order)
     }
 
     fn every_item(&self) -> Vec<(Box<str>, Option<Bytes>)> {
@@ -204,9 +231,14 @@ impl FileStore {
                 self.blocks.shared.cache().put(key, Cached::Index(index));
             }
         }
-        outcome.damage.into_iter().for_each(|damage| self.blocks.note(damage));
-        if let Some(compacted) = outcome.compacted {
-            self.exchange(&compacted);
+        outcome.damage.into_iter().for_each(|damage| self.blocks.report(damage));
+        let is_stale = std::mem::take(&mut self.checkpoints.is_compaction_stale);
+        match outcome.compacted {
+            Some(copy) if is_stale => {
+                self.checkpoints.dropped.push(Garbage { number: copy.facts.number, wipe: true })
+            }
+            Some(copy) => self.exchange(&copy),
+            None => {}
         }
         Ok(())
     }

@@ -166,7 +166,12 @@ fn copy_source(shared: &Shared, source: &Source, out: &mut Out) -> Result<(), St
             reason: reason.to_owned(),
         })
     };
-    let file = shared.disk.open(&shared.block_path(number), Open::Read)?;
+    let file = match shared.disk.open(&shared.block_path(number), Open::Read) {
+        Err(error) if error.is_not_found() => {
+            return Err(lost(source.facts.base..=source.facts.last, "file is missing"));
+        }
+        opened => opened?,
+    };
     for (chunk, reference) in index.chunks.iter().enumerate() {
         let slots = index.chunk_slots(chunk as u32);
         let mut slot = source.dead.next_clear(slots.start);

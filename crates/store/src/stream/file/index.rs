@@ -170,6 +170,11 @@ impl Index {
         if sequence < self.base { 0 } else { self.slot_from(sequence.saturating_add(1)) }
     }
 
+    /// The slots whose sequences lie in a range.
+    pub(super) fn slots_of(&self, sequences: &std::ops::RangeInclusive<u64>) -> std::ops::Range<u32> {
+        self.slot_from(*sequences.start())..self.slots_to(*sequences.end())
+    }
+
     #[inline]
     pub(super) fn find(&self, sequence: u64) -> Option<u32> {
         let slot = self.slot_from(sequence);

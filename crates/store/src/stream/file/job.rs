@@ -109,7 +109,10 @@ impl Work {
 
     fn wipe_erased(&self) -> Result<(), Error> {
         for wipe in &self.wipes {
-            let file = self.shared.disk.open(&self.shared.block_path(wipe.number), Open::Write)?;
+            let file = match self.shared.disk.open(&self.shared.block_path(wipe.number), Open::Write) {
+                Err(error) if error.is_not_found() => continue,
+                opened => opened?,
+            };
             for (sequence, offset, length) in &wipe.places {
                 let mut record = vec![0; *length as usize];
                 record::erase(self.shared.identity, *sequence, &mut record);

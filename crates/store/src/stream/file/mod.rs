@@ -29,12 +29,16 @@ mod key;
 mod names;
 mod options;
 mod query;
+mod reader;
 mod record;
 mod recover;
 mod remove;
+mod replica;
 mod scan;
+mod scrub;
 mod select;
 mod shared;
+mod snapshot;
 mod write;
 
 #[cfg(test)]
@@ -253,6 +257,9 @@ impl StreamStore for FileStore {
         changes: Vec<(Box<str>, Option<Bytes>)>,
     ) -> Result<CheckpointJob, Error> {
         self.check()?;
+        if self.blocks.is_incomplete.get() {
+            return Err(Error::Failed { reason: "this replica lost data and must be rebuilt".to_owned() });
+        }
         let job = self.capture(applied, changes);
         self.guard(job)
     }
@@ -271,10 +278,10 @@ impl StreamStore for FileStore {
     }
 
     fn has_garbage(&self) -> bool {
-        !self.checkpoints.dropped.is_empty()
+        self.checkpoints.has_garbage()
     }
 
     fn take_damage(&mut self) -> Vec<Damage> {
-        self.write_off()
+        if self.blocks.is_replicated { self.blocks.take_damage() } else { self.write_off() }
     }
 }

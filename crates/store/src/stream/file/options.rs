@@ -46,6 +46,8 @@ pub struct FileOptions {
     /// Is everything that was ever done to the stream in the owner's log? Then a store without a checkpoint loses nothing: what else is in its directory was
     /// left by a crash, and it begins anew. Otherwise messages without a checkpoint are damage.
     pub is_replayed: bool,
+    /// Other replicas hold the stream too. See [`set_replicated`](crate::stream::ReplicaStore::set_replicated).
+    pub is_replicated: bool,
     /// Syncs of the directory with the directories of all streams; one for all streams.
     pub above: Arc<Above>,
 }
@@ -87,6 +89,7 @@ impl FileOptions {
             cache,
             confirmed: 0,
             is_replayed: false,
+            is_replicated: false,
             above: Arc::default(),
         }
     }

@@ -2,6 +2,9 @@
 //!
 //! The records of the checkpoint file are put together; all that they do not know is cut or removed; each block gets its index and its deletions; the
 //! subject index is made from those. What is missing or damaged is told, counted as deleted, and written off by the next checkpoint.
+//!
+//! A replicated store keeps missing messages for repair if their index survives. After any other loss it opens
+//! as incomplete and refuses checkpoints, so the loss is found again at every start.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -356,7 +359,7 @@ impl Builder {
     }
 
     fn take(&mut self, mut facts: Facts, found: Found) {
-        let Found { index, place, lost } = found;
+        let Found { index, place, mut lost } = found;
         if place != FoundIn::File {
             facts.index = None;
         }
@@ -372,6 +375,13 @@ impl Builder {
         let erase = self.history.last.erase.iter().filter(|(number, _)| *number == facts.number);
         for sequence in erase.flat_map(|(_, runs)| runs.iter().cloned().flatten()) {
             block.erase.extend(index.find(sequence).filter(|slot| block.dead.contains(*slot)));
+        }
+        if self.blocks.is_replicated && place == FoundIn::File {
+            for Lost { sequences, reason, .. } in lost.drain(..) {
+                self.blocks.mark_unreadable(facts.number, index.slots_of(&sequences));
+                let damage = Damage { file: block_name(facts.number), sequences: Some(sequences), reason };
+                self.blocks.note(damage.repairable());
+            }
         }
         self.write_off(&mut block, &index, lost, &dead);
         count(&mut block, &index, &mut self.subjects, &mut self.expiries);
@@ -408,6 +418,8 @@ impl Builder {
         }
         for slot in 0..index.slots() {
             if index.subject_id(slot) == UNKNOWN && block.dead.insert(slot) {
+                // A checkpoint that is lost recorded this erasure.
+                self.blocks.is_incomplete.set(self.blocks.is_replicated);
                 block.fresh.push(slot);
             }
         }
@@ -419,6 +431,10 @@ impl Builder {
             .list
             .iter()
             .fold((0, 0), |(count, bytes), block| (count + u64::from(block.live), bytes + block.live_bytes));
+        let is_loss = |damage: &Damage| damage.sequences.is_some() || damage.file == CHECKPOINT;
+        if blocks.is_replicated && history.damage.iter().any(is_loss) {
+            blocks.is_incomplete.set(true);
+        }
         let recovered =
             Recovered { applied: history.last.applied, items: history.items.clone(), damage: history.damage };
         let checkpoints = Checkpoints {

@@ -23,6 +23,7 @@ impl FileStore {
         self.bury(at, slot, &gone);
         if erase {
             self.blocks.list[at].erase.push(slot);
+            self.checkpoints.pins.cancel(sequence, self.blocks.list[at].facts.number);
         }
         self.tidy(at)?;
         Ok(gone.removed())
@@ -170,7 +171,7 @@ impl FileStore {
         damage
     }
 
-    fn write_off_range(&mut self, sequences: &RangeInclusive<u64>) {
+    pub(super) fn write_off_range(&mut self, sequences: &RangeInclusive<u64>) {
         let mut at = self.blocks.position_from(*sequences.start());
         while self.blocks.list.get(at).is_some_and(|block| block.facts.base <= *sequences.end()) {
             let mut gone: Vec<(u32, Gone)> = Vec::new();

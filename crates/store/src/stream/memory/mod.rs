@@ -9,9 +9,11 @@ mod page;
 mod pages;
 mod query;
 mod sequences;
+mod snapshot;
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use hashbrown::HashMap;
@@ -41,6 +43,8 @@ pub struct MemoryStore {
     last_sequence: u64,
     last_timestamp: Option<Timestamp>,
     failed: Option<String>,
+    /// The last sequence of each snapshot. Dropping an entry cancels that snapshot.
+    pins: Vec<Arc<u64>>,
 }
 
 fn size(data: &Bytes) -> u64 {
@@ -207,9 +211,13 @@ impl StreamStore for MemoryStore {
         ranges
     }
 
-    fn remove(&mut self, sequence: u64, _erase: bool) -> Result<Option<Removed>, Error> {
+    fn remove(&mut self, sequence: u64, erase: bool) -> Result<Option<Removed>, Error> {
         self.check()?;
-        Ok(self.take(sequence))
+        let removed = self.take(sequence);
+        if erase && removed.is_some() {
+            self.pins.retain(|last| **last < sequence);
+        }
+        Ok(removed)
     }
 
     fn purge(&mut self, filter: &Filter, up_to: u64, removed: &mut dyn FnMut(Removed)) -> Result<(), Error> {

@@ -22,7 +22,7 @@ pub(super) enum Lifetime {
 }
 
 /// A message as it is kept.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct Slot {
     /// Subject, headers and payload; empty once it is removed.
     pub(super) data: Bytes,
@@ -117,7 +117,7 @@ impl Bits {
 }
 
 /// The messages of a page.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Clone)]
 pub(super) struct Page {
     /// Places that are in use.
     live: Bits,

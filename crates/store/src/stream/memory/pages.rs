@@ -3,6 +3,7 @@
 use std::cell::Cell;
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 
@@ -16,13 +17,14 @@ const MAX_CHUNK: usize = 64 << 10;
 const FREE_HOLES: usize = 64;
 
 /// A place in the list of pages.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct Leaf {
     /// Sequences of the page, without their low bits.
     number: u64,
     /// Messages in it; without any there is no page.
     live: usize,
-    page: Box<Page>,
+    /// Shared with snapshots and copied on write.
+    page: Arc<Page>,
     /// No message of it is younger.
     newest: Timestamp,
     /// No message of it that maximum age applies to is older. Drawn tighter when somebody looked.
@@ -50,6 +52,21 @@ impl Pages {
     /// How many messages there are.
     pub(super) fn messages(&self) -> u64 {
         self.messages
+    }
+
+    /// A copy that shares every page with this list.
+    pub(super) fn share(&self) -> Self {
+        Self { leaves: self.leaves.clone(), chunk: BytesMut::new(), ..*self }
+    }
+
+    /// Drops the pages that end before a sequence.
+    pub(super) fn release_before(&mut self, sequence: u64) {
+        let (Ok(at) | Err(at)) = self.find(split(sequence).0);
+        for leaf in self.leaves.drain(..at) {
+            self.messages -= leaf.live as u64;
+            self.holes -= usize::from(leaf.live == 0);
+        }
+        self.trim();
     }
 
     /// Copies the parts of a message to where its neighbours are.
@@ -86,7 +103,7 @@ impl Pages {
         if slot.lifetime != Lifetime::Unlimited {
             leaf.oldest.set(leaf.oldest.get().min(slot.timestamp));
         }
-        leaf.page.push(place, slot);
+        Arc::make_mut(&mut leaf.page).push(place, slot);
         leaf.live += 1;
         self.messages += 1;
     }
@@ -107,10 +124,10 @@ impl Pages {
         leaf.page.get(place)?;
         leaf.live -= 1;
         // The first page is likely to be gone soon, without being rewritten before.
-        let slot = leaf.page.take(place, if at == 0 { None } else { Some(leaf.live) });
+        let slot = Arc::make_mut(&mut leaf.page).take(place, if at == 0 { None } else { Some(leaf.live) });
         self.messages -= 1;
         if leaf.live == 0 {
-            *leaf.page = Page::default();
+            *Arc::make_mut(&mut leaf.page) = Page::default();
             self.holes += 1;
             self.trim();
         }
@@ -239,7 +256,7 @@ impl Pages {
         if let Some(last) = self.leaves.back() {
             self.usual = (last.page.taken(), last.page.slots());
         }
-        let page = Box::new(Page::with_capacity(self.usual.1));
+        let page = Arc::new(Page::with_capacity(self.usual.1));
         let (newest, oldest) = (Timestamp(i64::MIN), Cell::new(Timestamp(i64::MAX)));
         self.leaves.push_back(Leaf { number, live: 0, page, newest, oldest });
     }

@@ -1,0 +1,87 @@
+//! Uncached reads of one block, for snapshots, scrubbing and repair.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::block::Facts;
+use super::blocks::unpack;
+use super::chunk::{HEADER, Packer};
+use super::index::Index;
+use super::shared::{Shared, block_name, index_name, read};
+use super::{index_file, record};
+use crate::disk::{File, Open};
+use crate::record::Identity;
+use crate::stream::{Append, Damage, Error};
+
+/// An open block file with its index.
+#[derive(Debug)]
+pub(super) struct BlockReader {
+    pub number: u64,
+    pub index: Arc<Index>,
+    identity: Identity,
+    packer: Packer,
+    /// `None` if the file is missing.
+    file: Option<Arc<dyn File>>,
+}
+
+impl BlockReader {
+    pub(super) fn open(shared: &Shared, number: u64, index: Arc<Index>) -> Result<Self, Error> {
+        let file = match shared.disk.open(&shared.block_path(number), Open::Read) {
+            Err(error) if error.is_not_found() => None,
+            opened => Some(opened?),
+        };
+        Ok(Self { number, index, identity: shared.identity, packer: shared.packer(number), file })
+    }
+
+    /// The decrypted and decompressed records of a chunk that has at least one slot.
+    pub(super) fn chunk(&self, chunk: u32) -> Result<Bytes, Error> {
+        let damaged = |reason| Error::Damaged(self.damage(self.index.chunk_slots(chunk), reason));
+        let file = self.file.as_ref().ok_or_else(|| damaged("file is missing"))?;
+        let reference = &self.index.chunks[chunk as usize];
+        let stored = read(&**file, u64::from(reference.at), HEADER + reference.stored as usize)?;
+        unpack(&self.packer, &stored.into(), self.index.chunk_length(chunk), reference).map_err(damaged)
+    }
+
+    /// The position of a slot's record within its chunk.
+    pub(super) fn span(&self, chunk: u32, slot: u32) -> Range<usize> {
+        let (position, length) = self.index.place(slot);
+        let start = (position - self.index.chunks[chunk as usize].raw) as usize;
+        start..start + length as usize
+    }
+
+    /// Verifies and returns the message of a slot, given the records of its chunk.
+    pub(super) fn message<'a>(&self, records: &'a [u8], chunk: u32, slot: u32) -> Result<Append<'a>, Damage> {
+        let bytes = &records[self.span(chunk, slot)];
+        let damage = |reason| self.damage(slot..slot + 1, reason);
+        let parts = record::parse(self.identity, bytes).map_err(damage)?;
+        if parts.sequence != self.index.sequence(slot) || parts.erased {
+            return Err(damage("another record in its place"));
+        }
+        Ok(Append {
+            sequence: parts.sequence,
+            timestamp: parts.timestamp,
+            subject: &bytes[parts.subject..parts.headers],
+            headers: &bytes[parts.headers..parts.payload],
+            payload: &bytes[parts.payload..parts.end],
+            expiry: parts.expiry,
+        })
+    }
+
+    pub(super) fn damage(&self, slots: Range<u32>, reason: &str) -> Damage {
+        let sequences = self.index.sequence(slots.start)..=self.index.sequence(slots.end - 1);
+        Damage { file: block_name(self.number), sequences: Some(sequences), reason: reason.to_owned() }
+    }
+}
+
+/// Reads and verifies the index file of a closed block.
+pub(super) fn read_index(shared: &Shared, facts: &Facts) -> Result<Index, Error> {
+    let opened = match shared.read_all(&shared.index_path(facts.number)) {
+        Err(error) if error.is_not_found() => Err("file is missing"),
+        read => index_file::open(shared, facts, read?),
+    };
+    opened.map_err(|reason| {
+        Error::Damaged(Damage { file: index_name(facts.number), sequences: None, reason: reason.to_owned() })
+    })
+}
