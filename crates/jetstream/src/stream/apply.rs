@@ -38,6 +38,7 @@ impl Stream {
         if self.failed.is_some() {
             return;
         }
+        let failed_lookups = self.store.integrity().failed_lookups;
         let mut ahead = commands(entry).map(|command| match command {
             Ok(Command::Store(store)) => store.subject,
             _ => &[],
@@ -54,6 +55,9 @@ impl Stream {
                 return;
             }
             self.handle_ordered_requests(outside, effects);
+        }
+        if let Err(error) = self.check_lookups(failed_lookups) {
+            return self.fail(effects, &error);
         }
         self.applied = index;
         self.changed = true;

@@ -67,7 +67,8 @@ impl Stream {
 
     /// Collects what changed since the last checkpoint. The job may run anywhere; its result goes to `checkpoint_done`.
     pub fn checkpoint(&mut self) -> Result<CheckpointJob, StoreError> {
-        let mut changes: Vec<(Box<str>, Option<Bytes>)> = Vec::new();
+        self.check_complete()?;
+        let mut changes = Vec::from_iter(self.transfer.take_change());
         if self.dirty {
             if let Ok(config) = serde_json::to_vec(&*self.facts.config) {
                 changes.push((CONFIG.into(), Some(config.into())));

@@ -329,6 +329,16 @@ impl Consumers {
         }
     }
 
+    /// Lets consumers that stopped at an unreadable message try again.
+    pub(crate) fn wake_waiting(&mut self) {
+        for id in &self.waited_for {
+            if let Some(slot) = self.slots.get_mut(id) {
+                slot.consumer.handle_appended();
+                self.ready.insert(*id);
+            }
+        }
+    }
+
     /// A message left the store: those hear of it that want its subject, and those that may have had it under an older filter.
     pub(crate) fn removed(&mut self, ctx: &mut Context<'_>, removed: &Removed, reason: RemoveReason) {
         if self.slots.is_empty() {

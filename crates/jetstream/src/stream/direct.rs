@@ -85,7 +85,7 @@ impl Stream {
             Ok(Err(text)) => status(effects, reply, text),
             Err(error) => {
                 effects.push(Effect::Damaged(error.damage()));
-                status(effects, reply, NOT_FOUND);
+                status(effects, reply, OFFLINE);
             }
         }
     }
@@ -187,8 +187,10 @@ impl Stream {
     }
 
     fn direct_one(&self, effects: &mut Effects, reply: Bytes, request: &MsgGet) {
-        let Ok(Some(message)) = get::find(&*self.store, request) else {
-            return status(effects, reply, NOT_FOUND);
+        let message = match get::find(&*self.store, request) {
+            Ok(Some(message)) => message,
+            Ok(None) => return status(effects, reply, NOT_FOUND),
+            Err(_) => return status(effects, reply, OFFLINE),
         };
         let headers = if request.no_hdr {
             Bytes::new()
@@ -219,7 +221,7 @@ impl Stream {
                     Ok(None) => break end(effects, &batch),
                     Err(error) => {
                         effects.push(Effect::Damaged(error.damage()));
-                        break end(effects, &batch);
+                        break status(effects, batch.reply, OFFLINE);
                     }
                 }
             }

@@ -38,6 +38,7 @@ mod role;
 mod rules;
 mod schedule;
 mod sourced;
+pub mod transfer;
 mod ttl;
 mod usage;
 
@@ -124,6 +125,7 @@ pub struct Stream {
     usage: Option<Usage>,
     /// It was closed or deleted, and charges nothing any more.
     closed: bool,
+    transfer: transfer::Transfer,
     /// The configuration or the facts changed since the last checkpoint.
     dirty: bool,
     /// A command was applied since the last checkpoint.
@@ -206,6 +208,7 @@ impl Stream {
             positions: Positions::default(),
             usage: None,
             closed: false,
+            transfer: transfer::Transfer::restore(&recovered.items)?,
             dirty: fresh,
             changed: false,
             checkpoint_due: None,
@@ -214,8 +217,9 @@ impl Stream {
             begun: false,
             led_with_first_seq: false,
         };
-        stream.restore(&recovered.items, !recovered.damage.is_empty())?;
-        stream.restore_held()?;
+        let restored = stream.restore(&recovered.items, recovered.damage.iter().any(stream::Damage::is_loss));
+        let restored = restored.and_then(|()| Ok(stream.restore_held()?));
+        stream.tolerate_damage(restored)?;
         recovered.damage.iter().for_each(|damage| stream.note_lost(damage));
         Ok(stream)
     }

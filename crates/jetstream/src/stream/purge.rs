@@ -22,6 +22,7 @@ impl Stream {
         if self.remove(outside, effects, (sequence, erase, RemoveReason::Deleted))? {
             if erase {
                 self.latest.note_erased(sequence);
+                self.transfer.count_erasure();
                 effects.push(Effect::Erased);
             }
             return Ok(Ok(()));

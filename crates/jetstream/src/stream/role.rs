@@ -14,6 +14,7 @@ impl Stream {
     /// Says whether the Raft group has other members. It may change at any time and never affects `apply`.
     pub fn set_replicated(&mut self, replicated: bool) {
         self.facts.replicated = replicated;
+        self.store.set_replicated(replicated);
     }
 
     /// Makes this replica the leader. Every entry of its log must be applied, and from now on every proposal

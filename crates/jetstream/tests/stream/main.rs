@@ -10,3 +10,4 @@ mod model;
 mod replicated;
 mod script;
 mod speed;
+mod transfer;

@@ -87,7 +87,7 @@ fn consumer_work(bench: &mut Bench, random: &mut Random, unacked: &mut Vec<Bytes
     }
 }
 
-fn step(bench: &mut Bench, random: &mut Random, unacked: &mut Vec<Bytes>) {
+pub(crate) fn step(bench: &mut Bench, random: &mut Random, unacked: &mut Vec<Bytes>) {
     let mut effects = Vec::new();
     match random.below(20) {
         0..=8 => publish(bench, random),
@@ -123,7 +123,7 @@ fn step(bench: &mut Bench, random: &mut Random, unacked: &mut Vec<Bytes>) {
 }
 
 /// Everything that replicas must agree on.
-fn facts(stream: &jetstream::Stream) -> (String, Vec<Vec<u8>>) {
+pub(crate) fn facts(stream: &jetstream::Stream) -> (String, Vec<Vec<u8>>) {
     let mut text = format!("{:?}\n{:?}\n", stream.state(), stream.config());
     let mut next = 0;
     while let Some(message) = stream.store().next(&store::stream::Filter::All, next).unwrap() {

@@ -153,6 +153,11 @@ impl Damage {
         Self { file: String::new(), sequences: None, reason }
     }
 
+    /// Whether messages or checkpoint records are lost. A damaged index, for one, can be rebuilt.
+    pub fn is_loss(&self) -> bool {
+        self.sequences.is_some() || self.file == file::CHECKPOINT
+    }
+
     /// The same finding on a replica, where the sequences are not lost.
     fn repairable(self) -> Self {
         let Some((first, last)) = self.sequences.clone().map(RangeInclusive::into_inner) else { return self };

@@ -282,6 +282,10 @@ impl Stream {
                 }
                 // Lost on this replica. It stays marked as fired, because only commands may remove it.
                 Ok(None) => {}
+                Err(store::stream::Error::AwaitsRepair(_)) => {
+                    self.schedules.move_on(&subject, due);
+                    self.schedules.not_before = Some(now.saturating_add(FULL_PAUSE));
+                }
                 Err(error) => return self.fail(effects, &error),
             }
         }
@@ -299,8 +303,9 @@ impl Stream {
         let next = pattern.filter(Pattern::repeats).and_then(|pattern| pattern.next(now));
         let source = known.schedule_source.and_then(|source| {
             let last = self.store.subject_state(source)?.last;
-            self.store.load(last).ok().flatten()
+            self.store.load(last).transpose()
         });
+        let source = source.transpose().map_err(|error| ErrorCode::STREAM_STORE_FAILED.because(error))?;
         let content = source.as_ref().unwrap_or(schedule);
         let mut built = Builder::filtered(&content.headers, 160, is_kept);
         built.line(headers::SCHEDULER, &schedule.subject);

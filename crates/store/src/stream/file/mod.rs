@@ -54,6 +54,7 @@ use bytes::Bytes;
 
 pub use cache::Cache;
 pub use options::{Above, BLOCK_BYTES_DEFAULT, BLOCK_BYTES_MAX, BLOCK_BYTES_MIN, Compression, FileOptions};
+pub(super) use shared::CHECKPOINT;
 
 use blocks::Blocks;
 use checkpoint::Checkpoints;

@@ -431,8 +431,7 @@ impl Builder {
             .list
             .iter()
             .fold((0, 0), |(count, bytes), block| (count + u64::from(block.live), bytes + block.live_bytes));
-        let is_loss = |damage: &Damage| damage.sequences.is_some() || damage.file == CHECKPOINT;
-        if blocks.is_replicated && history.damage.iter().any(is_loss) {
+        if blocks.is_replicated && history.damage.iter().any(Damage::is_loss) {
             blocks.is_incomplete.set(true);
         }
         let recovered =

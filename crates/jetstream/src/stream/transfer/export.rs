@@ -1,0 +1,151 @@
+//! The sending side of a state transfer.
+
+use bytes::{BufMut, Bytes};
+use store::stream::{Error as StoreError, Items, Snapshot};
+
+use super::ExportError;
+use super::wire::{self, Chunk, Header, Kind};
+use crate::stream::Stream;
+
+/// Bounds on the chunk size that a caller can ask for.
+const CHUNK_BYTES_MIN: usize = 64;
+const CHUNK_BYTES_MAX: usize = 64 << 20;
+/// Encoded size of a sequence range.
+const RANGE_BYTES: usize = 16;
+/// Most ranges per chunk. Each can cost the receiver a removal, so this bounds the time of one install step.
+const RANGES_MAX: usize = 8192;
+
+/// The state of a stream at one log index, being sent to one receiver. Dropping it unpins the state.
+#[derive(Debug)]
+pub struct Export {
+    header: Header,
+    snapshot: Box<dyn Snapshot>,
+    /// Items not sent yet.
+    items: Items,
+    stage: Stage,
+    /// Checksum of the last chunk.
+    previous: u64,
+}
+
+/// The next chunk to send.
+#[derive(Debug, Clone, Copy)]
+enum Stage {
+    Header,
+    Ranges { from: u64 },
+    Messages { from: u64 },
+    Items,
+    Done,
+}
+
+impl Stream {
+    /// Pins the state at the applied index for a receiver with this [`basis`](Self::basis).
+    pub fn pin(&mut self, basis: &[u8]) -> Result<Export, ExportError> {
+        let mut body = Chunk::parse(self.facts.identity.group, basis)?.body_of(Kind::Basis)?;
+        let after = wire::get_sequence(&mut body)?;
+        let snapshot = self.pin_messages()?;
+        let state = self.store.state();
+        let header = Header {
+            index: self.applied,
+            after,
+            messages: state.messages,
+            bytes: state.bytes,
+            erasures: self.transfer.erasures,
+            last_sequence: state.last_sequence,
+            last_timestamp: state.last_timestamp,
+        };
+        Ok(Export { header, snapshot, items: self.items(), stage: Stage::Header, previous: 0 })
+    }
+
+    /// Pins all messages of a replica that holds the committed state.
+    pub(crate) fn pin_messages(&mut self) -> Result<Box<dyn Snapshot>, ExportError> {
+        if self.failed.is_some() || self.is_installing() || self.needs_rebuild() {
+            return Err(ExportError::NotIntact);
+        }
+        Ok(self.store.pin(0..=u64::MAX)?)
+    }
+
+    /// The next chunk, or `None` after the last. A chunk exceeds `bytes_max` by at most one message.
+    pub fn export(&mut self, export: &mut Export, bytes_max: usize) -> Result<Option<Bytes>, ExportError> {
+        let next = export.next(bytes_max.clamp(CHUNK_BYTES_MIN, CHUNK_BYTES_MAX));
+        if let Err(StoreError::Damaged(damage)) = &next {
+            self.store.report_damage(damage.clone());
+        }
+        let Some(out) = next? else { return Ok(None) };
+        let (chunk, checksum) = wire::finish(self.facts.identity.group, out);
+        export.previous = checksum;
+        Ok(Some(chunk))
+    }
+}
+
+impl Export {
+    /// The log index of the pinned state.
+    pub fn index(&self) -> u64 {
+        self.header.index
+    }
+
+    fn next(&mut self, bytes_max: usize) -> Result<Option<Vec<u8>>, StoreError> {
+        Ok(Some(match self.stage {
+            Stage::Header => {
+                let mut out = wire::start(Kind::Header, self.previous);
+                self.header.put(&mut out);
+                self.stage = Stage::Ranges { from: 0 };
+                out
+            }
+            Stage::Ranges { from } => self.next_ranges(from, bytes_max)?,
+            Stage::Messages { from } => self.next_messages(from, bytes_max)?,
+            Stage::Items if self.items.is_empty() => {
+                self.stage = Stage::Done;
+                wire::start(Kind::End, self.previous)
+            }
+            Stage::Items => self.next_items(bytes_max),
+            Stage::Done => return Ok(None),
+        }))
+    }
+
+    /// Ranges beyond the basis are sent too, because the receiver may have moved on since it sent that.
+    fn next_ranges(&mut self, from: u64, bytes_max: usize) -> Result<Vec<u8>, StoreError> {
+        let ranges = self.snapshot.live_ranges(from, (bytes_max / RANGE_BYTES - 2).min(RANGES_MAX))?;
+        let mut out = wire::start(Kind::Ranges, self.previous);
+        for range in &ranges {
+            out.put_u64_le(*range.start());
+            out.put_u64_le(*range.end());
+        }
+        self.stage = match ranges.last() {
+            Some(last) => Stage::Ranges { from: last.end() + 1 },
+            None => Stage::Messages { from: self.header.after + 1 },
+        };
+        Ok(out)
+    }
+
+    fn next_messages(&mut self, from: u64, bytes_max: usize) -> Result<Vec<u8>, StoreError> {
+        let mut out = wire::start(Kind::Messages, self.previous);
+        // The margin lets a last small message fit without reallocating.
+        out.reserve(self.header.bytes.min((bytes_max + bytes_max / 8) as u64) as usize);
+        let mut stage = Stage::Items;
+        self.snapshot.read(from, &mut |message| {
+            wire::put_message(&mut out, &message);
+            let is_full = out.len() >= bytes_max;
+            if is_full {
+                stage = Stage::Messages { from: message.sequence + 1 };
+            }
+            !is_full
+        })?;
+        self.stage = stage;
+        Ok(out)
+    }
+
+    fn next_items(&mut self, bytes_max: usize) -> Vec<u8> {
+        let mut out = wire::start(Kind::Items, self.previous);
+        while out.len() < bytes_max
+            && let Some(mut item) = self.items.first_entry()
+        {
+            let length = item.get().len().min(bytes_max - out.len());
+            wire::put_bytes(&mut out, item.key().as_bytes());
+            wire::put_bytes(&mut out, &item.get_mut().split_to(length));
+            if item.get().is_empty() {
+                item.remove();
+            }
+        }
+        out
+    }
+}

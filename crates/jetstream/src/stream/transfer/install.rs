@@ -1,0 +1,246 @@
+//! The receiving side of a state transfer.
+//!
+//! Messages change as chunks arrive. Configuration, consumers and the applied index change together with the
+//! last chunk. A checkpoint in between holds a mixture of both states and is marked as installing.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::{BufMut, Bytes};
+use store::stream::{Error as StoreError, Filter, Items, MemoryStore, Recovered};
+
+use super::wire::{self, Chunk, Header, Kind};
+use super::{InstallError, Malformed, Transfer};
+use crate::effect::{Effect, Effects};
+use crate::outside::Outside;
+use crate::stream::Stream;
+
+/// The most that a checkpoint record can hold.
+const ITEMS_BYTES_MAX: usize = u32::MAX as usize;
+/// Subjects that the store prefetches at a time.
+const PREFETCH: usize = 32;
+
+/// A transfer in progress.
+#[derive(Debug)]
+pub(super) struct Receiving {
+    header: Header,
+    /// Checksum of the last chunk.
+    previous: u64,
+    /// End of the last live range.
+    reconciled: u64,
+    /// Number of live messages so far that this replica should already hold.
+    expected: u64,
+    items: BTreeMap<Box<str>, Vec<u8>>,
+    items_bytes: usize,
+}
+
+impl Stream {
+    /// Describes the messages of this replica, so that a sender can leave them out.
+    pub fn basis(&self) -> Bytes {
+        let mut out = wire::start(Kind::Basis, 0);
+        out.put_u64_le(self.received_through());
+        wire::finish(self.facts.identity.group, out).0
+    }
+
+    /// The last sequence of an empty stream does not count: it can stem from a configured `first_seq`.
+    fn received_through(&self) -> u64 {
+        let state = self.store.state();
+        if state.messages == 0 { 0 } else { state.last_sequence }
+    }
+
+    /// True from the first chunk of a snapshot until an install completes, also across restarts. In that
+    /// time the replica must not apply entries, lead or serve reads.
+    pub fn is_installing(&self) -> bool {
+        self.transfer.is_installing
+    }
+
+    /// Installs the next chunk of a snapshot and returns whether it was the last. A first chunk abandons
+    /// any transfer in progress but keeps its messages.
+    pub fn install(
+        &mut self,
+        outside: &mut dyn Outside,
+        effects: &mut Effects,
+        chunk: Bytes,
+    ) -> Result<bool, InstallError> {
+        assert!(!self.leading, "a leader cannot install a snapshot");
+        let chunk = Chunk::parse(self.facts.identity.group, &chunk)?;
+        if self.needs_rebuild() {
+            return Err(InstallError::Diverged("it has lost data".to_owned()));
+        }
+        if self.failed.is_some() {
+            return Err(StoreError::Failed { reason: "the stream has failed".to_owned() }.into());
+        }
+        let installed = self.install_chunk(outside, effects, &chunk);
+        if let Err(InstallError::Store(error)) = &installed {
+            self.fail(effects, error);
+        }
+        self.settle(outside);
+        installed.map(|()| chunk.kind == Kind::End)
+    }
+
+    fn install_chunk(
+        &mut self,
+        outside: &mut dyn Outside,
+        effects: &mut Effects,
+        chunk: &Chunk<'_>,
+    ) -> Result<(), InstallError> {
+        let mut receiving = if chunk.kind == Kind::Header {
+            self.begin_install(Header::parse(chunk.body)?)?
+        } else {
+            let current = self.transfer.receiving.take_if(|receiving| receiving.previous == chunk.previous);
+            current.ok_or(InstallError::OutOfOrder)?
+        };
+        self.changed = true;
+        match chunk.kind {
+            Kind::Header => {}
+            Kind::Ranges if chunk.body.is_empty() => self.end_ranges(effects, &receiving)?,
+            Kind::Ranges => self.install_ranges(&mut receiving, chunk.body)?,
+            Kind::Messages => self.install_messages(&receiving.header, chunk.body)?,
+            Kind::Items => receiving.add_items(chunk.body)?,
+            Kind::End => return self.complete_install(outside, effects, *receiving),
+            Kind::Basis | Kind::Repair => return Err(Malformed::Content.into()),
+        }
+        receiving.previous = chunk.checksum;
+        self.transfer.receiving = Some(receiving);
+        Ok(())
+    }
+
+    fn begin_install(&mut self, header: Header) -> Result<Box<Receiving>, InstallError> {
+        let (index, applied, held) = (header.index, self.applied, self.received_through());
+        if index < applied {
+            return Err(InstallError::Outdated { index, applied });
+        }
+        if header.after > held {
+            return Err(InstallError::OutOfOrder);
+        }
+        if header.last_sequence < held {
+            let last = header.last_sequence;
+            return Err(InstallError::Diverged(format!(
+                "it has sequence {held}, the snapshot ends at {last}"
+            )));
+        }
+        self.transfer.is_installing = true;
+        self.transfer.is_dirty = true;
+        self.bare = false;
+        if held == 0 {
+            self.store.set_last(0, None)?;
+        }
+        let items = BTreeMap::new();
+        Ok(Box::new(Receiving { header, previous: 0, reconciled: 0, expected: 0, items, items_bytes: 0 }))
+    }
+
+    fn install_ranges(&mut self, receiving: &mut Receiving, mut body: &[u8]) -> Result<(), InstallError> {
+        let held = self.store.state().last_sequence;
+        while !body.is_empty() {
+            let (first, last) = (wire::get_sequence(&mut body)?, wire::get_sequence(&mut body)?);
+            if first <= receiving.reconciled || last < first {
+                return Err(Malformed::Content.into());
+            }
+            self.remove_gap(receiving, held.min(first - 1))?;
+            receiving.expected += (held.min(last) + 1).saturating_sub(first);
+            receiving.reconciled = last;
+        }
+        Ok(())
+    }
+
+    /// Removes the messages between the last live range and `up_to`.
+    fn remove_gap(&mut self, receiving: &Receiving, mut up_to: u64) -> Result<(), StoreError> {
+        let erase = receiving.header.erasures != self.transfer.erasures;
+        if receiving.reconciled == 0 && !erase {
+            return self.store.purge(&Filter::All, up_to, &mut |_| {});
+        }
+        while up_to > receiving.reconciled
+            && let Some(sequence) = self.store.last(&Filter::All, up_to)?
+            && sequence > receiving.reconciled
+        {
+            self.store.remove(sequence, erase)?;
+            up_to = sequence - 1;
+        }
+        Ok(())
+    }
+
+    fn end_ranges(&mut self, effects: &mut Effects, receiving: &Receiving) -> Result<(), InstallError> {
+        self.remove_gap(receiving, self.store.state().last_sequence)?;
+        let (held, expected) = (self.store.state().messages, receiving.expected);
+        if held != expected {
+            return Err(InstallError::Diverged(format!("it has {held} of {expected} earlier messages")));
+        }
+        if self.transfer.erasures != receiving.header.erasures {
+            self.transfer.erasures = receiving.header.erasures;
+            self.transfer.is_dirty = true;
+            effects.push(Effect::Erased);
+        } else if self.store.has_garbage() {
+            // Free the space of the removed messages for the new ones.
+            effects.push(Effect::Checkpoint);
+        }
+        Ok(())
+    }
+
+    fn install_messages(&mut self, header: &Header, body: &[u8]) -> Result<(), InstallError> {
+        let messages = wire::messages(body)?;
+        if messages.last().is_some_and(|last| last.sequence > header.last_sequence) {
+            return Err(Malformed::Content.into());
+        }
+        let held = self.store.state().last_sequence;
+        let known = messages.partition_point(|message| message.sequence <= held);
+        for batch in messages[known..].chunks(PREFETCH) {
+            self.store.expect(&mut batch.iter().map(|message| message.subject));
+            batch.iter().try_for_each(|message| self.store.append(*message))?;
+        }
+        Ok(())
+    }
+
+    /// Reopens the stream on its store as if the snapshot's items were its checkpoint.
+    fn complete_install(
+        &mut self,
+        outside: &mut dyn Outside,
+        effects: &mut Effects,
+        receiving: Receiving,
+    ) -> Result<(), InstallError> {
+        let (header, state) = (receiving.header, self.store.state());
+        if (state.messages, state.bytes) != (header.messages, header.bytes) {
+            return Err(InstallError::Diverged(format!(
+                "it has {} messages of {} bytes, the snapshot {} of {}",
+                state.messages, state.bytes, header.messages, header.bytes
+            )));
+        }
+        let items: Items = receiving.items.into_iter().map(|(name, value)| (name, value.into())).collect();
+        self.store.set_last(header.last_sequence, header.last_timestamp)?;
+        self.store.replace_items(items.clone());
+        let (consumers, mut ctx) = self.split(outside, effects);
+        for id in Vec::from_iter(consumers.iter_with_ids().map(|(id, _)| id)) {
+            consumers.remove(&mut ctx, id, false);
+        }
+        let store = std::mem::replace(&mut self.store, Box::new(MemoryStore::new()));
+        let recovered = Recovered { applied: header.index, items, damage: Vec::new() };
+        let opened = Self::new(self.facts.identity.clone(), Arc::clone(self.config()), store, recovered);
+        let new = opened.map_err(|error| {
+            self.transfer.needs_rebuild = true;
+            InstallError::Diverged(error.to_string())
+        })?;
+        let old = std::mem::replace(self, new);
+        self.facts.replicated = old.facts.replicated;
+        self.stopped = old.stopped;
+        self.sources = old.sources;
+        self.transfer = Transfer { erasures: header.erasures, is_dirty: true, ..Transfer::default() };
+        self.changed = true;
+        for (id, consumer) in self.consumers.iter_with_ids() {
+            effects.push(Effect::ConsumerAdded(consumer.name().into(), id, Arc::clone(consumer.config())));
+        }
+        Ok(())
+    }
+}
+
+impl Receiving {
+    fn add_items(&mut self, mut body: &[u8]) -> Result<(), Malformed> {
+        self.items_bytes += body.len();
+        if self.items_bytes > ITEMS_BYTES_MAX {
+            return Err(Malformed::Content);
+        }
+        while !body.is_empty() {
+            let name = str::from_utf8(wire::get_bytes(&mut body)?).map_err(|_| Malformed::Content)?;
+            self.items.entry(name.into()).or_default().extend_from_slice(wire::get_bytes(&mut body)?);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,101 @@
+//! State transfer: brings a replica to the state that another had at one log index, and repairs damage.
+//!
+//! The receiver describes its messages with [`Stream::basis`]. The sender pins its state and exports a header,
+//! the live sequence ranges, the messages after the basis, and the checkpoint items. The receiver installs
+//! these chunks in place. Messages are immutable and deleted ones never return, so an interrupted install
+//! leaves a valid basis for any later snapshot.
+
+mod export;
+mod install;
+mod repair;
+mod wire;
+
+use bytes::{Buf, BufMut, Bytes};
+use store::stream::{Error as StoreError, Items};
+
+pub use export::Export;
+pub use wire::Malformed;
+
+use super::OpenError;
+#[cfg(doc)]
+use super::Stream;
+
+/// Checkpoint item: `version u8 | installing u8 | erasures u64`. Absent until either has been set.
+const ITEM: &str = "transfer";
+const ITEM_VERSION: u8 = 1;
+
+/// Why a snapshot cannot be pinned or continued.
+#[derive(Debug, thiserror::Error)]
+pub enum ExportError {
+    /// The basis is invalid.
+    #[error(transparent)]
+    Malformed(#[from] Malformed),
+    /// This replica does not hold the committed state.
+    #[error("this replica has failed, lost data or is installing a snapshot")]
+    NotIntact,
+    /// A read failed or an erasure cancelled the snapshot.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+/// Why a chunk was not installed.
+#[derive(Debug, thiserror::Error)]
+pub enum InstallError {
+    /// The chunk is invalid. Start the transfer again.
+    #[error(transparent)]
+    Malformed(#[from] Malformed),
+    /// The chunk does not continue the current transfer or basis. Nothing changed.
+    #[error("the snapshot chunk does not follow the data received so far")]
+    OutOfOrder,
+    /// The replica is already past the snapshot. Nothing changed.
+    #[error("the snapshot at index {index} is older than the applied index {applied}")]
+    Outdated {
+        /// Index of the snapshot.
+        index: u64,
+        /// Index of this replica.
+        applied: u64,
+    },
+    /// The snapshot can only be installed after wiping this replica.
+    #[error("the snapshot does not fit this replica: {0}")]
+    Diverged(String),
+    /// The local store failed.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+/// The transfer state of one stream.
+#[derive(Debug, Default)]
+pub(super) struct Transfer {
+    /// Messages erased in the life of the stream. A receiver that missed an erasure cannot tell which
+    /// message it was, so it erases every message that the snapshot removes.
+    erasures: u64,
+    is_installing: bool,
+    /// The fields above changed since the last checkpoint.
+    is_dirty: bool,
+    needs_rebuild: bool,
+    receiving: Option<Box<install::Receiving>>,
+}
+
+impl Transfer {
+    pub(super) fn restore(items: &Items) -> Result<Self, OpenError> {
+        let Some(mut item) = items.get(ITEM).cloned() else { return Ok(Self::default()) };
+        if item.len() != 10 || item.get_u8() != ITEM_VERSION {
+            return Err(OpenError::Item { name: ITEM.to_owned(), reason: "unknown version".to_owned() });
+        }
+        Ok(Self { is_installing: item.get_u8() != 0, erasures: item.get_u64_le(), ..Self::default() })
+    }
+
+    pub(super) fn count_erasure(&mut self) {
+        self.erasures += 1;
+        self.is_dirty = true;
+    }
+
+    /// The checkpoint item, if it changed.
+    pub(super) fn take_change(&mut self) -> Option<(Box<str>, Option<Bytes>)> {
+        std::mem::take(&mut self.is_dirty).then(|| {
+            let mut item = vec![ITEM_VERSION, u8::from(self.is_installing)];
+            item.put_u64_le(self.erasures);
+            (ITEM.into(), Some(item.into()))
+        })
+    }
+}
