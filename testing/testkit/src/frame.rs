@@ -25,6 +25,13 @@ pub struct Message {
     pub payload: String,
 }
 
+impl Message {
+    /// The payload as JSON. The error shows the message, which may be a status such as "no responders".
+    pub(crate) fn json(&self) -> std::io::Result<serde_json::Value> {
+        serde_json::from_str(&self.payload).map_err(|_| std::io::Error::other(format!("not JSON: {self:?}")))
+    }
+}
+
 impl Frame {
     /// Length of the payload that follows this line (without its line end), if one follows.
     pub(crate) fn payload_len(line: &[u8]) -> Option<usize> {

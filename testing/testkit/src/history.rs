@@ -294,7 +294,7 @@ async fn read_all(js: &mut JetStream, stream: &str, state: &Value) -> BTreeMap<u
 }
 
 /// Bytes of a text in base 64; what is no such text ends it.
-fn base64(text: &str) -> Vec<u8> {
+pub(crate) fn base64(text: &str) -> Vec<u8> {
     let mut bytes = Vec::new();
     let (mut bits, mut count) = (0u32, 0);
     for byte in text.bytes() {

@@ -12,6 +12,7 @@ mod frame;
 pub mod history;
 pub mod http;
 pub mod jetstream;
+pub mod jetstream_cluster;
 pub mod load;
 mod proxy;
 mod schema;
@@ -21,6 +22,7 @@ pub mod tools;
 pub mod transcript;
 mod wait;
 mod wire;
+pub mod workload;
 
 pub use client::{Client, Io};
 pub use cluster::{Cluster, Member};

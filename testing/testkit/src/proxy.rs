@@ -140,6 +140,9 @@ async fn pass(mut downstream: TcpStream, number: usize, mut state: watch::Receiv
     };
     let Some(upstream) = upstream else { return };
     let Ok(mut upstream) = TcpStream::connect(upstream).await else { return };
+    if upstream.set_nodelay(true).and_then(|()| downstream.set_nodelay(true)).is_err() {
+        return;
+    }
     open.numbers().insert(number);
     // Either end closing, or the order to cut, ends the pair; there is nothing to report.
     tokio::select! {

@@ -24,19 +24,29 @@ pub async fn eventually<T>(what: &str, mut probe: impl AsyncFnMut() -> Option<T>
 }
 
 /// Like [`eventually`], for probes that can say what they saw; the last thing seen is part of the panic.
-pub async fn eventually_ok<T, E, F>(what: &str, mut probe: F) -> T
+pub async fn eventually_ok<T, E, F>(what: &str, probe: F) -> T
 where
     F: AsyncFnMut() -> Result<T, E>,
     E: std::fmt::Display,
 {
-    let deadline = Instant::now() + PATIENCE;
-    let mut ticks = interval(POLL_EVERY);
+    poll(what, PATIENCE, POLL_EVERY, probe).await
+}
+
+/// Like [`eventually_ok`], with a bound and an interval.
+pub(crate) async fn poll<T, E: std::fmt::Display>(
+    what: &str,
+    bound: Duration,
+    every: Duration,
+    mut probe: impl AsyncFnMut() -> Result<T, E>,
+) -> T {
+    let deadline = Instant::now() + bound;
+    let mut ticks = interval(every);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
         match probe().await {
             Ok(value) => return value,
-            Err(seen) => assert!(Instant::now() < deadline, "not within {PATIENCE:?}: {what}; last: {seen}"),
+            Err(seen) => assert!(Instant::now() < deadline, "not within {bound:?}: {what}; last: {seen}"),
         }
     }
 }

@@ -2,12 +2,17 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::frame::{Frame, Message};
+
+/// How long [`Wire::response`] waits. A request that reached a failed leader is never answered.
+const RESPONSE_WITHIN: Duration = Duration::from_secs(3);
 
 /// One connection, with an inbox of its own.
 pub struct Wire {
@@ -19,10 +24,25 @@ pub struct Wire {
 impl Wire {
     /// Connects and listens to `<inbox>.*`; `inbox` must be unlike those of others.
     pub async fn connect(address: SocketAddr, inbox: &str) -> io::Result<Self> {
+        Self::open(address, inbox, None).await
+    }
+
+    /// Connects with a unique inbox, and with a user and password if given.
+    pub async fn login(address: SocketAddr, login: Option<(&str, &str)>) -> io::Result<Self> {
+        static CONNECTIONS: AtomicU64 = AtomicU64::new(0);
+        Self::open(address, &format!("_INBOX.wire{}", CONNECTIONS.fetch_add(1, Ordering::Relaxed)), login)
+            .await
+    }
+
+    async fn open(address: SocketAddr, inbox: &str, login: Option<(&str, &str)>) -> io::Result<Self> {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
         let mut wire = Self { stream, unread: Vec::new(), inbox: inbox.to_owned() };
-        let options = r#"{"verbose":false,"headers":true,"no_responders":true,"lang":"testkit"}"#;
+        let mut options =
+            json!({"verbose": false, "headers": true, "no_responders": true, "lang": "testkit"});
+        if let Some((user, password)) = login {
+            (options["user"], options["pass"]) = (user.into(), password.into());
+        }
         wire.send(&format!("CONNECT {options}\r\nSUB {inbox}.* 1\r\n")).await?;
         Ok(wire)
     }
@@ -53,6 +73,21 @@ impl Wire {
                 _ => {}
             }
         }
+    }
+
+    /// The next message, or a timeout error after a few seconds.
+    pub async fn response(&mut self) -> io::Result<Message> {
+        tokio::time::timeout(RESPONSE_WITHIN, self.message()).await?
+    }
+
+    /// Sends a request and returns its JSON response. Discard the connection after an error.
+    pub async fn request(&mut self, subject: &str, headers: &str, body: &str) -> io::Result<Value> {
+        self.publish(subject, "request", headers, body).await?;
+        let response = self.response().await?;
+        if self.reply_of(&response) != Some("request") {
+            return Err(io::Error::other(format!("unexpected message: {response:?}")));
+        }
+        response.json()
     }
 
     /// Publishes and waits for the answer, a JSON document.
