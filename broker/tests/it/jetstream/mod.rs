@@ -42,6 +42,7 @@ mod lifecycle;
 mod limits;
 mod messages;
 mod numbers;
+mod old_stores;
 mod order;
 mod per_subject;
 mod publish;
