@@ -376,7 +376,7 @@ impl Writer {
     fn append(&mut self, record: &Record) -> Result<(), wal::Error> {
         let record = match *record {
             Record::Entry { group, index, term, ref payload } => {
-                wal::Record::Entry { group: GroupId(group), index, term, payload }
+                wal::Record::Entry { group: GroupId(group), index, term, is_membership: false, payload }
             }
             Record::HardState { group, state } => wal::Record::HardState { group: GroupId(group), state },
             Record::Released { group, index, term, checkpoint } => {

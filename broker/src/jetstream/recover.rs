@@ -97,6 +97,11 @@ impl GroupLog {
                     self.entries.retain(|entry| entry.index > index);
                 }
             }
+            wal::Record::Reset { index, term, checkpoint, .. } => {
+                (self.released, self.checkpoint) = (Position { index, term }, checkpoint);
+                self.entries.clear();
+            }
+            wal::Record::Descriptor { .. } => {}
             wal::Record::Removed { .. } => *self = Self::default(),
         }
     }
@@ -331,7 +336,13 @@ mod tests {
     #[test]
     fn a_later_entry_voids_those_from_its_index_on() {
         let mut group = log(1..=5);
-        group.take(wal::Record::Entry { group: wal::GroupId(1), index: 4, term: 4, payload: b"y" });
+        group.take(wal::Record::Entry {
+            group: wal::GroupId(1),
+            index: 4,
+            term: 4,
+            is_membership: false,
+            payload: b"y",
+        });
         let indexes: Vec<_> = group.entries.iter().map(|entry| (entry.index, entry.term)).collect();
         assert_eq!(indexes, [(1, 3), (2, 3), (3, 3), (4, 4)]);
         group.take(wal::Record::Released { group: wal::GroupId(1), index: 3, term: 3, checkpoint: 9 });

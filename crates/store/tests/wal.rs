@@ -34,35 +34,51 @@ impl Random {
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Logged {
     Entry(GroupId, u64, u64, Bytes),
+    Descriptor(GroupId, Bytes),
+    Reset(GroupId, u64, u64, u64),
     HardState(GroupId, HardState),
     Released(GroupId, u64, u64, u64),
     Removed(GroupId),
 }
 
+/// Which generated entries are membership changes.
+fn changes_membership(payload: &[u8]) -> bool {
+    payload.len().is_multiple_of(5)
+}
+
 impl Logged {
     fn new(record: Record<'_>) -> Self {
         match record {
-            Record::Entry { group, index, term, payload } => {
+            Record::Entry { group, index, term, is_membership, payload } => {
+                assert_eq!(is_membership, changes_membership(payload));
                 Self::Entry(group, index, term, Bytes::copy_from_slice(payload))
             }
             Record::HardState { group, state } => Self::HardState(group, state),
             Record::Released { group, index, term, checkpoint } => {
                 Self::Released(group, index, term, checkpoint)
             }
+            Record::Descriptor { group, bytes } => Self::Descriptor(group, Bytes::copy_from_slice(bytes)),
+            Record::Reset { group, index, term, checkpoint } => Self::Reset(group, index, term, checkpoint),
             Record::Removed { group } => Self::Removed(group),
         }
     }
 
     fn record(&self) -> Record<'_> {
         match self {
-            Self::Entry(group, index, term, payload) => {
-                Record::Entry { group: *group, index: *index, term: *term, payload }
-            }
+            Self::Entry(group, index, term, payload) => Record::Entry {
+                group: *group,
+                index: *index,
+                term: *term,
+                is_membership: changes_membership(payload),
+                payload,
+            },
             Self::HardState(group, state) => Record::HardState { group: *group, state: *state },
             Self::Released(group, index, term, checkpoint) => {
                 let (index, term, checkpoint) = (*index, *term, *checkpoint);
                 Record::Released { group: *group, index, term, checkpoint }
             }
+            Self::Descriptor(group, bytes) => Record::Descriptor { group: *group, bytes },
+            &Self::Reset(group, index, term, checkpoint) => Record::Reset { group, index, term, checkpoint },
             Self::Removed(group) => Record::Removed { group: *group },
         }
     }
@@ -77,6 +93,7 @@ struct Model {
 #[derive(Clone, Default, PartialEq, Eq)]
 struct Group {
     hard_state: Option<HardState>,
+    descriptor: Option<Bytes>,
     /// Index, term, checkpoint.
     released: (u64, u64, u64),
     entries: BTreeMap<u64, (u64, Bytes)>,
@@ -109,7 +126,14 @@ impl Model {
             Logged::HardState(group, state) => {
                 self.groups.entry(*group).or_default().hard_state = Some(*state);
             }
-            Logged::Released(_, 0, ..) => {}
+            Logged::Descriptor(group, bytes) => {
+                self.groups.entry(*group).or_default().descriptor = Some(bytes.clone());
+            }
+            Logged::Reset(group, index, term, checkpoint) => {
+                let group = self.groups.entry(*group).or_default();
+                group.released = (*index, *term, *checkpoint);
+                group.entries.clear();
+            }
             Logged::Released(group, index, term, checkpoint) => {
                 let group = self.groups.entry(*group).or_default();
                 if *index >= group.released.0 {
@@ -142,6 +166,8 @@ struct Run {
     synced: usize,
     /// What the whole history means.
     model: Model,
+    /// The highest position that the WAL has reported.
+    position: u64,
 }
 
 type Check = Result<(), String>;
@@ -167,6 +193,7 @@ impl Run {
             history: Vec::new(),
             synced: 0,
             model: Model::default(),
+            position: 0,
         }
     }
 
@@ -193,6 +220,9 @@ impl Run {
         };
         ensure(report.damage.is_empty() && report.gaps.is_empty(), || format!("false damage: {report:?}"))?;
         equal(&report.records, &(visited.len() as u64), "count of records")?;
+        equal(&report.suspects, &Some(vec![]), "suspects")?;
+        ensure(report.end >= self.position, || format!("end {} is below {}", report.end, self.position))?;
+        self.position = wal.position();
         let found = Model::of(&visited);
         let mut expected = Model::of(&self.history[..self.synced]);
         let mut kept = self.synced;
@@ -238,7 +268,7 @@ impl Run {
         let id = GroupId(1 + self.random.below(4));
         let group = self.model.groups.get(&id).cloned().unwrap_or_default();
         let term = group.entries.values().next_back().map_or(group.released.1, |(term, _)| *term).max(1);
-        match self.random.below(20) {
+        match self.random.below(22) {
             0..13 => {
                 let back = if self.random.below(6) == 0 { self.random.below(4) } else { 0 };
                 let index = (group.last() + 1).saturating_sub(back).max(group.released.0 + 1);
@@ -259,8 +289,10 @@ impl Run {
                 let unreleased = group.last() - group.released.0;
                 let index = group.released.0 + self.random.below(unreleased + 2);
                 let term = group.entries.get(&index).map_or(term, |(term, _)| *term);
-                Logged::Released(id, index, term, self.random.below(5))
+                Logged::Released(id, index, term, self.random.below(5) + u64::from(index == 0))
             }
+            19 => Logged::Descriptor(id, self.random.below(1000).to_string().into()),
+            20 => Logged::Reset(id, self.random.below(group.last() + 5), term, self.random.below(5)),
             _ => Logged::Removed(id),
         }
     }
@@ -286,11 +318,14 @@ impl Run {
             4 => wal.recycle().map(|_| ()),
             5 => wal.mark(),
             6 => return compare(wal, &self.model).map(Ok),
+            7 => wal.relocate(GroupId(1 + self.random.below(4))),
             _ => {
                 let logged = self.next_record();
                 self.append(wal, logged)
             }
         };
+        ensure(wal.position() >= self.position, || "the position went back".to_owned())?;
+        self.position = wal.position();
         Ok(result)
     }
 
@@ -353,6 +388,7 @@ fn compare(wal: &Wal, model: &Model) -> Check {
     for (id, group) in &model.groups {
         let state = wal.group(*id).ok_or("no state")?;
         equal(&state.hard_state, &group.hard_state, "hard state")?;
+        equal(&state.descriptor, &group.descriptor, "descriptor")?;
         let released = (state.released, state.released_term, state.checkpoint);
         equal(&released, &group.released, "released")?;
         let first = group.entries.keys().next().copied().unwrap_or(group.released.0 + 1);
@@ -361,6 +397,8 @@ fn compare(wal: &Wal, model: &Model) -> Check {
             true => Vec::new(),
             false => wal.read(*id, state.entries, usize::MAX).map_err(|error| error.to_string())?,
         };
+        let is_typed = found.iter().all(|entry| entry.is_membership == changes_membership(&entry.payload));
+        ensure(is_typed, || format!("entry types of {id:?} differ"))?;
         let found: BTreeMap<_, _> =
             found.into_iter().map(|entry| (entry.index, (entry.term, entry.payload))).collect();
         ensure(found == group.entries, || format!("entries of {id:?} differ"))?;
@@ -420,6 +458,11 @@ fn finished(seed: u64) -> (FaultDisk, Run, Vec<Logged>) {
         }
     }
     wal.mark().unwrap();
+    // Marking a full segment starts the next one, which needs a record as well.
+    if wal.segments() > 4 {
+        run.append(&mut wal, Logged::HardState(GroupId(1), HardState::default())).unwrap();
+        wal.mark().unwrap();
+    }
     let history = run.history.clone();
     (run.disk.clone(), run, history)
 }
@@ -467,6 +510,39 @@ fn flipped_bits_are_reported_and_never_believed() {
 }
 
 #[test]
+fn a_damaged_page_is_attributed_and_other_groups_are_intact() {
+    let (mut harmless, mut harmful) = (0, 0);
+    for seed in 0..12 {
+        let mut run = Run::new(seed);
+        for _ in 0..3 {
+            let mut wal = run.open().unwrap().unwrap().0;
+            (0..STEPS).for_each(|_| run.step(&mut wal).unwrap().unwrap());
+            wal.sync().unwrap();
+            run.synced = run.history.len();
+        }
+        run.open().unwrap().unwrap();
+        for file in segment_files(&run.disk) {
+            let len = run.disk.read(&file).unwrap().len();
+            for page in (4096..len).step_by(4096) {
+                let disk = run.disk.fork(1);
+                disk.alter(&file, |bytes| bytes[page..len.min(page + 4096)].fill(0xff));
+                let (report, visited) = reopen(&mut run, &disk);
+                let (report, found) = (report.unwrap(), Model::of(&visited));
+                let context = format!("seed {seed}, {file:?} at {page}: {report:?}");
+                assert!(report.end >= run.position, "{context}");
+                let suspects = report.suspects.expect(&context);
+                for id in (1..=4).map(GroupId).filter(|id| !suspects.contains(id)) {
+                    assert_eq!(found.groups.get(&id), run.model.groups.get(&id), "{id:?}, {context}");
+                }
+                harmless += usize::from(suspects.is_empty() && !report.damage.is_empty());
+                harmful += usize::from(!suspects.is_empty());
+            }
+        }
+    }
+    assert!(harmless > 20 && harmful > 20, "{harmless} harmless, {harmful} harmful");
+}
+
+#[test]
 fn missing_and_cut_files_are_reported() {
     for seed in 0..8 {
         let (disk, mut run, history) = finished(seed);
@@ -478,6 +554,7 @@ fn missing_and_cut_files_are_reported() {
             let report = report.unwrap();
             assert!(!report.damage.is_empty(), "seed {seed} {file:?}");
             assert!(report.damage[0].reason.contains("missing"), "{report:?}");
+            assert_eq!(report.suspects, None);
             assert!(is_selection(&visited, &history) && visited.len() < history.len());
             // It is still known at the next start.
             let (report, _) = reopen(&mut run, &missing);
@@ -487,7 +564,7 @@ fn missing_and_cut_files_are_reported() {
                 continue;
             }
             let cut = disk.fork(1);
-            let len = cut.read(file).unwrap().len() as u64;
+            let len = cut.read(file).unwrap().iter().rposition(|byte| *byte != 0).unwrap() as u64;
             assert!(cut.truncate(file, run.random.below(len / 2)));
             let (report, visited) = reopen(&mut run, &cut);
             let report = report.unwrap();

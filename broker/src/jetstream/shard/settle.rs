@@ -80,7 +80,10 @@ impl Shard {
         } else if hosted.effects.proposal.len() > store::wal::PAYLOAD_BYTES_MAX {
             // The log would refuse it, and that would end it for all streams.
             let length = std::mem::take(&mut hosted.effects.proposal).len();
-            self.fail(group, &Failure::of(&store::wal::Error::TooLarge { length }));
+            self.fail(
+                group,
+                &Failure::of(&store::wal::Error::TooLarge { length, limit: store::wal::PAYLOAD_BYTES_MAX }),
+            );
         } else if let Some(proposal) = hosted.take_proposal()
             && let Err(error) = self.node.propose(GroupId(group), proposal)
         {

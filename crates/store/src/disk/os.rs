@@ -7,11 +7,15 @@ use std::fmt;
 use std::fs;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::{Disk, Error, File, Open, Result};
+
+/// Only the owner may read stored messages.
+pub const FILE_MODE: u32 = 0o600;
+const DIRECTORY_MODE: u32 = 0o700;
 
 /// System calls that the shell lends. Without one its operation has no effect and no answer, which the traits allow.
 #[derive(Clone, Copy, Default)]
@@ -65,13 +69,13 @@ impl<T> At<T> for io::Result<T> {
 impl Disk for OsDisk {
     fn open(&self, path: &Path, how: Open) -> Result<Arc<dyn File>> {
         let mut options = fs::OpenOptions::new();
-        options.read(true).write(how != Open::Read).create_new(how == Open::Create);
+        options.read(true).write(how != Open::Read).create_new(how == Open::Create).mode(FILE_MODE);
         let file = options.open(path).at("open", path)?;
         Ok(Arc::new(OsFile { file, path: path.to_owned(), calls: self.calls }))
     }
 
     fn create_dir_all(&self, path: &Path) -> Result<()> {
-        fs::create_dir_all(path).at("create directory", path)
+        fs::DirBuilder::new().recursive(true).mode(DIRECTORY_MODE).create(path).at("create directory", path)
     }
 
     fn list(&self, path: &Path) -> Result<Vec<String>> {
@@ -208,6 +212,18 @@ mod tests {
         disk.remove_dir_all(&at("d")).unwrap();
         disk.remove_dir_all(&at("d")).unwrap();
         assert_eq!(disk.list(directory.path()).unwrap(), ["c"]);
+    }
+
+    #[test]
+    fn files_and_directories_are_private() {
+        use std::os::unix::fs::PermissionsExt;
+        let directory = tempfile::tempdir().unwrap();
+        let at = |name: &str| directory.path().join(name);
+        OsDisk::new().create_dir_all(&at("a/b")).unwrap();
+        OsDisk::new().open(&at("a/b/file"), Open::Create).unwrap();
+        let modes =
+            ["a", "a/b", "a/b/file"].map(|name| at(name).metadata().unwrap().permissions().mode() & 0o777);
+        assert_eq!(modes, [0o700, 0o700, 0o600]);
     }
 
     #[test]

@@ -4,11 +4,12 @@ use std::ops::Range;
 
 use crate::crypt::SEAL_BYTES;
 use crate::disk::File;
-use crate::record::{self, HEADER_BYTES};
+use crate::record::HEADER_BYTES;
 
 use super::format::{Body, DATA_START, NOTE_BYTES, aligned};
-use super::segment::{Place, Segment};
-use super::{BUFFER_BYTES_MAX, Error, GroupId, PAYLOAD_BYTES_MAX, Record, Wal};
+use super::segment::{Place, encode_frame};
+use super::summary::PAGE_BYTES;
+use super::{BUFFER_BYTES_MAX, DESCRIPTOR_BYTES_MAX, Error, GroupId, PAYLOAD_BYTES_MAX, Record, Wal};
 
 /// Zeros are written this far ahead: a sync that has metadata to write then comes once per so many bytes, until segments are recycled.
 const GROW_BYTES: u64 = 1 << 20;
@@ -16,8 +17,6 @@ const GROW_BYTES: u64 = 1 << 20;
 const ZEROS_BYTES_MIN: u64 = 16 << 10;
 /// A log that is closed while no entry of it is needed keeps what it has if that is less than one part in this many of a segment.
 const SHORT_DIVISOR: u64 = 64;
-/// Space of the nonce in front of what is sealed.
-const NONCE_BYTES: usize = 12;
 
 impl Wal {
     /// Takes a record. The first entry of a group has index 1 or follows what is released. It is on stable storage once a later [`Self::sync`] returned. Usually this only copies it; when a segment or the buffer is full, it
@@ -28,15 +27,20 @@ impl Wal {
             let result = self.end_aside(record);
             self.keep_failure(result)?;
         }
-        if let Record::Entry { group, index, payload, .. } = record {
-            if payload.len() > PAYLOAD_BYTES_MAX {
-                return Err(Error::TooLarge { length: payload.len() });
-            }
-            if let Some((released, last)) = self.table.refusal(group, index) {
-                return Err(Error::Order { group, index, released, last });
-            }
+        let (length, limit) = match record {
+            Record::Entry { payload, .. } => (payload.len(), PAYLOAD_BYTES_MAX),
+            Record::Descriptor { bytes, .. } => (bytes.len(), DESCRIPTOR_BYTES_MAX),
+            _ => (0, 0),
+        };
+        if length > limit {
+            return Err(Error::TooLarge { length, limit });
         }
-        if matches!(record, Record::Released { index: 0, .. }) {
+        if let Record::Entry { group, index, .. } = record
+            && let Some((released, last)) = self.table.refusal(group, index)
+        {
+            return Err(Error::Order { group, index, released, last });
+        }
+        if matches!(record, Record::Released { index: 0, checkpoint: 0, .. }) {
             return Ok(());
         }
         let result = self.append_unchecked(record);
@@ -107,12 +111,24 @@ impl Wal {
 
     fn sync_and_mark(&mut self) -> Result<(), Error> {
         self.write_and_sync()?;
-        if self.marked < self.synced {
-            self.put_mark()?;
-            self.write_and_sync()?;
-            // The note itself needs none.
-            self.marked = self.synced;
+        let is_summarized = self.table.newest().unsummarized.is_empty();
+        if self.marked == self.synced && is_summarized {
+            return Ok(());
         }
+        let padded_from = self.next_offset() + self.frame_length(Body::Padding(0).length()) as u64;
+        let page = padded_from.next_multiple_of(PAGE_BYTES);
+        if page + self.overhead() > self.options.segment_bytes {
+            // The next segment proves and summarizes this one.
+            return self.roll();
+        }
+        if !is_summarized {
+            self.put(&Body::Padding((page - padded_from) as usize))?;
+            self.put_summary(page)?;
+        }
+        self.put_mark()?;
+        self.write_and_sync()?;
+        // The mark itself needs no mark.
+        self.marked = self.synced;
         Ok(())
     }
 
@@ -132,28 +148,54 @@ impl Wal {
     }
 
     pub(super) fn append_unchecked(&mut self, record: Record<'_>) -> Result<(), Error> {
-        let body = Body::Record(record);
-        self.make_room(body.length())?;
-        let offset = self.put(&body)?;
+        let offset = self.append_frame(&Body::Record(record))?;
         self.table.note(&record, offset);
-        if self.buffer.len() >= BUFFER_BYTES_MAX {
-            self.write_buffer()?;
-        }
         Ok(())
     }
 
-    /// Begins the next segment if a body of this length, a mark before it and a close behind it do not fit. One that fits nowhere has a segment
-    /// of its own.
-    pub(super) fn make_room(&mut self, length: usize) -> Result<(), Error> {
-        let position = self.position();
-        let need = self.frame_length(length) + 2 * self.frame_length(NOTE_BYTES);
-        if position > DATA_START && position + need as u64 > self.options.segment_bytes {
+    /// Appends a frame and returns its offset in the newest segment.
+    pub(super) fn append_frame(&mut self, body: &Body<'_>) -> Result<u64, Error> {
+        self.make_room(body.length())?;
+        let offset = self.put(body)?;
+        if let Some(item) = body.item(offset) {
+            let end = self.next_offset();
+            let segment = self.table.newest_mut();
+            segment.unsummarized.push(item, end);
+            segment.records_end = end;
+        }
+        if self.buffer.len() >= BUFFER_BYTES_MAX {
+            self.write_buffer()?;
+        }
+        Ok(offset)
+    }
+
+    /// Starts the next segment unless a body of this length fits, then appends the mark and summary that are
+    /// due. A body larger than a segment gets a segment of its own.
+    fn make_room(&mut self, length: usize) -> Result<(), Error> {
+        let end = self.next_offset() + self.frame_length(length) as u64 + self.overhead();
+        if end > self.options.segment_bytes && self.table.newest().records_end > DATA_START {
             self.roll()?;
         }
         if self.buffer.is_empty() && self.marked < self.synced {
             self.put_mark()?;
         }
+        if let Some(end) = self.table.newest().unsummarized.due(self.next_offset()) {
+            self.put_summary(end)?;
+        }
         Ok(())
+    }
+
+    /// Bytes for a mark, a summary and the frame that closes the segment.
+    fn overhead(&self) -> u64 {
+        let summary = self.frame_length(self.table.newest().unsummarized.body_length());
+        (summary + 2 * self.frame_length(NOTE_BYTES)) as u64
+    }
+
+    fn put_summary(&mut self, end: u64) -> Result<(), Error> {
+        let segment = self.table.newest_mut();
+        let summary = segment.unsummarized.encode(segment.sequence, end);
+        segment.unsummarized.skip_to(end);
+        self.put(&Body::Summary(&summary)).map(drop)
     }
 
     fn put_mark(&mut self) -> Result<(), Error> {
@@ -163,14 +205,14 @@ impl Wal {
     }
 
     /// Appends a frame to the buffer and returns its offset in the segment.
-    pub(super) fn put(&mut self, body: &Body<'_>) -> Result<u64, Error> {
-        let position = self.position();
+    fn put(&mut self, body: &Body<'_>) -> Result<u64, Error> {
+        let position = self.next_offset();
         encode_frame(&mut self.buffer, body, self.table.newest(), position)?;
         Ok(position)
     }
 
     /// Offset of the next frame in the newest segment.
-    fn position(&self) -> u64 {
+    pub(super) fn next_offset(&self) -> u64 {
         self.written + self.buffer.len() as u64
     }
 
@@ -205,6 +247,7 @@ impl Wal {
         if self.synced < self.written {
             self.table.newest().file.sync()?;
             self.synced = self.written;
+            self.position = self.table.newest().position();
         }
         Ok(())
     }
@@ -241,29 +284,4 @@ fn write_zeros(file: &dyn File, mut space: Range<u64>, write_bytes: usize) -> Re
         space.start = end;
     }
     Ok(())
-}
-
-/// Appends the frame of a body that will stand at the offset of the segment.
-fn encode_frame(out: &mut Vec<u8>, body: &Body<'_>, segment: &Segment, offset: u64) -> Result<(), Error> {
-    let start = record::begin(out);
-    if let Some(key) = &segment.key {
-        let sealed_from = out.len();
-        out.extend_from_slice(&[0; NONCE_BYTES]);
-        body.encode(out);
-        let sealed = key.seal_tail(&seal_place(segment.sequence, offset), out, sealed_from);
-        sealed.map_err(|source| Error::Key { segment: segment.sequence, source })?;
-    } else {
-        body.encode(out);
-    }
-    record::finish(out, start, segment.identity, offset);
-    out.resize(start + aligned(out.len() - start), 0);
-    Ok(())
-}
-
-/// What a sealed body is bound to.
-pub(super) fn seal_place(sequence: u64, offset: u64) -> [u8; 16] {
-    let mut place = [0; 16];
-    place[..8].copy_from_slice(&offset.to_le_bytes());
-    place[8..].copy_from_slice(&sequence.to_le_bytes());
-    place
 }

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use super::format::Body;
 use super::segment::aside_name;
-use super::{Entry, Error, GroupId, Record, Wal};
+use super::{Error, GroupId, Record, Wal};
 use crate::state_file::{self, CONTENT_BYTES_MAX, Kind};
 
 impl Wal {
@@ -41,13 +41,16 @@ impl Wal {
         if let Some(state) = known.hard_state {
             put(&mut content, Record::HardState { group, state });
         }
+        if let Some(bytes) = &known.descriptor {
+            put(&mut content, Record::Descriptor { group, bytes });
+        }
         let (index, term, checkpoint) = (known.released, known.released_term, known.checkpoint);
         put(&mut content, Record::Released { group, index, term, checkpoint });
         // Run by run, for damage may have left gaps.
         for run in &known.runs {
             let wanted = run.first.max(known.released + 1)..run.end();
-            for Entry { index, term, payload } in self.read(group, wanted, usize::MAX).ok()? {
-                put(&mut content, Record::Entry { group, index, term, payload: &payload });
+            for entry in self.read(group, wanted, usize::MAX).ok()? {
+                put(&mut content, entry.record(group));
             }
             if content.len() > CONTENT_BYTES_MAX {
                 return None;
@@ -58,32 +61,37 @@ impl Wal {
 
     /// A record comes for a group that is set aside. One that removes it needs no room for what it had.
     pub(super) fn end_aside(&mut self, record: Record<'_>) -> Result<(), Error> {
-        let Record::Removed { group } = record else { return self.take_back(record.group(), &mut |_| {}) };
+        let Record::Removed { group } = record else {
+            return self.take_back(record.group(), &mut |_| {}).map(drop);
+        };
         self.append_unchecked(record)?;
         self.write_and_sync()?;
         Ok(state_file::remove(&*self.disk, &self.aside_file(group).0)?)
     }
 
     /// Appends what was set aside of a group, shows it to `visit`, and removes the file. A crash in between makes the next opening do it again.
+    /// Returns false if the file was damaged.
     pub(super) fn take_back(
         &mut self,
         group: GroupId,
         visit: &mut dyn FnMut(Record<'_>),
-    ) -> Result<(), Error> {
+    ) -> Result<bool, Error> {
         let (path, name) = self.aside_file(group);
-        let content = match state_file::read(&*self.disk, &path, &kind(&name), self.options.crypt.as_deref())
-        {
-            Ok(Some(content)) => content.bytes,
-            Ok(None) | Err(state_file::Error::Damaged { .. }) => Vec::new(),
-            Err(error) => return Err(error.into()),
-        };
+        let (content, is_intact) =
+            match state_file::read(&*self.disk, &path, &kind(&name), self.options.crypt.as_deref()) {
+                Ok(Some(content)) => (content.bytes, true),
+                Ok(None) => (Vec::new(), true),
+                Err(state_file::Error::Damaged { .. }) => (Vec::new(), false),
+                Err(error) => return Err(error.into()),
+            };
         let mut rest = &content[..];
         while let Some(record) = take(&mut rest) {
             self.append_unchecked(record)?;
             visit(record);
         }
         self.write_and_sync()?;
-        Ok(state_file::remove(&*self.disk, &path)?)
+        state_file::remove(&*self.disk, &path)?;
+        Ok(is_intact)
     }
 
     fn aside_file(&self, group: GroupId) -> (PathBuf, String) {
@@ -93,7 +101,7 @@ impl Wal {
 }
 
 fn kind(name: &str) -> Kind<'_> {
-    Kind { magic: *b"MYELNASD", version: 1, name }
+    Kind { magic: *b"MYELNASD", version: 2, name }
 }
 
 fn put(content: &mut Vec<u8>, record: Record<'_>) {

@@ -3,6 +3,7 @@
 use crate::crypt::{ENVELOPE_BYTES, Envelope};
 use crate::record::{self, Identity, u64_at};
 
+use super::summary::Item;
 use super::{GroupId, HardState, Record};
 
 /// Offset of the first frame.
@@ -10,7 +11,9 @@ pub(super) const DATA_START: u64 = 4096;
 /// Frames begin at multiples of this.
 pub(super) const ALIGN: usize = 8;
 /// Version that is written and the highest that is read.
-pub(super) const VERSION: u16 = 2;
+pub(super) const VERSION: u16 = 3;
+/// The last version without positions and summaries.
+const VERSION_WITHOUT_BASE: u16 = 2;
 /// Length of the body of an entry without its payload.
 pub(super) const ENTRY_FIXED: usize = 25;
 /// Length of the bodies of marks, closes and floors.
@@ -18,17 +21,25 @@ pub(super) const NOTE_BYTES: usize = 9;
 
 const MAGIC: &[u8; 8] = b"MYELNWAL";
 pub(super) const HEADER_COPY: usize = 2048;
+/// The part of the header that all versions share, so that older servers can refuse newer segments by name.
 const HEADER_BYTES: usize = 136;
 const ENVELOPE_AT: usize = 56;
 const SEALED: u16 = 1;
 
 const ENTRY: u8 = 1;
-const HARD_STATE: u8 = 2;
-const RELEASED: u8 = 3;
-const REMOVED: u8 = 4;
+pub(super) const HARD_STATE: u8 = 2;
+pub(super) const RELEASED: u8 = 3;
+pub(super) const REMOVED: u8 = 4;
 const MARK: u8 = 5;
 const CLOSED: u8 = 6;
 const FLOOR: u8 = 7;
+const MEMBERSHIP: u8 = 8;
+pub(super) const DESCRIPTOR: u8 = 9;
+pub(super) const RESET: u8 = 10;
+const COPY: u8 = 11;
+const RELOCATED: u8 = 12;
+const SUMMARY: u8 = 13;
+const PADDING: u8 = 14;
 
 /// Start of a segment.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -39,6 +50,8 @@ pub(super) struct Header {
     pub(super) previous_end: u64,
     pub(super) floor: u64,
     pub(super) envelope: Option<Envelope>,
+    /// WAL position of the first frame; `None` before version 3.
+    pub(super) base: Option<u64>,
 }
 
 /// Why a header cannot be used.
@@ -60,7 +73,8 @@ impl Header {
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut header = Vec::with_capacity(HEADER_BYTES);
         header.extend_from_slice(MAGIC);
-        header.extend_from_slice(&VERSION.to_le_bytes());
+        let version = if self.base.is_some() { VERSION } else { VERSION_WITHOUT_BASE };
+        header.extend_from_slice(&version.to_le_bytes());
         header.extend_from_slice(&if self.envelope.is_some() { SEALED } else { 0 }.to_le_bytes());
         header.extend_from_slice(&[0; 4]);
         for number in [self.sequence, self.stamp, self.previous, self.previous_end, self.floor] {
@@ -69,9 +83,14 @@ impl Header {
         header.extend_from_slice(&self.envelope.unwrap_or([0; ENVELOPE_BYTES]));
         let sum = record::checksum(Identity::new(&[self.sequence]), 0, &header);
         header.extend_from_slice(&sum.to_le_bytes());
+        if let Some(base) = self.base {
+            header.extend_from_slice(&base.to_le_bytes());
+            let sum = record::checksum(Identity::new(&[self.sequence]), 0, &header);
+            header.extend_from_slice(&sum.to_le_bytes());
+        }
         let mut page = vec![0; DATA_START as usize];
-        page[..HEADER_BYTES].copy_from_slice(&header);
-        page[HEADER_COPY..HEADER_COPY + HEADER_BYTES].copy_from_slice(&header);
+        page[..header.len()].copy_from_slice(&header);
+        page[HEADER_COPY..HEADER_COPY + header.len()].copy_from_slice(&header);
         page
     }
 
@@ -86,18 +105,18 @@ impl Header {
     }
 
     fn decode_copy(bytes: &[u8], sequence: u64) -> Result<Self, HeaderFault> {
-        let Some(bytes) = bytes.get(..HEADER_BYTES) else { return Err(HeaderFault::Damaged) };
-        let (fields, sum) = bytes.split_at(HEADER_BYTES - 8);
-        let version = u16::from_le_bytes([fields[8], fields[9]]);
-        if !fields.starts_with(MAGIC) {
-            return Err(HeaderFault::Damaged);
-        }
-        if u64_at(sum, 0) != record::checksum(Identity::new(&[sequence]), 0, fields) {
-            return Err(HeaderFault::Damaged);
-        }
-        if version > VERSION {
-            return Err(HeaderFault::Version(version));
-        }
+        let verified = |length: usize| {
+            let (fields, sum) = bytes.get(..length).ok_or(HeaderFault::Damaged)?.split_at(length - 8);
+            let expected = record::checksum(Identity::new(&[sequence]), 0, fields);
+            let is_intact = fields.starts_with(MAGIC) && u64_at(sum, 0) == expected;
+            is_intact.then_some(fields).ok_or(HeaderFault::Damaged)
+        };
+        let fields = verified(HEADER_BYTES)?;
+        let base = match u16::from_le_bytes([fields[8], fields[9]]) {
+            ..=VERSION_WITHOUT_BASE => None,
+            VERSION => Some(u64_at(verified(HEADER_BYTES + 16)?, HEADER_BYTES)),
+            later => return Err(HeaderFault::Version(later)),
+        };
         let mut envelope = [0; ENVELOPE_BYTES];
         envelope.copy_from_slice(&fields[ENVELOPE_AT..]);
         let is_sealed = u16::from_le_bytes([fields[10], fields[11]]) & SEALED != 0;
@@ -108,6 +127,7 @@ impl Header {
             previous_end: u64_at(fields, 40),
             floor: u64_at(fields, 48),
             envelope: is_sealed.then_some(envelope),
+            base,
         })
     }
 }
@@ -123,17 +143,48 @@ pub(super) enum Body<'a> {
     Closed(u64),
     /// No older segment need exist.
     Floor(u64),
+    /// An entry that is being relocated.
+    Copy(Record<'a>),
+    /// The preceding copies, which end at index `last`, replace the entries of the group.
+    Relocated { group: GroupId, last: u64 },
+    /// An encoded [`super::summary::Summary`].
+    Summary(&'a [u8]),
+    /// So many zeros.
+    Padding(usize),
 }
 
 impl<'a> Body<'a> {
+    /// Its line in a summary, if it belongs to a group.
+    pub(super) fn item(&self, offset: u64) -> Option<Item> {
+        let (kind, group, index) = match *self {
+            Self::Record(Record::Entry { group, index, .. }) => (ENTRY, group, index),
+            Self::Record(Record::HardState { group, .. }) => (HARD_STATE, group, 0),
+            Self::Record(Record::Released { group, index, .. }) => (RELEASED, group, index),
+            Self::Record(Record::Descriptor { group, .. }) => (DESCRIPTOR, group, 0),
+            Self::Record(Record::Reset { group, index, .. }) => (RESET, group, index),
+            Self::Record(Record::Removed { group }) => (REMOVED, group, 0),
+            Self::Copy(record) => return Self::Record(record).item(offset),
+            Self::Relocated { group, last } => (RELOCATED, group, last),
+            Self::Mark(_) | Self::Closed(_) | Self::Floor(_) | Self::Summary(_) | Self::Padding(_) => {
+                return None;
+            }
+        };
+        Some(Item { offset, kind, group, index })
+    }
+
     /// Bytes that it takes.
     pub(super) fn length(&self) -> usize {
         match self {
             Self::Record(Record::Entry { payload, .. }) => ENTRY_FIXED + payload.len(),
             Self::Record(Record::HardState { .. }) => 33,
-            Self::Record(Record::Released { .. }) => 33,
+            Self::Record(Record::Released { .. } | Record::Reset { .. }) => 33,
+            Self::Record(Record::Descriptor { bytes, .. }) => 9 + bytes.len(),
             Self::Record(Record::Removed { .. }) => 9,
             Self::Mark(_) | Self::Closed(_) | Self::Floor(_) => NOTE_BYTES,
+            Self::Copy(record) => 1 + Self::Record(*record).length(),
+            Self::Relocated { .. } => 17,
+            Self::Summary(bytes) => 1 + bytes.len(),
+            Self::Padding(zeros) => 1 + zeros,
         }
     }
 
@@ -144,8 +195,8 @@ impl<'a> Body<'a> {
             numbers.iter().for_each(|number| out.extend_from_slice(&number.to_le_bytes()));
         };
         match *self {
-            Self::Record(Record::Entry { group, index, term, payload }) => {
-                put(ENTRY, &[group.0, index, term]);
+            Self::Record(Record::Entry { group, index, term, is_membership, payload }) => {
+                put(if is_membership { MEMBERSHIP } else { ENTRY }, &[group.0, index, term]);
                 out.extend_from_slice(payload);
             }
             Self::Record(Record::HardState { group, state }) => {
@@ -155,6 +206,26 @@ impl<'a> Body<'a> {
                 put(RELEASED, &[group.0, index, term, checkpoint]);
             }
             Self::Record(Record::Removed { group }) => put(REMOVED, &[group.0]),
+            Self::Record(Record::Descriptor { group, bytes }) => {
+                put(DESCRIPTOR, &[group.0]);
+                out.extend_from_slice(bytes);
+            }
+            Self::Record(Record::Reset { group, index, term, checkpoint }) => {
+                put(RESET, &[group.0, index, term, checkpoint]);
+            }
+            Self::Copy(record) => {
+                put(COPY, &[]);
+                Self::Record(record).encode(out);
+            }
+            Self::Relocated { group, last } => put(RELOCATED, &[group.0, last]),
+            Self::Summary(bytes) => {
+                put(SUMMARY, &[]);
+                out.extend_from_slice(bytes);
+            }
+            Self::Padding(zeros) => {
+                put(PADDING, &[]);
+                out.resize(out.len() + zeros, 0);
+            }
             Self::Mark(offset) => put(MARK, &[offset]),
             Self::Closed(next) => put(CLOSED, &[next]),
             Self::Floor(oldest) => put(FLOOR, &[oldest]),
@@ -166,13 +237,14 @@ impl<'a> Body<'a> {
         let (kind, rest) = bytes.split_first()?;
         let numbers = |count: usize| (rest.len() == count * 8).then_some(rest);
         Some(match *kind {
-            ENTRY => {
+            ENTRY | MEMBERSHIP => {
                 let (fields, payload) = rest.split_at_checked(ENTRY_FIXED - 1)?;
                 let group = GroupId(u64_at(fields, 0));
                 Self::Record(Record::Entry {
                     group,
                     index: u64_at(fields, 8),
                     term: u64_at(fields, 16),
+                    is_membership: *kind == MEMBERSHIP,
                     payload,
                 })
             }
@@ -195,6 +267,25 @@ impl<'a> Body<'a> {
                 Self::Record(Record::Released { group: GroupId(u64_at(fields, 0)), index, term, checkpoint })
             }
             REMOVED => Self::Record(Record::Removed { group: GroupId(u64_at(numbers(1)?, 0)) }),
+            DESCRIPTOR => {
+                let (group, bytes) = rest.split_at_checked(8)?;
+                Self::Record(Record::Descriptor { group: GroupId(u64_at(group, 0)), bytes })
+            }
+            RESET => {
+                let fields = numbers(4)?;
+                let [group, index, term, checkpoint] = [0, 8, 16, 24].map(|at| u64_at(fields, at));
+                Self::Record(Record::Reset { group: GroupId(group), index, term, checkpoint })
+            }
+            COPY if matches!(rest.first(), Some(&(ENTRY | MEMBERSHIP))) => {
+                let Self::Record(entry) = Self::decode(rest)? else { return None };
+                Self::Copy(entry)
+            }
+            RELOCATED => {
+                let fields = numbers(2)?;
+                Self::Relocated { group: GroupId(u64_at(fields, 0)), last: u64_at(fields, 8) }
+            }
+            SUMMARY => Self::Summary(rest),
+            PADDING => Self::Padding(rest.len()),
             MARK => Self::Mark(u64_at(numbers(1)?, 0)),
             CLOSED => Self::Closed(u64_at(numbers(1)?, 0)),
             FLOOR => Self::Floor(u64_at(numbers(1)?, 0)),
@@ -214,9 +305,9 @@ mod tests {
 
     #[test]
     fn a_header_is_read_from_either_copy() {
-        for envelope in [None, Some([7; ENVELOPE_BYTES])] {
+        for (envelope, base) in [(None, None), (Some([7; ENVELOPE_BYTES]), Some(77))] {
             let header =
-                Header { sequence: 9, stamp: 1, previous: 8, previous_end: 5000, floor: 3, envelope };
+                Header { sequence: 9, stamp: 1, previous: 8, previous_end: 5000, floor: 3, envelope, base };
             let page = header.encode();
             for bit in 0..page.len() * 8 {
                 let mut bad = page.clone();
@@ -232,8 +323,15 @@ mod tests {
 
     #[test]
     fn a_header_of_another_file_or_version_is_refused() {
-        let header =
-            Header { sequence: 9, stamp: 1, previous: 8, previous_end: 5000, floor: 3, envelope: None };
+        let header = Header {
+            sequence: 9,
+            stamp: 1,
+            previous: 8,
+            previous_end: 5000,
+            floor: 3,
+            envelope: None,
+            base: Some(0),
+        };
         assert_eq!(Header::decode(&header.encode(), 8), Err(HeaderFault::Damaged));
         assert_eq!(Header::decode(&header.encode()[..100], 9), Err(HeaderFault::Damaged));
         let mut later = header.encode();
@@ -247,11 +345,19 @@ mod tests {
     fn bodies_come_back_and_nothing_else_does() {
         let group = GroupId(5);
         let bodies = [
-            Body::Record(Record::Entry { group, index: 1, term: 2, payload: b"" }),
-            Body::Record(Record::Entry { group, index: 1, term: 2, payload: b"payload" }),
+            Body::Record(Record::Entry { group, index: 1, term: 2, is_membership: false, payload: b"" }),
+            Body::Record(Record::Entry {
+                group,
+                index: 1,
+                term: 2,
+                is_membership: false,
+                payload: b"payload",
+            }),
             Body::Record(Record::HardState { group, state: HardState { term: 1, vote: 2, commit: 3 } }),
             Body::Record(Record::Released { group, index: 1, term: 2, checkpoint: 3 }),
             Body::Record(Record::Removed { group }),
+            Body::Record(Record::Reset { group, index: 1, term: 2, checkpoint: 3 }),
+            Body::Relocated { group, last: 4 },
             Body::Mark(1),
             Body::Closed(2),
             Body::Floor(3),

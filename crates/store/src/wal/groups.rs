@@ -6,6 +6,7 @@
 
 use std::collections::VecDeque;
 
+use bytes::Bytes;
 use hashbrown::HashMap;
 
 use super::segment::Segment;
@@ -36,6 +37,9 @@ pub(super) struct Group {
     pub(super) hard_state: Option<HardState>,
     /// Segment with the latest hard state; zero for none.
     pub(super) hard_segment: u64,
+    pub(super) descriptor: Option<Bytes>,
+    /// Segment with the latest descriptor; zero for none.
+    pub(super) descriptor_segment: u64,
     pub(super) released: u64,
     pub(super) released_term: u64,
     /// What the latest release mark names.
@@ -48,6 +52,12 @@ pub(super) struct Group {
 }
 
 impl Group {
+    /// The run that holds an index.
+    pub(super) fn run(&self, index: u64) -> Option<&Run> {
+        let at = self.runs.partition_point(|run| run.end() <= index);
+        self.runs.get(at).filter(|run| run.first <= index)
+    }
+
     /// The last index, of a released entry if there is no other.
     fn last(&self) -> u64 {
         self.runs.back().map_or(self.released, |run| run.end() - 1)
@@ -61,7 +71,7 @@ pub(super) struct Table {
     pub(super) segments: VecDeque<Segment>,
     groups: HashMap<GroupId, Group>,
     /// No run that begins before this offset of the newest segment is extended.
-    barrier: u64,
+    pub(super) barrier: u64,
 }
 
 impl Table {
@@ -114,6 +124,7 @@ impl Table {
         let end = group.runs.back().map_or(first, Run::end);
         Some(GroupState {
             hard_state: group.hard_state,
+            descriptor: group.descriptor.clone(),
             released: group.released,
             released_term: group.released_term,
             checkpoint: group.checkpoint,
@@ -127,8 +138,7 @@ impl Table {
         if index <= group.released {
             return (index == group.released && index > 0).then_some(group.released_term);
         }
-        let at = group.runs.partition_point(|run| run.end() <= index);
-        group.runs.get(at).filter(|run| run.first <= index).map(|run| run.term)
+        group.run(index).map(|run| run.term)
     }
 
     pub(super) fn holding_back(&self) -> Vec<GroupId> {
@@ -189,31 +199,57 @@ impl Table {
                 }
                 self.release(id);
             }
+            Record::Descriptor { group: id, bytes } => {
+                let newest = self.touch(id);
+                let group = self.groups.entry(id).or_default();
+                group.descriptor = Some(Bytes::copy_from_slice(bytes));
+                group.descriptor_segment = newest;
+            }
+            Record::Reset { group, index, term, checkpoint } => {
+                self.cut(group, 0);
+                self.groups.entry(group).or_default().released = 0;
+                self.note(&Record::Released { group, index, term, checkpoint }, offset);
+            }
             Record::Removed { group } => self.remove(group),
         }
     }
 
     fn note_entry(&mut self, id: GroupId, index: u64, term: u64, offset: u64) {
-        let newest = self.touch(id);
+        self.touch(id);
+        let run = self.run_at(index, term, offset);
         let group = self.groups.entry(id).or_default();
         if index <= group.released {
             return;
         }
-        let is_void = index <= group.last();
-        if !is_void && let Some(run) = group.runs.back_mut() {
-            let start = u64::from(run.offset);
-            let is_near = run.segment == newest && start >= self.barrier && offset - start < RUN_BYTES;
-            if is_near && run.term == term && run.end() == index && run.count < u32::MAX {
-                run.count += 1;
-                return;
+        if index <= group.last() {
+            self.cut(id, index);
+            // The cut may leave a run of released entries only, which would pin its segment.
+            self.release(id);
+            self.groups.entry(id).or_default().runs.push_back(run);
+        } else if !push_run(&mut group.runs, run, self.barrier) {
+            return;
+        }
+        self.newest_mut().live += 1;
+    }
+
+    /// A run of one entry in the newest segment.
+    pub(super) fn run_at(&self, index: u64, term: u64, offset: u64) -> Run {
+        Run { segment: self.newest().sequence, first: index, term, offset: offset as u32, count: 1 }
+    }
+
+    /// Replaces the entries of a group, from the first of `runs` on, by their copies.
+    pub(super) fn replace_runs(&mut self, id: GroupId, runs: VecDeque<Run>) {
+        let Some(first) = runs.front() else { return };
+        self.cut(id, first.first);
+        for segment in &mut self.segments {
+            let count = runs.iter().filter(|run| run.segment == segment.sequence).count();
+            if count > 0 {
+                segment.live += count;
+                segment.groups.push(id);
             }
         }
-        if is_void {
-            self.cut(id, index);
-        }
-        let run = Run { segment: newest, first: index, term, offset: offset as u32, count: 1 };
-        self.groups.entry(id).or_default().runs.push_back(run);
-        self.newest_mut().live += 1;
+        self.groups.entry(id).or_default().runs.extend(runs);
+        self.release(id);
     }
 
     /// Puts the group on the list of the newest segment, whose sequence it returns.
@@ -255,6 +291,21 @@ impl Table {
             forget(&mut self.segments, run.segment);
         }
     }
+}
+
+/// Appends a run of one entry. Returns false if it was merged into the last run.
+pub(super) fn push_run(runs: &mut VecDeque<Run>, new: Run, barrier: u64) -> bool {
+    if let Some(last) = runs.back_mut() {
+        let start = u64::from(last.offset);
+        let is_near =
+            last.segment == new.segment && start >= barrier && u64::from(new.offset) - start < RUN_BYTES;
+        if is_near && last.term == new.term && last.end() == new.first {
+            last.count += 1;
+            return false;
+        }
+    }
+    runs.push_back(new);
+    true
 }
 
 /// One run less is needed of the segment.

@@ -9,8 +9,9 @@
 //! become segments. Numbers are little-endian. A segment begins with a header, at offset 0 and again at 2048 in case the first is damaged:
 //!
 //! ```text
-//! magic "MYELNWAL" | version u16 = 2 | flags u16: 1 = sealed | 0 u32 | sequence u64 | stamp u64 | previous u64 | end of previous u64
+//! magic "MYELNWAL" | version u16 = 3 | flags u16: 1 = sealed | 0 u32 | sequence u64 | stamp u64 | previous u64 | end of previous u64
 //! | floor u64 | envelope of the key, 72 bytes, zeros if not sealed | checksum u64
+//! | position of the first frame u64 | checksum u64        (since version 3)
 //! ```
 //!
 //! The stamp is random: with the sequence it is the identity of all frames of the segment ([`crate::record`]), so that what a recycled file
@@ -27,14 +28,22 @@
 //! | 5 mark | offset u64 up to which this segment had been synced when this was written |
 //! | 6 closed | sequence u64 of the next segment, which exists |
 //! | 7 floor | sequence u64 of the oldest segment that must exist |
+//! | 8 membership entry | as 1 (kinds from 8 on: since version 3) |
+//! | 9 descriptor | group u64, bytes |
+//! | 10 reset | as 3 |
+//! | 11 copy | a body of kind 1 or 8, without effect until kind 12 follows |
+//! | 12 relocated | group u64, last index u64: the preceding copies replace the group's entries |
+//! | 13 summary | segment u64, start u32, end u32; per record there: offset u32, kind u8, group u64, index u64 |
+//! | 14 padding | zeros, which move a summary to the next 4 KiB page |
 //!
 //! # Rules
 //!
 //! - An entry with an index that its group already has makes the entries from there on void.
 //! - Released entries are not needed any more. The oldest segment is recycled once all entries in it are released, void or of removed groups; hard
-//!   states and release marks that only it holds are written again first and synced. Segments go in order, each with a sync of the directory, so the record
+//!   states, descriptors and release marks that only it holds are written again first and synced. Segments go in order, each with a sync of the directory, so the record
 //!   that removes a group outlives all entries of that group.
-//! - Entries that cannot be released are moved out of the way by [`Wal::set_aside`]; [`Wal::renew`] gets rid of the bytes of released ones.
+//! - Entries that cannot be released are moved out of the way by [`Wal::relocate`] or [`Wal::set_aside`];
+//!   [`Wal::renew`] gets rid of the bytes of released ones.
 //! - A segment is synced before the next one gets its header. The header is synced before the file gets its name, and the name before anything in
 //!   the segment is.
 //! - A log that is opened never continues a segment: it begins a new one, with a stamp of its own. What a torn tail leaves behind can so never become valid.
@@ -58,7 +67,10 @@ mod groups;
 mod read;
 mod recover;
 mod recycle;
+mod relocate;
 mod segment;
+mod summary;
+mod suspects;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::fmt;
@@ -81,6 +93,8 @@ pub const SEGMENT_BYTES_MIN: u64 = 16 << 10;
 pub const SEGMENT_BYTES_MAX: u64 = 1 << 30;
 /// Longest payload of an entry.
 pub const PAYLOAD_BYTES_MAX: usize = 256 << 20;
+/// Longest descriptor of a group.
+pub const DESCRIPTOR_BYTES_MAX: usize = 16 << 10;
 /// What is gathered is written without waiting for `flush` once it has this size.
 const BUFFER_BYTES_MAX: usize = 4 << 20;
 /// Spare segments that are kept; further ones are removed.
@@ -101,6 +115,8 @@ pub enum Record<'a> {
         index: u64,
         /// Of the leader that appended it.
         term: u64,
+        /// Whether the payload is a Raft membership change.
+        is_membership: bool,
         /// May be empty.
         payload: &'a [u8],
     },
@@ -116,11 +132,30 @@ pub enum Record<'a> {
     Released {
         /// Whose.
         group: GroupId,
-        /// Grows; lower ones have no effect, and neither has zero.
+        /// May lag behind the checkpoint. The same index again only updates the checkpoint; a lower one
+        /// has no effect.
         index: u64,
         /// Of the entry at `index`.
         term: u64,
         /// Name of the checkpoint, for the owner to know again; zero for none.
+        checkpoint: u64,
+    },
+    /// An opaque value of the group. Replaces the previous one and is kept until the group is removed.
+    Descriptor {
+        /// The group.
+        group: GroupId,
+        /// At most [`DESCRIPTOR_BYTES_MAX`].
+        bytes: &'a [u8],
+    },
+    /// Discards all entries of the group and sets its released position. Keeps hard state and descriptor.
+    Reset {
+        /// The group.
+        group: GroupId,
+        /// The new released index, which may be lower than the current one.
+        index: u64,
+        /// Term of the entry at `index`.
+        term: u64,
+        /// The checkpoint that covers `index`; zero for none.
         checkpoint: u64,
     },
     /// The group is gone with all that was logged of it. It may begin anew.
@@ -137,6 +172,8 @@ impl Record<'_> {
         let (Self::Entry { group, .. }
         | Self::HardState { group, .. }
         | Self::Released { group, .. }
+        | Self::Descriptor { group, .. }
+        | Self::Reset { group, .. }
         | Self::Removed { group }) = self;
         *group
     }
@@ -160,8 +197,17 @@ pub struct Entry {
     pub index: u64,
     /// Of the leader that appended it.
     pub term: u64,
+    /// Whether the payload is a Raft membership change.
+    pub is_membership: bool,
     /// What was appended.
     pub payload: Bytes,
+}
+
+impl Entry {
+    fn record(&self, group: GroupId) -> Record<'_> {
+        let Self { index, term, is_membership, ref payload } = *self;
+        Record::Entry { group, index, term, is_membership, payload }
+    }
 }
 
 /// What the log knows of a group.
@@ -169,6 +215,8 @@ pub struct Entry {
 pub struct GroupState {
     /// The latest one, if there was any.
     pub hard_state: Option<HardState>,
+    /// The latest descriptor, if there was any.
+    pub descriptor: Option<Bytes>,
     /// Index up to which entries are released; zero for none.
     pub released: u64,
     /// Term of that entry.
@@ -240,10 +288,17 @@ pub struct Report {
     pub records: u64,
     /// Recognisable bytes behind the end of the last segment, which had not been synced and are gone.
     pub torn_bytes: u64,
-    /// Synced parts that are lost. Any group may have had entries there.
+    /// Synced parts that are lost.
     pub damage: Vec<Damage>,
     /// Entries that are missing for certain, because later ones of the group are there.
     pub gaps: Vec<Gap>,
+    /// The groups, ascending, that may have lost a record which still matters. `None` if the damage cannot be
+    /// attributed, so that any group may have. Later records and recycling erase the evidence: persist the
+    /// finding first.
+    pub suspects: Option<Vec<GroupId>>,
+    /// The [`Wal::position`] at which the WAL was found to end. It is below a position reported earlier only
+    /// if synced records were cut off or the files were replaced by an older copy.
+    pub end: u64,
 }
 
 /// Why the log could not do it.
@@ -274,10 +329,12 @@ pub enum Error {
         last: u64,
     },
     /// The payload is too long. Nothing was appended.
-    #[error("a payload of {length} bytes, the log takes {PAYLOAD_BYTES_MAX}")]
+    #[error("a payload of {length} bytes, the log takes {limit}")]
     TooLarge {
         /// Its length.
         length: usize,
+        /// The limit for this kind of record.
+        limit: usize,
     },
     /// A segment is sealed and no key fits.
     #[error("segment {segment:016x}.wal: {source}")]
@@ -338,6 +395,8 @@ pub struct Wal {
     synced: u64,
     /// What the last mark in it says.
     marked: u64,
+    /// See [`Self::position`].
+    position: u64,
     /// What ended the log.
     failure: Option<String>,
 }
@@ -347,6 +406,13 @@ impl Wal {
     #[must_use]
     pub fn failure(&self) -> Option<&str> {
         self.failure.as_deref()
+    }
+
+    /// The end of the last synced record, in bytes written over the life of the store. Only records advance
+    /// it; reopening does not. Compare with [`Report::end`].
+    #[must_use]
+    pub fn position(&self) -> u64 {
+        self.position
     }
 
     /// Is there anything that a sync would put on stable storage?
@@ -405,5 +471,7 @@ impl Wal {
     }
 }
 
+#[cfg(test)]
+mod replication_tests;
 #[cfg(test)]
 mod tests;

@@ -8,10 +8,9 @@ use bytes::Bytes;
 use crate::crypt::FileKey;
 use crate::record::{self, HEADER_BYTES};
 
-use super::append::seal_place;
 use super::format::{Body, aligned};
 use super::groups::Run;
-use super::segment::{Segment, segment_name};
+use super::segment::{Segment, seal_place, segment_name};
 use super::{Damage, Entry, Error, GroupId, Record, Wal};
 
 /// What is read at once.
@@ -44,8 +43,7 @@ impl Wal {
 
     fn run(&self, group: GroupId, index: u64) -> Option<Run> {
         let group = self.table.get(group).filter(|group| index > group.released)?;
-        let at = group.runs.partition_point(|run| run.end() <= index);
-        group.runs.get(at).filter(|run| run.first <= index).copied()
+        group.run(index).copied()
     }
 
     /// Gives the entries of a run with these indexes to `take`, until it returns false.
@@ -70,7 +68,10 @@ impl Wal {
                 return Err(damaged(segment, offset..next, "a body of no kind".to_owned()));
             };
             match decoded {
-                Body::Record(Record::Entry { group: found, index, term, payload }) if found == group => {
+                Body::Record(Record::Entry { group: found, index, term, is_membership, payload })
+                | Body::Copy(Record::Entry { group: found, index, term, is_membership, payload })
+                    if found == group =>
+                {
                     if index != expected || term != run.term {
                         let reason = format!(
                             "entry {index} of term {term} instead of {expected} of term {}",
@@ -79,8 +80,9 @@ impl Wal {
                         return Err(damaged(segment, offset..next, reason));
                     }
                     expected += 1;
-                    let is_wanted = index >= wanted.start;
-                    if is_wanted && !take(Entry { index, term, payload: Bytes::copy_from_slice(payload) }) {
+                    let entry =
+                        || Entry { index, term, is_membership, payload: Bytes::copy_from_slice(payload) };
+                    if index >= wanted.start && !take(entry()) {
                         return Ok(());
                     }
                 }

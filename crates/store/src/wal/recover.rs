@@ -6,15 +6,22 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
+use bytes::Bytes;
+
 use crate::crypt::FileKey;
 use crate::disk::{Disk, File, Open};
 use crate::record::{self, HEADER_BYTES, Identity};
 
 use super::format::{ALIGN, Body, DATA_START, HEADER_COPY, Header, HeaderFault, VERSION, aligned};
-use super::groups::Table;
+use super::groups::{self, Table};
 use super::read::unseal;
+use super::relocate::PendingCopies;
 use super::segment::{Name, Place, Segment, Spare, key_context, parent, segment_name, spare_name};
-use super::{Damage, Error, Options, Record, Report, SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN, SPARES_MAX, Wal};
+use super::summary::Summary;
+use super::suspects::Attribution;
+use super::{
+    Damage, Entry, Error, Options, Record, Report, SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN, SPARES_MAX, Wal,
+};
 
 /// What is read at once.
 const READ_BYTES: usize = 1 << 20;
@@ -26,6 +33,7 @@ const REPORT_ITEMS_MAX: usize = 10_000;
 impl Wal {
     /// Opens the log in a directory, which is created if it is not there (the directory above it is not), and hands all records that are not recycled to `visit`, in
     /// the order in which they were appended: void and released entries too, and those of groups that a later record removes.
+    /// Relocated entries are visited again, as if they had been appended again.
     ///
     /// Damage is no error: it is in the report, and the owner decides what becomes of the groups. A missing key is one, and so is a disk that
     /// fails; then nothing was changed that matters. The log does not remember damage once its segment is recycled.
@@ -52,15 +60,28 @@ impl Wal {
             written: 0,
             synced: 0,
             marked: 0,
+            position: 0,
             failure: None,
         };
         let sequences = wal.list()?;
         let found = sequences.iter().map(|sequence| wal.look(*sequence)).collect::<Result<Vec<_>, _>>()?;
         found.iter().try_for_each(|found| wal.rewrap(found))?;
-        let recovery = Recovery { wal: &mut wal, report: Report::default(), visit, bytes: Vec::new() };
-        let report = recovery.run(found)?;
+        let recovery = Recovery {
+            wal: &mut wal,
+            report: Report::default(),
+            visit,
+            bytes: Vec::new(),
+            copies: None,
+            attribution: Attribution::default(),
+        };
+        let mut report = recovery.run(found)?;
         while let Some(group) = wal.aside.pop_first() {
-            wal.take_back(group, visit)?;
+            if !wal.take_back(group, visit)?
+                && let Some(suspects) = &mut report.suspects
+                && let Err(at) = suspects.binary_search(&group)
+            {
+                suspects.insert(at, group);
+            }
         }
         Ok((wal, report))
     }
@@ -181,6 +202,8 @@ struct Recovery<'a> {
     visit: &'a mut dyn FnMut(Record<'_>),
     /// Of the segment that is read.
     bytes: Vec<u8>,
+    copies: Option<PendingCopies>,
+    attribution: Attribution,
 }
 
 impl Recovery<'_> {
@@ -215,7 +238,9 @@ impl Recovery<'_> {
         }
         self.report.gaps = self.wal.table.gaps();
         self.report.gaps.truncate(REPORT_ITEMS_MAX);
+        self.report.end = self.wal.position;
         self.go_on(last)?;
+        self.report.suspects = self.attribution.suspects(&self.wal.table);
         Ok(self.report)
     }
 
@@ -226,13 +251,25 @@ impl Recovery<'_> {
         if let Some(header) = &header {
             self.wal.floor = self.wal.floor.max(header.floor);
         }
-        let groups = Vec::new();
-        let segment = Segment { sequence, identity, file, key: None, len, end: DATA_START, live: 0, groups };
-        self.wal.table.push_segment(segment);
+        let base = header.as_ref().and_then(|header| header.base);
+        self.wal.table.push_segment(Segment::new(
+            sequence,
+            identity,
+            file,
+            len,
+            base.unwrap_or(self.wal.position),
+        ));
         let outcome = if header.is_some() {
             let mut bytes = std::mem::take(&mut self.bytes);
             let unreadable = read_all(&*self.wal.table.newest().file, len, &mut bytes);
-            let scan = Scan { bytes: &bytes, identity, key: key.as_ref(), sequence, unreadable };
+            let scan = Scan {
+                bytes: &bytes,
+                identity,
+                key: key.as_ref(),
+                sequence,
+                unreadable,
+                has_summaries: base.is_some(),
+            };
             let outcome = self.scan(&scan, end);
             self.bytes = bytes;
             outcome
@@ -243,6 +280,10 @@ impl Recovery<'_> {
         let segment = self.wal.table.newest_mut();
         segment.key = key;
         segment.end = outcome.end;
+        if base.is_none() {
+            segment.unsummarized.skip_to(outcome.end);
+        }
+        self.wal.position = segment.position();
         outcome
     }
 
@@ -266,17 +307,12 @@ impl Recovery<'_> {
                     let next =
                         scan.next(offset + ALIGN as u64, limit).unwrap_or_else(|| limit.min(survey.proven));
                     let range = offset..next.max(offset);
-                    self.report_damage(scan.sequence, Some(range.clone()), scan.reason(&range, reason));
-                    self.wal.table.set_barrier(next);
+                    self.skip_damage(range.clone(), scan.reason(&range, reason));
                     offset = next.max(offset + ALIGN as u64);
                     continue;
                 }
             };
             match Body::decode(&body) {
-                Some(Body::Record(record)) => {
-                    outcome.has_records = true;
-                    self.hand_out(&record, offset);
-                }
                 Some(Body::Mark(synced)) => outcome.proven = outcome.proven.max(synced),
                 Some(Body::Floor(floor)) => self.wal.floor = self.wal.floor.max(floor),
                 Some(Body::Closed(next)) => {
@@ -284,10 +320,14 @@ impl Recovery<'_> {
                     outcome.proven = offset;
                     break;
                 }
-                None => {
-                    let reason = "a body of no kind".to_owned();
-                    self.report_damage(scan.sequence, Some(offset..next), reason);
+                Some(Body::Summary(bytes)) => self.take_summary(bytes),
+                Some(Body::Padding(_)) => {}
+                Some(body @ (Body::Record(_) | Body::Copy(_) | Body::Relocated { .. })) => {
+                    outcome.has_records = true;
+                    self.track(scan, &body, offset..next);
+                    self.replay(body, offset);
                 }
+                None => self.skip_damage(offset..next, "a body of no kind".to_owned()),
             }
             offset = next;
         }
@@ -298,10 +338,72 @@ impl Recovery<'_> {
         outcome
     }
 
-    fn hand_out(&mut self, record: &Record<'_>, offset: u64) {
+    /// Reports a damaged range of the segment being scanned.
+    fn skip_damage(&mut self, range: Range<u64>, reason: String) {
+        self.wal.table.set_barrier(range.end);
+        let segment = self.wal.table.newest_mut();
+        segment.unsummarized.skip_to(range.end);
+        // A hole does not shorten the WAL.
+        segment.records_end = range.end;
+        let sequence = segment.sequence;
+        self.report_damage(sequence, Some(range), reason);
+    }
+
+    fn take_summary(&mut self, bytes: &[u8]) {
+        let Some(summary) = Summary::decode(bytes) else { return };
+        self.attribution.note_summary(&summary);
+        let segment = self.wal.table.newest_mut();
+        if segment.sequence == summary.segment {
+            segment.unsummarized.skip_to(summary.range.end);
+        }
+    }
+
+    /// Notes a frame of a group for the position, the next summary and damage attribution.
+    fn track(&mut self, scan: &Scan<'_>, body: &Body<'_>, frame: Range<u64>) {
+        let Some(item) = body.item(frame.start) else { return };
+        self.attribution.note_record(scan.sequence, item);
+        let segment = self.wal.table.newest_mut();
+        segment.records_end = frame.end;
+        if scan.has_summaries {
+            segment.unsummarized.push(item, frame.end);
+        }
+    }
+
+    /// Applies a frame of a group. Any frame that does not continue a relocation abandons it.
+    fn replay(&mut self, body: Body<'_>, offset: u64) {
+        let table = &mut self.wal.table;
+        match (body, self.copies.take()) {
+            (Body::Record(record), _) => {
+                table.note(&record, offset);
+                self.hand_out(record);
+            }
+            (Body::Copy(Record::Entry { group, index, term, is_membership, payload }), copies) => {
+                let copies = copies.filter(|copies| copies.is_continued_by(group, index));
+                let copies = self.copies.insert(copies.unwrap_or_else(|| {
+                    table.set_barrier(offset);
+                    PendingCopies { group, ..PendingCopies::default() }
+                }));
+                groups::push_run(&mut copies.runs, table.run_at(index, term, offset), table.barrier);
+                copies.entries.push(Entry {
+                    index,
+                    term,
+                    is_membership,
+                    payload: Bytes::copy_from_slice(payload),
+                });
+            }
+            (Body::Relocated { group, .. }, Some(copies)) if copies.group == group => {
+                table.replace_runs(group, copies.runs);
+                for entry in copies.entries {
+                    self.hand_out(entry.record(group));
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn hand_out(&mut self, record: Record<'_>) {
         self.report.records += 1;
-        self.wal.table.note(record, offset);
-        (self.visit)(*record);
+        (self.visit)(record);
     }
 
     /// Begins the segment that is written from now on, behind the last one that is there.
@@ -350,6 +452,7 @@ impl Recovery<'_> {
     }
 
     fn report_damage(&mut self, segment: u64, range: Option<Range<u64>>, reason: String) {
+        self.attribution.note_damage(segment, range.clone());
         if self.report.damage.len() < REPORT_ITEMS_MAX {
             let file = segment_name(segment);
             self.report.damage.push(Damage { segment, file, range, reason });
@@ -390,6 +493,7 @@ struct Scan<'a> {
     identity: Identity,
     key: Option<&'a FileKey>,
     sequence: u64,
+    has_summaries: bool,
     /// Where reading failed, ascending, and why.
     unreadable: Vec<(Range<u64>, String)>,
 }

@@ -44,8 +44,7 @@ impl Wal {
     pub(super) fn free_oldest(&mut self, count: usize) -> Result<(), Error> {
         let floor = self.table.segments[count].sequence;
         self.carry(count, floor)?;
-        self.make_room(Body::Floor(floor).length())?;
-        self.put(&Body::Floor(floor))?;
+        self.append_frame(&Body::Floor(floor))?;
         self.write_and_sync()?;
         self.floor = floor;
         for _ in 0..count {
@@ -72,7 +71,10 @@ impl Wal {
             let hard_state = group.hard_state.filter(|_| group.hard_segment < floor);
             let (index, term, checkpoint) = (group.released, group.released_term, group.checkpoint);
             let released = Record::Released { group: id, index, term, checkpoint };
-            let released = (index > 0 && group.released_segment < floor).then_some(released);
+            let released = (1..floor).contains(&group.released_segment).then_some(released);
+            if let Some(bytes) = group.descriptor.clone().filter(|_| group.descriptor_segment < floor) {
+                self.append_unchecked(Record::Descriptor { group: id, bytes: &bytes })?;
+            }
             if let Some(state) = hard_state {
                 self.append_unchecked(Record::HardState { group: id, state })?;
             }

@@ -5,10 +5,14 @@ use std::sync::Arc;
 
 use crate::crypt::FileKey;
 use crate::disk::{File, Open};
-use crate::record::Identity;
+use crate::record::{self, Identity};
 
-use super::format::{DATA_START, Header};
+use super::format::{Body, DATA_START, Header, aligned};
+use super::summary::Unsummarized;
 use super::{Error, GroupId, Wal};
+
+/// Space for the nonce in front of an encrypted body.
+const NONCE_BYTES: usize = 12;
 
 /// One segment.
 #[derive(Debug)]
@@ -25,6 +29,35 @@ pub(super) struct Segment {
     pub(super) live: usize,
     /// Groups with anything in it, maybe more than once, maybe gone since.
     pub(super) groups: Vec<GroupId>,
+    /// WAL position of its first frame.
+    base: u64,
+    /// End offset of the last frame that belongs to a group.
+    pub(super) records_end: u64,
+    pub(super) unsummarized: Unsummarized,
+}
+
+impl Segment {
+    /// A segment without a key or known frames.
+    pub(super) fn new(sequence: u64, identity: Identity, file: Arc<dyn File>, len: u64, base: u64) -> Self {
+        Self {
+            sequence,
+            identity,
+            file,
+            key: None,
+            len,
+            end: DATA_START,
+            live: 0,
+            groups: Vec::new(),
+            base,
+            records_end: DATA_START,
+            unsummarized: Unsummarized::default(),
+        }
+    }
+
+    /// WAL position of the end of its last record.
+    pub(super) fn position(&self) -> u64 {
+        self.base + self.records_end - DATA_START
+    }
 }
 
 /// A file that waits to become a segment.
@@ -105,6 +138,7 @@ impl Wal {
             previous_end: place.previous_end,
             floor: self.floor,
             envelope,
+            base: Some(self.position),
         };
         let (number, file) = match self.spares.pop_front() {
             Some(spare) => {
@@ -115,26 +149,53 @@ impl Wal {
                 (place.sequence, self.disk.open(&path, Open::Create)?)
             }
         };
-        file.write_at(&header.encode(), 0)?;
-        file.sync()?;
+        let mut segment =
+            Segment { key, ..Segment::new(place.sequence, header.identity(), file, 0, self.position) };
+        let mut bytes = header.encode();
+        if let Some(previous) = self.table.segment(place.previous) {
+            let summary = previous.unsummarized.encode(previous.sequence, previous.end);
+            encode_frame(&mut bytes, &Body::Summary(&summary), &segment, DATA_START)?;
+        }
+        segment.file.write_at(&bytes, 0)?;
+        segment.file.sync()?;
         self.disk.rename(&self.path(&spare_name(number)), &self.path(&segment_name(place.sequence)))?;
         self.disk.sync_dir(&self.directory)?;
-        let len = file.len()?;
-        self.table.push_segment(Segment {
-            sequence: place.sequence,
-            identity: header.identity(),
-            file,
-            key,
-            len,
-            end: DATA_START,
-            live: 0,
-            groups: Vec::new(),
-        });
-        self.written = DATA_START;
-        self.synced = DATA_START;
-        self.marked = DATA_START;
+        segment.len = segment.file.len()?;
+        segment.end = bytes.len() as u64;
+        (self.written, self.synced, self.marked) = (segment.end, segment.end, segment.end);
+        self.table.push_segment(segment);
         Ok(())
     }
+}
+
+/// Appends the frame of a body that will stand at the offset of the segment.
+pub(super) fn encode_frame(
+    out: &mut Vec<u8>,
+    body: &Body<'_>,
+    segment: &Segment,
+    offset: u64,
+) -> Result<(), Error> {
+    let start = record::begin(out);
+    if let Some(key) = &segment.key {
+        let sealed_from = out.len();
+        out.extend_from_slice(&[0; NONCE_BYTES]);
+        body.encode(out);
+        let sealed = key.seal_tail(&seal_place(segment.sequence, offset), out, sealed_from);
+        sealed.map_err(|source| Error::Key { segment: segment.sequence, source })?;
+    } else {
+        body.encode(out);
+    }
+    record::finish(out, start, segment.identity, offset);
+    out.resize(start + aligned(out.len() - start), 0);
+    Ok(())
+}
+
+/// What a sealed body is bound to.
+pub(super) fn seal_place(sequence: u64, offset: u64) -> [u8; 16] {
+    let mut place = [0; 16];
+    place[..8].copy_from_slice(&offset.to_le_bytes());
+    place[8..].copy_from_slice(&sequence.to_le_bytes());
+    place
 }
 
 /// Directory in which `path` stands.

@@ -7,23 +7,23 @@ use crate::crypt::{Cipher, MasterKey, SeededEntropy};
 use crate::disk::fault::{EIO, ENOSPC, Effect, FaultDisk, Loss, Operation, Rule};
 use crate::disk::os::OsDisk;
 
-const ONE: GroupId = GroupId(1);
-const TWO: GroupId = GroupId(2);
+pub(super) const ONE: GroupId = GroupId(1);
+pub(super) const TWO: GroupId = GroupId(2);
 
 fn options(seed: u64) -> Options {
     Options { segment_bytes: SEGMENT_BYTES_MIN, ..Options::new(Arc::new(SeededEntropy::new(seed))) }
 }
 
-fn open(disk: &FaultDisk, seed: u64) -> (Wal, Report) {
+pub(super) fn open(disk: &FaultDisk, seed: u64) -> (Wal, Report) {
     Wal::open(Arc::new(disk.clone()), Path::new("/log"), options(seed), &mut |_| {}).unwrap()
 }
 
-fn entry(wal: &mut Wal, group: GroupId, index: u64, payload: &[u8]) {
-    wal.append(Record::Entry { group, index, term: 1, payload }).unwrap();
+pub(super) fn entry(wal: &mut Wal, group: GroupId, index: u64, payload: &[u8]) {
+    wal.append(Record::Entry { group, index, term: 1, is_membership: false, payload }).unwrap();
 }
 
 /// Entries of a kilobyte until there are so many segments; returns the next index.
-fn fill(wal: &mut Wal, group: GroupId, segments: usize) -> u64 {
+pub(super) fn fill(wal: &mut Wal, group: GroupId, segments: usize) -> u64 {
     let mut index = wal.group(group).map_or(1, |state| state.entries.end);
     while wal.segments() < segments {
         entry(wal, group, index, &[index as u8; 1000]);
@@ -41,7 +41,7 @@ fn names(disk: &FaultDisk) -> Vec<String> {
 fn one_sync_is_one_write_and_one_sync() {
     let disk = FaultDisk::new(1);
     let (mut wal, report) = open(&disk, 1);
-    assert_eq!(report, Report::default());
+    assert_eq!(report, Report { suspects: Some(vec![]), ..Report::default() });
     entry(&mut wal, ONE, 1, b"first");
     wal.sync().unwrap();
     let before = disk.changes();
@@ -61,13 +61,16 @@ fn one_sync_is_one_write_and_one_sync() {
 #[test]
 fn entries_that_do_not_follow_are_refused_and_change_nothing() {
     let (mut wal, _) = open(&FaultDisk::new(1), 1);
-    let mut append = |index| wal.append(Record::Entry { group: ONE, index, term: 1, payload: b"" });
+    let mut append =
+        |index| wal.append(Record::Entry { group: ONE, index, term: 1, is_membership: false, payload: b"" });
     assert!(matches!(append(2), Err(Error::Order { index: 2, released: 0, last: 0, .. })));
     append(1).unwrap();
     append(2).unwrap();
     assert!(matches!(append(4), Err(Error::Order { index: 4, last: 2, .. })));
     wal.release(ONE, 1, 1).unwrap();
-    let error = wal.append(Record::Entry { group: ONE, index: 1, term: 2, payload: b"" }).unwrap_err();
+    let error = wal
+        .append(Record::Entry { group: ONE, index: 1, term: 2, is_membership: false, payload: b"" })
+        .unwrap_err();
     assert_eq!(error.to_string(), "group 1 has entries from 2 to 2, entry 1 does not follow");
     wal.release(ONE, 10, 3).unwrap();
     entry(&mut wal, ONE, 11, b"behind a snapshot");
@@ -109,8 +112,10 @@ fn a_new_entry_makes_those_behind_it_void() {
     for index in 1..=6 {
         entry(&mut wal, ONE, index, b"old");
     }
-    wal.append(Record::Entry { group: ONE, index: 3, term: 1, payload: b"new" }).unwrap();
-    wal.append(Record::Entry { group: ONE, index: 4, term: 2, payload: b"new" }).unwrap();
+    wal.append(Record::Entry { group: ONE, index: 3, term: 1, is_membership: false, payload: b"new" })
+        .unwrap();
+    wal.append(Record::Entry { group: ONE, index: 4, term: 2, is_membership: false, payload: b"new" })
+        .unwrap();
     wal.sync().unwrap();
     for wal in [wal, open(&disk, 2).0] {
         let entries = wal.read(ONE, 1..9, usize::MAX).unwrap();
@@ -210,7 +215,13 @@ fn a_record_larger_than_a_segment_has_its_own() {
     wal.recycle().unwrap();
     assert!(wal.bytes() < 4 * SEGMENT_BYTES_MIN, "a file of that size is not kept: {}", wal.bytes());
     let too_large = vec![0; PAYLOAD_BYTES_MAX + 1];
-    let error = wal.append(Record::Entry { group: ONE, index: 4, term: 1, payload: &too_large });
+    let error = wal.append(Record::Entry {
+        group: ONE,
+        index: 4,
+        term: 1,
+        is_membership: false,
+        payload: &too_large,
+    });
     assert!(matches!(error, Err(Error::TooLarge { .. })));
     assert_eq!(wal.failure(), None);
 }
@@ -390,7 +401,7 @@ fn a_closed_log_of_which_nothing_is_needed_is_short_and_keeps_its_numbers() {
     let newest = names(&disk)[0].clone();
     assert_eq!(newest, "0000000000000004.wal", "the others are spare");
     let length = disk.read(&Path::new("/log").join(newest)).unwrap().len() as u64;
-    assert!(length < format::DATA_START + 500, "{length} bytes are to be read");
+    assert!(length < format::DATA_START + summary::PAGE_BYTES + 500, "{length} bytes are to be read");
     disk.crash(Loss::Everything);
     let (wal, report) = open(&disk, 2);
     assert_eq!((report.torn_bytes, report.damage), (0, vec![]));
@@ -418,7 +429,7 @@ fn a_closed_log_keeps_what_is_needed_and_proves_it() {
 }
 
 /// Group one has entries in the first three segments, and the first two are released; group two has filled more and needs none.
-fn held_back(disk: &FaultDisk) -> Wal {
+pub(super) fn held_back(disk: &FaultDisk) -> Wal {
     let (mut wal, _) = open(disk, 1);
     wal.append(Record::HardState { group: ONE, state: HardState { term: 1, vote: 1, commit: 2 } }).unwrap();
     fill(&mut wal, ONE, 3);
@@ -429,7 +440,7 @@ fn held_back(disk: &FaultDisk) -> Wal {
     wal
 }
 
-fn all_of(wal: &Wal, group: GroupId) -> (GroupState, Vec<Entry>) {
+pub(super) fn all_of(wal: &Wal, group: GroupId) -> (GroupState, Vec<Entry>) {
     let state = wal.group(group).unwrap();
     (state.clone(), wal.read(group, state.entries, usize::MAX).unwrap())
 }

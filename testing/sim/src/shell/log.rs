@@ -28,9 +28,13 @@ pub(super) enum Record {
 impl Record {
     pub(super) fn view(&self) -> wal::Record<'_> {
         match self {
-            Self::Entry { group, index, term, payload } => {
-                wal::Record::Entry { group: wal::GroupId(*group), index: *index, term: *term, payload }
-            }
+            Self::Entry { group, index, term, payload } => wal::Record::Entry {
+                group: wal::GroupId(*group),
+                index: *index,
+                term: *term,
+                is_membership: false,
+                payload,
+            },
             Self::HardState { group, state } => {
                 wal::Record::HardState { group: wal::GroupId(*group), state: *state }
             }
@@ -93,6 +97,11 @@ impl GroupLog {
                     self.entries.retain(|entry| entry.index > index);
                 }
             }
+            wal::Record::Reset { index, term, checkpoint, .. } => {
+                (self.released, self.checkpoint) = (Position { index, term }, checkpoint);
+                self.entries.clear();
+            }
+            wal::Record::Descriptor { .. } => {}
             wal::Record::Removed { .. } => *self = Self::default(),
         }
     }
