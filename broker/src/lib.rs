@@ -1,21 +1,17 @@
-//! The message broker: sockets, threads, clocks and files around the cores that decide.
+//! The message broker: sockets, threads, clocks and files around the sans-IO crates.
+//!
+//! Modules are layered, and each imports only from lower layers. From the bottom: `base`; `transport`; `bus`;
+//! `auth`; `client`, `route` and `jetstream`; `report`; `http` and `system`; `server`. `xtask tidy` checks
+//! this.
 
-pub mod accounts;
 pub mod auth;
-pub mod clock;
-pub mod cluster;
-pub mod files;
-pub mod info;
+pub mod base;
+pub mod bus;
+pub mod client;
+pub mod http;
 pub mod jetstream;
-pub mod lame_duck;
-pub mod logging;
-pub mod monitor;
-pub mod net;
-pub mod reload;
+pub mod report;
+pub mod route;
 pub mod server;
-pub mod signal_sender;
-pub mod signals;
 pub mod system;
-pub mod tls;
-
-pub use server::Server;
+pub mod transport;

@@ -4,10 +4,9 @@ use std::io::Write as _;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use broker::reload::Loaded;
-use broker::server::{COMPATIBLE_VERSION, VERSION};
-use broker::signals::Signals;
-use broker::{Server, files, logging, signal_sender};
+use broker::base::{COMPATIBLE_VERSION, VERSION, logging};
+use broker::server::signals::Signals;
+use broker::server::{Loaded, Server, files, signal_sender};
 use config::Diagnostic;
 use config::flags::{self, Action, CommandLine};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -105,14 +104,14 @@ async fn serve(program: &str, loaded: Loaded) -> ExitCode {
             return fail(&format!("{program}: {e}"));
         }
     };
-    // The files come last: whoever waits for them finds everything else done.
+    // Written last, because scripts treat these files as a readiness signal.
     tracing::info!("Server is ready");
     match files::Written::write(&server) {
         Ok(files) => *server.files.lock() = files,
         Err(e) => tracing::error!("{e}"),
     }
     signals.handle(Arc::clone(&server)).await;
-    server.drain().await;
+    server.shut_down().await;
     *server.files.lock() = files::Written::default();
     ExitCode::SUCCESS
 }
@@ -128,7 +127,7 @@ fn fail(text: &str) -> ExitCode {
     ExitCode::FAILURE
 }
 
-// A terminal that is gone is no reason to fail: nobody is left to be told.
+// A closed terminal is not an error.
 fn say(text: &str) {
     let _ = writeln!(std::io::stderr(), "{text}");
 }

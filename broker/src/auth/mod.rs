@@ -1,7 +1,7 @@
-//! Who may connect, to which account, with which rights (accounts-auth, section 1).
+//! Authenticates clients and assigns their account and permissions.
 //!
-//! Order of checks: the client certificate's names when they map to users, then user and password, then the token, then the user
-//! configured for those who present nothing. Every failure looks the same to the client.
+//! The checks are, in order: mapped certificate names, user and password, token, and `no_auth_user`. All
+//! failures look the same to the client.
 
 mod password;
 mod renew;
@@ -11,51 +11,14 @@ use std::sync::Arc;
 use config::Secret;
 use config::options::{Credentials, Options, User};
 use hashbrown::HashMap;
-use protocol::info::ConnectOptions;
 pub use renew::Renewal;
 use routing::permission::{Pattern, Permissions, ResponseLimit, Responses, Rules};
 
-use crate::accounts::Registry;
-use crate::net::client::Binding;
-use crate::net::sink::Account;
-use crate::tls;
+use crate::bus::accounts::Registry;
+use crate::bus::{Account, Binding, Presented};
+use crate::transport::tls;
 
-/// What a client presents as proof.
-#[derive(Clone, Default, PartialEq, Eq)]
-pub struct Presented {
-    user: Option<String>,
-    password: Option<Secret>,
-    token: Option<Secret>,
-}
-
-impl std::fmt::Debug for Presented {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Presented").field("user", &self.user).finish_non_exhaustive()
-    }
-}
-
-impl Presented {
-    /// The credentials in a CONNECT.
-    pub fn from_connect(connect: &ConnectOptions) -> Self {
-        let given = |text: &Option<String>| text.clone().filter(|text| !text.is_empty());
-        Self {
-            user: given(&connect.user),
-            password: given(&connect.pass).map(Secret::new),
-            token: given(&connect.auth_token).map(Secret::new),
-        }
-    }
-
-    fn is_empty(&self) -> bool {
-        self.user.is_none() && self.password.is_none() && self.token.is_none()
-    }
-
-    /// The user name it claims, for logs and events.
-    pub fn user(&self) -> Option<&str> {
-        self.user.as_deref()
-    }
-}
-
-/// Why a client is refused. The client hears only `Authorization Violation`.
+/// Reason for a failed authentication. The client sees only `Authorization Violation`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// Wrong, unknown or missing credentials.
@@ -66,7 +29,7 @@ pub enum Refusal {
     ConnectionType,
 }
 
-/// What authentication grants.
+/// The account, user and permissions of an authenticated client.
 #[derive(Debug)]
 pub struct Grant {
     account: Arc<Account>,
@@ -145,13 +108,13 @@ impl Authenticator {
         }
     }
 
-    /// Must a client show something?
+    /// Whether clients must present credentials.
     pub fn is_required(&self) -> bool {
         self.open.is_none()
     }
 
-    /// Is there a user for those who show nothing?
-    pub fn admits_strangers(&self) -> bool {
+    /// Whether `no_auth_user` is configured.
+    pub fn has_no_auth_user(&self) -> bool {
         self.no_auth_user.is_some()
     }
 
@@ -225,7 +188,7 @@ pub fn lower_rules(side: &config::options::SubjectPermission) -> Rules {
     Rules { allow: side.allow.as_deref().map(rules), deny: rules(&side.deny) }
 }
 
-/// Configured rights in the routing core's form.
+/// Converts configured permissions to the routing crate's type.
 fn lower(permissions: &config::options::Permissions) -> Permissions {
     let responses = permissions.responses.map(|responses| ResponseLimit {
         messages_max: responses.max,
@@ -233,7 +196,7 @@ fn lower(permissions: &config::options::Permissions) -> Permissions {
     });
     let mut publish = lower_rules(&permissions.publish);
     if responses.is_some() && publish.allow.is_none() {
-        // Whoever may only answer may publish nothing else (accounts-auth, section 8; config, section 3).
+        // `allow_responses` without an allow list denies all other publishing.
         publish.allow = Some(Vec::new());
     }
     Permissions { publish, subscribe: lower_rules(&permissions.subscribe), responses }

@@ -5,7 +5,7 @@ use config::Secret;
 /// Longest password that is hashed; bcrypt itself looks at 72 bytes.
 const PASSWORD_MAX: usize = 1024;
 
-/// Is `candidate` the secret, or does the secret's hash stem from it? Hashing is slow on purpose, so it runs aside.
+/// Compares `candidate` with a plain or bcrypt secret. Hashing runs on a blocking thread.
 pub(super) async fn matches(secret: &Secret, candidate: Secret) -> bool {
     if !secret.is_bcrypt() {
         return secret.matches(candidate.expose().as_bytes());

@@ -1,27 +1,27 @@
-//! What a reload of the users means for a connection that is already in.
+//! Re-authentication of existing connections after a reload.
 
 use std::sync::Arc;
 
 use super::{Authenticator, Grant, Presented, Refusal};
-use crate::net::client::Binding;
-use crate::tls;
+use crate::bus::Binding;
+use crate::transport::tls;
 
-/// Whether, and with which rights, a connection stays.
+/// Result of re-authenticating a connection.
 #[derive(Debug)]
 pub enum Renewal {
-    /// As before.
+    /// Nothing changed.
     Unchanged,
-    /// Same account and user, other rights.
+    /// Same account and user, but different permissions.
     Changed(Binding),
-    /// Its user is gone or is another one now. It may connect again and be told what it is then.
+    /// The user was removed or moved to another account.
     Gone,
-    /// What it has presented is no longer good.
+    /// The credentials are no longer valid.
     Refused(Refusal),
 }
 
 impl Authenticator {
-    /// Judges a connection that `old` had let in. Secrets that have not changed are not hashed again: there may be thousands of
-    /// connections, and a hash takes a tenth of a second.
+    /// Re-authenticates a connection that `old` accepted. Unchanged secrets are not hashed again, because
+    /// each hash takes about 100 ms.
     pub async fn renew(
         &self,
         old: &Self,
@@ -49,7 +49,7 @@ impl Authenticator {
         self.users.get(name).is_some_and(|user| Arc::ptr_eq(&user.account, &binding.account))
     }
 
-    /// What the connection gets if the secret it has shown before is still the same. `None` if it has to be checked.
+    /// The grant for a connection whose secret is unchanged. `None` if a full check is needed.
     fn grant_as_before(
         &self,
         old: &Self,
@@ -75,7 +75,8 @@ impl Authenticator {
 }
 
 impl Grant {
-    /// Compares with a binding to the same account and user. Open rights to answer stay if they are granted as before.
+    /// Compares with the existing binding. Pending response permissions are kept if their limits are
+    /// unchanged.
     fn renewed(self, binding: &Binding) -> Renewal {
         if self.permissions == binding.permissions {
             return Renewal::Unchanged;

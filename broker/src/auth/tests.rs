@@ -76,7 +76,7 @@ async fn a_system_account_alone_makes_no_open_door() {
 #[tokio::test]
 async fn strangers_are_the_user_configured_for_them() {
     let auth = authenticator("accounts { A { users = [ {user: a, password: pw} ] } }, no_auth_user: a");
-    assert!(auth.admits_strangers());
+    assert!(auth.has_no_auth_user());
     assert_eq!(auth.authenticate(&Presented::default(), None).await.unwrap().account.name(), "A");
     assert!(auth.authenticate(&password("a", "no"), None).await.is_err());
 }
@@ -91,7 +91,8 @@ async fn whoever_may_only_answer_may_publish_nothing_else() {
     assert!(!binding.permissions.unwrap().can_publish(b"foo"));
 }
 
-/// What becomes of a connection of user `a` (or with a token) when the first configuration is replaced by the second.
+/// What becomes of a connection of user `a` (or with a token) when the first configuration is replaced by the
+/// second.
 async fn renewed(presented: &Presented, before: &str, after: &str) -> Renewal {
     let (before, after) = (options(before), options(after));
     let accounts = Registry::new(&before);

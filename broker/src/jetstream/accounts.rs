@@ -13,7 +13,7 @@ use super::sinks::ApiSink;
 use super::transfers;
 use super::watch::Watchers;
 use super::{Shared, limits};
-use crate::net::sink::{Account, Sink, Subscription};
+use crate::bus::{Account, Sink, Subscription};
 
 /// Every request of the API.
 const API: &str = "$JS.API.>";
@@ -59,7 +59,7 @@ pub fn entry(shared: &Shared, account: &Arc<Account>) -> Arc<AccountEntry> {
     if let Some(entry) = shared.directory.entry(account.name()) {
         return entry;
     }
-    let watchers = Watchers::attach(shared.server.next_id(), account);
+    let watchers = Watchers::attach(account);
     let entry = Arc::new(AccountEntry::new(Arc::clone(account), watchers));
     shared.directory.insert(Arc::clone(&entry));
     entry
@@ -89,7 +89,7 @@ pub fn serve(shared: &Arc<Shared>, options: &Options) {
         }
         subscribe(shared, &entry, &subjects, domain.as_deref());
     }
-    crate::system::flush_interest(&shared.server);
+    shared.server.flush_interest();
 }
 
 /// Does the account take the API from another one? Then that one answers.
@@ -125,7 +125,7 @@ fn subscribe(shared: &Arc<Shared>, entry: &Arc<AccountEntry>, subjects: &[String
         if subscriptions.iter().any(|known| *known.subject == *subject.as_bytes()) {
             continue;
         }
-        let sink = Sink::Api(Arc::clone(&sink));
+        let sink = Sink::Handler(Arc::clone(&sink) as _);
         let subscription = Arc::new(Subscription::local(sink, subject.as_bytes(), None, subject.as_bytes()));
         let inserted = account.interest.insert(account.name(), &subscription);
         assert!(inserted.is_ok(), "JetStream subscribes to {subject:?}, which is no subject");

@@ -12,7 +12,7 @@ use store::stream::Damage;
 
 use super::shard::{Outbound, Outgoing};
 use super::{Report, Shared, Trouble};
-use crate::net::sink::Account;
+use crate::bus::Account;
 
 /// Tells what a machine has to tell.
 pub fn publish(shared: &Shared, outgoing: &mut Outgoing, account: &Account, advisory: Advisory) {
@@ -131,12 +131,7 @@ fn out_of_storage(shared: &Shared, outgoing: &mut Outgoing, stream: String) {
         server: server.identity.name.clone(),
         server_id: server.identity.id.clone(),
         stream,
-        cluster: server
-            .options()
-            .cluster
-            .as_ref()
-            .map(|_| server.routes().cluster_name())
-            .unwrap_or_default(),
+        cluster: server.options().cluster.as_ref().map(|_| server.links.cluster_name()).unwrap_or_default(),
         domain: shared.domain.clone().unwrap_or_default(),
     };
     tell(shared, outgoing, &system, ("ADVISORY.SERVER.OUT_OF_STORAGE", body));
@@ -181,8 +176,8 @@ impl Teller<'_> {
         if !self.is_heard(&subject) {
             return;
         }
-        let timestamp = Time::from_unix_nanos(i128::from(crate::clock::unix_nanos()));
-        let id = crate::system::event_id(&self.shared.server);
+        let timestamp = Time::from_unix_nanos(i128::from(crate::base::clock::unix_nanos()));
+        let id = self.shared.server.event_id();
         let advisory = advisory::Advisory::new(id, timestamp, body);
         let Ok(payload) = api::json::to_vec(&advisory) else { unreachable!("plain data has a JSON form") };
         let message = Outbound {

@@ -16,7 +16,7 @@ use super::accounts::ApiInterest;
 use super::inbox::Inbox;
 use super::letters::{Announced, letters_of};
 use super::watch::Watchers;
-use crate::net::sink::{Account, Subscription};
+use crate::bus::{Account, Subscription};
 
 /// One consumer of a stream.
 #[derive(Debug, Clone)]

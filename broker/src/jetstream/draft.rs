@@ -19,8 +19,8 @@ use store::stream::{Error as StoreError, MemoryStore, Recovered, StreamStore};
 
 use super::Shared;
 use super::directory::AccountEntry;
-use crate::clock;
-use crate::server::Life;
+use crate::base::Life;
+use crate::base::clock;
 
 /// Bytes of an archive after which what is stored is put on stable storage, so that memory and open files stay few.
 const CHECKPOINT_BYTES: u64 = 64 << 20;

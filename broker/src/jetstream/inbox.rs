@@ -36,7 +36,7 @@ pub struct Inbound {
 
 impl Inbound {
     /// Copies a message.
-    pub fn copy(message: &crate::net::dispatch::Message<'_>, publisher: Option<u64>) -> Self {
+    pub fn copy(message: &crate::bus::Message<'_>, publisher: Option<u64>) -> Self {
         let reply = message.reply.unwrap_or_default();
         let mut buffer = Vec::with_capacity(message.subject.len() + reply.len() + message.payload.len());
         buffer.extend_from_slice(message.subject);
@@ -50,7 +50,7 @@ impl Inbound {
     }
 
     /// Bytes that a copy of a message occupies.
-    pub fn size_of(message: &crate::net::dispatch::Message<'_>) -> usize {
+    pub fn size_of(message: &crate::bus::Message<'_>) -> usize {
         message.subject.len() + message.reply.map_or(0, <[u8]>::len) + message.payload.len()
     }
 
@@ -78,7 +78,7 @@ pub struct Ack {
 
 impl Ack {
     /// Copies what the message says beside the delivery. Most say nothing that needs a copy.
-    pub fn copy(consumer: u64, tokens: AckTokens, message: &crate::net::dispatch::Message<'_>) -> Self {
+    pub fn copy(consumer: u64, tokens: AckTokens, message: &crate::bus::Message<'_>) -> Self {
         let body = match &message.payload[message.header_len..] {
             b"" => Bytes::new(),
             b"+ACK" => Bytes::from_static(b"+ACK"),

@@ -19,7 +19,7 @@ use store::wal::{self, GroupId, Wal};
 use super::inbox::{self, Inbox};
 use super::shard::{Input, Persisted};
 use super::slow::Watch;
-use crate::clock;
+use crate::base::clock;
 
 /// Upper bounds of the buckets of the sync latency histogram, in microseconds; the last bucket has none.
 pub const SYNC_BUCKETS: [u64; 10] = [100, 250, 500, 1_000, 2_500, 5_000, 10_000, 50_000, 250_000, 1_000_000];

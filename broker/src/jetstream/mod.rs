@@ -62,9 +62,9 @@ use inbox::Inbox;
 use shard::{Call, Input};
 use workers::Workers;
 
-use crate::clock;
-use crate::net::sink::{Sink, Subscription};
-use crate::server::Server;
+use crate::base::clock;
+use crate::bus::Bus;
+use crate::bus::{Sink, Subscription};
 
 /// Shards at most; more threads than cores win nothing.
 const SHARDS_MAX: usize = 16;
@@ -79,7 +79,7 @@ pub const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub struct Shared {
     /// The server it is in.
-    pub server: Arc<Server>,
+    pub server: Arc<Bus>,
     /// Streams and consumers by name.
     pub directory: Directory,
     /// The shared log.
@@ -235,7 +235,7 @@ impl StreamEntry {
             if subscriptions.iter().any(|known| *known.subject == *subject.as_bytes()) {
                 continue;
             }
-            let sink = Sink::Stream(Arc::clone(&sink));
+            let sink = Sink::Handler(Arc::clone(&sink) as _);
             let subscription = Arc::new(Subscription::local(sink, subject.as_bytes(), None, b"js"));
             match account.interest.insert(account.name(), &subscription) {
                 Ok(()) => subscriptions.push(subscription),
@@ -245,7 +245,7 @@ impl StreamEntry {
             }
         }
         drop(subscriptions);
-        crate::system::flush_interest(&shared.server);
+        shared.server.flush_interest();
     }
 
     /// Brings interest in line with the configuration.
@@ -267,7 +267,7 @@ impl StreamEntry {
         for subscription in self.subscriptions.lock().drain(..) {
             account.interest.remove(account.name(), &subscription);
         }
-        crate::system::flush_interest(&shared.server);
+        shared.server.flush_interest();
     }
 }
 
@@ -283,6 +283,9 @@ impl JetStream {
         accounts::apply(shared, options);
         accounts::serve(shared, options);
     }
+
+    /// Transfers leaderships before lame duck mode or shutdown. Groups with a single member have none to transfer.
+    pub fn hand_over(&self) {}
 
     /// Tells clients that wait for messages that the server ends, while they are still connected.
     pub fn take_leave(&self) {

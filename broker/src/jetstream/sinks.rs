@@ -13,7 +13,7 @@ use super::directory::{AccountEntry, ConsumerEntry, StreamEntry};
 use super::inbox::{Ack, Inbound};
 use super::shard::Input;
 use super::transfers;
-use crate::net::dispatch::Message;
+use crate::bus::{Delivery, Handler, Message};
 
 const API: &[u8] = b"$JS.API.";
 const NEXT: &[u8] = b"CONSUMER.MSG.NEXT.";
@@ -212,5 +212,29 @@ impl ApiSink {
         let size = Inbound::size_of(message);
         stream.inbox.push_message(size, || input(stream.group), None);
         true
+    }
+}
+
+impl Handler for StreamSink {
+    fn id(&self) -> u64 {
+        self.id
+    }
+
+    fn deliver(&self, delivery: &Delivery<'_>) -> bool {
+        self.deliver(&if delivery.imported { delivery.as_routed() } else { delivery.message })
+    }
+}
+
+impl Handler for ApiSink {
+    fn id(&self) -> u64 {
+        self.id
+    }
+
+    fn deliver(&self, delivery: &Delivery<'_>) -> bool {
+        self.deliver(&delivery.as_routed(), delivery.origin.client_id())
+    }
+
+    fn counts_as_interest(&self) -> bool {
+        false
     }
 }

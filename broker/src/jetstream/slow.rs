@@ -77,7 +77,7 @@ mod tests {
     #[test]
     fn slow_work_is_told_of_once_a_minute_and_counted_each_time() {
         let watch = Watch::new("a sync of the log");
-        let (start, more) = (crate::clock::now(), SLOW + Duration::from_millis(1));
+        let (start, more) = (crate::base::clock::now(), SLOW + Duration::from_millis(1));
         let at = |seconds| start + Duration::from_secs(seconds);
         assert_eq!(watch.note(SLOW, at(0)), None);
         assert_eq!(watch.slow(), 0);

@@ -9,8 +9,8 @@ use super::Shared;
 use super::directory::StreamEntry;
 use super::inbox::Inbound;
 use super::shard::Input;
-use crate::net::dispatch::Message;
-use crate::net::sink::{Sink, Subscription};
+use crate::bus::{Delivery, Handler, Message};
+use crate::bus::{Sink, Subscription};
 
 /// Takes what comes for one subscription of a mirror or source.
 #[derive(Debug)]
@@ -43,13 +43,13 @@ impl Subscriptions {
     /// Listens to a subject.
     pub fn open(&mut self, shared: &Shared, stream: &Arc<StreamEntry>, inbox: u64, subject: &Bytes) {
         let sink = SourceSink { id: shared.server.next_id(), stream: Arc::clone(stream), inbox };
-        let sink = Sink::Source(Arc::new(sink));
+        let sink = Sink::Handler(Arc::new(sink));
         let subscription = Arc::new(Subscription::local(sink, subject, None, b"js"));
         let account = &stream.account.account;
         match account.interest.insert(account.name(), &subscription) {
             Ok(()) => {
                 self.open.insert(inbox, subscription);
-                crate::system::flush_interest(&shared.server);
+                shared.server.flush_interest();
             }
             // The stream hears nothing, and asks again.
             Err(error) => tracing::error!("JetStream stream '{} > {}': {error}", account.name(), stream.name),
@@ -61,7 +61,7 @@ impl Subscriptions {
         if let Some(subscription) = self.open.remove(&inbox) {
             let account = &stream.account.account;
             account.interest.remove(account.name(), &subscription);
-            crate::system::flush_interest(&shared.server);
+            shared.server.flush_interest();
         }
     }
 
@@ -71,5 +71,15 @@ impl Subscriptions {
         for inbox in inboxes {
             self.close(shared, stream, inbox);
         }
+    }
+}
+
+impl Handler for SourceSink {
+    fn id(&self) -> u64 {
+        self.id
+    }
+
+    fn deliver(&self, delivery: &Delivery<'_>) -> bool {
+        self.deliver(&delivery.message)
     }
 }

@@ -31,7 +31,7 @@ use super::recover::{self, GroupLog, StartError};
 use super::shard::{Call, Input, Outgoing, Shard, StreamSpec};
 use super::workers::Workers;
 use super::{JetStream, SHARDS_MAX, Shared, accounts, advise, api, calls, draft};
-use crate::server::Server;
+use crate::bus::Bus;
 
 /// Directory inside of `store_dir`.
 const DIRECTORY: &str = "jetstream";
@@ -42,14 +42,13 @@ const PROGRESS_POLL: Duration = Duration::from_millis(5);
 const PROGRESS_TOLD: Duration = Duration::from_secs(2);
 
 /// Starts JetStream, if the options ask for it. Returns when everything is recovered.
-pub async fn start(server: &Arc<Server>) -> Result<Option<JetStream>, StartError> {
+pub async fn start(server: &Arc<Bus>, health: Arc<Health>) -> Result<Option<JetStream>, StartError> {
     let options = server.options();
     if !options.jetstream.enabled {
         return Ok(None);
     }
-    let began = crate::clock::now();
-    let health = Arc::new(Health::default());
-    server.monitoring.watch_recovery(Arc::clone(&health));
+    let began = crate::base::clock::now();
+
     let dir = options.store_dir.as_ref().map_or_else(default_dir, PathBuf::from).join(DIRECTORY);
     let disk = make_directories(&dir)?;
     let keyring = keyring(&options).map(Arc::new);
@@ -216,7 +215,7 @@ struct Parts {
     requests: mpsc::Sender<ApiRequest>,
 }
 
-fn share(server: &Arc<Server>, options: &Options, parts: Parts) -> Result<Shared, StartError> {
+fn share(server: &Arc<Bus>, options: &Options, parts: Parts) -> Result<Shared, StartError> {
     let Parts { disk, dir, keyring, health, requests } = parts;
     let shards = std::thread::available_parallelism().map_or(1, std::num::NonZeroUsize::get).min(SHARDS_MAX);
     let bounds = Bounds {
@@ -326,14 +325,14 @@ fn forget_groups(shared: &Shared, groups: HashMap<u64, GroupLog>) {
 }
 
 async fn wait_for_streams(shared: &Shared) {
-    let mut told = crate::clock::now();
+    let mut told = crate::base::clock::now();
     loop {
         let progress = shared.health.progress();
         if matches!(progress, Progress::Streams(recovered, all) if recovered >= all) {
             return;
         }
         if told.elapsed() >= PROGRESS_TOLD {
-            told = crate::clock::now();
+            told = crate::base::clock::now();
             tracing::info!("{progress}");
         }
         tokio::time::sleep(PROGRESS_POLL).await;

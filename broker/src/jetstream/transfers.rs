@@ -12,7 +12,7 @@ use tokio::sync::{Notify, mpsc};
 
 use super::directory::AccountEntry;
 use super::inbox::Inbound;
-use crate::net::dispatch::Message;
+use crate::bus::Message;
 
 /// In front of the subjects of both.
 pub const PREFIX: &[u8] = b"$JS.SNAPSHOT.";

@@ -7,12 +7,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use hashbrown::HashMap;
 use parking_lot::Mutex;
-use routing::interest::Announce;
+use routing::interest::{InterestObserver, Side};
 
 use super::directory::StreamEntry;
 use super::inbox::Inbox;
 use super::shard::Input;
-use crate::net::sink::Account;
+use crate::bus::Account;
 
 /// Who waits for a subject.
 #[derive(Debug, Clone)]
@@ -24,15 +24,14 @@ struct Watcher {
 /// The watched subjects of one account.
 #[derive(Debug, Default)]
 pub struct Watchers {
-    id: u64,
     subjects: Mutex<HashMap<Bytes, Vec<Watcher>>>,
 }
 
 impl Watchers {
     /// Nothing watched yet; told of interest from now on.
-    pub fn attach(id: u64, account: &Account) -> Arc<Self> {
-        let watchers = Arc::new(Self { id, subjects: Mutex::default() });
-        account.interest.attach(account.name(), Arc::<Self>::clone(&watchers));
+    pub fn attach(account: &Account) -> Arc<Self> {
+        let watchers = Arc::new(Self { subjects: Mutex::default() });
+        account.interest.observe(Arc::<Self>::clone(&watchers));
         watchers
     }
 
@@ -43,8 +42,8 @@ impl Watchers {
     }
 }
 
-impl Announce for Watchers {
-    fn interest(&self, _account: &str, subject: &[u8], _queue: Option<&[u8]>, _count: u32) {
+impl InterestObserver for Watchers {
+    fn changed(&self, subject: &[u8], _queue: Option<&[u8]>, _side: Side) {
         let subjects = self.subjects.lock();
         if subjects.is_empty() {
             return;
@@ -58,10 +57,6 @@ impl Announce for Watchers {
         for (watched, watchers) in subjects.iter().filter(|(watched, _)| subject::matches(watched, subject)) {
             Self::tell(watchers, watched);
         }
-    }
-
-    fn id(&self) -> u64 {
-        self.id
     }
 }
 

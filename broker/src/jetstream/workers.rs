@@ -12,7 +12,7 @@ use store::stream::{CheckpointJob, Error};
 use super::inbox::Inbox;
 use super::shard::Input;
 use super::slow::Watch;
-use crate::clock;
+use crate::base::clock;
 
 /// Threads: enough to keep a disk busy while one waits for it.
 const THREADS: usize = 2;

@@ -11,33 +11,34 @@ use serde::de::DeserializeOwned;
 
 use super::requests::encode as document;
 use super::server_info;
-use crate::info;
-use crate::reload;
-use crate::server::Server;
+use crate::bus::info;
+
+use crate::system::SystemService;
 
 /// Reads the configuration again.
-pub(super) async fn reload(server: &Arc<Server>, body: &[u8]) -> Option<Vec<u8>> {
-    match asked::<Empty>(server, body) {
+pub(super) async fn reload(service: &Arc<SystemService>, body: &[u8]) -> Option<Vec<u8>> {
+    match asked::<Empty>(service, body) {
         Asked::OfOthers => None,
         Asked::Unreadable(answer) => answer,
         Asked::OfUs(_) => {
-            let outcome = reload::reload(server).await;
-            outcome_of(server, outcome.map_err(|error| error.to_string()))
+            let (request, outcome) = tokio::sync::oneshot::channel();
+            service.reloads.send(request).await.ok()?;
+            outcome_of(service, outcome.await.ok()?)
         }
     }
 }
 
 /// Closes one client.
-pub(super) fn kick(server: &Server, body: &[u8]) -> Option<Vec<u8>> {
-    to_client(server, body, "no such client or leafnode id", |client| {
+pub(super) fn kick(service: &SystemService, body: &[u8]) -> Option<Vec<u8>> {
+    to_client(service, body, "no such client or leafnode id", |client| {
         client.out.finish(b"", CloseReason::Kicked);
     })
 }
 
-/// Tells one client to go to another server.
-pub(super) fn lame_duck(server: &Server, body: &[u8]) -> Option<Vec<u8>> {
-    to_client(server, body, "no such client id", |client| {
-        let mut info = info::for_client(&server.info(), client, server.client_urls());
+/// Sends a lame duck INFO to one client.
+pub(super) fn lame_duck(service: &SystemService, body: &[u8]) -> Option<Vec<u8>> {
+    to_client(service, body, "no such client id", |client| {
+        let mut info = info::for_client(&service.bus.info(), client, service.bus.client_urls());
         info.ldm = true;
         client.out.append(&encode::info(&info));
         client.out.flush();
@@ -45,17 +46,17 @@ pub(super) fn lame_duck(server: &Server, body: &[u8]) -> Option<Vec<u8>> {
 }
 
 fn to_client(
-    server: &Server,
+    service: &SystemService,
     body: &[u8],
     unknown: &str,
-    act: impl FnOnce(&crate::net::client::Client),
+    act: impl FnOnce(&crate::bus::Client),
 ) -> Option<Vec<u8>> {
-    match asked::<ClientRequest>(server, body) {
+    match asked::<ClientRequest>(service, body) {
         Asked::OfOthers => None,
         Asked::Unreadable(answer) => answer,
         Asked::OfUs(request) => {
-            let client = server.client(request.cid).ok_or_else(|| unknown.to_owned());
-            outcome_of(server, client.map(|client| act(&client)))
+            let client = service.bus.clients.get(request.cid).ok_or_else(|| unknown.to_owned());
+            outcome_of(service, client.map(|client| act(&client)))
         }
     }
 }
@@ -64,12 +65,12 @@ fn to_client(
 enum Asked<O> {
     OfUs(O),
     OfOthers,
-    /// With the answer that says so.
+    /// The request is malformed. Holds the error response.
     Unreadable(Option<Vec<u8>>),
 }
 
-fn asked<O: DeserializeOwned>(server: &Server, body: &[u8]) -> Asked<O> {
-    let info = server_info(server);
+fn asked<O: DeserializeOwned>(service: &SystemService, body: &[u8]) -> Asked<O> {
+    let info = server_info(service);
     match decode_request::<O>(body) {
         Ok((filter, options)) if filter.selects(&info) => Asked::OfUs(options),
         Ok(_) => Asked::OfOthers,
@@ -77,6 +78,6 @@ fn asked<O: DeserializeOwned>(server: &Server, body: &[u8]) -> Asked<O> {
     }
 }
 
-fn outcome_of(server: &Server, outcome: Result<(), String>) -> Option<Vec<u8>> {
-    document(&ServerApiResponse::action(server_info(server), outcome.map_err(ApiError::internal)))
+fn outcome_of(service: &SystemService, outcome: Result<(), String>) -> Option<Vec<u8>> {
+    document(&ServerApiResponse::action(server_info(service), outcome.map_err(ApiError::internal)))
 }

@@ -1,7 +1,7 @@
-//! Counts of what is published to subjects, whether anybody listens or not, so that workers can be woken who are not there to hear it.
+//! Counts publishes per subject, even without subscribers, so that workers can scale from zero.
 //!
-//! A count begins with the first request for it, here on this server alone, and ends when nobody has asked for a while. It costs the
-//! messages that it counts one addition, and others nothing.
+//! A counter starts with the first request for it and expires when it is no longer queried. It is local to
+//! this server and costs one atomic addition per matching message.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -13,23 +13,24 @@ use api::Time;
 use api::monitor::{Demandz, DemandzOptions, SubjectDemand};
 use parking_lot::Mutex;
 
-use crate::clock;
-use crate::monitor::{PageError, now};
-use crate::net::sink::Account;
-use crate::server::Server;
+use crate::base::clock;
+use crate::base::convert::now;
+use crate::bus::Account;
+use crate::report::PageError;
+use crate::system::SystemService;
 
-/// Subjects of an account that are counted at a time: every one more is looked at for each new subject that is published to.
+/// Maximum number of counted subjects per account.
 const SUBJECTS_MAX: usize = 1024;
-/// How long a count goes on without being asked for.
+/// Lifetime of a counter that is not queried.
 const UNASKED_MAX: Duration = Duration::from_mins(10);
 
-/// What is counted.
+/// Counters of all accounts.
 #[derive(Debug, Default)]
-pub struct Demand {
+pub(super) struct Demand {
     accounts: Mutex<HashMap<String, Counts>>,
 }
 
-/// What is counted in one account.
+/// Counters of one account.
 #[derive(Debug)]
 struct Counts {
     account: Arc<Account>,
@@ -69,8 +70,8 @@ impl Counts {
 }
 
 impl Demand {
-    /// Ends counts that nobody has asked for.
-    pub fn expire(&self, now: Instant) {
+    /// Removes counters that were not queried recently.
+    pub(super) fn expire(&self, now: Instant) {
         self.accounts.lock().retain(|_, Counts { account, subjects }| {
             subjects.retain(|subject, count| {
                 let stays = now.saturating_duration_since(count.asked) < UNASKED_MAX;
@@ -96,15 +97,15 @@ impl Demand {
 ///
 /// # Errors
 /// When there is no such account.
-pub(super) fn demandz(server: &Server, options: &DemandzOptions) -> Result<Demandz, PageError> {
-    let account = server.accounts.get(&options.acc);
+pub(super) fn demandz(service: &SystemService, options: &DemandzOptions) -> Result<Demandz, PageError> {
+    let account = service.bus.accounts.get(&options.acc);
     let account = account.ok_or_else(|| PageError::UnknownAccount(options.acc.clone()))?;
     let now = now();
     Ok(Demandz {
-        server_id: server.identity.id.clone(),
+        server_id: service.bus.identity.id.clone(),
         now,
         account: options.acc.clone(),
-        subjects: server.demand.ask(&account, &options.subjects, (clock::now(), now)),
+        subjects: service.demand.ask(&account, &options.subjects, (clock::now(), now)),
     })
 }
 

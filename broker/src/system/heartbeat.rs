@@ -1,4 +1,4 @@
-//! What the server says at intervals.
+//! Periodic system events.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,28 +6,30 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::events;
-use crate::net::sink::Account;
-use crate::server::{Life, Server};
+use crate::base::Life;
+use crate::bus::Account;
+use crate::system::SystemService;
 
-/// Time to the first figures; each pause after is twice as long, up to `INTERVAL`.
+/// Delay of the first statistics event. It doubles up to `INTERVAL`.
 const FIRST: Duration = Duration::from_millis(250);
-/// Time between two sets of figures.
+/// Interval between statistics events.
 const INTERVAL: Duration = Duration::from_secs(10);
 /// Time between two counts of connections for each account that has some.
 const ACCOUNTS_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Runs until the server stops.
-pub(super) async fn run(server: Arc<Server>, account: Arc<Account>) {
+pub(super) async fn run(service: Arc<SystemService>, account: Arc<Account>) {
     let mut pause = FIRST;
     let mut accounts_due = Instant::now() + ACCOUNTS_INTERVAL;
-    while server.life() < Life::Stopping {
+    while service.bus.life() < Life::Stopping {
         sleep(pause).await;
         pause = (pause * 2).min(INTERVAL);
-        events::statistics(&server, &account);
+        service.demand.expire(crate::base::clock::now());
+        events::statistics(&service, &account);
         if Instant::now() >= accounts_due {
             accounts_due += ACCOUNTS_INTERVAL;
-            for other in server.accounts.all().iter().filter(|other| other.connections() > 0) {
-                events::account_connections(&server, &account, other);
+            for other in service.bus.accounts.all().iter().filter(|other| other.connections() > 0) {
+                events::account_connections(&service, &account, other);
             }
         }
     }

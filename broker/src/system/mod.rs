@@ -1,140 +1,107 @@
-//! The server as a participant of its own system account: requests it answers, events it publishes.
+//! The system account: `$SYS` requests that the server answers and events that it publishes.
 
 mod account_requests;
 mod actions;
 mod demand;
 pub mod events;
 mod heartbeat;
-mod internal;
-mod publish;
+mod queue;
 mod requests;
 mod subscribers;
 mod user;
-
-pub use demand::Demand;
-pub use internal::{Delivered, Internal};
-pub use publish::publish;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use api::event::{ServerInfo, capability};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, mpsc, oneshot};
 
-use crate::monitor::{now, varz};
-use crate::net::flush::DirtySet;
-use crate::net::sink::{Account, Sink, Subscription};
-use crate::server::{COMPATIBLE_VERSION, Server};
+use crate::base::COMPATIBLE_VERSION;
+use crate::base::convert::now;
+use crate::bus::{Bus, Client};
+use crate::client::ClientObserver;
+use crate::report::{Reporter, varz};
 
 /// Requests that may wait to be answered.
 const QUEUE_MAX: usize = 256;
+
 /// Counts of subscribers over all servers that may run at one time.
 const COUNTS_MAX: usize = 16;
 
-/// Numbers of what the server says in its system account.
+/// A request to reload the configuration. It carries the channel for the result.
+pub type ReloadRequest = oneshot::Sender<Result<(), String>>;
+
+/// Answers system requests and publishes system events.
 #[derive(Debug)]
-pub struct System {
+pub struct SystemService {
+    bus: Arc<Bus>,
+    reporter: Arc<Reporter>,
+    reloads: mpsc::Sender<ReloadRequest>,
+    demand: demand::Demand,
     sequence: AtomicU64,
-    events: AtomicU64,
     counts: Arc<Semaphore>,
 }
 
-impl Default for System {
-    fn default() -> Self {
+impl SystemService {
+    /// Creates the service. Reload requests are forwarded to `reloads`.
+    pub fn new(reporter: Arc<Reporter>, reloads: mpsc::Sender<ReloadRequest>) -> Self {
         Self {
+            bus: Arc::clone(&reporter.bus),
+            reporter,
+            reloads,
+            demand: demand::Demand::default(),
             sequence: AtomicU64::new(0),
-            events: AtomicU64::new(0),
             counts: Arc::new(Semaphore::new(COUNTS_MAX)),
         }
     }
-}
 
-impl System {
-    /// A name for an event: the server's seed and the event's number.
-    fn event_id(&self, seed: u64) -> String {
-        let mut id = String::with_capacity(22);
-        base62(seed, &mut id);
-        base62(self.events.fetch_add(1, Relaxed), &mut id);
-        id
+    /// Subscribes to requests and starts the periodic events. Does nothing without a system account.
+    pub fn start(self: &Arc<Self>) {
+        let Some(account) = self.bus.accounts.system() else { return };
+        let (handler, queue) = queue::QueueHandler::new(self.bus.next_id(), QUEUE_MAX);
+        let handler = Arc::new(handler);
+        for subject in requests::subjects(&self.bus.identity.id) {
+            let subscribed =
+                self.bus.subscribe(&account, subject.as_bytes(), None, Arc::clone(&handler) as _);
+            assert!(subscribed.is_ok(), "invalid system subject {subject:?}");
+        }
+        tokio::spawn(requests::serve(Arc::clone(self), queue));
+        tokio::spawn(heartbeat::run(Arc::clone(self), account));
     }
 }
 
-/// Subscribes the server to its requests and starts its regular events.
-pub fn start(server: &Arc<Server>) {
-    let Some(account) = server.accounts.system() else { return };
-    let (internal, queue) = Internal::new(server.next_id(), QUEUE_MAX);
-    let sink = Sink::Internal(Arc::new(internal));
-    for (number, subject) in requests::subjects(&server.identity.id).iter().enumerate() {
-        subscribe(&account, sink.clone(), subject, &number.to_string());
+impl ClientObserver for SystemService {
+    fn connected(&self, client: &Arc<Client>) {
+        events::client_connected(self, client);
     }
-    flush_interest(server);
-    tokio::spawn(requests::serve(Arc::clone(server), queue));
-    tokio::spawn(heartbeat::run(Arc::clone(server), account));
+
+    fn disconnected(&self, client: &Arc<Client>) {
+        events::client_disconnected(self, client);
+    }
+
+    fn auth_failed(&self, client: &Arc<Client>) {
+        events::auth_failed(self, client);
+    }
 }
 
-/// Adds a subscription of the server itself. Peers have to be flushed after it.
-fn subscribe(account: &Account, sink: Sink, subject: &str, sid: &str) -> Arc<Subscription> {
-    let subscription = Arc::new(Subscription::local(sink, subject.as_bytes(), None, sid.as_bytes()));
-    let inserted = account.interest.insert(account.name(), &subscription);
-    assert!(inserted.is_ok(), "the server subscribes to {subject:?}, which is no subject");
-    subscription
-}
-
-/// Writes to the peers what they were told of a change of interest.
-pub(crate) fn flush_interest(server: &Server) {
-    let mut dirty = DirtySet::default();
-    server.routes().mark_dirty(&mut dirty);
-    dirty.flush();
-}
-
-/// This server as the sender of a message that goes now.
-pub(crate) fn server_info(server: &Server) -> ServerInfo {
-    let options = server.options();
-    let cluster = options.cluster.as_ref().map(|_| server.routes().cluster_name());
-    let jetstream = server.jetstream.get();
+/// The `server` field of an outgoing event or response.
+fn server_info(service: &SystemService) -> ServerInfo {
+    let options = service.bus.options();
+    let cluster = service.bus.cluster_name();
+    let jetstream = service.reporter.jetstream.get();
     ServerInfo {
-        name: server.identity.name.clone(),
+        name: service.bus.identity.name.clone(),
         host: options.listen.address.host.clone(),
-        id: server.identity.id.clone(),
+        id: service.bus.identity.id.clone(),
         cluster: cluster.unwrap_or_default(),
-        domain: jetstream.and_then(|jetstream| jetstream.shared.domain.clone()).unwrap_or_default(),
+        domain: jetstream.and_then(|_| options.jetstream.domain.clone()).unwrap_or_default(),
         version: COMPATIBLE_VERSION.to_owned(),
         jetstream: jetstream.is_some(),
         flags: if jetstream.is_some() { capability::JETSTREAM } else { 0 },
         tags: varz::tags(&options),
         metadata: options.server_metadata.clone(),
-        seq: server.system.sequence.fetch_add(1, Relaxed) + 1,
+        seq: service.sequence.fetch_add(1, Relaxed) + 1,
         time: now(),
         ..ServerInfo::default()
-    }
-}
-
-/// A name for an event of this server.
-pub(crate) fn event_id(server: &Server) -> String {
-    server.system.event_id(server.seed())
-}
-
-/// Eleven digits, enough for every number.
-fn base62(mut number: u64, out: &mut String) {
-    const DIGITS: &[u8; 62] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
-    let mut digits = [b'0'; 11];
-    for digit in digits.iter_mut().rev() {
-        *digit = DIGITS[(number % 62) as usize];
-        number /= 62;
-    }
-    out.extend(digits.iter().map(|digit| char::from(*digit)));
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn events_have_names_of_their_own() {
-        let system = System::default();
-        let (first, second) = (system.event_id(u64::MAX), system.event_id(u64::MAX));
-        assert_eq!((first.len(), second.len()), (22, 22));
-        assert_ne!(first, second);
-        assert_ne!(System::default().event_id(1), System::default().event_id(2));
     }
 }

@@ -14,10 +14,10 @@ use serde::de::DeserializeOwned;
 use tokio::sync::mpsc::Receiver;
 
 use super::account_requests::{self, AccountHandler};
-use super::internal::Delivered;
-use super::{actions, demand, events, publish, server_info, subscribers, user};
-use crate::monitor::{PageError, accounts, connz, health, jsz, links, routez, statsz, subsz, varz};
-use crate::server::Server;
+use super::queue::Delivered;
+use super::{actions, demand, events, server_info, subscribers, user};
+use crate::report::{PageError, accounts, connz, health, jsz, links, routez, statsz, subsz, varz};
+use crate::system::SystemService;
 
 const SERVER: &str = "$SYS.REQ.SERVER.";
 const PING: &str = "PING";
@@ -26,40 +26,44 @@ const RELOAD: &str = "RELOAD";
 const USER_INFO: &str = "$SYS.REQ.USER.INFO";
 const COUNT_EVERYWHERE: &str = "$SYS.DEBUG.SUBSCRIBERS";
 
-/// Makes the answer to a request from its body; `None` stays silent.
-type Handler = fn(&Server, &[u8]) -> Option<Vec<u8>>;
+/// Builds a response from the request body. `None` sends no response.
+type Handler = fn(&SystemService, &[u8]) -> Option<Vec<u8>>;
 
 /// Requests to one server by its id, or to all by `PING`.
 const PAGES: [(&str, Handler); 13] = [
     ("IDZ", identity),
     ("STATSZ", statistics),
-    ("VARZ", |server, body| page(server, body, |_: &Empty| Ok(varz::varz(server)))),
-    ("CONNZ", |server, body| page(server, body, |options: &ConnzOptions| connz::connz(server, options))),
-    ("DEMANDZ", |server, body| {
-        page(server, body, |options: &DemandzOptions| demand::demandz(server, options))
+    ("VARZ", |service, body| page(service, body, |_: &Empty| Ok(varz::varz(&service.reporter)))),
+    ("CONNZ", |service, body| {
+        page(service, body, |options: &ConnzOptions| connz::connz(&service.reporter, options))
     }),
-    ("ROUTEZ", |server, body| {
-        page(server, body, |options: &RoutezOptions| Ok(routez::routez(server, options)))
+    ("DEMANDZ", |service, body| {
+        page(service, body, |options: &DemandzOptions| demand::demandz(service, options))
     }),
-    ("SUBSZ", |server, body| page(server, body, |options: &SubszOptions| subsz::subsz(server, options))),
-    ("HEALTHZ", |server, body| {
-        page(server, body, |options: &HealthzOptions| Ok(health::healthz(server, options)))
+    ("ROUTEZ", |service, body| {
+        page(service, body, |options: &RoutezOptions| Ok(routez::routez(&service.reporter, options)))
     }),
-    ("ACCOUNTZ", |server, body| {
-        page(server, body, |options: &AccountzOptions| accounts::accountz(server, options))
+    ("SUBSZ", |service, body| {
+        page(service, body, |options: &SubszOptions| subsz::subsz(&service.reporter, options))
     }),
-    ("GATEWAYZ", |server, body| page(server, body, |_: &Empty| Ok(links::gatewayz(server)))),
-    ("LEAFZ", |server, body| page(server, body, |_: &Empty| Ok(links::leafz(server)))),
-    ("JSZ", |server, body| page(server, body, |options: &JszOptions| jsz::jsz(server, options))),
-    ("PROFILEZ", |server, body| {
-        refuse(server, body, "profiles of this server are not taken through requests")
+    ("HEALTHZ", |service, body| {
+        page(service, body, |options: &HealthzOptions| Ok(health::healthz(&service.reporter, options)))
+    }),
+    ("ACCOUNTZ", |service, body| {
+        page(service, body, |options: &AccountzOptions| accounts::accountz(&service.reporter, options))
+    }),
+    ("GATEWAYZ", |service, body| page(service, body, |_: &Empty| Ok(links::gatewayz(&service.reporter)))),
+    ("LEAFZ", |service, body| page(service, body, |_: &Empty| Ok(links::leafz(&service.reporter)))),
+    ("JSZ", |service, body| page(service, body, |options: &JszOptions| jsz::jsz(&service.reporter, options))),
+    ("PROFILEZ", |service, body| {
+        refuse(service, body, "profiles of this server are not taken through requests")
     }),
 ];
 
 /// Requests to one server that make it do something.
 const ACTIONS: [(&str, Handler); 2] = [("KICK", actions::kick), ("LDM", actions::lame_duck)];
 
-/// What a message asks for.
+/// A parsed system request.
 #[derive(Debug)]
 enum Request {
     /// Something of the server.
@@ -68,7 +72,7 @@ enum Request {
     Reload,
     /// Something of an account.
     Account(String, AccountHandler),
-    /// Who the requester is.
+    /// The requester's user info.
     UserInfo,
     /// How many subscribe to a subject here.
     CountHere,
@@ -126,21 +130,21 @@ fn find<T: Copy>(table: &[(&str, T)], name: &str) -> Option<T> {
 }
 
 /// Answers requests one after the other, for the life of the server.
-pub(super) async fn serve(server: Arc<Server>, mut queue: Receiver<Delivered>) {
+pub(super) async fn serve(service: Arc<SystemService>, mut queue: Receiver<Delivered>) {
     while let Some(message) = queue.recv().await {
         match Request::parse(&message.subject) {
             None => {}
             Some(Request::Reload) => {
-                let answer = actions::reload(&server, &message.body).await;
-                reply(&server, &message, answer);
+                let answer = actions::reload(&service, &message.body).await;
+                reply(&service, &message, answer);
             }
-            Some(Request::CountEverywhere) => subscribers::count_everywhere(&server, &message),
+            Some(Request::CountEverywhere) => subscribers::count_everywhere(&service, &message),
             Some(request) => {
-                let server = Arc::clone(&server);
-                // A page may list many connections: it is made where it holds up no message.
+                let service = Arc::clone(&service);
+                // Large documents are slow to build, so they use a blocking thread.
                 let made = tokio::task::spawn_blocking(move || {
-                    let answer = answer(&server, &request, &message);
-                    reply(&server, &message, answer);
+                    let answer = answer(&service, &request, &message);
+                    reply(&service, &message, answer);
                 });
                 if let Err(e) = made.await {
                     tracing::error!("system request failed: {e}");
@@ -150,32 +154,32 @@ pub(super) async fn serve(server: Arc<Server>, mut queue: Receiver<Delivered>) {
     }
 }
 
-fn answer(server: &Server, request: &Request, message: &Delivered) -> Option<Vec<u8>> {
+fn answer(service: &SystemService, request: &Request, message: &Delivered) -> Option<Vec<u8>> {
     match request {
-        Request::Server(handler) => handler(server, &message.body),
-        Request::Account(name, handler) => handler(server, name, &message.body),
-        Request::UserInfo => user::info(server, message),
-        Request::CountHere => subscribers::count_here(server, &message.body),
+        Request::Server(handler) => handler(service, &message.body),
+        Request::Account(name, handler) => handler(service, name, &message.body),
+        Request::UserInfo => user::info(service, message),
+        Request::CountHere => subscribers::count_here(service, &message.body),
         Request::Reload | Request::CountEverywhere => unreachable!("not a page"),
     }
 }
 
-/// Sends an answer. Statistics that nobody waits for go where they go at intervals.
-fn reply(server: &Server, message: &Delivered, answer: Option<Vec<u8>>) {
-    let (Some(answer), Some(account)) = (answer, server.accounts.system()) else { return };
+/// Sends a response. Statistics requested without a reply subject go to the periodic subject.
+fn reply(service: &SystemService, message: &Delivered, answer: Option<Vec<u8>>) {
+    let (Some(answer), Some(account)) = (answer, service.bus.accounts.system()) else { return };
     let statistics = message.subject.ends_with(b".STATSZ") || message.subject.ends_with(b".PING");
     match &message.reply {
-        Some(reply) => publish(server, &account, reply, None, &answer),
+        Some(reply) => service.bus.publish(&account, reply, None, &answer),
         None if statistics => {
-            publish(server, &account, events::statistics_subject(server).as_bytes(), None, &answer)
+            service.bus.publish(&account, events::statistics_subject(service).as_bytes(), None, &answer)
         }
         None => 0,
     };
 }
 
-/// The envelope of a page, with the page or an error. Silent if the request is for other servers.
+/// Wraps a document or error in the response envelope. `None` if the filter excludes this server.
 pub(super) fn page<O, T>(
-    server: &Server,
+    service: &SystemService,
     body: &[u8],
     build: impl FnOnce(&O) -> Result<T, PageError>,
 ) -> Option<Vec<u8>>
@@ -183,7 +187,7 @@ where
     O: DeserializeOwned,
     T: Serialize,
 {
-    let info = server_info(server);
+    let info = server_info(service);
     let (filter, options) = match decode_request::<O>(body) {
         Ok(decoded) => decoded,
         Err(error) => return encode(&ServerApiResponse::<Empty>::unreadable(info, &error)),
@@ -200,8 +204,8 @@ where
 }
 
 /// The answer to what this server does not do.
-fn refuse(server: &Server, body: &[u8], text: &str) -> Option<Vec<u8>> {
-    let info = server_info(server);
+fn refuse(service: &SystemService, body: &[u8], text: &str) -> Option<Vec<u8>> {
+    let info = server_info(service);
     match decode_request::<Empty>(body) {
         Ok((filter, _)) if !filter.selects(&info) => None,
         Ok(_) => encode(&ServerApiResponse::<Empty>::failed(info, ApiError::internal(text))),
@@ -215,8 +219,8 @@ pub(super) fn encode<T: Serialize>(document: &T) -> Option<Vec<u8>> {
 }
 
 /// Name and id, the only answer without an envelope.
-fn identity(server: &Server, body: &[u8]) -> Option<Vec<u8>> {
-    let info = server_info(server);
+fn identity(service: &SystemService, body: &[u8]) -> Option<Vec<u8>> {
+    let info = server_info(service);
     match decode_request::<Empty>(body) {
         Ok((filter, _)) if !filter.selects(&info) => None,
         Ok(_) => encode(&ServerId { name: info.name, host: info.host, id: info.id }),
@@ -224,12 +228,12 @@ fn identity(server: &Server, body: &[u8]) -> Option<Vec<u8>> {
     }
 }
 
-/// The figures that are also sent at intervals.
-fn statistics(server: &Server, body: &[u8]) -> Option<Vec<u8>> {
-    let info = server_info(server);
+/// Responds with the server's statistics.
+fn statistics(service: &SystemService, body: &[u8]) -> Option<Vec<u8>> {
+    let info = server_info(service);
     match decode_request::<Empty>(body) {
         Ok((filter, _)) if !filter.selects(&info) => None,
-        Ok(_) => encode(&StatszMessage { server: info, statsz: statsz::statsz(server) }),
+        Ok(_) => encode(&StatszMessage { server: info, statsz: statsz::statsz(&service.reporter) }),
         Err(error) => encode(&ServerApiResponse::<Empty>::unreadable(info, &error)),
     }
 }

@@ -1,4 +1,4 @@
-//! How many subscribe to a subject: each server counts its own, one asks all and adds up.
+//! Counts the subscribers of a subject across the cluster.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,20 +8,19 @@ use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
 
-use super::internal::{Delivered, Internal};
+use super::queue::{Delivered, QueueHandler};
 use super::requests::encode;
-use super::{flush_interest, publish, subscribe};
-use crate::net::sink::{Account, Sink};
-use crate::server::Server;
+use crate::bus::{Account, Sink};
+use crate::system::SystemService;
 
-/// Last token of the subject on which servers ask each other.
+/// Last subject token of the per-server request.
 pub(super) const COUNT_HERE: &str = "NSUBS";
 /// Time for the other servers to answer.
 const WAIT: Duration = Duration::from_millis(500);
 /// Answers that may wait.
 const ANSWERS_MAX: usize = 1024;
 
-/// The question that servers ask each other.
+/// The per-server request.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 struct Question {
@@ -59,51 +58,50 @@ impl Question {
 }
 
 /// The answer to another server, or to this one.
-pub(super) fn count_here(server: &Server, body: &[u8]) -> Option<Vec<u8>> {
+pub(super) fn count_here(service: &SystemService, body: &[u8]) -> Option<Vec<u8>> {
     let question: Question = serde_json::from_slice(body).ok()?;
-    let account = server.accounts.get(&question.account)?;
+    let account = service.bus.accounts.get(&question.account)?;
     question.count(&account).map(|count| count.to_string().into_bytes())
 }
 
-/// Asks all servers and answers with the sum. A request that came from a peer is answered there; nor is one answered if too many
-/// are under way.
-pub(super) fn count_everywhere(server: &Arc<Server>, message: &Delivered) {
+/// Queries all servers and responds with the sum. Ignores routed requests and those beyond the concurrency
+/// limit.
+pub(super) fn count_everywhere(service: &Arc<SystemService>, message: &Delivered) {
     if message.publisher.is_none() {
         return;
     }
-    let (Some(reply), Some(account)) = (message.reply.clone(), server.accounts.system()) else { return };
+    let (Some(reply), Some(account)) = (message.reply.clone(), service.bus.accounts.system()) else { return };
     let Some(question) = Question::from_words(account.name(), &message.body) else {
-        publish(server, &account, &reply, None, b"0");
+        service.bus.publish(&account, &reply, None, b"0");
         return;
     };
-    let Ok(permit) = Arc::clone(&server.system.counts).try_acquire_owned() else { return };
-    let server = Arc::clone(server);
+    let Ok(permit) = Arc::clone(&service.counts).try_acquire_owned() else { return };
+    let service = Arc::clone(service);
     tokio::spawn(async move {
-        let total = ask(&server, &account, &question).await;
-        publish(&server, &account, &reply, None, total.to_string().as_bytes());
+        let total = ask(&service, &account, &question).await;
+        service.bus.publish(&account, &reply, None, total.to_string().as_bytes());
         drop(permit);
     });
 }
 
-async fn ask(server: &Server, account: &Account, question: &Question) -> u64 {
+async fn ask(service: &SystemService, account: &Arc<Account>, question: &Question) -> u64 {
     let Some(body) = encode(question) else { return 0 };
-    let (internal, mut answers) = Internal::new(server.next_id(), ANSWERS_MAX);
-    let inbox = format!("$SYS._INBOX.{}.{}", server.identity.id, internal.id);
-    let subscription = subscribe(account, Sink::Internal(Arc::new(internal)), &inbox, "1");
-    // The interest in answers goes the same way as the question, and before it.
-    flush_interest(server);
+    let (handler, mut answers) = QueueHandler::new(service.bus.next_id(), ANSWERS_MAX);
+    let inbox = format!("$SYS._INBOX.{}.{}", service.bus.identity.id, handler.id);
+    let Ok(subscription) = service.bus.subscribe(account, inbox.as_bytes(), None, Arc::new(handler)) else {
+        return 0;
+    };
     let subject = format!("$SYS.REQ.ACCOUNT.{COUNT_HERE}");
-    publish(server, account, subject.as_bytes(), Some(inbox.as_bytes()), &body);
+    service.bus.publish(account, subject.as_bytes(), Some(inbox.as_bytes()), &body);
     let deadline = Instant::now() + WAIT;
     let mut total = 0u64;
     // This server answers its own question.
-    for _ in 0..=server.routes().peer_count() {
+    for _ in 0..=service.bus.links.peer_count() {
         let Ok(Some(answer)) = timeout_at(deadline, answers.recv()).await else { break };
         let count = std::str::from_utf8(&answer.body).ok().and_then(|text| text.trim().parse::<u32>().ok());
         total += u64::from(count.unwrap_or(0));
     }
-    account.interest.remove(account.name(), &subscription);
-    flush_interest(server);
+    service.bus.unsubscribe(account, &subscription);
     total
 }
 

@@ -1,18 +1,18 @@
-//! Who am I: user, account and rights of the client that asks.
+//! `$SYS.REQ.USER.INFO`: the requester's user, account and permissions.
 
 use api::event::{ServerApiResponse, UserInfo};
 use routing::permission::{Pattern, Permissions, ResponseLimit, Rules};
 use serde_json::{Map, Value, json};
 
-use super::internal::Delivered;
+use super::queue::Delivered;
 use super::requests::encode;
 use super::server_info;
-use crate::monitor::text;
-use crate::server::Server;
+use crate::base::convert::text;
+use crate::system::SystemService;
 
 /// The answer, if the client is one of this server's: a request that came from a peer is answered there.
-pub(super) fn info(server: &Server, message: &Delivered) -> Option<Vec<u8>> {
-    let client = server.client(message.publisher?)?;
+pub(super) fn info(service: &SystemService, message: &Delivered) -> Option<Vec<u8>> {
+    let client = service.bus.clients.get(message.publisher?)?;
     let binding = client.binding()?;
     let account = binding.account.name().to_owned();
     let user = UserInfo {
@@ -22,7 +22,7 @@ pub(super) fn info(server: &Server, message: &Delivered) -> Option<Vec<u8>> {
         permissions: binding.permissions.as_deref().map(permissions),
         ..UserInfo::default()
     };
-    encode(&ServerApiResponse::data(server_info(server), user))
+    encode(&ServerApiResponse::data(server_info(service), user))
 }
 
 fn permissions(permissions: &Permissions) -> Value {

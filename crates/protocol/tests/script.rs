@@ -94,6 +94,7 @@ fn peer_op(op: &PeerOp<'_>) -> String {
         PeerOp::Connect(json) => fields("connect", &[("json", Some(json))]),
         PeerOp::Info(json) => fields("info", &[("json", Some(json))]),
         PeerOp::Err(text) => fields("err", &[("text", Some(text))]),
+        PeerOp::Frame { size } => format!("frame size={size}"),
         PeerOp::Ping => "ping".to_owned(),
         PeerOp::Pong => "pong".to_owned(),
         PeerOp::Ok => "ok".to_owned(),

@@ -1,6 +1,6 @@
 //! What must hold for any bytes given to the parser of lines between servers.
 
-use protocol::peer::{Link, Message, PeerLimits, PeerOp, Step, parse};
+use protocol::peer::{FRAME_BYTES_MAX, Link, Message, PeerLimits, PeerOp, Step, parse};
 
 /// Reads `data` as every kind of connection would, and checks every step.
 pub(crate) fn check(data: &[u8]) {
@@ -22,7 +22,8 @@ fn check_link(data: &[u8], limits: &PeerLimits) {
                 assert!(consumed > 0 && consumed <= rest.len());
                 check_op(&op, limits);
                 check_prefixes(&rest[..consumed], limits);
-                rest = &rest[consumed..];
+                let opaque = if let PeerOp::Frame { size } = op { size } else { 0 };
+                rest = rest.get(consumed + opaque..).unwrap_or_default();
             }
             Ok(Step::NeedMore { hint }) => {
                 assert!(hint == 0 || hint > rest.len());
@@ -70,6 +71,7 @@ fn check_op(op: &PeerOp<'_>, limits: &PeerLimits) {
         PeerOp::Connect(text) | PeerOp::Info(text) | PeerOp::Err(text) => {
             assert!(text.len() <= limits.control_line_max);
         }
+        PeerOp::Frame { size } => assert!(*size <= FRAME_BYTES_MAX && limits.link == Link::Route),
         PeerOp::Ping | PeerOp::Pong | PeerOp::Ok => {}
     }
 }

@@ -4,6 +4,7 @@
 //! among its tests. This file gathers the facts and prints.
 
 mod docs;
+mod layers;
 mod shape;
 mod sizes;
 mod walls;
@@ -85,6 +86,7 @@ fn check(files: &Files, packages: &[walls::Package], ratchet: &sizes::Ratchet) -
     findings.extend(shape::check_clippy_files(files));
     findings.extend(docs::check_links(files));
     findings.extend(ratchet.check(files));
+    findings.extend(layers::check(files));
     for (path, text) in files {
         findings.extend(shape::check_module_doc(path, text));
         findings.extend(shape::check_sleep_in_tests(path, text));

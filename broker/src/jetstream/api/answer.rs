@@ -148,7 +148,7 @@ impl Ctx {
         let publisher = self.request.message.publisher.filter(|_| !self.request.account.account.is_system());
         ApiAudit {
             server: self.shared.server.identity.name.clone(),
-            client: crate::system::events::client_of(&self.shared.server, publisher),
+            client: self.shared.server.client_info(publisher),
             subject: text(&self.request.message.subject),
             request: text(&self.request.message.payload),
             response: text(response),

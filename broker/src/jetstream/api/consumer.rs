@@ -9,10 +9,10 @@ use api::jetstream::response::{self, LIST_LIMIT, NAMES_LIMIT, Paged};
 use jetstream::{Request, Response};
 
 use super::Ctx;
+use crate::base::COMPATIBLE_VERSION;
 use crate::jetstream::directory::StreamEntry;
 use crate::jetstream::letters;
 use crate::jetstream::shard::Outgoing;
-use crate::server::COMPATIBLE_VERSION;
 
 pub(super) fn create(
     ctx: Ctx,

@@ -16,7 +16,7 @@ use jetstream::Response;
 use jetstream::meta::Asset;
 
 use super::{Ctx, time_of};
-use crate::clock;
+use crate::base::clock;
 use crate::jetstream::catalogue::{CatalogueRequest, Wanted};
 use crate::jetstream::directory::AccountEntry;
 use crate::jetstream::draft::{Draft, DraftError};
@@ -57,7 +57,7 @@ pub(super) fn restore(ctx: Ctx, outgoing: &mut Outgoing, name: &str) {
 
 /// There may be such a stream.
 fn begin(ctx: Ctx, outgoing: &mut Outgoing, wanted: (StreamRequest, Asset)) {
-    let token = crate::system::event_id(&ctx.shared.server);
+    let token = ctx.shared.server.event_id();
     let Some(place) = ctx.shared.transfers.begin_restore(&ctx.request.account, &token) else {
         let error = ErrorCode::STREAM_RESTORE.because("too many restores are under way");
         return ctx.answer::<response::StreamRestore>(outgoing, Err(error));
@@ -80,7 +80,7 @@ async fn receive(ctx: Ctx, wanted: (StreamRequest, Asset), place: (RestorePlace,
     let ((request, asset), (place, token)) = (wanted, place);
     let start = clock::unix_nanos();
     let (shared, account) = (Arc::clone(&ctx.shared), Arc::clone(&ctx.request.account));
-    let client = crate::system::events::client_of(&shared.server, ctx.request.message.publisher);
+    let client = shared.server.client_info(ctx.request.message.publisher);
     let mut outgoing = Outgoing::new(Arc::clone(&shared.server), rand::random());
     let name = asset.config.name.clone();
     let opened = {

@@ -16,7 +16,7 @@ use jetstream::snapshot::archive::MAGIC;
 use jetstream::snapshot::{Entry, Image, Packer};
 
 use super::{Ctx, time_of};
-use crate::clock;
+use crate::base::clock;
 use crate::jetstream::advise;
 use crate::jetstream::directory::StreamEntry;
 use crate::jetstream::shard::{Call, Input, Outbound, Outgoing, Respond, Shard};
@@ -54,7 +54,7 @@ pub(super) fn snapshot(ctx: Ctx, outgoing: &mut Outgoing, name: &str) {
         let error = ErrorCode::SNAPSHOT_DELIVER_SUBJECT_INVALID.into();
         return ctx.answer::<response::StreamSnapshot>(outgoing, Err(error));
     }
-    let token = crate::system::event_id(&ctx.shared.server);
+    let token = ctx.shared.server.event_id();
     let Some(place) = ctx.shared.transfers.begin_snapshot(&ctx.request.account, &token) else {
         let error = ErrorCode::STREAM_SNAPSHOT.because("too many snapshots are under way");
         return ctx.answer::<response::StreamSnapshot>(outgoing, Err(error));
@@ -103,7 +103,7 @@ async fn send(ctx: Ctx, stream: Arc<StreamEntry>, request: Snapshot, place: (Sna
         ctx.answer::<response::StreamSnapshot>(&mut outgoing, Err(ErrorCode::STREAM_NOT_FOUND.into()));
         return outgoing.flush();
     };
-    let client = crate::system::events::client_of(&shared.server, ctx.request.message.publisher);
+    let client = shared.server.client_info(ctx.request.message.publisher);
     let document =
         response::StreamSnapshot { config: Some(image.config.clone()), state: Some(image.state.clone()) };
     ctx.answer(&mut outgoing, Ok(document));

@@ -14,10 +14,10 @@ use config::options::SyncMode;
 use jetstream::{Request, Response};
 
 use super::Ctx;
+use crate::base::COMPATIBLE_VERSION;
 use crate::jetstream::catalogue::{CatalogueRequest, Wanted};
 use crate::jetstream::shard::{Input, Outgoing, Respond};
 use crate::jetstream::{Shared, advise};
-use crate::server::COMPATIBLE_VERSION;
 
 pub(super) fn create(ctx: Ctx, outgoing: &mut Outgoing, name: &str) {
     let request = match ctx.stream_request() {

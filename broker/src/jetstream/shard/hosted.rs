@@ -12,10 +12,10 @@ use multiraft::Position;
 use store::Timestamp;
 
 use super::{Input, Outgoing, Respond};
+use crate::bus::Account;
 use crate::jetstream::directory::StreamEntry;
 use crate::jetstream::log_thread::Record;
 use crate::jetstream::sources::Subscriptions;
-use crate::net::sink::Account;
 
 /// Where a stream is with its checkpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use crate::clock;
+use crate::base::clock;
 
 /// How long: enough for a client nearby to read its answer and ask again.
 const LINGER: Duration = Duration::from_micros(100);

@@ -37,7 +37,7 @@ use super::Shared;
 use super::catalogue::{CatalogueRequest, Keeper};
 use super::inbox::{Ack, Inbound, Inbox};
 use super::log_thread::{Batch, Record};
-use crate::clock;
+use crate::base::clock;
 use linger::Linger;
 
 /// Bytes that may be on their way to the log before clients' messages are held back.

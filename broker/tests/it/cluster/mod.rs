@@ -14,6 +14,7 @@ mod peer_messages;
 mod pool;
 mod queue;
 mod route_permissions;
+mod stored_messages;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;

@@ -183,3 +183,37 @@ async fn a_broken_line_of_a_peer_closes_the_route_and_nothing_else() {
     // The server is well.
     Client::ready(&server).await.expect_silence().await;
 }
+
+#[tokio::test]
+async fn frames_need_a_completed_handshake_and_a_common_version() {
+    let server = alone("", "").await;
+    let mut early = Peer::dial(server.cluster_addr()).await;
+    early.wire.op("FRAME 1000000").await;
+    early.wire.read_to_end().await;
+    for (info, negotiated) in [
+        (json!({}), false),
+        (json!({"myelin_frames": {"min": 900, "max": 901}}), false),
+        (json!({"myelin_frames": {"min": 1, "max": 901}}), crate::target().is_myelin()),
+    ] {
+        let mut peer = Peer::connected_with(&server, json!({}), info).await;
+        peer.wire.send("FRAME 2\r\nhiPING\r\n").await;
+        assert_eq!(peer.wire.read_until_pong().await, negotiated);
+    }
+    assert!(Client::open(server.client_addr()).await.info().get("myelin_frames").is_none());
+}
+
+#[tokio::test]
+async fn an_account_added_by_reload_announces_its_interest() {
+    let mut server = alone("accounts { A { users: [{user: a, password: p}] } }", "").await;
+    let mut peer = Peer::connected(&server).await;
+    let accounts =
+        "accounts { A { users: [{user: a, password: p}] }, B { users: [{user: b, password: p}] } }";
+    server
+        .reload(&format!("server_name: one\n{accounts}\ncluster {{ name: c1, listen: '127.0.0.1:-1' }}"))
+        .await
+        .unwrap();
+    let mut client = Client::user(&server, "b", "p").await;
+    client.subscribe("news", "1").await;
+    client.flush().await;
+    assert!(peer.lines_of("B").await.contains(&"RS+ B news".to_owned()));
+}

@@ -159,6 +159,25 @@ pub struct Info {
     /// Curve public key for auth callout.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub xkey: String,
+    /// Supported versions of peer frames. A Myelin extension, sent on routes only.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub myelin_frames: Option<VersionRange>,
+}
+
+/// An inclusive range of protocol versions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VersionRange {
+    /// Oldest supported version.
+    pub min: u32,
+    /// Newest supported version.
+    pub max: u32,
+}
+
+impl VersionRange {
+    /// The newest version in both ranges.
+    pub fn negotiate(self, other: Self) -> Option<u32> {
+        Some(self.max.min(other.max)).filter(|version| *version >= self.min.max(other.min))
+    }
 }
 
 /// Subjects that are allowed and denied.
@@ -176,6 +195,16 @@ pub struct SubjectPermission {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_newest_common_version_is_negotiated() {
+        let own = VersionRange { min: 2, max: 4 };
+        for (min, max, expected) in
+            [(1, 1, None), (1, 3, Some(3)), (4, 9, Some(4)), (5, 9, None), (4, 2, None)]
+        {
+            assert_eq!(own.negotiate(VersionRange { min, max }), expected);
+        }
+    }
 
     #[test]
     fn default_info_has_only_the_fields_that_are_always_there() {

@@ -22,6 +22,8 @@ pub struct Envelope<'a> {
     pub subject: &'a [u8],
     /// Where answers go.
     pub reply: Option<&'a [u8]>,
+    /// Stored subject of a JetStream delivery, appended to `reply`. See [`super::ack_reply`].
+    pub stored_subject: Option<&'a [u8]>,
     /// Bytes of the payload that are the header block.
     pub header_len: usize,
     /// Bytes of header block and body.
@@ -101,11 +103,22 @@ pub fn message<'q>(
         (None, true) => out.extend_from_slice(b" |"),
         (None, false) => {}
     }
+    if let (Some(_), Some(subject)) = (envelope.reply, envelope.stored_subject) {
+        out.push(b'@');
+        out.extend_from_slice(subject);
+    }
     queues.for_each(|queue| word(out, queue));
     if with_headers || target.origin.is_some() {
         number(out, envelope.header_len);
     }
     number(out, envelope.total_len);
+    out.extend_from_slice(b"\r\n");
+}
+
+/// Appends the line that precedes a frame of `size` bytes.
+pub fn frame(out: &mut Vec<u8>, size: usize) {
+    out.extend_from_slice(b"FRAME");
+    number(out, size);
     out.extend_from_slice(b"\r\n");
 }
 
@@ -194,7 +207,13 @@ mod tests {
                 (Some(&b"|"[..]), &[][..], " |"),
             ] {
                 for header_len in [0, 12] {
-                    let envelope = Envelope { subject: b"a", reply, header_len, total_len: payload.len() };
+                    let envelope = Envelope {
+                        subject: b"a",
+                        reply,
+                        stored_subject: None,
+                        header_len,
+                        total_len: payload.len(),
+                    };
                     let mut out = Vec::new();
                     message(&mut out, target, &envelope, queues.iter().copied());
                     let name = match (header_len, target.origin) {

@@ -1,9 +1,13 @@
 //! What servers say to each other: routes, gateways, leafnodes.
 
+pub mod ack_reply;
 pub mod encode;
 mod parser;
 
 pub use parser::{Message, PeerLimits, PeerOp, Queues, Step, parse};
+
+/// Largest payload of a peer frame.
+pub const FRAME_BYTES_MAX: usize = 257 << 20;
 
 /// Kind of connection between servers. The lines of the kinds differ in their arguments.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

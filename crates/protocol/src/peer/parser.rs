@@ -1,6 +1,6 @@
 //! Bytes of another server to operations.
 
-use super::Link;
+use super::{FRAME_BYTES_MAX, Link};
 use crate::error::ParseError;
 use crate::scan::{self, After, Args, Row};
 
@@ -65,6 +65,12 @@ pub enum PeerOp<'a> {
     },
     /// RMSG, HMSG or LMSG.
     Message(Message<'a>),
+    /// `FRAME <size>`, a Myelin extension for routes. The line is followed by `size` opaque bytes without a
+    /// terminator. The caller reads them, so a large frame never has to fit into the parser's buffer.
+    Frame {
+        /// Length of the payload, at most [`FRAME_BYTES_MAX`].
+        size: usize,
+    },
 }
 
 /// A message from another server.
@@ -112,6 +118,7 @@ pub type Step<'a> = scan::Step<PeerOp<'a>>;
 #[derive(Clone, Copy)]
 enum Name {
     Message(Form),
+    Frame,
     Subscribe { leaf: bool },
     Unsubscribe { leaf: bool },
     Account { interest: bool },
@@ -135,6 +142,7 @@ const NAMES: &[Row<Name>] = &[
     (b"RMSG", After::Blank, Name::Message(Form::Plain)),
     (b"HMSG", After::Blank, Name::Message(Form::Headers)),
     (b"LMSG", After::Blank, Name::Message(Form::Leaf)),
+    (b"FRAME", After::Blank, Name::Frame),
     (b"RS+", After::Blank, Name::Subscribe { leaf: false }),
     (b"RS-", After::Blank, Name::Unsubscribe { leaf: false }),
     (b"LS+", After::Blank, Name::Subscribe { leaf: true }),
@@ -167,6 +175,7 @@ pub fn parse<'a>(buf: &'a [u8], limits: &PeerLimits) -> Result<Step<'a>, ParseEr
         Name::Account { interest } => {
             PeerOp::Account { account: Args::new(line).only().ok_or(WRONG_COUNT)?, interest }
         }
+        Name::Frame => frame(line)?,
         Name::Ping => PeerOp::Ping,
         Name::Pong => PeerOp::Pong,
         Name::Connect => PeerOp::Connect(line),
@@ -186,10 +195,23 @@ fn check_link(name: Name, link: Link) -> Result<(), ParseError> {
         Name::Message(Form::Plain) | Name::Subscribe { leaf: false } | Name::Unsubscribe { leaf: false } => {
             link != Link::Leaf
         }
+        Name::Frame => link == Link::Route,
         Name::Account { .. } => link == Link::Gateway,
         _ => true,
     };
     if fits { Ok(()) } else { Err(ParseError::UnknownOperation) }
+}
+
+fn frame(line: &[u8]) -> Result<PeerOp<'_>, ParseError> {
+    let mut args = Args::new(line);
+    let size = scan::size(&mut args)?;
+    if !args.is_empty() {
+        return Err(WRONG_COUNT);
+    }
+    if size > FRAME_BYTES_MAX {
+        return Err(ParseError::PayloadViolation { size });
+    }
+    Ok(PeerOp::Frame { size })
 }
 
 /// The arguments that come first: origin, account, subject.

@@ -77,7 +77,8 @@ pub fn from_route<'q, S>(
     }
     for name in queues {
         let Some(group) = plan.groups.iter().find(|group| *group.name == *name) else { continue };
-        receivers += u32::from(pick_local(&group.local, random, deliver));
+        let members = if group.local_first > 0 { &group.local[..group.local_first] } else { &group.local };
+        receivers += u32::from(pick_local(members, random, deliver));
     }
     receivers
 }
@@ -90,6 +91,9 @@ enum Picked {
 /// Uniform over local members and the weights of routes. The message to a route is not written here: the route may be picked for
 /// other groups too and gets one line for all.
 fn pick<S>(group: &Group<S>, random: &mut Random, deliver: &mut impl Deliver<S>) -> Option<Picked> {
+    if group.local_first > 0 {
+        return pick_local(&group.local[..group.local_first], random, deliver).then_some(Picked::Local);
+    }
     let local = u32::try_from(group.local.len()).unwrap_or(u32::MAX);
     let total = local.saturating_add(group.route_weight);
     if total == 0 {

@@ -38,6 +38,8 @@ pub struct Group<S> {
     pub name: Box<[u8]>,
     /// Members on this server.
     pub local: Vec<Arc<Subscription<S>>>,
+    /// Number of local-first members, which are at the front of `local`.
+    pub local_first: usize,
     /// Index into `Plan::routes` and weight of each peer with members.
     pub routes: Vec<(usize, u32)>,
     /// Sum of those weights.
@@ -119,7 +121,13 @@ impl<S: Clone + PartialEq> PlanBuilder<'_, S> {
         if let Some(index) = groups.iter().position(|group| *group.name == *name) {
             return index;
         }
-        groups.push(Group { name: name.into(), local: Vec::new(), routes: Vec::new(), route_weight: 0 });
+        groups.push(Group {
+            name: name.into(),
+            local: Vec::new(),
+            local_first: 0,
+            routes: Vec::new(),
+            route_weight: 0,
+        });
         groups.len() - 1
     }
 }
@@ -143,7 +151,13 @@ impl<'a, S: Clone + PartialEq> Visitor<'a, Arc<Subscription<S>>> for PlanBuilder
         for subscription in values {
             match subscription.side {
                 Side::Local | Side::Import | Side::Service => {
-                    self.plan.groups[group].local.push(Arc::clone(subscription))
+                    let group = &mut self.plan.groups[group];
+                    if subscription.local_first {
+                        group.local.insert(0, Arc::clone(subscription));
+                        group.local_first += 1;
+                    } else {
+                        group.local.push(Arc::clone(subscription));
+                    }
                 }
                 Side::Route => {
                     let route = self.route(&subscription.sink);

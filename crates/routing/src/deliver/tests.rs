@@ -150,3 +150,19 @@ fn what_is_published_here_is_counted_where_it_is_published() {
     from_route(&plan, [b"q".as_slice()].into_iter(), &mut Random::new(1), &mut Record::default());
     assert_eq!(counts(), (2, 2), "the peer where it was published counts it");
 }
+
+#[test]
+fn a_local_first_member_takes_every_message_of_its_group() {
+    let interest = Interest::default();
+    local(&interest, 1, "foo.bar", Some("q"));
+    route(&interest, 9, "foo.bar", Some(("q", 100)));
+    let handler = Subscription::local(2, b"foo.*", Some(b"q"), b"1").with_local_first(true);
+    interest.insert("A", &Arc::new(handler)).unwrap();
+    let mut random = Random::new(1);
+    for _ in 0..50 {
+        let (mut record, _) = publish(&interest, &mut random, &[]);
+        from_route(&interest.plan(b"foo.bar").1, [&b"q"[..]].into_iter(), &mut random, &mut record);
+        assert_eq!((record.local, record.routes), (vec![2, 2], vec![]));
+    }
+    assert_eq!(publish(&interest, &mut random, &[2]).1, 0);
+}

@@ -184,8 +184,8 @@ impl<S: Clone + PartialEq> Inner<S> {
             let shadow = Shadow { import: Arc::clone(import), original: RwLock::new(Arc::clone(original)) };
             let shadow = Arc::new(Import::Shadow(shadow));
             let sink = (import.make)(Arc::clone(&shadow));
-            let subscription =
-                Arc::new(Subscription::import(sink, &subject, original.queue.as_deref(), &original.sid));
+            let subscription = Subscription::import(sink, &subject, original.queue.as_deref(), &original.sid);
+            let subscription = Arc::new(subscription.with_local_first(original.local_first));
             if exporter.interest.insert_alone(exporter.name(), &subscription).is_ok() {
                 placed.push((Arc::downgrade(&exporter), subscription, shadow));
             }

@@ -50,6 +50,8 @@ pub struct Subscription<S> {
     pub sid: Box<[u8]>,
     /// What a wildcard subscription must not be given.
     pub filter: Option<DeliveryFilter>,
+    /// As a queue member, it takes precedence over ordinary members and over routes.
+    pub local_first: bool,
     weight: AtomicU32,
     delivered: AtomicU64,
     max: AtomicU64,
@@ -65,6 +67,7 @@ impl<S> Subscription<S> {
             queue: queue.map(Into::into),
             sid: sid.into(),
             filter: None,
+            local_first: false,
             weight: AtomicU32::new(1),
             delivered: AtomicU64::new(0),
             max: AtomicU64::new(0),
@@ -95,6 +98,12 @@ impl<S> Subscription<S> {
         Self { filter, ..self }
     }
 
+    /// Sets whether this queue member takes precedence over ordinary members and routes.
+    #[must_use]
+    pub fn with_local_first(self, local_first: bool) -> Self {
+        Self { local_first, ..self }
+    }
+
     /// The same subscription under another filter, with its counters.
     #[must_use]
     pub fn refiltered(&self, filter: Option<DeliveryFilter>) -> Self
@@ -108,6 +117,7 @@ impl<S> Subscription<S> {
             queue: self.queue.clone(),
             sid: self.sid.clone(),
             filter,
+            local_first: self.local_first,
             weight: AtomicU32::new(self.weight()),
             delivered: AtomicU64::new(self.delivered()),
             max: AtomicU64::new(self.max()),
@@ -175,6 +185,13 @@ pub trait Announce: Send + Sync {
     fn id(&self) -> u64;
 }
 
+/// Receives every change of an account's interest, including interest learned from routes.
+pub trait InterestObserver: Send + Sync {
+    /// A subscription was added or removed. Runs under the interest lock, so it must neither block nor query the
+    /// account's interest.
+    fn changed(&self, subject: &[u8], queue: Option<&[u8]>, side: Side);
+}
+
 /// Interest of one account.
 pub struct Interest<S> {
     generation: AtomicU64,
@@ -188,6 +205,7 @@ struct Inner<S> {
     counters: Sublist<Arc<AtomicU64>>,
     announced: HashMap<Key, u32>,
     peers: Vec<Arc<dyn Announce>>,
+    observers: Vec<Arc<dyn InterestObserver>>,
 }
 
 #[derive(Debug, PartialEq, Eq, Hash, Clone)]
@@ -209,6 +227,7 @@ impl<S> Default for Interest<S> {
             counters: Sublist::new(),
             announced: HashMap::new(),
             peers: Vec::new(),
+            observers: Vec::new(),
         };
         // Generation 0 is left to mean "no plan made yet".
         Self { generation: AtomicU64::new(1), streams: Streams::default(), inner: RwLock::new(inner) }
@@ -246,6 +265,7 @@ impl<S: Clone + PartialEq> Interest<S> {
         if subscription.side.is_announced() {
             inner.announce(account, subscription, 1);
         }
+        inner.notify(subscription);
         Ok(())
     }
 
@@ -269,6 +289,7 @@ impl<S: Clone + PartialEq> Interest<S> {
             if subscription.side.is_announced() {
                 inner.announce(account, subscription, -1);
             }
+            inner.notify(subscription);
         }
         removed
     }
@@ -340,10 +361,18 @@ impl<S: Clone + PartialEq> Interest<S> {
     /// Tells a new peer all local interest, and every change from now on.
     pub fn attach(&self, account: &str, peer: Arc<dyn Announce>) {
         let mut inner = self.inner.write();
+        if inner.peers.iter().any(|known| known.id() == peer.id()) {
+            return;
+        }
         for (key, count) in &inner.announced {
             peer.interest(account, &key.subject, key.queue.as_deref(), *count);
         }
         inner.peers.push(peer);
+    }
+
+    /// Registers an observer for the lifetime of the account.
+    pub fn observe(&self, observer: Arc<dyn InterestObserver>) {
+        self.inner.write().observers.push(observer);
     }
 
     /// Stops telling a peer.
@@ -395,6 +424,12 @@ impl<S: Clone + PartialEq> Interest<S> {
 }
 
 impl<S> Inner<S> {
+    fn notify(&self, subscription: &Subscription<S>) {
+        for observer in &self.observers {
+            observer.changed(&subscription.subject, subscription.queue.as_deref(), subscription.side);
+        }
+    }
+
     fn announce(&mut self, account: &str, subscription: &Subscription<S>, change: i32) {
         let key = Key { subject: subscription.subject.clone(), queue: subscription.queue.clone() };
         let entry = self.announced.entry(key);

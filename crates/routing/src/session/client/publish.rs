@@ -1,13 +1,11 @@
-//! The publishing side of a client: its rights per subject, its cached plans, its fair choices.
+//! Publish permissions of one client, with cached verdicts.
 
 use std::time::Instant;
 
 use hashbrown::HashMap;
 
 use crate::account::Account;
-use crate::deliver::PlanCache;
 use crate::permission::{Permissions, Responses};
-use crate::random::Random;
 
 /// Verdicts kept per connection.
 const VERDICTS_MAX: usize = 1024;
@@ -21,32 +19,21 @@ pub enum Denied {
     Reply,
 }
 
-/// State of one publishing connection. Owned by its read task.
-#[derive(Debug)]
-pub struct Publisher<S> {
-    /// Plans for the subjects it publishes to.
-    pub plans: PlanCache<S>,
-    /// Choice of queue members.
-    pub random: Random,
+/// Checks the subjects that one connection publishes to.
+#[derive(Debug, Default)]
+pub struct PublishGuard {
     verdicts: HashMap<Box<[u8]>, bool>,
 }
 
-impl<S: Clone + PartialEq> Publisher<S> {
-    /// A publisher whose choices follow from `seed`.
-    #[must_use]
-    pub fn new(seed: u64) -> Self {
-        Self { plans: PlanCache::default(), random: Random::new(seed), verdicts: HashMap::new() }
-    }
-
+impl PublishGuard {
     /// Forgets what depends on account and rights.
     pub fn rebind(&mut self) {
-        self.plans.clear();
         self.verdicts.clear();
     }
 
-    /// The checks of core-protocol section 16, steps 6 to 9.
+    /// Rejects reserved subjects and replies, and subjects that the permissions deny.
     #[inline]
-    pub fn check(
+    pub fn check<S>(
         &mut self,
         account: &Account<S>,
         rights: Option<(&Permissions, Option<&Responses>)>,
@@ -111,7 +98,7 @@ mod tests {
     fn check(subject: &[u8], reply: Option<&[u8]>, permissions: Option<&Permissions>) -> Result<(), Denied> {
         let account = Account::<u32>::new("A", false, Limits::default());
         let rights = permissions.map(|permissions| (permissions, None));
-        Publisher::new(1).check(&account, rights, (subject, reply), Instant::now)
+        PublishGuard::default().check(&account, rights, (subject, reply), Instant::now)
     }
 
     #[test]
@@ -131,7 +118,7 @@ mod tests {
             Permissions { publish: Rules { allow, deny: Vec::new() }, ..Permissions::default() };
         assert_eq!(check(b"ok.1", None, Some(&permissions)), Ok(()));
         let account = Account::<u32>::new("A", false, Limits::default());
-        let mut publisher = Publisher::new(1);
+        let mut publisher = PublishGuard::default();
         for n in 0..2 * VERDICTS_MAX {
             let subject = format!("no.{n}");
             for _ in 0..2 {

@@ -1,0 +1,83 @@
+//! The server's identity and the IDs that it generates.
+
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Instant;
+
+use super::clock;
+
+/// Version of this server.
+pub const VERSION: &str = env!("CARGO_PKG_VERSION");
+
+/// The nats-server version that this server is compatible with. Clients derive features from it.
+pub const COMPATIBLE_VERSION: &str = "2.15.1";
+
+/// The server's ID, name and start time.
+#[derive(Debug)]
+pub struct Identity {
+    /// Public server key, `N…`.
+    pub id: String,
+    /// Configured name, or the key.
+    pub name: String,
+    /// When it started.
+    pub started: Instant,
+    /// Start time in Unix nanoseconds.
+    pub started_unix: i64,
+    /// Random seed of this process.
+    pub seed: u64,
+    connections: AtomicU64,
+    events: AtomicU64,
+}
+
+impl Identity {
+    /// Generates a server ID, which also serves as the name if none is configured.
+    pub fn new(name: Option<String>) -> Self {
+        let id = nkeys::KeyPair::new_server().public_key();
+        Self {
+            name: name.unwrap_or_else(|| id.clone()),
+            id,
+            started: clock::now(),
+            started_unix: clock::unix_nanos(),
+            seed: rand::random(),
+            connections: AtomicU64::new(1),
+            events: AtomicU64::new(0),
+        }
+    }
+
+    /// A new ID for a connection or handler. Never zero.
+    pub fn next_id(&self) -> u64 {
+        self.connections.fetch_add(1, Relaxed)
+    }
+
+    /// A unique event ID of 22 characters.
+    pub fn event_id(&self) -> String {
+        let mut id = String::with_capacity(22);
+        base62(self.seed, &mut id);
+        base62(self.events.fetch_add(1, Relaxed), &mut id);
+        id
+    }
+}
+
+/// Eleven digits, enough for every number.
+fn base62(mut number: u64, out: &mut String) {
+    const DIGITS: &[u8; 62] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
+    let mut digits = [b'0'; 11];
+    for digit in digits.iter_mut().rev() {
+        *digit = DIGITS[(number % 62) as usize];
+        number /= 62;
+    }
+    out.extend(digits.iter().map(|digit| char::from(*digit)));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn event_ids_are_unique() {
+        let identity = Identity::new(None);
+        let (first, second) = (identity.event_id(), identity.event_id());
+        assert_eq!((first.len(), second.len()), (22, 22));
+        assert_ne!(first, second);
+        assert_ne!(first, Identity::new(None).event_id());
+    }
+}

@@ -1,0 +1,12 @@
+//! Process-wide basics: clock, identity, lifecycle state, counters and logging.
+
+pub mod clock;
+pub mod convert;
+mod identity;
+mod life;
+pub mod logging;
+mod stats;
+
+pub use identity::{COMPATIBLE_VERSION, Identity, VERSION};
+pub use life::{Life, Lifecycle};
+pub use stats::{Stats, Tally, Volume};

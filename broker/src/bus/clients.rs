@@ -1,0 +1,95 @@
+//! The registry of open client connections.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use parking_lot::RwLock;
+
+use super::client::Client;
+use crate::base::{Life, Lifecycle};
+
+/// A rejected connection, returned so that the caller can close it.
+#[derive(Debug)]
+pub enum NotAdmitted {
+    /// `max_connections` is reached.
+    Full(Arc<Client>),
+    /// The server is in lame duck mode or shutting down.
+    Leaving(Arc<Client>),
+}
+
+/// Open client connections by ID.
+#[derive(Debug, Default)]
+pub struct Clients(RwLock<HashMap<u64, Arc<Client>>>);
+
+impl Clients {
+    /// All clients, in no particular order.
+    pub fn all(&self) -> Vec<Arc<Client>> {
+        self.0.read().values().cloned().collect()
+    }
+
+    /// Number of clients.
+    pub fn count(&self) -> usize {
+        self.0.read().len()
+    }
+
+    /// Looks up a client.
+    pub fn get(&self, id: u64) -> Option<Arc<Client>> {
+        self.0.read().get(&id).cloned()
+    }
+
+    /// Registers a client, unless there are `max` already or the server is shutting down.
+    pub fn admit(
+        &self,
+        client: Arc<Client>,
+        max: usize,
+        life: &Lifecycle,
+    ) -> Result<Arc<Client>, NotAdmitted> {
+        let mut clients = self.0.write();
+        // Checked under the lock, so that shutdown sees every client that is ever admitted.
+        if life.get() > Life::Running {
+            return Err(NotAdmitted::Leaving(client));
+        }
+        if clients.len() >= max {
+            return Err(NotAdmitted::Full(client));
+        }
+        clients.insert(client.id, Arc::clone(&client));
+        Ok(client)
+    }
+
+    /// Removes a client. Returns whether it was registered.
+    pub fn remove(&self, id: u64) -> bool {
+        self.0.write().remove(&id).is_some()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::{TcpListener, TcpStream};
+
+    use super::*;
+    use crate::transport::outbound::{Limits, Outbound, WriteTimeout};
+    use crate::transport::stream::Socket;
+
+    async fn client(id: u64) -> Arc<Client> {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let peer = listener.local_addr().unwrap();
+        let (_, write) = Socket::new(TcpStream::connect(peer).await.unwrap()).split();
+        let limits = Limits {
+            pending_max: 1,
+            write_deadline: std::time::Duration::from_secs(2),
+            write_timeout: WriteTimeout::Close,
+        };
+        Arc::new(Client::new(id, peer, Outbound::new(write, limits)))
+    }
+
+    #[tokio::test]
+    async fn no_client_is_admitted_after_shutdown_begins() {
+        for life in [Life::LameDuck, Life::Stopping] {
+            let (clients, lifecycle) = (Clients::default(), Lifecycle::default());
+            assert!(clients.admit(client(1).await, 9, &lifecycle).is_ok());
+            assert!(lifecycle.advance(life));
+            assert!(matches!(clients.admit(client(2).await, 9, &lifecycle), Err(NotAdmitted::Leaving(_))));
+            assert_eq!(clients.count(), 1);
+        }
+    }
+}

@@ -1,0 +1,91 @@
+//! The interface through which services inside the server receive messages.
+
+use api::event::ClientInfo;
+
+use super::accounts::request_info;
+use super::{Bus, Client, Link};
+
+/// A message on its way, all slices of the buffer it was read into.
+#[derive(Debug, Clone, Copy)]
+pub struct Message<'a> {
+    /// Subject it was published to.
+    pub subject: &'a [u8],
+    /// Reply subject.
+    pub reply: Option<&'a [u8]>,
+    /// Length of the header block at the front of `payload`; zero for none.
+    pub header_len: usize,
+    /// Headers and body.
+    pub payload: &'a [u8],
+}
+
+/// Where a message entered this server.
+#[derive(Debug, Clone, Copy)]
+pub enum Origin<'a> {
+    /// A local client.
+    Client(&'a Client),
+    /// Another server of the cluster.
+    Route(&'a Link),
+    /// A service inside this server.
+    Internal,
+}
+
+impl<'a> Origin<'a> {
+    /// The publisher, if it is a local client.
+    pub fn client(self) -> Option<&'a Client> {
+        match self {
+            Self::Client(client) => Some(client),
+            Self::Route(_) | Self::Internal => None,
+        }
+    }
+
+    /// The publisher's connection ID, if it is a local client.
+    pub fn client_id(self) -> Option<u64> {
+        self.client().map(|client| client.id)
+    }
+}
+
+/// A message offered to a handler.
+#[derive(Debug, Clone, Copy)]
+pub struct Delivery<'a> {
+    /// The message, with the subject that a client would see.
+    pub message: Message<'a>,
+    /// The subject that matched the subscription. For a stored message, this is the consumer's inbox.
+    pub routed_by: &'a [u8],
+    /// Where the message entered this server.
+    pub origin: Origin<'a>,
+    /// Whether the message crossed a service import on this server.
+    pub imported: bool,
+}
+
+impl<'a> Delivery<'a> {
+    /// The message under its routed subject. Handlers that act on a subject must use this one: exports and
+    /// permissions were checked against it, whereas a stream's owner chooses the displayed subject freely.
+    pub fn as_routed(&self) -> Message<'a> {
+        Message { subject: self.routed_by, ..self.message }
+    }
+
+    /// Describes the requester for advisories. For a routed message the source is the `Nats-Request-Info`
+    /// header, which clients of the same account can set too, so the result must not be used for
+    /// authorization.
+    pub fn client_info(&self, bus: &Bus) -> ClientInfo {
+        match self.origin.client_id() {
+            Some(id) => bus.client_info(Some(id)),
+            None => request_info::get(&self.message).unwrap_or_default(),
+        }
+    }
+}
+
+/// A subscriber inside the server.
+pub trait Handler: std::fmt::Debug + Send + Sync {
+    /// An ID from [`Bus::next_id`]. Monitoring shows it as the connection ID.
+    fn id(&self) -> u64;
+
+    /// Handles a message on the publisher's thread, without blocking. Returns whether it was accepted; a
+    /// request that no receiver accepts gets a "no responders" status.
+    fn deliver(&self, delivery: &Delivery<'_>) -> bool;
+
+    /// Whether [`super::Publisher::has_interest`] counts this handler's subscriptions.
+    fn counts_as_interest(&self) -> bool {
+        true
+    }
+}

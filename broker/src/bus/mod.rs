@@ -1,0 +1,199 @@
+//! The message bus: accounts, subscriptions, connection handles and delivery.
+//!
+//! Sessions and services send through a [`Publisher`]. Services receive through a [`Handler`]. The bus holds
+//! only the write side of connections; handshakes and read loops belong to higher layers.
+
+pub mod accounts;
+mod client;
+pub mod client_snapshot;
+mod clients;
+mod closed;
+mod credentials;
+mod dispatch;
+mod frames;
+mod handler;
+pub mod info;
+mod layout;
+mod link;
+mod links;
+mod publisher;
+mod sink;
+pub mod trace;
+
+use std::net::SocketAddr;
+use std::sync::{Arc, OnceLock};
+
+use api::event::ClientInfo;
+use arc_swap::ArcSwap;
+use config::options::Options;
+use parking_lot::RwLock;
+use protocol::info::Info;
+use subject::InvalidSubject;
+
+pub use client::{Binding, Client, Received};
+pub use clients::{Clients, NotAdmitted};
+pub use closed::ClosedClients;
+pub use credentials::Presented;
+pub use frames::{FRAME_VERSIONS, FrameHandler, Lane, PeerInfo};
+pub use handler::{Delivery, Handler, Message, Origin};
+pub use layout::{Layout, Slot};
+pub use link::{Agreement, InterestKey, Link};
+pub use links::{ClusterName, Conflict, Links};
+pub use protocol::peer::FRAME_BYTES_MAX;
+pub use publisher::{Envelope, Publisher};
+pub use routing::interest::{InterestObserver, Side};
+pub use sink::{Account, Sink, Subscription};
+
+use crate::base::{Identity, Life, Lifecycle, Stats};
+use crate::transport::flush::DirtySet;
+
+/// Routing state shared by all connections and services.
+#[derive(Debug)]
+pub struct Bus {
+    /// This server's identity.
+    pub identity: Identity,
+    /// This server's lifecycle state.
+    pub lifecycle: Lifecycle,
+    /// Accounts and their subscriptions.
+    pub accounts: accounts::Registry,
+    /// Open client connections.
+    pub clients: Clients,
+    /// Recently closed client connections.
+    pub closed: ClosedClients,
+    /// Connections to other servers.
+    pub links: Links,
+    /// Server-wide counters.
+    pub stats: Stats,
+    options: ArcSwap<Options>,
+    info: RwLock<Info>,
+    client_address: OnceLock<SocketAddr>,
+}
+
+impl Bus {
+    /// Creates a bus with the configured accounts and no connections.
+    pub fn new(options: Options) -> Self {
+        let identity = Identity::new(options.server_name.clone());
+        let links = Links::new(&options, &identity);
+        let mut info = info::template(&identity, &options);
+        if options.cluster.is_some() {
+            info.cluster = links.cluster_name();
+        }
+        Self {
+            identity,
+            lifecycle: Lifecycle::default(),
+            accounts: accounts::Registry::new(&options),
+            clients: Clients::default(),
+            closed: ClosedClients::new(options.limits.max_closed_clients as usize),
+            links,
+            stats: Stats::default(),
+            options: ArcSwap::from_pointee(options),
+            info: RwLock::new(info),
+            client_address: OnceLock::new(),
+        }
+    }
+
+    /// A snapshot of the active options.
+    pub fn options(&self) -> Arc<Options> {
+        self.options.load_full()
+    }
+
+    /// Activates reloaded options, and announces the interest of new accounts to peers.
+    pub fn reload(&self, options: Arc<Options>) {
+        self.accounts.update(&options);
+        self.options.store(options);
+        for account in self.accounts.all() {
+            self.links.attach_account(&account);
+        }
+        self.flush_interest();
+    }
+
+    /// The current lifecycle state.
+    pub fn life(&self) -> Life {
+        self.lifecycle.get()
+    }
+
+    /// Random seed of this process.
+    pub fn seed(&self) -> u64 {
+        self.identity.seed
+    }
+
+    /// A new ID for a connection or handler.
+    pub fn next_id(&self) -> u64 {
+        self.identity.next_id()
+    }
+
+    /// A unique ID for an event or advisory.
+    pub fn event_id(&self) -> String {
+        self.identity.event_id()
+    }
+
+    /// The cluster name, if clustering is configured.
+    pub fn cluster_name(&self) -> Option<String> {
+        self.options.load().cluster.as_ref().map(|_| self.links.cluster_name())
+    }
+
+    /// Address of the client listener, once it is bound.
+    pub fn client_address(&self) -> Option<SocketAddr> {
+        self.client_address.get().copied()
+    }
+
+    /// Records the address of the client listener and advertises it in INFO.
+    pub fn set_client_address(&self, address: SocketAddr) {
+        let port = self.client_address.get_or_init(|| address).port();
+        self.update_info(|info| info::set_address(info, &self.options(), port));
+    }
+
+    /// Describes a local client for an advisory. The description is empty if the client is not connected.
+    pub fn client_info(&self, id: Option<u64>) -> ClientInfo {
+        let Some(client) = id.and_then(|id| self.clients.get(id)) else { return ClientInfo::default() };
+        ClientInfo {
+            server: self.identity.name.clone(),
+            cluster: self.cluster_name().unwrap_or_default(),
+            name_tag: String::new(),
+            ..client_snapshot::client_info(&client_snapshot::Snapshot::open(&client))
+        }
+    }
+
+    /// Like [`Publisher::subscribe`], but flushes the links immediately.
+    pub fn subscribe(
+        &self,
+        account: &Account,
+        subject: &[u8],
+        queue: Option<&[u8]>,
+        handler: Arc<dyn Handler>,
+    ) -> Result<Arc<Subscription>, InvalidSubject> {
+        sink::subscribe(account, subject, queue, handler).inspect(|_| self.flush_interest())
+    }
+
+    /// Removes a subscription and flushes the links. A delivery already in progress may still arrive.
+    pub fn unsubscribe(&self, account: &Account, subscription: &Arc<Subscription>) {
+        account.interest.remove(account.name(), subscription);
+        self.flush_interest();
+    }
+
+    /// Writes buffered interest changes to the links.
+    pub fn flush_interest(&self) {
+        let mut dirty = DirtySet::default();
+        self.links.mark_dirty(&mut dirty);
+        dirty.flush();
+    }
+
+    /// Publishes one message and returns the number of receivers. Subjects built from configured names may be
+    /// invalid; those messages are dropped.
+    pub fn publish(
+        self: &Arc<Self>,
+        account: &Arc<Account>,
+        subject: &[u8],
+        reply: Option<&[u8]>,
+        payload: &[u8],
+    ) -> u32 {
+        if !subject::is_literal(subject) {
+            return 0;
+        }
+        let mut publisher = Publisher::new(Arc::clone(self));
+        let receivers =
+            publisher.send(account, &Envelope { to: subject, subject, reply, headers: b"", payload });
+        publisher.flush();
+        receivers
+    }
+}

@@ -1,0 +1,308 @@
+//! The sending side of the bus. Each session or service thread owns one publisher.
+//!
+//! Sending appends to the receivers' buffers; [`Publisher::flush`] then writes each buffer once. Other
+//! publishers rely on that flush, so the owner must call it before it blocks.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use hashbrown::HashMap;
+use protocol::peer::{self, ack_reply};
+use routing::deliver::{self, Plan, PlanCache};
+use routing::random::Random;
+use subject::InvalidSubject;
+
+use super::dispatch::{Dispatch, Finished, remove_finished};
+use super::{Account, Bus, Client, Handler, Lane, Link, Message, Origin, Sink, Subscription, sink};
+use crate::base::Tally;
+use crate::transport::flush::DirtySet;
+use crate::transport::outbound::Outbound;
+
+/// Largest scratch buffer that is kept after a flush.
+const SCRATCH_BYTES_MAX: usize = 1 << 20;
+
+/// A message sent by a service inside the server.
+#[derive(Debug, Clone, Copy)]
+pub struct Envelope<'a> {
+    /// Literal subject by which receivers are found.
+    pub to: &'a [u8],
+    /// Subject that they see.
+    pub subject: &'a [u8],
+    /// Reply subject.
+    pub reply: Option<&'a [u8]>,
+    /// Header block; empty for none.
+    pub headers: &'a [u8],
+    /// Body.
+    pub payload: &'a [u8],
+}
+
+/// Delivers messages and peer frames. It caches delivery plans and batches writes and counter updates.
+#[derive(Debug)]
+pub struct Publisher {
+    bus: Arc<Bus>,
+    /// The account that `plans` and `tally` belong to.
+    account: Option<Arc<Account>>,
+    plans: PlanCache<Sink>,
+    /// Plan caches of other accounts, by address. Accounts live as long as the bus.
+    other_plans: HashMap<usize, PlanCache<Sink>>,
+    tally: Tally,
+    from_route: bool,
+    random: Random,
+    dirty: DirtySet,
+    finished: Finished,
+    interest_changed: bool,
+    stalled: bool,
+    drop_for_slow: bool,
+    /// Joins the headers and body of an [`Envelope`].
+    scratch: Vec<u8>,
+}
+
+impl Publisher {
+    /// Creates a publisher. It allocates nothing until it is used.
+    pub fn new(bus: Arc<Bus>) -> Self {
+        Self {
+            bus,
+            account: None,
+            plans: PlanCache::default(),
+            other_plans: HashMap::new(),
+            tally: Tally::default(),
+            from_route: false,
+            random: Random::new(rand::random()),
+            dirty: DirtySet::default(),
+            finished: Finished::new(),
+            interest_changed: false,
+            stalled: false,
+            drop_for_slow: false,
+            scratch: Vec::new(),
+        }
+    }
+
+    /// Sends a message from inside the server. Returns the number of receivers; a route counts as one.
+    pub fn send(&mut self, account: &Arc<Account>, envelope: &Envelope<'_>) -> u32 {
+        let Envelope { to, subject, reply, headers, mut payload } = *envelope;
+        let mut scratch = std::mem::take(&mut self.scratch);
+        if !headers.is_empty() {
+            scratch.clear();
+            scratch.extend_from_slice(headers);
+            scratch.extend_from_slice(payload);
+            payload = &scratch;
+        }
+        let message = Message { subject, reply, header_len: headers.len(), payload };
+        let receivers = self.dispatch(account, message, to, Origin::Internal, peer::Queues::default());
+        self.scratch = scratch;
+        receivers
+    }
+
+    /// Counts an inbound message, whether or not it is delivered.
+    #[inline]
+    pub fn count_received(&mut self, account: &Arc<Account>, bytes: usize) {
+        self.select(account);
+        self.tally.received.add(bytes);
+    }
+
+    /// Delivers a client's message, which has passed mappings and permissions. Returns the number of
+    /// receivers.
+    #[inline]
+    pub fn send_from_client(&mut self, account: &Arc<Account>, client: &Client, message: Message<'_>) -> u32 {
+        self.dispatch(account, message, message.subject, Origin::Client(client), peer::Queues::default())
+    }
+
+    /// Counts a routed message and delivers it to local subscribers.
+    #[inline]
+    pub fn send_from_route(&mut self, account: &Arc<Account>, link: &Link, routed: &peer::Message<'_>) {
+        self.from_route = true;
+        self.count_received(account, routed.payload.len());
+        let (subject, reply) = match routed.reply.and_then(ack_reply::split) {
+            Some((ack, stored_subject)) => (stored_subject, Some(ack)),
+            None => (routed.subject, routed.reply),
+        };
+        let message = Message { subject, reply, header_len: routed.header_len, payload: routed.payload };
+        self.dispatch(account, message, routed.subject, Origin::Route(link), routed.queues);
+    }
+
+    // Inlined so that the matches on `origin` are resolved at compile time.
+    #[inline(always)]
+    fn dispatch(
+        &mut self,
+        account: &Arc<Account>,
+        message: Message<'_>,
+        routed_by: &[u8],
+        origin: Origin<'_>,
+        queues: peer::Queues<'_>,
+    ) -> u32 {
+        self.select(account);
+        let plan = self.plans.get(&account.interest, routed_by);
+        let mut dispatch = Dispatch {
+            message,
+            routed_by,
+            account,
+            origin,
+            bus: &self.bus,
+            skip: origin.client().filter(|client| !client.echo()).map(|client| client.id),
+            drop_for_slow: self.drop_for_slow,
+            dirty: &mut self.dirty,
+            tally: &mut self.tally,
+            finished: &mut self.finished,
+            stall: &mut self.stalled,
+        };
+        let receivers = match origin {
+            Origin::Route(_) => deliver::from_route(plan, queues, &mut self.random, &mut dispatch),
+            Origin::Client(_) | Origin::Internal => {
+                deliver::from_client(plan, &mut self.random, &mut dispatch)
+            }
+        };
+        if !self.finished.is_empty() {
+            remove_finished(account, &mut self.finished);
+            self.interest_changed = true;
+        }
+        receivers
+    }
+
+    /// Buffers a frame made of `parts` for a peer. Returns false, and drops the frame, if it is too large, if
+    /// there is no usable connection, or if that connection's backlog is too long.
+    pub fn send_frame(&mut self, server_id: &str, lane: Lane<'_>, parts: &[&[u8]]) -> bool {
+        let Some(link) = self.bus.links.for_lane(server_id, lane) else { return false };
+        let sent = link.send_frame(lane, parts);
+        if sent {
+            self.dirty.mark(&link.out);
+        }
+        sent
+    }
+
+    /// Subscribes a handler. Peers learn of it before any later message of the account.
+    ///
+    /// In a queue group, a local handler always takes precedence over clients and over other servers.
+    pub fn subscribe(
+        &mut self,
+        account: &Account,
+        subject: &[u8],
+        queue: Option<&[u8]>,
+        handler: Arc<dyn Handler>,
+    ) -> Result<Arc<Subscription>, InvalidSubject> {
+        self.interest_changed = true;
+        sink::subscribe(account, subject, queue, handler)
+    }
+
+    /// Removes a subscription. A delivery already in progress may still arrive.
+    pub fn unsubscribe(&mut self, account: &Account, subscription: &Arc<Subscription>) {
+        self.interest_changed |= account.interest.remove(account.name(), subscription);
+    }
+
+    /// Includes the links in the next flush, after the caller changed subscriptions itself.
+    pub fn mark_interest_changed(&mut self) {
+        self.interest_changed = true;
+    }
+
+    /// Includes a connection in the next flush.
+    #[inline]
+    pub fn mark_dirty(&mut self, outbound: &Arc<Outbound>) {
+        self.dirty.mark(outbound);
+    }
+
+    /// Whether any subscription, local or remote, matches a literal subject.
+    pub fn has_interest(&mut self, account: &Arc<Account>, subject: &[u8]) -> bool {
+        let plan = self.plan(account, subject);
+        let counts = |subscription: &Arc<Subscription>| match &subscription.sink {
+            Sink::Handler(handler) => handler.counts_as_interest(),
+            _ => true,
+        };
+        let group_counts = |group: &deliver::Group<Sink>| {
+            (group.local_first == 0 && !group.routes.is_empty()) || group.local.iter().any(counts)
+        };
+        plan.plain.iter().any(counts)
+            || plan.routes.iter().any(|route| route.plain)
+            || !plan.services.is_empty()
+            || plan.groups.iter().any(group_counts)
+    }
+
+    /// Whether the subject has a non-wildcard subscription in this queue group (empty for none). Remote
+    /// interest always counts.
+    pub fn has_receiver(&mut self, account: &Arc<Account>, subject: &[u8], group: &[u8]) -> bool {
+        let plan = self.plan(account, subject);
+        let is_named = |subscription: &Arc<Subscription>| *subscription.subject == *subject;
+        if group.is_empty() {
+            return plan.routes.iter().any(|route| route.plain) || plan.plain.iter().any(is_named);
+        }
+        let group = plan.groups.iter().find(|known| *known.name == *group);
+        group.is_some_and(|group| !group.routes.is_empty() || group.local.iter().any(is_named))
+    }
+
+    /// Whether the subject has any non-wildcard subscription. Remote interest always counts.
+    pub fn has_literal_interest(&mut self, account: &Arc<Account>, subject: &[u8]) -> bool {
+        let plan = self.plan(account, subject);
+        let members = plan.groups.iter().flat_map(|group| &group.local);
+        let mut local = plan.plain.iter().chain(&plan.services).chain(members);
+        !plan.routes.is_empty() || local.any(|subscription| *subscription.subject == *subject)
+    }
+
+    /// The publisher's random number generator.
+    pub fn random(&mut self) -> &mut Random {
+        &mut self.random
+    }
+
+    /// Sets whether slow clients are skipped instead of stalling this publisher.
+    pub fn set_drop_for_slow(&mut self, drop_for_slow: bool) {
+        self.drop_for_slow = drop_for_slow;
+    }
+
+    /// Whether a receiver was slow since the last call.
+    pub fn take_stalled(&mut self) -> bool {
+        std::mem::take(&mut self.stalled)
+    }
+
+    /// Writes everything that was buffered and updates the shared counters. Needs a tokio runtime context.
+    pub fn flush(&mut self) {
+        if std::mem::take(&mut self.interest_changed) {
+            self.bus.links.mark_dirty(&mut self.dirty);
+        }
+        self.dirty.flush();
+        self.commit_tally();
+        if self.scratch.capacity() > SCRATCH_BYTES_MAX {
+            self.scratch = Vec::new();
+        }
+    }
+
+    fn plan(&mut self, account: &Arc<Account>, subject: &[u8]) -> &Plan<Sink> {
+        self.select(account);
+        self.plans.get(&account.interest, subject)
+    }
+
+    #[inline]
+    fn select(&mut self, account: &Arc<Account>) {
+        if !self.account.as_ref().is_some_and(|current| Arc::ptr_eq(current, account)) {
+            self.switch_account(account);
+        }
+    }
+
+    #[cold]
+    fn switch_account(&mut self, account: &Arc<Account>) {
+        self.commit_tally();
+        if let Some(previous) = self.account.replace(Arc::clone(account)) {
+            let plans = self.other_plans.remove(&Arc::as_ptr(account).addr()).unwrap_or_default();
+            self.other_plans.insert(Arc::as_ptr(&previous).addr(), std::mem::replace(&mut self.plans, plans));
+        }
+    }
+
+    fn commit_tally(&mut self) {
+        let Some(traffic) = self.account.as_ref().map(|account| &account.traffic) else { return };
+        let tally = std::mem::take(&mut self.tally);
+        self.bus.stats.add(&tally, self.from_route);
+        let (messages, bytes) = if self.from_route {
+            (&traffic.route_received_messages, &traffic.route_received_bytes)
+        } else {
+            (&traffic.received_messages, &traffic.received_bytes)
+        };
+        for (counter, value) in [
+            (messages, tally.received.messages),
+            (bytes, tally.received.bytes),
+            (&traffic.sent_messages, tally.sent.messages),
+            (&traffic.sent_bytes, tally.sent.bytes),
+            (&traffic.route_sent_messages, tally.routed.messages),
+            (&traffic.route_sent_bytes, tally.routed.bytes),
+        ] {
+            if value > 0 {
+                counter.fetch_add(value, Relaxed);
+            }
+        }
+    }
+}

@@ -1,0 +1,61 @@
+//! The receiver of a subscription: the routing crate's type parameter `S`.
+
+use std::sync::Arc;
+
+use subject::InvalidSubject;
+
+use super::accounts::deliver::Import;
+use super::{Client, Handler, Link};
+
+/// A receiver of messages. Cheap to clone, equal by connection.
+#[derive(Debug, Clone)]
+pub enum Sink {
+    /// A client connection.
+    Client(Arc<Client>),
+    /// A connection to a peer.
+    Link(Arc<Link>),
+    /// A service inside this server.
+    Handler(Arc<dyn Handler>),
+    /// Another account.
+    Import(Arc<Import>),
+}
+
+impl Sink {
+    /// Number of the connection, unique in this server's life.
+    pub fn id(&self) -> u64 {
+        match self {
+            Self::Client(client) => client.id,
+            Self::Link(link) => link.id,
+            Self::Handler(handler) => handler.id(),
+            // No connection has this number.
+            Self::Import(_) => 0,
+        }
+    }
+}
+
+impl PartialEq for Sink {
+    fn eq(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Import(one), Self::Import(other)) => Arc::ptr_eq(one, other),
+            _ => self.id() == other.id(),
+        }
+    }
+}
+
+/// A subscription as this server holds it.
+pub type Subscription = routing::Subscription<Sink>;
+/// An account as this server holds it.
+pub type Account = routing::Account<Sink>;
+
+/// Adds a handler subscription. The caller must flush the links.
+pub(super) fn subscribe(
+    account: &Account,
+    subject: &[u8],
+    queue: Option<&[u8]>,
+    handler: Arc<dyn Handler>,
+) -> Result<Arc<Subscription>, InvalidSubject> {
+    let subscription = Subscription::local(Sink::Handler(handler), subject, queue, subject);
+    let subscription = Arc::new(subscription.with_local_first(true));
+    account.interest.insert(account.name(), &subscription)?;
+    Ok(subscription)
+}

@@ -1,0 +1,159 @@
+//! Client connections: listener, handshake, sessions, and re-authentication after a reload.
+
+mod connection;
+mod listener;
+mod reload;
+mod session;
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, OnceLock};
+
+use api::monitor::SubDetail;
+use arc_swap::ArcSwap;
+use config::options::Options;
+use parking_lot::Mutex;
+use protocol::error::CloseReason;
+use tokio::net::TcpListener;
+use tokio::task::JoinHandle;
+
+use crate::auth::{Authenticator, Refusal};
+use crate::bus::{Bus, Client};
+use crate::transport::address::{self, BindError};
+use crate::transport::tls::{Acceptor, TlsError};
+
+/// Receives lifecycle events of client connections. Methods must not block.
+pub trait ClientObserver: std::fmt::Debug + Send + Sync {
+    /// The client was bound to an account.
+    fn connected(&self, client: &Arc<Client>);
+    /// The client's connection closed.
+    fn disconnected(&self, client: &Arc<Client>);
+    /// The client failed to authenticate.
+    fn auth_failed(&self, client: &Arc<Client>);
+}
+
+/// Accepts and serves client connections.
+#[derive(Debug)]
+pub struct ClientService {
+    bus: Arc<Bus>,
+    auth: ArcSwap<Authenticator>,
+    tls: ArcSwap<Option<Acceptor>>,
+    observer: OnceLock<Arc<dyn ClientObserver>>,
+    accept_task: Mutex<Option<JoinHandle<()>>>,
+}
+
+impl ClientService {
+    /// Loads users and certificates. Does not listen yet.
+    pub fn new(bus: Arc<Bus>) -> Result<Self, TlsError> {
+        let options = bus.options();
+        Ok(Self {
+            auth: ArcSwap::from_pointee(Authenticator::new(&options, &bus.accounts)),
+            tls: ArcSwap::from_pointee(Self::prepare(&options)?),
+            observer: OnceLock::new(),
+            accept_task: Mutex::default(),
+            bus,
+        })
+    }
+
+    /// Registers the observer. Call it once, before [`Self::start`].
+    pub fn set_observer(&self, observer: Arc<dyn ClientObserver>) {
+        assert!(self.observer.set(observer).is_ok(), "a client observer is already registered");
+    }
+
+    /// Binds the client port, so that routes can advertise it. Connections wait until [`Self::start`].
+    pub async fn bind(&self) -> Result<TcpListener, BindError> {
+        let configured = &self.bus.options().listen.address;
+        let (listener, local) = address::bind(configured).await?;
+        self.bus.set_client_address(local);
+        tracing::info!(
+            "Listening for client connections on {}",
+            address::with_port(configured, local.port())
+        );
+        Ok(listener)
+    }
+
+    /// Starts accepting clients.
+    pub fn start(self: &Arc<Self>, listener: TcpListener) {
+        *self.accept_task.lock() = Some(tokio::spawn(listener::accept(Arc::clone(self), listener)));
+    }
+
+    /// Stops accepting clients. Returns once the listening socket is closed.
+    pub async fn close_listener(&self) {
+        let task = self.accept_task.lock().take();
+        if let Some(task) = task {
+            task.abort();
+            // The only outcome is the cancellation.
+            let _ = task.await;
+        }
+    }
+
+    /// Loads the certificates for a reload, without activating them.
+    pub fn prepare(options: &Options) -> Result<Option<Acceptor>, TlsError> {
+        options.tls.as_ref().map(Acceptor::new).transpose()
+    }
+
+    /// Activates the bus's reloaded options, and closes clients that they no longer allow.
+    pub async fn commit(self: &Arc<Self>, tls: Option<Acceptor>) {
+        self.tls.store(Arc::new(tls));
+        let old = self.auth.swap(Arc::new(Authenticator::new(&self.bus.options(), &self.bus.accounts)));
+        reload::sweep(self, &old).await;
+    }
+
+    /// The active TLS acceptor, if TLS is configured.
+    pub fn tls(&self) -> Arc<Option<Acceptor>> {
+        self.tls.load_full()
+    }
+
+    fn auth(&self) -> Arc<Authenticator> {
+        self.auth.load_full()
+    }
+
+    fn notify(&self, event: impl FnOnce(&dyn ClientObserver)) {
+        if let Some(observer) = self.observer.get() {
+            event(&**observer);
+        }
+    }
+
+    /// A client's connection is over, and with it the subscriptions that it `lost` as a slow consumer.
+    fn on_client_closed(&self, client: &Arc<Client>, lost: Box<[SubDetail]>) {
+        use CloseReason::{SlowConsumerPendingBytes, SlowConsumerWriteDeadline};
+        let known = self.bus.clients.remove(client.id);
+        let reason = client.out.close_reason();
+        let limits = client.out.limits();
+        match reason {
+            Some(SlowConsumerPendingBytes) => tracing::info!(
+                "{} - cid:{} - Slow Consumer Detected: MaxPending of {} Exceeded",
+                client.peer,
+                client.id,
+                limits.pending_max
+            ),
+            Some(SlowConsumerWriteDeadline) => tracing::info!(
+                "{} - cid:{} - Slow Consumer Detected: WriteDeadline of {:?} exceeded",
+                client.peer,
+                client.id,
+                limits.write_deadline
+            ),
+            _ => {}
+        }
+        if reason.is_some_and(CloseReason::is_slow_consumer) {
+            self.bus.stats.slow_clients.fetch_add(1, Relaxed);
+        }
+        if known {
+            self.bus.closed.add(client, lost);
+            self.notify(|observer| observer.disconnected(client));
+        }
+        let reason = reason.map_or("Client Closed", |reason| reason.as_str());
+        tracing::debug!("{} - cid:{} - Client connection closed: {reason}", client.peer, client.id);
+    }
+
+    /// A client was refused.
+    fn on_auth_error(&self, client: &Arc<Client>, refusal: &Refusal) {
+        self.notify(|observer| observer.auth_failed(client));
+        let user = client.identity.lock().credentials.user().map(ToOwned::to_owned).unwrap_or_default();
+        tracing::error!("{} - cid:{} - {refusal} - User {user:?}", client.peer, client.id);
+    }
+
+    /// A client got an `-ERR`.
+    fn log_client_error(&self, client: &Client, text: &str) {
+        tracing::error!("{} - cid:{} - {text}", client.peer, client.id);
+    }
+}

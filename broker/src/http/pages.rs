@@ -1,0 +1,139 @@
+//! Maps request paths to monitoring documents.
+
+use api::json::{to_vec, to_vec_pretty};
+use api::monitor::{
+    AccountzOptions, AccstatzOptions, ConnzOptions, HealthzOptions, JszOptions, RoutezOptions, SubszOptions,
+};
+use api::query::{Query, QueryError};
+use serde::Serialize;
+
+use super::index;
+use crate::report::{PageError, Reporter, accounts, connz, health, jsz, links, metrics, routez, subsz, varz};
+
+/// Type of documents.
+pub(super) const JSON: &str = "application/json";
+const HTML: &str = "text/html; charset=utf-8";
+const TEXT: &str = "text/plain; charset=utf-8";
+
+/// An answer.
+#[derive(Debug)]
+pub(super) struct Page {
+    /// HTTP status.
+    pub(super) status: u16,
+    /// MIME type of the body.
+    pub(super) content_type: &'static str,
+    /// The body.
+    pub(super) body: Vec<u8>,
+}
+
+type Handler = fn(&Reporter, &Query<'_>) -> Result<Page, PageError>;
+
+/// Endpoints by path.
+const PAGES: [(&str, Handler); 13] = [
+    ("/", |reporter, _| {
+        Ok(Page::ok(
+            HTML,
+            index::page(reporter, base_path(&reporter.bus.options().monitoring.http_base_path)).into_bytes(),
+        ))
+    }),
+    ("/varz", |reporter, _| document(&varz::varz(reporter))),
+    ("/connz", |reporter, query| document(&connz::connz(reporter, &ConnzOptions::from_query(query)?)?)),
+    ("/routez", |reporter, query| document(&routez::routez(reporter, &RoutezOptions::from_query(query)?))),
+    ("/subsz", |reporter, query| document(&subsz::subsz(reporter, &SubszOptions::from_query(query)?)?)),
+    ("/subscriptionsz", |reporter, query| {
+        document(&subsz::subsz(reporter, &SubszOptions::from_query(query)?)?)
+    }),
+    ("/accountz", |reporter, query| {
+        document(&accounts::accountz(reporter, &AccountzOptions::from_query(query))?)
+    }),
+    ("/accstatz", |reporter, query| {
+        document(&accounts::accstatz(reporter, &AccstatzOptions::from_query(query)?))
+    }),
+    (HEALTHZ, healthz),
+    ("/gatewayz", |reporter, query| {
+        check(query, "accs")?;
+        query.subscriptions()?;
+        document(&links::gatewayz(reporter))
+    }),
+    ("/leafz", |reporter, query| {
+        check(query, "subs")?;
+        document(&links::leafz(reporter))
+    }),
+    ("/jsz", |reporter, query| document(&jsz::jsz(reporter, &JszOptions::from_query(query)?)?)),
+    ("/metrics", |reporter, query| {
+        let detail = metrics::Detail::from_query(query)?;
+        Ok(Page::ok(metrics::CONTENT_TYPE, metrics::page(reporter, detail).into_bytes()))
+    }),
+];
+
+/// The health endpoint, which is exempt from the concurrency limit.
+pub(super) const HEALTHZ: &str = "/healthz";
+
+impl Page {
+    fn ok(content_type: &'static str, body: Vec<u8>) -> Self {
+        Self { status: 200, content_type, body }
+    }
+
+    /// A refusal in words.
+    pub(super) fn text(status: u16, text: &str) -> Self {
+        Self { status, content_type: TEXT, body: text.as_bytes().to_vec() }
+    }
+}
+
+/// The endpoint that `path` names below `base`.
+pub(super) fn find(base: &str, path: &str) -> Option<&'static str> {
+    let rest = path.strip_prefix(base_path(base))?;
+    let rest = if rest.is_empty() { "/" } else { rest };
+    PAGES.iter().map(|(name, _)| *name).find(|name| *name == rest)
+}
+
+/// Builds the response of an endpoint returned by `find`.
+pub(super) fn make(reporter: &Reporter, name: &'static str, query: &str) -> Page {
+    let Some((_, handler)) = PAGES.iter().find(|(candidate, _)| *candidate == name) else {
+        unreachable!("a page that was found");
+    };
+    reporter.count_request(name);
+    match handler(reporter, &Query::parse(query)) {
+        Ok(page) => page,
+        Err(error @ PageError::Encode(_)) => Page::text(500, &error.to_string()),
+        Err(error @ PageError::Busy) => Page::text(503, &error.to_string()),
+        Err(error) => Page::text(400, &error.to_string()),
+    }
+}
+
+/// The path prefix, without a trailing slash.
+fn base_path(configured: &str) -> &str {
+    configured.trim_end_matches('/')
+}
+
+fn document<T: Serialize>(document: &T) -> Result<Page, PageError> {
+    Ok(Page::ok(JSON, to_vec_pretty(document)?))
+}
+
+/// The value of an option that has no effect must still be good.
+fn check(query: &Query<'_>, boolean: &'static str) -> Result<(), QueryError> {
+    query.boolean(boolean).map(drop)
+}
+
+fn healthz(reporter: &Reporter, query: &Query<'_>) -> Result<Page, PageError> {
+    let health = health::healthz(reporter, &HealthzOptions::from_query(query)?);
+    let status = health.status_code;
+    Ok(Page { status, content_type: JSON, body: to_vec(&health.without_status_code())? })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pages_are_found_below_the_base_path_only() {
+        assert_eq!(find("/", "/varz"), Some("/varz"));
+        assert_eq!(find("/", "/"), Some("/"));
+        assert_eq!(find("/", "/varz/"), None);
+        assert_eq!(find("/nats", "/nats/varz"), Some("/varz"));
+        assert_eq!(find("/nats/", "/nats"), Some("/"));
+        assert_eq!(find("/nats", "/nats/"), Some("/"));
+        assert_eq!(find("/nats", "/varz"), None);
+        assert_eq!(find("/nats", "/natsvarz"), None);
+    }
+}

@@ -1,0 +1,120 @@
+//! Builds the monitoring documents that are served over HTTP and through the system account.
+
+pub mod accounts;
+pub mod connz;
+pub mod health;
+pub mod jsz;
+pub mod links;
+pub mod metrics;
+mod process;
+pub mod routez;
+pub mod statsz;
+pub mod subsz;
+pub mod varz;
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::{Arc, OnceLock};
+
+use api::monitor::OptionsError;
+use api::query::QueryError;
+use parking_lot::Mutex;
+
+use crate::base::clock;
+use crate::base::convert::{count, now, signed, text, time};
+use crate::bus::Bus;
+use crate::client::ClientService;
+use crate::jetstream::{Health, JetStream, Progress};
+use crate::route::RouteService;
+
+/// A monitoring request failed.
+#[derive(Debug, thiserror::Error)]
+pub enum PageError {
+    /// A value has the wrong form.
+    #[error(transparent)]
+    Query(#[from] QueryError),
+    /// Values make no sense.
+    #[error(transparent)]
+    Options(#[from] OptionsError),
+    /// No such account.
+    #[error("Account {0} does not exist")]
+    UnknownAccount(String),
+    /// JetStream is disabled.
+    #[error("jetstream not enabled")]
+    NoJetStream,
+    /// The account of a JetStream request does not exist.
+    #[error("account {0:?} not found")]
+    AccountNotFound(String),
+    /// JetStream is disabled for the account.
+    #[error("account {0:?} not jetstream enabled")]
+    AccountWithoutJetStream(String),
+    /// `/metrics` knows no such detail.
+    #[error("invalid value for 'jetstream': {0:?} is none of accounts, streams and consumers")]
+    MetricsDetail(String),
+    /// A thread of JetStream does not answer.
+    #[error("JetStream did not answer in time")]
+    Busy,
+    /// The document cannot be written.
+    #[error("error encoding the response: {0}")]
+    Encode(#[from] serde_json::Error),
+}
+
+/// The sources that monitoring documents are built from.
+#[derive(Debug)]
+pub struct Reporter {
+    /// Connections, accounts and counters.
+    pub bus: Arc<Bus>,
+    /// JetStream, once it has recovered.
+    pub jetstream: OnceLock<Arc<JetStream>>,
+    /// JetStream's health, available during recovery too.
+    pub health: Arc<Health>,
+    /// Address of the monitoring listener, once it is bound.
+    pub http_address: OnceLock<SocketAddr>,
+    client_service: Arc<ClientService>,
+    route_service: Arc<RouteService>,
+    requests: Mutex<BTreeMap<&'static str, u64>>,
+    usage: process::Usage,
+    config_loaded: Mutex<(i64, Option<String>)>,
+}
+
+impl Reporter {
+    /// Creates a reporter. `digest` identifies the configuration file.
+    pub fn new(
+        bus: Arc<Bus>,
+        client_service: Arc<ClientService>,
+        route_service: Arc<RouteService>,
+        digest: Option<String>,
+    ) -> Self {
+        Self {
+            bus,
+            jetstream: OnceLock::new(),
+            health: Arc::default(),
+            http_address: OnceLock::new(),
+            client_service,
+            route_service,
+            requests: Mutex::default(),
+            usage: process::Usage::default(),
+            config_loaded: Mutex::new((clock::unix_nanos(), digest)),
+        }
+    }
+
+    /// Progress of JetStream's recovery, if JetStream is enabled.
+    pub fn recovery(&self) -> Option<Progress> {
+        self.bus.options().jetstream.enabled.then(|| self.health.progress())
+    }
+
+    /// Counts an HTTP request for `/varz`.
+    pub fn count_request(&self, path: &'static str) {
+        *self.requests.lock().entry(path).or_default() += 1;
+    }
+
+    /// When the options were loaded (nanoseconds since 1970) and their digest.
+    pub fn config_loaded(&self) -> (i64, Option<String>) {
+        self.config_loaded.lock().clone()
+    }
+
+    /// Notes that options with this digest were loaded now.
+    pub fn set_config_loaded(&self, digest: Option<String>) {
+        *self.config_loaded.lock() = (clock::unix_nanos(), digest);
+    }
+}

@@ -1,0 +1,411 @@
+//! The route handshake, from a TCP connection to a registered link.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use config::options::RouteUrl;
+use protocol::error::{self, CloseReason};
+use protocol::info::{ConnectOptions, Info};
+use protocol::peer::{Link as LinkKind, PeerLimits, PeerOp as Op, Step, encode, parse};
+use tokio::io::AsyncReadExt;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::time::{Instant, timeout_at};
+
+use super::info::{connect, for_route, route_address};
+use super::session;
+use crate::bus::{Agreement, ClusterName, Conflict, FRAME_VERSIONS, Link, Slot};
+use crate::route::RouteService;
+use crate::transport::address::{self, canonical};
+use crate::transport::buffer::ReadBuffer;
+use crate::transport::outbound::{Limits as OutboundLimits, Outbound, WriteTimeout};
+use crate::transport::stream::{ReadHalf, Socket, WriteHalf, split_tls};
+use crate::transport::tls::TlsError;
+
+/// Control line limit of routes, as a multiple of the limit for clients.
+const CONTROL_LINE_FACTOR: u32 = 16;
+/// Time that an existing connection has to answer a PING when a new one conflicts with it.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// A route handshake failed.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum HandshakeError {
+    /// The other end is this server.
+    #[error("the address leads to this server itself")]
+    Itself,
+    /// The slot already has a connection.
+    #[error("duplicate route to {0}")]
+    Duplicate(String),
+    /// This server has stopped meanwhile.
+    #[error("the server is shutting down")]
+    Stopping,
+    /// TLS failed.
+    #[error("TLS route handshake error: {0}")]
+    Tls(#[from] TlsError),
+    /// The connection failed.
+    #[error(transparent)]
+    Io(#[from] std::io::Error),
+    /// No TCP connection could be opened.
+    #[error(transparent)]
+    Unreachable(std::io::Error),
+    /// The peer was silent.
+    #[error("no answer within the time for authentication")]
+    Timeout,
+    /// The peer sent an error or an unexpected operation, or was rejected.
+    #[error("{0}")]
+    Refused(String),
+}
+
+/// Takes in the peers that dial this server.
+pub(super) async fn accept(service: Arc<RouteService>, listener: TcpListener) {
+    loop {
+        let (stream, peer) = address::accept(&listener, "Route").await;
+        let service = Arc::clone(&service);
+        tokio::spawn(async move {
+            match answer(&service, stream, peer).await {
+                Ok(_) => {}
+                Err(e @ HandshakeError::Tls(_)) => tracing::error!("{peer} - {e}"),
+                // Rejections are already logged.
+                Err(e) => tracing::debug!("{peer} - Route connection not taken: {e}"),
+            }
+        });
+    }
+}
+
+/// A connection in its handshake.
+struct Handshake {
+    service: Arc<RouteService>,
+    id: u64,
+    peer: SocketAddr,
+    out: Arc<Outbound>,
+    read: ReadHalf,
+    buffer: ReadBuffer,
+    limits: PeerLimits,
+    deadline: Instant,
+    /// The peer has shown that it may talk to us, or we have dialled it.
+    authorized: bool,
+}
+
+/// A handshake operation.
+enum HandshakeOp {
+    Connect(Box<ConnectOptions>),
+    Info(Box<Info>),
+}
+
+impl Handshake {
+    fn new(service: &Arc<RouteService>, peer: SocketAddr, (read, write): (ReadHalf, WriteHalf)) -> Self {
+        let options = service.bus.options();
+        let cluster = options.cluster.clone().unwrap_or_default();
+        let outbound = OutboundLimits {
+            pending_max: usize::try_from(options.limits.max_pending).unwrap_or(usize::MAX),
+            write_deadline: cluster.write_deadline.unwrap_or(options.limits.write_deadline),
+            write_timeout: match cluster.write_timeout {
+                config::options::WriteTimeout::Close => WriteTimeout::Close,
+                _ => WriteTimeout::Retry,
+            },
+        };
+        let limits = PeerLimits {
+            link: LinkKind::Route,
+            control_line_max: (options.limits.max_control_line * CONTROL_LINE_FACTOR) as usize,
+            // Bounds what an unauthenticated peer can make this server buffer.
+            payload_max: Some(options.limits.max_control_line as usize),
+            account: true,
+            origin_unsub: true,
+        };
+        Self {
+            service: Arc::clone(service),
+            id: service.bus.next_id(),
+            peer,
+            out: Arc::new(Outbound::new(write, outbound)),
+            read,
+            buffer: ReadBuffer::default(),
+            limits,
+            deadline: Instant::now() + cluster.auth_timeout(),
+            authorized: false,
+        }
+    }
+
+    fn send(&self, bytes: &[u8]) {
+        self.out.append(bytes);
+        self.out.flush();
+    }
+
+    /// Sends an error and closes the connection.
+    fn refuse(&self, text: &str, reason: CloseReason) -> HandshakeError {
+        tracing::error!("{} - rid:{} - {text}", self.peer, self.id);
+        self.out.finish(&protocol::client::encode::err(text), reason);
+        HandshakeError::Refused(text.to_owned())
+    }
+
+    /// The next CONNECT or INFO.
+    async fn receive(&mut self) -> Result<HandshakeOp, HandshakeError> {
+        loop {
+            let (heard, consumed) = match parse(self.buffer.filled(), &self.limits) {
+                Ok(Step::Op { op, consumed }) => (self.understand(&op)?, consumed),
+                Ok(Step::NeedMore { .. }) => {
+                    self.fill().await?;
+                    continue;
+                }
+                Err(e) => return Err(HandshakeError::Refused(format!("protocol error: {e}"))),
+            };
+            self.buffer.consume(consumed);
+            if let Some(heard) = heard {
+                return Ok(heard);
+            }
+        }
+    }
+
+    fn understand(&self, op: &Op<'_>) -> Result<Option<HandshakeOp>, HandshakeError> {
+        let bad = |e: serde_json::Error| HandshakeError::Refused(format!("bad JSON from the peer: {e}"));
+        match op {
+            Op::Connect(json) => {
+                Ok(Some(HandshakeOp::Connect(Box::new(serde_json::from_slice(json).map_err(bad)?))))
+            }
+            Op::Info(json) => {
+                Ok(Some(HandshakeOp::Info(Box::new(serde_json::from_slice(json).map_err(bad)?))))
+            }
+            Op::Ping if self.authorized => {
+                self.send(protocol::client::encode::PONG);
+                Ok(None)
+            }
+            Op::Pong | Op::Ok if self.authorized => Ok(None),
+            Op::Err(text) => Err(HandshakeError::Refused(String::from_utf8_lossy(text).into_owned())),
+            // No other operation is allowed before authentication (GHSA-38x3-76xf-cq45).
+            _ => Err(self.refuse(error::AUTHORIZATION_VIOLATION, CloseReason::AuthenticationFailure)),
+        }
+    }
+
+    async fn fill(&mut self) -> Result<(), HandshakeError> {
+        let count = timeout_at(self.deadline, self.read.read(self.buffer.space())).await;
+        let Ok(count) = count else {
+            self.out.finish(
+                &protocol::client::encode::err(error::AUTHENTICATION_TIMEOUT),
+                CloseReason::AuthenticationTimeout,
+            );
+            return Err(HandshakeError::Timeout);
+        };
+        match count? {
+            0 => Err(HandshakeError::Io(std::io::ErrorKind::UnexpectedEof.into())),
+            count => {
+                self.buffer.read(count);
+                Ok(())
+            }
+        }
+    }
+
+    async fn receive_info(&mut self) -> Result<Info, HandshakeError> {
+        loop {
+            if let HandshakeOp::Info(info) = self.receive().await? {
+                return Ok(*info);
+            }
+        }
+    }
+
+    /// The checks of the first INFO: not this server, the same cluster.
+    fn check(&self, info: &Info) -> Result<(), HandshakeError> {
+        if info.server_id == self.service.bus.identity.id {
+            self.out.finish(b"", CloseReason::DuplicateRoute);
+            return Err(HandshakeError::Itself);
+        }
+        let own = self.service.bus.links.name();
+        let theirs = ClusterName { name: info.cluster.clone(), dynamic: info.cluster_dynamic };
+        if theirs.name.is_empty() || theirs.name == own.name {
+            return Ok(());
+        }
+        if own.dynamic && (!theirs.dynamic || theirs.name > own.name) {
+            self.service.adopt_name(theirs);
+            return Ok(());
+        }
+        if theirs.dynamic {
+            // The peer gives way when it sees our INFO.
+            return Ok(());
+        }
+        let text = error::cluster_name_conflict(&theirs.name, &own.name);
+        Err(self.refuse(&text, CloseReason::ClusterNameConflict))
+    }
+
+    /// Negotiates the layout, registers the link and starts its session.
+    fn register(mut self, info: Info, slot: Slot, origin: Origin) -> Result<String, HandshakeError> {
+        let options = self.service.bus.options();
+        let pool = pool_size(&info);
+        let layout = self.service.bus.links.wanted_layout(&options).agree(pool);
+        let slot = if layout.pool.is_none() { Slot::Pool(0) } else { slot };
+        if let Slot::Account(name) = &slot
+            && !layout.pinned.contains(name)
+        {
+            return Err(self.refuse(&error::no_route_for_account(name), CloseReason::RouteRemoved));
+        }
+        let agreement = Agreement {
+            peer_id: info.server_id.clone(),
+            peer_name: info.server_name.clone(),
+            slot,
+            layout,
+            headers: info.headers,
+            origin_unsub: info.lnocu,
+            frame_version: info.myelin_frames.and_then(|versions| versions.negotiate(FRAME_VERSIONS)),
+            tls: matches!(self.read, ReadHalf::Tls(_)),
+        };
+        let mut route = Link::new(self.id, self.peer, Arc::clone(&self.out), agreement);
+        (route.solicited, route.configured) = (origin != Origin::Accepted, origin == Origin::Configured);
+        session::set_permissions(&self.service, &route);
+        let route = Arc::new(route);
+        let peer_id = info.server_id.clone();
+        let is_predecessor = |link: &Arc<Link>| {
+            link.agreement.peer_name == info.server_name && link.agreement.peer_id != peer_id
+        };
+        self.service.bus.links.all().into_iter().filter(is_predecessor).for_each(probe);
+        let is_new = match self.service.bus.links.add(&route, &info) {
+            Ok(is_new) => is_new,
+            Err(Conflict::Duplicate) => {
+                self.service.bus.links.get(&peer_id, &route.agreement.slot).into_iter().for_each(probe);
+                self.out.finish(b"", CloseReason::DuplicateRoute);
+                return Err(HandshakeError::Duplicate(peer_id));
+            }
+            Err(Conflict::Stopping) => {
+                self.out.finish(b"", CloseReason::ServerShutdown);
+                return Err(HandshakeError::Stopping);
+            }
+            Err(Conflict::ServerName) => {
+                return Err(self.refuse("Duplicate Server Name", CloseReason::DuplicateServerName));
+            }
+        };
+        self.limits.payload_max = None;
+        self.limits.account = route.account().is_none();
+        self.limits.origin_unsub = route.agreement.origin_unsub;
+        let input = session::Input { read: self.read, buffer: self.buffer, limits: self.limits };
+        session::start(&self.service, route, input, is_new.then_some(info));
+        Ok(peer_id)
+    }
+}
+
+/// Closes a connection unless the peer shows that it is alive. A peer that lost power or was partitioned
+/// leaves half-open connections, which would otherwise block its return until the regular PINGs time out.
+fn probe(link: Arc<Link>) {
+    let before = link.reads();
+    link.out.append(protocol::client::encode::PING);
+    link.out.flush();
+    tokio::spawn(async move {
+        tokio::time::sleep(PROBE_TIMEOUT).await;
+        if link.reads() == before {
+            link.out.abort(CloseReason::StaleConnection);
+        }
+    });
+}
+
+/// The peer's pool size, or `None` without pooling.
+fn pool_size(info: &Info) -> Option<u32> {
+    u32::try_from(info.route_pool_size).ok().filter(|size| *size > 0)
+}
+
+/// How a connection came about.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Origin {
+    /// The peer dialled.
+    Accepted,
+    /// This server dialled an address that the configuration names.
+    Configured,
+    /// This server dialled a gossiped address.
+    Gossiped,
+}
+
+/// The accepting side.
+async fn answer(
+    service: &Arc<RouteService>,
+    stream: TcpStream,
+    peer: SocketAddr,
+) -> Result<String, HandshakeError> {
+    let _ = stream.set_nodelay(true);
+    let socket = Socket::new(stream);
+    let tls = service.tls();
+    let halves = match tls.as_ref() {
+        None => socket.split(),
+        Some(tls) => {
+            let (stream, session) = tls.acceptor.accept(socket).await?;
+            service.check_certificate(&session).map_err(HandshakeError::Refused)?;
+            split_tls(stream.into())
+        }
+    };
+    let mut handshake = Handshake::new(service, peer, halves);
+    handshake.send(&protocol::client::encode::info(&for_route(service, &Slot::Pool(0))));
+    let HandshakeOp::Connect(connect) = handshake.receive().await? else {
+        return Err(handshake.refuse(error::AUTHORIZATION_VIOLATION, CloseReason::AuthenticationFailure));
+    };
+    authorize(&handshake, &connect)?;
+    handshake.authorized = true;
+    let mut info = handshake.receive_info().await?;
+    handshake.check(&info)?;
+    info.ip = route_address(&info, peer);
+    let slot = if info.route_account.is_empty() {
+        Slot::Pool(u32::try_from(info.route_pool_idx).unwrap_or(u32::MAX))
+    } else {
+        Slot::Account(info.route_account.clone())
+    };
+    let own_pool = service.bus.links.wanted_layout(&service.bus.options()).pool;
+    let pool = pool_size(&info).max(own_pool).unwrap_or(1);
+    if matches!(slot, Slot::Pool(index) if index >= pool) {
+        return Err(handshake.refuse("route pool index is out of range", CloseReason::ProtocolViolation));
+    }
+    handshake.register(info, slot, Origin::Accepted)
+}
+
+/// Checks that the peer is a route and has valid credentials.
+fn authorize(handshake: &Handshake, connect: &ConnectOptions) -> Result<(), HandshakeError> {
+    if connect.lang.as_deref().is_some_and(|lang| !lang.is_empty()) {
+        return Err(handshake.refuse(error::CONNECTED_TO_ROUTE_PORT, CloseReason::IncorrectPort));
+    }
+    if let Some(gateway) = connect.gateway.as_deref().filter(|name| !name.is_empty()) {
+        let text = error::gateway_on_route_port(gateway);
+        return Err(handshake.refuse(&text, CloseReason::WrongGateway));
+    }
+    let options = handshake.service.bus.options();
+    let Some(own) = options.cluster.as_ref().map(|cluster| &cluster.authorization) else { return Ok(()) };
+    if own.username.is_empty() {
+        return Ok(());
+    }
+    let user_matches = connect.user.as_deref() == Some(own.username.as_str());
+    let password = connect.pass.as_deref().unwrap_or_default();
+    let password_matches = own.password.matches(password.as_bytes());
+    if user_matches && password_matches {
+        return Ok(());
+    }
+    tracing::error!("{} - rid:{} - authentication error", handshake.peer, handshake.id);
+    Err(handshake.refuse(error::AUTHORIZATION_VIOLATION, CloseReason::AuthenticationFailure))
+}
+
+/// The dialling side. Returns the id of the server found there.
+pub(super) async fn solicit(
+    service: &Arc<RouteService>,
+    stream: TcpStream,
+    url: &RouteUrl,
+    (slot, origin): (Slot, Origin),
+) -> Result<String, HandshakeError> {
+    let peer = stream.peer_addr()?;
+    let _ = stream.set_nodelay(true);
+    let socket = Socket::new(stream);
+    let tls = service.tls();
+    let halves = match tls.as_ref() {
+        None => socket.split(),
+        Some(tls) => {
+            let (stream, session) = tls.connector.connect(&url.host, socket).await?;
+            service.check_certificate(&session).map_err(HandshakeError::Refused)?;
+            split_tls(stream.into())
+        }
+    };
+    let mut handshake = Handshake::new(service, canonical(peer), halves);
+    handshake.authorized = true;
+    handshake.send(&encode::connect(&connect(service, url)));
+    let mut info = handshake.receive_info().await?;
+    handshake.check(&info)?;
+    if service.bus.links.get(&info.server_id, &slot).is_some() {
+        // The peer dialled first. Leaving before our INFO keeps it from replacing a connection that is in
+        // use.
+        handshake.out.finish(b"", CloseReason::DuplicateRoute);
+        return Err(HandshakeError::Duplicate(info.server_id));
+    }
+    if info.ip.is_empty() {
+        info.ip = format!("nats-route://{}/", url.authority());
+    }
+    let own = for_route(service, if info.route_pool_size > 0 { &slot } else { &Slot::Pool(0) });
+    handshake.send(&protocol::client::encode::info(&own));
+    handshake.register(info, slot, origin)
+}

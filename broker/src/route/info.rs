@@ -1,0 +1,131 @@
+//! INFO and CONNECT for routes.
+
+use std::net::SocketAddr;
+
+use config::options::RouteUrl;
+use protocol::info::{ConnectOptions, Info, SubjectPermission};
+
+use crate::bus::{FRAME_VERSIONS, Slot};
+use crate::route::RouteService;
+use crate::transport::address::with_default_port;
+
+/// Declines compression in a way that all nats-server versions understand.
+const COMPRESSION: &str = "not supported";
+
+/// INFO of this server for a connection at `slot`.
+pub(super) fn for_route(service: &RouteService, slot: &Slot) -> Info {
+    let options = service.bus.options();
+    let routes = &service.bus.links;
+    let name = routes.name();
+    let template = service.bus.info();
+    let mut info = Info {
+        server_id: template.server_id,
+        server_name: template.server_name,
+        version: template.version,
+        go: template.go,
+        proto: 1,
+        headers: template.headers,
+        max_payload: template.max_payload,
+        jetstream: template.jetstream,
+        domain: template.domain,
+        myelin_frames: Some(FRAME_VERSIONS),
+        cluster: name.name,
+        cluster_dynamic: name.dynamic,
+        lnoc: true,
+        lnocu: true,
+        compression: COMPRESSION.to_owned(),
+        ldm: service.bus.life() == crate::base::Life::LameDuck,
+        ..Info::default()
+    };
+    if let Some(address) = service.address() {
+        info.host = address.ip().to_canonical().to_string();
+        info.port = address.port();
+    }
+    let Some(cluster) = &options.cluster else { return info };
+    info.auth_required = !cluster.authorization.username.is_empty();
+    info.tls_required = cluster.tls.is_some();
+    info.tls_verify = cluster.tls.is_some();
+    if !cluster.no_advertise {
+        info.connect_urls = service.bus.own_client_urls();
+    }
+    if let Some(advertise) = &cluster.advertise {
+        info.ip = format!("nats-route://{}/", with_default_port(advertise, info.port));
+    }
+    if let Some(permissions) = &cluster.permissions {
+        info.import = advertised(&permissions.import);
+        info.export = advertised(&permissions.export);
+    }
+    let layout = routes.wanted_layout(&options);
+    info.route_pool_size = layout.pool.and_then(|size| i32::try_from(size).ok()).unwrap_or(0);
+    match slot {
+        Slot::Pool(index) => info.route_pool_idx = i32::try_from(*index).unwrap_or(i32::MAX),
+        Slot::Account(name) => info.route_account = name.clone(),
+    }
+    info
+}
+
+/// Converts permissions for INFO. `None` if unrestricted.
+fn advertised(rules: &config::options::SubjectPermission) -> Option<SubjectPermission> {
+    let texts =
+        |rules: &[config::options::SubjectRule]| rules.iter().map(|rule| rule.subject.clone()).collect();
+    let advertised = SubjectPermission {
+        allow: texts(rules.allow.as_deref().unwrap_or_default()),
+        deny: texts(&rules.deny),
+    };
+    (!advertised.allow.is_empty() || !advertised.deny.is_empty()).then_some(advertised)
+}
+
+/// CONNECT of a connection that this server dials.
+pub(super) fn connect(service: &RouteService, url: &RouteUrl) -> ConnectOptions {
+    let name = service.bus.links.name();
+    let options = service.bus.options();
+    let own = options.cluster.as_ref().map(|cluster| &cluster.authorization);
+    // A peer learnt from another peer has no credentials in its address: the cluster's own serve.
+    let user =
+        url.username.clone().or_else(|| own.map(|own| own.username.clone())).filter(|user| !user.is_empty());
+    let pass = match (&url.password, own) {
+        (Some(password), _) => Some(password.expose().to_owned()),
+        (None, Some(own)) if url.username.is_none() && user.is_some() => {
+            Some(own.password.expose().to_owned())
+        }
+        _ => None,
+    };
+    ConnectOptions {
+        echo: true,
+        verbose: false,
+        pedantic: false,
+        user,
+        pass,
+        tls_required: options.cluster.as_ref().is_some_and(|cluster| cluster.tls.is_some()),
+        headers: service.bus.info().headers,
+        name: Some(service.bus.identity.id.clone()),
+        cluster: Some(name.name),
+        cluster_dynamic: name.dynamic,
+        lnoc: true,
+        lnocu: true,
+        ..ConnectOptions::default()
+    }
+}
+
+/// The peer's route URL: the advertised one, or one built from its remote address.
+pub(super) fn route_address(info: &Info, peer: SocketAddr) -> String {
+    if info.ip.is_empty() {
+        format!("nats-route://{}/", SocketAddr::new(peer.ip(), info.port))
+    } else {
+        info.ip.clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_peer_is_reached_where_it_says_or_where_it_is_seen() {
+        let peer: SocketAddr = "10.1.2.3:40000".parse().unwrap();
+        let mut info = Info { port: 6222, ..Info::default() };
+        assert_eq!(route_address(&info, peer), "nats-route://10.1.2.3:6222/");
+        info.ip = "nats-route://host:7/".into();
+        assert_eq!(route_address(&info, peer), "nats-route://host:7/");
+    }
+}

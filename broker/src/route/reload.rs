@@ -1,0 +1,98 @@
+//! Applies a reloaded `cluster` block to routes.
+
+use std::collections::HashSet;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use config::options::{Cluster, Options, RouteUrl};
+use protocol::client::encode;
+use protocol::error::CloseReason;
+
+use super::{RouteTls, dial, info};
+use crate::bus::ClusterName;
+use crate::route::RouteService;
+
+/// Closes, renegotiates and dials routes as the new options require.
+pub(super) async fn apply(service: &Arc<RouteService>, old: &Options, new: &Options, tls: Option<RouteTls>) {
+    let routes = &service.bus.links;
+    service.set_tls(Arc::new(tls));
+    let none = Cluster::default();
+    let (from, to) = (old.cluster.as_ref().unwrap_or(&none), new.cluster.as_ref().unwrap_or(&none));
+    let (removed, added) = (without(&from.routes, &to.routes), without(&to.routes, &from.routes));
+    routes.set_configured(to.routes.iter().map(RouteUrl::authority));
+    for url in &removed {
+        service.stop_dialling(&url.authority());
+    }
+    if !removed.is_empty() {
+        close_configured(service, &removed).await;
+    }
+    if needs_renegotiation(from, to) {
+        // Reconnecting renegotiates the changed parameters.
+        routes.close_all(CloseReason::RouteRemoved);
+    } else if advertised_addresses_changed(old, new) {
+        announce(service);
+    }
+    if let Some(name) = to.name.as_ref().filter(|name| from.name.as_ref() != Some(*name)) {
+        service.adopt_name(ClusterName { name: name.clone(), dynamic: false });
+    }
+    for url in added {
+        dial::start(service, dial::Target::configured(url));
+    }
+}
+
+/// Addresses of `urls` that `others` does not have.
+fn without(urls: &[RouteUrl], others: &[RouteUrl]) -> Vec<RouteUrl> {
+    urls.iter().filter(|url| !others.contains(url)).cloned().collect()
+}
+
+/// Whether a parameter of the handshake changed.
+fn needs_renegotiation(old: &Cluster, new: &Cluster) -> bool {
+    let credentials =
+        |cluster: &Cluster| (cluster.authorization.username.clone(), cluster.authorization.password.clone());
+    old.permissions != new.permissions
+        || old.pool != new.pool
+        || old.pinned_accounts != new.pinned_accounts
+        || old.compression != new.compression
+        || credentials(old) != credentials(new)
+        || old.tls.is_some() != new.tls.is_some()
+}
+
+fn advertised_addresses_changed(old: &Options, new: &Options) -> bool {
+    let advertised = |options: &Options| {
+        let cluster = options.cluster.as_ref();
+        (
+            options.listen.client_advertise.clone(),
+            cluster.and_then(|cluster| cluster.advertise.clone()),
+            cluster.is_some_and(|cluster| cluster.no_advertise),
+        )
+    };
+    advertised(old) != advertised(new)
+}
+
+/// Sends the new advertised addresses to peers and clients.
+fn announce(service: &Arc<RouteService>) {
+    for route in service.bus.links.one_per_peer("") {
+        let info = info::for_route(service, &route.agreement.slot);
+        route.out.append(&encode::info(&info));
+        route.out.flush();
+    }
+    service.bus.announce_info();
+}
+
+/// Closes the connections that were dialled to addresses which are no longer configured.
+async fn close_configured(service: &Arc<RouteService>, removed: &[RouteUrl]) {
+    let mut addresses: HashSet<SocketAddr> = HashSet::new();
+    for url in removed {
+        match tokio::net::lookup_host((url.host.as_str(), url.port)).await {
+            Ok(found) => addresses.extend(found),
+            Err(error) => {
+                tracing::warn!("Route {url} is no longer dialled, but has no address to close: {error}")
+            }
+        }
+    }
+    for route in service.bus.links.all() {
+        if route.solicited && addresses.contains(&route.peer) {
+            route.out.finish(b"", CloseReason::RouteRemoved);
+        }
+    }
+}

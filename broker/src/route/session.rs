@@ -1,0 +1,365 @@
+//! The read task of a connection to a peer: its interest into our accounts, its messages to our clients.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
+
+use hashbrown::HashMap;
+use protocol::client::encode as text;
+use protocol::error::{self, CloseReason};
+use protocol::info::Info;
+use protocol::peer::{Message as PeerMessage, PeerLimits, PeerOp as Op, Step, parse};
+use routing::permission::Permissions;
+use tokio::io::AsyncReadExt;
+use tokio::time::sleep_until;
+
+use super::dial;
+use crate::base::{Volume, clock};
+use crate::bus::{Account, Bus, InterestKey, Link, Publisher, Sink, Subscription};
+use crate::route::RouteService;
+use crate::transport::Flow;
+use crate::transport::buffer::ReadBuffer;
+use crate::transport::stream::ReadHalf;
+
+/// Delay of the first PING, which measures the RTT.
+const FIRST_PING: Duration = Duration::from_secs(1);
+
+/// The read side of a connection, with what was read beyond the handshake.
+pub(super) struct Input {
+    /// Socket.
+    pub(super) read: ReadHalf,
+    /// Bytes read and not parsed.
+    pub(super) buffer: ReadBuffer,
+    /// Parser limits.
+    pub(super) limits: PeerLimits,
+}
+
+/// Sends all local interest and starts the read loop. `news` is the INFO to gossip if the peer is new.
+pub(super) fn start(service: &Arc<RouteService>, route: Arc<Link>, input: Input, news: Option<Info>) {
+    tracing::info!(
+        "{} - rid:{} - Route connection created to {:?}",
+        route.peer,
+        route.id,
+        route.agreement.peer_name
+    );
+
+    for account in service.bus.accounts.everywhere() {
+        if route.carries(account.name()) {
+            account.interest.attach(account.name(), Arc::clone(&route) as _);
+        }
+    }
+    route.take_announced();
+    route.out.flush();
+    route.set_ready();
+    service.bus.links.notify_peer_changed(&route.agreement.peer_id);
+    if let Some(info) = news {
+        gossip(service, &route, &info);
+        service.bus.announce_info();
+    }
+    let session = Session::new(Arc::clone(service), route);
+    tokio::spawn(session.run(input));
+}
+
+/// Puts the configured restrictions of interest on a connection.
+pub(super) fn set_permissions(service: &RouteService, route: &Link) {
+    let options = service.bus.options();
+    let configured = options.cluster.as_ref().and_then(|cluster| cluster.permissions.as_ref());
+    let permissions = configured.map(|configured| Permissions {
+        publish: crate::auth::lower_rules(&configured.import),
+        subscribe: crate::auth::lower_rules(&configured.export),
+        responses: None,
+    });
+    route.set_permissions(permissions.map(Arc::new));
+}
+
+/// Gossips a new peer to the others.
+fn gossip(service: &RouteService, route: &Link, info: &Info) {
+    let line = text::info(info);
+    for other in service.bus.links.one_per_peer(&route.agreement.peer_id) {
+        other.out.append(&line);
+        other.out.flush();
+    }
+}
+
+/// Arguments of RS+ and RS-.
+struct Line<'a> {
+    origin: Option<&'a [u8]>,
+    account: Option<&'a [u8]>,
+    subject: &'a [u8],
+    queue: Option<&'a [u8]>,
+}
+
+/// Accounts used on this connection, cached to avoid the registry's lock.
+#[derive(Default)]
+struct AccountCache(HashMap<Box<[u8]>, Arc<Account>>);
+
+impl AccountCache {
+    /// The account that a line names, or the connection's own. It need not be configured on this server.
+    fn get(&mut self, bus: &Bus, link: &Link, name: Option<&[u8]>) -> Option<&Arc<Account>> {
+        let name = name.or_else(|| link.account().map(str::as_bytes))?;
+        if !self.0.contains_key(name) {
+            self.0.insert(name.into(), bus.accounts.for_peer(std::str::from_utf8(name).ok()?)?);
+        }
+        self.0.get(name)
+    }
+}
+
+struct Session {
+    service: Arc<RouteService>,
+    route: Arc<Link>,
+    accounts: AccountCache,
+    publisher: Publisher,
+    /// The frame being received, and its full size.
+    frame: Option<(Vec<u8>, usize)>,
+    deadline: Instant,
+
+    ping_sent: Option<Instant>,
+}
+
+impl Session {
+    fn new(service: Arc<RouteService>, route: Arc<Link>) -> Self {
+        let now = clock::now();
+        Self {
+            publisher: Publisher::new(Arc::clone(&service.bus)),
+            service,
+            route,
+            accounts: AccountCache::default(),
+            frame: None,
+            deadline: now + FIRST_PING,
+
+            ping_sent: None,
+        }
+    }
+
+    async fn run(mut self, mut input: Input) {
+        let timer = sleep_until(self.deadline.into());
+        tokio::pin!(timer);
+        loop {
+            if self.work(&mut input) == Flow::Close || self.route.out.is_closing() {
+                break;
+            }
+            self.publisher.flush();
+            tokio::select! {
+                biased;
+                result = input.read.read(input.buffer.space()) => match result {
+                    Ok(0) => {
+                        self.route.out.finish(b"", CloseReason::ClientClosed);
+                        break;
+                    }
+                    Ok(count) => {
+                        input.buffer.read(count);
+
+                        self.route.touch();
+                    }
+                    Err(_) => {
+                        self.route.out.abort(CloseReason::ReadError);
+                        break;
+                    }
+                },
+                () = &mut timer => {
+                    self.on_timer();
+                    timer.as_mut().reset(self.deadline.into());
+                }
+            }
+        }
+        self.end();
+    }
+
+    /// Handles every whole operation in the buffer.
+    fn work(&mut self, input: &mut Input) -> Flow {
+        let mut received = Volume::default();
+        let flow = loop {
+            if !self.continue_frame(&mut input.buffer) {
+                break Flow::Continue;
+            }
+            let (flow, consumed) = match parse(input.buffer.filled(), &input.limits) {
+                Ok(Step::Op { op: Op::Message(message), consumed }) => {
+                    received.add(message.payload.len());
+                    (self.message(&message), consumed)
+                }
+                Ok(Step::Op { op, consumed }) => (self.handle(&op), consumed),
+                Ok(Step::NeedMore { .. }) => break Flow::Continue,
+                Err(e) => {
+                    tracing::error!("{} - rid:{} - {e}", self.route.peer, self.route.id);
+                    self.route
+                        .out
+                        .finish(&text::err(error::UNKNOWN_OPERATION), CloseReason::ProtocolViolation);
+                    break Flow::Close;
+                }
+            };
+            input.buffer.consume(consumed);
+            if flow == Flow::Close {
+                break flow;
+            }
+        };
+        input.buffer.settle();
+        if received.messages > 0 {
+            self.route.received.messages.fetch_add(received.messages, Relaxed);
+            self.route.received.bytes.fetch_add(received.bytes, Relaxed);
+        }
+        flow
+    }
+
+    /// Delivers a message to local subscribers.
+    fn message(&mut self, message: &PeerMessage<'_>) -> Flow {
+        if let Some(account) = self.accounts.get(&self.service.bus, &self.route, message.account) {
+            self.publisher.send_from_route(account, &self.route, message);
+        }
+        Flow::Continue
+    }
+
+    /// Moves buffered bytes into the frame being received, and delivers it when complete. False if more are
+    /// needed.
+    fn continue_frame(&mut self, buffer: &mut ReadBuffer) -> bool {
+        let Some((mut frame, size)) = self.frame.take() else { return true };
+        let count = buffer.filled().len().min(size - frame.len());
+        frame.extend_from_slice(&buffer.filled()[..count]);
+        buffer.consume(count);
+        if frame.len() < size {
+            self.frame = Some((frame, size));
+            return false;
+        }
+        if let Some(handler) = self.service.bus.links.frame_handler() {
+            handler.frame(&self.route.agreement.peer_id, frame.into());
+        }
+        true
+    }
+
+    fn handle(&mut self, op: &Op<'_>) -> Flow {
+        match op {
+            Op::Subscribe { origin, account, subject, queue } => {
+                self.subscribe(
+                    &Line { origin: *origin, account: *account, subject, queue: queue.map(|(name, _)| name) },
+                    *queue,
+                );
+            }
+            Op::Unsubscribe { origin, account, subject, queue } => {
+                self.unsubscribe(&Line { origin: *origin, account: *account, subject, queue: *queue });
+            }
+            Op::Ping => {
+                self.route.out.append(text::PONG);
+                self.publisher.mark_dirty(&self.route.out);
+            }
+            Op::Pong => {
+                self.route.count_pings(0);
+                if let Some(sent) = self.ping_sent.take() {
+                    self.route.set_rtt(clock::now().saturating_duration_since(sent));
+                }
+            }
+            Op::Frame { size } if self.route.agreement.frame_version.is_some() => {
+                self.frame = Some((Vec::with_capacity(*size), *size))
+            }
+            Op::Frame { .. } => {
+                self.route.out.finish(&text::err(error::UNKNOWN_OPERATION), CloseReason::ProtocolViolation);
+                return Flow::Close;
+            }
+            Op::Info(json) => self.info(json),
+            Op::Connect(_) | Op::Ok | Op::Account { .. } => {}
+            Op::Err(text) => {
+                let text = String::from_utf8_lossy(text);
+                tracing::error!("{} - rid:{} - Route Error {text}", self.route.peer, self.route.id);
+                self.route.out.finish(b"", CloseReason::ParseError);
+                return Flow::Close;
+            }
+            Op::Message(_) => unreachable!("handled by its own method"),
+        }
+        Flow::Continue
+    }
+
+    fn subscribe(&mut self, line: &Line<'_>, queue: Option<(&[u8], u32)>) {
+        if !self.route.may_export(line.subject) {
+            return;
+        }
+        let key = self.key(line);
+        let sink = Sink::Link(Arc::clone(&self.route));
+        let route = Arc::clone(&self.route);
+        let Some(account) = self.accounts.get(&self.service.bus, &route, line.account) else { return };
+        let mut interest = route.interest.lock();
+        if let Some((account, subscription)) = interest.get(&key) {
+            if let Some((_, weight)) = queue {
+                account.interest.set_weight(subscription, weight);
+            }
+            return;
+        }
+        let subscription = Arc::new(Subscription::route(sink, line.subject, queue));
+        if account.interest.insert(account.name(), &subscription).is_ok() {
+            interest.insert(key, (Arc::clone(account), subscription));
+        }
+    }
+
+    fn unsubscribe(&mut self, line: &Line<'_>) {
+        let removed = self.route.interest.lock().remove(&self.key(line));
+        if let Some((account, subscription)) = removed {
+            account.interest.remove(account.name(), &subscription);
+        }
+    }
+
+    fn key(&self, line: &Line<'_>) -> InterestKey {
+        let account = line.account.or_else(|| self.route.account().map(str::as_bytes)).unwrap_or_default();
+        InterestKey {
+            origin: line.origin.map(Into::into),
+            account: account.into(),
+            subject: line.subject.into(),
+            queue: line.queue.map(Into::into),
+        }
+    }
+
+    /// INFO at any time: news of the peer itself, or of a server that it has met.
+    fn info(&mut self, json: &[u8]) {
+        let Ok(mut info) = serde_json::from_slice::<Info>(json) else { return };
+        if info.server_id != self.route.agreement.peer_id {
+            dial::start_gossiped(&self.service, &info);
+            return;
+        }
+        if info.ip.is_empty() {
+            info.ip = super::info::route_address(&info, self.route.peer);
+        }
+        if self.service.bus.links.update_peer(&self.route.agreement.peer_id, info) {
+            self.service.bus.announce_info();
+        }
+    }
+
+    fn on_timer(&mut self) {
+        let options = self.service.bus.options();
+        let cluster = options.cluster.clone().unwrap_or_default();
+        let interval = cluster.effective_ping_interval(options.limits.ping_interval);
+        let ping_max = cluster.ping_max.unwrap_or(options.limits.ping_max);
+        let now = clock::now();
+        self.deadline = now + interval;
+        if self.route.count_pings(1) > ping_max {
+            self.service.bus.stats.stale_routes.fetch_add(1, Relaxed);
+            self.route.out.finish(&text::err(error::STALE_CONNECTION), CloseReason::StaleConnection);
+            return;
+        }
+        self.ping_sent = Some(now);
+        self.route.out.append(text::PING);
+        self.route.out.flush();
+    }
+
+    /// The connection is over: what the peer wanted through it is forgotten.
+    fn end(mut self) {
+        let route = &self.route;
+        let interest = std::mem::take(&mut *route.interest.lock());
+        for (account, subscription) in interest.values() {
+            account.interest.remove(account.name(), subscription);
+        }
+        for account in self.service.bus.accounts.everywhere() {
+            account.interest.detach(route.id);
+        }
+        let was_last = self.service.bus.links.remove(route);
+        self.service.bus.links.notify_peer_changed(&route.agreement.peer_id);
+        self.publisher.flush();
+        let reason = route.out.close_reason();
+        if matches!(
+            reason,
+            Some(CloseReason::SlowConsumerPendingBytes | CloseReason::SlowConsumerWriteDeadline)
+        ) {
+            self.service.bus.stats.slow_routes.fetch_add(1, Relaxed);
+        }
+        let reason = reason.map_or("Client Closed", |reason| reason.as_str());
+        tracing::info!("{} - rid:{} - Router connection closed: {reason}", route.peer, route.id);
+        if was_last {
+            self.service.bus.announce_info();
+        }
+    }
+}

@@ -1,0 +1,83 @@
+//! Peer frames between two buses over loopback routes.
+
+use bytes::Bytes;
+use testkit::eventually;
+
+use super::*;
+use crate::bus::{FRAME_BYTES_MAX, FrameHandler, Lane, Publisher};
+use crate::server::Loaded;
+
+#[derive(Debug, Default)]
+struct Recorder {
+    frames: Mutex<Vec<(String, Bytes)>>,
+    connected: AtomicBool,
+}
+
+impl FrameHandler for Recorder {
+    fn frame(&self, server_id: &str, frame: Bytes) {
+        self.frames.lock().push((server_id.to_owned(), frame));
+    }
+
+    fn peer_changed(&self, _: &str, connected: bool) {
+        self.connected.store(connected, Ordering::SeqCst);
+    }
+}
+
+async fn start(top: &str, route: Option<SocketAddr>) -> (Arc<RouteService>, Arc<Recorder>) {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let route = route.map(|address| format!("'nats://{address}'")).unwrap_or_default();
+    let cluster = format!("cluster {{ name: c, listen: '127.0.0.1:-1', routes: [{route}] }}");
+    std::fs::write(&file, format!("max_payload: 1KB, max_pending: 64KB\n{top}\n{cluster}")).unwrap();
+    let (loaded, _) = Loaded::read(Some(file.path().display().to_string()), Default::default()).unwrap();
+    let service = Arc::new(RouteService::new(Arc::new(Bus::new(loaded.options))).unwrap());
+    let recorder = Arc::new(Recorder::default());
+    service.bus.links.set_frame_handler(Arc::clone(&recorder) as _);
+    service.start().await.unwrap();
+    (service, recorder)
+}
+
+#[tokio::test]
+async fn frames_ignore_message_limits_and_are_dropped_under_backlog() {
+    let (a, received) = start("server_name: a, jetstream { domain: hub }", None).await;
+    let (b, events) = start("server_name: b", a.address()).await;
+    assert_eq!(b.bus.links.configured_routes(), (0, 1));
+    eventually("the pool is complete", async || (b.bus.links.all().len() == 4).then_some(())).await;
+    assert_eq!(b.bus.links.configured_routes(), (1, 1));
+    assert!(events.connected.load(Ordering::SeqCst));
+    let peer = b.bus.links.peers().remove(0);
+    assert_eq!(
+        (peer.jetstream, peer.domain.as_deref(), peer.frame_version, peer.tls),
+        (true, Some("hub"), Some(1), false)
+    );
+
+    let mut publisher = Publisher::new(Arc::clone(&b.bus));
+    let large = vec![7; 1 << 20];
+    assert!(!publisher.send_frame("unknown", Lane::Control, &[]));
+    assert!(!publisher.send_frame(
+        &peer.server_id,
+        Lane::Bulk,
+        &vec![&large[..]; FRAME_BYTES_MAX / large.len() + 1]
+    ));
+    assert!(publisher.send_frame(&peer.server_id, Lane::Bulk, &[b"head", &large]));
+    assert!(!publisher.send_frame(&peer.server_id, Lane::Bulk, &[b"dropped"]));
+    assert!(publisher.send_frame(&peer.server_id, Lane::Append, &[b"append"]));
+    assert!(publisher.send_frame(&peer.server_id, Lane::Control, &[]));
+    assert!(publisher.send_frame(&peer.server_id, Lane::Account("$SYS"), &[b"\r\n"]));
+    for link in b.bus.links.all() {
+        link.out.append(b"PING\r\n");
+        assert!(!link.out.is_closing());
+    }
+    publisher.flush();
+    let mut frames = eventually("the frames arrive", async || {
+        Some(received.frames.lock().clone()).filter(|frames| frames.len() == 4)
+    })
+    .await;
+    frames.sort();
+    let expected = [vec![], b"\r\n".to_vec(), b"append".to_vec(), [b"head", &large[..]].concat()];
+    assert!(frames == expected.map(|frame| (b.bus.identity.id.clone(), Bytes::from(frame))));
+
+    a.shut_down();
+    eventually("the peer is down", async || (!events.connected.load(Ordering::SeqCst)).then_some(())).await;
+    assert!(!publisher.send_frame(&peer.server_id, Lane::Control, &[]));
+    assert_eq!(b.bus.links.configured_routes(), (0, 1));
+}

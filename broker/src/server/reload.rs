@@ -1,0 +1,207 @@
+//! Configuration reload in two phases.
+//!
+//! `prepare` validates the file, rejects changes that need a restart, and loads certificates and the log
+//! file, without changing anything. `commit` activates the result and cannot fail.
+
+use std::sync::Arc;
+
+use config::options::{Credentials, Options};
+use config::{Change, Diagnostic, ReloadClass};
+
+use super::Files;
+use super::files::Written;
+use crate::base::logging::{self, LogError};
+use crate::bus::info;
+use crate::client::ClientService;
+use crate::http::HttpService;
+use crate::route::{RouteService, RouteTls};
+use crate::server::Server;
+use crate::transport::tls::{Acceptor, TlsError};
+
+/// A reload failed and changed nothing.
+#[derive(Debug, thiserror::Error)]
+pub enum ReloadError {
+    /// The server was started without a file.
+    #[error("can only reload config when a file is provided using -c or --config")]
+    NoFile,
+    /// The file has errors.
+    #[error("{}", lines(.0))]
+    Invalid(Vec<Diagnostic>),
+    /// A running server cannot change this.
+    #[error("{}", refusals(.0))]
+    NotSupported(Vec<Change>),
+    /// Certificates do not load.
+    #[error("{section}: {source}")]
+    Tls {
+        /// The block that names them.
+        section: &'static str,
+        /// The cause.
+        source: TlsError,
+    },
+    /// The log file does not open.
+    #[error(transparent)]
+    Log(#[from] LogError),
+    /// The thread that reads the files was lost.
+    #[error("reading the files: {0}")]
+    Thread(#[from] tokio::task::JoinError),
+}
+
+fn lines(diagnostics: &[Diagnostic]) -> String {
+    diagnostics.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")
+}
+
+fn refusals(changes: &[Change]) -> String {
+    changes.iter().map(Change::refusal).collect::<Vec<_>>().join("; ")
+}
+
+/// All that the second pass swaps in.
+struct Prepared {
+    options: Options,
+    digest: Option<String>,
+    changes: Vec<Change>,
+    /// `None` if nothing changes: an open file that has been moved away stays the one that is written.
+    log: Option<logging::Prepared>,
+    client_tls: Option<Acceptor>,
+    monitoring_tls: Option<Acceptor>,
+    route_tls: Option<RouteTls>,
+}
+
+/// Reloads the configuration. The outcome is also in the log.
+pub async fn reload(server: &Arc<Server>) -> Result<(), ReloadError> {
+    let _one_at_a_time = server.reloading.lock().await;
+    match prepare(server).await {
+        Ok(prepared) => {
+            commit(server, prepared).await;
+            Ok(())
+        }
+        Err(error) => {
+            tracing::error!("Failed to reload server configuration: {error}");
+            Err(error)
+        }
+    }
+}
+
+/// The first pass.
+async fn prepare(server: &Arc<Server>) -> Result<Prepared, ReloadError> {
+    let (source, old) = (Arc::clone(server), server.bus.options());
+    // Files may be on a slow disk, and connections share this thread.
+    tokio::task::spawn_blocking(move || {
+        let source = &source.source;
+        let Some(path) = &source.path else { return Err(ReloadError::NoFile) };
+        let loaded = config::load(&Files, Some(path), &source.overrides).map_err(ReloadError::Invalid)?;
+        for warning in &loaded.warnings {
+            tracing::warn!("{warning}");
+        }
+        check(&old, loaded)
+    })
+    .await?
+}
+
+fn check(old: &Options, loaded: config::Loaded) -> Result<Prepared, ReloadError> {
+    let config::Loaded { options, digest, .. } = loaded;
+    let (changes, refused): (Vec<_>, Vec<_>) =
+        config::diff(old, &options).into_iter().partition(|change| change.class == ReloadClass::Hot);
+    if !refused.is_empty() {
+        return Err(ReloadError::NotSupported(refused));
+    }
+    let log = (old.logging != options.logging).then(|| logging::prepare(&options.logging)).transpose()?;
+    // Files may hold new certificates under the old names, so they are read again in any case.
+    let client_tls = ClientService::prepare(&options);
+    let client_tls = client_tls.map_err(|source| ReloadError::Tls { section: "tls", source })?;
+    let monitoring_tls = HttpService::prepare(&options);
+    let monitoring_tls = monitoring_tls.map_err(|source| ReloadError::Tls { section: "tls", source })?;
+    let route_tls = RouteService::prepare(&options);
+    let route_tls = route_tls.map_err(|source| ReloadError::Tls { section: "cluster tls", source })?;
+    Ok(Prepared { options, digest, changes, log, client_tls, monitoring_tls, route_tls })
+}
+
+/// The second pass.
+async fn commit(server: &Arc<Server>, prepared: Prepared) {
+    let Prepared { options, digest, changes, log, client_tls, monitoring_tls, route_tls } = prepared;
+    let old = server.bus.options();
+    if let Some(log) = log {
+        log.commit();
+    }
+    report(&old, &options, &changes);
+    let options = Arc::new(options);
+    server.bus.reload(Arc::clone(&options));
+    server.http.commit(monitoring_tls);
+    server.client_service.commit(client_tls).await;
+    announce(server, &old, &options);
+    server.route_service.commit(&old, route_tls).await;
+    if let Some(jetstream) = server.reporter.jetstream.get() {
+        jetstream.reload(&options);
+    }
+    rewrite_files(server, &old, &options);
+    let digest_text = digest.clone().unwrap_or_default();
+    server.reporter.set_config_loaded(digest);
+    tracing::info!("Reloaded server configuration ({digest_text})");
+}
+
+/// Sends INFO to clients if it changed.
+fn announce(server: &Arc<Server>, old: &Options, new: &Options) {
+    let before = server.bus.info();
+    let mut now = before.clone();
+    info::apply(&mut now, new);
+    let is_address_new = old.listen.client_advertise != new.listen.client_advertise;
+    if now != before || is_address_new {
+        let port = server.bus.client_address().map_or(before.port, |address| address.port());
+        server.bus.update_info(|info| {
+            info::apply(info, new);
+            info::set_address(info, new, port);
+        });
+    }
+}
+
+fn rewrite_files(server: &Arc<Server>, old: &Options, new: &Options) {
+    if old.pid_file == new.pid_file && old.ports_file_dir == new.ports_file_dir {
+        return;
+    }
+    let mut files = server.files.lock();
+    // The old ones go first: some may be written again under the same name.
+    drop(std::mem::take(&mut *files));
+    match Written::write(server) {
+        Ok(written) => *files = written,
+        Err(error) => tracing::error!("{error}"),
+    }
+}
+
+/// Logs each change in nats-server's format.
+fn report(old: &Options, new: &Options, changes: &[Change]) {
+    for Change { path, new: value, .. } in changes {
+        match path.as_str() {
+            // Reported below, whether they seem to change or not.
+            "tls" | "authorization" | "accounts" => {}
+            "client_advertise" => tracing::info!("Reload: client_advertise = {value}"),
+            "server_tags" => tracing::info!("Reloaded: tags"),
+            "server_metadata" => tracing::info!("Reloaded: metadata"),
+            "jetstream.limits" => tracing::info!("Reloaded: JetStream limits"),
+            "jetstream.max_memory_store" => tracing::info!("Reloaded: JetStream max_mem_store = {value}"),
+            "jetstream.max_file_store" => tracing::info!("Reloaded: JetStream max_file_store = {value}"),
+            // Blocks, and addresses with passwords, are not written out.
+            path if path.starts_with("cluster.") => tracing::info!("Reloaded: {}", path.replace('.', " ")),
+            path => tracing::info!("Reloaded: {path} = {value}"),
+        }
+    }
+    if old.users().next().is_some() || new.users().next().is_some() {
+        tracing::info!("Reloaded: authorization users");
+    }
+    let (before, now) = (&old.authorization.credentials, &new.authorization.credentials);
+    if before != now {
+        for way in [before, now] {
+            match way {
+                Credentials::Token(_) => tracing::info!("Reloaded: authorization token"),
+                Credentials::Single { .. } => tracing::info!("Reloaded: authorization username"),
+                Credentials::Open | Credentials::Users(_) => {}
+            }
+        }
+    }
+    if !old.accounts.is_empty() || !new.accounts.is_empty() {
+        tracing::info!("Reloaded: accounts");
+    }
+    match (&old.tls, &new.tls) {
+        (_, Some(_)) => tracing::info!("Reloaded: tls = enabled"),
+        (Some(_), None) => tracing::info!("Reloaded: tls = disabled"),
+        (None, None) => {}
+    }
+}

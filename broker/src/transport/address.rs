@@ -1,0 +1,125 @@
+//! Listening sockets and network addresses.
+
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use config::options::Address;
+use socket2::{Domain, Protocol, Socket as RawSocket, Type};
+use tokio::net::{TcpListener, TcpStream};
+
+/// Connections that the kernel may hold for us.
+const BACKLOG: i32 = 4096;
+
+/// Pause after a failed accept, which mostly means that the process is out of descriptors.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// A listener does not open.
+#[derive(Debug, thiserror::Error)]
+#[error("error listening on {address}: {source}")]
+pub struct BindError {
+    /// The listen address.
+    pub address: String,
+    /// The cause.
+    pub source: std::io::Error,
+}
+
+/// `host:port` with the port that was really taken.
+pub fn with_port(address: &Address, port: u16) -> String {
+    if address.host.contains(':') {
+        format!("[{}]:{port}", address.host)
+    } else {
+        format!("{}:{port}", address.host)
+    }
+}
+
+/// Opens a listener. As in nats-server, `0.0.0.0` also accepts IPv6 where available.
+async fn open(address: &Address) -> Result<TcpListener, BindError> {
+    let failed = |source| BindError { address: address.to_string(), source };
+    let port = address.port.to_bind();
+    if matches!(address.host.as_str(), "0.0.0.0" | "::")
+        && let Ok(listener) = listen(SocketAddr::from(([0u16; 8], port)), false)
+    {
+        return Ok(listener);
+    }
+    let mut addresses = tokio::net::lookup_host((address.host.as_str(), port)).await.map_err(failed)?;
+    let Some(first) = addresses.next() else {
+        return Err(failed(std::io::Error::other("the host name has no address")));
+    };
+    listen(first, true).map_err(failed)
+}
+
+fn listen(address: SocketAddr, v6_only: bool) -> std::io::Result<TcpListener> {
+    let socket = RawSocket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
+    if address.is_ipv6() {
+        socket.set_only_v6(v6_only)?;
+    }
+    socket.set_reuse_address(true)?;
+    socket.set_nonblocking(true)?;
+    socket.bind(&address.into())?;
+    socket.listen(BACKLOG)?;
+    TcpListener::from_std(socket.into())
+}
+
+/// An IPv4 peer of a dual-stack listener is an IPv4 peer.
+pub fn canonical(peer: SocketAddr) -> SocketAddr {
+    SocketAddr::new(peer.ip().to_canonical(), peer.port())
+}
+
+/// Opens a listener and returns it with its local address.
+pub async fn bind(address: &Address) -> Result<(TcpListener, SocketAddr), BindError> {
+    let listener = open(address).await?;
+    let local = listener.local_addr().map_err(|source| BindError { address: address.to_string(), source })?;
+    Ok((listener, local))
+}
+
+/// Accepts the next connection, retrying after errors. `kind` names the listener in the log.
+pub async fn accept(listener: &TcpListener, kind: &str) -> (TcpStream, SocketAddr) {
+    loop {
+        match listener.accept().await {
+            Ok((stream, peer)) => return (stream, canonical(peer)),
+            Err(e) => {
+                tracing::error!(
+                    "Temporary {kind} Accept Error ({e}), sleeping {}ms",
+                    ACCEPT_PAUSE.as_millis()
+                );
+                tokio::time::sleep(ACCEPT_PAUSE).await;
+            }
+        }
+    }
+}
+
+/// `host` or `host:port` with a port for sure.
+pub fn with_default_port(text: &str, port: u16) -> String {
+    let has_port = text.rsplit_once(':').is_some_and(|(host, port)| {
+        port.parse::<u16>().is_ok() && (!host.contains(':') || host.ends_with(']'))
+    });
+    if has_port { text.to_owned() } else { format!("{text}:{port}") }
+}
+
+/// Addresses of this machine that others can reach, in the system's order.
+pub fn interface_addresses(v4_only: bool) -> Vec<IpAddr> {
+    let interfaces = if_addrs::get_if_addrs().unwrap_or_default();
+    let reachable = |ip: &IpAddr| match ip {
+        IpAddr::V4(ip) => !ip.is_loopback() && !ip.is_link_local(),
+        IpAddr::V6(ip) => !v4_only && !ip.is_loopback() && !ip.is_unicast_link_local(),
+    };
+    interfaces.iter().map(|interface| interface.ip()).filter(reachable).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_port_is_added_only_where_there_is_none() {
+        for (text, expected) in [
+            ("host", "host:1"),
+            ("host:7", "host:7"),
+            ("10.0.0.1", "10.0.0.1:1"),
+            ("[::1]:7", "[::1]:7"),
+            ("[::1]", "[::1]:1"),
+        ] {
+            assert_eq!(with_default_port(text, 1), expected);
+        }
+    }
+}

@@ -1,0 +1,205 @@
+//! Dependency rules between the top-level modules of a crate: layers, or just the absence of cycles.
+//!
+//! Paths that start with `crate` or `super` are resolved, including `use` groups and re-exports of the crate
+//! root. Test code is exempt.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Files, Finding};
+
+/// The broker's layers, lowest first. A module may import only from lower layers.
+const BROKER_LAYERS: &[&[&str]] = &[
+    &["base"],
+    &["transport"],
+    &["bus"],
+    &["auth"],
+    &["client", "route", "jetstream"],
+    &["report"],
+    &["http", "system"],
+    &["server"],
+];
+
+/// Source directories whose top-level modules must not form a cycle.
+const ACYCLIC: &[&str] = &["crates/engine/src/"];
+
+/// For each top-level module, the modules it imports and the place of the first such import.
+type Graph<'a> = BTreeMap<&'a str, BTreeMap<&'a str, String>>;
+
+/// A word or punctuation character, with its line number.
+type Token<'a> = (&'a str, usize);
+
+pub(crate) fn check(files: &Files) -> Vec<Finding> {
+    let mut findings = check_layers(files, "broker/src/", BROKER_LAYERS);
+    findings.extend(ACYCLIC.iter().flat_map(|root| check_cycles(&graph(files, root))));
+    findings
+}
+
+fn check_layers(files: &Files, root: &str, layers: &[&[&str]]) -> Vec<Finding> {
+    let layer = |module: &str| layers.iter().position(|layer| layer.contains(&module));
+    let mut findings = Vec::new();
+    for (from, imports) in graph(files, root) {
+        if layer(from).is_none() {
+            findings.push(Finding::error(
+                format!("{root}{from}"),
+                "module has no layer: add it to xtask/src/tidy/layers.rs",
+            ));
+            continue;
+        }
+        for (to, place) in imports.into_iter().filter(|(to, _)| layer(to) >= layer(from)) {
+            findings.push(Finding::error(
+                place,
+                format!("`{from}` imports `{to}`, which is not in a lower layer"),
+            ));
+        }
+    }
+    findings
+}
+
+fn check_cycles(graph: &Graph<'_>) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for (from, imports) in graph {
+        for (to, place) in imports {
+            if let Some(back) = find_path(graph, to, from, &mut BTreeSet::new()) {
+                findings.push(Finding::error(place, format!("import cycle: {from} -> {back}")));
+            }
+        }
+    }
+    findings
+}
+
+fn find_path<'a>(graph: &Graph<'a>, from: &'a str, to: &str, seen: &mut BTreeSet<&'a str>) -> Option<String> {
+    if from == to {
+        return Some(to.to_owned());
+    }
+    if !seen.insert(from) {
+        return None;
+    }
+    let rest = graph.get(from)?.keys().find_map(|next| find_path(graph, next, to, seen))?;
+    Some(format!("{from} -> {rest}"))
+}
+
+fn graph<'a>(files: &'a Files, root: &str) -> Graph<'a> {
+    let sources: Vec<_> =
+        files.iter().filter_map(|(path, text)| Some((path, module_path(path, root)?, text))).collect();
+    let mut graph: Graph<'a> = sources.iter().map(|(_, module, _)| (module[0], BTreeMap::new())).collect();
+    let mut owners: BTreeMap<&str, &str> = graph.keys().map(|module| (*module, *module)).collect();
+    let lib = tokens(files.get(&format!("{root}lib.rs")).map_or("", String::as_str));
+    for statement in lib.split(|token| token.0 == ";") {
+        let mut words = statement.iter().map(|token| token.0).skip_while(|word| *word != "use");
+        if let Some(module) = words.find(|word| graph.contains_key(word)) {
+            for word in words.filter(|word| word.starts_with(is_word)) {
+                owners.entry(word).or_insert(module);
+            }
+        }
+    }
+    for (path, module, text) in sources {
+        for (name, line) in root_names(&tokens(text), module.len()) {
+            if let Some(to) = owners.get(name).filter(|to| **to != module[0]) {
+                graph.entry(module[0]).or_default().entry(to).or_insert_with(|| format!("{path}:{line}"));
+            }
+        }
+    }
+    graph
+}
+
+/// The module path of a source file. `None` for crate roots, tests and files outside `root`.
+fn module_path<'a>(path: &'a str, root: &str) -> Option<Vec<&'a str>> {
+    let module: Vec<_> =
+        path.strip_prefix(root)?.strip_suffix(".rs")?.trim_end_matches("/mod").split('/').collect();
+    (!matches!(module[0], "lib" | "main") && !module.contains(&"tests")).then_some(module)
+}
+
+fn is_word(c: char) -> bool {
+    c.is_alphanumeric() || c == '_'
+}
+
+/// Tokenizes formatted source up to its inline test module, without comment lines.
+fn tokens(text: &str) -> Vec<Token<'_>> {
+    let mut tokens = Vec::new();
+    for (index, line) in text.lines().take_while(|line| *line != "mod tests {").enumerate() {
+        let mut rest = line.trim_start();
+        if rest.starts_with("//") {
+            continue;
+        }
+        while let Some(first) = rest.chars().next() {
+            let end = rest.find(|c| !is_word(c)).unwrap_or(rest.len()).max(first.len_utf8());
+            tokens.push((&rest[..end], index + 1));
+            rest = rest[end..].trim_start();
+        }
+    }
+    tokens
+}
+
+/// The names in the crate root that a module at this depth refers to.
+fn root_names<'a>(tokens: &[Token<'a>], depth: usize) -> Vec<Token<'a>> {
+    let prefixes = [vec!["crate", ":", ":"], ["super", ":", ":"].repeat(depth)];
+    let mut names = Vec::new();
+    for start in 0..tokens.len() {
+        let rest = &tokens[start..];
+        let Some(prefix) = prefixes
+            .iter()
+            .find(|prefix| rest.iter().map(|token| &token.0).take(prefix.len()).eq(prefix.iter()))
+        else {
+            continue;
+        };
+        let (mut nesting, mut starts_path) = (0, true);
+        for token in &rest[prefix.len()..] {
+            match token.0 {
+                "{" => nesting += 1,
+                "}" => nesting -= 1,
+                _ if starts_path => names.push(*token),
+                _ => {}
+            }
+            if nesting <= 0 {
+                break;
+            }
+            starts_path = nesting == 1 && matches!(token.0, "{" | ",");
+        }
+    }
+    names
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn files(texts: &[(&str, &str)]) -> Files {
+        texts.iter().map(|(path, text)| (format!("src/{path}"), (*text).to_owned())).collect()
+    }
+
+    #[test]
+    fn only_lower_layers_may_be_imported() {
+        for (text, errors) in [
+            ("use crate::low::{a, high};", 0),
+            ("use super::high;", 0),
+            ("// crate::high\nmod tests {\nuse crate::high;", 0),
+            ("use crate::high::A;", 1),
+            ("fn f() { super::super::peer::f() }", 1),
+            ("use crate::{\nlow::{a, b},\nhigh, peer::C};", 2),
+        ] {
+            let files = files(&[("low.rs", ""), ("mid/a.rs", text), ("peer/mod.rs", ""), ("high.rs", "")]);
+            assert_eq!(
+                check_layers(&files, "src/", &[&["low"], &["mid", "peer"], &["high"]]).len(),
+                errors,
+                "{text}"
+            );
+        }
+        assert_eq!(check_layers(&files(&[("new.rs", "")]), "src/", &[])[0].place, "src/new");
+    }
+
+    #[test]
+    fn cycles_are_found_through_re_exports() {
+        let mut texts = [
+            ("lib.rs", "pub use a::{A, B};"),
+            ("a.rs", "use super::b;"),
+            ("b/x.rs", "use crate::c;"),
+            ("c.rs", ""),
+        ];
+        assert_eq!(check_cycles(&graph(&files(&texts), "src/")), []);
+        texts[3].1 = "use crate::B;";
+        assert_eq!(
+            check_cycles(&graph(&files(&texts), "src/"))[0],
+            Finding::error("src/a.rs:1", "import cycle: a -> b -> c -> a")
+        );
+    }
+}
