@@ -37,7 +37,7 @@ pub use credentials::Presented;
 pub use frames::{FRAME_VERSIONS, FrameHandler, Lane, PeerInfo};
 pub use handler::{Delivery, Handler, Message, Origin};
 pub use layout::{Layout, Slot};
-pub use link::{Agreement, InterestKey, Link};
+pub use link::{Agreement, InterestKey, Link, RemoteInterest};
 pub use links::{ClusterName, Conflict, Links};
 pub use protocol::peer::FRAME_BYTES_MAX;
 pub use publisher::{Envelope, Publisher};
