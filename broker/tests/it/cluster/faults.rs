@@ -189,12 +189,16 @@ async fn a_wrong_route_password_is_tried_about_once_a_second_and_place() {
 /// Who comes when all have been told to go would hold the end up, for nobody tells him.
 #[tokio::test]
 async fn a_peer_whose_handshake_ends_after_the_server_has_stopped_is_not_taken_in() {
-    let mut server = alone("", "").await;
-    let mut slow = Client::ready(&server).await;
-    slow.subscribe("big", "1").await;
-    slow.flush().await;
+    let mut server = alone("", "authorization { timeout: 30 }").await;
+    let mut slow = Peer::connected_with(
+        &server,
+        json!({"name": "NSLOW"}),
+        json!({"server_id": "NSLOW", "server_name": "slow"}),
+    )
+    .await;
+    slow.send("RS+ $G big\r\n").await;
     let mut peer = Peer::connected(&server).await;
-    // What waits for a client that does not read keeps the server from ending meanwhile.
+    // The backlog of a peer that does not read keeps the server running after it has closed its routes.
     let mut publisher = Client::ready(&server).await;
     let payload = "x".repeat(1 << 20);
     for _ in 0..32 {
