@@ -158,7 +158,7 @@ impl Reader {
 }
 
 /// A number and its length.
-fn read_number(bytes: &[u8]) -> Result<Option<(u64, usize)>, Error> {
+pub(super) fn read_number(bytes: &[u8]) -> Result<Option<(u64, usize)>, Error> {
     let mut value = 0u64;
     for (position, byte) in bytes.iter().take(NUMBER_BYTES_MAX).enumerate() {
         let bits = u64::from(byte & 0x7f);

@@ -3,7 +3,7 @@
 //! Writing goes from entries (`archive`) through frames (`frame`) to bytes, which the shell cuts into chunks; reading goes the other way, with
 //! whatever cuts the chunks have. Nothing here holds more than one entry and one block at a time.
 //!
-//! Older servers sent tar archives of their files. Those are told from these by their first bytes and refused.
+//! nats-server before 2.15 wrote tar archives instead; `legacy` reads those.
 
 pub mod archive;
 mod block;
@@ -11,6 +11,7 @@ mod crc;
 pub mod document;
 pub mod frame;
 pub mod image;
+pub(crate) mod legacy;
 
 pub use archive::{Entry, Reader};
 pub use frame::{Packer, Unpacker};
@@ -34,8 +35,16 @@ pub enum Error {
         reason: &'static str,
     },
     /// It is no archive of entries.
-    #[error("snapshots in the tar format of older servers can not be restored")]
+    #[error("not a stream backup: expected a NATSARC1 archive or a tar archive that starts with meta.inf")]
     Format,
+    /// A file in a tar backup cannot be used.
+    #[error("{file:?} in the tar backup: {reason}")]
+    Tar {
+        /// Its path.
+        file: String,
+        /// The problem.
+        reason: String,
+    },
     /// An entry announces lengths that no entry has.
     #[error("archive: invalid archive stream")]
     Entry,

@@ -3,11 +3,13 @@
 //! The stream is nobody's while it is made: nothing of it is known outside, and whoever makes it hands it over when the archive has come to its
 //! end, or has it cancelled. What it will hold counts as used from the beginning, so that others do not take the place meanwhile.
 
+mod legacy;
+
 use std::ops::Range;
 
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
-use api::jetstream::consumer::{Admission, ConsumerAction};
+use api::jetstream::consumer::{Admission, ConsumerAction, ConsumerConfig};
 use api::jetstream::decode::{self, DecodeError, Mode};
 use api::jetstream::name;
 use api::jetstream::stream::{SEQUENCE_MAX, Storage, StreamState};
@@ -21,7 +23,7 @@ use crate::consumer::{Consumer, DocumentError};
 use crate::effect::Effects;
 use crate::outside::Outside;
 use crate::snapshot::archive::{CONSUMER, Header, STATE};
-use crate::snapshot::document::ConsumerDocument;
+use crate::snapshot::document::{ConsumerDocument, ConsumerState};
 use crate::snapshot::{self, Entry, Reader, Unpacker};
 
 /// Largest document of an archive: a consumer with a million messages pending needs this much.
@@ -135,6 +137,8 @@ pub struct Restore {
     /// Content of the latest block.
     content: Vec<u8>,
     reader: Reader,
+    /// Takes the place of `reader` for a tar backup.
+    legacy: Option<snapshot::legacy::Reader>,
     unpacked: u64,
     stage: Stage,
     /// As the archive says.
@@ -155,6 +159,7 @@ impl Restore {
             unpacker: Unpacker::default(),
             content: Vec::new(),
             reader: Reader::default(),
+            legacy: None,
             unpacked: 0,
             stage: Stage::State,
             state: StreamState::default(),
@@ -177,7 +182,13 @@ impl Restore {
         if self.stage == Stage::Done || !self.unpacker.next(&mut self.content)? {
             return Ok(false);
         }
-        self.reader.push(&self.content);
+        if self.unpacked == 0 && snapshot::legacy::is_tar(&self.content) {
+            self.legacy = Some(snapshot::legacy::Reader::default());
+        }
+        match &mut self.legacy {
+            Some(reader) => reader.push(&self.content),
+            None => self.reader.push(&self.content),
+        }
         self.unpacked += self.content.len() as u64;
         // Nobody knows the stream, so nobody is told anything.
         let mut effects = Effects::default();
@@ -229,6 +240,9 @@ impl Restore {
 
     /// Takes an entry. False if it has not come whole.
     fn take(&mut self, outside: &mut dyn Outside, effects: &mut Effects) -> Result<bool, RestoreError> {
+        if self.legacy.is_some() {
+            return self.take_legacy(outside, effects);
+        }
         let Some(header) = self.reader.peek()? else { return Ok(false) };
         match self.stage {
             Stage::Messages => self.check_message(&header)?,
@@ -277,16 +291,21 @@ impl Restore {
             let found = String::from_utf8_lossy(&entry.name).into_owned();
             return Err(RestoreError::ConsumerExpected { found });
         };
-        let failed = |what, reason: &dyn std::fmt::Display| RestoreError::Consumer {
-            what,
-            name: name.to_owned(),
-            reason: reason.to_string(),
-        };
         let document: ConsumerDocument = decode::decode(&entry.payload, Mode::Lenient)
-            .map_err(|error| failed("failed to decode the state of", &error))?;
+            .map_err(|error| consumer_error(name, "failed to decode the state of", &error))?;
         let missing = |part| RestoreError::ConsumerPart { name: name.to_owned(), part };
-        let mut config = document.config.ok_or_else(|| missing("config"))?;
+        let config = document.config.ok_or_else(|| missing("config"))?;
         let state = document.state.ok_or_else(|| missing("state"))?;
+        self.add_consumer(outside, name, (config, state))
+    }
+
+    fn add_consumer(
+        &mut self,
+        outside: &mut dyn Outside,
+        name: &str,
+        (mut config, state): (ConsumerConfig, ConsumerState),
+    ) -> Result<(), RestoreError> {
+        let failed = |what, reason: &dyn std::fmt::Display| consumer_error(name, what, reason);
         if config.effective_name().is_empty() {
             name.clone_into(&mut config.name);
         }
@@ -302,7 +321,7 @@ impl Restore {
             Admission::Update(_) => return Err(failed("failed to add", &"it is there twice")),
         };
         name.clone_into(&mut config.name);
-        let range = (self.last + 1, self.state.last_seq);
+        let range = (self.stream.store.state().first_sequence, self.state.last_seq);
         let consumer = Consumer::from_document(config, &state, range, outside.now())
             .map_err(|error: DocumentError| failed("failed to set the state of", &error))?;
         let id = self.stream.consumers.next_id();
@@ -373,7 +392,9 @@ impl Restore {
             if known.schedule.is_some() && stream.facts.config.allow_msg_schedules {
                 stream.schedules.insert(subject, sequence, (headers, timestamp));
             }
-            stream.enforce_limits(outside, effects, subject)?;
+            if self.legacy.is_none() {
+                stream.enforce_limits(outside, effects, subject)?;
+            }
             stream.settle(outside);
         }
         self.hold(outside, self.held - size);
@@ -404,6 +425,10 @@ impl Restore {
             Storage::File => ErrorCode::STORAGE_RESOURCES_EXCEEDED,
         }
     }
+}
+
+fn consumer_error(name: &str, what: &'static str, reason: &dyn std::fmt::Display) -> RestoreError {
+    RestoreError::Consumer { what, name: name.to_owned(), reason: reason.to_string() }
 }
 
 fn after_consumers(left: usize) -> Stage {

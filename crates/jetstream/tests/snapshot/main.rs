@@ -2,6 +2,8 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+mod legacy;
+
 use std::sync::Arc;
 
 use api::jetstream::stream::{Storage, StreamConfig};
@@ -323,7 +325,7 @@ fn another_format_is_refused_by_name() {
     let error = make(&mut world(), config(), &out, 1000).unwrap_err();
     assert_eq!(
         error.answer().description,
-        "restore failed: snapshots in the tar format of older servers can not be restored"
+        r#"restore failed: "meta.inf" in the tar backup: the tar header is damaged"#
     );
     assert_eq!(make(&mut world(), config(), b"", 1).unwrap_err().answer().description, "restore failed: EOF");
     let cut = make(&mut world(), config(), &REFERENCE[..REFERENCE.len() - 1], 1000).unwrap_err();
