@@ -1,61 +1,59 @@
-//! Deletion of unused consumers after their `inactive_threshold`.
+//! Deletion of unused consumers after their `inactive_threshold`, by the rules of nats-server.
+//!
+//! A push consumer is in use while its deliver subject has a subscriber. A pull consumer is in use while a
+//! request waits and until the last ack wait ends. Any acknowledgement restarts the threshold.
 
 use std::time::Duration;
 
 use store::Timestamp;
 
+use super::ack::nanos;
 use super::{Consumer, Context};
 
-/// A consumer without clients goes this much later than its threshold says, at least and at most, so that many of them do not go at once.
-const INACTIVE_JITTER_MILLIS: std::ops::Range<u64> = 100..1_000;
+/// Added to the threshold of pull consumers, so that many of them are not deleted at once.
+const JITTER_MILLIS: std::ops::Range<u64> = 100..1_000;
 
 impl Consumer {
-    /// Something was done by a client.
+    /// Records activity of a client.
     pub(super) fn touch(&mut self, now: Timestamp) {
-        if let Some(lead) = &mut self.lead {
-            lead.active_at = now;
-        }
-    }
-
-    /// Sets the time at which it is looked whether anybody uses the consumer.
-    pub(super) fn arm_inactive(&mut self, ctx: &mut Context<'_>, now: Timestamp) {
-        let threshold = self.config.inactive_threshold.0;
         let Some(lead) = &mut self.lead else { return };
-        let bound = lead.push.as_ref().is_some_and(|push| push.active);
-        if threshold <= 0 || bound {
-            lead.inactive_at = None;
-            return;
+        lead.active_at = now;
+        if let Some(due) = &mut lead.inactive_at {
+            // The timer may be set for the end of an ack wait that this activity has cut short.
+            let latest = nanos(self.config.inactive_threshold.0) + Duration::from_millis(JITTER_MILLIS.end);
+            *due = now.saturating_add(latest).min(*due);
         }
-        let spread = INACTIVE_JITTER_MILLIS.end - INACTIVE_JITTER_MILLIS.start;
-        let jitter = INACTIVE_JITTER_MILLIS.start + ctx.outside.random() % spread;
-        let pull = lead.push.is_none();
-        let since = if pull { lead.active_at } else { now };
-        let jitter = if pull { Duration::from_millis(jitter) } else { Duration::ZERO };
-        lead.inactive_at =
-            Some(since.saturating_add(Duration::from_nanos(threshold as u64)).saturating_add(jitter));
     }
 
-    /// The threshold passed: is it really unused?
+    /// Sets the timer to one threshold after `since`, or clears it while a push consumer has a subscriber.
+    pub(super) fn arm_inactive(&mut self, ctx: &mut Context<'_>, since: Timestamp) {
+        let threshold = nanos(self.config.inactive_threshold.0);
+        let bound = self.is_push_bound();
+        let Some(lead) = &mut self.lead else { return };
+        lead.inactive_at = (!threshold.is_zero() && !bound).then(|| {
+            let jitter =
+                JITTER_MILLIS.start + ctx.outside.random() % (JITTER_MILLIS.end - JITTER_MILLIS.start);
+            since.saturating_add(
+                threshold + Duration::from_millis(if lead.push.is_none() { jitter } else { 0 }),
+            )
+        });
+    }
+
+    /// Handles the timer: asks for deletion, or sets the timer again.
     pub(super) fn check_inactive(&mut self, ctx: &mut Context<'_>, now: Timestamp) {
-        let threshold = Duration::from_nanos(self.config.inactive_threshold.0.max(0) as u64);
-        if self.state.has_open_letters() {
-            // With the consumer its letters would go.
-            self.touch(now);
-            return self.arm_inactive(ctx, now);
-        }
+        let threshold = nanos(self.config.inactive_threshold.0);
         let Some(lead) = &mut self.lead else { return };
-        if lead.push.is_none() {
-            let waiting = lead.pulls.any_interest(ctx, now);
-            // A client may work on what it has for longer than it asks for more.
-            let working = !self.state.pending.is_empty()
-                && lead.delivered_at.is_some_and(|at| at.saturating_add(threshold) > now);
-            if waiting || working || lead.active_at.saturating_add(threshold) > now {
-                if waiting || working {
-                    lead.active_at = lead.active_at.max(now.saturating_sub(threshold / 2));
-                }
-                self.arm_inactive(ctx, now);
-                return;
-            }
+        // Deleting the consumer would lose its unconfirmed dead letters.
+        let busy = lead.pulls.any_interest(ctx, now) || self.state.has_open_letters();
+        let mut used_until = if busy { now } else { lead.active_at.max(lead.pulls.active_at) };
+        if lead.push.is_none() && used_until.saturating_add(threshold) <= now {
+            let ack_waits = self.state.pending.values().map(|pending| {
+                pending.at.saturating_add(nanos(self.settings.wait(pending.count).unwrap_or(0)))
+            });
+            used_until = ack_waits.fold(used_until, Timestamp::max);
+        }
+        if used_until.saturating_add(threshold) > now {
+            return self.arm_inactive(ctx, used_until);
         }
         lead.inactive_at = None;
         lead.wants_deletion = true;

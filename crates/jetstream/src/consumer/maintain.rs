@@ -139,7 +139,11 @@ impl Consumer {
         self.recount();
         self.count_keys(ctx);
         self.send_letters(ctx, now);
-        self.arm_inactive(ctx, now);
+        if before.inactive_threshold != self.config.inactive_threshold
+            || before.deliver_subject != self.config.deliver_subject
+        {
+            self.arm_inactive(ctx, now);
+        }
         if before.pause_until != self.config.pause_until {
             self.set_pause(now);
             self.advise_paused(ctx, now);

@@ -92,6 +92,8 @@ pub(super) struct Pulls {
     timeout: Option<Timestamp>,
     /// When it was looked last who has gone, to make room.
     swept: Option<Timestamp>,
+    /// When a request last expired or received a message.
+    pub(super) active_at: Timestamp,
 }
 
 /// A status line with what is left of a request.
@@ -203,6 +205,7 @@ impl Pulls {
             }
             let Some(pull) = self.take(index) else { break };
             if over {
+                self.active_at = now;
                 send_status(ctx, pull.reply.clone(), ended("408 Request Timeout", &pull));
             } else if unserved {
                 send_status(ctx, pull.reply, NO_MESSAGES);
@@ -309,6 +312,7 @@ impl Pulls {
         }
         pull.batch = pull.batch.saturating_sub(1);
         pull.delivered += 1;
+        self.active_at = choice.now;
         if pull.batch <= 0 {
             let pull = self.take(index)?;
             let after = (pull.bytes > 0).then(|| ended("409 Batch Completed", &pull));
