@@ -2,7 +2,7 @@
 //!
 //! Every replica notes what it stores, so a new leader goes on where the old one stopped, whatever has been removed meanwhile.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use api::jetstream::stream::SEQUENCE_MAX;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -122,7 +122,8 @@ impl Positions {
 
     /// Keeps those that are configured. Returns the ones that are new.
     pub(crate) fn configure(&mut self, indexes: &[Box<str>]) -> Vec<Box<str>> {
-        self.known.retain(|index, _| indexes.contains(index));
+        let configured: BTreeSet<&Box<str>> = indexes.iter().collect();
+        self.known.retain(|index, _| configured.contains(index));
         let fresh: Vec<Box<str>> =
             indexes.iter().filter(|index| !self.known.contains_key(*index)).cloned().collect();
         self.known.extend(fresh.iter().map(|index| (index.clone(), Position::default())));

@@ -43,10 +43,19 @@ const NAME_LENGTH: usize = 8;
 
 /// The origin's consumer says so often that it lives.
 const HEARTBEAT: Duration = Duration::from_secs(1);
-/// An origin that is silent for longer is given up. It gives us up after the same time.
-const SILENCE_MAX: Duration = Duration::from_secs(10);
-/// How long a consumer may take to be made.
+/// A consumer that is silent for longer is replaced.
+const SILENCE_MAX: Duration = Duration::from_secs(5);
+/// The origin deletes the consumer after this long without a subscriber.
+const INACTIVE_THRESHOLD: Duration = Duration::from_secs(10);
+/// Timeout of the first create request. It is short because restarts and elections lose requests.
+const CREATE_MIN: Duration = Duration::from_secs(2);
+/// Each unanswered request adds this to the timeout, so that a slow origin succeeds eventually.
+const CREATE_STEP: Duration = Duration::from_millis(500);
+/// Longest timeout of a create request.
 const CREATE_MAX: Duration = Duration::from_secs(30);
+/// Errors of an origin that is restarting or electing a leader. They are retried without backoff.
+const TRANSIENT: [ErrorCode; 3] =
+    [ErrorCode::CLUSTER_NOT_AVAIL, ErrorCode::CLUSTER_NOT_LEADER, ErrorCode::STREAM_OFFLINE];
 /// How long one that is there may take to be set back.
 const RESET_MAX: Duration = Duration::from_secs(5);
 /// Between two requests of one source passes at least this.
@@ -184,6 +193,8 @@ pub(crate) struct Source {
     heard: Option<Timestamp>,
     error: Option<ApiError>,
     failures: u32,
+    /// Create requests in a row that timed out.
+    unanswered: u32,
     asked_at: Option<Timestamp>,
     identity: Box<str>,
     /// The origin is another stream of the same name now, and nothing of it is taken yet.
@@ -236,6 +247,7 @@ impl Source {
             heard: None,
             error: None,
             failures: 0,
+            unanswered: 0,
             asked_at: None,
             identity: position.identity,
             recreated: false,
@@ -278,6 +290,11 @@ impl Source {
         }
         match self.phase {
             Phase::Waiting { .. } => self.ask(ctx, self.first_level()),
+            Phase::Asked { .. } if self.config.consumer.is_none() => {
+                self.unanswered += 1;
+                self.failures = 0;
+                self.restart(ctx);
+            }
             Phase::Asked { .. } => {
                 self.failures += 1;
                 self.restart(ctx);
@@ -473,7 +490,8 @@ impl Source {
         let early = (!lasting).then(|| self.subscribe(ctx, deliver.clone()));
         let reply = reply_subject(ctx.outside);
         let inbox = self.subscribe(ctx, reply.clone());
-        let patience = if lasting { RESET_MAX } else { CREATE_MAX };
+        let patience =
+            if lasting { RESET_MAX } else { CREATE_MAX.min(CREATE_MIN + CREATE_STEP * self.unanswered) };
         self.phase = Phase::Asked { inbox, until: now.saturating_add(patience), level, deliver, early };
         self.asked_at = Some(now);
         self.error = None;
@@ -552,6 +570,7 @@ impl Source {
         self.consumer = std::mem::take(&mut answer.name).into();
         self.number = 0;
         self.failures = 0;
+        self.unanswered = 0;
         self.error = None;
         self.lag = answer.num_pending;
         match self.kind {
@@ -613,7 +632,7 @@ impl Source {
     }
 
     fn give_up(&mut self, ctx: &mut Context<'_>, error: ApiError) -> Outcome {
-        self.failures += 1;
+        self.failures = if TRANSIENT.iter().any(|code| code.is(&error)) { 0 } else { self.failures + 1 };
         self.restart(ctx);
         self.error = Some(error);
         Outcome::Nothing
@@ -645,9 +664,8 @@ impl Source {
             return Outcome::Nothing;
         }
         if !in_order {
-            if delivery.number > self.number {
-                self.restart(ctx);
-            }
+            // A higher number means lost messages; a lower one means that the origin has lost deliveries.
+            self.restart(ctx);
             return Outcome::Nothing;
         }
         self.number = delivery.number;

@@ -7,7 +7,7 @@ use api::jetstream::request::CreateConsumerRequest;
 use api::jetstream::stream::StreamSource;
 use bytes::Bytes;
 
-use super::{HEARTBEAT, Kind, SILENCE_MAX, hash};
+use super::{HEARTBEAT, INACTIVE_THRESHOLD, Kind, hash};
 use crate::stream::facts::StreamFacts;
 use crate::stream::headers::Builder;
 
@@ -170,7 +170,7 @@ impl Ask<'_> {
             flow_control: true,
             direct: true,
             sourcing: self.level != Level::Plain,
-            inactive_threshold: SILENCE_MAX.into(),
+            inactive_threshold: INACTIVE_THRESHOLD.into(),
             metadata,
             ..ConsumerConfig::default()
         };

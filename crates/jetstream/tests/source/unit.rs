@@ -389,3 +389,20 @@ fn update_of_sources_goes_on_where_the_queue_is() {
     net.pass(5 * SECOND);
     assert_eq!(net.info("O").state.consumer_count, 2);
 }
+
+#[test]
+fn a_mirror_resumes_within_seconds_of_a_restart_on_either_side() {
+    // The restarted stream, how long all messages are lost afterwards, and the time to resume after that.
+    for (restarted, outage, within) in [("M", 1, 2), ("O", 0, 1), ("O", 1, 5), ("O", 60, 9)] {
+        let mut net = with_origin(1);
+        net.create(r#"{"name":"M","mirror":{"name":"O"}}"#);
+        net.pass(3 * SECOND);
+        net.loss = u64::from(outage > 0);
+        net.restart(restarted);
+        net.pass(outage * SECOND);
+        net.loss = 0;
+        net.publish("O", "o.2", &[], "m2");
+        net.pass(within * SECOND);
+        assert_eq!(net.bodies("M"), ["m1", "m2"], "{restarted} after {outage} s");
+    }
+}
