@@ -277,6 +277,8 @@ pub struct AccountUsage {
     /// Usage of streams without a replica on this server. It counts in the totals, not in a tier.
     remote_bytes: Bytes,
     remote_consumers: AtomicI64,
+    /// Bytes of the account's deduplication windows on this server.
+    pub(crate) id_bytes: AtomicU64,
 }
 
 impl AccountUsage {
@@ -326,6 +328,14 @@ impl Limits {
             self.account_usage.used(storage)
         };
         used.saturating_add(size.saturating_mul(replicas as u64)) > max
+    }
+
+    /// Whether message ids have used up their share of the working memory. The shares leave room for consumers
+    /// and for the ids of other accounts.
+    pub(crate) fn ids_exceeded(&self) -> bool {
+        let eighth = self.server.waiting_bytes_max / 8;
+        self.server_usage.waiting.id_bytes.load(Relaxed) >= 7 * eighth
+            || self.account_usage.id_bytes.load(Relaxed) >= 6 * eighth
     }
 
     /// Is the memory for what waits used up?

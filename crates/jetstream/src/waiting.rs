@@ -24,6 +24,8 @@ pub struct Waiting {
     bytes: AtomicU64,
     pulls: AtomicU64,
     acks: AtomicU64,
+    /// Bytes of deduplication windows.
+    pub(crate) id_bytes: AtomicU64,
     /// Requests refused because it was used up.
     pub refused: AtomicU64,
     /// Times that a consumer stopped to deliver because it was used up.
@@ -33,7 +35,7 @@ pub struct Waiting {
 impl Waiting {
     /// Bytes, roughly.
     pub fn bytes(&self) -> u64 {
-        self.bytes.load(Relaxed)
+        self.bytes.load(Relaxed) + self.id_bytes.load(Relaxed)
     }
 
     /// Requests that wait.
@@ -96,7 +98,7 @@ impl Drop for Charge {
     }
 }
 
-fn replace(sum: &AtomicU64, before: u64, after: u64) {
+pub(crate) fn replace(sum: &AtomicU64, before: u64, after: u64) {
     match after.checked_sub(before) {
         Some(0) => {}
         Some(more) => drop(sum.fetch_add(more, Relaxed)),

@@ -53,7 +53,7 @@ fn follow(store: &FileStore, filter: &Filter, from: u64, most: u64) -> u64 {
 }
 
 fn filter(pattern: &str) -> Filter {
-    Filter::Any(vec![pattern.as_bytes().into()])
+    Filter::one(pattern.as_bytes())
 }
 
 /// Every number below a limit in a scattered order.

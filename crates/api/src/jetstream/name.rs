@@ -35,6 +35,20 @@ pub(super) fn metadata_bytes(metadata: &BTreeMap<String, String>) -> usize {
     metadata.iter().map(|(name, value)| name.len() + value.len()).sum()
 }
 
+/// Largest stream or consumer configuration as JSON. The default `max_payload` plus room for defaults.
+pub const CONFIG_BYTES_MAX: usize = (1 << 20) + (64 << 10);
+
+/// Checks the size of a configuration, which every replica stores and every info response repeats.
+pub(super) fn check_size(kind: &str, config: &impl serde::Serialize) -> Result<(), String> {
+    match serde_json::to_vec(config).map_err(|error| error.to_string())?.len() {
+        ..=CONFIG_BYTES_MAX => Ok(()),
+        size => Err(format!(
+            "{kind} configuration has {size} bytes, maximum allowed is {CONFIG_BYTES_MAX}: \
+             replace lists of subjects with wildcards"
+        )),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,6 +1,6 @@
 //! Subjects of configurations, where an empty one may stand.
 
-use subject::Transform;
+use subject::{Patterns, Transform};
 
 /// Stands for all subjects.
 pub(super) const ALL: &str = ">";
@@ -34,6 +34,33 @@ pub(super) fn is_subset(subset: &str, superset: &str) -> bool {
         (_, "") => false,
         ("", superset) => superset == ALL,
         _ => subject::is_subset(subset.as_bytes(), superset.as_bytes()),
+    }
+}
+
+/// A list of subjects, indexed so that checking each against the others is not quadratic.
+pub(super) struct List<'a> {
+    subjects: Vec<&'a str>,
+    index: Patterns,
+}
+
+impl<'a> List<'a> {
+    pub(super) fn new(subjects: impl IntoIterator<Item = &'a String>) -> Self {
+        let subjects: Vec<&str> = subjects.into_iter().map(String::as_str).collect();
+        Self { index: subjects.iter().collect(), subjects }
+    }
+
+    /// Whether the subject at this position is a subset of another one.
+    pub(super) fn is_covered(&self, at: usize) -> bool {
+        let subject = self.subjects[at];
+        self.index
+            .any_superset(subject.as_bytes(), |other| other != at && is_subset(subject, self.subjects[other]))
+    }
+
+    /// Whether `subject` overlaps one at a position that `among` accepts.
+    pub(super) fn overlaps(&self, subject: &str, among: impl Fn(usize) -> bool) -> bool {
+        self.index.any_overlapping(subject.as_bytes(), |other| {
+            among(other) && overlap(subject, self.subjects[other])
+        })
     }
 }
 

@@ -192,7 +192,7 @@ mod tests {
                 .append(Append { sequence, timestamp, subject, headers: b"", payload: b"", expiry })
                 .unwrap();
         };
-        let filter = Filter::Any(vec![b"a".as_slice().into()]);
+        let filter = Filter::one(b"a");
         for (sequence, subject) in [(1, b"a"), (2, b"b"), (3, b"a")] {
             append(&mut store, sequence, subject);
         }

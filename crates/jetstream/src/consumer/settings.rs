@@ -42,7 +42,7 @@ impl Settings {
         let filter = if filters.is_empty() || filters.iter().any(|filter| filter == ">") {
             Filter::All
         } else {
-            Filter::Any(filters.iter().map(|filter| filter.as_bytes().into()).collect())
+            Filter::Any(filters.iter().collect())
         };
         let unlimited = |value: i64| match usize::try_from(value) {
             Ok(0) | Err(_) => usize::MAX,

@@ -134,7 +134,7 @@ impl Stream {
         match traits.rollup {
             Rollup::None => {}
             Rollup::Subject => {
-                let filter = Filter::Any(vec![subject.into()]);
+                let filter = Filter::one(subject);
                 self.purge_up_to(outside, effects, (&filter, sequence - 1, RemoveReason::Purged))?;
             }
             Rollup::All => {

@@ -183,7 +183,7 @@ impl Consumers {
             self.others.insert(id);
             return;
         };
-        for pattern in patterns {
+        for pattern in patterns.iter() {
             if self.filtered.insert(pattern, None, id).is_err() {
                 // What the trie cannot hold is matched one by one.
                 self.unindex(id, filter);
@@ -196,7 +196,7 @@ impl Consumers {
     fn unindex(&mut self, id: u64, filter: &Filter) {
         self.others.remove(&id);
         if let Filter::Any(patterns) = filter {
-            for pattern in patterns {
+            for pattern in patterns.iter() {
                 self.filtered.remove(pattern, None, |other| *other == id);
             }
         }

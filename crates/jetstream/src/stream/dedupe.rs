@@ -21,8 +21,14 @@ use hashbrown::{DefaultHashBuilder, HashTable};
 use sha2::{Digest as _, Sha256};
 use store::Timestamp;
 
+use crate::limits::Limits;
+
 /// Ids in the window of one stream: 2 GiB of the 4 GiB that a checkpoint can hold.
 const IDS_MAX: usize = 1 << 26;
+/// Ids that a stream may always have, however short memory is.
+const IDS_FREE: usize = 128;
+/// Memory per id: its entry, its index slot, spare capacity, and the store's copy of the checkpoint item.
+const ID_MEMORY_BYTES: u64 = 96;
 /// Ids that expire at each insertion, so that one publish never pays for a long pause.
 const EXPIRE_PER_INSERT: usize = 64;
 /// Ids that expire at one timeout, for the same reason.
@@ -80,9 +86,14 @@ impl Dedupe {
         self.order.back().map_or(0, |seen| seen.sequence)
     }
 
-    /// No further id may come until some have expired.
-    pub(crate) fn is_full(&self) -> bool {
-        self.order.len() >= IDS_MAX
+    /// Whether further ids must be refused until some have expired.
+    pub(crate) fn is_full(&self, limits: &Limits) -> bool {
+        self.order.len() >= IDS_MAX || (self.order.len() >= IDS_FREE && limits.ids_exceeded())
+    }
+
+    /// Estimated memory of the window.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.order.len() as u64 * ID_MEMORY_BYTES
     }
 
     /// Remembers the id of a message.

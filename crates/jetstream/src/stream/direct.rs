@@ -158,12 +158,8 @@ impl Stream {
             None if request.up_to_seq > 0 => request.up_to_seq,
             None => state.last_sequence,
         };
-        let patterns: Vec<Box<[u8]>> = request
-            .multi_last
-            .iter()
-            .filter(|subject| subject::is_valid(subject.as_bytes()))
-            .map(|subject| subject.as_bytes().into())
-            .collect();
+        let patterns: subject::Patterns =
+            request.multi_last.iter().filter(|subject| subject::is_valid(subject.as_bytes())).collect();
         if patterns.is_empty() || up_to < state.first_sequence {
             return Ok(Err(NO_RESULTS));
         }

@@ -21,7 +21,7 @@ pub(crate) fn timestamp(time: api::Time) -> Timestamp {
 pub(crate) fn filter(subject: &str) -> Option<Filter> {
     match subject {
         ">" => Some(Filter::All),
-        other if subject::is_valid(other.as_bytes()) => Some(Filter::Any(vec![other.as_bytes().into()])),
+        other if subject::is_valid(other.as_bytes()) => Some(Filter::one(other.as_bytes())),
         _ => None,
     }
 }

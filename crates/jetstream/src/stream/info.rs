@@ -81,7 +81,7 @@ impl Stream {
         if !request.subjects_filter.is_empty() {
             let filter = match request.subjects_filter.as_str() {
                 ">" => Filter::All,
-                pattern => Filter::Any(vec![pattern.as_bytes().into()]),
+                pattern => Filter::one(pattern.as_bytes()),
             };
             let offset = u64::try_from(request.offset).unwrap_or(0);
             let page = offset..offset.saturating_add(SUBJECTS_LIMIT.unsigned_abs());

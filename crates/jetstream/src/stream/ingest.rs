@@ -313,10 +313,14 @@ impl Stream {
         if self.flights.last_sequence() >= SEQUENCE_MAX {
             return Err(ErrorCode::STREAM_STORE_FAILED.because("all sequences are used up"));
         }
-        if self.dedupe.is_full() {
-            return Err(
-                ErrorCode::STREAM_STORE_FAILED.because("too many message ids, shorten duplicate_window")
-            );
+        Ok(())
+    }
+
+    /// Refuses a new message id that the deduplication window has no memory for.
+    pub(super) fn check_id_memory(&self, outside: &dyn Outside, known: &Known<'_>) -> Result<(), ApiError> {
+        if known.message_id.is_some() && self.dedupe.is_full(outside.limits()) {
+            let reason = "too many message ids, shorten duplicate_window or raise max_working_memory";
+            return Err(ErrorCode::STREAM_STORE_FAILED.because(reason));
         }
         Ok(())
     }
@@ -389,6 +393,7 @@ impl Stream {
         let Asked { increment, ttl, schedule, rollup } = asked;
         let rollup = if schedule { Rollup::Subject } else { rollup };
         let size = self.rules.stored_size(subject, &publish.headers, &publish.payload);
+        self.check_id_memory(outside, known)?;
         self.check_resources(outside, size + view.map_or(0, |view| view.bytes))?;
         if !self.check_room((subject, size), rollup, view)? {
             return Ok(Verdict::Wait);
@@ -519,7 +524,7 @@ impl Stream {
         if let Some(last) = self.flights.last_matching(filter) {
             return Ok(last);
         }
-        let last = self.store.last(&Filter::Any(vec![filter.into()]), u64::MAX);
+        let last = self.store.last(&Filter::one(filter), u64::MAX);
         last.map(Option::unwrap_or_default).map_err(|error| ErrorCode::STREAM_STORE_FAILED.because(error))
     }
 

@@ -399,6 +399,7 @@ impl Stream {
         self.usage.take_if(|usage| !usage.is_for(limits, storage, replicas));
         let usage = self.usage.get_or_insert_with(|| Usage::new(limits, storage, replicas));
         usage.set(self.store.state().bytes, self.consumers.len() as i64);
+        usage.set_id_bytes(self.dedupe.bytes());
     }
 
     /// The store failed: nothing is believed and nothing accepted any more.

@@ -51,7 +51,7 @@ impl Stream {
         if all && below == 0 && keep == 0 {
             self.begin();
         }
-        let filter = if all { Filter::All } else { Filter::Any(vec![subject.into()]) };
+        let filter = if all { Filter::All } else { Filter::one(subject) };
         let up_to = if keep > 0 {
             before_newest(&*self.store, &filter, keep)?
         } else if below > 0 {

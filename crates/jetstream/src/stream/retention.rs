@@ -45,7 +45,7 @@ impl Stream {
         while let Some(state) = self.store.subject_state(subject).filter(|state| state.messages > max) {
             let first = match self.held.contains(state.first) {
                 false => Some(state.first),
-                true => self.first_free(&Filter::Any(vec![subject.into()]), state.first)?,
+                true => self.first_free(&Filter::one(subject), state.first)?,
             };
             let Some(first) = first else { return Ok(()) };
             if !self.remove(outside, effects, (first, false, RemoveReason::Limits))? {

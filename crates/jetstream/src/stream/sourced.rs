@@ -301,6 +301,7 @@ impl Stream {
             _ => Rollup::None,
         };
         let size = self.rules.stored_size(&publish.subject, &publish.headers, &publish.payload);
+        self.check_id_memory(outside, &known)?;
         self.check_resources(outside, size)?;
         if !self.check_room((&publish.subject, size), rollup, None)? {
             return Ok(Verdict::Wait);
@@ -390,7 +391,7 @@ impl Stream {
         if changed || source.filter_subject.is_empty() {
             Filter::All
         } else {
-            Filter::Any(vec![source.filter_subject.as_bytes().into()])
+            Filter::one(source.filter_subject.as_bytes())
         }
     }
 

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use api::jetstream::stream::Storage;
 
 use crate::limits::{AccountUsage, Limits, ServerUsage};
+use crate::waiting::replace;
 
 /// Charges the server once and the account once per configured replica. Dropping it refunds both.
 #[derive(Debug)]
@@ -16,12 +17,13 @@ pub(super) struct Usage {
     replicas: usize,
     bytes: u64,
     consumers: i64,
+    id_bytes: u64,
 }
 
 impl Usage {
     pub(super) fn new(limits: &Limits, storage: Storage, replicas: usize) -> Self {
         let (server, account) = (Arc::clone(&limits.server_usage), Arc::clone(&limits.account_usage));
-        Self { server, account, storage, replicas, bytes: 0, consumers: 0 }
+        Self { server, account, storage, replicas, bytes: 0, consumers: 0, id_bytes: 0 }
     }
 
     /// Whether it charges the right counters. A reload or a stream update can select others.
@@ -29,6 +31,13 @@ impl Usage {
         Arc::ptr_eq(&self.server, &limits.server_usage)
             && Arc::ptr_eq(&self.account, &limits.account_usage)
             && (self.storage, self.replicas) == (storage, replicas)
+    }
+
+    /// Sets the working memory of the deduplication window.
+    pub(super) fn set_id_bytes(&mut self, bytes: u64) {
+        let before = std::mem::replace(&mut self.id_bytes, bytes);
+        replace(&self.server.waiting.id_bytes, before, bytes);
+        replace(&self.account.id_bytes, before, bytes);
     }
 
     pub(super) fn set(&mut self, bytes: u64, consumers: i64) {
@@ -48,5 +57,6 @@ impl Usage {
 impl Drop for Usage {
     fn drop(&mut self) {
         self.set(0, 0);
+        self.set_id_bytes(0);
     }
 }

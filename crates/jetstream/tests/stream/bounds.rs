@@ -124,3 +124,38 @@ fn a_pull_with_an_id_that_no_pin_can_have_does_not_wait() {
     bench.pull(&format!(r#"{{"batch":1,"group":"g","id":"{}"}}"#, "x".repeat(65)));
     assert_eq!(answers_with(&bench.settle(), "423 Nats-Pin-Id mismatch"), 1);
 }
+
+#[test]
+fn message_ids_are_bounded_by_the_working_memory() {
+    let mut bench = Bench::with(r#""duplicate_window":5000000000"#);
+    bench.world.limits.server.waiting_bytes_max = 400 * 96;
+    let publish = |bench: &mut Bench, header: &str| {
+        bench.publish("s.a", block(&[header]), Bytes::new(), Some("r"));
+        bench.settle()
+    };
+    let answers: Vec<Effect> =
+        (0..310).flat_map(|id| publish(&mut bench, &format!("Nats-Msg-Id: {id}"))).collect();
+    assert_eq!(answers_with(&answers, "too many message ids"), 10);
+    assert!(!bench.world.limits.waiting_exceeded());
+    assert_eq!(answers_with(&publish(&mut bench, "Nats-Msg-Id: 0"), r#""duplicate""#), 1);
+    assert_eq!(answers_with(&publish(&mut bench, "No-Id: 0"), r#""seq":301"#), 1);
+    bench.pass(7 * SECOND);
+    assert_eq!(bench.world.limits.server_usage.waiting.bytes(), 0);
+    assert_eq!(answers_with(&publish(&mut bench, "Nats-Msg-Id: 309"), r#""seq":302"#), 1);
+}
+
+#[test]
+fn a_configuration_has_a_size_limit() {
+    let mut bench = Bench::with(r#""max_msgs":-1"#);
+    for (filters, fits) in [(10_000, true), (100_000, false)] {
+        let filters: Vec<String> = (0..filters).map(|number| format!("s.{number}.*")).collect();
+        let config =
+            serde_json::from_value(serde_json::json!({"name": "c", "filter_subjects": filters})).unwrap();
+        bench.request(Request::CreateConsumer { config, action: Default::default(), pedantic: false });
+        let Some(Effect::Reply(_, answer)) = bench.settle().pop() else { panic!("no answer") };
+        assert_eq!(
+            answer.err().map(|error| error.description.contains("maximum allowed is 1114112")),
+            (!fits).then_some(true)
+        );
+    }
+}

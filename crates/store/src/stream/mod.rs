@@ -78,16 +78,29 @@ pub enum Filter {
     /// Every subject.
     All,
     /// Subjects that match any of these, wildcards allowed; never empty. They may overlap; a message still counts once.
-    Any(Vec<Box<[u8]>>),
+    Any(subject::Patterns),
 }
 
 impl Filter {
+    /// Subjects that match one pattern.
+    pub fn one(pattern: impl AsRef<[u8]>) -> Self {
+        Self::Any([pattern].into_iter().collect())
+    }
+
+    /// How many messages can be matched for the price of looking up all patterns in the subject index.
+    fn lookup_cost(&self) -> usize {
+        match self {
+            Self::Any(patterns) if patterns.is_indexed() => patterns.len(),
+            _ => 0,
+        }
+    }
+
     /// Does it let the literal subject through?
     #[inline]
     pub fn matches(&self, literal: &[u8]) -> bool {
         match self {
             Self::All => true,
-            Self::Any(patterns) => patterns.iter().any(|pattern| subject::matches(literal, pattern)),
+            Self::Any(patterns) => patterns.matches(literal),
         }
     }
 }

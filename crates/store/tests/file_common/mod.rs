@@ -115,7 +115,7 @@ pub(crate) fn change(store: &mut FileStore, numbers: &mut Numbers, count: u64) -
             95..97 => store.skip_to(last_sequence + numbers.below(3), Timestamp(5))?,
             97 => store.purge(&Filter::All, first_sequence + numbers.below(20), &mut |_| {})?,
             _ => {
-                let filter = Filter::Any(vec![format!("subject.{}", numbers.below(7)).into_bytes().into()]);
+                let filter = Filter::one(format!("subject.{}", numbers.below(7)));
                 store.purge(&filter, any, &mut |_| {})?;
             }
         }

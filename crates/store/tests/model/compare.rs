@@ -39,8 +39,7 @@ pub(crate) fn sample(store: &dyn StreamStore, model: &Model, subjects: &Subjects
     times(store, model, numbers, max);
     for_each_subject(store, model, filter, max + 1);
     let literal = subjects.literal(numbers);
-    let expected =
-        model.subjects(&Filter::Any(vec![literal.clone().into()])).first().map(|(_, state)| *state);
+    let expected = model.subjects(&Filter::one(&literal)).first().map(|(_, state)| *state);
     assert_eq!(store.subject_state(&literal), expected);
 }
 

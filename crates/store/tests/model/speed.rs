@@ -34,7 +34,7 @@ fn append(store: &mut MemoryStore, sequence: u64, subject: &[u8]) {
 }
 
 fn filter(patterns: &[&str]) -> Filter {
-    Filter::Any(patterns.iter().map(|pattern| pattern.as_bytes().into()).collect())
+    Filter::Any(patterns.iter().collect())
 }
 
 /// Follows a filter from one message to the next, at most so many times.

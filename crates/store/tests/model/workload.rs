@@ -70,9 +70,10 @@ impl Subjects {
     pub(crate) fn filter(&self, numbers: &mut Numbers) -> Filter {
         match numbers.below(12) {
             0 => Filter::All,
-            1 => Filter::Any(vec![b">".to_vec().into()]),
-            2..6 => Filter::Any((0..=numbers.below(4)).map(|_| self.pattern(numbers)).collect()),
-            _ => Filter::Any(vec![self.pattern(numbers)]),
+            1 => Filter::one(b">"),
+            2 => Filter::Any((0..12).map(|_| self.pattern(numbers)).collect()),
+            3..6 => Filter::Any((0..=numbers.below(4)).map(|_| self.pattern(numbers)).collect()),
+            _ => Filter::one(self.pattern(numbers)),
         }
     }
 }

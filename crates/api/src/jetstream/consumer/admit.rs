@@ -284,16 +284,15 @@ fn check_queue(config: &ConsumerConfig, stream: StreamView<'_>) -> Result<(), Ap
 /// Whether no other consumer gets a message that this one gets.
 fn is_unique(config: &ConsumerConfig, consumers: &dyn Consumers) -> bool {
     let own_name = config.effective_name();
+    let own = subjects::List::new(config.filters());
     let mut unique = true;
     consumers.visit(&mut |name, other| {
         if name == own_name || other.is_internal() {
             return;
         }
         let theirs = other.filters();
-        unique &= config
-            .filters()
-            .iter()
-            .all(|own| !theirs.is_empty() && !theirs.iter().any(|filter| subjects::overlap(own, filter)));
+        unique &= config.filters().is_empty()
+            || (!theirs.is_empty() && !theirs.iter().any(|filter| own.overlaps(filter, |_| true)));
     });
     unique
 }

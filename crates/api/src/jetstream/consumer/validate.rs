@@ -202,6 +202,7 @@ fn check(
         (config.direct && config.is_pull(), ErrorCode::CONSUMER_DIRECT_REQUIRES_PUSH),
         (config.direct && !config.durable_name.is_empty(), ErrorCode::CONSUMER_DIRECT_REQUIRES_EPHEMERAL),
     ])?;
+    name::check_size("consumer", config).map_err(|text| invalid(&text))?;
     check_filters(config)?;
     check_start(config)?;
     check_sampling(config)?;
@@ -347,12 +348,12 @@ fn check_filters(config: &ConsumerConfig) -> Result<(), ApiError> {
     if filters.iter().any(String::is_empty) {
         return Err(ErrorCode::CONSUMER_EMPTY_FILTER.into());
     }
+    let list = subjects::List::new(filters);
     for (at, filter) in filters.iter().enumerate() {
         if !subjects::is_valid(filter) {
             return Err(invalid(BAD_SUBJECT));
         }
-        let covered = |(other, that): (usize, &String)| other != at && subjects::is_subset(filter, that);
-        if filters.iter().enumerate().any(covered) {
+        if list.is_covered(at) {
             return Err(ErrorCode::CONSUMER_OVERLAPPING_SUBJECT_FILTERS.into());
         }
     }

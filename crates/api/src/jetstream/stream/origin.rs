@@ -71,16 +71,14 @@ pub(super) fn check_mirror(
         // A marker would take a sequence that the origin gives to another message.
         return Err(invalid("subject delete markers forbidden on mirrors"));
     }
+    let list = subjects::List::new(mirror.subject_transforms.iter().map(|transform| &transform.source));
     for (at, transform) in mirror.subject_transforms.iter().enumerate() {
         check_origin_transform(
             transform,
             ErrorCode::MIRROR_INVALID_SUBJECT_FILTER,
             ErrorCode::MIRROR_INVALID_TRANSFORM_DESTINATION,
         )?;
-        let overlaps = |(other, that): (usize, &SubjectTransform)| {
-            other != at && subjects::overlap(&transform.source, &that.source)
-        };
-        if mirror.subject_transforms.iter().enumerate().any(overlaps) {
+        if list.overlaps(&transform.source, |other| other != at) {
             return Err(ErrorCode::MIRROR_OVERLAPPING_SUBJECT_FILTERS.into());
         }
     }
@@ -131,6 +129,7 @@ pub(super) fn check_sources(
     }
     let mut seen = BTreeSet::new();
     let mut consumers = BTreeSet::new();
+    let mut local = BTreeSet::new();
     for source in &config.sources {
         if !name::is_valid(&source.name) {
             return Err(ErrorCode::SOURCE_INVALID_STREAM_NAME.into());
@@ -148,7 +147,9 @@ pub(super) fn check_sources(
         }
         if let Some(external) = &source.external {
             origins.add_external(external);
-        } else if let Some(origin) = context.account.streams.stream(&source.name) {
+        } else if let Some(origin) = context.account.streams.stream(&source.name)
+            && local.insert(&source.name)
+        {
             origins.subjects.extend(origin.subjects.iter().cloned());
             if is_too_small(config, origin) {
                 return Err(ErrorCode::SOURCE_MAX_MESSAGE_SIZE_TOO_BIG.into());
@@ -198,13 +199,9 @@ fn check_source_transforms(source: &StreamSource) -> Result<(), ApiError> {
             ErrorCode::SOURCE_INVALID_TRANSFORM_DESTINATION,
         )?;
     }
-    for (at, transform) in transforms.iter().enumerate() {
-        let covered = |(other, that): (usize, &SubjectTransform)| {
-            other != at && subjects::is_subset(&transform.source, &that.source)
-        };
-        if transforms.iter().enumerate().any(covered) {
-            return Err(ErrorCode::SOURCE_OVERLAPPING_SUBJECT_FILTERS.into());
-        }
+    let list = subjects::List::new(transforms.iter().map(|transform| &transform.source));
+    if (0..transforms.len()).any(|at| list.is_covered(at)) {
+        return Err(ErrorCode::SOURCE_OVERLAPPING_SUBJECT_FILTERS.into());
     }
     Ok(())
 }

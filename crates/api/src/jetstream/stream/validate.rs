@@ -160,6 +160,7 @@ pub(super) fn check_overlap(config: &StreamConfig, account: &AccountView<'_>) ->
 pub(super) fn check(config: &StreamConfig, context: Context<'_>) -> Result<StreamConfig, ApiError> {
     let Context { server, account, pedantic } = context;
     check_texts(config)?;
+    name::check_size("stream", config).map_err(invalid)?;
     let mut config = config.clone();
     check_replicas(&mut config)?;
     fill_counts(&mut config, pedantic)?;
@@ -415,6 +416,7 @@ fn fill_subjects(config: &mut StreamConfig) {
 }
 
 fn check_subjects(config: &StreamConfig) -> Result<(), ApiError> {
+    let list = subjects::List::new(&config.subjects);
     for (at, subject) in config.subjects.iter().enumerate() {
         if !subjects::is_valid(subject) {
             return Err(invalid("invalid subject"));
@@ -426,7 +428,9 @@ fn check_subjects(config: &StreamConfig) -> Result<(), ApiError> {
         if !config.no_ack {
             check_internal(subject)?;
         }
-        if let Some(other) = config.subjects[at + 1..].iter().find(|other| subjects::overlap(other, subject))
+        if list.overlaps(subject, |other| other > at)
+            && let Some(other) =
+                config.subjects[at + 1..].iter().find(|other| subjects::overlap(other, subject))
         {
             let (subject, other) = (quote::double(subject.as_bytes()), quote::double(other.as_bytes()));
             return Err(invalid(format_args!("subject {subject} overlaps with {other}")));

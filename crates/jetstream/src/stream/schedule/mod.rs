@@ -349,7 +349,7 @@ impl Stream {
         let known = Known::parse(block);
         let (Some(scheduler), Some(next)) = (known.scheduler, known.schedule_next) else { return Ok(()) };
         if next == PURGE {
-            let filter = Filter::Any(vec![scheduler.into()]);
+            let filter = Filter::one(scheduler);
             return self.purge_up_to(outside, effects, (&filter, u64::MAX, RemoveReason::Purged));
         }
         let time = std::str::from_utf8(next).ok().and_then(|text| text.parse::<api::Time>().ok());

@@ -77,7 +77,7 @@ impl FileStore {
             }
         }
         let query = Query::Filter(filter);
-        let from = match self.blocks.walk_up(query, from, WALK_STEPS)? {
+        let from = match self.blocks.walk_up(query, from, WALK_STEPS.max(filter.lookup_cost()))? {
             Walk::Found(sequence) => return Ok(Some(sequence)),
             Walk::End => return Ok(None),
             Walk::Spent(sequence) => sequence + 1,
@@ -139,6 +139,12 @@ impl FileStore {
         }
         if *filter == Filter::All {
             return self.count_side(Query::Filter(filter), from, to, self.messages);
+        }
+        if to - from < filter.lookup_cost() as u64 {
+            return range.into_iter().try_fold(0, |count, sequence| {
+                Ok(count
+                    + u64::from(self.subject_of(sequence)?.is_some_and(|subject| filter.matches(&subject))))
+            });
         }
         let (mut inside, mut across) = (0, 0);
         let (mut subjects, mut too_many) = (Subjects::new(), false);

@@ -42,8 +42,14 @@ impl Selection {
         let mut chosen = Vec::new();
         match query {
             Query::Filter(Filter::All) => return Self::All,
+            // `choose` may scan all names for each pattern with a wildcard.
+            Query::Filter(Filter::Any(patterns))
+                if patterns.is_indexed() && patterns.iter().any(|pattern| subject::has_wildcard(pattern)) =>
+            {
+                chosen.extend((0..index.names.len()).filter(|id| patterns.matches(index.names.get(*id))));
+            }
             Query::Filter(Filter::Any(patterns)) => {
-                for pattern in patterns {
+                for pattern in patterns.iter() {
                     choose(index, pattern, &mut chosen);
                 }
             }

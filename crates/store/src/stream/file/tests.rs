@@ -85,7 +85,7 @@ fn books_agree_after_every_change() {
                 10..15 => (0..below(20)).for_each(|more| _ = store.remove(any + more, more == 3).unwrap()),
                 15 => store.purge(&Filter::All, first_sequence + below(40), &mut |_| {}).unwrap(),
                 16 => {
-                    let filter = Filter::Any(vec![format!("s.{}", below(6)).into_bytes().into()]);
+                    let filter = Filter::one(format!("s.{}", below(6)));
                     store.purge(&filter, any, &mut |_| {}).unwrap();
                 }
                 17 => store.skip_to(last_sequence + below(9), Timestamp(1)).unwrap(),

@@ -27,11 +27,14 @@ enum About<'a> {
 impl MemoryStore {
     fn about<'a>(&self, filter: &'a Filter) -> About<'a> {
         let Filter::Any(patterns) = filter else { return About::All };
+        if patterns.is_indexed() {
+            return About::Matching(filter);
+        }
         if patterns.iter().any(|pattern| subject::has_wildcard(pattern)) {
             let all = self.subjects.index().lets_all_through(filter);
             return if all { About::All } else { About::Matching(filter) };
         }
-        if let [one] = patterns.as_slice() {
+        if let [one] = &patterns[..] {
             return About::One(self.subjects.index().id(one));
         }
         let mut ids: Vec<_> =
@@ -75,7 +78,7 @@ impl MemoryStore {
         of_subject: &dyn Fn(SubjectId) -> Option<u64>,
         nearer: impl Fn(u64, u64) -> bool,
     ) -> Option<u64> {
-        let mut turn = FIRST_TURN;
+        let mut turn = FIRST_TURN.max(filter.lookup_cost());
         loop {
             let looked = scan.by_ref().take(turn).try_fold(0, |looked, (sequence, slot)| {
                 if filter.matches(slot.subject_bytes()) {
@@ -114,11 +117,15 @@ impl MemoryStore {
             About::Matching(filter) => {
                 let messages = self.count_all(range);
                 let mut sum = 0;
-                let complete =
-                    self.subjects.index().for_each_id_within(filter, messages as usize / 2, &mut |id, _| {
-                        sum += count(id);
-                        true
-                    });
+                let complete = messages >= filter.lookup_cost() as u64
+                    && self.subjects.index().for_each_id_within(
+                        filter,
+                        messages as usize / 2,
+                        &mut |id, _| {
+                            sum += count(id);
+                            true
+                        },
+                    );
                 if complete {
                     return sum;
                 }

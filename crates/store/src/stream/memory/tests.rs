@@ -17,7 +17,7 @@ fn append(store: &mut MemoryStore, sequence: u64, subject: &str, payload: usize)
 }
 
 fn filter(pattern: &str) -> Filter {
-    Filter::Any(vec![pattern.as_bytes().into()])
+    Filter::one(pattern.as_bytes())
 }
 
 /// Checks that what is left is what was stored, and tells how much memory the pages have taken.

@@ -168,7 +168,12 @@ impl SubjectIndex {
     }
 
     /// Every subject that starts with `start` and matches one of the patterns.
-    fn walk_matching(&self, start: &[u8], patterns: &[Box<[u8]>], walk: &mut Walk<'_>) -> ControlFlow<Stop> {
+    fn walk_matching(
+        &self,
+        start: &[u8],
+        patterns: &subject::Patterns,
+        walk: &mut Walk<'_>,
+    ) -> ControlFlow<Stop> {
         let mut position = self.seek(start);
         let (mut bytes, mut missed) = (Vec::new(), 0);
         'runs: while let Some((ids, next)) = self.order.run(position) {
@@ -182,14 +187,14 @@ impl SubjectIndex {
                         return ControlFlow::Continue(());
                     }
                     walk.look()?;
-                    if patterns.iter().any(|pattern| subject::matches(&bytes, pattern)) {
+                    if patterns.matches(&bytes) {
                         missed = 0;
                         walk.visit(*id, self.state(*id))?;
                         continue;
                     }
                     missed += 1;
                 }
-                if missed >= WALK {
+                if missed >= WALK.max(patterns.len()) {
                     missed = 0;
                     let nearest = patterns.iter().filter_map(|pattern| next_possible(&bytes, pattern)).min();
                     let Some(nearest) = nearest else { return ControlFlow::Continue(()) };

@@ -125,7 +125,9 @@ fn the_same_as_an_ordered_map() {
         for sequence in 1..10_000 {
             step(&mut index, &mut model, &mut numbers, sequence);
             if sequence % 100 == 0 {
-                let patterns = (0..=numbers.below(3)).map(|_| numbers.pattern()).collect();
+                let patterns = (0..=numbers.below(if seed % 2 == 0 { 3 } else { 20 }))
+                    .map(|_| numbers.pattern())
+                    .collect();
                 check(&index, &model, &Filter::Any(patterns));
             }
         }
@@ -253,7 +255,7 @@ fn speed_of_the_index() {
             }
         });
         time("iterate", index.len(), &mut || index.for_each_id(&Filter::All, &mut |_, _| true));
-        let pattern = Filter::Any(vec![b"*.*.*5".to_vec().into(), b"*.*.paid".to_vec().into()]);
+        let pattern = Filter::Any(["*.*.*5", "*.*.paid"].into_iter().collect());
         time("iterate pattern", index.len(), &mut || index.for_each_id(&pattern, &mut |_, _| true));
         let own: usize = subjects.iter().map(String::len).sum();
         println!("{shape:16} {} subjects, own bytes {own}, memory {}", index.len(), index.memory());
