@@ -11,10 +11,7 @@ use config::Diagnostic;
 use config::flags::{self, Action, CommandLine};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// Caches and batches come and go beside indexes that stay: the system's allocator keeps what lies between them for ever, this one gives it
-/// back. Its own thread does that, also for a server that idles.
-#[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+mod allocator;
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();

@@ -14,6 +14,15 @@ async fn the_version_is_of_the_compatible_level() {
     }
 }
 
+#[test]
+fn the_allocator_settings_are_compiled_into_the_program() {
+    let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_myelin"));
+    command.arg("--version").env("_RJEM_MALLOC_CONF", "confirm_conf:true");
+    let report = String::from_utf8(command.output().unwrap().stderr).unwrap();
+    assert!(report.contains(r#"variable malloc_conf): "dirty_decay_ms:1000,muzzy_decay_ms:0""#), "{report}");
+    assert!(report.contains("Set conf value: background_thread:true"), "{report}");
+}
+
 #[tokio::test]
 async fn help_lists_the_flags() {
     for flag in ["-h", "--help", "help"] {
