@@ -4,21 +4,30 @@
 FROM rust:1.95-bookworm AS build
 WORKDIR /src
 COPY . .
-# The ordinary target, named so that build scripts and macros are built without the flag; its C library resolves names
-# in an empty root directory too.
+# With an explicit --target, RUSTFLAGS does not apply to build scripts and proc macros.
 RUN host=$(rustc -vV | sed -n 's/^host: //p') \
  && RUSTFLAGS="-C target-feature=+crt-static" CARGO_PROFILE_RELEASE_LTO=thin CARGO_PROFILE_RELEASE_CODEGEN_UNITS=4 \
     cargo build --release --locked --target "$host" -p broker -p operator \
  && mkdir /out \
  && cp "target/$host/release/myelin" "target/$host/release/myelin-operator" /out/
+# Charts and compose files written for the nats image expect these directories and the name nats-server.
+RUN mkdir -p /layout/usr/local/bin \
+ && mkdir -m 1777 /layout/tmp /layout/data \
+ && ln -s /myelin /layout/usr/local/bin/nats-server \
+ && ln -s /myelin /layout/nats-server
 
-FROM scratch AS broker
+FROM scratch AS base
+COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
+ENV PATH=/usr/local/bin:/
+
+FROM base AS broker
+COPY --from=build /layout/ /
 COPY --from=build /out/myelin /myelin
 USER 65532:65532
 EXPOSE 4222 6222 8222
 ENTRYPOINT ["/myelin"]
 
-FROM scratch AS operator
+FROM base AS operator
 COPY --from=build /out/myelin-operator /myelin-operator
 USER 65532:65532
 EXPOSE 9090

@@ -1,4 +1,4 @@
-# The front door: `make help` lists what there is.
+# `make help` lists the targets.
 
 SHELL := bash
 .SHELLFLAGS := -euo pipefail -c
@@ -8,17 +8,26 @@ SHELL := bash
 CARGO ?= cargo
 TARGET := $(or $(CARGO_TARGET_DIR),target)
 HOST := $(shell rustc -vV 2>/dev/null | sed -n 's/^host: //p')
-STATIC := $(TARGET)/$(HOST)/release
-IMAGES := $(TARGET)/images
-# The bound on the size of an image, and how long each fuzz target runs.
-IMAGE_BYTES_MAX := 20000000
+XTASK ?= $(CARGO) run -q -p xtask --
 FUZZ_SECONDS ?= 60
-# The image with the `nats` tool that the examples name. The one-node Kubernetes has no registry, so it gets one of this name.
-NATS_IMAGE := natsio/nats-box:0.19.2
+export CARGO
+
+# The Cargo profile: `image` and `dist` default to release, `run` and `demo` to dev. All but dev link statically.
+image dist: PROFILE ?= release
+run: PROFILE ?= dev
+IS_DEV = $(filter dev,$(PROFILE))
+OUTPUT = $(TARGET)/$(if $(IS_DEV),debug,$(HOST)/$(PROFILE))
+STATIC_BUILD = RUSTFLAGS="-C target-feature=+crt-static" $(CARGO) build --profile $(PROFILE) --target $(HOST)
+BUILD = $(if $(IS_DEV),$(CARGO) build,$(STATIC_BUILD)) --locked
 
 .PHONY: help
 help: ## List the targets
 	@sed -n 's/^\([a-z0-9-]*\):.*## \(.*\)/  \1\t\2/p' Makefile | expand -t 16
+
+.PHONY: run
+run: ## Run a local three-server JetStream cluster until Ctrl-C; needs only Rust
+	@$(BUILD) -p broker
+	exec testing/demo/local.sh "$(OUTPUT)/myelin" "$(TARGET)/run"
 
 .PHONY: build
 build: ## Build the broker and the operator for development
@@ -29,56 +38,69 @@ check: ## Type-check everything
 	$(CARGO) check --workspace --all-targets
 
 .PHONY: test
-test: ## Run all tests and print how many there were
-	@testing/test.sh
+test: ## Run lints and tests; STAGES="broker e2e" selects stages
+	@testing/test.sh $(STAGES)
+
+.PHONY: test-long
+test-long: ## Run the long tests: many seeds, scale, wide end-to-end scenarios
+	@testing/test.sh --long $(STAGES)
 
 .PHONY: it
-it: ## Run the broker's black-box tests, with the reference server beside it
+it: ## Run the broker's black-box tests, including those that need nats-server
 	MYELIN_REFERENCE="$$(testing/tools/build.sh)/nats-server" $(CARGO) test -p broker --test it
 
 .PHONY: e2e
-e2e: image ## Run the tests of the whole chain in the one-node Kubernetes
-	MYELIN_KUBENODE="$$(testing/kubernetes/build.sh)/kubenode" MYELIN_TOOLS="$$(testing/tools/build.sh)" \
-	MYELIN_IMAGES="$$(realpath $(IMAGES))" $(CARGO) test -p e2e
+e2e: ## Run the end-to-end tests in the one-node Kubernetes
+	@testing/test.sh e2e
 
-.PHONY: lint
-lint: tidy ## Check format and lints of Rust and Go, and the charts
+.PHONY: lint lint-format lint-rust lint-go lint-shell lint-charts
+lint: tidy lint-format lint-rust lint-go lint-shell lint-charts ## Lint Rust, Go, shell scripts and charts
+
+lint-format:
 	$(CARGO) fmt --all --check
-	$(CARGO) clippy --workspace --all-targets -- -D warnings
-	(cd testing/kubernetes && test -z "$$(gofmt -l . | tee /dev/stderr)" && go vet ./node ./pki ./image ./pause)
+
+lint-rust:
+	$(CARGO) clippy --workspace --all-targets --keep-going -- -D warnings
+
+lint-go:
+	cd testing/kubernetes
+	gofmt -l . | (! grep .)
+	CGO_ENABLED=0 go vet -trimpath ./...
+
+lint-shell:
+	git ls-files -z '*.sh' .ci/run | xargs -0 shellcheck --external-sources
+
+lint-charts:
 	"$$(testing/tools/build.sh)/helm" lint charts/operator charts/operator-crds
 
 .PHONY: tidy
-tidy: ## Check the rules of the house: imports, sizes, words, generated files
-	$(CARGO) run -q -p xtask -- tidy
-	$(CARGO) run -q -p xtask -- codegen --check
+tidy: ## Check dependency rules, file sizes, spelling and generated files
+	$(XTASK) tidy
+	$(XTASK) codegen --check
 
 .PHONY: codegen
-codegen: ## Write the files that are derived from Rust types
-	$(CARGO) run -q -p xtask -- codegen
+codegen: ## Regenerate the files that are derived from Rust types
+	$(XTASK) codegen
 
 .PHONY: image
-image: ## Build static binaries and write the images as archives, without a container engine
-	@RUSTFLAGS="-C target-feature=+crt-static" $(CARGO) build --release --locked --target $(HOST) -p broker -p operator
-	mkdir -p $(IMAGES)
-	kubenode="$$(testing/kubernetes/build.sh)/kubenode"
-	"$$kubenode" image -output $(IMAGES)/broker.tar -name myelin/broker:dev $(STATIC)/myelin=/myelin
-	"$$kubenode" image -output $(IMAGES)/operator.tar -name myelin/operator:dev $(STATIC)/myelin-operator=/myelin-operator
-	"$$kubenode" image -output $(IMAGES)/nats.tar -name $(NATS_IMAGE) -env PATH=/,HOME=/,USER=nats "$$(testing/tools/build.sh)/nats=/nats"
-	for archive in $(IMAGES)/broker.tar $(IMAGES)/operator.tar; do
-	  bytes=$$(stat -c %s "$$archive")
-	  echo "$$archive: $$((bytes / 1000)) kB"
-	  test "$$bytes" -lt $(IMAGE_BYTES_MAX) || { echo "that is more than an image may have"; exit 1; }
-	done
+image: ## Write image archives to target/images, without a container engine
+	@$(BUILD) -p broker -p operator
+	testing/packaging/images.sh "$(OUTPUT)" "$(TARGET)/images" dev
+
+.PHONY: dist
+dist: ## Write binaries, images, charts, install.yaml and checksums to target/dist
+	@$(BUILD) -p broker -p operator
+	rm -rf "$(TARGET)/dist"
+	testing/packaging/dist.sh "$(OUTPUT)" "$(TARGET)/dist"
 
 .PHONY: chart
-chart: ## Pack both charts
+chart: ## Package both charts
 	@helm="$$(testing/tools/build.sh)/helm"
 	mkdir -p $(TARGET)/charts
 	for chart in operator-crds operator; do "$$helm" package charts/$$chart --destination $(TARGET)/charts; done
 
 .PHONY: bench
-bench: ## Measure the broker and the reference server alternately
+bench: ## Benchmark Myelin against nats-server
 	$(CARGO) build --release -p broker -p bench
 	$(TARGET)/release/bench compare --ours $(TARGET)/release/myelin --reference "$$(testing/tools/build.sh)/nats-server"
 
@@ -91,11 +113,11 @@ fuzz: ## Fuzz every parser for FUZZ_SECONDS each
 	done
 
 .PHONY: demo
-demo: ## From nothing to messages, streams and scaling; CONTEXT=name uses your own Kubernetes
+demo: ## Show failover and autoscaling in Kubernetes; CONTEXT=name uses your own cluster
 	@testing/demo/run.sh
 
 .PHONY: demo-down
-demo-down: ## Remove everything that the demo made
+demo-down: ## Remove everything that the demo created
 	@testing/demo/remove.sh
 
 .PHONY: tools
@@ -103,5 +125,5 @@ tools: ## Build the pinned Go programs (nats, helm, nats-server) and print their
 	@directory=$$(testing/tools/build.sh) && ls -d "$$directory"/*
 
 .PHONY: kubernetes
-kubernetes: ## Build the one-node Kubernetes and print the paths of its programs
+kubernetes: ## Install the one-node Kubernetes and print the paths of its programs
 	@directory=$$(testing/kubernetes/build.sh) && ls -d "$$directory"/*

@@ -1,46 +1,115 @@
 #!/usr/bin/env bash
-# Runs all tests, those that need least first, and prints how many there were.
-set -euo pipefail
-cd "$(dirname "$0")/.."
+# Compiles the workspace once, runs every test stage, and reports results, times and skips.
+#
+#   testing/test.sh [--long] [STAGE...]
+#
+# docs/testing.md describes the stages and the variables CARGO, CI, FILTER and SERIAL.
+set -uo pipefail
+cd "$(dirname "$0")/.." || exit
 
-log=$(mktemp)
-trap 'rm -f "$log"' EXIT
+cargo=${CARGO:-cargo}
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
-
-# Says what comes, runs it, and keeps its output for the count at the end.
-step() {
-  echo
-  echo "=== $1 (after $((SECONDS / 60)) min $((SECONDS % 60)) s)"
+logs=$target/test-logs
+stages=(lint unit doc go broker local operator e2e)
+# Arguments for every test binary, and the time after which one counts as hung.
+read -ra selection <<< "${FILTER:-}"
+hang_limit=30m
+long=
+if [ "${1:-}" = --long ]; then
   shift
-  "$@" 2>&1 | tee -a "$log"
+  long=1
+  stages=(unit seeds broker operator e2e demo dist)
+  read -ra selection <<< "--ignored ${FILTER:-long_}"
+  hang_limit=6h
+fi
+for name; do
+  [[ " ${stages[*]} " == *" $name "* ]] || { echo "unknown stage \"$name\" (stages: ${stages[*]})" >&2; exit 2; }
+done
+[ $# = 0 ] || stages=("$@")
+
+# shellcheck source=testing/stages.sh
+. testing/stages.sh
+
+duration() {
+  printf '%d:%02d' $(($1 / 60)) $(($1 % 60))
 }
 
-# Adds up one figure of the closing lines of all test binaries.
-total() {
-  sed -n "s/^test result: .* \([0-9]*\) $1.*/\1/p" "$log" | awk '{ sum += $1 } END { print sum + 0 }'
+# Runs stage_NAME, records its result, and then prints its log in one piece.
+run_stage() {
+  local name=$1 started=$SECONDS result=ok passed
+  local log=$logs/$name.log
+  echo "=== $name started at $(duration $SECONDS); log: $log"
+  "stage_$name" > "$log" 2>&1 < /dev/null || result=FAILED
+  passed=$(awk '/^test result: / { n += $4 } /^--- PASS/ { n++ } END { print n + 0 }' "$log")
+  if [ $result = ok ] && grep -qa ' ignored, skipped: ' "$log"; then result=skips; fi
+  printf '%-10s %-7s %7s %7d\n' "$name" $result "$(duration $((SECONDS - started)))" "$passed" > "$logs/$name.result"
+  echo "=== $name: $result" | flock "$logs" cat "$log" -
 }
 
-step "Rules and lints" make --no-print-directory lint
+# Runs those of the named stages that were selected, in order.
+run_stages() {
+  local name
+  for name; do
+    if [[ " ${stages[*]} " == *" $name "* ]]; then run_stage "$name"; fi
+  done
+}
 
-MYELIN_TOOLS=$(testing/tools/build.sh)
-export MYELIN_TOOLS
-export MYELIN_REFERENCE=$MYELIN_TOOLS/nats-server
-step "Unit and black-box tests" cargo test --workspace --exclude operator --exclude e2e
+report() {
+  local name skips status=0
+  printf '\n%-10s %-7s %7s %7s\n' Stage Result Time Passed
+  for name in tools build "${stages[@]}"; do
+    [ -s "$logs/$name.result" ] || printf '%-10s FAILED (did not finish)\n' "$name" > "$logs/$name.result"
+    cat "$logs/$name.result"
+  done
+  if grep -q FAILED "$logs"/*.result; then
+    status=1
+    printf '\nFailures (logs in %s):\n' "$logs"
+    (cd "$logs" && grep -aE '^(test .* \.\.\. FAILED|FAILED: |--- FAIL)' -- *.log)
+  fi
+  skips=$(sed -n 's/.*test \(.*\) \.\.\. ignored, skipped: /  \1: /p' "$logs"/*.log)
+  if [ -n "$skips" ]; then
+    printf '\nSkipped:\n%s\n' "$skips"
+    if [ -n "${CI:-}" ]; then
+      echo "CI is set, so a skip is a failure."
+      status=1
+    fi
+  fi
+  printf '\n=== %s: %d tests passed in %s\n' "$([ $status = 0 ] && echo OK || echo FAILED)" \
+    "$(awk '{ n += $4 } END { print n + 0 }' "$logs"/*.result)" "$(duration $SECONDS)"
+  return $status
+}
 
-echo "=== One-node Kubernetes (after $((SECONDS / 60)) min)"
-MYELIN_KUBENODE=$(testing/kubernetes/build.sh)/kubenode
-export MYELIN_KUBENODE
-step "Tests of the one-node Kubernetes" go -C testing/kubernetes test -v ./image ./node ./pki
-cargo build -p broker
-export MYELIN_BROKER=$target/debug/myelin
-step "Operator against a real API server" cargo test -p operator
+# Starts stages in the background at a niceness, in a process group that `interrupt` can stop as a whole.
+start_lane() {
+  set -m
+  (
+    renice -n "$1" -p $BASHPID > /dev/null 2>&1
+    run_stages "${@:2}"
+  ) &
+  set +m
+}
 
-step "Images" make --no-print-directory image
-export MYELIN_IMAGES=$target/images
-step "The whole chain in the one-node Kubernetes" cargo test -p e2e -- --test-threads=1
+interrupt() {
+  local lane
+  for lane in $(jobs -p); do kill -- "-$lane" 2> /dev/null; done
+  exit 130
+}
 
-rust=$(total passed)
-ignored=$(total ignored)
-go=$(grep -c '^--- PASS' "$log")
-echo
-echo "=== $((rust + go)) tests passed: $rust in Rust, $go in Go; $ignored ignored; $((SECONDS / 60)) min $((SECONDS % 60)) s"
+rm -rf "$logs"
+mkdir -p "$logs"
+trap interrupt INT TERM HUP
+run_stage tools
+run_stage build
+if [ -n "$long${SERIAL:-}" ]; then
+  start_lane 0 "${stages[@]}"
+else
+  # CPU-bound stages use the time that the others spend waiting. The broker's tests have the shortest
+  # timeouts, so they finish before any Kubernetes starts.
+  start_lane 10 unit doc go lint
+  start_lane 0 broker local
+  wait $!
+  start_lane 0 operator
+  start_lane 0 e2e
+fi
+wait
+report

@@ -1,10 +1,7 @@
-# What running and removing the demonstration have in common; sourced by both.
-# shellcheck shell=bash
+# Settings and functions shared by run.sh and remove.sh.
+# shellcheck shell=bash disable=SC2034 # the variables are used by those scripts
 
-cd "$(dirname "${BASH_SOURCE[0]}")/../.."
-
-# The one-node Kubernetes of the demonstration; tests use directories of their own.
-state=${XDG_CACHE_HOME:-$HOME/.cache}/myelin/demo
+state=${DEMO_DIR:-${XDG_CACHE_HOME:-$HOME/.cache}/myelin/demo}
 context=${CONTEXT:-}
 operator_namespace=myelin-system
 manifests=docs/examples/manifests
@@ -13,17 +10,24 @@ step() {
   printf '\n[%3d s] %s\n' "$SECONDS" "$1"
 }
 
-# Sets kubectl, helm and the programs behind them. Without a context, KUBECONFIG names the one-node Kubernetes.
+fail() {
+  echo "$1" >&2
+  exit 1
+}
+
+# Sets the kubectl and helm commands. With CONTEXT, programs on PATH are preferred.
 prepare_programs() {
+  if [ -n "$context" ]; then
+    type -P kubectl > /dev/null || PATH=$(testing/kubernetes/build.sh):$PATH
+    type -P helm > /dev/null || PATH=$(testing/tools/build.sh):$PATH
+    kubectl=(kubectl --context "$context")
+    helm=(helm --kube-context "$context")
+    return
+  fi
   kubenode_directory=$(testing/kubernetes/build.sh)
   tools_directory=$(testing/tools/build.sh)
   kubenode=$kubenode_directory/kubenode
   kubectl=("$kubenode_directory/kubectl")
   helm=("$tools_directory/helm")
-  if [ -n "$context" ]; then
-    kubectl+=(--context "$context")
-    helm+=(--kube-context "$context")
-  else
-    export KUBECONFIG=$state/kubeconfig
-  fi
+  export KUBECONFIG=$state/kubeconfig
 }

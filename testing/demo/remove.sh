@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # Removes what the demonstration made: the whole one-node Kubernetes, or its objects in the context that CONTEXT names.
 set -euo pipefail
-. "$(dirname "$0")/common.sh"
+cd "$(dirname "$0")/../.."
+. testing/demo/common.sh
 
 prepare_programs
 if [ -z "$context" ]; then

@@ -6,7 +6,8 @@
 # IMAGE_BROKER=name:tag   the broker, IMAGE_OPERATOR=name:tag the operator,
 # IMAGE_NATS=name:tag     anything with the `nats` command, for the clients; workers have the image of their manifest.
 set -euo pipefail
-. "$(dirname "$0")/common.sh"
+cd "$(dirname "$0")/../.."
+. testing/demo/common.sh
 
 # The image of the workers, which has the `nats` command.
 worker_image=$(sed -n 's/^ *image: //p' "$manifests/autoscaler.yaml")

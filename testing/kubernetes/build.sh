@@ -1,11 +1,13 @@
 #!/usr/bin/env bash
 # Builds kubenode, links the prebuilt Kubernetes programs next to it, and prints that directory.
 # With --check it only tests whether that is possible, and prints the reason if it is not.
+# With --kubenode-only it installs nothing, which is enough for `kubenode image`.
 set -euo pipefail
 cd "$(dirname "$0")"
 
+mode=${1:-}
 minor=1.34
-packages=(kubernetes-{server,node,client}="$minor.3" etcd=3.4.16 coredns=1.8.4)
+packages=(kubernetes-{server,node,client}"=$minor.3" etcd=3.4.16 coredns=1.8.4)
 programs=(kube-apiserver kube-controller-manager kube-scheduler kube-proxy kubelet kubectl etcd coredns)
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/myelin
 prefix=$cache/conda/$(sha256sum <<< "${packages[*]}" | cut -c1-16)
@@ -16,6 +18,24 @@ programs_on_path() {
     [[ $(kube-apiserver --version) == *" v$minor."* && $(kubelet --version) == *" v$minor."* ]]
 }
 
+link_programs() {
+  local program path
+  if ! programs_on_path; then
+    if [ ! -e "$prefix/.complete" ]; then
+      echo "Installing from conda-forge into $prefix (about 700 MB): ${packages[*]}" >&2
+      rm -rf "$prefix"
+      "$installer" create --yes --quiet --prefix "$prefix" --override-channels --channel conda-forge \
+        "${packages[@]}" >&2
+      touch "$prefix/.complete"
+    fi
+    PATH=$prefix/bin:$PATH
+  fi
+  for program in "${programs[@]}"; do
+    path=$(realpath "$(type -P "$program")")
+    [ "$path" -ef "$target/$program" ] || ln -sf "$path" "$target/$program"
+  done
+}
+
 refuse() {
   echo "the one-node Kubernetes needs $1" >&2
   exit 1
@@ -23,9 +43,9 @@ refuse() {
 
 [ "$(uname -s)" = Linux ] || refuse Linux
 command -v go > /dev/null || refuse Go
-[ -e "$prefix/.complete" ] || [ -n "$installer" ] || programs_on_path ||
+[ "$mode" = --kubenode-only ] || [ -e "$prefix/.complete" ] || [ -n "$installer" ] || programs_on_path ||
   refuse "micromamba, mamba or conda, or else these on PATH (Kubernetes $minor): ${programs[*]}"
-if [ "${1:-}" = --check ]; then exit; fi
+if [ "$mode" = --check ]; then exit; fi
 
 mapfile -t sources < <(find . -type f ! -name '*_test.go' | LC_ALL=C sort)
 hash=$( (go env GOVERSION GOARCH; sha256sum "${sources[@]}") | sha256sum | cut -c1-16)
@@ -36,20 +56,7 @@ mkdir -p "$target"
 exec 9> "$cache/kubenode/.lock"
 flock 9
 
-if ! programs_on_path; then
-  if [ ! -e "$prefix/.complete" ]; then
-    echo "Installing from conda-forge into $prefix (about 700 MB): ${packages[*]}" >&2
-    rm -rf "$prefix"
-    "$installer" create --yes --quiet --prefix "$prefix" --override-channels --channel conda-forge \
-      "${packages[@]}" >&2
-    touch "$prefix/.complete"
-  fi
-  PATH=$prefix/bin:$PATH
-fi
-for program in "${programs[@]}"; do
-  path=$(realpath "$(type -P "$program")")
-  [ "$path" -ef "$target/$program" ] || ln -sf "$path" "$target/$program"
-done
+[ "$mode" = --kubenode-only ] || link_programs
 
 if [ ! -x "$target/kubenode" ]; then
   echo "Building kubenode" >&2

@@ -55,8 +55,8 @@ async fn what_was_told_holds_after_kills_under_load() {
 }
 
 #[tokio::test]
-#[ignore = "minutes"]
-async fn what_was_told_holds_after_200_kills_under_load() {
+#[ignore = "long"]
+async fn long_acknowledged_writes_survive_200_kills_under_load() {
     rounds(ROUNDS_LONG).await;
 }
 

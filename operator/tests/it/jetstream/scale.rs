@@ -269,8 +269,8 @@ async fn rates(world: &World, count: usize, mut each: impl AsyncFnMut(usize)) ->
 }
 
 #[tokio::test]
-#[ignore = "takes a quarter of an hour; run it by name and alone"]
-async fn thousands_of_objects_cost_little_while_nothing_happens() {
+#[ignore = "long"]
+async fn long_thousands_of_objects_cost_little_while_nothing_happens() {
     let (streams, consumers) = numbers();
     let broker = Broker::start().await;
     let server = Apiserver::start().await;

@@ -1,0 +1,136 @@
+# The stages of testing/test.sh, which sources this file. A stage fails by returning non-zero.
+# shellcheck shell=bash
+: "${cargo:?}" "${target:?}" "${logs:?}" "${hang_limit:?}" "${long?}" "${selection[*]-}"
+
+export MYELIN_BROKER=$target/debug/myelin
+# Packages whose tests start broker processes.
+broker_packages='broker|bench|lossyfs|testkit'
+# Tests that start servers mostly wait, so more of them run at once than there are cores.
+waiting_threads=${RUST_TEST_THREADS:-$(($(nproc) + 2))}
+# Why the API server or the whole node cannot run here; empty if it can.
+no_apiserver=$(testing/kubernetes/build.sh --check 2>&1)
+no_node=$no_apiserver
+[ "$(id -u)" = 0 ] || no_node=${no_node:-the one-node Kubernetes needs root}
+
+# skipped WHAT REASON: reports a skip and succeeds, unless REASON is empty.
+skipped() {
+  [ -n "$2" ] && echo "test $1 ... ignored, skipped: $2"
+}
+
+# Prints a reason for `skipped` if a program is not installed.
+missing() {
+  command -v "$1" > /dev/null || echo "$1 is not installed"
+}
+
+# Runs a command with a time limit. A failure is recorded in the caller's `status`.
+attempt() {
+  timeout --foreground --kill-after=30 "$hang_limit" "$@" && return
+  echo "FAILED: $* (exit status $?; 124 means timed out)"
+  status=1
+}
+
+# run_tests PACKAGES [ARGUMENT...]: runs the test binaries of the packages that match a regular expression.
+# They are started directly, because `cargo test -p` would resolve other features and compile again.
+# The caller's `excluded` names a test target to leave out.
+run_tests() {
+  local directory binary status=0 count=0
+  while IFS=$'\t' read -r directory binary; do
+    [[ ${directory##*/} =~ ^($1)$ && ${binary##*/} != "${excluded:-}"-* ]] || continue
+    count=$((count + 1))
+    echo "Running ${directory##*/}: ${binary##*/}"
+    attempt env -C "$directory" CARGO="$(command -v cargo)" CARGO_MANIFEST_DIR="$directory" \
+      "$binary" "${selection[@]}" "${@:2}" < /dev/null
+  done < "$logs/binaries"
+  [ $count -gt 0 ] || { echo "FAILED: no test binary was built for $1"; status=1; }
+  return $status
+}
+
+stage_tools() {
+  skipped "comparisons with nats-server, nats CLI walkthroughs, JSON schema checks" "$(missing go)" && return
+  MYELIN_TOOLS=$(testing/tools/build.sh) || return
+  export MYELIN_TOOLS MYELIN_REFERENCE=$MYELIN_TOOLS/nats-server
+  [ -z "$no_apiserver" ] || return 0
+  MYELIN_KUBENODE=$(testing/kubernetes/build.sh)/kubenode || return
+  export MYELIN_KUBENODE
+}
+
+# Writes the package directory and path of each test binary to $logs/binaries. Cargo leaves test binaries in
+# deps/ and links ordinary programs one level up.
+stage_build() {
+  "$cargo" build --workspace --bins --tests --keep-going --message-format=json-render-diagnostics |
+    sed -n 's|.*"manifest_path":"\([^"]*\)/Cargo.toml".*"executable":"\([^"]*/deps/[^"/]*\)".*|\1\t\2|p' |
+    sort > "$logs/binaries"
+}
+
+stage_lint() {
+  local status=0 checks=(tidy lint-format lint-rust)
+  skipped "Go and chart lints" "$(missing go)" || checks+=(lint-go lint-charts)
+  skipped "shell lint" "$(missing shellcheck)" || checks+=(lint-shell)
+  attempt make --no-print-directory --keep-going "${checks[@]}" CARGO="$cargo" \
+    XTASK="CARGO=cargo CARGO_MANIFEST_DIR='$PWD/xtask' '$target/debug/xtask'"
+  return $status
+}
+
+# Every package that no other stage covers.
+stage_unit() {
+  run_tests "$(cut -f1 "$logs/binaries" | sed 's|.*/||' | grep -vxE "$broker_packages|operator|e2e" | paste -sd'|')"
+}
+
+stage_doc() {
+  "$cargo" --quiet test --workspace --doc --no-fail-fast
+}
+
+stage_go() {
+  skipped "kubenode unit tests" "$(missing go)" || CGO_ENABLED=0 go -C testing/kubernetes test -trimpath -v ./...
+}
+
+stage_broker() {
+  local excluded=
+  if skipped "benchmark cases" "$(missing go)"; then excluded=cases; fi
+  RUST_TEST_THREADS=$waiting_threads run_tests "$broker_packages"
+}
+
+stage_local() {
+  local status=0
+  skipped "make run" "$(missing go)" || attempt testing/demo/check-local.sh
+  return $status
+}
+
+stage_operator() {
+  local arguments=() threads=$waiting_threads excluded=
+  if skipped "operator integration tests" "$no_apiserver"; then
+    excluded=it
+  elif skipped "dashboard and alert rules" "$(missing promtool)"; then
+    arguments=(--skip monitoring::)
+  fi
+  [ -z "$long" ] || threads=1
+  RUST_TEST_THREADS=$threads run_tests operator "${arguments[@]}"
+}
+
+stage_e2e() {
+  skipped "end-to-end scenarios" "$no_node" && return
+  testing/packaging/images.sh "$target/debug" "$target/test-images" dev &&
+    MYELIN_IMAGES=$target/test-images run_tests e2e
+}
+
+# Repeats the seeded tests of the short run with more seeds and rounds.
+stage_seeds() {
+  local status=0 selection=()
+  attempt "$target/debug/sim" --seeds "0..${SIM_SEEDS:-10000}"
+  MYELIN_WAL_SEEDS=${MYELIN_WAL_SEEDS:-2000} run_tests store || status=1
+  MYELIN_LOSSY_ROUNDS=${MYELIN_LOSSY_ROUNDS:-100} run_tests lossyfs nothing_acknowledged || status=1
+  return $status
+}
+
+stage_demo() {
+  local status=0
+  skipped "make demo" "$no_node" && return
+  attempt env CONTEXT= DEMO_DIR="$target/tmp/demo" BINARIES="$target/debug" testing/demo/run.sh
+  attempt env CONTEXT= DEMO_DIR="$target/tmp/demo" testing/demo/remove.sh
+  return $status
+}
+
+stage_dist() {
+  skipped "make dist" "$no_node" && return
+  testing/packaging/dist.sh "$target/debug" "$target/tmp/dist" && testing/packaging/check-dist.sh "$target/tmp/dist"
+}
