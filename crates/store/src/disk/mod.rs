@@ -6,11 +6,16 @@
 
 pub mod fault;
 pub mod os;
+pub mod reserve;
 
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+
+/// The system, or this process, has too many open files. `io::ErrorKind` has no name for these.
+const ENFILE: i32 = 23;
+const EMFILE: i32 = 24;
 
 /// What was being done when the disk failed, on which path.
 #[derive(Debug, thiserror::Error)]
@@ -93,6 +98,12 @@ impl Error {
     pub fn is_full(&self) -> bool {
         is_full(&self.source)
     }
+
+    /// Whether the operation may be repeated once space or file descriptors are available. A sync never may:
+    /// the kernel can drop the pages that it failed to write.
+    pub fn is_transient(&self) -> bool {
+        is_shortage(&self.source) && !self.operation.starts_with("sync")
+    }
 }
 
 /// Why a log or a stream takes no more changes: what is kept of the error, to be told to everybody who asks.
@@ -102,17 +113,27 @@ pub struct Failure {
     pub reason: Arc<str>,
     /// The disk, or the quota on it, is full.
     pub is_full: bool,
+    /// Space or file descriptors ran out, so reopening may succeed later.
+    pub is_shortage: bool,
 }
 
 impl Failure {
     /// From an error that may have one of the system among its causes.
     pub fn of(error: &dyn std::error::Error) -> Self {
         let mut causes = std::iter::successors(error.source(), |cause| cause.source());
-        let is_full = causes.any(|cause| cause.downcast_ref().is_some_and(is_full));
-        Self { reason: error.to_string().into(), is_full }
+        let cause = causes.find_map(|cause| cause.downcast_ref::<io::Error>());
+        Self {
+            reason: error.to_string().into(),
+            is_full: cause.is_some_and(is_full),
+            is_shortage: cause.is_some_and(is_shortage),
+        }
     }
 }
 
 fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+}
+
+fn is_shortage(error: &io::Error) -> bool {
+    is_full(error) || matches!(error.raw_os_error(), Some(ENFILE | EMFILE))
 }

@@ -23,9 +23,10 @@ impl Wal {
     /// writes.
     pub fn append(&mut self, record: Record<'_>) -> Result<(), Error> {
         self.check()?;
-        if self.aside.remove(&record.group()) {
+        if self.aside.contains(&record.group()) {
             let result = self.end_aside(record);
             self.keep_failure(result)?;
+            self.aside.remove(&record.group());
         }
         let (length, limit) = match record {
             Record::Entry { payload, .. } => (payload.len(), PAYLOAD_BYTES_MAX),
@@ -86,6 +87,21 @@ impl Wal {
         self.keep_failure(result)
     }
 
+    /// Accepts calls again after a transient error. The caller repeats the call that failed: records appended
+    /// before it are still buffered, and the record of a failed [`Self::append`] is not.
+    pub fn resume(&mut self) -> Result<(), Error> {
+        if !std::mem::take(&mut self.can_resume) {
+            return self.check();
+        }
+        self.failure = None;
+        let result = if self.is_rolling {
+            self.roll()
+        } else {
+            self.disk.sync_dir(&self.directory).map_err(Error::from)
+        };
+        self.keep_failure(result)
+    }
+
     fn shorten(&mut self) -> Result<(), Error> {
         self.write_and_sync()?;
         let is_needed = self.table.segments.iter().any(|segment| segment.live > 0);
@@ -105,7 +121,9 @@ impl Wal {
         Ok(())
     }
 
-    fn bytes_in_use(&self) -> u64 {
+    /// Bytes of frames in all segments.
+    #[must_use]
+    pub fn bytes_in_use(&self) -> u64 {
         self.table.segments.iter().map(|segment| segment.end.saturating_sub(DATA_START)).sum()
     }
 
@@ -143,6 +161,7 @@ impl Wal {
     pub(super) fn keep_failure<T>(&mut self, result: Result<T, Error>) -> Result<T, Error> {
         if let Err(error) = &result {
             self.failure = Some(error.to_string());
+            self.can_resume = error.is_transient();
         }
         result
     }
@@ -155,6 +174,9 @@ impl Wal {
 
     /// Appends a frame and returns its offset in the newest segment.
     pub(super) fn append_frame(&mut self, body: &Body<'_>) -> Result<u64, Error> {
+        if self.buffer.len() >= BUFFER_BYTES_MAX {
+            self.write_buffer()?;
+        }
         self.make_room(body.length())?;
         let offset = self.put(body)?;
         if let Some(item) = body.item(offset) {
@@ -162,9 +184,6 @@ impl Wal {
             let segment = self.table.newest_mut();
             segment.unsummarized.push(item, end);
             segment.records_end = end;
-        }
-        if self.buffer.len() >= BUFFER_BYTES_MAX {
-            self.write_buffer()?;
         }
         Ok(offset)
     }
@@ -231,8 +250,12 @@ impl Wal {
         let end = self.written + self.buffer.len() as u64;
         if end > segment.len {
             let target = (end + GROW_BYTES).min(self.options.segment_bytes).max(end);
-            write_zeros(&*segment.file, end..target, self.buffer.len())?;
-            segment.len = target;
+            segment.len = match write_zeros(&*segment.file, end..target, self.buffer.len()) {
+                Ok(()) => target,
+                // The zeros only make syncs faster.
+                Err(error) if error.is_transient() => segment.file.len()?,
+                Err(error) => return Err(error),
+            };
         }
         self.written = end;
         segment.end = end;
@@ -256,7 +279,9 @@ impl Wal {
     pub(super) fn roll(&mut self) -> Result<(), Error> {
         self.write_and_sync()?;
         let (previous, previous_end) = (self.table.newest().sequence, self.written);
+        self.is_rolling = true;
         self.start_segment(Place { sequence: previous + 1, previous, previous_end })?;
+        self.is_rolling = false;
         self.close_segment(previous, previous + 1)
     }
 

@@ -16,6 +16,10 @@ impl Wal {
     /// more than a file holds.
     pub fn set_aside(&mut self, group: GroupId) -> Result<bool, Error> {
         self.check()?;
+        if self.aside.contains(&group) && self.group(group).is_some_and(|state| !state.entries.is_empty()) {
+            // An earlier move was interrupted, and the segments may hold only some of the entries.
+            self.bring_back(group)?;
+        }
         let Some(state) = self.group(group).filter(|state| !state.entries.is_empty()) else {
             return Ok(false);
         };
@@ -23,40 +27,65 @@ impl Wal {
         let (path, name) = self.aside_file(group);
         let written =
             state_file::write(&*self.disk, &path, &kind(&name), &content, self.options.crypt.as_deref());
+        self.aside.insert(group);
         if written.is_err() {
             // The segments still have everything, so the log goes on unless a file may be left that would count instead of them.
             let removed = state_file::remove(&*self.disk, &path).map_err(Error::from);
-            return self.keep_failure(removed).map(|()| false);
+            self.keep_failure(removed)?;
+            self.aside.remove(&group);
+            return Ok(false);
         }
-        self.release(group, state.entries.end - 1, state.last_term)?;
-        self.aside.insert(group);
-        Ok(true)
+        let (index, term) = (state.entries.end - 1, state.last_term);
+        let released = self.append_unchecked(Record::Released { group, index, term, checkpoint: 0 });
+        self.keep_failure(released).map(|()| true)
+    }
+
+    /// Visits records that describe the current state of a group, bringing its entries back if they were set aside.
+    pub fn replay(&mut self, group: GroupId, visit: &mut dyn FnMut(Record<'_>)) -> Result<(), Error> {
+        self.check()?;
+        self.bring_back(group)?;
+        self.describe(group, visit)
+    }
+
+    fn bring_back(&mut self, group: GroupId) -> Result<(), Error> {
+        if self.aside.contains(&group) {
+            let result = self.take_back(group, &mut |_| {});
+            self.keep_failure(result)?;
+            self.aside.remove(&group);
+        }
+        Ok(())
+    }
+
+    fn gather(&self, group: GroupId) -> Option<Vec<u8>> {
+        let mut content = Vec::new();
+        let described = self.describe(group, &mut |record| {
+            if content.len() <= CONTENT_BYTES_MAX {
+                put(&mut content, record);
+            }
+        });
+        (described.is_ok() && content.len() <= CONTENT_BYTES_MAX).then_some(content)
     }
 
     /// Records that make the group what it is now, whatever it was before.
-    fn gather(&self, group: GroupId) -> Option<Vec<u8>> {
-        let known = self.table.get(group)?;
-        let mut content = Vec::new();
-        put(&mut content, Record::Removed { group });
+    fn describe(&self, group: GroupId, visit: &mut dyn FnMut(Record<'_>)) -> Result<(), Error> {
+        let Some(known) = self.table.get(group) else { return Ok(()) };
+        visit(Record::Removed { group });
         if let Some(state) = known.hard_state {
-            put(&mut content, Record::HardState { group, state });
+            visit(Record::HardState { group, state });
         }
         if let Some(bytes) = &known.descriptor {
-            put(&mut content, Record::Descriptor { group, bytes });
+            visit(Record::Descriptor { group, bytes });
         }
         let (index, term, checkpoint) = (known.released, known.released_term, known.checkpoint);
-        put(&mut content, Record::Released { group, index, term, checkpoint });
+        visit(Record::Released { group, index, term, checkpoint });
         // Run by run, for damage may have left gaps.
         for run in &known.runs {
             let wanted = run.first.max(known.released + 1)..run.end();
-            for entry in self.read(group, wanted, usize::MAX).ok()? {
-                put(&mut content, entry.record(group));
-            }
-            if content.len() > CONTENT_BYTES_MAX {
-                return None;
+            for entry in self.read(group, wanted, usize::MAX)? {
+                visit(entry.record(group));
             }
         }
-        Some(content)
+        Ok(())
     }
 
     /// A record comes for a group that is set aside. One that removes it needs no room for what it had.

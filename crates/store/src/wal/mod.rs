@@ -1,7 +1,8 @@
 //! The log: one per data directory, shared by all groups, written before anything is acknowledged.
 //!
 //! One owner appends records, writes and syncs them together, and reads entries back. Appending gathers in memory; [`Wal::sync`] pays one write and one
-//! `fdatasync` for all that was gathered. A failed write or sync ends the log: every later call says so, and nothing is ever tried again.
+//! `fdatasync` for all that was gathered. After a failure every call is refused. [`Wal::resume`] lifts that
+//! if space or file descriptors had run out; any other error, and every failed sync, is final.
 //!
 //! # Files
 //!
@@ -373,6 +374,14 @@ pub enum Error {
     },
 }
 
+impl Error {
+    /// Whether the call may be repeated after [`Wal::resume`].
+    #[must_use]
+    pub fn is_transient(&self) -> bool {
+        matches!(self, Self::Disk(error) | Self::Aside(crate::state_file::Error::Disk(error)) if error.is_transient())
+    }
+}
+
 /// The log. One owner; see the module.
 #[derive(Debug)]
 pub struct Wal {
@@ -399,6 +408,10 @@ pub struct Wal {
     position: u64,
     /// What ended the log.
     failure: Option<String>,
+    /// That failure was transient.
+    can_resume: bool,
+    /// The next segment may exist on disk, so the newest one must not grow.
+    is_rolling: bool,
 }
 
 impl Wal {

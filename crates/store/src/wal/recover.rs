@@ -62,6 +62,8 @@ impl Wal {
             marked: 0,
             position: 0,
             failure: None,
+            can_resume: false,
+            is_rolling: false,
         };
         let sequences = wal.list()?;
         let found = sequences.iter().map(|sequence| wal.look(*sequence)).collect::<Result<Vec<_>, _>>()?;
@@ -100,7 +102,12 @@ impl Wal {
                 }
                 Some(Name::Spare(number)) => {
                     let len = self.disk.open(&self.path(&spare_name(number)), Open::Read)?.len()?;
-                    self.spares.push_back(Spare { number, len });
+                    if len > self.options.segment_bytes {
+                        self.disk.remove_file(&self.path(&name))?;
+                        has_removed = true;
+                    } else {
+                        self.spares.push_back(Spare { number, len });
+                    }
                 }
                 Some(Name::Aside(group)) => drop(self.aside.insert(group)),
                 None => {}

@@ -1,7 +1,7 @@
 //! The way out: segments whose entries are all released become spare files or go.
 
 use super::format::Body;
-use super::segment::{Segment, Spare, segment_name, spare_name};
+use super::segment::{Spare, segment_name, spare_name};
 use super::{Error, GroupId, Record, SPARES_MAX, Wal};
 
 impl Wal {
@@ -35,8 +35,9 @@ impl Wal {
     }
 
     fn remove_spares(&mut self) -> Result<(), Error> {
-        while let Some(spare) = self.spares.pop_front() {
+        while let Some(spare) = self.spares.front() {
             self.disk.remove_file(&self.path(&spare_name(spare.number)))?;
+            self.spares.pop_front();
         }
         Ok(())
     }
@@ -48,9 +49,7 @@ impl Wal {
         self.write_and_sync()?;
         self.floor = floor;
         for _ in 0..count {
-            if let Some(segment) = self.table.segments.pop_front() {
-                self.free(segment)?;
-            }
+            self.free_first()?;
         }
         Ok(())
     }
@@ -86,7 +85,8 @@ impl Wal {
     }
 
     /// The name goes for good before that of the next segment does. What is kept in clear does not stay when the log is sealed.
-    fn free(&mut self, segment: Segment) -> Result<(), Error> {
+    fn free_first(&mut self) -> Result<(), Error> {
+        let segment = &self.table.segments[0];
         let path = self.path(&segment_name(segment.sequence));
         let is_fit = segment.len <= self.options.segment_bytes
             && segment.key.is_some() == self.options.crypt.is_some()
@@ -99,6 +99,7 @@ impl Wal {
         } else {
             self.disk.remove_file(&path)?;
         }
+        self.table.segments.pop_front();
         self.disk.sync_dir(&self.directory)?;
         Ok(())
     }

@@ -1,10 +1,10 @@
-//! Tests of descriptors, relocation, positions and damage attribution.
+//! Tests of descriptors, relocation, positions, damage attribution and transient errors.
 
 use std::path::Path;
 
 use super::tests::{ONE, TWO, all_of, entry, held_back, open};
 use super::*;
-use crate::disk::fault::{EIO, Effect, FaultDisk, Loss, Operation, Rule};
+use crate::disk::fault::{EIO, ENOSPC, Effect, FaultDisk, Loss, Operation, Rule};
 
 const FIRST_SEGMENT: &str = "/log/0000000000000001.wal";
 
@@ -120,4 +120,58 @@ fn only_groups_that_need_a_lost_record_are_suspects() {
     assert_eq!(suspects_after_flip(&disk, b"current"), Some(vec![ONE]));
     assert_eq!(suspects_after_flip(&disk, b"truncates"), Some(vec![ONE]));
     assert_eq!(suspects_after_flip(&disk, b"last entry"), Some(vec![TWO]));
+}
+
+/// Runs a call, and repeats it if it fails transiently. Returns whether it did.
+fn repeat(wal: &mut Wal, call: impl Fn(&mut Wal) -> Result<(), Error>) -> bool {
+    let Err(error) = call(wal) else { return false };
+    assert!(error.is_transient(), "{error}");
+    wal.resume().unwrap();
+    call(wal).unwrap();
+    true
+}
+
+#[test]
+fn every_call_can_be_repeated_after_a_transient_error() {
+    for operation in
+        [Operation::Open, Operation::Create, Operation::Write, Operation::Rename, Operation::Remove]
+    {
+        let mut repeats = 0;
+        for after in 0..60 {
+            let disk = FaultDisk::new(after);
+            let mut wal = held_back(&disk);
+            let (state, mut expected) = all_of(&wal, ONE);
+            let last =
+                Entry { index: state.entries.end, term: 1, is_membership: false, payload: "last".into() };
+            disk.inject(Rule::new(operation, Effect::Fail(ENOSPC)).after(after).once());
+            let repeated = [
+                repeat(&mut wal, |wal| wal.relocate(ONE)),
+                repeat(&mut wal, |wal| wal.set_aside(ONE).map(drop)),
+                repeat(&mut wal, |wal| wal.recycle().map(drop)),
+                repeat(&mut wal, |wal| wal.append(last.record(ONE))),
+                repeat(&mut wal, Wal::renew),
+                repeat(&mut wal, Wal::mark),
+            ];
+            repeats += u32::from(repeated.contains(&true));
+            expected.push(last);
+            disk.clear_rules();
+            disk.crash(Loss::Random);
+            let (wal, report) = open(&disk, 2);
+            assert_eq!(report.suspects, Some(vec![]), "{operation:?} {after}");
+            assert!(all_of(&wal, ONE).1 == expected, "{operation:?} {after}");
+        }
+        assert!(repeats > 0, "{operation:?}");
+    }
+}
+
+#[test]
+fn a_failed_sync_is_final_even_if_the_disk_was_only_full() {
+    for operation in [Operation::Sync, Operation::SyncDirectory] {
+        let disk = FaultDisk::new(1);
+        let (mut wal, _) = open(&disk, 1);
+        entry(&mut wal, ONE, 1, b"x");
+        disk.inject(Rule::new(operation, Effect::Fail(ENOSPC)).once());
+        assert!(!wal.renew().unwrap_err().is_transient());
+        assert!(matches!(wal.resume(), Err(Error::Failed { .. })));
+    }
 }

@@ -140,13 +140,15 @@ impl Wal {
             envelope,
             base: Some(self.position),
         };
-        let (number, file) = match self.spares.pop_front() {
+        let (number, file) = match self.spares.front() {
             Some(spare) => {
                 (spare.number, self.disk.open(&self.path(&spare_name(spare.number)), Open::Write)?)
             }
             None => {
                 let path = self.path(&spare_name(place.sequence));
-                (place.sequence, self.disk.open(&path, Open::Create)?)
+                let file = self.disk.open(&path, Open::Create)?;
+                self.spares.push_back(Spare { number: place.sequence, len: 0 });
+                (place.sequence, file)
             }
         };
         let mut segment =
@@ -159,6 +161,7 @@ impl Wal {
         segment.file.write_at(&bytes, 0)?;
         segment.file.sync()?;
         self.disk.rename(&self.path(&spare_name(number)), &self.path(&segment_name(place.sequence)))?;
+        self.spares.pop_front();
         self.disk.sync_dir(&self.directory)?;
         segment.len = segment.file.len()?;
         segment.end = bytes.len() as u64;

@@ -1,0 +1,204 @@
+//! A disk that keeps space in reserve, so that a full volume still allows recovery, purges and deletes.
+//!
+//! The reserve is a preallocated file. When an operation fails for lack of space, the file shrinks and the
+//! operation is repeated. Syncs are never repeated. The last quarter is kept for the WAL, because every
+//! deletion has to be logged. On a file system that cannot preallocate, the reserve has no effect.
+
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use super::{Disk, File, Open, Result};
+
+/// The reserve is released in this many steps.
+const STEPS: u64 = 32;
+
+/// A [`Disk`] with reserved space. Clones share the reserve.
+#[derive(Debug, Clone)]
+pub struct ReserveDisk(Arc<Reserve>);
+
+#[derive(Debug)]
+struct Reserve {
+    disk: Arc<dyn Disk>,
+    file: Arc<dyn File>,
+    path: PathBuf,
+    wal_dir: PathBuf,
+    bytes_max: u64,
+    /// The current size of the file.
+    bytes: Mutex<u64>,
+    is_in_use: AtomicBool,
+}
+
+impl ReserveDisk {
+    /// Opens or creates the reserve file at `path`. [`Self::refill`] grows it to `bytes_max`.
+    pub fn new(disk: Arc<dyn Disk>, path: PathBuf, wal_dir: PathBuf, bytes_max: u64) -> Result<Self> {
+        let file = match disk.open(&path, Open::Write) {
+            Err(error) if error.is_not_found() => disk.open(&path, Open::Create),
+            opened => opened,
+        }?;
+        let bytes = Mutex::new(file.len()?);
+        // A copy of the store may have made the file sparse, so the first refill always allocates.
+        let is_in_use = AtomicBool::new(true);
+        Ok(Self(Arc::new(Reserve { disk, file, path, wal_dir, bytes_max, bytes, is_in_use })))
+    }
+
+    /// Whether the reserve needs a [`Self::refill`].
+    pub fn is_in_use(&self) -> bool {
+        self.0.is_in_use.load(Relaxed)
+    }
+
+    /// Restores the reserve if that leaves `free_min` bytes free. Returns false if the volume is too full.
+    pub fn refill(&self, free_min: u64) -> bool {
+        let Reserve { disk, file, path, bytes_max, .. } = &*self.0;
+        let mut bytes = self.0.bytes.lock().unwrap_or_else(PoisonError::into_inner);
+        let needed = free_min + bytes_max.saturating_sub(*bytes);
+        if matches!(disk.free_space(path), Ok(Some(free)) if free < needed) {
+            return false;
+        }
+        if self.is_in_use() {
+            // The length comes first: shrinking the file then also frees a partial allocation.
+            let grown = file.set_len(*bytes_max).inspect(|()| *bytes = *bytes_max);
+            if grown.and_then(|()| file.allocate(*bytes_max)).is_err_and(|error| error.is_full()) {
+                return false;
+            }
+            self.0.is_in_use.store(false, Relaxed);
+        }
+        true
+    }
+}
+
+impl Reserve {
+    /// The part of the reserve that operations on `path` must leave.
+    fn floor(&self, path: &Path) -> u64 {
+        if path.starts_with(&self.wal_dir) { 0 } else { self.bytes_max / 4 }
+    }
+
+    fn retry<T>(&self, floor: u64, operation: impl Fn() -> Result<T>) -> Result<T> {
+        loop {
+            match operation() {
+                Err(error) if error.is_full() && self.release(floor) => {}
+                result => return result,
+            }
+        }
+    }
+
+    fn release(&self, floor: u64) -> bool {
+        let mut bytes = self.bytes.lock().unwrap_or_else(PoisonError::into_inner);
+        self.is_in_use.store(true, Relaxed);
+        let rest = bytes.saturating_sub(self.bytes_max.div_ceil(STEPS)).max(floor);
+        if rest >= *bytes || self.file.set_len(rest).is_err() {
+            return false;
+        }
+        *bytes = rest;
+        // Journaling file systems reuse blocks only after the truncation has committed.
+        self.file.sync().is_ok()
+    }
+}
+
+impl Disk for ReserveDisk {
+    fn open(&self, path: &Path, how: Open) -> Result<Arc<dyn File>> {
+        if how == Open::Read {
+            return self.0.disk.open(path, how);
+        }
+        let floor = self.0.floor(path);
+        let file = self.0.retry(floor, || self.0.disk.open(path, how))?;
+        Ok(Arc::new(ReserveFile { file, reserve: Arc::clone(&self.0), floor }))
+    }
+
+    fn create_dir_all(&self, path: &Path) -> Result<()> {
+        self.0.retry(self.0.floor(path), || self.0.disk.create_dir_all(path))
+    }
+
+    fn list(&self, path: &Path) -> Result<Vec<String>> {
+        self.0.disk.list(path)
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> Result<()> {
+        self.0.retry(self.0.floor(to), || self.0.disk.rename(from, to))
+    }
+
+    fn remove_file(&self, path: &Path) -> Result<()> {
+        self.0.retry(0, || self.0.disk.remove_file(path))
+    }
+
+    fn remove_dir_all(&self, path: &Path) -> Result<()> {
+        self.0.retry(0, || self.0.disk.remove_dir_all(path))
+    }
+
+    fn sync_dir(&self, path: &Path) -> Result<()> {
+        self.0.disk.sync_dir(path)
+    }
+
+    fn free_space(&self, path: &Path) -> Result<Option<u64>> {
+        self.0.disk.free_space(path)
+    }
+}
+
+#[derive(Debug)]
+struct ReserveFile {
+    file: Arc<dyn File>,
+    reserve: Arc<Reserve>,
+    floor: u64,
+}
+
+impl File for ReserveFile {
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> Result<usize> {
+        self.file.read_at(buffer, offset)
+    }
+
+    fn write_at(&self, bytes: &[u8], offset: u64) -> Result<()> {
+        self.reserve.retry(self.floor, || self.file.write_at(bytes, offset))
+    }
+
+    fn sync(&self) -> Result<()> {
+        self.file.sync()
+    }
+
+    fn set_len(&self, len: u64) -> Result<()> {
+        self.reserve.retry(self.floor, || self.file.set_len(len))
+    }
+
+    fn allocate(&self, len: u64) -> Result<()> {
+        self.file.allocate(len)
+    }
+
+    fn len(&self) -> Result<u64> {
+        self.file.len()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::disk::fault::{ENOSPC, Effect, FaultDisk, Operation, Rule};
+
+    fn volume() -> (FaultDisk, ReserveDisk) {
+        let volume = FaultDisk::new(1);
+        volume.set_capacity(Some(1000));
+        let disk = ReserveDisk::new(Arc::new(volume.clone()), "/reserve".into(), "/wal".into(), 400).unwrap();
+        assert!(disk.refill(600) && !disk.refill(601) && !disk.is_in_use());
+        (volume, disk)
+    }
+
+    #[test]
+    fn writes_draw_on_the_reserve_and_its_last_quarter_is_for_the_wal() {
+        let (volume, disk) = volume();
+        let [block, wal] = ["/block", "/wal"].map(|path| disk.open(Path::new(path), Open::Create).unwrap());
+        block.write_at(&[1; 900], 0).unwrap();
+        assert!(block.write_at(&[1], 900).unwrap_err().is_full());
+        wal.write_at(&[1; 100], 0).unwrap();
+        assert!(wal.write_at(&[1], 100).unwrap_err().is_full());
+        assert!(disk.is_in_use() && !disk.refill(0));
+        block.set_len(0).unwrap();
+        assert!(disk.refill(500));
+        assert_eq!(volume.used(), 500);
+    }
+
+    #[test]
+    fn a_failed_sync_is_not_repeated() {
+        let (volume, disk) = volume();
+        let file = disk.open(Path::new("/wal"), Open::Create).unwrap();
+        volume.inject(Rule::new(Operation::Sync, Effect::Fail(ENOSPC)).once());
+        assert!(!file.sync().unwrap_err().is_transient());
+    }
+}
