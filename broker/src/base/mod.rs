@@ -5,6 +5,7 @@ pub mod convert;
 mod identity;
 mod life;
 pub mod logging;
+pub mod memory_limit;
 mod stats;
 
 pub use identity::{COMPATIBLE_VERSION, Identity, VERSION};
