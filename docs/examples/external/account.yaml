@@ -19,7 +19,7 @@ spec:
       name: nats-login
     user: user
     password: password
-  # Objects of this namespace may use it in any case, those of others only when they are listed here.
+  # Other namespaces that may use this Account.
   allowedNamespaces:
     names: ["team-blue"]
 ---
