@@ -156,8 +156,8 @@ impl Counter {
         ensure!(unread == 0, "{unread} bytes unread before the case began");
         let stream = client.into_stream();
         stream.set_read_timeout(Some(READ_SLICE))?;
-        assert!(expected.length() < FLOOD_BYTES, "a frame of {} bytes has no room", expected.length());
-        Ok(Self { stream, expected, buffer: vec![0; FLOOD_BYTES].into_boxed_slice(), filled: 0 })
+        let buffer = vec![0; FLOOD_BYTES.max(2 * expected.length())].into_boxed_slice();
+        Ok(Self { stream, expected, buffer, filled: 0 })
     }
 
     /// Bytes of one message on this connection.

@@ -5,6 +5,7 @@
 
 mod cases;
 mod client;
+mod cluster;
 mod frames;
 mod measure;
 mod options;
@@ -25,7 +26,7 @@ use crate::cases::Case;
 use crate::measure::{Measure, Target};
 use crate::options::{Command, Options};
 use crate::report::Comparison;
-use crate::server::{Pinning, Server};
+use crate::server::Pinning;
 
 /// Descriptors besides those of the idle connections; a server needs some more than we do.
 const DESCRIPTORS_SPARE: u64 = 256;
@@ -39,7 +40,7 @@ fn main() -> Result<()> {
         Command::Sync { directory } => {
             report::markdown_single(&[("sync", sync::run(directory, options.settings.duration)?)])
         }
-        Command::Run { server, process } => run(&options, Target { address: *server, process: *process })?,
+        Command::Run { server, process } => run(&options, Target::single(*server, *process))?,
     };
     Ok(stdout().write_all(output.as_bytes())?)
 }
@@ -56,7 +57,10 @@ fn compare(options: &Options, programs: &[PathBuf; 2], rounds: usize) -> Result<
             progress(&format!("{name}, round {} of {rounds}", round + 1))?;
             comparison.rounds.push(one_round(options, programs, pinning, (name, *case), round)?);
         }
-        rows.extend(comparison.rows());
+        // Shown at once, so that a later case that fails does not cost these results.
+        let finished = comparison.rows();
+        progress(&format!("{name}\n{}", report::markdown(&finished)))?;
+        rows.extend(finished);
     }
     if options.json {
         let document = json!({
@@ -82,10 +86,9 @@ fn one_round(
     for turn in 0..2 {
         let side = (round + turn) % 2;
         let program = &programs[side];
-        let mut server = Server::start(program, case.setup(), pinning)?;
-        figures[side] = case.run_own(&mut server, &options.settings).with_context(|| {
-            format!("case {name} with {}; the server's log: {}", program.display(), server.log_tail())
-        })?;
+        figures[side] = case
+            .run_own(program, pinning, &options.settings)
+            .with_context(|| format!("case {name} with {}", program.display()))?;
     }
     Ok(figures)
 }

@@ -20,6 +20,7 @@ pub(crate) enum Unit {
     PerSecond,
     Nanoseconds,
     Bytes,
+    Count,
 }
 
 impl Unit {
@@ -35,6 +36,7 @@ impl Unit {
         match self {
             Self::PerSecond => scaled(&[(1e6, "M/s"), (1e3, "k/s"), (1.0, "/s")]),
             Self::Nanoseconds => scaled(&[(1e9, "s"), (1e6, "ms"), (1e3, "us"), (1.0, "ns")]),
+            Self::Count => format!("{value:.1}"),
             Self::Bytes => scaled(&[(1_048_576.0, "MiB"), (1024.0, "KiB"), (1.0, "B")]),
         }
     }
@@ -45,6 +47,7 @@ impl Unit {
             Self::PerSecond => "per_second",
             Self::Nanoseconds => "ns",
             Self::Bytes => "bytes",
+            Self::Count => "count",
         }
     }
 }
@@ -53,7 +56,44 @@ impl Unit {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Target {
     pub(crate) address: SocketAddr,
-    pub(crate) process: Option<u32>,
+    pub(crate) process: Option<Processes>,
+    /// Replicas of the streams that a case creates.
+    pub(crate) replicas: usize,
+}
+
+impl Target {
+    /// A single server.
+    pub(crate) fn single(address: SocketAddr, process: Option<u32>) -> Self {
+        Self { address, process: process.map(|id| Processes::of([id])), replicas: 1 }
+    }
+}
+
+/// Up to three processes whose resource usage is summed.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Processes([Option<u32>; 3]);
+
+impl Processes {
+    /// The processes with these ids.
+    pub(crate) fn of(ids: impl IntoIterator<Item = u32>) -> Self {
+        let mut ids = ids.into_iter();
+        let processes = Self(std::array::from_fn(|_| ids.next()));
+        assert!(ids.next().is_none(), "more than three processes");
+        processes
+    }
+
+    fn generator() -> Self {
+        Self::of([std::process::id()])
+    }
+
+    /// Sums a number from a file under `/proc/<pid>`.
+    fn sum(self, file: &str, parse: impl Fn(&str) -> Option<u64>) -> Result<u64> {
+        let read = |id| {
+            let path = format!("/proc/{id}/{file}");
+            let text = fs::read_to_string(&path).with_context(|| path.clone())?;
+            parse(&text).with_context(|| format!("unexpected content of {path}: {text}"))
+        };
+        self.0.into_iter().flatten().map(read).sum()
+    }
 }
 
 /// Memory of a process in bytes.
@@ -64,41 +104,36 @@ pub(crate) struct Memory {
 }
 
 /// User and system time of a whole process, ended threads included, in steps of the system's tick (10 ms).
-pub(crate) fn cpu_time(process: u32) -> Result<Duration> {
-    let path = format!("/proc/{process}/stat");
-    let text = fs::read_to_string(&path).with_context(|| path.clone())?;
-    let ticks = parse_ticks(&text).with_context(|| format!("{path}: {text}"))?;
+pub(crate) fn cpu_time(processes: Processes) -> Result<Duration> {
+    let ticks = processes.sum("stat", parse_ticks)?;
     Ok(Duration::from_secs_f64(ticks as f64 / rustix::param::clock_ticks_per_second() as f64))
 }
 
-/// Fields 14 and 15; the command in field 2 may hold blanks and brackets, so counting starts after its last one.
 fn parse_ticks(stat: &str) -> Option<u64> {
-    let (_, fields) = stat.rsplit_once(')')?;
-    let mut times = fields.split_ascii_whitespace().skip(11);
-    let user: u64 = times.next()?.parse().ok()?;
-    let system: u64 = times.next()?.parse().ok()?;
-    Some(user + system)
+    Some(stat_field(stat, 14)? + stat_field(stat, 15)?)
 }
 
-/// Bytes that a process caused to be written to storage, including those the kernel has yet to write.
-pub(crate) fn written_bytes(process: u32) -> Result<u64> {
-    let path = format!("/proc/{process}/io");
-    let text = fs::read_to_string(&path).with_context(|| path.clone())?;
-    let number = text.lines().find_map(|line| line.strip_prefix("write_bytes: "));
-    number.with_context(|| format!("{path} has no write_bytes"))?.parse().with_context(|| path.clone())
+/// A field of `/proc/<pid>/stat`, numbered as in proc(5). Field 2, the command, may contain spaces and brackets.
+fn stat_field(stat: &str, number: usize) -> Option<u64> {
+    stat.rsplit_once(')')?.1.split_ascii_whitespace().nth(number - 3)?.parse().ok()
 }
 
-/// Resident and proportional memory of a process.
-pub(crate) fn memory(process: u32) -> Result<Memory> {
+/// Minor page faults so far.
+pub(crate) fn page_faults(processes: Processes) -> Result<u64> {
+    processes.sum("stat", |stat| stat_field(stat, 10))
+}
+
+/// Bytes written to storage, including those still in the page cache.
+pub(crate) fn written_bytes(processes: Processes) -> Result<u64> {
+    processes.sum("io", |text| text.lines().find_map(|line| line.strip_prefix("write_bytes: "))?.parse().ok())
+}
+
+/// Resident and proportional memory.
+pub(crate) fn memory(processes: Processes) -> Result<Memory> {
     Ok(Memory {
-        rss: kilobytes(&format!("/proc/{process}/status"), "VmRSS:")?,
-        pss: kilobytes(&format!("/proc/{process}/smaps_rollup"), "Pss:")?,
+        rss: processes.sum("status", |text| parse_kilobytes(text, "VmRSS:"))?,
+        pss: processes.sum("smaps_rollup", |text| parse_kilobytes(text, "Pss:"))?,
     })
-}
-
-fn kilobytes(path: &str, key: &str) -> Result<u64> {
-    let text = fs::read_to_string(path).with_context(|| path.to_owned())?;
-    parse_kilobytes(&text, key).with_context(|| format!("{path} has no {key}"))
 }
 
 fn parse_kilobytes(text: &str, key: &str) -> Option<u64> {
@@ -119,7 +154,7 @@ impl Meter {
     /// Starts the clock.
     pub(crate) fn start(target: Target) -> Result<Self> {
         let server = target.process.map(cpu_time).transpose()?;
-        Ok(Self { target, server, generator: cpu_time(std::process::id())?, started: Instant::now() })
+        Ok(Self { target, server, generator: cpu_time(Processes::generator())?, started: Instant::now() })
     }
 
     /// Ends after `count` operations, with now as the end.
@@ -139,7 +174,7 @@ impl Meter {
             let spent = cpu_time(process)?.saturating_sub(before);
             measures.push(Measure { name: "CPU each", unit: Unit::Nanoseconds, value: each(spent) });
         }
-        let own = cpu_time(std::process::id())?.saturating_sub(self.generator);
+        let own = cpu_time(Processes::generator())?.saturating_sub(self.generator);
         measures.push(Measure { name: "generator CPU each", unit: Unit::Nanoseconds, value: each(own) });
         Ok(measures)
     }
@@ -205,10 +240,11 @@ mod tests {
     fn proc_files_are_read_even_with_an_odd_command_name() {
         let stat = "42 (a) b) R 1 2 3 4 5 6 7 8 9 10 150 50 0 0 20 0";
         assert_eq!(parse_ticks(stat), Some(200));
+        assert_eq!(stat_field(stat, 10), Some(7));
         assert_eq!(parse_ticks("42 (short) R 1"), None);
         assert_eq!(parse_kilobytes("Rss:  9 kB\nPss:     12 kB\n", "Pss:"), Some(12 * 1024));
         assert_eq!(parse_kilobytes("Rss: 9 kB\n", "Pss:"), None);
-        let own = memory(std::process::id()).unwrap();
+        let own = memory(Processes::generator()).unwrap();
         assert!(own.rss > 0 && own.pss > 0 && own.pss <= own.rss * 2, "{own:?}");
     }
 

@@ -28,15 +28,24 @@ Options:
   --keys N            keys of a bucket (default 100000)
   --streams N         idle streams (default 10000)
   --consumers N       idle consumers of one stream (default 10000)
+  --r3-streams N      idle R3 streams (default 1000)
+  --catch-up-mib N    size of the stream that an empty replica copies (default 2048)
   --pin               server and generator on one core each
   --json              JSON instead of a Markdown table
 
-Cases: core (publish-16 publish-128 publish-1024 deliver-16 deliver-128 deliver-1024 fan-out-5 request connections
-subscriptions) and jetstream (js-publish-1 js-publish-256 js-publish-4000, the same with -synced, js-memory-4000 js-fetch
-js-ordered js-ordered-pull js-push js-work-queue kv-put-1 kv-put-256 kv-get-1 kv-get-256 kv-watch js-last-per-subject
-js-multi-last js-start js-start-killed js-start-streams js-start-streams-killed js-streams js-spread-256 js-spread-4000
-and -synced, js-consumers js-ephemeral js-subjects js-interior js-acks). Default: all; run leaves out those that restart their
-server. Stores are in the directory for temporary files (TMPDIR), which should be on the disk that is meant.
+Groups and their cases (default: all; run leaves out cases that start or stop servers):
+  core       publish-16 publish-128 publish-1024 deliver-16 deliver-128 deliver-1024 deliver-16k deliver-256k
+             lagging-1k lagging-16k lagging-256k fan-out-5 request connections subscriptions
+  jetstream  js-publish-1 js-publish-256 js-publish-4000 js-spread-4000 (these four also with -synced)
+             js-memory-4000 js-fetch js-ordered js-ordered-pull js-push js-work-queue kv-put-1 kv-put-256
+             kv-get-1 kv-get-256 kv-watch js-last-per-subject js-multi-last js-start js-start-killed
+             js-start-streams js-start-streams-killed js-streams js-spread-256 js-consumers js-ephemeral
+             js-subjects js-interior js-acks
+  cluster    r3-publish-1-synced r3-publish-256 r3-publish-4000 r3-fetch r3-work-queue r3-kv-put-256
+             r3-kv-get-256 r3-consumers-100 r3-leader-killed r3-leader-paused r3-busy-cpu r3-streams
+             r3-catch-up
+
+Stores are created in TMPDIR: point it at the disk you want to measure.
 ";
 
 /// What to do.
@@ -72,6 +81,8 @@ const DEFAULTS: Settings = Settings {
     keys: 100_000,
     streams: 10_000,
     consumers: 10_000,
+    replicated_streams: 1000,
+    catch_up_mebibytes: 2048,
 };
 
 /// Reads the arguments after the program's name.
@@ -98,6 +109,8 @@ pub(crate) fn parse(mut arguments: impl Iterator<Item = String>) -> Result<Optio
             "--keys" => options.settings.keys = count(&name, &value()?)?,
             "--streams" => options.settings.streams = count(&name, &value()?)?,
             "--consumers" => options.settings.consumers = count(&name, &value()?)?,
+            "--r3-streams" => options.settings.replicated_streams = count(&name, &value()?)?,
+            "--catch-up-mib" => options.settings.catch_up_mebibytes = count(&name, &value()?)?,
             "--directory" => directory = PathBuf::from(value()?),
             "--cases" => {
                 for case in value()?.split(',') {
@@ -113,7 +126,7 @@ pub(crate) fn parse(mut arguments: impl Iterator<Item = String>) -> Result<Optio
     }
     ensure!((1..=ROUNDS_MAX).contains(&rounds), "--rounds {rounds}: 1 to {ROUNDS_MAX} are possible");
     if options.cases.is_empty() {
-        options.cases = all().filter(|(_, case)| verb != "run" || !case.restarts()).collect();
+        options.cases = all().filter(|(_, case)| verb != "run" || !case.controls_servers()).collect();
     }
     options.command = match verb.as_str() {
         "compare" => {
@@ -172,7 +185,10 @@ mod tests {
         let options = read("run --server 127.0.0.1:4222 publish-16 --pin").unwrap();
         assert_eq!(options.cases.len(), 1);
         assert!(options.pin);
-        assert_eq!(read("run --server 127.0.0.1:4222").unwrap().cases.len(), all().count() - 4);
+        assert_eq!(
+            read("run --server 127.0.0.1:4222").unwrap().cases.len(),
+            all().count() - 4 - crate::cases::CLUSTER.len()
+        );
         assert_eq!(read("compare --ours a --reference b").unwrap().cases.len(), all().count());
         assert!(matches!(read("sync --directory /x").unwrap().command, Command::Sync { .. }));
     }

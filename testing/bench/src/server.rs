@@ -85,7 +85,8 @@ impl Server {
     pub(crate) fn start(program: &Path, setup: Setup, pinning: Option<Pinning>) -> Result<Self> {
         let mut attempt = 1;
         loop {
-            match Self::start_once(program, setup, pinning) {
+            let address = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?;
+            match Self::start_at(program, setup, pinning, address, "") {
                 Err(error) if attempt == START_ATTEMPTS => {
                     return Err(error).with_context(|| format!("cannot start {}", program.display()));
                 }
@@ -95,10 +96,16 @@ impl Server {
         }
     }
 
-    fn start_once(program: &Path, setup: Setup, pinning: Option<Pinning>) -> Result<Self> {
+    /// Starts the program on a given address, with `extra` appended to its configuration.
+    pub(crate) fn start_at(
+        program: &Path,
+        setup: Setup,
+        pinning: Option<Pinning>,
+        address: SocketAddr,
+        extra: &str,
+    ) -> Result<Self> {
         let directory = tempfile::Builder::new().prefix("bench-").tempdir()?;
-        let address = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?;
-        let mut config = format!("host: \"{}\"\nport: {}\n", address.ip(), address.port());
+        let mut config = format!("host: \"{}\"\nport: {}\n{extra}", address.ip(), address.port());
         if setup != Setup::Plain {
             let store = directory.path().join("store");
             let sync = if setup == Setup::Synced { "sync_interval: always" } else { "" };
@@ -117,12 +124,36 @@ impl Server {
         if stop == Stop::Clean {
             self.end(STORE_PATIENCE)?;
         } else {
-            self.child.kill()?;
-            self.child.wait()?;
+            self.kill()?;
         }
         let started = Instant::now();
         self.child = spawn(&self.program, self.directory.path(), self.pinning)?;
         Ok(started)
+    }
+
+    /// Kills the process and starts another with an empty store. It need not answer yet.
+    pub(crate) fn restart_empty(&mut self) -> Result<()> {
+        self.kill()?;
+        fs::remove_dir_all(self.directory.path().join("store"))?;
+        self.child = spawn(&self.program, self.directory.path(), self.pinning)?;
+        Ok(())
+    }
+
+    /// Sends SIGKILL and waits for the process to exit.
+    pub(crate) fn kill(&mut self) -> Result<()> {
+        self.child.kill()?;
+        self.child.wait()?;
+        Ok(())
+    }
+
+    /// Sends SIGSTOP.
+    pub(crate) fn pause(&self) -> Result<()> {
+        Ok(kill_process(Pid::from_child(&self.child), Signal::STOP)?)
+    }
+
+    /// The id of the current process.
+    pub(crate) fn process_id(&self) -> u32 {
+        self.child.id()
     }
 
     /// Waits until the process answers PING.
@@ -142,7 +173,7 @@ impl Server {
 
     /// Where it listens and which process it is.
     pub(crate) fn target(&self) -> Target {
-        Target { address: self.address, process: Some(self.child.id()) }
+        Target::single(self.address, Some(self.process_id()))
     }
 
     /// The last lines it wrote.

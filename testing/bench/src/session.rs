@@ -33,6 +33,16 @@ impl<'a> Frame<'a> {
     }
 }
 
+/// The error of a read that received nothing within the session's timeout.
+#[derive(Debug)]
+pub(crate) struct TimedOut(Duration);
+
+impl std::fmt::Display for TimedOut {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(formatter, "no reply within {:?}", self.0)
+    }
+}
+
 /// A connection with one wildcard subscription below its own inbox.
 pub(crate) struct Session {
     stream: TcpStream,
@@ -43,6 +53,8 @@ pub(crate) struct Session {
     pongs: u64,
     /// Besides that of the inbox.
     subscriptions: u64,
+    /// Numbers the reply subjects, so that a late reply is not taken for that of the next request.
+    requests: u64,
 }
 
 impl Session {
@@ -55,7 +67,16 @@ impl Session {
         client.send(format!("SUB {inbox}.* 1\r\n").as_bytes())?;
         client.round_trip()?;
         let buffer = vec![0; READ_BYTES].into_boxed_slice();
-        Ok(Self { stream: client.into_stream(), inbox, buffer, start: 0, end: 0, pongs: 0, subscriptions: 0 })
+        Ok(Self {
+            stream: client.into_stream(),
+            inbox,
+            buffer,
+            start: 0,
+            end: 0,
+            pongs: 0,
+            subscriptions: 0,
+            requests: 0,
+        })
     }
 
     /// The prefix of this connection's reply subjects; one token follows.
@@ -71,6 +92,11 @@ impl Session {
         self.send(format!("SUB {subject} {}\r\n", 1 + self.subscriptions).as_bytes())?;
         self.round_trip()?;
         Ok(subject)
+    }
+
+    /// Sets how long a read waits before it fails with [`TimedOut`].
+    pub(crate) fn set_timeout(&self, timeout: Duration) -> Result<()> {
+        Ok(self.stream.set_read_timeout(Some(timeout))?)
     }
 
     /// Writes all bytes.
@@ -112,13 +138,14 @@ impl Session {
 
     /// Asks the API and returns its answer, be it an error or not.
     pub(crate) fn ask(&mut self, subject: &str, payload: &str) -> Result<Value> {
-        let reply = format!("{}.api", self.inbox);
+        self.requests += 1;
+        let reply = format!("{}.api{}", self.inbox, self.requests);
         self.send(&publish(subject, Some(&reply), payload.as_bytes()))?;
         let mut answer = None;
         while answer.is_none() {
             self.read(|frame| {
                 if frame.subject == reply.as_bytes() {
-                    ensure!(frame.status().is_none(), "{subject}: nobody answers; is JetStream enabled?");
+                    ensure!(frame.status().is_none(), "{subject}: no responders; is JetStream enabled?");
                     answer = Some(serde_json::from_slice(frame.payload)?);
                 }
                 Ok(())
@@ -172,7 +199,7 @@ impl Session {
             Ok(0) => bail!("connection closed by the server"),
             Ok(read) => self.end += read,
             Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {
-                bail!("nothing came for {PATIENCE:?}")
+                bail!(TimedOut(self.stream.read_timeout()?.unwrap_or(PATIENCE)))
             }
             Err(error) => return Err(error).context("cannot read"),
         }

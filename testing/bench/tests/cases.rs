@@ -41,6 +41,8 @@ fn compare(cases: &str) -> Vec<Value> {
         ["--keys", "300"],
         ["--streams", "12"],
         ["--consumers", "12"],
+        ["--r3-streams", "6"],
+        ["--catch-up-mib", "4"],
     ] {
         arguments.extend([name, value]);
     }
@@ -76,6 +78,11 @@ fn compare_measures_every_case_without_streams() {
         "deliver-16",
         "deliver-128",
         "deliver-1024",
+        "deliver-16k",
+        "deliver-256k",
+        "lagging-1k",
+        "lagging-16k",
+        "lagging-256k",
         "fan-out-5",
         "request",
         "connections",

@@ -3,17 +3,20 @@
 mod connections;
 mod deliver;
 mod jetstream;
+mod lagging;
 mod publish;
 mod request;
 mod subscriptions;
 
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 
-use self::jetstream::{JetStream, Storage};
+use self::jetstream::{JetStream, Replicated, Storage};
+use crate::cluster::Cluster;
 use crate::measure::{Measure, Target};
-use crate::server::{Server, Setup, Stop};
+use crate::server::{Pinning, Server, Setup, Stop};
 
 /// The subject of the plain cases: three tokens, as applications have them.
 const SUBJECT: &str = "bench.sensor.42";
@@ -39,6 +42,10 @@ pub(crate) struct Settings {
     pub(crate) streams: u64,
     /// Consumers of a stream that has very many.
     pub(crate) consumers: u64,
+    /// Idle R3 streams.
+    pub(crate) replicated_streams: u64,
+    /// Size of the stream that an empty replica catches up on.
+    pub(crate) catch_up_mebibytes: u64,
 }
 
 impl Settings {
@@ -55,6 +62,8 @@ pub(crate) enum Case {
     Publish { size: usize },
     /// One connection publishes to so many others.
     Deliver { size: usize, subscribers: usize },
+    /// One subscriber that falls far behind and catches up, repeatedly.
+    Lagging { size: usize },
     /// One request after the other.
     Request,
     /// Connections that do nothing.
@@ -63,6 +72,8 @@ pub(crate) enum Case {
     Subscriptions,
     /// Something with streams.
     JetStream(JetStream),
+    /// R3 streams on three servers.
+    Replicated(Replicated),
 }
 
 /// A stream publish of a table row.
@@ -76,13 +87,18 @@ const fn spread(window: usize, setup: Setup) -> Case {
 }
 
 /// Cases that have nothing to do with streams, by name, in the order of the table.
-pub(crate) const CORE: [(&str, Case); 10] = [
+pub(crate) const CORE: [(&str, Case); 15] = [
     ("publish-16", Case::Publish { size: 16 }),
     ("publish-128", Case::Publish { size: 128 }),
     ("publish-1024", Case::Publish { size: 1024 }),
     ("deliver-16", Case::Deliver { size: 16, subscribers: 1 }),
     ("deliver-128", Case::Deliver { size: 128, subscribers: 1 }),
     ("deliver-1024", Case::Deliver { size: 1024, subscribers: 1 }),
+    ("deliver-16k", Case::Deliver { size: 16 * 1024, subscribers: 1 }),
+    ("deliver-256k", Case::Deliver { size: 256 * 1024, subscribers: 1 }),
+    ("lagging-1k", Case::Lagging { size: 1024 }),
+    ("lagging-16k", Case::Lagging { size: 16 * 1024 }),
+    ("lagging-256k", Case::Lagging { size: 256 * 1024 }),
     ("fan-out-5", Case::Deliver { size: 128, subscribers: 5 }),
     ("request", Case::Request),
     ("connections", Case::Connections),
@@ -125,40 +141,79 @@ pub(crate) const JETSTREAM: [(&str, Case); 32] = [
     ("js-acks", Case::JetStream(JetStream::Acknowledgements)),
 ];
 
-/// All cases.
-pub(crate) fn all() -> impl Iterator<Item = (&'static str, Case)> {
-    CORE.into_iter().chain(JETSTREAM)
+const fn r3(load: JetStream) -> Case {
+    Case::Replicated(Replicated::Load(load))
 }
 
-/// The cases of this name: `core` and `jetstream` are all of a kind.
+const fn r3_publish(window: usize, setup: Setup) -> Case {
+    r3(JetStream::Publish { storage: Storage::File, window, setup })
+}
+
+/// Three-server cases by name, in the order of the table.
+pub(crate) const CLUSTER: [(&str, Case); 13] = [
+    ("r3-publish-1-synced", r3_publish(1, Setup::Synced)),
+    ("r3-publish-256", r3_publish(256, Setup::JetStream)),
+    ("r3-publish-4000", r3_publish(4000, Setup::JetStream)),
+    ("r3-fetch", r3(JetStream::Fetch)),
+    ("r3-work-queue", r3(JetStream::WorkQueue)),
+    ("r3-kv-put-256", r3(JetStream::KvPut { window: 256 })),
+    ("r3-kv-get-256", r3(JetStream::KvGet { window: 256 })),
+    ("r3-consumers-100", r3(JetStream::FetchMany { consumers: 100 })),
+    ("r3-leader-killed", Case::Replicated(Replicated::LeaderKilled)),
+    ("r3-leader-paused", Case::Replicated(Replicated::LeaderPaused)),
+    ("r3-busy-cpu", Case::Replicated(Replicated::BusyCpu)),
+    ("r3-streams", Case::Replicated(Replicated::Streams)),
+    ("r3-catch-up", Case::Replicated(Replicated::CatchUp)),
+];
+
+/// All cases.
+pub(crate) fn all() -> impl Iterator<Item = (&'static str, Case)> {
+    CORE.into_iter().chain(JETSTREAM).chain(CLUSTER)
+}
+
+/// The cases of this name: `core`, `jetstream` and `cluster` are groups.
 pub(crate) fn find(name: &str) -> Result<Vec<(&'static str, Case)>> {
     match name {
         "core" => return Ok(CORE.to_vec()),
         "jetstream" => return Ok(JETSTREAM.to_vec()),
+        "cluster" => return Ok(CLUSTER.to_vec()),
         _ => {}
     }
     let names = || all().map(|(name, _)| name).collect::<Vec<_>>().join(", ");
     let found = all().find(|(known, _)| *known == name);
-    Ok(vec![found.with_context(|| format!("unknown case {name}; known: core, jetstream, {}", names()))?])
+    Ok(vec![
+        found
+            .with_context(|| format!("unknown case {name}; known: core, jetstream, cluster, {}", names()))?,
+    ])
 }
 
 impl Case {
-    /// What the server's configuration has to say.
-    pub(crate) fn setup(self) -> Setup {
-        if let Self::JetStream(case) = self { case.setup() } else { Setup::Plain }
+    /// Whether the case starts or stops servers, and so cannot use one that is already running.
+    pub(crate) fn controls_servers(self) -> bool {
+        matches!(self, Self::Replicated(_)) || matches!(self, Self::JetStream(case) if case.restarts())
     }
 
-    /// Whether the case ends and starts its server, so that it needs one of its own.
-    pub(crate) fn restarts(self) -> bool {
-        matches!(self, Self::JetStream(case) if case.restarts())
-    }
-
-    /// Runs the case against a server of its own.
-    pub(crate) fn run_own(self, server: &mut Server, settings: &Settings) -> Result<Vec<Measure>> {
-        match self {
-            Self::JetStream(case) if case.restarts() => case.run_restarting(server, settings),
+    /// Runs the case on fresh processes of `program`.
+    pub(crate) fn run_own(
+        self,
+        program: &Path,
+        pinning: Option<Pinning>,
+        settings: &Settings,
+    ) -> Result<Vec<Measure>> {
+        let setup = match self {
+            Self::Replicated(case) => {
+                let mut cluster = Cluster::start(program, case.setup(), pinning)?;
+                return case.run(&mut cluster, settings).with_context(|| cluster.log_tails());
+            }
+            Self::JetStream(case) => case.setup(),
+            _ => Setup::Plain,
+        };
+        let mut server = Server::start(program, setup, pinning)?;
+        let measures = match self {
+            Self::JetStream(case) if case.restarts() => case.run_restarting(&mut server, settings),
             other => other.run(server.target(), settings),
-        }
+        };
+        measures.with_context(|| format!("server log: {}", server.log_tail()))
     }
 
     /// Runs the case against a server that answers.
@@ -166,6 +221,8 @@ impl Case {
         match self {
             Self::Publish { size } => publish::run(target, settings, size),
             Self::Deliver { size, subscribers } => deliver::run(target, settings, size, subscribers),
+            Self::Lagging { size } => lagging::run(target, settings, size),
+            Self::Replicated(_) => anyhow::bail!("the case starts its own cluster: use bench compare"),
             Self::Request => request::run(target, settings),
             Self::Connections => connections::run(target, settings),
             Self::Subscriptions => subscriptions::run(target, settings),

@@ -35,6 +35,41 @@ pub(super) fn fetch(target: Target, settings: &Settings) -> Result<Vec<Measure>>
     finish(meter, target, settings.messages)
 }
 
+/// Delivers about `settings.messages` in total: every consumer reads all of a proportionally shorter stream.
+pub(super) fn fetch_many(target: Target, settings: &Settings, consumers: u64) -> Result<Vec<Measure>> {
+    let messages = settings.messages.div_ceil(consumers);
+    let (mut control, _) = filled(target, &Settings { messages, ..*settings })?;
+    let connect = |number| Ok((format!("{CONSUMER}{number}"), Session::connect(target.address)?));
+    let mut readers = (0..consumers).map(connect).collect::<Result<Vec<_>>>()?;
+    in_parallel(&mut readers, |name, session| {
+        create_consumer(
+            session,
+            STREAM,
+            &json!({"durable_name": name, "name": name, "ack_policy": "explicit"}),
+        )
+    })?;
+    let meter = Meter::start(target)?;
+    in_parallel(&mut readers, |consumer, session| {
+        Puller { session, consumer, low: 0, acknowledge: true }.pull(messages)
+    })?;
+    for (name, _) in &readers {
+        await_settled(&mut control, name)?;
+    }
+    finish(meter, target, messages * consumers)
+}
+
+/// Runs `work` for each consumer name and its connection, one thread each.
+fn in_parallel(
+    readers: &mut [(String, Session)],
+    work: impl Fn(&str, &mut Session) -> Result<()> + Sync,
+) -> Result<()> {
+    thread::scope(|scope| {
+        let threads: Vec<_> =
+            readers.iter_mut().map(|(name, session)| scope.spawn(|| work(name, session))).collect();
+        threads.into_iter().try_for_each(|thread| thread.join().ok().context("a consumer thread panicked")?)
+    })
+}
+
 pub(super) fn ordered_pull(target: Target, settings: &Settings) -> Result<Vec<Measure>> {
     let (mut control, mut data) = filled(target, settings)?;
     let config = json!({
@@ -80,7 +115,7 @@ pub(super) fn push(target: Target, settings: &Settings) -> Result<Vec<Measure>> 
 pub(super) fn work_queue(target: Target, settings: &Settings) -> Result<Vec<Measure>> {
     let mut control = Session::connect(target.address)?;
     let (mut source, mut sink) = (Session::connect(target.address)?, Session::connect(target.address)?);
-    create_stream(&mut control, Storage::File, "workqueue")?;
+    create_stream(&mut control, target, Storage::File, "workqueue")?;
     create_consumer(
         &mut control,
         STREAM,

@@ -31,9 +31,9 @@ fn bucket(target: Target, settings: &Settings) -> Result<Session> {
     create(
         &mut session,
         &json!({
-            "name": STREAM, "subjects": ["$KV.BENCH.>"], "storage": "file", "num_replicas": 1, "discard": "new",
+            "name": STREAM, "subjects": ["$KV.BENCH.>"], "storage": "file", "discard": "new",
             "max_msgs_per_subject": 1, "allow_rollup_hdrs": true, "deny_delete": true, "allow_direct": true,
-            "duplicate_window": 120_000_000_000_u64,
+            "duplicate_window": 120_000_000_000_u64, "num_replicas": target.replicas,
         }),
     )?;
     fill(&mut session, settings.keys, key)?;
@@ -98,7 +98,7 @@ fn subject(number: u64) -> String {
 fn twice(target: Target, settings: &Settings) -> Result<(Session, Session)> {
     let mut control = Session::connect(target.address)?;
     let mut data = Session::connect(target.address)?;
-    create_stream(&mut control, Storage::File, "limits")?;
+    create_stream(&mut control, target, Storage::File, "limits")?;
     let config = json!({"name": PLAIN, "subjects": ["bench.>"], "storage": "file", "allow_direct": true});
     control.request(&format!("$JS.API.STREAM.UPDATE.{PLAIN}"), &config.to_string())?;
     fill(&mut data, 2 * settings.subjects, |number| subject(number % settings.subjects))?;

@@ -6,6 +6,7 @@ mod consume;
 mod ephemeral;
 mod kv;
 mod publish;
+mod replicated;
 mod scale;
 mod start;
 
@@ -14,8 +15,10 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
+pub(crate) use self::replicated::Replicated;
 use super::Settings;
 use crate::client::PATIENCE;
+use crate::cluster::lead_on_first;
 use crate::frames::payload;
 use crate::measure::{Measure, Target};
 use crate::script::{Goal, Script};
@@ -49,6 +52,8 @@ pub(crate) enum JetStream {
     Publish { storage: Storage, window: usize, setup: Setup },
     /// Pull requests of 500 messages, one after the other, each message acknowledged.
     Fetch,
+    /// Several consumers fetch and acknowledge the same stream at once, each on its own connection.
+    FetchMany { consumers: u64 },
     /// A push consumer with flow control and without acknowledgements, as older clients replay a stream.
     Ordered,
     /// A pull consumer without acknowledgements and requests that overlap, as newer clients do it.
@@ -118,6 +123,7 @@ impl JetStream {
         match self {
             Self::Publish { storage, window, .. } => publish::run(target, settings, storage, window),
             Self::Fetch => consume::fetch(target, settings),
+            Self::FetchMany { consumers } => consume::fetch_many(target, settings, consumers),
             Self::Ordered => consume::ordered(target, settings),
             Self::OrderedPull => consume::ordered_pull(target, settings),
             Self::Push => consume::push(target, settings),
@@ -160,11 +166,11 @@ fn clear(target: Target) -> Result<()> {
 }
 
 /// Creates the stream that most cases use.
-fn create_stream(session: &mut Session, storage: Storage, retention: &str) -> Result<()> {
+fn create_stream(session: &mut Session, target: Target, storage: Storage, retention: &str) -> Result<()> {
     create(
         session,
         &json!({
-            "name": STREAM, "subjects": ["bench.>"], "retention": retention, "num_replicas": 1,
+            "name": STREAM, "subjects": ["bench.>"], "retention": retention, "num_replicas": target.replicas,
             "storage": if storage == Storage::File { "file" } else { "memory" },
         }),
     )
@@ -173,13 +179,19 @@ fn create_stream(session: &mut Session, storage: Storage, retention: &str) -> Re
 fn create(session: &mut Session, config: &Value) -> Result<()> {
     let name = config["name"].as_str().context("a stream without a name")?;
     session.request(&format!("$JS.API.STREAM.CREATE.{name}"), &config.to_string())?;
+    if config["num_replicas"].as_u64() > Some(1) {
+        lead_on_first(session, "STREAM", name)?;
+    }
     Ok(())
 }
 
 fn create_consumer(session: &mut Session, stream: &str, config: &Value) -> Result<()> {
     let name = config["name"].as_str().context("a consumer without a name")?;
     let request = json!({"stream_name": stream, "config": config}).to_string();
-    session.request(&format!("$JS.API.CONSUMER.CREATE.{stream}.{name}"), &request)?;
+    let info = session.request(&format!("$JS.API.CONSUMER.CREATE.{stream}.{name}"), &request)?;
+    if info["cluster"]["replicas"].get(0).is_some() {
+        lead_on_first(session, "CONSUMER", &format!("{stream}.{name}"))?;
+    }
     Ok(())
 }
 
@@ -214,7 +226,7 @@ fn fill(session: &mut Session, count: u64, subject: impl Fn(u64) -> String) -> R
 fn filled(target: Target, settings: &Settings) -> Result<(Session, Session)> {
     let mut control = Session::connect(target.address)?;
     let mut data = Session::connect(target.address)?;
-    create_stream(&mut control, Storage::File, "limits")?;
+    create_stream(&mut control, target, Storage::File, "limits")?;
     fill(&mut data, settings.messages, |_| SUBJECT.to_owned())?;
     expect_messages(&mut control, STREAM, settings.messages)?;
     Ok((control, data))

@@ -15,7 +15,7 @@ pub(super) fn run(
     window: usize,
 ) -> Result<Vec<Measure>> {
     let mut session = Session::connect(target.address)?;
-    create_stream(&mut session, storage, "limits")?;
+    create_stream(&mut session, target, storage, "limits")?;
     let script = script(&session, (0..SCRIPT_LENGTH).map(|_| SUBJECT.to_owned()));
     let goal = Goal::Time(settings.warm_up(), STREAM_MESSAGES_MAX);
     let warmed = script.run(&mut session, window, goal, stored)?.count;

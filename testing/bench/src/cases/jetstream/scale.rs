@@ -40,11 +40,11 @@ const STRIDE: u64 = 2_147_483_647;
 
 pub(super) fn streams(target: Target, settings: &Settings) -> Result<Vec<Measure>> {
     let mut session = Session::connect(target.address)?;
-    create_streams(&mut session, 0..1)?;
+    create_streams(&mut session, target, 0..1)?;
     let mut measures = named(publish(target, settings, &mut session)?, "rate with 1", "CPU each with 1");
     let before = target.process.map(memory).transpose()?;
     let count = settings.streams.saturating_sub(1).max(1);
-    measures.extend(create_many(target, count, |numbers| create_streams(&mut session, numbers))?);
+    measures.extend(create_many(target, count, |numbers| create_streams(&mut session, target, numbers))?);
     thread::sleep(rest(settings));
     measures.extend(memory_growth(target, before, count as usize, "RSS per stream")?);
     measures.extend(named(publish(target, settings, &mut session)?, "rate with many", "CPU each with many"));
@@ -55,7 +55,7 @@ pub(super) fn streams(target: Target, settings: &Settings) -> Result<Vec<Measure
 /// Publishes to very many streams in turn, and to fewer of them while the others are idle.
 pub(super) fn spread(target: Target, settings: &Settings, window: usize) -> Result<Vec<Measure>> {
     let mut session = Session::connect(target.address)?;
-    create_streams(&mut session, 0..settings.streams)?;
+    create_streams(&mut session, target, 0..settings.streams)?;
     let mut measures = Vec::new();
     for (most, rate, each) in SPREADS {
         let streams = most.min(settings.streams);
@@ -166,7 +166,7 @@ fn pull_one(target: Target, settings: &Settings, session: &mut Session) -> Resul
 
 pub(super) fn subjects(target: Target, settings: &Settings) -> Result<Vec<Measure>> {
     let mut session = Session::connect(target.address)?;
-    create_stream(&mut session, Storage::File, "limits")?;
+    create_stream(&mut session, target, Storage::File, "limits")?;
     let before = target.process.map(memory).transpose()?;
     let meter = Meter::start(target)?;
     fill(&mut session, settings.subjects, |number| {
@@ -215,7 +215,7 @@ pub(super) fn interior(target: Target, settings: &Settings) -> Result<Vec<Measur
 /// first did.
 pub(super) fn acknowledgements(target: Target, settings: &Settings) -> Result<Vec<Measure>> {
     let mut session = Session::connect(target.address)?;
-    create_stream(&mut session, Storage::File, "workqueue")?;
+    create_stream(&mut session, target, Storage::File, "workqueue")?;
     fill(&mut session, settings.messages, |_| SUBJECT.to_owned())?;
     let config = json!({"durable_name": "C0", "name": "C0", "ack_policy": "explicit", "max_ack_pending": -1});
     create_consumer(&mut session, STREAM, &config)?;

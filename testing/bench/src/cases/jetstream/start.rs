@@ -24,7 +24,7 @@ const MESSAGES_PER_STREAM: u64 = 100;
 
 pub(super) fn messages(server: &mut Server, settings: &Settings, stop: Stop) -> Result<Vec<Measure>> {
     let mut session = Session::connect(server.target().address)?;
-    create_stream(&mut session, Storage::File, "limits")?;
+    create_stream(&mut session, server.target(), Storage::File, "limits")?;
     let subjects = settings.messages.div_ceil(MESSAGES_PER_SUBJECT);
     fill(&mut session, settings.messages, |number| {
         let number = number % subjects;
@@ -42,7 +42,7 @@ pub(super) fn messages(server: &mut Server, settings: &Settings, stop: Stop) -> 
 pub(super) fn streams(server: &mut Server, settings: &Settings, stop: Stop) -> Result<Vec<Measure>> {
     let mut session = Session::connect(server.target().address)?;
     let count = STREAMS_MAX.min(settings.streams);
-    create_streams(&mut session, 0..count)?;
+    create_streams(&mut session, server.target(), 0..count)?;
     let subjects = (0..count).map(|number| format!("bench.{number}.x"));
     let total = count * MESSAGES_PER_STREAM;
     script(&session, subjects).run(
@@ -64,7 +64,11 @@ pub(super) fn streams(server: &mut Server, settings: &Settings, stop: Stop) -> R
 }
 
 /// Streams named by a number, with subjects of their own.
-pub(super) fn create_streams(session: &mut Session, numbers: std::ops::Range<u64>) -> Result<()> {
+pub(super) fn create_streams(
+    session: &mut Session,
+    target: Target,
+    numbers: std::ops::Range<u64>,
+) -> Result<()> {
     /// Requests on their way: fewer than any server refuses.
     const WINDOW: usize = 64;
     let mut script = Script::default();
@@ -72,12 +76,12 @@ pub(super) fn create_streams(session: &mut Session, numbers: std::ops::Range<u64
     for number in numbers {
         let name = format!("{STREAM}-{number}");
         let config = json!({
-            "name": name, "subjects": [format!("bench.{number}.*")], "storage": "file", "num_replicas": 1,
+            "name": name, "subjects": [format!("bench.{number}.*")], "storage": "file",
+            "num_replicas": target.replicas,
         });
         script.push(session.inbox(), &format!("$JS.API.STREAM.CREATE.{name}"), config.to_string().as_bytes());
     }
-    script
-        .run(session, WINDOW, Goal::Count(count), |frame| contains(frame.payload, "\"did_create\":true"))?;
+    script.run(session, WINDOW, Goal::Count(count), |frame| contains(frame.payload, "\"created\":"))?;
     Ok(())
 }
 
