@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use broker::base::{COMPATIBLE_VERSION, VERSION, logging};
 use broker::server::signals::Signals;
-use broker::server::{Loaded, Server, files, signal_sender};
+use broker::server::{Loaded, Server, files, health_check, signal_sender};
 use config::Diagnostic;
 use config::flags::{self, Action, CommandLine};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -33,6 +33,10 @@ fn main() -> ExitCode {
             }
             ExitCode::SUCCESS
         }
+        Action::HealthCheck(url) => match health_check::run(url) {
+            Ok(body) => print(&body),
+            Err(e) => fail(&format!("{program}: {url}: {e}")),
+        },
         Action::Test => test(&program, command),
         Action::Run => run(&program, command),
     }
@@ -46,6 +50,9 @@ fn test(program: &str, command: CommandLine) -> ExitCode {
     match Loaded::read(Some(path.clone()), command.overrides) {
         Ok((loaded, warnings)) => {
             report(program, &warnings);
+            if let Err(e) = loaded.check_tls() {
+                return fail(&format!("{program}: {path}: {e}"));
+            }
             let digest = loaded.digest.unwrap_or_default();
             say(&format!("{program}: configuration file {path} is valid ({digest})"));
             ExitCode::SUCCESS
@@ -77,14 +84,16 @@ fn run(program: &str, command: CommandLine) -> ExitCode {
         Ok(runtime) => runtime,
         Err(e) => return fail(&format!("{program}: starting threads: {e}")),
     };
-    runtime.block_on(serve(program, loaded))
+    let code = runtime.block_on(serve(program, loaded));
+    logging::close();
+    code
 }
 
 /// Each connection and each busy stream takes a descriptor, and the soft limit is 1,024 in most places.
 fn raise_open_files() {
     let limit = getrlimit(Resource::Nofile);
     if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }) {
-        tracing::warn!("the limit of open files cannot be raised to the hard one: {error}");
+        tracing::warn!("Cannot raise the open file limit to the hard limit: {error}");
     }
 }
 

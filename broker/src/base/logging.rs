@@ -10,7 +10,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU8, Ordering};
 
 use chrono::{DateTime, Local, Utc};
-use config::options::{LogFormat, Logging};
+use config::options::{LogFormat, Logging, SyslogAddress};
 use parking_lot::Mutex;
 use tracing::field::{Field, Visit};
 use tracing::level_filters::LevelFilter;
@@ -18,13 +18,16 @@ use tracing::{Event, Level, Metadata, Subscriber};
 use tracing_subscriber::Layer;
 use tracing_subscriber::layer::{Context, SubscriberExt as _};
 
+use super::syslog::{LOCAL_SOCKET, Syslog};
+
 /// Longest name of a rotated file's date part: `2026.12.02.06.59.00.123456789`.
 const ROTATED_FORMAT: &str = "%Y.%m.%d.%H.%M.%S.%f";
 
 /// A log file does not open.
 #[derive(Debug, thiserror::Error)]
-#[error("error opening log file {path:?}: {source}")]
+#[error("error opening {kind} {path:?}: {source}")]
 pub struct LogError {
+    kind: &'static str,
     path: String,
     source: std::io::Error,
 }
@@ -40,6 +43,7 @@ pub struct Prepared {
 struct Sink {
     options: Logging,
     file: Option<LogFile>,
+    syslog: Option<Syslog>,
 }
 
 #[derive(Debug)]
@@ -56,6 +60,15 @@ static LEVEL: AtomicU8 = AtomicU8::new(0);
 /// Opens what the options name; nothing changes yet.
 pub fn prepare(options: &Logging) -> Result<Prepared, LogError> {
     let file = options.file.as_deref().map(|path| LogFile::open(Path::new(path))).transpose()?;
+    let address = options
+        .remote_syslog
+        .clone()
+        .or_else(|| options.syslog.then(|| SyslogAddress::Unix(LOCAL_SOCKET.into())));
+    let open = |address: SyslogAddress| {
+        let path = address.to_string();
+        Syslog::open(address).map_err(|source| LogError { kind: "syslog", path, source })
+    };
+    let syslog = address.filter(|_| file.is_none()).map(open).transpose()?;
     let level = if options.trace {
         LevelFilter::TRACE
     } else if options.debug {
@@ -63,7 +76,7 @@ pub fn prepare(options: &Logging) -> Result<Prepared, LogError> {
     } else {
         LevelFilter::INFO
     };
-    Ok(Prepared { sink: Sink { options: options.clone(), file }, level })
+    Ok(Prepared { sink: Sink { options: options.clone(), file, syslog }, level })
 }
 
 impl Prepared {
@@ -103,6 +116,13 @@ pub fn reopen() {
     }
 }
 
+/// Writes queued syslog lines before the process exits.
+pub fn close() {
+    if let Some(syslog) = SINK.get().and_then(|sink| sink.lock().syslog.take()) {
+        syslog.close();
+    }
+}
+
 fn rank(level: LevelFilter) -> u8 {
     match level.into_level() {
         None => 0,
@@ -127,7 +147,7 @@ fn label(level: Level) -> &'static str {
 
 impl LogFile {
     fn open(path: &Path) -> Result<Self, LogError> {
-        let failed = |source| LogError { path: path.display().to_string(), source };
+        let failed = |source| LogError { kind: "log file", path: path.display().to_string(), source };
         let file = OpenOptions::new().create(true).append(true).open(path).map_err(failed)?;
         let size = file.metadata().map_err(failed)?.len();
         Ok(Self { path: path.to_owned(), file, size })
@@ -235,6 +255,9 @@ impl<S: Subscriber> Layer<S> for Log {
         event.record(&mut message);
         let Some(sink) = SINK.get() else { return };
         let mut sink = sink.lock();
+        if let Some(syslog) = &sink.syslog {
+            return syslog.send(*event.metadata().level(), &message.0);
+        }
         let line = sink.line(*event.metadata().level(), &message.0);
         sink.write(&line);
     }

@@ -7,6 +7,7 @@ mod life;
 pub mod logging;
 pub mod memory_limit;
 mod stats;
+mod syslog;
 
 pub use identity::{COMPATIBLE_VERSION, Identity, VERSION};
 pub use life::{Life, Lifecycle};

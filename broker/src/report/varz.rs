@@ -31,7 +31,7 @@ pub fn varz(reporter: &Reporter) -> Varz {
         go: info.go,
         host: info.host,
         port: i32::from(info.port),
-        auth_required: info.auth_required,
+        auth_required: info.auth_required || options.no_auth_user.is_some(),
         tls_required: info.tls_required,
         tls_verify: info.tls_verify,
         connect_urls: connect_urls(reporter),
@@ -52,6 +52,7 @@ pub fn varz(reporter: &Reporter) -> Varz {
         config_load_time: time(loaded),
         config_digest: digest.unwrap_or_default(),
         tags: tags(&options),
+        feature_flags: [("js_ack_fc_v2".to_owned(), options.js_ack_fc_v2)].into(),
         metadata: options.server_metadata.clone(),
         system_account: reporter
             .bus
@@ -74,7 +75,13 @@ fn connect_urls(reporter: &Reporter) -> Vec<String> {
 
 /// Tags as they are compared: in lower case.
 pub(crate) fn tags(options: &Options) -> Vec<String> {
-    options.server_tags.iter().map(|tag| tag.trim().to_lowercase()).collect()
+    let mut seen = std::collections::HashSet::new();
+    options
+        .server_tags
+        .iter()
+        .map(|tag| tag.trim().to_lowercase())
+        .filter(|tag| !tag.is_empty() && seen.insert(tag.clone()))
+        .collect()
 }
 
 fn show_options(varz: &mut Varz, options: &Options, reporter: &Reporter) {
@@ -204,7 +211,8 @@ mod tests {
 
     #[test]
     fn tags_are_compared_in_lower_case() {
-        let options = Options { server_tags: vec!["AZ:A".into(), " ssd ".into()], ..Options::default() };
+        let options =
+            Options { server_tags: vec!["AZ:A".into(), " ssd ".into(), "az:a".into()], ..Options::default() };
         assert_eq!(tags(&options), ["az:a", "ssd"]);
     }
 

@@ -1,6 +1,7 @@
 //! The top layer: constructs the services and orders their start, reload and shutdown.
 
 pub mod files;
+pub mod health_check;
 mod lame_duck;
 pub mod reload;
 pub mod signal_sender;

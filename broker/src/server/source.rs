@@ -4,6 +4,10 @@ use config::flags::Overrides;
 use config::lang::Source;
 use config::{Diagnostic, Options};
 
+use crate::client::ClientService;
+use crate::route::RouteService;
+use crate::transport::tls::TlsError;
+
 /// Options with what is needed to read them again.
 #[derive(Debug, Clone)]
 pub struct Loaded {
@@ -18,6 +22,12 @@ pub struct Loaded {
 }
 
 impl Loaded {
+    /// Loads all configured certificates and keys, to report problems without starting a server.
+    pub fn check_tls(&self) -> Result<(), TlsError> {
+        ClientService::prepare(&self.options)?;
+        RouteService::prepare(&self.options).map(drop)
+    }
+
     /// Loads and validates the options. Also returns warnings.
     pub fn read(
         path: Option<String>,
@@ -41,7 +51,9 @@ pub struct Files;
 
 impl Source for Files {
     fn read(&self, path: &str) -> Result<String, String> {
-        std::fs::read_to_string(path).map_err(|error| format!("open {path}: {error}"))
+        std::fs::read(path)
+            .map(|bytes| config::lang::decode_bytes(&bytes))
+            .map_err(|error| format!("open {path}: {error}"))
     }
 
     fn env(&self, name: &str) -> Option<String> {

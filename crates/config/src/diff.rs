@@ -118,6 +118,7 @@ impl Differ {
         self.compare("server_name", "ServerName", &old.server_name, &new.server_name);
         self.compare("server_tags", "Tags", &old.server_tags, &new.server_tags);
         self.compare_block("server_metadata", "Metadata", &old.server_metadata, &new.server_metadata);
+        self.compare("feature_flags", "FeatureFlags", &old.js_ack_fc_v2, &new.js_ack_fc_v2);
         self.compare("pid_file", "PidFile", &old.pid_file, &new.pid_file);
         self.compare("ports_file_dir", "PortsFileDir", &old.ports_file_dir, &new.ports_file_dir);
         self.compare(
@@ -150,6 +151,10 @@ impl Differ {
         self.compare("log_size_limit", "LogSizeLimit", &from.size_limit, &to.size_limit);
         self.compare("log_max_num", "LogMaxFiles", &from.max_num, &to.max_num);
         self.compare("log_format", "LogFormat", &from.format, &to.format);
+        self.compare("syslog", "Syslog", &from.syslog, &to.syslog);
+        let [old_url, new_url] =
+            [from, to].map(|logging| logging.remote_syslog.as_ref().map(ToString::to_string));
+        self.compare("remote_syslog", "RemoteSyslog", &old_url, &new_url);
         if from.file != to.file {
             // A new file is opened with the new limits.
             for change in &mut self.changes {
@@ -165,6 +170,7 @@ impl Differ {
         self.compare("max_control_line", "MaxControlLine", &from.max_control_line, &to.max_control_line);
         self.compare("max_payload", "MaxPayload", &from.max_payload, &to.max_payload);
         self.compare("max_pending", "MaxPending", &from.max_pending, &to.max_pending);
+        self.compare("max_pending_total", "MaxPendingTotal", &from.max_pending_total, &to.max_pending_total);
         self.compare("max_connections", "MaxConn", &from.max_connections, &to.max_connections);
         self.compare("max_subscriptions", "MaxSubs", &from.max_subscriptions, &to.max_subscriptions);
         self.compare("max_sub_tokens", "MaxSubTokens", &from.max_sub_tokens, &to.max_sub_tokens);

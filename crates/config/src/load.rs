@@ -56,6 +56,9 @@ fn finish(
 ) -> Result<Loaded, Vec<Diagnostic>> {
     let Decoded { mut options, places, mut report } = decoded;
     overrides.apply(&mut options, &mut report.errors);
+    if overrides.profile {
+        report.warnings.push(Diagnostic::general("--profile is specific to nats-server and has no effect"));
+    }
     // Rules that span sections would only repeat what is already wrong with a section.
     if report.errors.is_empty() {
         validate::check(&options, &places, &mut report);

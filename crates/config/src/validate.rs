@@ -29,6 +29,8 @@ pub(crate) fn check(options: &Options, places: &Places, report: &mut Report) {
         checker.cluster(cluster);
     }
     checker.jetstream();
+    checker.advertised_urls();
+    checker.account_storage();
     for message in imports::check(&options.accounts) {
         checker.error("accounts", message);
     }
@@ -81,6 +83,42 @@ impl Checker<'_> {
             && let Err(message) = check_advertise("client_advertise", name)
         {
             self.error("client_advertise", message);
+        }
+    }
+
+    fn advertised_urls(&mut self) {
+        let options = self.options;
+        for (path, value) in [
+            ("client_advertise", options.listen.client_advertise.as_ref()),
+            ("cluster.advertise", options.cluster.as_ref().and_then(|cluster| cluster.advertise.as_ref())),
+        ] {
+            if let Some((scheme, _)) = value.and_then(|value| value.split_once("://")) {
+                self.warn(
+                    path,
+                    format!("{path} must be host or host:port to be usable: remove \"{scheme}://\""),
+                );
+            }
+        }
+    }
+
+    fn account_storage(&mut self) {
+        let options = self.options;
+        for account in &options.accounts {
+            let Some(limits) = &account.jetstream else { continue };
+            for (name, own, server) in [
+                ("max_memory_store", limits.max_memory, options.jetstream.max_memory_store),
+                ("max_file_store", limits.max_store, options.jetstream.max_file_store),
+            ] {
+                if let Some((own, server)) = own.zip(server).filter(|(own, server)| own > server) {
+                    let account = &account.name;
+                    self.warn(
+                        "accounts",
+                        format!(
+                            "account {account:?} allows {own} bytes, but the server's {name} is {server}"
+                        ),
+                    );
+                }
+            }
         }
     }
 

@@ -4,6 +4,7 @@ mod config;
 mod files;
 mod flags;
 mod log;
+mod operations;
 mod signals;
 
 use testkit::{Builder, Finished};

@@ -80,6 +80,7 @@ pub(crate) fn check_advertise(name: &str, text: &str) -> Result<(), String> {
 
 /// Reads a route URL; `None` if it is none.
 pub(crate) fn parse_route_url(text: &str) -> Option<RouteUrl> {
+    let text = text.trim();
     if text.chars().any(|character| character.is_whitespace() || character.is_control()) {
         return None;
     }

@@ -24,7 +24,9 @@ pub(super) fn decode(field: &Field<'_>, report: &mut Report) -> Option<Authoriza
             "user" => set(&mut username, inner.string(report)),
             "password" => set(&mut password, inner.text(report).map(Secret::new)),
             "token" => set(&mut token, inner.text(report).map(Secret::new)),
-            "timeout" => authorization.timeout = inner.timeout("authorization", report),
+            "timeout" => {
+                authorization.timeout = inner.timeout("authorization", report).filter(|time| !time.is_zero())
+            }
             "users" => users = decode_users(&inner, report),
             "default_permissions" => {
                 authorization.default_permissions = decode_permissions(inner.value, report)

@@ -120,7 +120,9 @@ fn authorization(field: &Field<'_>, cluster: &mut Cluster, report: &mut Report) 
         match inner.name() {
             "user" => set(&mut authorization.username, inner.string(report)),
             "password" => set(&mut authorization.password, inner.text(report).map(Secret::new)),
-            "timeout" => authorization.timeout = inner.timeout("authorization", report),
+            "timeout" => {
+                authorization.timeout = inner.timeout("authorization", report).filter(|time| !time.is_zero())
+            }
             "token" => report.error(inner.position, "Cluster authorization does not support tokens"),
             "users" => report.error(inner.position, "Cluster authorization does not allow multiple users"),
             _ => {

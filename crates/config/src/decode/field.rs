@@ -27,6 +27,16 @@ impl<'a> Field<'a> {
         self.key.name
     }
 
+    /// Accepts an option that only tunes nats-server's internals, with a warning if it is switched on.
+    pub(super) fn ignore(&self, report: &mut Report) {
+        if !super::is_switched_off(self.value) {
+            report.warn(
+                self.position,
+                format!("{:?} is specific to nats-server and has no effect", self.written),
+            );
+        }
+    }
+
     fn mismatch(&self, wanted: &str, report: &mut Report) {
         let found = described(&self.value.kind);
         report.error(

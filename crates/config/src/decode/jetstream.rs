@@ -137,6 +137,9 @@ fn queues(
         "request_queue_limit" => {
             options.request_queue_limit = count(field, report).unwrap_or(default.request_queue_limit);
         }
+        "meta_compact" | "meta_compact_size" | "meta_compact_sync" | "max_concurrent_io" => {
+            field.ignore(report)
+        }
         "info_queue_limit" => *info_queue_limit = count(field, report),
         _ => return false,
     }

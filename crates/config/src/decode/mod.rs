@@ -109,7 +109,9 @@ fn is_switched_off(value: &Value) -> bool {
         Kind::Integer(number) => *number == 0,
         Kind::String(text) => text.is_empty() || text.eq_ignore_ascii_case("disabled"),
         Kind::Array(values) => values.is_empty(),
-        Kind::Map(map) => map.is_empty(),
+        Kind::Map(map) => map
+            .into_iter()
+            .all(|(key, entry)| key.eq_ignore_ascii_case("remotes") && is_switched_off(&entry.value)),
         Kind::Float(_) | Kind::Datetime(_) => false,
     }
 }

@@ -32,7 +32,8 @@ const CIPHER_SUITES: [(&str, CipherSuite); 11] = [
 ];
 
 /// Suites that nats-server knows and this server does not have: they lack forward secrecy or authenticated encryption.
-const CIPHER_SUITES_ABSENT: [&str; 15] = [
+const CIPHER_SUITES_ABSENT: [&str; 16] = [
+    "TLS_ECDHE_RSA_WITH_AES_128_CBC_SHA256",
     "TLS_RSA_WITH_RC4_128_SHA",
     "TLS_RSA_WITH_3DES_EDE_CBC_SHA",
     "TLS_RSA_WITH_AES_128_CBC_SHA",
@@ -59,6 +60,7 @@ pub(super) fn decode(field: &Field<'_>, place: Use, report: &mut Report) -> Opti
         match inner.name() {
             "cert_file" => cert_file = file(&inner, report),
             "key_file" => key_file = file(&inner, report),
+            "ca_file" if inner.value.as_str() == Some("") => {}
             "ca_file" => tls.ca_file = file(&inner, report),
             "certs" => tls.certificates = certificates(&inner, report),
             "timeout" => set(&mut tls.timeout, inner.timeout("tls", report).filter(|time| !time.is_zero())),
@@ -161,32 +163,48 @@ fn certificate(map: &Map, value: &Value, report: &mut Report) -> Option<Certific
 
 fn cipher_suites(field: &Field<'_>, report: &mut Report) -> Vec<CipherSuite> {
     let mut suites = Vec::new();
+    let mut skipped = Vec::new();
     for (name, position) in listed(field, report) {
         if let Some((_, suite)) = CIPHER_SUITES.iter().find(|(known, _)| *known == name) {
             suites.push(*suite);
         } else if CIPHER_SUITES_ABSENT.contains(&name) {
-            report.error(position, format!("cipher suite \"{name}\" is not supported in this version"));
+            skipped.push((name, position));
         } else {
             report.error(position, format!("unrecognized cipher {name}"));
         }
     }
+    report_skipped("cipher suite", &skipped, suites.is_empty(), report);
     suites
 }
 
 fn curves(field: &Field<'_>, report: &mut Report) -> Vec<Curve> {
     let mut curves = Vec::new();
+    let mut skipped = Vec::new();
     for (name, position) in listed(field, report) {
         match name {
             "X25519" => curves.push(Curve::X25519),
             "CurveP256" => curves.push(Curve::P256),
             "CurveP384" => curves.push(Curve::P384),
-            "CurveP521" | "X25519MLKEM768" => {
-                report.error(position, format!("curve \"{name}\" is not supported in this version"));
+            "CurveP521" | "X25519MLKEM768" | "SecP256r1MLKEM768" | "SecP384r1MLKEM1024" => {
+                skipped.push((name, position));
             }
             _ => report.error(position, format!("unrecognized curve preference {name}")),
         }
     }
+    report_skipped("curve", &skipped, curves.is_empty(), report);
     curves
+}
+
+/// Unavailable algorithms are an error only if the list has no other entry.
+fn report_skipped(kind: &str, skipped: &[(&str, &crate::Position)], none_left: bool, report: &mut Report) {
+    for (name, position) in skipped {
+        let message = format!("{kind} {name:?} is not supported in this version");
+        if none_left {
+            report.error(position, message);
+        } else {
+            report.warn(position, format!("{message} and is skipped"));
+        }
+    }
 }
 
 /// The names of a list that must not be empty.

@@ -9,7 +9,7 @@ use super::{Report, accounts, authorization, cluster, described, imports, jetstr
 use crate::diagnostic::Position;
 use crate::duration::format_duration;
 use crate::lang::{Kind, Map};
-use crate::options::{HOST_DEFAULT, Limits, LogFormat, Options, PORT_DEFAULT, Port};
+use crate::options::{HOST_DEFAULT, Limits, LogFormat, Options, PORT_DEFAULT, Port, SyslogAddress};
 use crate::schema::Section;
 
 /// Shortest `lame_duck_duration`.
@@ -79,12 +79,29 @@ fn identity(field: &Field<'_>, options: &mut Options, report: &mut Report) -> bo
             options.server_tags = tags.into_iter().map(|(tag, _)| tag.into()).collect();
         }
         "server_metadata" => set(&mut options.server_metadata, string_map(field, report)),
+        "prof_port" | "prof_block_rate" | "disable_sublist_cache" => field.ignore(report),
+        "feature_flags" | "syslog" | "remote_syslog" if super::is_switched_off(field.value) => {}
+        "feature_flags" => feature_flags(field, options, report),
         "pid_file" => set(&mut options.pid_file, field.optional_string(report)),
         "store_dir" => set(&mut options.store_dir, field.optional_string(report)),
         "ports_file_dir" => set(&mut options.ports_file_dir, field.optional_string(report)),
         _ => return false,
     }
     true
+}
+
+fn feature_flags(field: &Field<'_>, options: &mut Options, report: &mut Report) {
+    for (name, entry) in field.map(report).into_iter().flatten() {
+        match &entry.value.kind {
+            Kind::Bool(enabled) if name == "js_ack_fc_v2" => options.js_ack_fc_v2 = *enabled,
+            Kind::Bool(_) => report.warn(&entry.key_position, format!("feature flag {name:?} has no effect")),
+            kind => {
+                let message =
+                    format!("error parsing feature flag {name:?}: expected bool, got {}", kind.name());
+                report.error(&entry.value.position, message);
+            }
+        }
+    }
 }
 
 fn string_map(field: &Field<'_>, report: &mut Report) -> Option<BTreeMap<String, String>> {
@@ -147,6 +164,11 @@ fn logging(field: &Field<'_>, options: &mut Options, report: &mut Report) -> boo
             Some(Err(_)) => report.error(&field.value.position, "log_size_limit value can not be negative"),
             None => {}
         },
+        "syslog" => set(&mut logging.syslog, field.boolean(report)),
+        "remote_syslog" => match field.text(report).map(SyslogAddress::parse).transpose() {
+            Ok(address) => logging.remote_syslog = address,
+            Err(message) => report.error(&field.value.position, message),
+        },
         "log_max_num" => set(&mut logging.max_num, field.unsigned(SIZE_MAX, report)),
         "log_format" => match field.text(report).map(str::to_ascii_lowercase).as_deref() {
             Some("text") => logging.format = LogFormat::Text,
@@ -176,6 +198,10 @@ fn limits(field: &Field<'_>, options: &mut Options, parts: &mut Parts, report: &
             Some(Ok(size)) => limits.max_pending = size,
             Some(Err(_)) => report.error(&field.value.position, "max_pending value can not be negative"),
             None => {}
+        },
+        "max_pending_total" => match field.integer(report).map(u64::try_from) {
+            Some(Err(_)) => report.error(&field.value.position, "max_pending_total can not be negative"),
+            size => limits.max_pending_total = size.and_then(Result::ok).filter(|size| *size > 0),
         },
         // Anything below 1 lets nobody in.
         "max_connections" => {

@@ -10,6 +10,9 @@ pub use overrides::Overrides;
 use table::{Flag, Setting};
 pub use table::{help_tls, usage};
 
+/// URL that `healthcheck` requests by default.
+const HEALTH_URL_DEFAULT: &str = "http://127.0.0.1:8222/healthz";
+
 /// Exit status after a command line that could not be understood.
 pub const USAGE_EXIT_CODE: i32 = 2;
 
@@ -37,6 +40,8 @@ pub enum Action {
     HelpTls,
     /// Check the configuration file and print its digest.
     Test,
+    /// Request this health URL of a running server.
+    HealthCheck(String),
     /// Signal a running server.
     Signal {
         /// What it shall do.
@@ -124,14 +129,6 @@ struct Reader {
 impl Reader {
     fn take(&mut self, flag: &Flag, name: &str, value: Option<&str>) -> Result<(), UsageError> {
         match flag.setting {
-            Setting::Absent(feature) => {
-                // A switch that is told to stay off asks for nothing.
-                if flag.takes_value() || boolean(name, value)? {
-                    return Err(UsageError(format!(
-                        "flag -{name}: {feature} is not supported in this version"
-                    )));
-                }
-            }
             Setting::Switch(set) => set(&mut self.overrides, boolean(name, value)?),
             Setting::Text(set) => set(&mut self.overrides, value.unwrap_or_default().into()),
             Setting::Number(set) => {
@@ -157,10 +154,12 @@ impl Reader {
         Ok(())
     }
 
-    fn finish<'a>(mut self, words: impl Iterator<Item = &'a str>) -> Result<CommandLine, UsageError> {
-        for word in words {
+    fn finish<'a>(mut self, mut words: impl Iterator<Item = &'a str>) -> Result<CommandLine, UsageError> {
+        let mut health_url = None;
+        while let Some(word) = words.next() {
             match word.to_ascii_lowercase().as_str() {
                 "version" => self.is_version = true,
+                "healthcheck" => health_url = Some(words.next().unwrap_or(HEALTH_URL_DEFAULT)),
                 "help" => self.is_help = true,
                 _ => return Err(UsageError(format!("unrecognized command: {word:?}"))),
             }
@@ -173,6 +172,8 @@ impl Reader {
             Action::HelpTls
         } else if let Some((command, target)) = self.signal {
             Action::Signal { command, target }
+        } else if let Some(url) = health_url {
+            Action::HealthCheck(url.into())
         } else if self.is_test {
             if self.config_file.is_none() {
                 let message = "must specify [-c, --config] option to check configuration file syntax";

@@ -6,7 +6,7 @@ use crate::Secret;
 use crate::decode::{parse_host_port, parse_route_url};
 use crate::diagnostic::Diagnostic;
 use crate::options::{
-    Address, Certificate, Cluster, Credentials, HOST_DEFAULT, Options, Port, RouteUrl, Tls,
+    Address, Certificate, Cluster, Credentials, HOST_DEFAULT, Options, Port, RouteUrl, SyslogAddress, Tls,
 };
 
 /// Options of the command line. A field that is `None` leaves the file alone.
@@ -25,6 +25,9 @@ pub struct Overrides {
     pub(super) https_port: Option<Option<Port>>,
     pub(super) log_file: Option<String>,
     pub(super) log_size_limit: Option<u64>,
+    pub(super) syslog: Option<bool>,
+    pub(super) remote_syslog: Option<SyslogAddress>,
+    pub(crate) profile: bool,
     pub(super) logtime: Option<bool>,
     pub(super) logtime_utc: Option<bool>,
     pub(super) debug: Option<bool>,
@@ -149,6 +152,10 @@ impl Overrides {
         let logging = &mut options.logging;
         replace_optional(&mut logging.file, &self.log_file);
         replace(&mut logging.size_limit, &self.log_size_limit);
+        replace(&mut logging.syslog, &self.syslog);
+        if self.remote_syslog.is_some() {
+            logging.remote_syslog.clone_from(&self.remote_syslog);
+        }
         replace(&mut logging.logtime, &self.logtime);
         replace(&mut logging.logtime_utc, &self.logtime_utc);
         replace(&mut logging.debug, &self.debug);

@@ -2,8 +2,10 @@
 
 use std::fmt::Write;
 
+use super::HEALTH_URL_DEFAULT;
 use super::overrides::Overrides;
 use crate::Secret;
+use crate::options::SyslogAddress;
 
 /// One flag.
 pub(super) struct Flag {
@@ -27,8 +29,6 @@ pub(super) enum Setting {
     Version,
     Help,
     HelpTls,
-    /// This version lacks the named feature.
-    Absent(&'static str),
 }
 
 impl Flag {
@@ -58,7 +58,6 @@ const SECTIONS: &[(&str, &[Flag])] = &[
     ("TLS", TLS),
     ("Cluster", CLUSTER),
     ("Other", OTHER),
-    ("Not in this version", ABSENT),
 ];
 
 #[rustfmt::skip]
@@ -66,30 +65,32 @@ const SERVER: &[Flag] = &[
     flag(&["a", "addr", "net"], "host", Setting::Text(|o, v| o.host = Some(v)), "address for clients (default 0.0.0.0)"),
     flag(&["p", "port"], "port", Setting::Checked(|o, v| o.set_port(v)), "port for clients (default 4222)"),
     flag(&["n", "name", "server_name"], "name", Setting::Text(|o, v| o.server_name = Some(v)), "name of the server"),
-    flag(&["P", "pid"], "file", Setting::Text(|o, v| o.pid_file = Some(v)), "file that receives the process id"),
-    flag(&["m", "http_port"], "port", Setting::Checked(|o, v| o.set_http_port(v)), "monitoring port"),
-    flag(&["ms", "https_port"], "port", Setting::Checked(|o, v| o.set_https_port(v)), "monitoring port with TLS"),
+    flag(&["P", "pid"], "file", Setting::Text(|o, v| o.pid_file = Some(v)), "write the process ID to this file"),
+    flag(&["m", "http_port"], "port", Setting::Checked(|o, v| o.set_http_port(v)), "HTTP monitoring port"),
+    flag(&["ms", "https_port"], "port", Setting::Checked(|o, v| o.set_https_port(v)), "HTTPS monitoring port"),
     flag(&["c", "config"], "file", Setting::ConfigFile, "configuration file"),
     flag(&["t"], "", Setting::Test, "check the configuration file and exit"),
     flag(&["sl", "signal"], "command[=pid]", Setting::Signal, "send stop, quit, term, reopen, reload or ldm to a running server;\nthe pid may end in * or be a file that holds one"),
-    flag(&["client_advertise"], "address", Setting::Text(|o, v| o.client_advertise = Some(v)), "address told to clients and other servers"),
+    flag(&["client_advertise"], "address", Setting::Text(|o, v| o.client_advertise = Some(v)), "client address to advertise"),
     flag(&["ports_file_dir"], "directory", Setting::Text(|o, v| o.ports_file_dir = Some(v)), "directory for a file with the ports in use"),
-    flag(&["sd", "store_dir"], "directory", Setting::Text(|o, v| o.store_dir = Some(v)), "directory of JetStream"),
-    flag(&["js", "jetstream"], "", Setting::Switch(|o, v| o.jetstream = Some(v)), "JetStream"),
+    flag(&["sd", "store_dir"], "directory", Setting::Text(|o, v| o.store_dir = Some(v)), "JetStream storage directory"),
+    flag(&["js", "jetstream"], "", Setting::Switch(|o, v| o.jetstream = Some(v)), "enable JetStream"),
 ];
 
 #[rustfmt::skip]
 const LOGGING: &[Flag] = &[
     flag(&["l", "log"], "file", Setting::Text(|o, v| o.log_file = Some(v)), "log file instead of standard error"),
     flag(&["log_size_limit"], "bytes", Setting::Checked(|o, v| o.set_log_size_limit(v)), "size at which the log file is rotated"),
-    flag(&["T", "logtime"], "", Setting::Switch(|o, v| o.logtime = Some(v)), "log lines carry a time (default true)"),
-    flag(&["logtime_utc"], "", Setting::Switch(|o, v| o.logtime_utc = Some(v)), "that time is UTC"),
-    flag(&["D", "debug"], "", Setting::Switch(|o, v| o.debug = Some(v)), "log debug lines"),
-    flag(&["V", "trace"], "", Setting::Switch(|o, v| o.trace = Some(v)), "log protocol lines"),
-    flag(&["VV"], "", Setting::Switch(|o, v| o.set_verbose(v)), "log protocol lines of the system account too"),
+    flag(&["s", "syslog"], "", Setting::Switch(|o, v| o.syslog = Some(v)), "log to the local syslog daemon"),
+    flag(&["r", "remote_syslog"], "url", Setting::Checked(|o, v| SyslogAddress::parse(v).map(|url| o.remote_syslog = Some(url))), "log to a syslog server, such as udp://localhost:514"),
+    flag(&["T", "logtime"], "", Setting::Switch(|o, v| o.logtime = Some(v)), "add timestamps to log lines (default true)"),
+    flag(&["logtime_utc"], "", Setting::Switch(|o, v| o.logtime_utc = Some(v)), "use UTC for timestamps"),
+    flag(&["D", "debug"], "", Setting::Switch(|o, v| o.debug = Some(v)), "enable debug logging"),
+    flag(&["V", "trace"], "", Setting::Switch(|o, v| o.trace = Some(v)), "trace the protocol"),
+    flag(&["VV"], "", Setting::Switch(|o, v| o.set_verbose(v)), "trace the protocol, including the system account"),
     flag(&["DV"], "", Setting::Switch(|o, v| { o.debug = Some(v); o.trace = Some(v); }), "debug and trace"),
     flag(&["DVV"], "", Setting::Switch(|o, v| { o.debug = Some(v); o.set_verbose(v); }), "debug and trace, the system account too"),
-    flag(&["max_traced_msg_len"], "bytes", Setting::Number(|o, v| o.max_traced_msg_len = Some(v)), "bytes of a message in a protocol line (0 is all)"),
+    flag(&["max_traced_msg_len"], "bytes", Setting::Number(|o, v| o.max_traced_msg_len = Some(v)), "maximum payload bytes in a trace (0 is unlimited)"),
 ];
 
 #[rustfmt::skip]
@@ -101,35 +102,29 @@ const AUTHORIZATION: &[Flag] = &[
 
 #[rustfmt::skip]
 const TLS: &[Flag] = &[
-    flag(&["tls"], "", Setting::Switch(|o, v| o.tls = Some(v)), "TLS for clients"),
-    flag(&["tlscert"], "file", Setting::Text(|o, v| o.tls_cert_file = Some(v)), "certificate chain"),
-    flag(&["tlskey"], "file", Setting::Text(|o, v| o.tls_key_file = Some(v)), "its key"),
-    flag(&["tlsverify"], "", Setting::Switch(|o, v| o.tls_verify = Some(v)), "TLS, and ask clients for a certificate"),
-    flag(&["tlscacert"], "file", Setting::Text(|o, v| o.tls_ca_file = Some(v)), "certificates that sign those of clients"),
+    flag(&["tls"], "", Setting::Switch(|o, v| o.tls = Some(v)), "require TLS for clients"),
+    flag(&["tlscert"], "file", Setting::Text(|o, v| o.tls_cert_file = Some(v)), "server certificate chain (PEM)"),
+    flag(&["tlskey"], "file", Setting::Text(|o, v| o.tls_key_file = Some(v)), "server private key (PEM)"),
+    flag(&["tlsverify"], "", Setting::Switch(|o, v| o.tls_verify = Some(v)), "require TLS and a client certificate"),
+    flag(&["tlscacert"], "file", Setting::Text(|o, v| o.tls_ca_file = Some(v)), "CA certificates for verifying clients (PEM)"),
 ];
 
 #[rustfmt::skip]
 const CLUSTER: &[Flag] = &[
     flag(&["routes"], "urls", Setting::Checked(|o, v| o.set_routes(v)), "routes to dial, separated by commas"),
-    flag(&["cluster", "cluster_listen"], "url", Setting::Checked(|o, v| o.set_cluster(v)), "address for routes, with the user and password asked of them"),
+    flag(&["cluster", "cluster_listen"], "url", Setting::Checked(|o, v| o.set_cluster(v)), "route listen URL, with optional user:password"),
     flag(&["cluster_name"], "name", Setting::Text(|o, v| o.cluster_name = Some(v)), "name of the cluster"),
-    flag(&["no_advertise"], "", Setting::Switch(|o, v| o.no_advertise = Some(v)), "do not tell clients about other servers"),
-    flag(&["cluster_advertise"], "address", Setting::Text(|o, v| o.cluster_advertise = Some(v)), "address told to other servers"),
+    flag(&["no_advertise"], "", Setting::Switch(|o, v| o.no_advertise = Some(v)), "do not advertise cluster URLs to clients"),
+    flag(&["cluster_advertise"], "address", Setting::Text(|o, v| o.cluster_advertise = Some(v)), "route address to advertise"),
     flag(&["connect_retries"], "count", Setting::Number(|o, v| o.connect_retries = Some(v)), "attempts to reach a server found by gossip"),
 ];
 
 #[rustfmt::skip]
 const OTHER: &[Flag] = &[
+    flag(&["profile"], "port", Setting::Number(|o, v| o.profile = v != 0), "ignored; accepted for compatibility with nats-server"),
     flag(&["h", "help"], "", Setting::Help, "show this text"),
     flag(&["v", "version"], "", Setting::Version, "show the version"),
     flag(&["help_tls"], "", Setting::HelpTls, "show help about TLS"),
-];
-
-#[rustfmt::skip]
-const ABSENT: &[Flag] = &[
-    flag(&["s", "syslog"], "", Setting::Absent("syslog"), "log to syslog"),
-    flag(&["r", "remote_syslog"], "address", Setting::Absent("syslog"), "log to a remote syslog"),
-    flag(&["profile"], "port", Setting::Absent("profiling over HTTP"), "profiling port"),
 ];
 
 /// Width of the column with names.
@@ -138,7 +133,9 @@ const NAMES_WIDTH: usize = 44;
 /// The usage text of a program of that name.
 pub fn usage(program: &str) -> String {
     let mut text = format!(
-        "Usage: {program} [flags]\n\nFlags take one dash or two, and their value after a space or '='.\n"
+        "Usage: {program} [flags]\n       {program} healthcheck [url]\n\n\
+         healthcheck exits with 0 if the URL answers 200 (default {HEALTH_URL_DEFAULT}).\n\
+         Flags take one dash or two, and their value after a space or '='.\n"
     );
     for (title, flags) in SECTIONS {
         // Writing to a string cannot fail.
@@ -167,7 +164,7 @@ pub fn help_tls(program: &str) -> String {
     format!(
         "TLS for clients from the command line:\n\n\
          \x20   {program} --tls --tlscert=server.pem --tlskey=server-key.pem\n\n\
-         To ask clients for a certificate signed by an authority:\n\n\
+         To require client certificates signed by a CA:\n\n\
          \x20   {program} --tlsverify --tlscert=server.pem --tlskey=server-key.pem --tlscacert=ca.pem\n\n\
          In a configuration file, also for routes and with every other setting:\n\n\
          \x20   tls {{\n\

@@ -85,9 +85,6 @@ fn mistakes_have_the_texts_of_the_flag_package() {
         ("-- -v", "unrecognized command: \"-v\""),
         ("-t", "must specify [-c, --config] option to check configuration file syntax"),
         ("-sl foo", "unknown signal \"foo\""),
-        ("--syslog", "flag -syslog: syslog is not supported in this version"),
-        ("-r udp://x", "flag -r: syslog is not supported in this version"),
-        ("--profile 1", "flag -profile: profiling over HTTP is not supported in this version"),
         ("--routes x", "invalid value \"x\" for flag -routes: expected URLs such as nats-route://host:port"),
     ] {
         assert_eq!(line(text), Err(expected.into()), "{text}");

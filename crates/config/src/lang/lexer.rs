@@ -13,6 +13,8 @@ pub(super) struct Lexer<'a> {
     offset: usize,
     line: u32,
     column: u32,
+    /// Position of the first invalid UTF-8 outside a comment.
+    pub(super) invalid: Option<Position>,
 }
 
 /// A key as written.
@@ -37,7 +39,7 @@ impl<'a> Lexer<'a> {
     pub(super) fn new(file: &str, text: &'a str) -> Self {
         // Editors of some systems write a byte order mark.
         let text = text.strip_prefix('\u{feff}').unwrap_or(text);
-        Self { text, file: file.into(), offset: 0, line: 1, column: 1 }
+        Self { text, file: file.into(), offset: 0, line: 1, column: 1, invalid: None }
     }
 
     pub(super) fn file(&self) -> &str {
@@ -72,7 +74,10 @@ impl<'a> Lexer<'a> {
     pub(super) fn bump(&mut self) -> Option<char> {
         let character = self.peek()?;
         self.offset += character.len_utf8();
-        if character == '\n' {
+        if character == super::INVALID_BYTES && self.invalid.is_none() {
+            self.invalid = Some(self.position());
+        }
+        if character == '\n' || (character == '\r' && self.peek() != Some('\n')) {
             self.line += 1;
             self.column = 1;
         } else {
@@ -107,7 +112,9 @@ impl<'a> Lexer<'a> {
     pub(super) fn skip_comment(&mut self) -> bool {
         let found = self.rest().starts_with('#') || self.rest().starts_with("//");
         if found {
-            self.bump_while(|character| character != '\n');
+            let invalid = self.invalid.take();
+            self.bump_while(|character| !matches!(character, '\n' | '\r'));
+            self.invalid = invalid;
         }
         found
     }

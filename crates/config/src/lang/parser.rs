@@ -18,6 +18,10 @@ const VALUES_MAX: usize = 1_000_000;
 /// Environment variables that refer to environment variables.
 const ENV_DEPTH_MAX: usize = 8;
 
+/// Keys for which an empty string turns a protection off, so an empty environment variable is an error.
+const PROTECTING_KEYS: [&str; 9] =
+    ["token", "user", "username", "pass", "password", "key", "ek", "encryption_key", "ca_file"];
+
 /// Parses a text that comes from no file; includes are relative to the working directory.
 pub fn parse(text: &str, source: &dyn Source) -> Result<Value, Diagnostic> {
     Context::new(source).file("", text).map(Value::from)
@@ -41,6 +45,8 @@ struct Context<'s> {
     environment: Vec<String>,
     values: usize,
     depth: usize,
+    /// The last environment variable that was empty.
+    empty_variable: Option<String>,
 }
 
 impl<'s> Context<'s> {
@@ -51,13 +57,21 @@ impl<'s> Context<'s> {
             included_files: 0,
             environment: Vec::new(),
             values: 0,
+            empty_variable: None,
             depth: 0,
         }
     }
 
     fn file(&mut self, name: &str, text: &str) -> Result<Map, Diagnostic> {
-        let mut parser = Parser { lexer: Lexer::new(name, text), scopes: Vec::new(), context: self };
-        parser.document()
+        let mut parser =
+            Parser { lexer: Lexer::new(name, text), scopes: Vec::new(), spliced: None, context: self };
+        let document = parser.document();
+        match parser.lexer.invalid {
+            Some(position) => {
+                Err(Diagnostic::at(&position, "invalid UTF-8: save the file with UTF-8 encoding"))
+            }
+            None => document,
+        }
     }
 
     /// Counts values against the bound.
@@ -75,6 +89,8 @@ struct Parser<'a, 'c, 's> {
     lexer: Lexer<'a>,
     /// Maps being read, outermost first. Variables are looked up here from the end.
     scopes: Vec<Map>,
+    /// While an array element is parsed: the further elements that its environment variable holds.
+    spliced: Option<Vec<Value>>,
     context: &'c mut Context<'s>,
 }
 
@@ -107,7 +123,13 @@ impl Parser<'_, '_, '_> {
                     self.lexer.bump();
                     return Ok(());
                 }
-                (Some('}'), _) => return Err(self.lexer.error("expected a key but found '}'")),
+                (Some('}'), _) => {
+                    // nats-server tolerates one stray brace at the end of a file.
+                    let error = self.lexer.error("expected a key but found '}'");
+                    self.lexer.bump();
+                    self.lexer.skip_space();
+                    return if self.lexer.peek().is_none() { Ok(()) } else { Err(error) };
+                }
                 (Some(_), _) => self.entry()?,
             }
             self.end_of_entry(has_braces)?;
@@ -136,7 +158,17 @@ impl Parser<'_, '_, '_> {
             self.lexer.bump();
             self.lexer.skip_blanks();
         }
+        let is_variable = self.lexer.peek() == Some('$');
+        self.spliced = None;
         let value = self.value()?;
+        if let Some(name) = &self.context.empty_variable
+            && is_variable
+            && value.as_str() == Some("")
+            && PROTECTING_KEYS.contains(&key.text.to_ascii_lowercase().as_str())
+        {
+            let message = format!("environment variable '{name}' is empty: set it, or remove '{}'", key.text);
+            return Err(Diagnostic::at(&value.position, message));
+        }
         let entry = Entry { key_position: key.position, value, is_referenced: false };
         if let Some(scope) = self.scopes.last_mut() {
             scope.insert_entry(key.text, entry);
@@ -214,7 +246,11 @@ impl Parser<'_, '_, '_> {
                     self.lexer.bump();
                     return Ok(Kind::Array(values));
                 }
-                Some(_) => values.push(self.value()?),
+                Some(_) => {
+                    self.spliced = Some(Vec::new());
+                    values.push(self.value()?);
+                    values.extend(self.spliced.take().into_iter().flatten());
+                }
             }
             self.lexer.skip_blanks();
             self.lexer.skip_comment();
@@ -263,10 +299,17 @@ impl Parser<'_, '_, '_> {
         {
             return Err(Diagnostic::at(position, format!("variable reference cycle for '{name}'")));
         }
+        if text.trim().is_empty() {
+            context.empty_variable = Some(name.into());
+            return Ok(Kind::String(String::new()));
+        }
+        if text.starts_with('#') {
+            return Ok(Kind::String(text.trim_end().into()));
+        }
         context.environment.push(name.into());
         let lexer = Lexer::new(self.lexer.file(), &text);
-        let mut inner = Parser { lexer, scopes: Vec::new(), context };
-        let result = inner.lone_value();
+        let mut inner = Parser { lexer, scopes: Vec::new(), spliced: None, context };
+        let result = inner.variable_value(self.spliced.as_mut(), position);
         self.context.environment.pop();
         result.map(|value| value.kind).map_err(|error| {
             let line = position.line;
@@ -278,10 +321,24 @@ impl Parser<'_, '_, '_> {
         })
     }
 
-    /// One value and nothing after it.
-    fn lone_value(&mut self) -> Result<Value, Diagnostic> {
-        self.lexer.skip_blanks();
+    /// Parses an environment variable. Inside an array it may hold a list, whose other values go to `rest`.
+    fn variable_value(
+        &mut self,
+        rest: Option<&mut Vec<Value>>,
+        position: &Position,
+    ) -> Result<Value, Diagnostic> {
+        self.lexer.skip_space();
         let value = self.value()?;
+        if let Some(rest) = rest {
+            loop {
+                self.end_of_entry(false)?;
+                self.lexer.skip_space();
+                if self.lexer.peek().is_none() {
+                    break;
+                }
+                rest.push(Value { position: position.clone(), ..self.value()? });
+            }
+        }
         self.lexer.skip_space();
         match self.lexer.peek() {
             None => Ok(value),
@@ -296,7 +353,14 @@ impl Parser<'_, '_, '_> {
     fn include(&mut self, position: &Position) -> Result<(), Diagnostic> {
         self.lexer.skip_blanks();
         let written = self.lexer.include_path()?;
-        let path = path::resolve(self.lexer.file(), &written);
+        let mut path = path::resolve(self.lexer.file(), &written);
+        if written.starts_with('/') && self.context.source.read(&path).is_err() {
+            // nats-server resolves even an absolute path against the including file's directory.
+            let beside = path::resolve(self.lexer.file(), written.trim_start_matches('/'));
+            if self.context.source.read(&beside).is_ok() {
+                path = beside;
+            }
+        }
         let context = &mut *self.context;
         if context.including.contains(&path) {
             return Err(Diagnostic::at(position, format!("include file '{written}' includes itself")));

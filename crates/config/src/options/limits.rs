@@ -23,6 +23,8 @@ pub struct Limits {
     pub max_payload: u32,
     /// `max_pending`, bytes.
     pub max_pending: u64,
+    /// `max_pending_total` in bytes. `None` derives it from the memory limit.
+    pub max_pending_total: Option<u64>,
     /// `max_connections`; 0 refuses every client.
     pub max_connections: u32,
     /// `max_subscriptions` of a connection; `None` is unlimited.
@@ -49,6 +51,7 @@ impl Default for Limits {
             max_control_line: 4096,
             max_payload: 1024 * 1024,
             max_pending: 64 * 1024 * 1024,
+            max_pending_total: None,
             max_connections: 65536,
             max_subscriptions: None,
             max_sub_tokens: None,

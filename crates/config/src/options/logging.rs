@@ -10,6 +10,42 @@ pub enum LogFormat {
     Json,
 }
 
+/// Address of a syslog daemon.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum SyslogAddress {
+    /// UDP `host:port`.
+    Udp(String),
+    /// TCP `host:port`.
+    Tcp(String),
+    /// Path of a Unix socket.
+    Unix(String),
+}
+
+impl SyslogAddress {
+    pub(crate) fn parse(url: &str) -> Result<Self, String> {
+        let has_port =
+            |address: &str| address.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
+        match url.trim_end_matches('/').split_once("://") {
+            Some(("udp", address)) if has_port(address) => Ok(Self::Udp(address.into())),
+            Some(("tcp", address)) if has_port(address) => Ok(Self::Tcp(address.into())),
+            Some(("unix", path)) => Ok(Self::Unix(path.into())),
+            _ => Err(format!(
+                "invalid syslog URL {url:?}: use udp://host:port, tcp://host:port or unix:///path"
+            )),
+        }
+    }
+}
+
+impl std::fmt::Display for SyslogAddress {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Udp(address) => write!(f, "udp://{address}"),
+            Self::Tcp(address) => write!(f, "tcp://{address}"),
+            Self::Unix(path) => write!(f, "unix://{path}"),
+        }
+    }
+}
+
 /// Logging options.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Logging {
@@ -33,6 +69,10 @@ pub struct Logging {
     pub max_num: u32,
     /// `log_format`. Not an option of the reference server.
     pub format: LogFormat,
+    /// `syslog`.
+    pub syslog: bool,
+    /// `remote_syslog`.
+    pub remote_syslog: Option<SyslogAddress>,
 }
 
 impl Default for Logging {
@@ -47,6 +87,8 @@ impl Default for Logging {
             file: None,
             size_limit: 0,
             max_num: 0,
+            syslog: false,
+            remote_syslog: None,
             format: LogFormat::Text,
         }
     }

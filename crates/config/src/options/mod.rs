@@ -29,7 +29,7 @@ pub use jetstream::{BatchLimits, Cipher, JetStream, JetStreamAccountLimits, JetS
 pub use limits::{LameDuck, Limits, WriteTimeout};
 pub use listen::{Address, Listen, Monitoring, Port};
 pub(crate) use listen::{HOST_DEFAULT, PORT_DEFAULT};
-pub use logging::{LogFormat, Logging};
+pub use logging::{LogFormat, Logging, SyslogAddress};
 pub(crate) use tls::HANDSHAKE_FIRST_FALLBACK_DEFAULT;
 pub use tls::{Certificate, CipherSuite, Curve, HandshakeFirst, Tls, TlsVersion};
 
@@ -79,6 +79,8 @@ pub struct Options {
     pub limits: Limits,
     /// Lame duck times.
     pub lame_duck: LameDuck,
+    /// `js_ack_fc_v2` of `feature_flags`: ack and flow control subjects include domain and account hash.
+    pub js_ack_fc_v2: bool,
     /// `pid_file`.
     pub pid_file: Option<String>,
     /// `store_dir`, of the outermost map or of `jetstream`. Only JetStream stores; the broker has a default.
@@ -111,6 +113,7 @@ impl Default for Options {
             monitoring: Monitoring::default(),
             limits: Limits::default(),
             lame_duck: LameDuck::default(),
+            js_ack_fc_v2: false,
             pid_file: None,
             store_dir: None,
             ports_file_dir: None,
