@@ -33,10 +33,10 @@ pub struct RouteTls {
 
 impl RouteTls {
     /// Loads the material that the options name.
-    pub fn new(options: &config::options::Tls) -> Result<Self, tls::TlsError> {
+    pub fn new(options: &config::options::Tls, route_hosts: &[&str]) -> Result<Self, tls::TlsError> {
         Ok(Self {
             acceptor: tls::Acceptor::for_peers(options)?,
-            connector: tls::Connector::new(options)?,
+            connector: tls::Connector::new(options, route_hosts)?,
             check_known_urls: options.check_known_urls,
         })
     }
@@ -90,7 +90,9 @@ impl RouteService {
 
     /// Loads the certificates for a reload, without activating them.
     pub fn prepare(options: &Options) -> Result<Option<RouteTls>, tls::TlsError> {
-        options.cluster.as_ref().and_then(|cluster| cluster.tls.as_ref()).map(RouteTls::new).transpose()
+        let Some(cluster) = &options.cluster else { return Ok(None) };
+        let hosts: Vec<_> = cluster.routes.iter().map(|url| url.host.as_str()).collect();
+        cluster.tls.as_ref().map(|tls| RouteTls::new(tls, &hosts)).transpose()
     }
 
     /// Applies the difference between `old` and the bus's reloaded options.

@@ -2,6 +2,9 @@
 
 use std::fmt;
 
+use sha2::{Digest, Sha256};
+use subtle::ConstantTimeEq;
+
 /// A password or token of the configuration. `Debug` prints nothing of it.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Secret(String);
@@ -35,16 +38,9 @@ impl Secret {
             && text[6] == b'$'
     }
 
-    /// Compares with what a client sent. The time depends on the length of the candidate only.
+    /// Compares in constant time. Comparing digests also hides whether the lengths are equal.
     pub fn matches(&self, candidate: &[u8]) -> bool {
-        let own = self.0.as_bytes();
-        let mut difference = u8::from(own.len() != candidate.len());
-        for (index, byte) in candidate.iter().enumerate() {
-            // Reading a wrapped position keeps the work equal when the lengths differ.
-            let other = if own.is_empty() { 0 } else { own[index % own.len()] };
-            difference = std::hint::black_box(difference | (byte ^ other));
-        }
-        difference == 0
+        Sha256::digest(&self.0).ct_eq(&Sha256::digest(candidate)).into()
     }
 }
 

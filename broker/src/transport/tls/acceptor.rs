@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use config::options::Tls;
+use rustls::server::NoClientAuth;
 use rustls::server::danger::ClientCertVerifier;
-use rustls::server::{NoClientAuth, WebPkiClientVerifier};
 use rustls::{CertificateError, ServerConfig};
 use tokio::io::AsyncReadExt;
 use tokio::time::{sleep, timeout};
@@ -14,8 +14,9 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use super::rate::{RateLimit, Verdict, WINDOW};
+use super::resumption::SessionCache;
 use super::session::Session;
-use super::verifier::ClientVerifier;
+use super::verifier::{ClientVerifier, Trust};
 use super::{HANDSHAKE_RECORD, TlsError, check_pins, material};
 use crate::base::clock;
 use crate::transport::stream::Socket;
@@ -57,10 +58,7 @@ impl Acceptor {
         }
         let not_after = certificates.not_after();
         let verifier: Arc<dyn ClientCertVerifier> = if verify {
-            let roots = Arc::new(material::roots(options.ca_file.as_deref())?);
-            let builder = WebPkiClientVerifier::builder_with_provider(roots, Arc::clone(&provider));
-            let verifier = builder.build().map_err(|e| TlsError::NoAuthorities(e.to_string()))?;
-            Arc::new(ClientVerifier(verifier))
+            Arc::new(ClientVerifier::new(Trust::load(options.ca_file.as_deref())?, Arc::clone(&provider))?)
         } else {
             Arc::new(NoClientAuth)
         };
@@ -69,6 +67,7 @@ impl Acceptor {
             .map_err(TlsError::Settings)?
             .with_client_cert_verifier(verifier)
             .with_cert_resolver(Arc::new(certificates));
+        config.session_storage = Arc::new(SessionCache(config.session_storage));
         config.ignore_client_order = !options.cipher_suites.is_empty();
         Ok(Self {
             tls: TlsAcceptor::from(Arc::new(config)),

@@ -5,16 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use config::options::Tls;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{Resumption, WebPkiServerVerifier};
-use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::{ClientConfig, DigitallySignedStruct, SignatureScheme};
+use rustls::ClientConfig;
+use rustls::client::Resumption;
+use rustls::pki_types::ServerName;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use super::session::Session;
+use super::verifier::{ServerVerifier, Trust};
 use super::{TlsError, check_pins, material};
 use crate::transport::stream::Socket;
 
@@ -33,16 +32,13 @@ impl std::fmt::Debug for Connector {
 
 impl Connector {
     /// Loads the material that the options name. Its certificates are shown to peers that ask for one.
-    pub fn new(options: &Tls) -> Result<Self, TlsError> {
+    pub fn new(options: &Tls, route_hosts: &[&str]) -> Result<Self, TlsError> {
         let provider = material::provider(options);
         let certificates = material::certificates(options, &provider)?;
-        let verifier: Arc<dyn ServerCertVerifier> = if options.insecure {
-            Arc::new(Unverified(Arc::clone(&provider)))
-        } else {
-            let roots = Arc::new(material::roots(options.ca_file.as_deref())?);
-            let builder = WebPkiServerVerifier::builder_with_provider(roots, Arc::clone(&provider));
-            builder.build().map_err(|e| TlsError::NoAuthorities(e.to_string()))?
-        };
+        let trust = (!options.insecure).then(|| Trust::load(options.ca_file.as_deref())).transpose()?;
+        let names = route_hosts.iter().filter_map(|host| ServerName::try_from((*host).to_owned()).ok());
+        let route_hosts = names.filter(|name| matches!(name, ServerName::DnsName(_))).collect();
+        let verifier = Arc::new(ServerVerifier { trust, route_hosts });
         let mut config = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(material::versions(options))
             .map_err(TlsError::Settings)?
@@ -75,44 +71,5 @@ impl Connector {
             Ok((stream, session))
         };
         timeout(self.timeout, handshake).await.unwrap_or(Err(TlsError::Timeout))
-    }
-}
-
-/// `insecure`: accepts any certificate. Handshake signatures are still verified, so pinning works.
-#[derive(Debug)]
-struct Unverified(Arc<CryptoProvider>);
-
-impl ServerCertVerifier for Unverified {
-    fn verify_server_cert(
-        &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        _: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls12_signature(message, certificate, signed, &self.0.signature_verification_algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature(message, certificate, signed, &self.0.signature_verification_algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.signature_verification_algorithms.supported_schemes()
     }
 }

@@ -10,13 +10,11 @@ use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
-use rustls::{
-    InconsistentKeys, RootCertStore, SignatureScheme, SupportedCipherSuite, SupportedProtocolVersion,
-};
+use rustls::{RootCertStore, SignatureScheme, SupportedCipherSuite, SupportedProtocolVersion};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::prelude::FromDer;
 
-use super::TlsError;
+use super::{TlsError, ecdsa, explain};
 
 const CERTIFICATE: &str = "certificate";
 const KEY: &str = "private key";
@@ -35,6 +33,7 @@ static FROM_1_3: [&SupportedProtocolVersion; 1] = [&rustls::version::TLS13];
 /// Algorithms that the options allow.
 pub(super) fn provider(options: &Tls) -> Arc<CryptoProvider> {
     let mut provider = default_provider();
+    provider.signature_verification_algorithms = *ecdsa::ALGORITHMS;
     if !options.cipher_suites.is_empty() {
         provider.cipher_suites = options.cipher_suites.iter().map(|suite| cipher(*suite)).collect();
         if !provider.cipher_suites.iter().any(|suite| SUITES_1_3.contains(suite)) {
@@ -81,8 +80,10 @@ pub(super) fn versions(options: &Tls) -> &'static [&'static SupportedProtocolVer
     }
 }
 
-/// The authorities of `ca_file`, else those that the system trusts.
-pub(super) fn roots(ca_file: Option<&str>) -> Result<RootCertStore, TlsError> {
+/// The trust anchors and the certificates of `ca_file`. Without that file, the system's roots.
+pub(super) fn roots(
+    ca_file: Option<&str>,
+) -> Result<(RootCertStore, Vec<CertificateDer<'static>>), TlsError> {
     let mut store = RootCertStore::empty();
     let Some(file) = ca_file else {
         let system = rustls_native_certs::load_native_certs();
@@ -91,13 +92,13 @@ pub(super) fn roots(ca_file: Option<&str>) -> Result<RootCertStore, TlsError> {
             let problem =
                 system.errors.first().map_or_else(|| "the system has none".to_owned(), ToString::to_string);
             return Err(TlsError::NoAuthorities(format!(
-                "no ca_file is set, and of the system's: {problem}"
+                "set ca_file or install the system's CA bundle: {problem}"
             )));
         }
-        return Ok(store);
+        return Ok((store, Vec::new()));
     };
     let certificates = read_chain(AUTHORITIES, file)?;
-    let (_, ignored) = store.add_parsable_certificates(certificates);
+    let (_, ignored) = store.add_parsable_certificates(certificates.iter().cloned());
     if store.is_empty() {
         return Err(TlsError::Parse {
             what: AUTHORITIES,
@@ -108,7 +109,7 @@ pub(super) fn roots(ca_file: Option<&str>) -> Result<RootCertStore, TlsError> {
     if ignored > 0 {
         tracing::warn!("{ignored} certificates of {file:?} cannot be used as authorities");
     }
-    Ok(store)
+    Ok((store, certificates))
 }
 
 /// All certificates of the block with their keys.
@@ -121,15 +122,25 @@ fn load(files: &Certificate, provider: &CryptoProvider) -> Result<CertifiedKey, 
     let Certificate { cert_file, key_file } = files;
     let chain = read_chain(CERTIFICATE, cert_file)?;
     let key = PrivateKeyDer::from_pem_slice(&read(KEY, key_file)?).map_err(|e| bad_pem(KEY, key_file, &e))?;
-    CertifiedKey::from_der(chain, key, provider).map_err(|e| match e {
-        rustls::Error::InconsistentKeys(InconsistentKeys::KeyMismatch) => {
-            TlsError::KeyMismatch { cert_file: cert_file.clone(), key_file: key_file.clone() }
-        }
-        rustls::Error::InvalidCertificate(problem) => {
-            TlsError::Parse { what: CERTIFICATE, file: cert_file.clone(), problem: problem.to_string() }
-        }
-        other => TlsError::Parse { what: KEY, file: key_file.clone(), problem: other.to_string() },
-    })
+    let bad_certificate = |problem| TlsError::Parse { what: CERTIFICATE, file: cert_file.clone(), problem };
+    let (_, leaf) = X509Certificate::from_der(&chain[0])
+        .map_err(|_| bad_certificate("not an X.509 certificate".into()))?;
+    if let Some(problem) = explain::weak_key(&leaf) {
+        return Err(bad_certificate(problem));
+    }
+    // The encoding is detected from the contents, because some tools write the wrong PEM label.
+    let detected =
+        PrivateKeyDer::try_from(key.secret_der()).map_or_else(|_| key.clone_key(), |key| key.clone_key());
+    let Some(key) =
+        provider.key_provider.load_private_key(detected).ok().or_else(|| ecdsa::p521_key(key.secret_der()))
+    else {
+        let problem = "use an unencrypted RSA (2048 to 4096 bits), P-256, P-384, P-521 or Ed25519 key".into();
+        return Err(TlsError::Parse { what: KEY, file: key_file.clone(), problem });
+    };
+    if key.public_key().is_some_and(|public| public.as_ref() != leaf.public_key().raw) {
+        return Err(TlsError::KeyMismatch { cert_file: cert_file.clone(), key_file: key_file.clone() });
+    }
+    Ok(CertifiedKey::new(chain, key))
 }
 
 fn read(what: &'static str, file: &str) -> Result<Vec<u8>, TlsError> {

@@ -6,9 +6,12 @@
 
 mod acceptor;
 mod connector;
+mod ecdsa;
+mod explain;
 mod material;
 mod name;
 mod rate;
+mod resumption;
 mod session;
 mod verifier;
 
@@ -89,7 +92,7 @@ pub enum TlsError {
     #[error("connection throttling is active")]
     Throttled,
     /// The handshake failed.
-    #[error("tls: {0}")]
+    #[error("tls: {}", explain::handshake_error(.0))]
     Handshake(rustls::Error),
     /// The connection failed.
     #[error(transparent)]

@@ -78,6 +78,18 @@ impl DistinguishedName {
         }
     }
 
+    /// The name without attributes that nats-server leaves out when it maps users, such as `emailAddress`.
+    pub(super) fn without_extra_attributes(&self) -> Self {
+        let mut parts = self.parts.clone();
+        parts.retain_mut(|part| {
+            part.retain(|attribute| {
+                attribute.kind == "DC" || WRITTEN_ORDER.contains(&attribute.kind.as_str())
+            });
+            !part.is_empty()
+        });
+        Self { parts }
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.parts.is_empty()
     }

@@ -119,7 +119,8 @@ impl Session {
             return Some(name);
         }
         let subject = leaf.subject.as_ref()?;
-        let mut loose = None;
+        let reduced = subject.without_extra_attributes();
+        let (mut loose, mut partial) = (None, None);
         for user in users {
             let Some(name) = DistinguishedName::parse(user) else { continue };
             if name == *subject {
@@ -129,8 +130,11 @@ impl Session {
             if name.has_same_parts(subject) && loose.is_none_or(|other| user < other) {
                 loose = Some(user);
             }
+            if name.has_same_parts(&reduced) && partial.is_none_or(|other| user < other) {
+                partial = Some(user);
+            }
         }
-        loose
+        loose.or(partial)
     }
 
     /// Whether the peer's certificate matches one of the hosts, for `verify_cert_and_check_known_urls`.

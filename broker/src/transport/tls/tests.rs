@@ -58,8 +58,11 @@ async fn pair() -> (TcpStream, TcpStream) {
 }
 
 /// What both ends say of one handshake.
-async fn shake(server: &Tls, client: &Tls) -> (Result<Session, TlsError>, Result<Session, TlsError>) {
-    let (acceptor, connector) = (Acceptor::new(server).unwrap(), Connector::new(client).unwrap());
+pub(super) async fn shake(
+    server: &Tls,
+    client: &Tls,
+) -> (Result<Session, TlsError>, Result<Session, TlsError>) {
+    let (acceptor, connector) = (Acceptor::new(server).unwrap(), Connector::new(client, &[]).unwrap());
     let (near, far) = pair().await;
     let server = async {
         let (mut stream, session) = acceptor.accept(Socket::new(far)).await?;
@@ -148,7 +151,7 @@ async fn the_certificate_for_the_asked_name_is_shown() {
     );
     let certificates = vec![files.certificate("other"), files.certificate("server")];
     let acceptor = Acceptor::new(&Tls { certificates, ..files.options() }).unwrap();
-    let connector = Connector::new(&files.options()).unwrap();
+    let connector = Connector::new(&files.options(), &[]).unwrap();
     for (name, subject) in [("localhost", "CN=server"), ("other.local", "CN=other")] {
         let (near, far) = pair().await;
         let (server, client) =

@@ -102,8 +102,9 @@ async fn a_session_ends_with_the_certificate_of_its_client() {
         ends_before_pong(&mut client).await.unwrap_or(true).then_some(())
     })
     .await;
-    // For good, and not only once.
-    if let Ok((mut client, _)) = returning.client(server.client_addr()).await {
+    // The session is declined, so a client with a renewed certificate could present it.
+    if let Ok((mut client, resumed)) = returning.client(server.client_addr()).await {
+        assert!(!resumed, "the session of an expired certificate was resumed");
         assert!(ends_before_pong(&mut client).await.unwrap_or(true), "an expired certificate was accepted");
     }
 }

@@ -114,3 +114,31 @@ async fn only_pinned_servers_may_connect() {
     .await;
     assert_eq!(unwelcome.get_json("/routez").await["num_routes"], 0);
 }
+
+#[tokio::test]
+async fn gossiped_routes_connect_with_certificates_that_have_only_dns_names() {
+    let authority = Authority::new("ca");
+    let identity =
+        authority.issue(&testkit::certs::Names { common: "node", dns: &["localhost"], ..Default::default() });
+    let mut servers: Vec<testkit::Server> = Vec::new();
+    for _ in 0..3 {
+        let seed = servers
+            .first()
+            .map(|seed| format!("'nats://localhost:{}'", seed.cluster_addr().port()))
+            .unwrap_or_default();
+        let config =
+            format!("cluster {{ name: c, listen: '127.0.0.1:-1', routes: [{seed}], tls {{ {FILES} }} }}");
+        servers.push(
+            Builder::new(&target())
+                .file("ca.pem", authority.pem())
+                .identity("server", &identity)
+                .config(config)
+                .monitoring()
+                .start()
+                .await,
+        );
+    }
+    for server in &servers {
+        server.await_json("/varz", "a full mesh", |varz| varz["remotes"] == 2).await;
+    }
+}
