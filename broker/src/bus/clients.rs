@@ -67,6 +67,7 @@ mod tests {
     use tokio::net::{TcpListener, TcpStream};
 
     use super::*;
+    use crate::transport::chunks::{ChunkPool, Lease};
     use crate::transport::outbound::{Limits, Outbound, WriteTimeout};
     use crate::transport::stream::Socket;
 
@@ -79,7 +80,11 @@ mod tests {
             write_deadline: std::time::Duration::from_secs(2),
             write_timeout: WriteTimeout::Close,
         };
-        Arc::new(Client::new(id, peer, Outbound::new(write, limits)))
+        Arc::new(Client::new(
+            id,
+            peer,
+            Outbound::new(write, limits, Lease::budgeted(&Arc::new(ChunkPool::new(1)))),
+        ))
     }
 
     #[tokio::test]

@@ -68,11 +68,13 @@ impl Dispatch<'_> {
         if trace::is_on() {
             trace::sent(client, subject, sid, reply, payload.len());
         }
-        let appended = client.out.append_message(payload.len(), |buffer| {
+        let appended = client.out.append_message(payload, |buffer| {
             encode::msg_header(buffer, subject, sid, reply, header_len, payload.len());
-            buffer.extend_from_slice(payload);
-            buffer.extend_from_slice(b"\r\n");
         });
+        if appended == Appended::Stall {
+            // Writing now returns memory before a wide fan-out can use up the budget.
+            client.out.flush();
+        }
         match appended {
             Appended::Ok => {}
             // Only clients are stalled, and never with `drop_for_slow`.

@@ -151,7 +151,7 @@ impl Link {
         let header_len = if self.agreement.headers { message.header_len } else { 0 };
         let payload =
             if self.agreement.headers { message.payload } else { &message.payload[message.header_len..] };
-        let appended = self.out.append_message(payload.len(), |buffer| {
+        let appended = self.out.append_message(payload, |buffer| {
             let is_stored = message.reply.is_some_and(|reply| reply.starts_with(ack_reply::PREFIX))
                 && routed_by != message.subject;
             let envelope = encode::Envelope {
@@ -162,8 +162,6 @@ impl Link {
                 total_len: payload.len(),
             };
             encode::message(buffer, self.line(account), &envelope, queues.iter().copied());
-            buffer.extend_from_slice(payload);
-            buffer.extend_from_slice(b"\r\n");
         });
         matches!(appended, Appended::Ok | Appended::Stall)
     }

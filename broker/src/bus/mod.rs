@@ -44,7 +44,8 @@ pub use publisher::{Envelope, Publisher};
 pub use routing::interest::{InterestObserver, Side};
 pub use sink::{Account, Sink, Subscription};
 
-use crate::base::{Identity, Life, Lifecycle, Stats};
+use crate::base::{Identity, Life, Lifecycle, Stats, memory_limit};
+use crate::transport::chunks::ChunkPool;
 use crate::transport::flush::DirtySet;
 
 /// Routing state shared by all connections and services.
@@ -64,6 +65,8 @@ pub struct Bus {
     pub links: Links,
     /// Server-wide counters.
     pub stats: Stats,
+    /// Memory for outbound buffers.
+    pub chunks: Arc<ChunkPool>,
     options: ArcSwap<Options>,
     info: RwLock<Info>,
     client_address: OnceLock<SocketAddr>,
@@ -86,6 +89,7 @@ impl Bus {
             closed: ClosedClients::new(options.limits.max_closed_clients as usize),
             links,
             stats: Stats::default(),
+            chunks: Arc::new(ChunkPool::new(outbound_budget(&options))),
             options: ArcSwap::from_pointee(options),
             info: RwLock::new(info),
             client_address: OnceLock::new(),
@@ -100,6 +104,7 @@ impl Bus {
     /// Activates reloaded options, and announces the interest of new accounts to peers.
     pub fn reload(&self, options: Arc<Options>) {
         self.accounts.update(&options);
+        self.chunks.set_budget(outbound_budget(&options));
         self.options.store(options);
         for account in self.accounts.all() {
             self.links.attach_account(&account);
@@ -196,4 +201,9 @@ impl Bus {
         publisher.flush();
         receivers
     }
+}
+
+fn outbound_budget(options: &Options) -> usize {
+    let bytes = options.limits.max_pending_total.or_else(|| Some(memory_limit::detect()? / 4));
+    bytes.and_then(|bytes| usize::try_from(bytes).ok()).unwrap_or(usize::MAX)
 }

@@ -14,6 +14,7 @@ use super::connection;
 use crate::base::clock;
 use crate::bus::{Client, NotAdmitted};
 use crate::client::ClientService;
+use crate::transport::chunks::Lease;
 use crate::transport::outbound::{Limits, Outbound, WriteTimeout};
 use crate::transport::stream::{ReadHalf, Socket, WriteHalf, split_tls};
 use crate::transport::{address, tls};
@@ -82,7 +83,13 @@ async fn handshake(
 ) -> Result<Greeted, tls::TlsError> {
     let options = service.bus.options();
     let acceptor = service.tls();
-    let client = |write: WriteHalf| Client::new(id, peer, Outbound::new(write, outbound_limits(&options)));
+    let client = |write: WriteHalf| {
+        Client::new(
+            id,
+            peer,
+            Outbound::new(write, outbound_limits(&options), Lease::budgeted(&service.bus.chunks)),
+        )
+    };
     let Some(acceptor) = acceptor.as_ref() else {
         let (read, write) = socket.split();
         let client = client(write);

@@ -120,6 +120,12 @@ impl ClientService {
         let reason = client.out.close_reason();
         let limits = client.out.limits();
         match reason {
+            Some(SlowConsumerPendingBytes) if client.out.exceeded_budget() => tracing::info!(
+                "{} - cid:{} - Slow Consumer Detected: max_pending_total of {} Exceeded",
+                client.peer,
+                client.id,
+                self.bus.chunks.budget()
+            ),
             Some(SlowConsumerPendingBytes) => tracing::info!(
                 "{} - cid:{} - Slow Consumer Detected: MaxPending of {} Exceeded",
                 client.peer,

@@ -341,10 +341,8 @@ impl Session {
         let sid = self.client.subscriptions.lock().find(reply).map(|subscription| subscription.sid.clone());
         let Some(sid) = sid else { return };
         let block = header::no_responders(subject);
-        self.client.out.append_message(block.len(), |buffer| {
+        self.client.out.append_message(&block, |buffer| {
             encode::msg_header(buffer, reply, &sid, None, Some(block.len()), block.len());
-            buffer.extend_from_slice(&block);
-            buffer.extend_from_slice(b"\r\n");
         });
         self.publisher.mark_dirty(&self.client.out);
     }

@@ -134,6 +134,13 @@ fn own(text: &mut Exposition, reporter: &Reporter) {
         "Servers this one is connected to",
         reporter.bus.links.peer_count() as f64,
     );
+    let chunks = &reporter.bus.chunks;
+    text.gauge(
+        "myelin_client_buffer_bytes",
+        "Pooled memory holding data not yet written to clients",
+        chunks.used() as f64,
+    );
+    text.gauge("myelin_client_buffer_limit_bytes", "Effective max_pending_total", chunks.budget() as f64);
     let closed = reporter.bus.closed.total() as f64;
     text.counter("myelin_closed_connections_total", "Client connections that have ended", closed);
 }

@@ -18,6 +18,7 @@ use crate::bus::{Agreement, ClusterName, Conflict, FRAME_VERSIONS, Link, Slot};
 use crate::route::RouteService;
 use crate::transport::address::{self, canonical};
 use crate::transport::buffer::ReadBuffer;
+use crate::transport::chunks::Lease;
 use crate::transport::outbound::{Limits as OutboundLimits, Outbound, WriteTimeout};
 use crate::transport::stream::{ReadHalf, Socket, WriteHalf, split_tls};
 use crate::transport::tls::TlsError;
@@ -116,7 +117,7 @@ impl Handshake {
             service: Arc::clone(service),
             id: service.bus.next_id(),
             peer,
-            out: Arc::new(Outbound::new(write, outbound)),
+            out: Arc::new(Outbound::new(write, outbound, Lease::exempt(&service.bus.chunks))),
             read,
             buffer: ReadBuffer::default(),
             limits,

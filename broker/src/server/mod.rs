@@ -34,8 +34,8 @@ const DRAIN_MAX: Duration = Duration::from_secs(2);
 /// Poll interval while connections close.
 const DRAIN_POLL: Duration = Duration::from_millis(10);
 
-/// Interval at which unanswered service import requests are expired.
-const EXPIRE_INTERVAL: Duration = Duration::from_secs(10);
+/// Interval at which unanswered service import requests expire and idle buffers are freed.
+const CLEANUP_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The server failed to start.
 #[derive(Debug, thiserror::Error)]
@@ -84,7 +84,7 @@ impl Server {
         server.bus.lifecycle.advance(Life::Running);
         server.client_service.start(listener);
         tokio::spawn(Arc::clone(&server).serve_reloads(reload_requests));
-        tokio::spawn(expire_responses(Arc::clone(&server.bus)));
+        tokio::spawn(clean_up(Arc::clone(&server.bus)));
         Ok(server)
     }
 
@@ -190,9 +190,10 @@ async fn drain(open: impl Fn() -> usize) {
     }
 }
 
-async fn expire_responses(bus: Arc<Bus>) {
+async fn clean_up(bus: Arc<Bus>) {
     while bus.life() < Life::Stopping {
-        tokio::time::sleep(EXPIRE_INTERVAL).await;
+        tokio::time::sleep(CLEANUP_INTERVAL).await;
+        bus.chunks.trim();
         for account in bus.accounts.everywhere() {
             account.responses.expire(clock::now());
         }

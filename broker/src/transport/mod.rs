@@ -2,6 +2,7 @@
 
 pub mod address;
 pub mod buffer;
+pub mod chunks;
 pub mod flush;
 pub mod outbound;
 pub mod stream;

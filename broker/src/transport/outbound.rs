@@ -1,11 +1,10 @@
-//! The write side of a connection: a buffer that any task may append to, and whoever flushes writes it to the
-//! socket.
+//! The write side of a connection. Any task may append to it, and the task that flushes writes to the socket.
 //!
-//! **Invariants.** At most one flush writes at a time (`State::writing`), so bytes leave in the order in
-//! which they were appended. The lock is held for a copy, never for a system call. A socket that would block,
-//! and every TLS connection, is handed to a writer task that lives only until the buffer is empty, so an idle
-//! connection owns neither buffer nor task.
+//! At most one task writes at a time, so bytes leave in order. The lock is never held for a system call. A socket
+//! that would block, and every TLS connection, gets a writer task that ends when the queue is empty. An idle
+//! connection therefore has neither a buffer nor a task.
 
+use std::io::{ErrorKind, IoSlice};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -14,64 +13,60 @@ use parking_lot::Mutex;
 use protocol::error::CloseReason;
 use tokio::time::{Instant, timeout_at};
 
+use super::chunks::{ChunkQueue, Lease, Pressure};
 use super::stream::WriteHalf;
 
-/// A written buffer is kept for reuse between these sizes: below, a new one is cheap and an idle connection
-/// keeps nothing; above, a burst's memory goes back.
-const SPARE_MIN: usize = 1024;
-const SPARE_MAX: usize = 256 * 1024;
-/// Rounds of "write all that is there" that a flush makes before it leaves the rest to a writer task, so that
-/// a publisher's read loop is not captured by one busy receiver.
-const FLUSH_ROUNDS_MAX: usize = 4;
-/// Share of the pending limit from which publishers are slowed down, in percent (core-protocol, section 6).
+/// Chunks per vectored write.
+const SLICES_MAX: usize = 32;
+/// Writes that a flush makes before it hands over to a writer task, so that one receiver cannot hold a publisher.
+const FLUSH_WRITES_MAX: usize = 4;
+/// Percentage of `pending_max` at which publishers are slowed down.
 const STALL_PERCENT: usize = 75;
 
-/// What becomes of a connection that does not take its bytes within the write deadline.
+/// How the write deadline is applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WriteTimeout {
-    /// The deadline is for all that was waiting when the write began: the policy for clients.
+    /// The deadline covers a whole batch. The default for clients.
     Close,
-    /// The deadline starts again with every byte that goes: the policy for routes.
+    /// Any progress restarts the deadline. The default for routes.
     Retry,
 }
 
 /// Limits of the write side.
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {
-    /// Bytes that may wait.
+    /// Maximum backlog in bytes.
     pub pending_max: usize,
-    /// Time for one write to make progress.
+    /// Time limit for writing.
     pub write_deadline: Duration,
-    /// Policy at the deadline.
+    /// How the time limit is applied.
     pub write_timeout: WriteTimeout,
 }
 
-/// Write side of one connection. Shared by everybody who sends to it.
+/// The shared write side of one connection.
 pub struct Outbound {
     state: Mutex<State>,
     stream: WriteHalf,
     limits: Limits,
-    /// Bytes taken from the buffer and not yet written.
+    lease: Lease,
+    /// Unwritten bytes of the current batch.
     in_flight: AtomicUsize,
     dirty: AtomicBool,
+    /// Set under the lock. Appends are refused from then on.
     closing: AtomicBool,
 }
 
 #[derive(Default)]
 struct State {
-    buffer: Vec<u8>,
-    spare: Vec<u8>,
+    queue: ChunkQueue,
     writing: bool,
-    /// No more appends; what is buffered still goes out.
-    sealed: bool,
     reason: Option<CloseReason>,
     sent: Sent,
-    /// Bytes of peer frames in `buffer` and in the batch being written. They do not count against
-    /// `pending_max`.
-    buffered_frames: usize,
+    /// Bytes of peer frames in `queue` and in the current batch. They do not count against `pending_max`.
+    queued_frames: usize,
     batch_frames: usize,
-    /// Whether a peer frame was ever appended.
     carries_frames: bool,
+    over_budget: bool,
 }
 
 /// Messages and payload bytes appended since the start.
@@ -83,16 +78,16 @@ pub struct Sent {
     pub bytes: u64,
 }
 
-/// What an append found.
+/// Result of an append.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Appended {
-    /// Taken.
+    /// Queued.
     Ok,
-    /// Taken, but the receiver is slow: the publisher should pause.
+    /// Queued, but the receiver is slow and the publisher should pause.
     Stall,
-    /// Not taken: the connection is closing.
+    /// Dropped, because the connection is closing.
     Closed,
-    /// The pending limit was passed: the connection is now closing.
+    /// The backlog exceeded a limit, and the connection was closed.
     Overflow,
 }
 
@@ -103,117 +98,116 @@ impl std::fmt::Debug for Outbound {
 }
 
 impl Outbound {
-    /// The write side of `stream`.
-    pub fn new(stream: WriteHalf, limits: Limits) -> Self {
+    /// Creates the write side of `stream`.
+    pub fn new(stream: WriteHalf, limits: Limits, lease: Lease) -> Self {
         Self {
             state: Mutex::default(),
             stream,
             limits,
+            lease,
             in_flight: AtomicUsize::new(0),
             dirty: AtomicBool::new(false),
             closing: AtomicBool::new(false),
         }
     }
 
-    /// Appends one message, written by `write`; `size` is what monitoring counts for it.
+    /// Appends a message: the control line that `line` writes, the payload and CR LF.
     #[inline]
-    pub fn append_message(&self, size: usize, write: impl FnOnce(&mut Vec<u8>)) -> Appended {
-        let mut state = self.state.lock();
-        if state.sealed {
-            return Appended::Closed;
-        }
-        write(&mut state.buffer);
-        state.sent.messages += 1;
-        state.sent.bytes += size as u64;
-        let pending = self.in_flight.load(Ordering::Relaxed) + state.buffer.len();
-        if pending > self.limits.pending_max.saturating_add(state.buffered_frames + state.batch_frames) {
-            drop(state);
-            self.abort(CloseReason::SlowConsumerPendingBytes);
-            return Appended::Overflow;
-        }
-        if pending > self.limits.pending_max / 100 * STALL_PERCENT { Appended::Stall } else { Appended::Ok }
+    pub fn append_message(&self, payload: &[u8], line: impl FnOnce(&mut Vec<u8>)) -> Appended {
+        self.append_with(|state| {
+            state.queue.push_line(&self.lease, line);
+            state.queue.push(&self.lease, payload);
+            state.queue.push(&self.lease, b"\r\n");
+            state.sent.messages += 1;
+            state.sent.bytes += payload.len() as u64;
+        })
     }
 
     /// Appends protocol bytes that are not a message.
     pub fn append(&self, bytes: &[u8]) -> Appended {
+        self.append_with(|state| state.queue.push(&self.lease, bytes))
+    }
+
+    #[inline]
+    fn append_with(&self, write: impl FnOnce(&mut State)) -> Appended {
         let mut state = self.state.lock();
-        if state.sealed {
+        if self.is_closing() {
             return Appended::Closed;
         }
-        state.buffer.extend_from_slice(bytes);
-        if self.in_flight.load(Ordering::Relaxed) + state.buffer.len()
-            > self.limits.pending_max.saturating_add(state.buffered_frames + state.batch_frames)
-        {
+        write(&mut state);
+        let pending = (self.in_flight.load(Ordering::Relaxed) + state.queue.len())
+            .saturating_sub(state.queued_frames + state.batch_frames);
+        let pressure = self.lease.pressure();
+        if pending > self.limits.pending_max || pressure == Pressure::Exceeded {
+            state.over_budget = pressure == Pressure::Exceeded;
             drop(state);
             self.abort(CloseReason::SlowConsumerPendingBytes);
             return Appended::Overflow;
         }
-        Appended::Ok
+        if pending > self.stall_bytes() || pressure == Pressure::High {
+            Appended::Stall
+        } else {
+            Appended::Ok
+        }
     }
 
     /// Appends a peer frame, unless more than `backlog_max` bytes are pending. Never closes the connection.
     pub fn append_frame(&self, backlog_max: usize, line: impl FnOnce(&mut Vec<u8>), parts: &[&[u8]]) -> bool {
         let mut state = self.state.lock();
-        let before = state.buffer.len();
-        if state.sealed || self.in_flight.load(Ordering::Relaxed) + before > backlog_max {
+        let before = state.queue.len();
+        if self.is_closing() || self.in_flight.load(Ordering::Relaxed) + before > backlog_max {
             return false;
         }
-        line(&mut state.buffer);
+        state.queue.push_line(&self.lease, line);
         for part in parts {
-            state.buffer.extend_from_slice(part);
+            state.queue.push(&self.lease, part);
         }
-        state.buffered_frames += state.buffer.len() - before;
+        state.queued_frames += state.queue.len() - before;
         state.carries_frames = true;
         true
     }
 
-    /// Marks it as waiting for a flush. True for the one who marked it: he owes the flush.
+    /// Marks the connection as needing a flush. If this returns true, the caller must flush it.
     #[inline]
     pub fn mark_dirty(&self) -> bool {
         !self.dirty.load(Ordering::Relaxed) && !self.dirty.swap(true, Ordering::AcqRel)
     }
 
-    /// Writes what is buffered, as far as the socket takes it at once; the rest is left to a writer task.
+    /// Writes as much as the socket accepts without blocking, and leaves the rest to a writer task.
     pub fn flush(self: &Arc<Self>) {
         self.dirty.store(false, Ordering::Release);
-        let Some(mut batch) = self.take_batch() else { return };
-        if self.stream.is_tls() {
-            tokio::spawn(Arc::clone(self).drain(batch, 0));
-            return;
-        }
-        for _ in 0..FLUSH_ROUNDS_MAX {
-            match self.stream.write_now(&batch) {
-                Ok(written) if written < batch.len() => {
-                    self.in_flight.fetch_sub(written, Ordering::Relaxed);
-                    tokio::spawn(Arc::clone(self).drain(batch, written));
-                    return;
-                }
-                Ok(written) => {
-                    self.in_flight.fetch_sub(written, Ordering::Relaxed);
-                }
-                Err(_) => return self.abort(CloseReason::WriteError),
-            }
-            match self.next_batch(batch) {
-                Some(next) => batch = next,
-                None => return,
-            }
-        }
-        tokio::spawn(Arc::clone(self).drain(batch, 0));
-    }
-
-    /// Says goodbye: appends `last`, takes nothing more, and closes once all is written.
-    pub fn finish(self: &Arc<Self>, last: &[u8], reason: CloseReason) {
-        let idle = {
+        let mut batch = {
             let mut state = self.state.lock();
-            if state.sealed {
+            if state.writing || state.queue.is_empty() {
                 return;
             }
-            state.buffer.extend_from_slice(last);
-            state.sealed = true;
-            state.reason.get_or_insert(reason);
-            self.closing.store(true, Ordering::Release);
-            !state.writing && state.buffer.is_empty()
+            self.begin_batch(&mut state)
         };
+        let writes = if self.stream.is_tls() { 0 } else { FLUSH_WRITES_MAX };
+        for _ in 0..writes {
+            match self.stream.try_write(batch.slices(&mut [IoSlice::new(&[]); SLICES_MAX])) {
+                Ok(written) => self.advance(&mut batch, written),
+                Err(e) if matches!(e.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => break,
+                Err(_) => return self.fail(batch, CloseReason::WriteError),
+            }
+            if batch.is_empty() {
+                let Some(next) = self.next_batch() else { return };
+                batch = next;
+            }
+        }
+        tokio::spawn(Arc::clone(self).drain(batch));
+    }
+
+    /// Appends `last`, refuses further appends, and closes the connection once everything is written.
+    pub fn finish(self: &Arc<Self>, last: &[u8], reason: CloseReason) {
+        let mut state = self.state.lock();
+        if self.closing.swap(true, Ordering::AcqRel) {
+            return;
+        }
+        state.queue.push(&self.lease, last);
+        state.reason = Some(reason);
+        let idle = !state.writing && state.queue.is_empty();
+        drop(state);
         if idle {
             self.stream.shutdown();
         } else {
@@ -221,119 +215,121 @@ impl Outbound {
         }
     }
 
-    /// Closes at once; what is buffered is lost.
+    /// Closes the connection immediately and discards its backlog.
     pub fn abort(&self, reason: CloseReason) {
-        {
-            let mut state = self.state.lock();
-            state.sealed = true;
-            state.reason.get_or_insert(reason);
-            state.buffer = Vec::new();
-            state.spare = Vec::new();
-            self.closing.store(true, Ordering::Release);
-        }
+        let mut state = self.state.lock();
+        self.closing.store(true, Ordering::Release);
+        state.reason.get_or_insert(reason);
+        let mut backlog = state.queue.take();
+        drop(state);
+        backlog.clear(&self.lease);
         self.stream.shutdown();
     }
 
-    /// Its limits.
+    /// The connection's limits.
     pub fn limits(&self) -> &Limits {
         &self.limits
     }
 
-    /// Is the connection on its way out?
+    /// Whether the connection is closing or closed.
     #[inline]
     pub fn is_closing(&self) -> bool {
         self.closing.load(Ordering::Acquire)
     }
 
-    /// Why it closes; the first reason given stands.
+    /// The first reason given for closing.
     pub fn close_reason(&self) -> Option<CloseReason> {
         self.state.lock().reason
     }
 
-    /// Is so much waiting that publishers should be slowed down?
+    /// Whether the server-wide budget, and not the connection's own limit, closed it.
+    pub fn exceeded_budget(&self) -> bool {
+        self.state.lock().over_budget
+    }
+
+    /// Whether the backlog is long enough to slow down publishers.
     pub fn is_slow(&self) -> bool {
-        self.pending() > self.limits.pending_max / 100 * STALL_PERCENT
+        self.pending() > self.stall_bytes() || self.lease.pressure() != Pressure::None
     }
 
-    /// Bytes waiting to be written.
+    /// The backlog in bytes.
     pub fn pending(&self) -> usize {
-        self.in_flight.load(Ordering::Relaxed) + self.state.lock().buffer.len()
+        self.in_flight.load(Ordering::Relaxed) + self.state.lock().queue.len()
     }
 
-    /// What was sent so far.
+    /// Outbound counters.
     pub fn sent(&self) -> Sent {
         self.state.lock().sent
     }
 
-    /// Takes the buffer for writing, unless somebody is writing already: he will take what was added
-    /// meanwhile.
-    fn take_batch(&self) -> Option<Vec<u8>> {
-        let mut state = self.state.lock();
-        if state.writing || state.buffer.is_empty() {
-            return None;
-        }
-        state.writing = true;
-        Some(self.swap_buffer(&mut state))
+    #[inline]
+    fn stall_bytes(&self) -> usize {
+        self.limits.pending_max / 100 * STALL_PERCENT
     }
 
-    /// Gives the written buffer back and takes what was added meanwhile.
-    fn next_batch(&self, mut written: Vec<u8>) -> Option<Vec<u8>> {
-        let keep = written.len() >= SPARE_MIN && written.capacity() <= SPARE_MAX;
-        written.clear();
+    fn begin_batch(&self, state: &mut State) -> ChunkQueue {
+        state.writing = true;
+        state.batch_frames = std::mem::take(&mut state.queued_frames);
+        self.in_flight.store(state.queue.len(), Ordering::Relaxed);
+        state.queue.take()
+    }
+
+    /// Takes the bytes appended during the last batch, or gives up the writer role if there are none.
+    fn next_batch(&self) -> Option<ChunkQueue> {
         let mut state = self.state.lock();
-        if !state.buffer.is_empty() {
-            let batch = self.swap_buffer(&mut state);
-            if keep {
-                state.spare = written;
-            }
-            return Some(batch);
-        }
-        if keep && state.buffer.capacity() == 0 {
-            state.buffer = written;
+        if !state.queue.is_empty() {
+            return Some(self.begin_batch(&mut state));
         }
         state.writing = false;
         state.batch_frames = 0;
-        if state.sealed {
+        if self.is_closing() {
             drop(state);
             self.stream.shutdown();
         }
         None
     }
 
-    fn swap_buffer(&self, state: &mut State) -> Vec<u8> {
-        state.batch_frames = std::mem::take(&mut state.buffered_frames);
-        let spare = std::mem::take(&mut state.spare);
-        let batch = std::mem::replace(&mut state.buffer, spare);
-        self.in_flight.fetch_add(batch.len(), Ordering::Relaxed);
-        batch
+    fn advance(&self, batch: &mut ChunkQueue, written: usize) {
+        batch.advance(&self.lease, written);
+        self.in_flight.store(batch.len(), Ordering::Relaxed);
     }
 
-    /// Writes until nothing is left. Runs as a task of its own.
-    async fn drain(self: Arc<Self>, mut batch: Vec<u8>, mut from: usize) {
+    fn fail(&self, mut batch: ChunkQueue, reason: CloseReason) {
+        batch.clear(&self.lease);
+        self.abort(reason);
+    }
+
+    /// The writer task.
+    async fn drain(self: Arc<Self>, mut batch: ChunkQueue) {
         loop {
-            let carries_frames = self.state.lock().carries_frames;
-            let mut until = Instant::now() + self.limits.write_deadline;
-            while from < batch.len() {
-                match timeout_at(until, self.stream.write(&batch[from..])).await {
-                    Ok(Ok(written)) if written > 0 => {
-                        from += written;
-                        self.in_flight.fetch_sub(written, Ordering::Relaxed);
-                    }
-                    Ok(_) => return self.abort(CloseReason::WriteError),
-                    Err(_) if carries_frames => return self.abort(CloseReason::StaleConnection),
-                    Err(_) => return self.abort(CloseReason::SlowConsumerWriteDeadline),
-                }
-                if carries_frames || self.limits.write_timeout == WriteTimeout::Retry {
-                    until = Instant::now() + self.limits.write_deadline;
-                }
+            if let Err(reason) = self.write_batch(&mut batch).await {
+                return self.fail(batch, reason);
             }
-            if !matches!(timeout_at(until, self.stream.flush()).await, Ok(Ok(()))) {
-                return self.abort(CloseReason::WriteError);
-            }
-            match self.next_batch(batch) {
-                Some(next) => (batch, from) = (next, 0),
-                None => return,
+            let Some(next) = self.next_batch() else { return };
+            batch = next;
+        }
+    }
+
+    async fn write_batch(&self, batch: &mut ChunkQueue) -> Result<(), CloseReason> {
+        // Replication must not make a route a slow consumer. A peer that accepts no bytes at all is stale.
+        let (policy, late) = if self.state.lock().carries_frames {
+            (WriteTimeout::Retry, CloseReason::StaleConnection)
+        } else {
+            (self.limits.write_timeout, CloseReason::SlowConsumerWriteDeadline)
+        };
+        let mut deadline = Instant::now() + self.limits.write_deadline;
+        while !batch.is_empty() {
+            let mut slices = [IoSlice::new(&[]); SLICES_MAX];
+            let result =
+                timeout_at(deadline, self.stream.write(batch.slices(&mut slices))).await.map_err(|_| late)?;
+            self.advance(batch, result.ok().filter(|written| *written > 0).ok_or(CloseReason::WriteError)?);
+            if policy == WriteTimeout::Retry {
+                deadline = Instant::now() + self.limits.write_deadline;
             }
         }
+        timeout_at(deadline, self.stream.flush())
+            .await
+            .map_err(|_| late)?
+            .map_err(|_| CloseReason::WriteError)
     }
 }

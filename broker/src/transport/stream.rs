@@ -3,7 +3,7 @@
 //! The write half of the socket is shared, because closing a connection from any task means shutting its
 //! socket down: the read side then sees the end of the stream, whatever it was waiting for.
 
-use std::io;
+use std::io::{self, IoSlice};
 use std::net::Shutdown;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -44,7 +44,7 @@ impl Socket {
     /// Writes some bytes in clear, before any layer.
     pub async fn write_all(&self, mut bytes: &[u8]) -> io::Result<()> {
         while !bytes.is_empty() {
-            let written = write_some(&self.write, bytes).await?;
+            let written = write_some(&self.write, &[IoSlice::new(bytes)]).await?;
             bytes = &bytes[written..];
         }
         Ok(())
@@ -119,10 +119,10 @@ fn shutdown(half: &OwnedWriteHalf, how: Shutdown) {
     let _ = socket2::SockRef::from(stream).shutdown(how);
 }
 
-async fn write_some(half: &OwnedWriteHalf, bytes: &[u8]) -> io::Result<usize> {
+async fn write_some(half: &OwnedWriteHalf, slices: &[IoSlice<'_>]) -> io::Result<usize> {
     loop {
         half.writable().await?;
-        match half.try_write(bytes) {
+        match half.try_write_vectored(slices) {
             Err(e) if e.kind() == io::ErrorKind::WouldBlock => {}
             result => return result,
         }
@@ -161,26 +161,19 @@ impl WriteHalf {
     }
 
     /// Writes without blocking. Plain connections only.
-    pub fn write_now(&self, bytes: &[u8]) -> io::Result<usize> {
+    pub fn try_write(&self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
         debug_assert!(!self.is_tls(), "clear text on a TLS connection");
-        let mut written = 0;
-        while written < bytes.len() {
-            match self.tcp.try_write(&bytes[written..]) {
-                Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
-                Ok(count) => written += count,
-                Err(e) if e.kind() == io::ErrorKind::WouldBlock => break,
-                Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
-                Err(e) => return Err(e),
-            }
+        match slices {
+            [bytes] => self.tcp.try_write(bytes),
+            _ => self.tcp.try_write_vectored(slices),
         }
-        Ok(written)
     }
 
     /// Waits until the socket takes some bytes.
-    pub async fn write(&self, bytes: &[u8]) -> io::Result<usize> {
+    pub async fn write(&self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
         match &self.tls {
-            None => write_some(&self.tcp, bytes).await,
-            Some(stream) => stream.lock().await.write(bytes).await,
+            None => write_some(&self.tcp, slices).await,
+            Some(stream) => stream.lock().await.write_vectored(slices).await,
         }
     }
 

@@ -71,3 +71,28 @@ async fn a_slow_consumer_costs_the_others_nothing() {
     publisher.publish("other", "fine").await;
     reader.expect("MSG other 1 4\r\nfine\r\n").await;
 }
+
+#[tokio::test]
+async fn the_shared_budget_closes_slow_clients_and_spares_one_that_reads() {
+    let myelin = testkit::Target::myelin(env!("CARGO_BIN_EXE_myelin"));
+    let server = testkit::Builder::new(&myelin)
+        .config("max_pending_total: 4MB, write_deadline: '10m'")
+        .monitoring()
+        .start()
+        .await;
+    let mut clients = Vec::new();
+    for _ in 0..5 {
+        let mut client = Client::ready(&server).await;
+        client.subscribe("data", "1").await;
+        client.flush().await;
+        clients.push(client);
+    }
+    // Half of `max_pending`, so only the shared budget can close a client.
+    let payload = "x".repeat(256 << 10);
+    for _ in 0..128 {
+        clients[0].publish("data", &payload).await;
+        assert!(clients[0].message().await.payload == payload);
+    }
+    server.await_json("/varz", "the slow clients are closed", |varz| varz["slow_consumers"] == 4).await;
+    server.await_log("max_pending_total of 4194304 Exceeded").await;
+}

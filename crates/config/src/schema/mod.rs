@@ -181,7 +181,7 @@ const TOP: &[Key] = &[
     top("max_control_line", &[], HOT, ["size", "4096", "Longest protocol line, for new connections."]),
     top("max_payload", &[], HOT, ["size", "1MB", "Largest message; at most `max_pending`. -1 is as much as `max_pending` allows."]),
     top("max_pending", &[], RESTART, ["size", "64MB", "Bytes waiting for one connection before it is a slow consumer."]),
-    top("max_pending_total", &[], HOT, ["size", "1/4 of the memory limit", "Outbound buffer memory of all clients together. Above half of it publishers are slowed down; above it, clients that hold more than an equal share are closed as slow consumers. A Myelin extension."]),
+    top("max_pending_total", &[], HOT, ["size", "1/4 of the memory limit, else unlimited", "Outbound buffer memory of all clients together. Above half of it publishers are slowed down; above it, clients that hold more than an equal share are closed as slow consumers. A Myelin extension."]),
     top("max_connections", &["max_conn"], HOT, ["integer", "65536", "Client connections; 0 refuses all."]),
     top("max_subscriptions", &["max_subs"], RESTART, ["integer", "0", "Subscriptions of one connection; 0 is unlimited."]),
     top("max_sub_tokens", &["max_subscription_tokens"], RESTART, ["integer up to 255", "0", "Tokens of a subscription's subject; 0 is unlimited."]),
