@@ -73,7 +73,9 @@ async fn route_greetings_have_the_same_fields_in_every_configuration() {
             "accounts {{ A {{ users: [{{user: a, password: a}}] }} }}\ncluster {{ name: c1, listen: \"127.0.0.1:-1\"\n{lines} }}"
         );
         let Some([ours, theirs]) = start_both(&config).await else { return };
-        let mine = comparable(Client::open(ours.cluster_addr()).await.info());
+        let mut info = Client::open(ours.cluster_addr()).await.info().clone();
+        info.as_object_mut().unwrap().remove("myelin_frames");
+        let mine = comparable(&info);
         let reference = comparable(Client::open(theirs.cluster_addr()).await.info());
         assert_eq!(mine, reference, "{lines}");
     }

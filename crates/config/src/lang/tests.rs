@@ -97,7 +97,7 @@ fn errors_name_their_place() {
         ("a: 1,, b: 2", ":1:6: expected a key but found ','"),
         ("a = = 1", ":1:7: expected a new line, ',' or ';' after the value but found '1'"),
         ("x\n: 1", ":2:3: expected a new line, ',' or ';' after the value but found '1'"),
-        ("}", ":1:1: expected a key but found '}'"),
+        ("} a: 1", ":1:1: expected a key but found '}'"),
         ("\n a {b: 1", ":2:4: the map that begins here is not closed"),
         ("a: [1", ":1:4: the array that begins here is not closed"),
         ("a: [1 2]", ":1:7: expected a new line, ',' or ']' but found '2'"),

@@ -97,7 +97,7 @@ fn mutate(text: &str, random: &mut Random) -> String {
 
 /// Reads and decodes; the errors must lie inside the text.
 fn read(text: &str) -> bool {
-    let lines = text.split('\n').count() as u32;
+    let lines = text.split(['\n', '\r']).count() as u32;
     let errors = match parse(text, &Little) {
         Err(error) => vec![error],
         Ok(tree) => match load_tree(&tree, None, &Overrides::default()) {
