@@ -7,6 +7,68 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::go;
 
+const UNITS: [(&str, u64); 8] = [
+    ("ns", 1),
+    ("us", 1_000),
+    ("µs", 1_000),
+    ("μs", 1_000),
+    ("ms", 1_000_000),
+    ("s", 1_000_000_000),
+    ("m", 60_000_000_000),
+    ("h", 3_600_000_000_000),
+];
+
+/// Why a text is not a duration.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ParseError<'a> {
+    /// A number is missing or malformed, or the total does not fit in 63 bits.
+    Invalid,
+    /// A number has no unit.
+    MissingUnit,
+    /// This unit is not known.
+    UnknownUnit(&'a str),
+}
+
+/// Parses a duration in Go's syntax, such as `1h30m`, `-1.5s` or `0`, into nanoseconds. `extra_units` lists
+/// further units with their length in nanoseconds.
+pub fn parse<'a>(text: &'a str, extra_units: &[(&str, u64)]) -> Result<i64, ParseError<'a>> {
+    let mut rest = text.strip_prefix(['-', '+']).unwrap_or(text);
+    if rest == "0" {
+        return Ok(0);
+    }
+    let is_numeric = |c: char| c.is_ascii_digit() || c == '.';
+    let value = |digits: &str| match digits {
+        "" => Ok(0),
+        _ => digits.parse::<u64>().map(u128::from).map_err(|_| ParseError::Invalid),
+    };
+    let mut total: i64 = 0;
+    loop {
+        let (number, tail) = rest.split_at(rest.find(|c| !is_numeric(c)).unwrap_or(rest.len()));
+        let (unit, tail) = tail.split_at(tail.find(is_numeric).unwrap_or(tail.len()));
+        let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+        if (whole.is_empty() && fraction.is_empty()) || fraction.contains('.') {
+            return Err(ParseError::Invalid);
+        }
+        let whole = value(whole)?;
+        if unit.is_empty() {
+            return Err(ParseError::MissingUnit);
+        }
+        let known = UNITS.iter().chain(extra_units).find(|(name, _)| *name == unit);
+        let scale = u128::from(known.ok_or(ParseError::UnknownUnit(unit))?.1);
+        // Further digits are worth less than a nanosecond.
+        let fraction = &fraction[..fraction.len().min(18)];
+        let nanos = whole * scale + value(fraction)? * scale / 10_u128.pow(fraction.len() as u32);
+        total = i64::try_from(nanos)
+            .ok()
+            .and_then(|nanos| total.checked_add(nanos))
+            .ok_or(ParseError::Invalid)?;
+        if tail.is_empty() {
+            return Ok(if text.starts_with('-') { -total } else { total });
+        }
+        rest = tail;
+    }
+}
+
 /// Uptime and idle time in whole units, largest first: `1d2h3m4s`. Units before the first one present are left out.
 pub fn uptime_text(duration: Duration) -> String {
     let seconds = duration.as_secs();

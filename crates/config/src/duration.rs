@@ -3,61 +3,18 @@
 use std::fmt::Write;
 use std::time::Duration;
 
+use api::duration::ParseError;
+
 const NANOS_PER_SECOND: u128 = 1_000_000_000;
 
 /// Reads a duration, with its sign.
 pub(crate) fn parse(text: &str) -> Result<(bool, Duration), String> {
-    let invalid = || format!("time: invalid duration {text:?}");
-    let (is_negative, unsigned) = match text.as_bytes().first() {
-        Some(b'-') => (true, &text[1..]),
-        Some(b'+') => (false, &text[1..]),
-        _ => (false, text),
-    };
-    if unsigned == "0" {
-        return Ok((false, Duration::ZERO));
-    }
-    if unsigned.is_empty() {
-        return Err(invalid());
-    }
-    let mut rest = unsigned;
-    let mut nanos: u128 = 0;
-    while !rest.is_empty() {
-        let number_end = rest.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(rest.len());
-        let (number, tail) = rest.split_at(number_end);
-        let unit_end = tail.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(tail.len());
-        let (unit, tail) = tail.split_at(unit_end);
-        let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-        // More digits than this are out of range, or below a nanosecond.
-        if (whole.is_empty() && fraction.is_empty()) || fraction.contains('.') || whole.len() > 18 {
-            return Err(invalid());
-        }
-        if unit.is_empty() {
-            return Err(format!("time: missing unit in duration {text:?}"));
-        }
-        let scale =
-            unit_nanos(unit).ok_or_else(|| format!("time: unknown unit {unit:?} in duration {text:?}"))?;
-        let fraction = &fraction[..fraction.len().min(15)];
-        let parsed = |digits: &str| digits.parse::<u128>().unwrap_or(0);
-        nanos += parsed(whole) * scale + parsed(fraction) * scale / 10_u128.pow(fraction.len() as u32);
-        rest = tail;
-    }
-    let range = i64::MAX as u128;
-    if nanos > range {
-        return Err(invalid());
-    }
-    Ok((is_negative && nanos > 0, Duration::from_nanos(nanos as u64)))
-}
-
-fn unit_nanos(unit: &str) -> Option<u128> {
-    Some(match unit {
-        "ns" => 1,
-        "us" | "µs" | "μs" => 1_000,
-        "ms" => 1_000_000,
-        "s" => NANOS_PER_SECOND,
-        "m" => 60 * NANOS_PER_SECOND,
-        "h" => 3600 * NANOS_PER_SECOND,
-        _ => return None,
-    })
+    let nanos = api::duration::parse(text, &[]).map_err(|error| match error {
+        ParseError::Invalid => format!("time: invalid duration {text:?}"),
+        ParseError::MissingUnit => format!("time: missing unit in duration {text:?}"),
+        ParseError::UnknownUnit(unit) => format!("time: unknown unit {unit:?} in duration {text:?}"),
+    })?;
+    Ok((nanos < 0, Duration::from_nanos(nanos.unsigned_abs())))
 }
 
 /// Writes a duration: `2m0s`, `1.5s`, `300ms`.
