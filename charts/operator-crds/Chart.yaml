@@ -1,6 +1,6 @@
 apiVersion: v2
 name: operator-crds
-description: Resource definitions of the Myelin operator
+description: CRDs of the Myelin operator
 type: application
 version: 0.1.0
 appVersion: 0.1.0

@@ -1,98 +1,121 @@
-# Image of the operator. The tag is the chart's appVersion when empty; a digest wins over it.
 image:
+  # Operator image.
   repository: myelin/operator
+  # Image tag. Defaults to the chart's appVersion.
   tag: ""
+  # Image digest. Overrides the tag.
   digest: ""
+  # Image pull policy.
   pullPolicy: IfNotPresent
 
+# Secrets for pulling the operator image.
 imagePullSecrets: []
 
-# One is enough: pods of a cluster run on when the operator is away. Two take over faster.
+# Number of operator pods. NATS servers keep running while the operator is down; a second pod speeds up
+# failover.
 replicaCount: 1
 
 leaderElection:
+  # Use a Lease so that only one operator pod is active.
   enabled: true
 
 watch:
-  # Namespaces to look after; all when empty. Must be set when rbac.scope is namespaced.
+  # Namespaces to watch. All namespaces if empty. Required when rbac.scope is namespaced.
   namespaces: []
-  # Only objects with this value in the annotation myelin.dev/controller-class.
+  # Reconcile only resources whose myelin.dev/controller-class annotation has this value.
   controllerClass: ""
 
 rbac:
+  # Create the operator's roles and bindings.
   create: true
-  # cluster: one ClusterRole. namespaced: a Role in each of watch.namespaces and nothing cluster-wide.
+  # `cluster` creates a ClusterRole. `namespaced` creates a Role in each of watch.namespaces, which rules out
+  # zone tags and external metrics.
   scope: cluster
-  # Lets the built-in roles view, edit and admin cover NatsClusters.
+  # Add Myelin's resources to the built-in view, edit and admin roles.
   aggregate: true
 
 serviceAccount:
+  # Create a ServiceAccount for the operator.
   create: true
+  # Name of the ServiceAccount. Derived from the release name if empty.
   name: ""
+  # Annotations for the ServiceAccount.
   annotations: {}
 
 crds:
-  # Install the resource definitions with this release. Turn off when another release owns them.
+  # Install the CRDs. Set to false if you applied them with kubectl or another release owns them.
   install: true
 
 compat:
   jetstreamGroup:
-    # Look after streams, consumers and buckets of the group jetstream.nats.io. Set operator-crds.jetstreamGroup as well.
+    # Reconcile the jetstream.nats.io resources. To run beside NACK, set this and operator-crds.jetstreamGroup
+    # to false.
     enabled: true
-  # Mark streams and consumers with the object that manages them. Without it two objects may fight over one stream.
+  # Record the owning resource in the metadata of each stream and consumer. Without it, two resources can
+  # overwrite each other's changes to one stream.
   ownerMark: true
 
 admission:
-  # Refuse streams, consumers and buckets that no server takes when they are applied, rather than to tell of it in their status. Needs
-  # Kubernetes 1.30 and rights for the whole cluster.
+  # Reject invalid streams, consumers and buckets at apply time instead of reporting them in their status.
+  # Requires Kubernetes 1.30 and permission to create a ValidatingAdmissionPolicy.
   enabled: false
 
 defaults:
-  # Image of servers whose NatsCluster names none.
+  # Server image for NatsClusters that do not set one.
   natsImage: myelin/broker:0.1.0
-  # Namespace/name of the Account for streams that say nothing about how to connect, in namespaces that it allows.
+  # Account, as namespace/name, for resources without connection settings. It must allow their namespace.
   account: ""
-  # What happens on the server when an object that does not say is deleted: Delete or Retain.
+  # Deletion policy for streams, consumers and buckets that do not set one: Delete or Retain.
   deletionPolicy: Delete
-  # Pause between looks at a stream that is as it should be.
+  # How often streams and consumers are checked for drift.
   syncInterval: 60s
 
-# Folders in the operator's pod with a folder for each namespace, whose files the objects of that namespace may name. They come from
-# extraVolumes.
+# Directories in the operator pod, mounted with extraVolumes. A resource may name credential files in the
+# subdirectory named after its namespace.
 credentialRoots: []
 
-# Identity of this Kubernetes cluster in the marks of streams and consumers; that of its kube-system namespace when empty. After a move to
-# another Kubernetes cluster the former identity, which the marks show, makes the objects there take over what is on the servers.
+# Id of this Kubernetes cluster in owner metadata. Defaults to the UID of the kube-system namespace. After
+# moving to a new Kubernetes cluster, set the old id to take over the existing streams.
 clusterId: ""
 
-# How long the deletion of a stream waits for servers that do not answer before the object goes without it; 0s for ever.
+# How long deleting a resource waits for unreachable servers before leaving the stream behind. 0s waits
+# forever.
 finalizerTimeout: 0s
 
 # DNS domain of the Kubernetes cluster.
 clusterDomain: cluster.local
 
+# Let OpenShift assign the user and group ids of operator and server pods: auto, true or false. `helm
+# template` detects OpenShift only with `--api-versions security.openshift.io/v1`.
+openshift: auto
+
 metrics:
+  # Port for the operator's /metrics, /healthz and /readyz.
   port: 9090
   service:
+    # Create a Service for the metrics port.
     enabled: true
+    # Annotations for the metrics Service.
     annotations: {}
 
-# Answers questions of HorizontalPodAutoscalers for what waits at the servers. One provider in a Kubernetes cluster can do so: KEDA and other
-# adapters do it too. Needs rbac.scope cluster.
 externalMetrics:
+  # Serve the external metrics API for HorizontalPodAutoscalers. Requires rbac.scope cluster. A cluster can
+  # have only one provider, and KEDA is one. `helm install` refuses to replace another provider, but Argo CD
+  # and `helm template` cannot check: first run `kubectl get apiservice v1beta1.external.metrics.k8s.io`.
   enabled: false
+  # Container port of the external metrics API.
   port: 6443
 
 autoscaler:
-  # Kinds that a NatsAutoscaler may scale beside Deployments, ReplicaSets and StatefulSets: the operator gets the rights for their scale.
-  # - group: argoproj.io
-  #   resource: rollouts
+  # Kinds that a NatsAutoscaler may scale besides Deployments, ReplicaSets and StatefulSets, for example
+  # `[{group: argoproj.io, resource: rollouts}]`.
   targets: []
 
 log:
-  # error, warn, info, debug or trace.
+  # Log level: error, warn, info, debug or trace.
   level: info
 
+# Resource requests and limits of the operator and its uninstall hook.
 resources:
   requests:
     cpu: 50m
@@ -100,6 +123,7 @@ resources:
   limits:
     memory: 256Mi
 
+# Pod security context of the operator.
 podSecurityContext:
   runAsNonRoot: true
   runAsUser: 65532
@@ -107,6 +131,7 @@ podSecurityContext:
   seccompProfile:
     type: RuntimeDefault
 
+# Container security context of the operator.
 containerSecurityContext:
   allowPrivilegeEscalation: false
   readOnlyRootFilesystem: true
@@ -114,24 +139,37 @@ containerSecurityContext:
     drop: [ALL]
 
 pdb:
+  # Create a PodDisruptionBudget for the operator.
   enabled: false
+  # Number of operator pods that may be evicted at once.
   maxUnavailable: 1
 
+# Priority class of the operator pods.
 priorityClassName: ""
+# Node selector of the operator pods.
 nodeSelector: {}
+# Affinity of the operator pods.
 affinity: {}
+# Tolerations of the operator pods.
 tolerations: []
+# Topology spread constraints of the operator pods.
 topologySpreadConstraints: []
+# Extra annotations for the operator pods.
 podAnnotations: {}
+# Extra labels for the operator pods.
 podLabels: {}
+# Extra labels for the chart's objects.
 commonLabels: {}
+# Extra command-line arguments for the operator.
 extraArgs: []
+# Extra environment variables for the operator.
 extraEnv: []
-# Volumes of the operator's pod and where they are mounted, as a pod has them: files for credentialRoots, authorities to trust.
+# Extra volumes for the operator pod, such as credential files or CA bundles.
 extraVolumes: []
+# Mounts for extraVolumes.
 extraVolumeMounts: []
 
 uninstall:
-  # Uninstalling stops with a message while objects exist that wait for the operator when they are deleted. True removes our finalizers from
-  # them instead: pods run on, and streams stay on their servers.
+  # `helm uninstall` fails while resources have the operator's finalizers. If true, it removes the finalizers
+  # and leaves servers and streams running. Set it with `helm upgrade` before uninstalling.
   releaseFinalizers: false

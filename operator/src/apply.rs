@@ -130,7 +130,7 @@ impl Writer {
         }
     }
 
-    /// Removes an object of a cluster, with what it owns. Absence is success; an object of somebody else stays.
+    /// Deletes an object that the cluster owns. Missing and foreign objects are left alone.
     pub async fn delete<K: Object>(&self, identity: &Identity, name: &str) -> Result<(), Error> {
         let api = self.api::<K>(&identity.namespace);
         let Some(live) = api.get_metadata_opt(name).await? else {
@@ -161,13 +161,21 @@ impl Writer {
         ignore_absence(self.api::<StatefulSet>(namespace).delete(&live.name_any(), &parameters).await)
     }
 
-    /// Changes a claim, and returns it as it is then. Kubernetes may refuse to let it grow.
-    pub async fn change_claim(
+    /// Deletes a PVC unless it changed, for example by binding, since `version` was read.
+    pub async fn delete_claim(&self, namespace: &str, name: &str, version: &str) -> Result<(), Error> {
+        self.pass()?;
+        let preconditions = Some(Preconditions { uid: None, resource_version: Some(version.to_owned()) });
+        let parameters = DeleteParams { preconditions, ..DeleteParams::default() };
+        ignore_absence(self.api::<PersistentVolumeClaim>(namespace).delete(name, &parameters).await)
+    }
+
+    /// Applies a JSON merge patch and returns the updated object.
+    pub async fn merge<K: Object>(
         &self,
         namespace: &str,
         name: &str,
         change: &serde_json::Value,
-    ) -> Result<PersistentVolumeClaim, Error> {
+    ) -> Result<K, Error> {
         self.pass()?;
         let parameters =
             PatchParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PatchParams::default() };
@@ -287,6 +295,20 @@ impl Writer {
         }
     }
 
+    /// Applies a JSON merge patch to the status of an object of any kind.
+    pub async fn merge_status(
+        &self,
+        api: &Api<DynamicObject>,
+        name: &str,
+        change: &serde_json::Value,
+    ) -> Result<(), Error> {
+        self.pass()?;
+        // The JetStream controller takes any other manager of a status for a competing controller.
+        let field_manager = Some(crd::jetstream::FIELD_MANAGER.to_owned());
+        let parameters = PatchParams { field_manager, ..PatchParams::default() };
+        ignore_absence(api.patch_status(name, &parameters, &Patch::Merge(change)).await)
+    }
+
     /// Counts a write that goes to a server and not to Kubernetes, so that tests can stop before it as well.
     ///
     /// # Errors
@@ -316,7 +338,7 @@ fn foreign_owner(live: &ObjectMeta, wanted: &ObjectMeta) -> Option<String> {
         (Some(live), _) => Some(format!("{} `{}`", live.kind, live.name)),
         // Without an owner it may be what an earlier cluster of the same name left on purpose.
         (None, _) if cluster(live) == cluster(wanted) => None,
-        (None, _) => Some("nobody that the operator knows".to_owned()),
+        (None, _) => Some("an unknown owner".to_owned()),
     }
 }
 

@@ -1,13 +1,38 @@
 //! What can go wrong in a pass, and what it means for the cluster.
 
+use std::time::Duration;
+
 use crd::nats_cluster::validate::SpecError;
+
+/// The longest time for one reconcile. The Kubernetes client has no read timeout of its own.
+const RECONCILE_DEADLINE: Duration = Duration::from_secs(120);
+
+/// Runs a reconcile and cancels it at the deadline.
+///
+/// # Errors
+/// The reconcile's own error, or [`Error::Timeout`].
+pub async fn with_deadline<T>(reconcile: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+    tokio::time::timeout(RECONCILE_DEADLINE, reconcile).await.unwrap_or(Err(Error::Timeout))
+}
+
+/// A Kubernetes error as text. The library's own format appends a debug dump of the response.
+#[must_use]
+pub fn describe(error: &kube::Error) -> String {
+    match error {
+        kube::Error::Api(status) => format!("{} (HTTP {})", status.message, status.code),
+        other => other.to_string(),
+    }
+}
 
 /// Why a pass over a cluster did not finish.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The API server answered with an error, or not at all.
-    #[error("kubernetes: {0}")]
-    Kube(#[from] kube::Error),
+    #[error("Kubernetes API: {}", describe(.0))]
+    Kube(kube::Error),
+    /// The reconcile exceeded its deadline.
+    #[error("the reconcile did not finish within {} s", RECONCILE_DEADLINE.as_secs())]
+    Timeout,
     /// The spec cannot be acted on until somebody changes it.
     #[error(transparent)]
     Spec(#[from] SpecError),
@@ -66,14 +91,20 @@ pub enum Error {
         problem: String,
     },
     /// An object came without a field that the API server always sets.
-    #[error("object without {0}")]
+    #[error("the object has no {0}")]
     Incomplete(&'static str),
     /// A bug ended the pass.
-    #[error("a pass ended by a panic")]
+    #[error("the reconcile panicked")]
     Panicked,
     /// A test stopped the operator here.
     #[error("stopped before write {0} by a test")]
     Stopped(u64),
+}
+
+impl From<kube::Error> for Error {
+    fn from(error: kube::Error) -> Self {
+        Self::Kube(error)
+    }
 }
 
 impl Error {
@@ -92,6 +123,7 @@ impl Error {
             Self::Kube(_)
             | Self::Certificate(_)
             | Self::Incomplete(_)
+            | Self::Timeout
             | Self::Panicked
             | Self::Stopped(_) => None,
         }
@@ -103,6 +135,7 @@ impl Error {
         match self {
             Self::Kube(kube::Error::Api(status)) if status.code == 409 => "Conflict",
             Self::Kube(_) => "ApiError",
+            Self::Timeout => "Timeout",
             _ => self.stalled_reason().unwrap_or("Failed"),
         }
     }

@@ -50,21 +50,20 @@ pub fn of_transition(old: Option<&Condition>, finding: &Finding) -> Option<Event
 
 /// An event about a step that the operator takes.
 #[must_use]
-pub fn event(type_: EventType, reason: &str, action: &str, note: String) -> Event {
-    Event {
-        type_,
-        reason: reason.to_owned(),
-        // The API server takes no more than 1024 bytes.
-        note: Some(note.chars().take(250).collect()),
-        action: action.to_owned(),
-        secondary: None,
-    }
+pub fn event(type_: EventType, reason: &str, action: &str, mut note: String) -> Event {
+    // The API server accepts at most 1024 bytes.
+    note.truncate(note.floor_char_boundary(1024));
+    Event { type_, reason: reason.to_owned(), note: Some(note), action: action.to_owned(), secondary: None }
 }
 
 /// Publishes an event. An event that is lost changes nothing, so it is only logged.
 pub async fn publish(context: &Context, cluster: &NatsCluster, event: &Event) {
     if let Err(error) = context.recorder.publish(event, &cluster.object_ref(&())).await {
-        tracing::warn!(%error, reason = event.reason, "an event could not be written");
+        tracing::warn!(
+            error = crate::error::describe(&error),
+            reason = event.reason,
+            "failed to publish an event"
+        );
     }
 }
 

@@ -10,7 +10,10 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, OwnerReference};
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{DeleteParams, ObjectMeta, PostParams, Preconditions};
 use kube::{Api, Client};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use crate::cluster::render::hash;
+use crate::error::describe;
 
 /// Name of the lease.
 const LEASE: &str = "myelin-operator";
@@ -32,6 +35,9 @@ struct Seen {
 pub struct Elector {
     api: Api<Lease>,
     identity: String,
+    name: String,
+    /// When the last successful attempt began. Other candidates count from a later moment.
+    renewed: Instant,
     owner: Option<OwnerReference>,
     seen: Option<Seen>,
 }
@@ -55,35 +61,50 @@ impl Elector {
             identity: format!("{pod}_{:016x}", rand::random::<u64>()),
             owner,
             seen: None,
+            name: LEASE.to_owned(),
+            renewed: Instant::now(),
         }
+    }
+
+    /// Uses a separate Lease for a controller class, so that several releases can share a namespace.
+    #[must_use]
+    pub fn for_class(mut self, class: &str) -> Self {
+        if !class.is_empty() {
+            self.name = format!("{LEASE}-{}", hash(&[class]));
+        }
+        self
     }
 
     /// Waits until this process is the leader.
     pub async fn acquire(&mut self) {
         loop {
-            match self.attempt().await {
-                Ok(true) => return,
-                Ok(false) => {}
-                Err(error) => tracing::warn!(%error, "the lease could not be read or written"),
+            self.renewed = Instant::now();
+            match timeout(RENEW_DEADLINE / 2, self.attempt()).await {
+                Ok(Ok(true)) => return,
+                Ok(Ok(false)) => {}
+                Ok(Err(error)) => tracing::warn!(error = describe(&error), "failed to acquire the Lease"),
+                Err(_) => tracing::warn!("timed out acquiring the Lease"),
             }
             sleep(RETRY).await;
         }
     }
 
-    /// Renews until that fails for too long or somebody else holds the lease. Returns when leadership is lost.
+    /// Renews the Lease. Returns when another process holds it, or when the deadline passes without a renewal.
     pub async fn hold(&mut self) {
-        let mut renewed = Instant::now();
+        while timeout_at(self.renewed + RENEW_DEADLINE, self.renew()).await == Ok(true) {}
+    }
+
+    /// Retries until the API server answers. Returns whether this process still holds the Lease.
+    async fn renew(&mut self) -> bool {
         loop {
             sleep(RETRY).await;
+            let began = Instant::now();
             match self.attempt().await {
-                Ok(true) => renewed = Instant::now(),
-                Ok(false) => return,
-                Err(error) => {
-                    tracing::warn!(%error, "the lease could not be renewed");
-                    if renewed.elapsed() > RENEW_DEADLINE {
-                        return;
-                    }
+                Ok(held) => {
+                    self.renewed = began;
+                    return held;
                 }
+                Err(error) => tracing::warn!(error = describe(&error), "failed to renew the Lease"),
             }
         }
     }
@@ -91,7 +112,7 @@ impl Elector {
     /// Gives the lease back by removing it: the next leader need not wait, and nothing stays behind when the operator
     /// is uninstalled. Failing to only costs that wait.
     pub async fn release(&mut self) {
-        let Ok(Some(lease)) = self.api.get_opt(LEASE).await else {
+        let Ok(Ok(Some(lease))) = timeout(RENEW_DEADLINE, self.api.get_opt(&self.name)).await else {
             return;
         };
         let holder = lease.spec.as_ref().and_then(|spec| spec.holder_identity.as_ref());
@@ -102,17 +123,17 @@ impl Elector {
         let preconditions =
             Preconditions { uid: lease.metadata.uid, resource_version: lease.metadata.resource_version };
         let parameters = DeleteParams { preconditions: Some(preconditions), ..DeleteParams::default() };
-        if let Err(error) = self.api.delete(LEASE, &parameters).await {
-            tracing::debug!(%error, "the lease could not be given back");
+        if let Ok(Err(error)) = timeout(RENEW_DEADLINE, self.api.delete(&self.name, &parameters)).await {
+            tracing::debug!(%error, "failed to release the Lease");
         }
     }
 
     /// One try to take or renew the lease. True when this process holds it now.
     async fn attempt(&mut self) -> kube::Result<bool> {
-        let Some(lease) = self.api.get_opt(LEASE).await? else {
+        let Some(lease) = self.api.get_opt(&self.name).await? else {
             let fresh = Lease {
                 metadata: ObjectMeta {
-                    name: Some(LEASE.to_owned()),
+                    name: Some(self.name.clone()),
                     owner_references: self.owner.clone().map(|owner| vec![owner]),
                     ..ObjectMeta::default()
                 },
@@ -128,7 +149,7 @@ impl Elector {
         // The resource version in the object makes this fail when somebody else was faster.
         let mut claimed = Lease { spec: Some(self.claim(Some(&spec))), ..lease };
         claimed.metadata.owner_references = self.owner.clone().map(|owner| vec![owner]);
-        won(self.api.replace(LEASE, &PostParams::default(), &claimed).await)
+        won(self.api.replace(&self.name, &PostParams::default(), &claimed).await)
     }
 
     /// Whether the same holder has shown no life for the whole duration.
@@ -163,5 +184,20 @@ fn won(result: kube::Result<Lease>) -> kube::Result<bool> {
         Ok(_) => Ok(true),
         Err(kube::Error::Api(status)) if status.code == 409 => Ok(false),
         Err(error) => Err(error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn leadership_ends_when_the_api_server_hangs() {
+        let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}", silent.local_addr().unwrap());
+        let client = Client::try_from(kube::Config::new(url.parse().unwrap())).unwrap();
+        let mut elector = Elector::new(client, "ns", "pod", None);
+        elector.renewed -= RENEW_DEADLINE - RETRY * 2;
+        assert!(timeout(Duration::from_secs(120), elector.hold()).await.is_ok());
     }
 }

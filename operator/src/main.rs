@@ -37,14 +37,9 @@ async fn main() -> ExitCode {
 }
 
 async fn run() -> anyhow::Result<ExitCode> {
-    match settings::parse(std::env::args().skip(1), |name| std::env::var(name).ok())? {
-        Command::Version => {
-            #[expect(clippy::print_stdout, reason = "the answer to a person's question")]
-            {
-                println!("myelin-operator {}", env!("CARGO_PKG_VERSION"));
-            }
-            Ok(ExitCode::SUCCESS)
-        }
+    match settings::parse(std::env::args().skip(1), |name| std::env::var(name).ok())
+        .unwrap_or_else(|error| error.exit())
+    {
         Command::Uninstall { settings, release_finalizers } => {
             uninstall::run(Client::try_default().await?, &settings, release_finalizers).await?;
             Ok(ExitCode::SUCCESS)
@@ -56,7 +51,7 @@ async fn run() -> anyhow::Result<ExitCode> {
     }
 }
 
-async fn operate(settings: Settings) -> anyhow::Result<ExitCode> {
+async fn operate(mut settings: Settings) -> anyhow::Result<ExitCode> {
     let stop = stop_signal()?;
     let metrics = Metrics::new()?;
     let ready = Arc::new(AtomicBool::new(false));
@@ -64,7 +59,7 @@ async fn operate(settings: Settings) -> anyhow::Result<ExitCode> {
     tracing::info!(%address, version = env!("CARGO_PKG_VERSION"), "serving metrics and health");
     let client = Client::try_default().await?;
     tokio::select! {
-        () = reach(&client) => {}
+        openshift = reach(&client) => settings.openshift = settings.openshift.or(Some(openshift)),
         () = stop.clone() => return Ok(ExitCode::SUCCESS),
     }
     let context = Arc::new(Context::new(client.clone(), settings, metrics, None));
@@ -83,12 +78,13 @@ async fn operate(settings: Settings) -> anyhow::Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     }
     let mut elector =
-        Elector::new(client, &settings.pod_namespace, &settings.pod_name, settings.pod_uid.as_deref());
+        Elector::new(client, &settings.pod_namespace, &settings.pod_name, settings.pod_uid.as_deref())
+            .for_class(&settings.controller_class);
     tokio::select! {
         () = elector.acquire() => {}
         () = stop.clone() => return Ok(ExitCode::SUCCESS),
     }
-    tracing::info!("leading");
+    tracing::info!("acquired leadership");
     context.metrics.leader.set(1);
     let lost = tokio::select! {
         () = controllers(Arc::clone(&context), stop) => false,
@@ -116,10 +112,16 @@ where
     tokio::join!(controller::run(Arc::clone(&context), stop.clone()), streams, workers);
 }
 
-/// Waits until the API server answers.
-async fn reach(client: &Client) {
-    while let Err(error) = client.apiserver_version().await {
-        tracing::warn!(%error, "kubernetes does not answer yet");
+/// Waits until the API server answers. Returns whether it is OpenShift's.
+async fn reach(client: &Client) -> bool {
+    loop {
+        match client.list_api_groups().await {
+            Ok(list) => return list.groups.iter().any(|group| group.name == "security.openshift.io"),
+            Err(error) => tracing::warn!(
+                error = operator::error::describe(&error),
+                "waiting for the Kubernetes API server"
+            ),
+        }
         tokio::time::sleep(CONNECT_RETRY).await;
     }
 }

@@ -3,6 +3,7 @@
 use std::time::Instant;
 
 use k8s_openapi::jiff::Timestamp;
+use prometheus::core::Collector;
 use prometheus::{
     Encoder, GaugeVec, HistogramOpts, HistogramVec, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry,
     TextEncoder,
@@ -14,6 +15,7 @@ const PREFIX: &str = "natsop";
 /// All figures of one process.
 #[derive(Clone)]
 pub struct Metrics {
+    build: IntGaugeVec,
     registry: Registry,
     /// Passes by result.
     pub reconciles: IntCounterVec,
@@ -61,29 +63,22 @@ impl Autoscaling {
         let object = &["namespace", "name"];
         Ok(Self {
             current: IntGaugeVec::new(
-                Opts::new("autoscaler_current", "Replicas that the target asks for"),
+                Opts::new("autoscaler_current", "Current replicas of the scaled workload"),
                 object,
             )?,
             desired: IntGaugeVec::new(
-                Opts::new("autoscaler_desired", "Replicas that the target should ask for"),
+                Opts::new("autoscaler_desired", "Desired replicas of the scaled workload"),
                 object,
             )?,
             value: IntGaugeVec::new(
-                Opts::new("autoscaler_metric_value", "What a source counts"),
+                Opts::new("autoscaler_metric_value", "Latest metric value of an autoscaler source"),
                 &["namespace", "name", "source"],
             )?,
             decisions: IntCounterVec::new(
-                Opts::new("autoscaler_decisions_total", "Decisions by direction"),
+                Opts::new("autoscaler_decisions_total", "Scaling decisions by direction"),
                 &["direction"],
             )?,
         })
-    }
-
-    fn register(&self, registry: &Registry) -> Result<(), prometheus::Error> {
-        registry.register(Box::new(self.current.clone()))?;
-        registry.register(Box::new(self.desired.clone()))?;
-        registry.register(Box::new(self.value.clone()))?;
-        registry.register(Box::new(self.decisions.clone()))
     }
 
     /// Drops the figures of an autoscaler that is gone. A missing one is what is wanted.
@@ -112,34 +107,34 @@ impl Metrics {
         let build = IntGaugeVec::new(Opts::new("build_info", "Version of the operator"), &["version"])?;
         let metrics = Self {
             reconciles: IntCounterVec::new(
-                Opts::new("reconcile_total", "Passes by result"),
+                Opts::new("reconcile_total", "Reconciles by controller and result"),
                 &["controller", "result"],
             )?,
             reconcile_seconds: HistogramVec::new(
-                HistogramOpts::new("reconcile_duration_seconds", "Time of a pass"),
+                HistogramOpts::new("reconcile_duration_seconds", "Duration of a reconcile"),
                 &["controller"],
             )?,
             last_success: GaugeVec::new(
-                Opts::new("reconcile_last_success_timestamp", "End of the last pass without error"),
+                Opts::new("reconcile_last_success_timestamp", "Unix time of the last successful reconcile"),
                 &["controller"],
             )?,
             ready: IntGaugeVec::new(
-                Opts::new("object_ready", "1 for an object that is ready"),
+                Opts::new("object_ready", "1 if the resource is Ready"),
                 &["kind", "namespace", "name"],
             )?,
             request_seconds: HistogramVec::new(
-                HistogramOpts::new("nats_request_duration_seconds", "Time of a request to a server"),
+                HistogramOpts::new("nats_request_duration_seconds", "Duration of NATS requests"),
                 &["op"],
             )?,
             request_errors: IntCounterVec::new(
-                Opts::new("nats_request_errors_total", "Requests to servers that failed"),
+                Opts::new("nats_request_errors_total", "Failed NATS requests"),
                 &["op"],
             )?,
-            drift: counters("object_drift_total", "Changes by others on servers", &["kind", "result"])?,
-            connections: IntGauge::new("nats_connections", "Connections that streams and buckets share")?,
-            reloads: counters("config_reload_total", "Reloads of servers", &["namespace", "name", "result"])?,
+            drift: counters("object_drift_total", "Drift detected on servers", &["kind", "result"])?,
+            connections: IntGauge::new("nats_connections", "NATS connections for JetStream resources")?,
+            reloads: counters("config_reload_total", "Server reloads", &["namespace", "name", "result"])?,
             certificate_seconds: GaugeVec::new(
-                Opts::new("certificate_expiry_seconds", "Time until a certificate ends"),
+                Opts::new("certificate_expiry_seconds", "Time until a certificate expires"),
                 listener,
             )?,
             rollout_seconds: GaugeVec::new(
@@ -148,25 +143,38 @@ impl Metrics {
             )?,
             autoscaling: Autoscaling::new()?,
             leader: IntGauge::new("leader", "1 while this process holds the lease")?,
+            build,
             registry,
         };
-        let registry = &metrics.registry;
-        registry.register(Box::new(metrics.reconciles.clone()))?;
-        registry.register(Box::new(metrics.reconcile_seconds.clone()))?;
-        registry.register(Box::new(metrics.last_success.clone()))?;
-        registry.register(Box::new(metrics.ready.clone()))?;
-        registry.register(Box::new(metrics.request_seconds.clone()))?;
-        registry.register(Box::new(metrics.request_errors.clone()))?;
-        registry.register(Box::new(metrics.drift.clone()))?;
-        registry.register(Box::new(metrics.connections.clone()))?;
-        registry.register(Box::new(metrics.reloads.clone()))?;
-        registry.register(Box::new(metrics.certificate_seconds.clone()))?;
-        registry.register(Box::new(metrics.rollout_seconds.clone()))?;
-        metrics.autoscaling.register(registry)?;
-        registry.register(Box::new(metrics.leader.clone()))?;
-        registry.register(Box::new(build.clone()))?;
-        build.with_label_values(&[env!("CARGO_PKG_VERSION")]).set(1);
+        for collector in metrics.collectors() {
+            metrics.registry.register(collector)?;
+        }
+        metrics.build.with_label_values(&[env!("CARGO_PKG_VERSION")]).set(1);
         Ok(metrics)
+    }
+
+    /// Every metric of the operator.
+    #[must_use]
+    pub fn collectors(&self) -> Vec<Box<dyn Collector>> {
+        vec![
+            Box::new(self.reconciles.clone()),
+            Box::new(self.reconcile_seconds.clone()),
+            Box::new(self.last_success.clone()),
+            Box::new(self.ready.clone()),
+            Box::new(self.request_seconds.clone()),
+            Box::new(self.request_errors.clone()),
+            Box::new(self.drift.clone()),
+            Box::new(self.connections.clone()),
+            Box::new(self.reloads.clone()),
+            Box::new(self.certificate_seconds.clone()),
+            Box::new(self.rollout_seconds.clone()),
+            Box::new(self.autoscaling.current.clone()),
+            Box::new(self.autoscaling.desired.clone()),
+            Box::new(self.autoscaling.value.clone()),
+            Box::new(self.autoscaling.decisions.clone()),
+            Box::new(self.leader.clone()),
+            Box::new(self.build.clone()),
+        ]
     }
 
     /// Counts a pass of a controller that began then.

@@ -4,262 +4,175 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use clap::{ArgAction, Args, Parser, ValueEnum};
 use crd::common::Duration as Span;
 use crd::jetstream::options::DeletionPolicy;
 
-/// bcrypt cost of passwords in server configurations; the reference server's own default.
+/// The bcrypt cost that nats-server's tools use.
 const PASSWORD_COST_DEFAULT: u32 = 11;
-/// Pause between looks at a stream or consumer that is as it should be.
-const SYNC_INTERVAL_DEFAULT: Duration = Duration::from_secs(60);
 
-/// Shortest pause between looks.
-const SHORTEST_INTERVAL: Duration = Duration::from_secs(1);
+/// Kubernetes operator for NATS clusters, JetStream resources and autoscalers.
+#[derive(Parser)]
+#[command(name = "myelin-operator", version, no_binary_name = true, args_override_self = true)]
+struct Arguments {
+    /// A one-off task to run instead of the controllers.
+    task: Option<Task>,
+    /// With uninstall: remove the operator's finalizers instead of failing.
+    #[arg(long, default_value_t = false)]
+    #[arg(action = ArgAction::Set, num_args = 0..=1, default_missing_value = "true")]
+    release_finalizers: bool,
+    #[command(flatten)]
+    settings: Settings,
+}
 
-/// What the person who installed the operator chose.
-#[derive(Clone, Debug)]
+#[derive(Clone, Copy, ValueEnum)]
+enum Task {
+    /// Fail if any resource still has the operator's finalizer.
+    Uninstall,
+}
+
+/// The operator's settings.
+#[derive(Args, Clone, Debug)]
 pub struct Settings {
-    /// Namespaces to look after; all when empty.
+    /// Comma-separated namespaces to watch. All namespaces if omitted.
+    #[arg(long, value_name = "NAMES", value_delimiter = ',', action = ArgAction::Set)]
     pub watch_namespaces: Vec<String>,
-    /// Image of servers whose cluster names none.
+    /// Server image for NatsClusters that do not set one.
+    #[arg(long, value_name = "IMAGE", default_value = concat!("myelin/broker:", env!("CARGO_PKG_VERSION")))]
     pub nats_image: String,
-    /// Objects with this class are ours; objects without one when empty.
+    /// Reconcile only resources whose myelin.dev/controller-class annotation has this value.
+    #[arg(long, value_name = "CLASS", default_value = "")]
     pub controller_class: String,
-    /// Where metrics and health are served.
+    /// Listen address for /metrics, /healthz and /readyz. 0.0.0.0 includes IPv6.
+    #[arg(long, value_name = "ADDRESS", default_value = "0.0.0.0:9090")]
     pub metrics_addr: SocketAddr,
-    /// Where external metrics are served; nowhere when unset.
+    /// Listen address for the external metrics API. Disabled if omitted.
+    #[arg(long, value_name = "ADDRESS")]
     pub external_metrics_addr: Option<SocketAddr>,
-    /// Name of the Service that leads there, and of the Secret with its certificate, in the namespace of this pod.
+    /// Name of the Service and the certificate Secret of the external metrics API.
+    #[arg(long, value_name = "NAME", default_value = "myelin-external-metrics")]
     pub external_metrics_service: String,
-    /// Whether to wait for the lease before working.
+    /// Acquire a Lease before reconciling, so that only one replica is active.
+    #[arg(long, default_value_t = false)]
+    #[arg(action = ArgAction::Set, num_args = 0..=1, default_missing_value = "true")]
     pub leader_elect: bool,
     /// DNS domain of the Kubernetes cluster.
+    #[arg(long, value_name = "DOMAIN", default_value = "cluster.local")]
     pub cluster_domain: String,
-    /// Level or filter of log lines.
+    /// Let OpenShift assign the user and group ids of server pods. Detected if omitted.
+    #[arg(long)]
+    #[arg(action = ArgAction::Set, num_args = 0..=1, default_missing_value = "true")]
+    pub openshift: Option<bool>,
+    /// Log level (error, warn, info, debug or trace), or a tracing filter.
+    #[arg(long, value_name = "LEVEL", default_value = "info")]
     pub log_level: String,
-    /// bcrypt cost of passwords in server configurations.
+    /// The bcrypt cost of passwords in server configurations.
+    #[arg(skip = PASSWORD_COST_DEFAULT)]
     pub password_cost: u32,
-    /// Whether to look after streams, consumers and buckets.
+    /// Reconcile Stream, Consumer, KeyValue, ObjectStore and Account resources.
+    #[arg(long, default_value_t = true)]
+    #[arg(action = ArgAction::Set, num_args = 0..=1, default_missing_value = "true")]
     pub jetstream_kinds: bool,
-    /// Namespace and name of the Account that objects use which name none, if it allows their namespace.
+    /// Account for resources without connection settings. It must allow their namespace.
+    #[arg(long, value_name = "NAMESPACE/NAME", value_parser = account)]
     pub default_account: Option<(String, String)>,
-    /// Folders with a folder for each namespace whose files its objects may name.
+    /// Comma-separated directories. A resource may name files in the subdirectory named after its namespace.
+    #[arg(long, value_name = "PATHS", value_delimiter = ',', action = ArgAction::Set, value_parser = path)]
     pub credential_roots: Vec<PathBuf>,
-    /// What happens on the server when an object is deleted that does not say.
+    /// Deletion policy for resources that do not set one: Delete or Retain.
+    #[arg(long, value_name = "POLICY", default_value = "Delete", value_parser = deletion_policy)]
     pub default_deletion_policy: DeletionPolicy,
-    /// Pause between looks at a stream or consumer that is as it should be.
+    /// How often streams and consumers are checked for drift. At least 1s.
+    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = interval)]
     pub sync_interval: Duration,
-    /// Whether streams and consumers carry the mark of the object that manages them.
+    /// Record the owning resource in the metadata of each stream and consumer.
+    #[arg(long, default_value_t = true)]
+    #[arg(action = ArgAction::Set, num_args = 0..=1, default_missing_value = "true")]
     pub owner_mark: bool,
-    /// How long the end of an object waits for a server that does not answer; zero for ever.
+    /// How long a deletion waits for unreachable servers. 0s waits forever.
+    #[arg(long, value_name = "DURATION", default_value = "0s", value_parser = duration)]
     pub finalizer_timeout: Duration,
-    /// Identity of the Kubernetes cluster in marks; read from it when unset.
+    /// Id of this Kubernetes cluster in owner metadata. Defaults to the UID of the kube-system namespace.
+    #[arg(long, value_name = "ID", value_parser = cluster_id)]
     pub cluster_id: Option<String>,
-    /// Name of this pod, for the lease and for events.
+    /// The name of this pod, for the Lease and for events.
+    #[arg(skip)]
     pub pod_name: String,
-    /// Namespace of this pod, where the lease lives.
+    /// The namespace of this pod and of the Lease.
+    #[arg(skip)]
     pub pod_namespace: String,
-    /// Uid of this pod, which owns the lease.
+    /// The UID of this pod, which owns the Lease.
+    #[arg(skip)]
     pub pod_uid: Option<String>,
 }
 
-/// What to do.
+/// What the command line asks for.
 #[derive(Clone, Debug)]
 pub enum Command {
     /// Run the controllers.
     Run(Settings),
-    /// Stop when clusters exist, or strip our finalizers from them.
+    /// Check for resources with the operator's finalizers.
     Uninstall {
-        /// The same settings.
+        /// The operator's settings.
         settings: Settings,
-        /// Strip instead of stopping.
+        /// Remove the finalizers instead of failing.
         release_finalizers: bool,
     },
-    /// Print the version.
-    Version,
 }
 
-/// Why a command line cannot be used.
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub enum UsageError {
-    /// Not an option of ours.
-    #[error("unknown option `{0}`")]
-    Unknown(String),
-    /// An option without its value.
-    #[error("option `{0}` needs a value")]
-    Missing(String),
-    /// A value that cannot be read.
-    #[error("option `{name}`: `{value}` is not {expected}")]
-    Invalid {
-        /// Option name.
-        name: String,
-        /// Value as written.
-        value: String,
-        /// What it should be.
-        expected: &'static str,
-    },
+fn account(text: &str) -> Result<(String, String), &'static str> {
+    let (namespace, name) = text.split_once('/').ok_or("expected NAMESPACE/NAME")?;
+    Ok((namespace.to_owned(), name.to_owned()))
 }
 
-impl Settings {
-    /// Defaults, with what the pod's environment says about itself.
-    fn new(environment: impl Fn(&str) -> Option<String>) -> Self {
-        Self {
-            watch_namespaces: Vec::new(),
-            nats_image: format!("myelin/broker:{}", env!("CARGO_PKG_VERSION")),
-            controller_class: String::new(),
-            metrics_addr: SocketAddr::from(([0, 0, 0, 0], 9090)),
-            external_metrics_addr: None,
-            external_metrics_service: "myelin-external-metrics".to_owned(),
-            leader_elect: false,
-            cluster_domain: "cluster.local".to_owned(),
-            log_level: "info".to_owned(),
-            password_cost: PASSWORD_COST_DEFAULT,
-            jetstream_kinds: true,
-            default_account: None,
-            credential_roots: Vec::new(),
-            default_deletion_policy: DeletionPolicy::Delete,
-            sync_interval: SYNC_INTERVAL_DEFAULT,
-            owner_mark: true,
-            finalizer_timeout: Duration::ZERO,
-            cluster_id: None,
-            pod_name: environment("POD_NAME").unwrap_or_else(|| "myelin-operator".to_owned()),
-            pod_namespace: environment("POD_NAMESPACE").unwrap_or_else(|| "default".to_owned()),
-            pod_uid: environment("POD_UID"),
-        }
-    }
-
-    fn set(&mut self, name: &str, value: String) -> Result<(), UsageError> {
-        match name {
-            "--watch-namespaces" => {
-                self.watch_namespaces =
-                    value.split(',').map(str::trim).filter(|n| !n.is_empty()).map(str::to_owned).collect();
-            }
-            "--nats-image" => self.nats_image = value,
-            "--controller-class" => self.controller_class = value,
-            "--metrics-addr" => self.metrics_addr = parsed(name, &value, "an address such as 0.0.0.0:9090")?,
-            "--external-metrics-addr" => {
-                self.external_metrics_addr = Some(parsed(name, &value, "an address such as 0.0.0.0:6443")?);
-            }
-            "--external-metrics-service" => self.external_metrics_service = value,
-            "--leader-elect" => self.leader_elect = parsed(name, &value, "true or false")?,
-            "--cluster-domain" => self.cluster_domain = value,
-            "--log-level" => self.log_level = value,
-            _ => return self.set_jetstream(name, value),
-        }
-        Ok(())
-    }
-
-    fn set_jetstream(&mut self, name: &str, value: String) -> Result<(), UsageError> {
-        let invalid = |value: &str, expected| UsageError::Invalid {
-            name: name.to_owned(),
-            value: value.to_owned(),
-            expected,
-        };
-        match name {
-            "--jetstream-kinds" => self.jetstream_kinds = parsed(name, &value, "true or false")?,
-            "--owner-mark" => self.owner_mark = parsed(name, &value, "true or false")?,
-            "--default-account" => {
-                let (namespace, account) = value.split_once('/').ok_or_else(|| {
-                    invalid(&value, "the namespace and name of an Account with `/` between")
-                })?;
-                self.default_account = Some((namespace.to_owned(), account.to_owned()));
-            }
-            "--credential-roots" => {
-                self.credential_roots = value
-                    .split(',')
-                    .map(str::trim)
-                    .filter(|path| !path.is_empty())
-                    .map(PathBuf::from)
-                    .collect();
-            }
-            "--default-deletion-policy" => {
-                self.default_deletion_policy = match value.as_str() {
-                    "Delete" => DeletionPolicy::Delete,
-                    "Retain" => DeletionPolicy::Retain,
-                    _ => return Err(invalid(&value, "Delete or Retain")),
-                };
-            }
-            "--sync-interval" => {
-                let interval =
-                    Span(value.clone()).parse().ok().filter(|interval| *interval >= SHORTEST_INTERVAL);
-                self.sync_interval = interval.ok_or_else(|| invalid(&value, "a duration of 1s or more"))?;
-            }
-            "--finalizer-timeout" => {
-                self.finalizer_timeout =
-                    Span(value.clone()).parse().map_err(|_| invalid(&value, "a duration such as 30m"))?;
-            }
-            "--cluster-id" => {
-                let is_name =
-                    !value.is_empty() && value.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-');
-                if !is_name {
-                    return Err(invalid(&value, "a name of letters, digits and dashes"));
-                }
-                self.cluster_id = Some(value);
-            }
-            _ => return Err(UsageError::Unknown(name.to_owned())),
-        }
-        Ok(())
-    }
+fn path(text: &str) -> Result<PathBuf, std::convert::Infallible> {
+    text.trim().parse()
 }
 
-fn parsed<T: std::str::FromStr>(name: &str, value: &str, expected: &'static str) -> Result<T, UsageError> {
-    value.parse().map_err(|_| UsageError::Invalid {
-        name: name.to_owned(),
-        value: value.to_owned(),
-        expected,
-    })
+fn deletion_policy(text: &str) -> Result<DeletionPolicy, serde_json::Error> {
+    serde_json::from_value(text.into())
 }
 
-/// Reads a command line: `--name=value`, `--name value`, and `--leader-elect` alone for true.
+fn duration(text: &str) -> Result<Duration, &'static str> {
+    Span(text.to_owned()).parse().map_err(|_| "expected a duration such as 30s or 5m")
+}
+
+fn interval(text: &str) -> Result<Duration, &'static str> {
+    let interval = duration(text)?;
+    if interval.as_secs() == 0 { Err("expected at least 1s") } else { Ok(interval) }
+}
+
+fn cluster_id(text: &str) -> Result<String, &'static str> {
+    let is_valid = !text.is_empty() && text.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-');
+    is_valid.then(|| text.to_owned()).ok_or("expected letters, digits and dashes")
+}
+
+/// Parses the arguments that follow the program name.
 ///
 /// # Errors
-/// When an option is unknown or its value cannot be read.
+/// A usage error, or the text for `--help` or `--version`.
 pub fn parse(
     arguments: impl IntoIterator<Item = String>,
     environment: impl Fn(&str) -> Option<String>,
-) -> Result<Command, UsageError> {
-    let mut settings = Settings::new(environment);
-    let mut uninstall = false;
-    let mut release_finalizers = false;
-    let mut rest = arguments.into_iter().peekable();
-    while let Some(argument) = rest.next() {
-        if argument == "uninstall" {
-            uninstall = true;
-            continue;
-        }
-        if argument == "--version" {
-            return Ok(Command::Version);
-        }
-        let (name, value) = match argument.split_once('=') {
-            Some((name, value)) => (name.to_owned(), Some(value.to_owned())),
-            None => (argument, rest.next_if(|next| !next.starts_with("--"))),
-        };
-        let is_flag = matches!(
-            name.as_str(),
-            "--leader-elect" | "--release-finalizers" | "--jetstream-kinds" | "--owner-mark"
-        );
-        let value = match value {
-            Some(value) => value,
-            None if is_flag => "true".to_owned(),
-            None if name.starts_with("--") => return Err(UsageError::Missing(name)),
-            None => return Err(UsageError::Unknown(name)),
-        };
-        if name == "--release-finalizers" {
-            release_finalizers = parsed(&name, &value, "true or false")?;
-        } else {
-            settings.set(&name, value)?;
-        }
-    }
-    if uninstall {
-        return Ok(Command::Uninstall { settings, release_finalizers });
-    }
-    Ok(Command::Run(settings))
+) -> Result<Command, clap::Error> {
+    let Arguments { task, release_finalizers, mut settings } = Arguments::try_parse_from(arguments)?;
+    let namespaces = settings.watch_namespaces.iter().map(|name| name.trim().to_owned());
+    settings.watch_namespaces = namespaces.filter(|name| !name.is_empty()).collect();
+    settings.credential_roots.retain(|path| !path.as_os_str().is_empty());
+    settings.pod_name = environment("POD_NAME").unwrap_or_else(|| "myelin-operator".to_owned());
+    settings.pod_namespace = environment("POD_NAMESPACE").unwrap_or_else(|| "default".to_owned());
+    settings.pod_uid = environment("POD_UID");
+    Ok(match task {
+        Some(Task::Uninstall) => Command::Uninstall { settings, release_finalizers },
+        None => Command::Run(settings),
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn read(line: &str) -> Result<Command, UsageError> {
+    fn read(line: &str) -> Result<Command, clap::Error> {
         parse(line.split_whitespace().map(str::to_owned), |name| {
             (name == "POD_NAME").then(|| "pod-1".to_owned())
         })
@@ -309,7 +222,7 @@ mod tests {
             "--finalizer-timeout=soon",
             "--cluster-id=a/b",
         ] {
-            assert!(matches!(read(wrong), Err(UsageError::Invalid { .. })), "{wrong}");
+            assert_eq!(read(wrong).unwrap_err().kind(), clap::error::ErrorKind::ValueValidation, "{wrong}");
         }
     }
 
@@ -324,9 +237,25 @@ mod tests {
 
     #[test]
     fn mistakes_are_named() {
-        assert_eq!(read("--colour=red").unwrap_err(), UsageError::Unknown("--colour".to_owned()));
-        assert_eq!(read("--nats-image").unwrap_err(), UsageError::Missing("--nats-image".to_owned()));
-        assert_eq!(read("run").unwrap_err(), UsageError::Unknown("run".to_owned()));
-        assert!(matches!(read("--metrics-addr=x").unwrap_err(), UsageError::Invalid { .. }));
+        for (line, part) in [
+            ("--colour=red", "--colour"),
+            ("--nats-image", "--nats-image"),
+            ("run", "'run'"),
+            ("--metrics-addr=x", "--metrics-addr"),
+        ] {
+            let error = read(line).unwrap_err();
+            assert!(error.exit_code() != 0 && error.to_string().contains(part), "{error}");
+        }
+    }
+
+    #[test]
+    fn the_last_occurrence_of_an_option_wins() {
+        let Ok(Command::Run(settings)) =
+            read("--log-level=info --watch-namespaces=a --log-level=debug --watch-namespaces=")
+        else {
+            panic!("expected the run command")
+        };
+        assert_eq!(settings.log_level, "debug");
+        assert!(settings.watch_namespaces.is_empty());
     }
 }

@@ -12,7 +12,6 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
-use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tracing_subscriber::EnvFilter;
 
@@ -46,7 +45,7 @@ pub async fn serve(
     metrics: Metrics,
     ready: Arc<AtomicBool>,
 ) -> std::io::Result<SocketAddr> {
-    let listener = TcpListener::bind(address).await?;
+    let listener = crate::listener::bind(address).await?;
     let bound = listener.local_addr()?;
     let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     tokio::spawn(async move {
@@ -57,7 +56,7 @@ pub async fn serve(
             let socket = match listener.accept().await {
                 Ok((socket, _)) => socket,
                 Err(error) => {
-                    tracing::warn!(%error, "a connection for metrics could not be accepted");
+                    tracing::warn!(%error, "failed to accept a metrics connection");
                     continue;
                 }
             };
@@ -70,7 +69,7 @@ pub async fn serve(
                 if let Err(error) =
                     http1::Builder::new().serve_connection(TokioIo::new(socket), service).await
                 {
-                    tracing::debug!(%error, "a connection for metrics ended early");
+                    tracing::debug!(%error, "metrics connection closed early");
                 }
                 drop(permit);
             });

@@ -2,7 +2,7 @@
 
 use crd::jetstream::{Account, Consumer, KeyValue, ObjectStore, Stream, finalizer};
 use crd::{CLUSTER_FINALIZER, NatsCluster, annotation};
-use kube::api::ListParams;
+use kube::api::{ListParams, PartialObjectMeta};
 use kube::{Api, Client, ResourceExt};
 
 use crate::apply::{Object, Writer};
@@ -34,8 +34,9 @@ pub async fn run(client: Client, settings: &Settings, release_finalizers: bool) 
     }
     let shown: Vec<&str> = names.iter().take(NAMED_MAX).map(String::as_str).collect();
     anyhow::bail!(
-        "objects still exist that wait for the operator when they are deleted ({} in all, among them {}): delete them first, or \
-         uninstall with uninstall.releaseFinalizers=true to leave servers and streams as they are, without an operator",
+        "{} resources still have the operator's finalizer, including {}: delete them first. To leave servers \
+         and streams running without an operator, run `helm upgrade --reuse-values --set \
+         uninstall.releaseFinalizers=true` on this release and uninstall again",
         names.len(),
         shown.join(", ")
     );
@@ -52,7 +53,8 @@ impl Work<'_> {
     /// Names of the objects of a kind that carry the finalizer, which is taken off them when that is asked for.
     async fn of<K: Object>(&self, finalizer: &str, manager: &str) -> anyhow::Result<Vec<String>> {
         let mut names = Vec::new();
-        for object in self.objects::<K>().await? {
+        // Metadata is enough, and can be read even if a spec cannot.
+        for object in self.objects::<PartialObjectMeta<K>>().await? {
             let class = object.annotations().get(annotation::CONTROLLER_CLASS).map_or("", String::as_str);
             let held = object.finalizers().iter().any(|held| held == finalizer);
             if !held || class != self.settings.controller_class {
@@ -90,6 +92,6 @@ fn listed<K: Clone>(result: kube::Result<kube::core::ObjectList<K>>) -> anyhow::
     match result {
         Ok(list) => Ok(list.items),
         Err(kube::Error::Api(status)) if status.code == 404 => Ok(Vec::new()),
-        Err(error) => Err(error.into()),
+        Err(error) => Err(crate::error::Error::from(error).into()),
     }
 }

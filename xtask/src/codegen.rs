@@ -121,6 +121,7 @@ fn rules() -> Result<String> {
     );
     for (name, rules) in [
         ("operator.rules.watched", rbac::rules(rbac::WATCHED)),
+        ("operator.rules.clusterWide", rbac::rules(rbac::CLUSTER_WIDE)),
         ("operator.rules.own", rbac::rules(rbac::OWN_NAMESPACE)),
         ("operator.rules.externalMetrics", rbac::external_metrics()),
         ("operator.rules.externalMetricsReader", rbac::rules(rbac::EXTERNAL_METRICS_READER)),

@@ -7,17 +7,38 @@
 {{- end -}}
 {{- end -}}
 
+{{- /* A Service name must start with a letter and has at most 63 characters. */ -}}
+{{- define "operator.serviceName" -}}
+{{ regexReplaceAll "^([0-9])" (include "operator.name" . | replace "." "-") "m${1}" }}
+{{- end -}}
+
+{{- define "operator.externalMetricsName" -}}
+{{ include "operator.serviceName" . | trunc 46 | trimSuffix "-" }}-external-metrics
+{{- end -}}
+
+{{- /* OpenShift assigns ids from the namespace's range and rejects the image's default id. */ -}}
+{{- define "operator.podSecurityContext" -}}
+{{- $context := deepCopy (.Values.podSecurityContext | default dict) -}}
+{{- $mode := toString .Values.openshift -}}
+{{- if or (eq $mode "true") (and (ne $mode "false") (.Capabilities.APIVersions.Has "security.openshift.io/v1")) -}}
+{{- range list "runAsUser" "runAsGroup" -}}
+{{- if eq (toString (get $context .)) "65532" }}{{ $_ := unset $context . }}{{ end -}}
+{{- end -}}
+{{- end -}}
+{{ toYaml $context }}
+{{- end -}}
+
 {{- define "operator.selector" -}}
 app.kubernetes.io/name: myelin-operator
-app.kubernetes.io/instance: {{ .Release.Name }}
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end -}}
 
 {{- define "operator.labels" -}}
 {{ include "operator.selector" . }}
-app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
+app.kubernetes.io/version: {{ .Chart.AppVersion | replace "+" "_" | quote }}
 app.kubernetes.io/part-of: myelin
 app.kubernetes.io/managed-by: {{ .Release.Service }}
-helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
+helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | trunc 63 | trimAll "-_." | quote }}
 {{- with .Values.commonLabels }}
 {{ toYaml . }}
 {{- end }}

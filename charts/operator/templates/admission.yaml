@@ -5,9 +5,9 @@
 {{- $labels := include "operator.labels" . }}
 {{- $connection := list
   (list "[has(variables.spec.clusterRef), has(variables.spec.accountRef), has(variables.spec.account) && variables.spec.account != ''].filter(x, x).size() < 2"
-        "name one of clusterRef, accountRef and account, not several")
+        "set only one of clusterRef, accountRef and account")
   (list "!has(variables.spec.clusterRef) || !has(variables.spec.servers) || variables.spec.servers.size() == 0"
-        "clusterRef says where to connect: remove servers, or clusterRef")
+        "clusterRef and servers are mutually exclusive: remove one")
 }}
 {{- $reserved := list
   (list "!has(variables.spec.metadata) || variables.spec.metadata.all(key, !key.startsWith('myelin.dev/') && !key.startsWith('_nats.'))"
@@ -34,7 +34,7 @@
     (list "(has(variables.spec.durableName) && variables.spec.durableName != '') || (has(variables.spec.name) && variables.spec.name != '')"
           "name the consumer: set durableName")
     (list "!has(variables.spec.filterSubject) || variables.spec.filterSubject == '' || !has(variables.spec.filterSubjects) || variables.spec.filterSubjects.size() == 0"
-          "filterSubjects cannot stand beside filterSubject: put all into filterSubjects")
+          "filterSubjects cannot be combined with filterSubject: list all subjects in filterSubjects")
     (list "variables.spec.deliverPolicy != 'byStartSequence' || (has(variables.spec.optStartSeq) && variables.spec.optStartSeq > 0)"
           "deliverPolicy: byStartSequence needs optStartSeq")
     (list "variables.spec.deliverPolicy != 'byStartTime' || (has(variables.spec.optStartTime) && variables.spec.optStartTime != '')"
@@ -44,7 +44,7 @@
     (list "has(variables.spec.bucket) && variables.spec.bucket.matches('^[A-Za-z0-9_-]{1,240}$')"
           "bucket: write 1 to 240 letters, digits, _ and -")
     (list "!has(variables.spec.history) || (variables.spec.history >= 0 && variables.spec.history <= 64)"
-          "history: keep 1 to 64 values of a key")
+          "history must be between 1 and 64")
   ))
   "objectstores" (concat $connection $reserved (list
     (list "has(variables.spec.bucket) && variables.spec.bucket.matches('^[A-Za-z0-9_-]{1,240}$')"

@@ -2,7 +2,7 @@ apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: {{ include "operator.name" . }}
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "operator.labels" . | nindent 4 }}
 spec:
@@ -22,14 +22,14 @@ spec:
         {{- toYaml . | nindent 8 }}
       {{- end }}
     spec:
-      serviceAccountName: {{ include "operator.serviceAccount" . }}
+      serviceAccountName: {{ include "operator.serviceAccount" . | quote }}
       enableServiceLinks: false
       {{- with .Values.imagePullSecrets }}
       imagePullSecrets:
         {{- toYaml . | nindent 8 }}
       {{- end }}
       securityContext:
-        {{- toYaml .Values.podSecurityContext | nindent 8 }}
+        {{- include "operator.podSecurityContext" . | nindent 8 }}
       containers:
         - name: operator
           image: {{ include "operator.image" . }}
@@ -47,7 +47,10 @@ spec:
             - --finalizer-timeout={{ .Values.finalizerTimeout }}
             {{- if .Values.externalMetrics.enabled }}
             - --external-metrics-addr=0.0.0.0:{{ .Values.externalMetrics.port }}
-            - --external-metrics-service={{ include "operator.name" . }}-external-metrics
+            - --external-metrics-service={{ include "operator.externalMetricsName" . }}
+            {{- end }}
+            {{- if has (toString .Values.openshift) (list "true" "false") }}
+            - --openshift={{ .Values.openshift }}
             {{- end }}
             {{- with .Values.defaults.account }}
             - --default-account={{ . }}
@@ -103,7 +106,7 @@ spec:
         {{- toYaml . | nindent 8 }}
       {{- end }}
       {{- with .Values.priorityClassName }}
-      priorityClassName: {{ . }}
+      priorityClassName: {{ . | quote }}
       {{- end }}
       {{- with .Values.nodeSelector }}
       nodeSelector:

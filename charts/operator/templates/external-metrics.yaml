@@ -1,5 +1,5 @@
 {{- if .Values.externalMetrics.enabled }}
-{{- $name := printf "%s-external-metrics" (include "operator.name" .) }}
+{{- $name := include "operator.externalMetricsName" . }}
 {{- $wide := printf "%s-%s" .Release.Namespace $name }}
 {{- $account := include "operator.serviceAccount" . }}
 {{- $labels := include "operator.labels" . }}
@@ -12,7 +12,7 @@
 {{- $provider = printf "service %s of namespace %s" .name .namespace }}
 {{- end }}
 {{- if ne $provider (printf "service %s of namespace %s" $name $.Release.Namespace) }}
-{{- fail (printf "externalMetrics.enabled: %s provides external metrics already, and one only can" $provider) }}
+{{- fail (printf "externalMetrics.enabled: %s provides external metrics already, and a cluster can have only one provider" $provider) }}
 {{- end }}
 {{- end }}
 # The operator writes caBundle.
@@ -29,14 +29,14 @@ spec:
   versionPriority: 100
   service:
     name: {{ $name }}
-    namespace: {{ .Release.Namespace }}
+    namespace: {{ .Release.Namespace | quote }}
     port: 443
 ---
 apiVersion: v1
 kind: Service
 metadata:
   name: {{ $name }}
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- $labels | nindent 4 }}
 spec:
@@ -47,12 +47,12 @@ spec:
       port: 443
       targetPort: ext-metrics
 ---
-# The operator writes authority and certificate.
+# The operator writes the CA and the certificate.
 apiVersion: v1
 kind: Secret
 metadata:
   name: {{ $name }}
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- $labels | nindent 4 }}
 {{- if .Values.rbac.create }}
@@ -78,10 +78,10 @@ roleRef:
   name: {{ $wide }}
 subjects:
   - kind: ServiceAccount
-    name: {{ $account }}
-    namespace: {{ .Release.Namespace }}
+    name: {{ $account | quote }}
+    namespace: {{ .Release.Namespace | quote }}
 ---
-# How the API server is known.
+# Lets the operator read the front-proxy CA of the API server.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
@@ -95,10 +95,10 @@ roleRef:
   name: extension-apiserver-authentication-reader
 subjects:
   - kind: ServiceAccount
-    name: {{ $account }}
-    namespace: {{ .Release.Namespace }}
+    name: {{ $account | quote }}
+    namespace: {{ .Release.Namespace | quote }}
 ---
-# Lets the controller of HorizontalPodAutoscalers ask.
+# Lets the HPA controller read the metrics.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:

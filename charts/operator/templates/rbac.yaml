@@ -1,5 +1,5 @@
 {{- if and (eq .Values.rbac.scope "namespaced") (not .Values.watch.namespaces) }}
-{{- fail "rbac.scope namespaced needs watch.namespaces: list the namespaces to look after, or set rbac.scope to cluster" }}
+{{- fail "rbac.scope namespaced needs watch.namespaces: list the namespaces to watch, or set rbac.scope to cluster" }}
 {{- end }}
 {{- if .Values.rbac.create }}
 {{- $name := include "operator.name" . }}
@@ -14,6 +14,7 @@ metadata:
     {{- $labels | nindent 4 }}
 rules:
   {{- include "operator.rules.watched" . | nindent 2 }}
+  {{- include "operator.rules.clusterWide" . | nindent 2 }}
   {{- with include "operator.rules.targets" . | trim }}{{ . | nindent 2 }}{{ end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -28,8 +29,8 @@ roleRef:
   name: {{ .Release.Namespace }}-{{ $name }}
 subjects:
   - kind: ServiceAccount
-    name: {{ $account }}
-    namespace: {{ .Release.Namespace }}
+    name: {{ $account | quote }}
+    namespace: {{ .Release.Namespace | quote }}
 ---
 {{- else }}
 {{- range .Values.watch.namespaces }}
@@ -37,7 +38,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
   name: {{ $name }}
-  namespace: {{ . }}
+  namespace: {{ . | quote }}
   labels:
     {{- $labels | nindent 4 }}
 rules:
@@ -48,7 +49,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
   name: {{ $name }}
-  namespace: {{ . }}
+  namespace: {{ . | quote }}
   labels:
     {{- $labels | nindent 4 }}
 roleRef:
@@ -57,8 +58,8 @@ roleRef:
   name: {{ $name }}
 subjects:
   - kind: ServiceAccount
-    name: {{ $account }}
-    namespace: {{ $.Release.Namespace }}
+    name: {{ $account | quote }}
+    namespace: {{ $.Release.Namespace | quote }}
 ---
 {{- end }}
 {{- end }}
@@ -66,7 +67,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
   name: {{ $name }}-leader
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- $labels | nindent 4 }}
 rules:
@@ -76,7 +77,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
   name: {{ $name }}-leader
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- $labels | nindent 4 }}
 roleRef:
@@ -85,6 +86,6 @@ roleRef:
   name: {{ $name }}-leader
 subjects:
   - kind: ServiceAccount
-    name: {{ $account }}
-    namespace: {{ .Release.Namespace }}
+    name: {{ $account | quote }}
+    namespace: {{ .Release.Namespace | quote }}
 {{- end }}

@@ -2,8 +2,8 @@
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ include "operator.name" . }}-metrics
-  namespace: {{ .Release.Namespace }}
+  name: {{ include "operator.serviceName" . }}-metrics
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "operator.labels" . | nindent 4 }}
   {{- with .Values.metrics.service.annotations }}

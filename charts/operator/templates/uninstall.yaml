@@ -1,9 +1,9 @@
-# Before the release goes: stops while clusters exist, because nobody would be left to answer their finalizers.
+# Blocks the uninstall while resources have the operator's finalizers, because they could not be deleted afterwards.
 apiVersion: batch/v1
 kind: Job
 metadata:
   name: {{ include "operator.name" . }}-uninstall
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "operator.labels" . | nindent 4 }}
   annotations:
@@ -18,22 +18,23 @@ spec:
     metadata:
       labels:
         app.kubernetes.io/name: myelin-operator-uninstall
-        app.kubernetes.io/instance: {{ .Release.Name }}
+        app.kubernetes.io/instance: {{ .Release.Name | quote }}
     spec:
       restartPolicy: Never
-      serviceAccountName: {{ include "operator.serviceAccount" . }}
+      serviceAccountName: {{ include "operator.serviceAccount" . | quote }}
       {{- with .Values.imagePullSecrets }}
       imagePullSecrets:
         {{- toYaml . | nindent 8 }}
       {{- end }}
       securityContext:
-        {{- toYaml .Values.podSecurityContext | nindent 8 }}
+        {{- include "operator.podSecurityContext" . | nindent 8 }}
       containers:
         - name: uninstall
           image: {{ include "operator.image" . }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           args:
             - uninstall
+            - --jetstream-kinds={{ .Values.compat.jetstreamGroup.enabled }}
             - --release-finalizers={{ .Values.uninstall.releaseFinalizers }}
             {{- with .Values.watch.namespaces }}
             - --watch-namespaces={{ join "," . }}
@@ -45,3 +46,14 @@ spec:
             {{- include "operator.env" . | nindent 12 }}
           securityContext:
             {{- toYaml .Values.containerSecurityContext | nindent 12 }}
+          resources:
+            {{- toYaml .Values.resources | nindent 12 }}
+      {{- range $key, $value := pick .Values "nodeSelector" "priorityClassName" "tolerations" }}
+      {{- if $value }}
+      {{ $key }}: {{ toJson $value }}
+      {{- end }}
+      {{- end }}
+      {{- with (.Values.affinity | default dict).nodeAffinity }}
+      affinity:
+        nodeAffinity: {{ toJson . }}
+      {{- end }}

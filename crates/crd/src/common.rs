@@ -10,17 +10,11 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::de::{Error, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 
-/// Units of a duration, longest name first so that `ms` is not read as `m`.
-const UNITS: [(&str, u64); 8] = [
-    ("ns", 1),
-    ("us", 1_000),
-    ("ms", 1_000_000),
-    ("s", 1_000_000_000),
-    ("m", 60 * 1_000_000_000),
-    ("h", 3_600 * 1_000_000_000),
-    ("d", 86_400 * 1_000_000_000),
-    ("w", 604_800 * 1_000_000_000),
-];
+/// Duration units beyond Go's, in nanoseconds.
+pub(crate) const DAYS_AND_WEEKS: [(&str, u64); 2] = [("d", 86_400_000_000_000), ("w", 604_800_000_000_000)];
+
+/// A Kubernetes quantity that is not negative.
+pub const QUANTITY: &str = r"^\+?([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]{1,2})?$";
 
 /// Longest text of a duration; far above any sensible one, low enough for the API server's rule budget.
 const DURATION_LENGTH_MAX: usize = 32;
@@ -58,60 +52,13 @@ impl Duration {
     }
 }
 
+/// Accepts what the schema's pattern does: no sign, and digits on both sides of a decimal point.
 fn parse_nanos(text: &str) -> Option<u64> {
-    if text.len() > DURATION_LENGTH_MAX {
+    let well_formed = text.split('.').all(|part| part.starts_with(|c: char| c.is_ascii_digit()));
+    if text.len() > DURATION_LENGTH_MAX || !well_formed {
         return None;
     }
-    let total = sum_of_units(text, PointStyle::Between)?;
-    // The wire form is a signed 64-bit count of nanoseconds.
-    i64::try_from(total).ok()?;
-    Some(total)
-}
-
-/// Where a decimal point may stand.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum PointStyle {
-    /// Between digits.
-    Between,
-    /// Also before the first digit and behind the last, as Go takes it.
-    Anywhere,
-}
-
-/// Nanoseconds of numbers with units, one behind another.
-pub(crate) fn sum_of_units(text: &str, style: PointStyle) -> Option<u64> {
-    let mut rest = text;
-    let mut total: u64 = 0;
-    while !rest.is_empty() {
-        let number_end = rest.find(|c: char| !c.is_ascii_digit() && c != '.')?;
-        let (number, tail) = rest.split_at(number_end);
-        let unit_end = tail.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(tail.len());
-        let (unit, tail) = tail.split_at(unit_end);
-        let (_, factor) = UNITS.iter().find(|(name, _)| *name == unit)?;
-        total = total.checked_add(scaled(number, *factor, style)?)?;
-        rest = tail;
-    }
-    (!text.is_empty()).then_some(total)
-}
-
-/// `number` times `factor`, exact for the digits before the point and cut to whole nanoseconds after it.
-fn scaled(number: &str, factor: u64, style: PointStyle) -> Option<u64> {
-    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-    let one_sided = number.contains('.') && (whole.is_empty() || fraction.is_empty());
-    let has_digits = !whole.is_empty() || !fraction.is_empty();
-    if !has_digits || (one_sided && style == PointStyle::Between) {
-        return None;
-    }
-    let whole = if whole.is_empty() { 0 } else { whole.parse::<u64>().ok()? };
-    let mut nanos = whole.checked_mul(factor)?;
-    let mut step = factor;
-    for digit in fraction.bytes() {
-        if !digit.is_ascii_digit() {
-            return None;
-        }
-        step /= 10;
-        nanos = nanos.checked_add(step * u64::from(digit - b'0'))?;
-    }
-    Some(nanos)
+    u64::try_from(api::duration::parse(text, &DAYS_AND_WEEKS).ok()?).ok()
 }
 
 impl JsonSchema for Duration {
@@ -229,44 +176,55 @@ impl JsonSchema for Size {
     }
 }
 
-/// Bytes of a whole number with a decimal or binary suffix.
+/// The bytes of a Kubernetes quantity, rounded up; `None` if it is negative or does not fit in 63 bits.
+///
+/// Kubernetes stores `1.1Gi` as `1181116006400m`, so fractional suffixes are accepted. Below 1Ki they are not:
+/// `100m` is a misspelled `100M`, and as a stream limit of one byte it would discard every message.
 #[must_use]
 pub fn quantity_bytes(text: &str) -> Option<i64> {
-    const SUFFIXES: [(&str, i64); 8] = [
-        ("Ki", 1 << 10),
-        ("Mi", 1 << 20),
-        ("Gi", 1 << 30),
-        ("Ti", 1 << 40),
-        ("k", 1_000),
-        ("M", 1_000_000),
-        ("G", 1_000_000_000),
-        ("T", 1_000_000_000_000),
-    ];
-    let (number, factor) = SUFFIXES
-        .iter()
-        .find_map(|(suffix, factor)| text.strip_suffix(suffix).map(|number| (number, *factor)))
-        .unwrap_or((text, 1));
-    if number.is_empty() || !number.bytes().all(|b| b.is_ascii_digit()) {
-        return None;
+    const BINARY: [&str; 6] = ["Ki", "Mi", "Gi", "Ti", "Pi", "Ei"];
+    const DECIMAL: [&str; 10] = ["n", "u", "m", "", "k", "M", "G", "T", "P", "E"];
+    let text = text.strip_prefix('+').unwrap_or(text);
+    let (number, suffix) =
+        text.split_at(text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len()));
+    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+    let mut digits: u128 = format!("{whole}{fraction}").parse().ok()?;
+    let mut exponent = -i32::try_from(fraction.len()).ok()?;
+    if let Some((power, _)) = (1..).zip(BINARY).find(|(_, name)| *name == suffix) {
+        digits = digits.checked_mul(1024_u128.pow(power))?;
+    } else if let Some((power, _)) = (-3..).zip(DECIMAL).find(|(_, name)| *name == suffix) {
+        exponent += 3 * power;
+    } else {
+        exponent += i32::from(suffix.strip_prefix(['e', 'E'])?.parse::<i8>().ok()?);
     }
-    number.parse::<i64>().ok()?.checked_mul(factor)
+    let scale = 10_u128.checked_pow(exponent.unsigned_abs())?;
+    let bytes = if exponent < 0 { digits.div_ceil(scale) } else { digits.checked_mul(scale)? };
+    i64::try_from(bytes).ok().filter(|bytes| *bytes >= 1024 || !DECIMAL[..3].contains(&suffix))
+}
+
+fn resource_list(_: &mut SchemaGenerator) -> Schema {
+    json_schema!({
+        "type": "object",
+        "maxProperties": 16,
+        "additionalProperties": { "x-kubernetes-int-or-string": true, "pattern": QUANTITY },
+    })
 }
 
 /// A choice that carries no settings of its own: `{}`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Empty {}
 
-/// Compute resources of a container. Amounts may be numbers or quantity strings.
+/// Compute resources of a container.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Resources {
-    /// What the scheduler reserves.
+    /// Resource requests.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    #[schemars(extend("maxProperties" = 16))]
+    #[schemars(schema_with = "resource_list")]
     pub requests: BTreeMap<String, Size>,
-    /// What the container may use at most.
+    /// Resource limits.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    #[schemars(extend("maxProperties" = 16))]
+    #[schemars(schema_with = "resource_list")]
     pub limits: BTreeMap<String, Size>,
 }
 
@@ -330,5 +288,27 @@ mod tests {
         let quantities = quantities(&amounts);
         assert_eq!(quantities["cpu"], Quantity("1".to_owned()));
         assert_eq!(quantities["memory"], Quantity("64Mi".to_owned()));
+    }
+
+    #[test]
+    fn every_form_of_a_kubernetes_quantity_parses() {
+        for (text, bytes) in [
+            ("1.5Gi", 3 << 29),
+            (".5Ki", 512),
+            ("+2.k", 2000),
+            ("129e6", 129_000_000),
+            ("1E3", 1000),
+            ("1E", 10_i64.pow(18)),
+            ("2Pi", 2 << 50),
+            ("15e-1", 2),
+            ("1.1Gi", 1_181_116_007),
+            ("1181116006400m", 1_181_116_007),
+            ("0", 0),
+        ] {
+            assert_eq!(quantity_bytes(text), Some(bytes), "{text}");
+        }
+        for text in ["", ".", "Gi", "1.2.3", "1GB", "1e", "-1", "8Ei", "1e99", "100m"] {
+            assert_eq!(quantity_bytes(text), None, "{text}");
+        }
     }
 }

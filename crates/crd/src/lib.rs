@@ -46,6 +46,14 @@ pub mod annotation {
     pub const DRY_RUN: &str = "myelin.dev/dry-run";
     /// Name of the object: lets a protected stream or consumer be deleted.
     pub const DELETION_OVERRIDE: &str = "myelin.dev/deletion-override";
+    /// The value shown in a `QuorumLost` condition: continue with the surviving servers.
+    pub const UNSAFE_META_RESCUE: &str = "myelin.dev/unsafe-meta-rescue";
+    /// The pinned cluster id: start an empty JetStream cluster if no server has any data.
+    pub const RESET_JETSTREAM: &str = "myelin.dev/reset-jetstream";
+    /// On pods: configuration that applies to this server only.
+    pub const SERVER_CONFIG: &str = "myelin.dev/server-config";
+    /// On unbound PVCs: the storage class that the NatsCluster named.
+    pub const STORAGE_CLASS: &str = "myelin.dev/storage-class";
     /// Which operator instance owns the object.
     pub const CONTROLLER_CLASS: &str = "myelin.dev/controller-class";
     /// On the configuration Secret and on pods: hash of the whole configuration.

@@ -60,8 +60,12 @@ pub const WATCHED: &[Access] = &[
         resources: &["statefulsets"],
         verbs: &["create", "delete", "get", "list", "patch", "watch"],
     },
-    // Growth. Claims are made by Kubernetes and go the way that the cluster's retention says.
-    Access { group: "", resources: &["persistentvolumeclaims"], verbs: &["get", "list", "patch", "watch"] },
+    // PVCs are patched to expand them, and deleted when they are lost or can never bind.
+    Access {
+        group: "",
+        resources: &["persistentvolumeclaims"],
+        verbs: &["delete", "get", "list", "patch", "watch"],
+    },
     Access {
         group: "policy",
         resources: &["poddisruptionbudgets"],
@@ -80,6 +84,9 @@ pub const WATCHED: &[Access] = &[
     Access { group: "keda.sh", resources: &["scaledobjects"], verbs: &["list"] },
     Access { group: "events.k8s.io", resources: &["events"], verbs: &["create", "patch"] },
 ];
+
+/// Granted only in a cluster-wide installation: node labels, for zone tags.
+pub const CLUSTER_WIDE: &[Access] = &[Access { group: "", resources: &["nodes"], verbs: &["get"] }];
 
 /// Needed in the operator's own namespace: for leader election, and to know which cluster this is where nothing else may be read.
 pub const OWN_NAMESPACE: &[Access] = &[
@@ -147,7 +154,9 @@ mod tests {
 
     #[test]
     fn nothing_is_granted_by_wildcard_or_beyond_need() {
-        for entry in [WATCHED, OWN_NAMESPACE, EXTERNAL_METRICS, EXTERNAL_METRICS_AGGREGATION].concat() {
+        for entry in
+            [WATCHED, CLUSTER_WIDE, OWN_NAMESPACE, EXTERNAL_METRICS, EXTERNAL_METRICS_AGGREGATION].concat()
+        {
             for word in entry.resources.iter().chain(entry.verbs).chain([&entry.group]) {
                 assert!(!word.contains('*'), "{entry:?}");
                 assert!(!["pods/exec", "escalate", "bind", "impersonate"].contains(word), "{entry:?}");

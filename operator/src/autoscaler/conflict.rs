@@ -4,6 +4,7 @@ use crd::NatsAutoscaler;
 use crd::nats_autoscaler::TargetRef;
 use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
 use kube::api::{ApiResource, DynamicObject, GroupVersionKind, ListParams};
+use kube::core::DeserializeGuard;
 use kube::{Api, ResourceExt};
 
 use crate::context::Context;
@@ -35,8 +36,8 @@ pub async fn find(context: &Context, own: &NatsAutoscaler) -> Result<Option<Stri
             return Ok(Some(format!("HorizontalPodAutoscaler `{}`", other.name_any())));
         }
     }
-    let siblings: Api<NatsAutoscaler> = Api::namespaced(context.client.clone(), &namespace);
-    for sibling in siblings.list(&everything).await? {
+    let siblings: Api<DeserializeGuard<NatsAutoscaler>> = Api::namespaced(context.client.clone(), &namespace);
+    for sibling in siblings.list(&everything).await?.into_iter().filter_map(|sibling| sibling.0.ok()) {
         let other = &sibling.spec.scale_target_ref;
         let same = target.is(&other.api_version, &other.kind, &other.name);
         if same && sibling.uid() != own.uid() && is_before(&sibling, own) {

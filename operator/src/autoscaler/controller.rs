@@ -6,12 +6,14 @@ use std::time::Duration;
 use crd::NatsAutoscaler;
 use futures::StreamExt;
 use futures::future::{Shared, join_all};
+use kube::core::DeserializeGuard;
 use kube::runtime::controller::{Config, Controller};
 use kube::runtime::watcher;
 
 use super::reconcile::{self, State};
 use crate::context::Context;
 use crate::scope::{api, scopes};
+use crate::undecodable;
 
 /// Looks at a time.
 const CONCURRENCY: u16 = 32;
@@ -34,16 +36,26 @@ where
     F: Future<Output = ()> + Send + Sync + 'static,
     F::Output: Clone + Send + Sync,
 {
-    let api = api::<NatsAutoscaler>(&state.context.client, scope.as_deref());
+    let api = api::<DeserializeGuard<NatsAutoscaler>>(&state.context.client, scope.as_deref());
     let controller = Controller::new(api, watcher::Config::default());
     let objects = controller.store();
     controller
         .with_config(Config::default().concurrency(CONCURRENCY).debounce(DEBOUNCE))
         .graceful_shutdown_on(stop)
-        .run(reconcile::reconcile, reconcile::after_error, Arc::clone(&state))
+        .run(
+            |object, state: Arc<State>| {
+                undecodable::reconcile(object, Arc::clone(&state.context), |object| {
+                    reconcile::reconcile(object, state)
+                })
+            },
+            |object, error, state| {
+                undecodable::after_error(&object, |object| reconcile::after_error(object, error, state))
+            },
+            Arc::clone(&state),
+        )
         .for_each(|result| {
             if let Err(error) = result {
-                tracing::debug!(%error, "the controller reports");
+                tracing::debug!(%error, "controller error");
             }
             state.prune(&objects.state());
             std::future::ready(())

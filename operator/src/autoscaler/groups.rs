@@ -316,7 +316,7 @@ async fn published(
     let answers = try_join_all(ask).await.map_err(|error| match error {
         Error::NoResponders(_) => Problem::transient(
             "ActivationUnsupported",
-            "the server does not count what is published, as servers of the reference do not: leave out activation",
+            "activation requires Myelin servers: remove activation",
         ),
         error => error.into(),
     })?;

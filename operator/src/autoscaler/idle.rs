@@ -33,7 +33,7 @@ pub async fn rank(
     target: &Target,
 ) -> Result<(), Problem> {
     let Some(selector) = target.selector.as_deref().filter(|selector| !selector.is_empty()) else {
-        return Err(Problem::transient("NoSelector", "its scale names no selector of pods"));
+        return Err(Problem::transient("NoSelector", "the scale subresource has no pod selector"));
     };
     let pods: Api<Pod> = Api::namespaced(context.client.clone(), namespace);
     let pods = pods.list(&ListParams::default().labels(selector).limit(PODS_MAX)).await?.items;

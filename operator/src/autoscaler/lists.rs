@@ -100,7 +100,7 @@ async fn read(
     let mut offset = 0;
     let mut read = 0;
     loop {
-        let missing = || Problem::transient("SourceMissing", format!("there is no stream {stream}"));
+        let missing = || Problem::transient("SourceMissing", format!("stream {stream} not found"));
         let page = js.consumers_from(stream, offset).await?.ok_or_else(missing)?;
         let count = page.consumers.len();
         read += 1;

@@ -103,7 +103,7 @@ impl Sessions {
         sessions.retain(|_, held| held.shared.strong_count() > 0);
         if sessions.values().filter(|held| held.home == connection.home).count() >= SESSIONS_MAX {
             let text = format!(
-                "namespace {} has {SESSIONS_MAX} connections of autoscalers already",
+                "namespace {} has reached the limit of {SESSIONS_MAX} autoscaler connections",
                 connection.home
             );
             return Err(Problem::transient("TooManyConnections", text));
@@ -141,7 +141,7 @@ pub async fn read(
         *link = Some(fresh);
     }
     let Some(usable) = link.as_ref() else {
-        return Err(Problem::transient("Unreachable", "there is no connection"));
+        return Err(Problem::transient("Unreachable", "not connected"));
     };
     let result = ask(context, source, usable, interval).await;
     // The servers may be elsewhere by now.
@@ -198,8 +198,9 @@ async fn system(
     let clusters: Api<NatsCluster> = Api::namespaced(context.client.clone(), namespace);
     let cluster = clusters.get(&reference.name).await?;
     let identity = Identity::of(&cluster).map_err(Problem::Operator)?;
-    let observed = observe::objects(&context.client, &identity, &cluster).await.map_err(Problem::Operator)?;
-    let starting = || Problem::transient("Unreachable", "the cluster has no server that is ready");
+    let observed =
+        Box::pin(observe::objects(&context.client, &identity, &cluster)).await.map_err(Problem::Operator)?;
+    let starting = || Problem::transient("Unreachable", "the cluster has no ready server");
     let access =
         Access::new(&identity, &cluster, &observed).map_err(Problem::Operator)?.ok_or_else(starting)?;
     // A server that is not ready has members too; without its answer the group is not known.
@@ -230,7 +231,7 @@ async fn ask(
         Link::System { targets, account, .. } => {
             return match &source.queue_group {
                 Some(group) => account.read(targets, group, interval).await,
-                None => Err(Problem::stalled("InvalidSpec", "the source names nothing")),
+                None => Err(Problem::stalled("InvalidSpec", "the source is empty")),
             };
         }
         Link::Account { connection, shared, system, .. } => {
@@ -257,7 +258,7 @@ async fn ask(
                 };
                 Sample::Service { instances: instances(session, service).await?, published }
             } else {
-                return Err(Problem::stalled("InvalidSpec", "the source names nothing"));
+                return Err(Problem::stalled("InvalidSpec", "the source is empty"));
             }
         }
     };
@@ -308,11 +309,11 @@ async fn messages(js: &Js<'_>, source: &WorkqueueSource) -> Result<Sample, Probl
 
 fn subjects(answer: &[u8]) -> Result<Subjects, Problem> {
     document::parse(answer)
-        .map_err(|_| Problem::transient("NatsError", "the answer is not what JetStream answers"))
+        .map_err(|_| Problem::transient("NatsError", "the reply is not a valid JetStream API response"))
 }
 
 fn missing(stream: &str) -> Problem {
-    Problem::transient("SourceMissing", format!("there is no stream {stream}"))
+    Problem::transient("SourceMissing", format!("stream {stream} not found"))
 }
 
 /// The parts of an answer about a stream that say how many messages each subject has.

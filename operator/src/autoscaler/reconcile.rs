@@ -22,7 +22,7 @@ use super::report::{self, Outcome};
 use super::target::Kinds;
 use super::{conflict, idle, stale, target};
 use crate::context::Context;
-use crate::error::Error;
+use crate::error::{Error, with_deadline};
 use crate::jetstream::problem::Problem;
 
 /// How long it is believed that nobody else scales a target.
@@ -74,11 +74,11 @@ impl State {
     }
 
     /// Forgets autoscalers that are gone.
-    pub fn prune(&self, present: &[Arc<NatsAutoscaler>]) {
+    pub fn prune(&self, present: &[Arc<impl Resource>]) {
         let mut looks = self.looks.lock();
         if looks.len() > present.len() {
             looks.retain(|uid, look| {
-                let stays = present.iter().any(|object| object.metadata.uid.as_deref() == Some(uid));
+                let stays = present.iter().any(|object| object.meta().uid.as_deref() == Some(uid));
                 if !stays && let Ok(look) = look.try_lock() {
                     self.forget(&look);
                 }
@@ -94,7 +94,7 @@ impl State {
 /// When retrying may help; the reason stands in the status as well.
 pub async fn reconcile(object: Arc<NatsAutoscaler>, state: Arc<State>) -> Result<Action, Error> {
     let started = Instant::now();
-    let result = Box::pin(run(&object, &state)).await;
+    let result = with_deadline(Box::pin(run(&object, &state))).await;
     let metrics = &state.context.metrics;
     let word = if result.is_ok() { "success" } else { "error" };
     metrics.reconciles.with_label_values(&["natsautoscaler", word]).inc();
@@ -110,7 +110,7 @@ pub async fn reconcile(object: Arc<NatsAutoscaler>, state: Arc<State>) -> Result
 #[expect(clippy::needless_pass_by_value, reason = "the controller hands over its own reference")]
 pub fn after_error(object: Arc<NatsAutoscaler>, error: &Error, state: Arc<State>) -> Action {
     let pause = state.context.backoff(&key(&object));
-    tracing::warn!(autoscaler = key(&object), %error, pause_ms = pause.as_millis(), "a look failed");
+    tracing::warn!(autoscaler = key(&object), %error, pause_ms = pause.as_millis(), "poll failed");
     Action::requeue(pause)
 }
 
@@ -233,7 +233,7 @@ async fn look_and_write(
     for ((source, followed), reading) in sources.iter().zip(memory.follow(now, sources)).zip(readings) {
         outcome.sources.push(match reading {
             Ok(reading) => need::need(source, &mut followed.track, &reading, found.present).map_or_else(
-                || Known::Unknown(format!("{}: a rate takes two looks", source.describe())),
+                || Known::Unknown(format!("{}: a rate needs two polls", source.describe())),
                 Known::Need,
             ),
             Err(Problem::Operator(error @ Error::Stopped(_))) => return Err(error),
@@ -320,7 +320,7 @@ async fn publish(
     }
     for event in &told {
         if let Err(error) = context.recorder.publish(event, &object.object_ref(&())).await {
-            tracing::warn!(%error, reason = event.reason, "an event could not be written");
+            tracing::warn!(%error, reason = event.reason, "failed to publish an event");
         }
     }
     record(context, object, outcome, &status);

@@ -148,10 +148,10 @@ fn findings(object: &NatsAutoscaler, outcome: &Outcome) -> Vec<Finding> {
     let metrics = metrics(outcome);
     let stalled = match &outcome.stalled {
         Some((reason, message)) => finding("Stalled", true, reason, message.clone()),
-        None => finding("Stalled", false, "Progressing", "nothing is in the way"),
+        None => finding("Stalled", false, "Progressing", "reconciliation is not blocked"),
     };
     let reconciled = match (&outcome.stalled, &outcome.failed) {
-        (None, None) => finding("Reconciled", true, "Success", "the last look finished"),
+        (None, None) => finding("Reconciled", true, "Success", "the last poll succeeded"),
         (Some((reason, message)), _) | (None, Some((reason, message))) => {
             finding("Reconciled", false, reason, message.clone())
         }
@@ -196,13 +196,13 @@ fn scaling(object: &NatsAutoscaler, outcome: &Outcome) -> Finding {
         return verdict(false, reason, message.clone());
     }
     if let Some(other) = &outcome.conflict {
-        return verdict(false, "Conflicted", format!("{other} scales {name} too: remove one of both"));
+        return verdict(false, "Conflicted", format!("{other} also scales {name}: remove one of the two"));
     }
     if object.paused() {
         return verdict(
             false,
             "Paused",
-            "the annotation myelin.dev/paused is set: nothing is written".to_owned(),
+            "the annotation myelin.dev/paused is set: no changes are made".to_owned(),
         );
     }
     let Some(decision) = outcome.decision else {
@@ -212,20 +212,18 @@ fn scaling(object: &NatsAutoscaler, outcome: &Outcome) -> Finding {
     let current = outcome.current.unwrap_or(0);
     let (reason, text) = match decision.reason {
         Reason::Paused => return verdict(false, "Paused", "spec.paused is set".to_owned()),
-        Reason::Hold => ("Hold", "a source cannot be read, so nothing is taken away"),
-        Reason::Fallback => {
-            ("Fallback", "a source cannot be read for long, so fallback.replicas are there at least")
-        }
-        Reason::AboveTarget => ("AboveTarget", "there is more work than is done"),
-        Reason::BelowTarget => ("BelowTarget", "there is less work than could be done"),
-        Reason::WithinTolerance => ("WithinTolerance", "there is as much work as is done"),
+        Reason::Hold => ("Hold", "a source cannot be read, so scale-down is suspended"),
+        Reason::Fallback => ("Fallback", "a source keeps failing, so fallback.replicas is the minimum"),
+        Reason::AboveTarget => ("AboveTarget", "load is above the target"),
+        Reason::BelowTarget => ("BelowTarget", "load is below the target"),
+        Reason::WithinTolerance => ("WithinTolerance", "no scaling needed"),
         Reason::Idle if decision.desired == 0 => ("ScaledToZero", "there is no work"),
         Reason::Idle => ("Idle", "there is no work"),
     };
     verdict(
         true,
         reason,
-        format!("{text}: {} wanted, {} desired, {current} before", decision.wanted, decision.desired),
+        format!("{text}: current {current}, recommended {}, desired {}", decision.wanted, decision.desired),
     )
 }
 
@@ -269,7 +267,7 @@ fn work(outcome: &Outcome) -> String {
 }
 
 fn describe(need: &Need) -> String {
-    let rate = need.rate.map_or_else(String::new, |rate| format!(", {rate:.1} a second"));
+    let rate = need.rate.map_or_else(String::new, |rate| format!(", {rate:.1} per second"));
     let bound = need.useful.map_or_else(String::new, |useful| {
         format!("; max_ack_pending is reached, so more than {useful} replicas get no more messages")
     });
@@ -291,7 +289,7 @@ pub fn scaled(object: &NatsAutoscaler, outcome: &Outcome) -> Option<Event> {
         if decision.active { work(outcome) } else { "no work".to_owned() }
     );
     if let Some(problem) = &outcome.unranked {
-        note.push_str("; which pods are idle is not known: ");
+        note.push_str("; cannot determine the idle pods: ");
         note.push_str(problem);
     }
     Some(events::event(EventType::Normal, reason, "Scale", note))

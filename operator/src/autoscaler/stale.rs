@@ -24,7 +24,7 @@ pub fn judge(
     };
     if passing && now.duration_since(before) > interval.saturating_mul(INTERVALS) {
         // A time and not a duration, which would be another text at each look.
-        return ("SourceStale", format!("nothing was read since {before:.0}: {problem}"));
+        return ("SourceStale", format!("no successful poll since {before:.0}: {problem}"));
     }
     (problem.reason(), problem.to_string())
 }
@@ -44,7 +44,7 @@ mod tests {
             assert_eq!((judged(&problem, 15).0, judged(&problem, 16).0), (word, "SourceStale"));
         }
         let told = |second| judged(&Problem::transient("Timeout", "away"), second).1;
-        assert_eq!(told(20), "nothing was read since 1970-01-01T00:00:00Z: away");
+        assert_eq!(told(20), "no successful poll since 1970-01-01T00:00:00Z: away");
         assert_eq!(told(20), told(25), "each new text would be a write of the status");
         for problem in [Problem::transient("SourceMissing", "m"), Problem::stalled("PermissionDenied", "m")] {
             assert_eq!(judged(&problem, 1000).0, problem.reason(), "somebody has to change something");

@@ -97,7 +97,7 @@ pub async fn read(
     let name = format!("{} `{}`", target.kind, target.name);
     let Some(resource) = kinds.find(context, target).await? else {
         let text = format!(
-            "{} of {} is no kind that serves scale: correct scaleTargetRef",
+            "{} of {} has no scale subresource: correct scaleTargetRef",
             target.kind, target.api_version
         );
         return Ok(Err(("TargetNotScalable", text)));
@@ -105,7 +105,7 @@ pub async fn read(
     match api(context, namespace, &resource).get_scale(&target.name).await {
         Ok(scale) => Ok(Ok(of(&scale, resource))),
         Err(kube::Error::Api(status)) if status.code == 404 => {
-            Ok(Err(("TargetMissing", format!("there is no {name}: create it or correct scaleTargetRef"))))
+            Ok(Err(("TargetMissing", format!("{name} not found: create it or correct scaleTargetRef"))))
         }
         Err(kube::Error::Api(status)) if status.code == 403 => {
             let text = format!(

@@ -73,6 +73,7 @@ const OWNED: &[&str] = &[
     "jetstream.sync_interval",
     "jetstream.sync",
     "jetstream.domain",
+    "jetstream.cluster_id",
     "jetstream.encryption_key",
     "jetstream.key",
     "jetstream.ek",
@@ -169,15 +170,28 @@ fn value(path: &str, json: &Json) -> Result<Value, Error> {
         Json::Number(number) => match (number.as_i64(), number.as_f64()) {
             (Some(whole), _) => Value::from(whole),
             (None, Some(fraction)) if fraction.is_finite() => Value::from(fraction),
-            _ => return Err(refuse("is a number too large")),
+            _ => return Err(refuse("is too large a number")),
         },
-        Json::String(text) => Value::from(text),
+        Json::String(text) => size(path, text).map_or_else(|| Value::from(text), Value::from),
         Json::Array(items) => {
             let values = items.iter().map(|item| value(path, item)).collect::<Result<Vec<_>, _>>()?;
             Kind::Array(values).into()
         }
         Json::Object(object) => map(path, object)?.into(),
     })
+}
+
+/// The bytes of a size option written as `64MB` or `64Mi`. The configuration file accepts those only without
+/// quotes, which YAML cannot express. Strings such as `64M` are left to the server, which reads them itself.
+fn size(path: &str, text: &str) -> Option<i64> {
+    let name = path.rsplit('.').next()?.to_ascii_lowercase();
+    config::schema::keys().find(|key| {
+        key.kind.starts_with("size") && (key.name == name || key.aliases.contains(&name.as_str()))
+    })?;
+    let (number, unit) = text.split_at(text.find(|c: char| c.is_ascii_alphabetic())?);
+    let unit = unit.to_ascii_uppercase();
+    let prefix = ["IB", "I", "B"].iter().find_map(|suffix| unit.strip_suffix(suffix))?;
+    crd::common::quantity_bytes(&format!("{number}{prefix}i"))
 }
 
 #[cfg(test)]
@@ -225,5 +239,14 @@ mod tests {
     #[test]
     fn null_is_refused() {
         assert!(merged(json!({"debug": null}), false).unwrap_err().contains("null"));
+    }
+
+    #[test]
+    fn size_options_accept_the_units_of_the_configuration_file() {
+        for text in ["64MB", "64mb", "64Mi", "64MiB"] {
+            let merged = merged(json!({"jetstream": {"max_working_memory": text}}), true).unwrap();
+            assert!(merged.contains("max_working_memory: 67108864"), "{merged}");
+        }
+        assert!(merged(json!({"server_tags": ["64MB"]}), false).unwrap().contains("\"64MB\""));
     }
 }

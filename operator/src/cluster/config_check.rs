@@ -5,6 +5,7 @@ use config::flags::{self, Overrides};
 use config::lang::{self, Source};
 use config::{Options, ReloadClass};
 
+use super::files::SERVER_CONFIG;
 use crate::error::Error;
 
 /// Stands for every option when the old configuration cannot be read any more.
@@ -12,11 +13,14 @@ const UNREADABLE: &str = "(the earlier configuration cannot be read)";
 /// Options named in a status.
 const FIELDS_MAX: usize = 64;
 
-/// Rendered text includes no file and asks for no variable.
+/// A source without variables, whose only file is an empty per-server configuration.
 struct Nothing;
 
 impl Source for Nothing {
     fn read(&self, path: &str) -> Result<String, String> {
+        if path == SERVER_CONFIG {
+            return Ok(String::new());
+        }
         Err(format!("{path}: a rendered configuration includes no file"))
     }
 

@@ -9,6 +9,7 @@ use futures::StreamExt;
 use futures::future::{Shared, join_all};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Secret, Service};
+use kube::core::{DeserializeGuard, PartialObjectMeta};
 use kube::runtime::controller::{Config, Controller};
 use kube::runtime::reflector::{ObjectRef, Store};
 use kube::runtime::watcher;
@@ -17,6 +18,9 @@ use kube::{Resource, ResourceExt};
 use super::reconcile;
 use crate::context::Context;
 use crate::scope::{api, scopes};
+use crate::undecodable;
+
+type Guarded = DeserializeGuard<NatsCluster>;
 
 /// Passes at a time.
 const CONCURRENCY: u16 = 16;
@@ -40,37 +44,46 @@ where
 {
     let (client, scope) = (&context.client, scope.as_deref());
     let everything = watcher::Config::default();
-    let controller = Controller::new(api::<NatsCluster>(client, scope), everything.clone());
+    let children = watcher::Config::default().labels(CLUSTER_LABEL);
+    let controller = Controller::new(api::<Guarded>(client, scope), everything.clone());
     let clusters = controller.store();
     controller
         .with_config(Config::default().concurrency(CONCURRENCY).debounce(DEBOUNCE))
-        .owns(api::<StatefulSet>(client, scope), everything.clone())
-        .owns(api::<Service>(client, scope), everything.clone())
-        .watches(api::<Pod>(client, scope), watcher::Config::default().labels(CLUSTER_LABEL), of_label)
-        .watches(
-            api::<PersistentVolumeClaim>(client, scope),
-            watcher::Config::default().labels(CLUSTER_LABEL),
-            of_label,
-        )
-        .watches(api::<Secret>(client, scope), everything, move |secret| of_secret(&clusters, &secret))
+        .owns(api::<PartialObjectMeta<StatefulSet>>(client, scope), children.clone())
+        .owns(api::<PartialObjectMeta<Service>>(client, scope), children.clone())
+        .watches(api::<PartialObjectMeta<Pod>>(client, scope), children.clone(), of_label)
+        .watches(api::<PartialObjectMeta<PersistentVolumeClaim>>(client, scope), children, of_label)
+        .watches(api::<PartialObjectMeta<Secret>>(client, scope), everything, move |secret| {
+            of_secret(&clusters, &secret)
+        })
         .graceful_shutdown_on(stop)
-        .run(reconcile::reconcile, reconcile::after_error, Arc::clone(&context))
+        .run(
+            |object, context| {
+                undecodable::reconcile(object, Arc::clone(&context), |object| {
+                    reconcile::reconcile(object, context)
+                })
+            },
+            |object, error, context| {
+                undecodable::after_error(&object, |object| reconcile::after_error(object, error, context))
+            },
+            Arc::clone(&context),
+        )
         .for_each(|result| async move {
             if let Err(error) = result {
-                tracing::debug!(%error, "the controller reports");
+                tracing::debug!(%error, "controller error");
             }
         })
         .await;
 }
 
 /// The cluster that a child is labelled with.
-fn of_label<K: Resource>(child: K) -> Option<ObjectRef<NatsCluster>> {
+fn of_label<K: Resource>(child: K) -> Option<ObjectRef<Guarded>> {
     let name = child.meta().labels.as_ref()?.get(CLUSTER_LABEL)?;
     Some(ObjectRef::new(name).within(child.meta().namespace.as_deref()?))
 }
 
 /// The clusters that own a Secret or name it.
-fn of_secret(clusters: &Store<NatsCluster>, secret: &Secret) -> Vec<ObjectRef<NatsCluster>> {
+fn of_secret(clusters: &Store<Guarded>, secret: &PartialObjectMeta<Secret>) -> Vec<ObjectRef<Guarded>> {
     let (name, namespace) = (secret.name_any(), secret.namespace());
     let labelled = secret.labels().get(CLUSTER_LABEL).cloned();
     clusters
@@ -78,7 +91,8 @@ fn of_secret(clusters: &Store<NatsCluster>, secret: &Secret) -> Vec<ObjectRef<Na
         .iter()
         .filter(|cluster| cluster.namespace() == namespace)
         .filter(|cluster| {
-            labelled.as_ref() == Some(&cluster.name_any()) || named_secrets(cluster).contains(name.as_str())
+            labelled.as_ref() == Some(&cluster.name_any())
+                || cluster.0.as_ref().is_ok_and(|cluster| named_secrets(cluster).contains(name.as_str()))
         })
         .map(|cluster| ObjectRef::from_obj(cluster.as_ref()))
         .collect()
@@ -87,13 +101,14 @@ fn of_secret(clusters: &Store<NatsCluster>, secret: &Secret) -> Vec<ObjectRef<Na
 /// Secrets that a spec names.
 fn named_secrets(cluster: &NatsCluster) -> BTreeSet<&str> {
     let spec = &cluster.spec;
-    let users = spec.auth.accounts.iter().flat_map(|account| &account.users);
+    let users = spec.auth.users().into_iter();
     let mut names: BTreeSet<&str> = users.map(|user| user.password_secret_ref.name.as_str()).collect();
     names.extend(spec.routes.auth_secret_ref.as_ref().map(|reference| reference.name.as_str()));
     if let Some(encryption) = spec.jetstream.as_ref().and_then(|jetstream| jetstream.encryption.as_ref()) {
         names.insert(&encryption.key_secret_ref.name);
         names.extend(encryption.previous_key_secret_ref.as_ref().map(|reference| reference.name.as_str()));
     }
+    names.extend(cluster.operator_certificate());
     let tls = [
         spec.clients.tls.as_ref().and_then(|tls| tls.secret.as_ref()),
         spec.routes.tls.as_ref().and_then(|tls| tls.secret.as_ref()),

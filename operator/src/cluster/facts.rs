@@ -1,14 +1,19 @@
 //! What was observed about a cluster's servers, in the words that decisions need.
 
+use std::collections::BTreeSet;
+
+use api::monitor::MetaClusterInfo;
 use crd::annotation;
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
 use k8s_openapi::jiff::Timestamp;
 
-use crate::nats::system::Report;
+use crate::nats::system::{JetStreamReport, Replica, Report};
 use crate::objects::stateful_set::CONTAINER;
 
 /// Waiting reasons of a container that do not pass by waiting.
-const FAILURES: [&str; 6] = [
+const FAILURES: [&str; 8] = [
+    "ErrImageNeverPull",
+    "RunContainerError",
     "ErrImagePull",
     "ImagePullBackOff",
     "InvalidImageName",
@@ -52,6 +57,22 @@ pub struct Server {
     pub failure: Option<String>,
     /// What the process answered; `None` when it did not.
     pub report: Option<Report>,
+    /// Why the process did not answer.
+    pub request_error: Option<String>,
+    /// The server name: `serverNamePrefix` followed by the pod name.
+    pub name: String,
+    /// The stream replicas on this server. Listed only while it is being scaled away.
+    pub replicas: Option<Vec<Replica>>,
+    /// The scheduler's message, while the pod cannot be scheduled.
+    pub unschedulable: Option<String>,
+    /// When the container was last killed for exceeding its memory limit.
+    pub oom_killed: Option<Timestamp>,
+    /// The zone of its node, if zone tags are enabled.
+    pub zone: Option<String>,
+    /// The per-server configuration in the pod's annotation.
+    pub own_config: Option<String>,
+    /// The tags that the server should have, if zone tags are enabled.
+    pub wanted_tags: Option<Vec<String>>,
 }
 
 impl Server {
@@ -65,6 +86,41 @@ impl Server {
     #[must_use]
     pub fn config_hash(&self) -> Option<&str> {
         self.report.as_ref()?.config_hash.as_deref()
+    }
+
+    /// Whether the process runs the configuration with this hash and has its own tags.
+    #[must_use]
+    pub fn runs(&self, hash: &str) -> bool {
+        let normalized = |tags: &[String]| tags.iter().map(|tag| tag.to_lowercase()).collect::<BTreeSet<_>>();
+        let tags = self.wanted_tags.as_ref().zip(self.report.as_ref());
+        self.config_hash() == Some(hash)
+            && tags.is_none_or(|(wanted, report)| normalized(wanted) == normalized(&report.tags))
+    }
+
+    /// The JetStream part of the server's report.
+    #[must_use]
+    pub fn jetstream(&self) -> Option<&JetStreamReport> {
+        self.report.as_ref()?.jetstream.as_ref()
+    }
+
+    /// The server's view of the meta group.
+    #[must_use]
+    pub fn meta(&self) -> Option<&MetaClusterInfo> {
+        self.jetstream()?.meta.as_ref()
+    }
+
+    /// The id of the JetStream cluster whose data the server holds; `None` until it has joined one.
+    #[must_use]
+    pub fn cluster_id(&self) -> Option<&str> {
+        self.meta()
+            .filter(|meta| meta.cluster_size > 0 && !meta.cluster_id.is_empty())
+            .map(|meta| meta.cluster_id.as_str())
+    }
+
+    /// Whether the server runs JetStream in a version without replication.
+    #[must_use]
+    pub fn lacks_replication(&self) -> bool {
+        self.jetstream().is_some_and(|jetstream| jetstream.meta.is_none())
     }
 
     /// Facts of a pod of the StatefulSet `owner`; `None` for a pod with another kind of name.
@@ -102,10 +158,20 @@ impl Server {
                 .any(|owner| owner.controller == Some(true)),
             stopping: pod.metadata.deletion_timestamp.is_some(),
             failure: container.and_then(failure),
-            report: None,
+            unschedulable: unschedulable(pod),
+            oom_killed: container.and_then(oom_killed),
+            own_config: annotation(annotation::SERVER_CONFIG),
+            name: name.clone(),
             pod: name,
+            ..Self::default()
         })
     }
+}
+
+/// Counts the servers that match.
+#[must_use]
+pub fn count(servers: &[Server], wanted: impl Fn(&Server) -> bool) -> i32 {
+    i32::try_from(servers.iter().filter(|server| wanted(server)).count()).unwrap_or(i32::MAX)
 }
 
 fn ready_since(pod: &Pod) -> Option<Timestamp> {
@@ -115,11 +181,27 @@ fn ready_since(pod: &Pod) -> Option<Timestamp> {
     Some(ready.last_transition_time.as_ref().map_or(Timestamp::UNIX_EPOCH, |time| time.0))
 }
 
+fn unschedulable(pod: &Pod) -> Option<String> {
+    let conditions = pod.status.as_ref()?.conditions.as_ref()?;
+    let scheduled = conditions.iter().find(|c| c.type_ == "PodScheduled" && c.status == "False")?;
+    scheduled.message.clone().or_else(|| scheduled.reason.clone())
+}
+
+fn oom_killed(status: &ContainerStatus) -> Option<Timestamp> {
+    let exit = status.state.iter().chain(&status.last_state).find_map(|state| state.terminated.as_ref())?;
+    exit.finished_at.as_ref().filter(|_| exit.reason.as_deref() == Some("OOMKilled")).map(|time| time.0)
+}
+
 fn failure(status: &ContainerStatus) -> Option<String> {
     let waiting = status.state.as_ref()?.waiting.as_ref()?;
     let reason = waiting.reason.as_deref()?;
     if !FAILURES.contains(&reason) {
         return None;
+    }
+    if reason == "CrashLoopBackOff" && oom_killed(status).is_some() {
+        return Some(
+            "OOMKilled: the server exceeded its memory limit; raise resources.limits.memory".to_owned(),
+        );
     }
     Some(waiting.message.as_ref().map_or_else(|| reason.to_owned(), |message| format!("{reason}: {message}")))
 }

@@ -9,6 +9,8 @@ use crate::objects::identity::Identity;
 pub const FOLDER: &str = "/etc/nats";
 /// The configuration file.
 pub const CONFIG_PATH: &str = "/etc/nats/nats.conf";
+/// The per-server file that the configuration includes when zone tags are enabled.
+pub const SERVER_CONFIG: &str = "server.conf";
 /// Listener of clients, in names of Secrets and folders.
 pub const CLIENTS: &str = "clients";
 /// Listener of routes.

@@ -19,6 +19,8 @@ pub struct Inputs {
     pub key: Option<String>,
     /// The key before.
     pub previous_key: Option<String>,
+    /// The pinned JetStream cluster id.
+    pub cluster_id: Option<String>,
 }
 
 /// The block of a server; `None` without JetStream.
@@ -32,6 +34,12 @@ pub fn block(cluster: &NatsCluster, inputs: Option<&Inputs>) -> Result<Option<Va
     let mut block = Value::map();
     block.insert("store_dir", FOLDER);
     block.insert("max_memory_store", inputs.sizes.memory);
+    if let Some(bytes) = inputs.sizes.working_memory {
+        block.insert("max_working_memory", bytes);
+    }
+    if let Some(id) = &inputs.cluster_id {
+        block.insert("cluster_id", id);
+    }
     if let Some(bytes) = inputs.sizes.file {
         block.insert("max_file_store", bytes);
     }
@@ -45,7 +53,7 @@ pub fn block(cluster: &NatsCluster, inputs: Option<&Inputs>) -> Result<Option<Va
     if let Some(domain) = &settings.domain {
         block.insert("domain", domain);
     }
-    if let Some(tag) = &settings.unique_tag {
+    if let Some(tag) = settings.effective_unique_tag() {
         block.insert("unique_tag", tag);
     }
     if let Some(size) = &settings.max_outstanding_catchup {

@@ -17,7 +17,7 @@ use super::tls::{self, KeyedCertificate};
 use crate::context::Context;
 use crate::error::Error;
 use crate::nats::trust;
-use crate::objects::identity::Identity;
+use crate::objects::identity::{Identity, prune_protection};
 use crate::objects::secrets::{self, text};
 
 /// Everything secret that the configuration needs.
@@ -62,6 +62,8 @@ pub async fn gather(
     plain.insert(user.clone(), password);
     let mut passwords = hash_all(context, seed, plain).await?;
     let hash = passwords.remove(&user).ok_or(Error::Incomplete("the operator's password"))?;
+    check_operator_certificate(cluster, observed)?;
+    protect_retained(context, identity, observed).await?;
     let certificates_hash = certificates_hash(observed)?;
     Ok(Material {
         operator: Login { user, hash },
@@ -72,6 +74,30 @@ pub async fn gather(
         authority,
         store_keys: store_keys(context, identity, cluster).await?,
     })
+}
+
+fn check_operator_certificate(cluster: &NatsCluster, observed: &Observed) -> Result<(), Error> {
+    let Some(name) = cluster.operator_certificate() else { return Ok(()) };
+    let secret = observed.operator_certificate.as_ref().ok_or_else(|| Error::Secret {
+        name: name.to_owned(),
+        problem: "does not exist: create it or correct the name".to_owned(),
+    })?;
+    let field = |key: &str| text(secret, key).ok_or_else(|| missing(name, key));
+    trust::client_config(None, "", &field("tls.crt")?, &field("tls.key")?)
+        .map(|_| ())
+        .map_err(|error| Error::BadSecret { name: name.to_owned(), problem: error.to_string() })
+}
+
+/// Keeps Argo CD from pruning generated Secrets that have no owner reference.
+async fn protect_retained(context: &Context, identity: &Identity, observed: &Observed) -> Result<(), Error> {
+    for secret in observed.operator.iter().chain(&observed.authority) {
+        let missing = prune_protection(secret.annotations());
+        if secret.owner_references().is_empty() && !missing.is_empty() {
+            let change = serde_json::json!({ "metadata": { "annotations": missing } });
+            context.writer.merge::<Secret>(&identity.namespace, &secret.name_any(), &change).await?;
+        }
+    }
+    Ok(())
 }
 
 fn missing(secret: &str, key: &str) -> Error {
@@ -179,7 +205,7 @@ async fn user_passwords(
     }
     let api: Api<Secret> = Api::namespaced(context.client.clone(), &identity.namespace);
     let mut read: BTreeMap<&str, Secret> = BTreeMap::new();
-    for user in cluster.spec.auth.accounts.iter().flat_map(|account| &account.users) {
+    for user in cluster.spec.auth.users() {
         let reference = &user.password_secret_ref;
         if !read.contains_key(reference.name.as_str()) {
             read.insert(&reference.name, named(&api, &reference.name).await?);

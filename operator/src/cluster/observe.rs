@@ -15,6 +15,7 @@ use rustls::pki_types::ServerName;
 
 use super::facts::Server;
 use super::files::{self, TlsFiles};
+use super::raft::health::Health;
 use super::storage::Claim;
 use crate::error::Error;
 use crate::metrics::Metrics;
@@ -43,6 +44,7 @@ pub struct Stored {
 }
 
 /// What there is.
+#[derive(Default)]
 pub struct Observed {
     /// Servers by ordinal.
     pub servers: Vec<Server>,
@@ -60,9 +62,20 @@ pub struct Observed {
     pub service: Option<Service>,
     /// Claims of the servers' volumes.
     pub claims: Vec<Claim>,
+    /// The Secret with the operator's own client certificate, if the spec names one and it exists.
+    pub operator_certificate: Option<Secret>,
+    /// Raft health, once the servers of a replicated JetStream cluster have been queried.
+    pub raft: Option<Health>,
 }
 
 impl Observed {
+    /// The size of the StatefulSet. While it is being recreated, the size that covers its running pods.
+    #[must_use]
+    pub fn size(&self) -> i32 {
+        let running = self.servers.iter().filter(|server| !server.stopping);
+        self.replicas().or_else(|| running.map(|server| server.ordinal + 1).max()).unwrap_or(0)
+    }
+
     /// Replicas that the StatefulSet asks for.
     #[must_use]
     pub fn replicas(&self) -> Option<i32> {
@@ -106,12 +119,30 @@ pub async fn objects(client: &Client, identity: &Identity, cluster: &NatsCluster
     let mut servers: Vec<Server> =
         pods.items.iter().filter_map(|pod| Server::of(pod, &identity.name)).collect();
     servers.sort_by_key(|server| server.ordinal);
+    for server in &mut servers {
+        server.name.insert_str(0, &cluster.spec.server_name_prefix);
+    }
+    let operator_certificate = match cluster.operator_certificate() {
+        Some(name) => secrets.get_opt(name).await?,
+        None => None,
+    };
     let config = config.as_ref().and_then(stored);
     let prefix = format!("{VOLUME}-{}-", identity.name);
     let mut claims: Vec<Claim> =
         claims.items.iter().map(Claim::of).filter(|claim| claim.name.starts_with(&prefix)).collect();
     claims.sort_by(|one, other| one.name.cmp(&other.name));
-    Ok(Observed { servers, stateful_set, config, operator, authority, certificates, service, claims })
+    Ok(Observed {
+        servers,
+        stateful_set,
+        config,
+        operator,
+        authority,
+        certificates,
+        service,
+        claims,
+        operator_certificate,
+        raft: None,
+    })
 }
 
 fn stored(secret: &Secret) -> Option<Stored> {
@@ -161,7 +192,12 @@ impl Access {
                 };
                 let authority = files.ca_key.as_ref().and_then(|key| text(secret, key));
                 let authority = authority.or_else(|| files.builtin.then(|| text(secret, "ca.crt")).flatten());
-                Some(trust::client_config(authority.as_deref(), &config.known, &chain, &key)?)
+                let known = format!("{}\n{chain}", config.known);
+                let own = observed.operator_certificate.as_ref();
+                let (chain, key) = own
+                    .and_then(|own| text(own, "tls.crt").zip(text(own, "tls.key")))
+                    .unwrap_or((chain, key));
+                Some(trust::client_config(authority.as_deref(), &known, &chain, &key)?)
             }
         };
         Ok(Some(Self {
@@ -196,27 +232,21 @@ impl Access {
     }
 }
 
-/// Asks every server that stays about itself, all at once.
-pub async fn ask(servers: &mut [Server], access: &Access, metrics: &Metrics) {
-    let questions = servers.iter().map(|server| async {
-        if server.stopping {
-            return None;
-        }
-        let target = access.target(server)?;
+/// Queries all running servers concurrently. Those from ordinal `wanted` up also list their stream replicas.
+pub async fn ask(servers: &mut [Server], wanted: i32, access: &Access, metrics: &Metrics) {
+    let requests = servers.iter_mut().filter(|server| !server.stopping).map(|server| async move {
+        let Some(target) = access.target(server) else { return };
         let timer = metrics.request_seconds.with_label_values(&["varz"]).start_timer();
-        let answer = system::look(&target).await;
+        let mut result = system::look(&target).await.map(|report| server.report = Some(report));
         timer.observe_duration();
-        match answer {
-            Ok(report) => Some(report),
-            Err(error) => {
-                metrics.request_errors.with_label_values(&["varz"]).inc();
-                tracing::debug!(pod = server.pod, %error, "a server did not answer");
-                None
-            }
+        if server.ordinal >= wanted && server.meta().is_some() {
+            result = system::replicas(&target).await.map(|replicas| server.replicas = Some(replicas));
+        }
+        if let Err(error) = result {
+            metrics.request_errors.with_label_values(&["varz"]).inc();
+            tracing::debug!(pod = server.pod, %error, "server did not answer");
+            server.request_error = Some(error.public());
         }
     });
-    let answers = join_all(questions).await;
-    for (server, report) in servers.iter_mut().zip(answers) {
-        server.report = report;
-    }
+    join_all(requests.collect::<Vec<_>>()).await;
 }

@@ -3,29 +3,30 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crd::nats_cluster::jetstream::Volume;
 use crd::nats_cluster::sizes;
 use crd::nats_cluster::validate::{self, SpecError};
 use crd::{NatsCluster, annotation};
 use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::{ConfigMap, ObjectReference, Secret, Service, ServiceAccount};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use kube::runtime::controller::Action;
 use kube::runtime::events::EventType;
 use kube::{Api, ResourceExt};
 
-use super::files;
 use super::material::{self, Material};
 use super::observe::{self, Access, Observed};
+use super::pass::{Outcome, Pass, Wanted};
+use super::raft::health::State;
+use super::raft::membership::Change;
 use super::render::{self, Rendered};
 use super::rollout::plan::{self, Rollout, Step};
 use super::scale::{self, Scale};
-use super::{config_check, jetstream, reload, status, storage};
+use super::{config_check, deletion, jetstream, reload, replication, status, storage, zones};
+use super::{facts, files};
 use crate::context::Context;
-use crate::error::Error;
+use crate::error::{Error, with_deadline};
 use crate::events;
-use crate::nats::system::{self, Reloaded};
+use crate::nats::system::{self, Reloaded, Report};
 use crate::nats::trust;
 use crate::objects::identity::Identity;
 use crate::objects::{policies, secrets, services, stateful_set};
@@ -34,54 +35,8 @@ use crate::objects::{policies, secrets, services, stateful_set};
 const IDLE: Duration = Duration::from_secs(30);
 /// Pause between passes while something is under way that no watch reports.
 const BUSY: Duration = Duration::from_secs(2);
-
-/// What a pass works on.
-pub struct Pass<'a> {
-    /// The cluster.
-    pub cluster: &'a NatsCluster,
-    /// Names and labels of its objects.
-    pub identity: &'a Identity,
-    /// Clients and settings.
-    pub context: &'a Context,
-    /// When the pass began.
-    pub now: Timestamp,
-}
-
-/// The configuration that servers should run.
-#[derive(Clone, Debug)]
-pub struct Wanted {
-    /// Hash of everything.
-    pub hash: String,
-    /// Changes when a new process is needed.
-    pub restart_hash: String,
-    /// Options that brought about the last change of it in this pass.
-    pub restart_fields: Vec<String>,
-}
-
-/// What a pass decided and did, as far as it came.
-#[derive(Default)]
-pub struct Outcome {
-    /// The configuration.
-    pub config: Option<Wanted>,
-    /// Size.
-    pub scale: Option<Scale>,
-    /// Replacement of pods.
-    pub step: Option<Step>,
-    /// Revision that pods are replaced with.
-    pub revision: Option<String>,
-    /// What the servers say about the configuration.
-    pub reload: Option<reload::Progress>,
-    /// A server that refused it: pod and text.
-    pub refused: Option<(String, String)>,
-    /// Whether a server took a new configuration in this pass.
-    pub reloaded: bool,
-    /// How far volumes are; `None` without volumes.
-    pub growth: Option<storage::Growth>,
-    /// Whether the StatefulSet is being made anew.
-    pub recreating: bool,
-    /// Why the pass ended early.
-    pub error: Option<Error>,
-}
+/// Interval at which a blocked scale-down checks whether the streams fit now.
+const BLOCKED: Duration = Duration::from_secs(10);
 
 /// Entry from the controller.
 ///
@@ -89,7 +44,7 @@ pub struct Outcome {
 /// When retrying may help; the reason stands in the status as well.
 pub async fn reconcile(cluster: Arc<NatsCluster>, context: Arc<Context>) -> Result<Action, Error> {
     let started = std::time::Instant::now();
-    let result = Box::pin(run(&cluster, &context)).await;
+    let result = with_deadline(Box::pin(run(&cluster, &context))).await;
     context.metrics.passed("natscluster", started, result.is_ok());
     if result.is_ok() {
         context.succeeded(&key(&cluster));
@@ -102,7 +57,7 @@ pub async fn reconcile(cluster: Arc<NatsCluster>, context: Arc<Context>) -> Resu
 #[expect(clippy::needless_pass_by_value, reason = "the controller hands over its own reference")]
 pub fn after_error(cluster: Arc<NatsCluster>, error: &Error, context: Arc<Context>) -> Action {
     let pause = context.backoff(&key(&cluster));
-    tracing::warn!(cluster = key(&cluster), %error, pause_ms = pause.as_millis(), "a pass failed");
+    tracing::warn!(cluster = key(&cluster), %error, pause_ms = pause.as_millis(), "reconcile failed");
     Action::requeue(pause)
 }
 
@@ -124,13 +79,18 @@ async fn run(cached: &NatsCluster, context: &Context) -> Result<Action, Error> {
     let identity = Identity::of(cluster)?;
     let pass = Pass { cluster, identity: &identity, context, now: Timestamp::now() };
     if cluster.metadata.deletion_timestamp.is_some() {
-        return remove(&pass).await;
+        return Ok(if deletion::finalize(&pass).await? {
+            Action::await_change()
+        } else {
+            Action::requeue(BUSY)
+        });
     }
     if !cluster.paused() {
         context.writer.set_finalizer(cluster, true).await?;
     }
-    let mut observed = observe::objects(&context.client, &identity, cluster).await?;
+    let mut observed = Box::pin(observe::objects(&context.client, &identity, cluster)).await?;
     ask(&pass, &mut observed).await;
+    observed.raft = replication::assess(&pass, &observed);
     let mut outcome = Outcome::default();
     if !cluster.paused()
         && let Err(error) = advance(&pass, &mut observed, &mut outcome).await
@@ -146,9 +106,12 @@ async fn run(cached: &NatsCluster, context: &Context) -> Result<Action, Error> {
 /// Asks the servers about themselves. Without a usable certificate none can be asked; why stands in the status then.
 async fn ask(pass: &Pass<'_>, observed: &mut Observed) {
     match Access::new(pass.identity, pass.cluster, observed) {
-        Ok(Some(access)) => observe::ask(&mut observed.servers, &access, &pass.context.metrics).await,
+        Ok(Some(access)) => {
+            observe::ask(&mut observed.servers, pass.cluster.spec.replicas, &access, &pass.context.metrics)
+                .await
+        }
         Ok(None) => {}
-        Err(error) => tracing::warn!(cluster = pass.identity.name, %error, "no server can be asked"),
+        Err(error) => tracing::warn!(cluster = pass.identity.name, %error, "cannot query the servers"),
     }
 }
 
@@ -158,24 +121,41 @@ async fn advance(pass: &Pass<'_>, observed: &mut Observed, outcome: &mut Outcome
     validate::validate(spec)?;
     outcome.growth = grow(pass, observed).await?;
     let material = material::gather(pass.context, pass.identity, pass.cluster, observed, pass.now).await?;
-    let (rendered, wanted) = configuration(pass, observed, &material)?;
+    let (mut size, mut change) = replication::plan(pass, observed);
+    // A founding server must not wait for routes to pods that will only be created once it has founded.
+    let planned = if change == Some(Change::Bootstrap) { size } else { spec.replicas.max(size) };
+    let (rendered, wanted) = configuration(pass, observed, &material, planned)?;
     outcome.config = Some(wanted.clone());
+    // A new pod on the first server's node could mount the kubelet's cached, unpinned configuration.
+    let is_pinned = observed.servers.iter().any(|server| server.runs(&wanted.hash));
+    if observed.raft.as_ref().is_some_and(|health| health.meta.size <= 1)
+        && observed.size() == 1
+        && size > 1
+        && !is_pinned
+    {
+        (size, change) = (1, Some(Change::Bootstrap));
+    }
 
-    let scale = scale::next(
-        &pass.identity.name,
-        pass.cluster.desired_replicas(),
-        observed.replicas(),
-        &observed.servers,
-    );
-    let shrinking = scale.leaving.is_some();
+    let scale = scale::next(&pass.identity.name, size, observed.replicas(), &observed.servers);
+    let shrinking = scale.leaving.is_some()
+        || matches!(change, Some(Change::Evacuate { .. } | Change::StepDown(_) | Change::Remove(_)));
+    outcome.membership = change;
+    budget(pass, observed, size, shrinking).await?;
     let applied = apply(pass, observed, &material, (&rendered, &wanted, &scale)).await?;
     outcome.revision = applied.as_ref().and_then(current_revision);
     outcome.recreating = applied.is_none();
     outcome.scale = Some(scale);
+    outcome.zone_problem = zones::tag(pass, &mut observed.servers, &wanted.tags).await?;
     annotate_pods(pass, observed, &wanted).await?;
+    replication::rescue(pass, observed, outcome).await?;
+    replication::change_membership(pass, observed, outcome).await?;
 
-    // One thing at a time: a cluster that shrinks does not roll.
-    if !shrinking && !spec.hibernate && roll(pass, observed, outcome).await? {
+    // Only one server is disrupted at a time.
+    if !shrinking
+        && !spec.hibernate
+        && (replication::recover_volume(pass, observed, outcome).await?
+            || roll(pass, observed, size, outcome).await?)
+    {
         return Ok(());
     }
     reload_servers(pass, observed, &wanted, outcome).await
@@ -186,11 +166,12 @@ fn configuration(
     pass: &Pass<'_>,
     observed: &Observed,
     material: &Material,
+    planned: i32,
 ) -> Result<(Rendered, Wanted), Error> {
     let jetstream = jetstream_inputs(pass, observed, material)?;
     let inputs = render::Inputs {
         jetstream: jetstream.as_ref(),
-        servers: scale::known_servers(pass.cluster.spec.replicas, observed.replicas(), &observed.servers),
+        servers: scale::known_servers(planned, observed.replicas(), &observed.servers),
         cluster_domain: &pass.context.settings.cluster_domain,
         operator: &material.operator,
         passwords: &material.passwords,
@@ -200,7 +181,8 @@ fn configuration(
     };
     let rendered = render::render(pass.identity, pass.cluster, &inputs)?;
     let options = config_check::load(&rendered.text)?;
-    let layout = files::layout(&material.tls);
+    let mut layout = files::layout(&material.tls);
+    layout.extend(pass.cluster.zone_tag().map(|_| files::SERVER_CONFIG));
     let (restart_fields, base) = match &observed.config {
         // Stored next to the text it belongs to, so that a pass that dies in between loses nothing.
         Some(stored) => {
@@ -212,7 +194,8 @@ fn configuration(
     };
     let base = base.filter(|_| restart_fields.is_empty()).unwrap_or_else(|| rendered.hash.clone());
     let restart_hash = format!("{base}-{}", render::hash(&[&layout]));
-    let wanted = Wanted { hash: rendered.hash.clone(), restart_hash, restart_fields };
+    let wanted =
+        Wanted { hash: rendered.hash.clone(), restart_hash, restart_fields, tags: options.server_tags };
     Ok((rendered, wanted))
 }
 
@@ -231,18 +214,19 @@ fn jetstream_inputs(
         sizes: sizes::sizes(&pass.cluster.spec, settings, capacity)?,
         key,
         previous_key,
+        cluster_id: observed.raft.as_ref().and_then(|health| health.meta.cluster_id.clone()),
     }))
 }
 
 /// Lets claims grow to the size of the spec. Whether a volume can grow is for Kubernetes to say; its answer is no error of the pass.
 async fn grow(pass: &Pass<'_>, observed: &mut Observed) -> Result<Option<storage::Growth>, Error> {
-    let Some(volume) = volume(pass.cluster) else {
+    let Some(volume) = pass.volume() else {
         return Ok(None);
     };
     let mut refused = None;
     for claim in &mut observed.claims {
         let Some(change) = claim.change(&volume) else { continue };
-        match pass.context.writer.change_claim(&pass.identity.namespace, &claim.name, &change).await {
+        match pass.context.writer.merge(&pass.identity.namespace, &claim.name, &change).await {
             Ok(changed) => *claim = storage::Claim::of(&changed),
             Err(Error::Kube(kube::Error::Api(status))) if matches!(status.code, 403 | 422) => {
                 refused = Some((claim.name.clone(), status.message.clone()));
@@ -251,12 +235,6 @@ async fn grow(pass: &Pass<'_>, observed: &mut Observed) -> Result<Option<storage
         }
     }
     Ok(Some(storage::growth(&observed.claims, &volume, refused)))
-}
-
-/// The volume of each server, when the cluster wants one.
-fn volume(cluster: &NatsCluster) -> Option<Volume> {
-    cluster.jetstream()?;
-    cluster.spec.storage.wanted_volume()
 }
 
 /// Writes every object of the cluster. Returns the StatefulSet as the API server has it now; `None` while it is being made anew, because
@@ -284,26 +262,21 @@ async fn apply(
     writer.apply(namespace, &config).await?;
     writer.apply(namespace, &services::headless(identity, cluster)).await?;
     writer.apply(namespace, &services::client(identity, cluster)).await?;
-    match policies::disruption_budget(identity, cluster, all_well(cluster, observed)) {
-        Some(budget) => {
-            writer.apply(namespace, &budget).await?;
-        }
-        None => writer.delete::<PodDisruptionBudget>(identity, &identity.name).await?,
-    }
     let image = image(cluster, pass.context);
-    let claim_size = volume(cluster).map(|volume| storage::template_size(&observed.claims, &volume));
+    let claim_size = pass.volume().map(|volume| storage::template_size(&observed.claims, &volume));
     let inputs = stateful_set::Inputs {
         replicas: scale.replicas,
         image: &image,
         restart_hash: &wanted.restart_hash,
         tls: &material.tls,
         claim_size: claim_size.as_deref(),
+        openshift: pass.context.settings.openshift == Some(true),
     };
     let wanted = stateful_set::build(identity, cluster, &inputs);
     match &observed.stateful_set {
         Some(live) if live.metadata.deletion_timestamp.is_some() => Ok(None),
         Some(live) if storage::needs_new_stateful_set(live, &wanted) => {
-            tracing::info!(cluster = identity.name, "the StatefulSet is made anew, its pods stay");
+            tracing::info!(cluster = identity.name, "recreating the StatefulSet without restarting its pods");
             writer.replace_stateful_set(namespace, live).await?;
             Ok(None)
         }
@@ -318,15 +291,20 @@ pub fn image(cluster: &NatsCluster, context: &Context) -> String {
     named.unwrap_or_else(|| context.settings.nats_image.clone())
 }
 
-/// Every server is ready and none is to be replaced or to leave.
-fn all_well(cluster: &NatsCluster, observed: &Observed) -> bool {
-    let wanted = usize::try_from(cluster.desired_replicas()).unwrap_or(0);
+/// Writes the PodDisruptionBudget. Evictions are allowed while all `size` servers are up to date and healthy.
+async fn budget(pass: &Pass<'_>, observed: &Observed, size: i32, shrinking: bool) -> Result<(), Error> {
+    let (writer, identity) = (&pass.context.writer, pass.identity);
     let revision = observed.stateful_set.as_ref().and_then(current_revision);
-    observed.servers.len() == wanted
-        && observed
-            .servers
-            .iter()
-            .all(|server| server.is_ready() && revision.as_ref() == Some(&server.revision))
+    let settled = facts::count(&observed.servers, |server| {
+        server.is_ready() && revision.as_ref() == Some(&server.revision)
+    });
+    let healthy = observed.raft.as_ref().is_none_or(|health| health.state == State::AllCurrent);
+    // For a single server, a budget of zero would block node drains forever.
+    let may_evict = size <= 1 || (!shrinking && settled == size && healthy);
+    match policies::disruption_budget(identity, pass.cluster, may_evict) {
+        Some(budget) => writer.apply(&identity.namespace, &budget).await.map(|_| ()),
+        None => writer.delete::<PodDisruptionBudget>(identity, &identity.name).await,
+    }
 }
 
 /// The revision that new pods are made from; `None` until the StatefulSet's own controller has seen the last change.
@@ -353,9 +331,8 @@ async fn annotate_pods(pass: &Pass<'_>, observed: &mut Observed, wanted: &Wanted
 }
 
 /// Takes the next step of a replacement of pods. True when a pod was sent away.
-async fn roll(pass: &Pass<'_>, observed: &Observed, outcome: &mut Outcome) -> Result<bool, Error> {
-    let expected: Vec<String> =
-        (0..pass.cluster.desired_replicas()).map(|ordinal| pass.identity.pod(ordinal)).collect();
+async fn roll(pass: &Pass<'_>, observed: &Observed, size: i32, outcome: &mut Outcome) -> Result<bool, Error> {
+    let expected: Vec<String> = (0..size).map(|ordinal| pass.identity.pod(ordinal)).collect();
     let Some(revision) = outcome.revision.clone() else {
         outcome.step = Some(Step::Wait { waiting_for: "the StatefulSet controller".to_owned() });
         return Ok(false);
@@ -366,6 +343,7 @@ async fn roll(pass: &Pass<'_>, observed: &Observed, outcome: &mut Outcome) -> Re
         expected: &expected,
         servers: &observed.servers,
         jetstream: pass.cluster.jetstream().is_some(),
+        raft: observed.raft.as_ref(),
         strategy: update.strategy,
         forced: pass.cluster.annotation(annotation::FORCE_ROLLOUT),
         settle: signed("update.settle", &update.settle)?,
@@ -377,20 +355,10 @@ async fn roll(pass: &Pass<'_>, observed: &Observed, outcome: &mut Outcome) -> Re
         return Ok(false);
     };
     pass.context.writer.delete_pod(&pass.identity.namespace, &pod, &uid).await?;
-    let why = if forced { "as the annotation asks" } else { "the others are ready" };
+    let why = if forced { "forced by annotation" } else { "it is out of date" };
     tracing::info!(cluster = pass.identity.name, pod, forced, "replacing a pod");
     let note = format!("replacing {pod}: {why}");
-    let mut event = events::event(EventType::Normal, "PodRestarting", "Rollout", note);
-    // Names the pod, or the events of several pods would be folded into one.
-    event.secondary = Some(ObjectReference {
-        kind: Some("Pod".to_owned()),
-        api_version: Some("v1".to_owned()),
-        namespace: Some(pass.identity.namespace.clone()),
-        name: Some(pod),
-        uid: Some(uid),
-        ..ObjectReference::default()
-    });
-    events::publish(pass.context, pass.cluster, &event).await;
+    pass.pod_event(EventType::Normal, "PodRestarting", &pod, note).await;
     Ok(true)
 }
 
@@ -422,7 +390,10 @@ async fn reload_servers(
             return Ok(());
         };
         let answer = system::reload(&target).await;
-        let proved = matches!(&answer, Ok(Reloaded::Done(report)) if report.config_hash.as_deref() == Some(&wanted.hash));
+        if let Ok(Reloaded::Done(report)) = &answer {
+            server.report = Some(Report::clone(report));
+        }
+        let proved = server.runs(&wanted.hash);
         let word = match &answer {
             Ok(Reloaded::Refused(_)) => "refused",
             _ if proved => "applied",
@@ -431,14 +402,13 @@ async fn reload_servers(
         let labels = [pass.identity.namespace.as_str(), pass.identity.name.as_str(), word];
         pass.context.metrics.reloads.with_label_values(&labels).inc();
         match answer {
-            Ok(Reloaded::Done(report)) if proved => {
+            Ok(Reloaded::Done(_)) if proved => {
                 tracing::info!(
                     cluster = pass.identity.name,
                     pod,
                     hash = wanted.hash,
-                    "a server took its configuration"
+                    "server reloaded its configuration"
                 );
-                server.report = Some(report);
                 outcome.reloaded = true;
             }
             // The file has not reached the pod yet.
@@ -464,6 +434,15 @@ async fn report(pass: &Pass<'_>, observed: &Observed, outcome: Outcome) -> Resul
     if Some(&status) != pass.cluster.status.as_ref() {
         pass.context.writer.status(pass.cluster, &status).await?;
     }
+    for server in status.servers.iter().filter(|server| server.last_oom_kill.is_some()) {
+        if !old.servers.iter().any(|old| old.pod == server.pod && old.last_oom_kill == server.last_oom_kill) {
+            let note = format!(
+                "{} was killed for exceeding its memory limit: raise resources.limits.memory",
+                server.pod
+            );
+            pass.pod_event(EventType::Warning, "OOMKilled", &server.pod, note).await;
+        }
+    }
     for finding in &transitions {
         let before = crd::conditions::find(&old.conditions, finding.type_);
         // The first configuration comes with the first start, not with a reload.
@@ -484,59 +463,13 @@ async fn report(pass: &Pass<'_>, observed: &Observed, outcome: Outcome) -> Resul
         None if matches!(outcome.step, Some(Step::Stalled { .. } | Step::Approve { .. })) => {
             Ok(Action::requeue(IDLE))
         }
+        None if matches!(outcome.membership, Some(Change::Blocked(_)))
+            && outcome.step == Some(Step::Done) =>
+        {
+            Ok(Action::requeue(BLOCKED))
+        }
+        None if outcome.membership.is_some() => Ok(Action::requeue(BUSY)),
         None if status::is_settled(&status) => Ok(Action::requeue(IDLE)),
         None => Ok(Action::requeue(BUSY)),
     }
-}
-
-/// Pods whose StatefulSet was being made anew when the cluster was deleted belong to nobody. Gives them one that takes them with it. True
-/// while that is under way.
-async fn gather_orphans(pass: &Pass<'_>) -> Result<bool, Error> {
-    let observed = observe::objects(&pass.context.client, pass.identity, pass.cluster).await?;
-    if !observed.servers.iter().any(|server| server.orphan && !server.stopping) {
-        return Ok(false);
-    }
-    if observed.stateful_set.is_some() {
-        return Ok(true);
-    }
-    let inputs =
-        stateful_set::Inputs { replicas: 0, image: "none", restart_hash: "", tls: &[], claim_size: None };
-    let set = stateful_set::build(pass.identity, pass.cluster, &inputs);
-    match pass.context.writer.apply(&pass.identity.namespace, &set).await {
-        // A namespace that is going takes no new objects, and takes the pods with it.
-        Err(Error::Kube(kube::Error::Api(status))) if status.code == 403 => Ok(false),
-        result => result.map(|_| true),
-    }
-}
-
-/// Removes what belongs to a cluster that is being deleted, then lets it go.
-async fn remove(pass: &Pass<'_>) -> Result<Action, Error> {
-    let (writer, identity) = (&pass.context.writer, pass.identity);
-    let namespace = &identity.namespace;
-    if gather_orphans(pass).await? {
-        return Ok(Action::requeue(BUSY));
-    }
-    writer.delete::<StatefulSet>(identity, &identity.name).await?;
-    writer.delete::<PodDisruptionBudget>(identity, &identity.name).await?;
-    for name in [identity.name.clone(), identity.headless()] {
-        writer.delete::<Service>(identity, &name).await?;
-    }
-    if let Some(account) = services::service_account(identity, pass.cluster) {
-        writer.delete::<ServiceAccount>(identity, &account.name_any()).await?;
-    }
-    writer.delete::<ConfigMap>(identity, &identity.authority_bundle()).await?;
-    let mut names = vec![identity.config()];
-    names.extend([files::CLIENTS, files::ROUTES].map(|listener| identity.certificate(listener)));
-    if !identity.retains() {
-        names.extend([identity.authority(), identity.operator()]);
-    }
-    for name in names {
-        writer.delete::<Secret>(identity, &name).await?;
-    }
-    let note = "servers, services and secrets of the cluster are being removed".to_owned();
-    events::publish(pass.context, pass.cluster, &events::event(EventType::Normal, "Deleted", "Delete", note))
-        .await;
-    pass.context.metrics.forget(namespace, &identity.name);
-    writer.set_finalizer(pass.cluster, false).await?;
-    Ok(Action::await_change())
 }

@@ -35,7 +35,7 @@ pub fn next(servers: &[Server], hash: &str, restart_hash: &str) -> Progress {
         staying().filter(wanted).map(|server| server.pod.clone()).collect::<Vec<_>>()
     };
     let reloadable = |server: &&Server| {
-        server.report.is_some() && server.restart_hash == restart_hash && server.config_hash() != Some(hash)
+        server.report.is_some() && server.restart_hash == restart_hash && !server.runs(hash)
     };
     if let Some(server) = staying().find(reloadable) {
         return Progress::Reload { pod: server.pod.clone() };

@@ -7,16 +7,16 @@ use crd::NatsCluster;
 use crd::common::{Duration, Size};
 use crd::nats_cluster::auth::{Account, AuthMode, Permissions, SubjectRules, User};
 use crd::nats_cluster::validate::{SpecError, bytes};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use sha2::{Digest, Sha256};
 
 use super::credentials::manager_user;
-use super::files::{CLIENTS, ROUTES, TlsFiles};
+use super::files::{CLIENTS, ROUTES, SERVER_CONFIG, TlsFiles};
 use super::{additional, jetstream};
 use crate::error::Error;
+use crate::nats::system::{self, HASH_KEY, INBOX_PREFIX};
 use crate::objects::identity::Identity;
 
-/// Key of the server metadata by which a process proves which configuration it runs.
-pub const HASH_KEY: &str = "k8s-config-hash";
 /// Hex digits of a hash that are kept: enough that two configurations of one cluster never meet.
 const HASH_LENGTH: usize = 16;
 /// Where the operator's requests go.
@@ -40,8 +40,6 @@ const MANAGER_REQUESTS: [&str; 16] = [
     "$JS.API.CONSUMER.PAUSE.>",
     "$SRV.STATS.>",
 ];
-/// Where the answers to the operator come.
-pub const INBOX_PREFIX: &str = "_INBOX_MYELIN_OPERATOR";
 
 /// A user name and its password as it may stand in a configuration.
 #[derive(Clone, PartialEq, Eq)]
@@ -109,7 +107,11 @@ pub fn render(identity: &Identity, cluster: &NatsCluster, inputs: &Inputs<'_>) -
     }
     let hash = hash(&[&lang::render(&root), inputs.certificates_hash]);
     mark(&mut root, &hash);
-    Ok(Rendered { text: lang::render(&root), hash })
+    let mut text = lang::render(&root);
+    if cluster.zone_tag().is_some() {
+        text.push_str(&format!("include {SERVER_CONFIG}\n"));
+    }
+    Ok(Rendered { text, hash })
 }
 
 /// Hash of some texts, in order.
@@ -239,7 +241,9 @@ fn routes(identity: &Identity, cluster: &NatsCluster, inputs: &Inputs<'_>) -> Re
     let login = inputs.routes.map_or_else(String::new, |login| {
         format!("{}:{}@", percent_encode(&login.user), percent_encode(&login.password))
     });
-    let mut urls: Vec<String> = (0..inputs.servers)
+    // A lone JetStream server with a route to itself could not start until its own DNS name resolves.
+    let is_alone = inputs.jetstream.is_some() && inputs.servers == 1 && settings.extra_routes.is_empty();
+    let mut urls: Vec<String> = (0..if is_alone { 0 } else { inputs.servers })
         .map(|ordinal| {
             let mut host = identity.pod_host(&identity.pod(ordinal));
             if settings.use_fqdn {
@@ -264,24 +268,17 @@ fn routes(identity: &Identity, cluster: &NatsCluster, inputs: &Inputs<'_>) -> Re
     Ok(block)
 }
 
-/// Everything but letters, digits and `-._~` by its number, as in the user part of a URL.
+/// Escapes everything but the unreserved characters of RFC 3986.
 fn percent_encode(text: &str) -> String {
-    let mut encoded = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
-            encoded.push(char::from(byte));
-        } else {
-            encoded.push_str(&format!("%{byte:02X}"));
-        }
-    }
-    encoded
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+    utf8_percent_encode(text, ESCAPED).to_string()
 }
 
 fn accounts(root: &mut Value, cluster: &NatsCluster, inputs: &Inputs<'_>) -> Result<(), Error> {
     let auth = &cluster.spec.auth;
     root.insert("system_account", &auth.system_account);
     let mut block = Value::map();
-    block.insert(auth.system_account.clone(), system_account(inputs.operator));
+    block.insert(auth.system_account.clone(), system_account(&auth.system_users, inputs)?);
     // Without users outside the system account a server asks nobody for a password: that is what None means.
     if auth.mode == AuthMode::Config {
         for account in &auth.accounts {
@@ -314,7 +311,7 @@ fn account(cluster: &NatsCluster, account: &Account, inputs: &Inputs<'_>) -> Res
 fn manager(account: &str, inputs: &Inputs<'_>) -> Result<Value, Error> {
     let user = manager_user(account);
     let Some(hash) = inputs.passwords.get(&user) else {
-        return Err(Error::Password { user, problem: "was not made".to_owned() });
+        return Err(Error::Password { user, problem: "was not generated".to_owned() });
     };
     let mut permissions = Value::map();
     permissions.insert("publish", Value::from([("allow", MANAGER_REQUESTS.to_vec())]));
@@ -327,16 +324,25 @@ fn manager(account: &str, inputs: &Inputs<'_>) -> Result<Value, Error> {
     Ok(entry)
 }
 
-/// The account of the servers themselves, with one user who may ask them and hear the answers.
-fn system_account(operator: &Login) -> Value {
+/// The system account, with the operator's restricted user and the users from the spec.
+fn system_account(others: &[User], inputs: &Inputs<'_>) -> Result<Value, Error> {
+    let operator = inputs.operator;
+    let mut requests = vec![SYSTEM_REQUESTS];
+    if inputs.jetstream.is_some() && inputs.servers > 1 {
+        requests.extend([system::EVACUATE, system::REMOVE, system::STEP_DOWN, system::RESCUE]);
+    }
     let mut permissions = Value::map();
-    permissions.insert("publish", Value::from([("allow", vec![SYSTEM_REQUESTS])]));
+    permissions.insert("publish", Value::from([("allow", requests)]));
     permissions.insert("subscribe", Value::from([("allow", vec![format!("{INBOX_PREFIX}.>")])]));
     let mut user = Value::map();
     user.insert("user", operator.user.as_str());
     user.insert("password", operator.hash.as_str());
     user.insert("permissions", permissions);
-    Value::from([("users", vec![user])])
+    let mut users = vec![user];
+    for other in others {
+        users.push(user_entry(other, inputs)?);
+    }
+    Ok(Value::from([("users", users)]))
 }
 
 fn user_entry(user: &User, inputs: &Inputs<'_>) -> Result<Value, Error> {

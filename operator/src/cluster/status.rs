@@ -7,9 +7,10 @@ use crd::conditions::{self, Finding, Status};
 use crd::nats_cluster::status as report;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-use super::facts::Server;
+use super::facts::{Server, count};
 use super::observe::Observed;
-use super::reconcile::{Outcome, Pass};
+use super::pass::{Outcome, Pass};
+use super::raft::membership::Change;
 use super::rollout::plan::Step;
 use super::storage::Claim;
 use super::{tls, verdict};
@@ -55,6 +56,12 @@ pub fn build(
         rollout: rollout(pass, observed, outcome, &old),
         scaling: scaling(pass, observed, outcome, &old),
         config: config(pass, outcome, &findings, &old),
+        phase: verdict::phase(observed, &findings),
+        meta_group: match &observed.raft {
+            Some(health) => Some(health.meta.clone()),
+            // The volumes outlive a period without JetStream, so the record of their cluster does too.
+            None => old.meta_group.clone().filter(|_| pass.cluster.jetstream().is_none()),
+        },
         jetstream: jetstream(pass, &observed.servers),
         volumes: volumes(pass, observed),
         certificates,
@@ -94,12 +101,6 @@ pub fn record_metrics(pass: &Pass<'_>, status: &NatsClusterStatus) {
     }
 }
 
-/// Number of servers of a kind.
-#[must_use]
-pub fn count(servers: &[Server], wanted: impl Fn(&Server) -> bool) -> i32 {
-    i32::try_from(servers.iter().filter(|server| wanted(server)).count()).unwrap_or(i32::MAX)
-}
-
 fn server(pass: &Pass<'_>, server: &Server, old: &NatsClusterStatus) -> report::Server {
     let name = format!("{}{}", pass.cluster.spec.server_name_prefix, server.pod);
     let before = old.servers.iter().find(|before| before.name == name);
@@ -112,6 +113,8 @@ fn server(pass: &Pass<'_>, server: &Server, old: &NatsClusterStatus) -> report::
         ordinal: server.ordinal,
         pod: server.pod.clone(),
         node: server.node.clone(),
+        zone: server.zone.clone(),
+        last_oom_kill: server.oom_killed.map(Time),
         server_id: answer.map(|report| report.server_id.clone()),
         version: answer.map(|report| report.version.clone()),
         ready: server.is_ready(),
@@ -217,7 +220,12 @@ fn scaling(
     let to = pass.cluster.desired_replicas();
     // Before there was a StatefulSet the cluster is being created, not scaled.
     let current = observed.replicas()?;
+    let remaining_streams = match &outcome.membership {
+        Some(Change::Evacuate { remaining, .. }) => i64::try_from(*remaining).ok(),
+        _ => None,
+    };
     let leaving = outcome.scale.as_ref().and_then(|scale| scale.leaving.clone());
+    let leaving = leaving.or_else(|| remaining_streams.map(|_| pass.identity.pod(current - 1)));
     let before = old.scaling.as_ref().filter(|before| before.to == to);
     let under_way = current != to || leaving.is_some();
     let growing = before.is_some() && count(&observed.servers, Server::is_ready) < to;
@@ -225,6 +233,7 @@ fn scaling(
         from: before.map_or(current, |before| before.from),
         to,
         leaving,
+        remaining_streams,
     })
 }
 
@@ -276,8 +285,16 @@ fn jetstream(pass: &Pass<'_>, servers: &[Server]) -> Option<report::JetStreamSta
     }
     let mut sum = report::JetStreamStatus::default();
     for answer in answers {
-        sum.streams += answer.streams;
-        sum.consumers += answer.consumers;
+        // A replicated stream is counted once, on its leader.
+        if answer.meta.as_ref().is_some_and(|meta| meta.cluster_size > 1) {
+            for group in answer.groups.iter().flatten() {
+                sum.streams += 1;
+                sum.consumers += group.consumers;
+            }
+        } else {
+            sum.streams += answer.streams;
+            sum.consumers += answer.consumers;
+        }
         for (usage, (used, limit)) in [(&mut sum.storage, answer.storage), (&mut sum.memory, answer.memory)] {
             let step = (limit / STEPS).max(1);
             usage.used += used / step * step;

@@ -6,11 +6,15 @@
 
 use std::collections::BTreeMap;
 
+use crd::annotation;
 use crd::common::quantity_bytes;
 use crd::nats_cluster::jetstream::Volume;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use kube::ResourceExt;
 use serde_json::{Value, json};
+
+use crate::objects::identity::prune_protection;
 
 /// One claim.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -29,6 +33,16 @@ pub struct Claim {
     pub labels: BTreeMap<String, String>,
     /// Annotations.
     pub annotations: BTreeMap<String, String>,
+    /// The resource version.
+    pub version: String,
+    /// Whether the PVC is terminating.
+    pub deleting: bool,
+    /// Whether a PersistentVolume or a data source is assigned to it.
+    pub has_volume: bool,
+    /// The storage class, which Kubernetes may have filled in with the default.
+    pub class: Option<String>,
+    /// The storage class that the spec named while this PVC was unbound.
+    pub requested_class: Option<String>,
 }
 
 impl Claim {
@@ -54,7 +68,26 @@ impl Claim {
                 .any(|condition| condition.type_ == "FileSystemResizePending" && condition.status == "True"),
             labels: claim.metadata.labels.clone().unwrap_or_default(),
             annotations: claim.metadata.annotations.clone().unwrap_or_default(),
+            version: claim.metadata.resource_version.clone().unwrap_or_default(),
+            deleting: claim.metadata.deletion_timestamp.is_some(),
+            has_volume: claim.spec.as_ref().is_some_and(|spec| {
+                spec.volume_name.is_some() || spec.data_source.is_some() || spec.data_source_ref.is_some()
+            }),
+            class: claim.spec.as_ref().and_then(|spec| spec.storage_class_name.clone()),
+            requested_class: claim.annotations().get(annotation::STORAGE_CLASS).cloned(),
         }
+    }
+
+    /// The ordinal of the pod that uses this PVC.
+    #[must_use]
+    pub fn ordinal(&self) -> Option<i32> {
+        self.name.rsplit_once('-')?.1.parse::<u8>().ok().map(i32::from)
+    }
+
+    /// Whether the PVC has never had a volume, and so holds no data.
+    #[must_use]
+    pub fn is_unbound(&self) -> bool {
+        self.state() == "Pending" && !self.has_volume
     }
 
     /// How it is, in a word.
@@ -90,7 +123,17 @@ impl Claim {
         if let Some(labels) = missing(&wanted, &self.labels) {
             change["metadata"]["labels"] = json!(labels);
         }
-        if let Some(annotations) = missing(&volume.annotations, &self.annotations) {
+        let mut wanted = prune_protection(&self.annotations);
+        wanted.extend(volume.annotations.clone());
+        // Distinguishes a class that the spec named from a defaulted one, in case the spec drops it later.
+        if let Some(class) = volume
+            .storage_class_name
+            .as_ref()
+            .filter(|class| self.is_unbound() && self.class.as_ref() == Some(class))
+        {
+            wanted.insert(annotation::STORAGE_CLASS.to_owned(), class.clone());
+        }
+        if let Some(annotations) = missing(&wanted, &self.annotations) {
             change["metadata"]["annotations"] = json!(annotations);
         }
         if self.phase == "Bound" && self.is_smaller_than(volume) {
@@ -164,6 +207,8 @@ fn templates(set: &StatefulSet) -> Vec<Value> {
 pub enum Growth {
     /// Every volume has its size.
     Done,
+    /// PVCs that are not bound to a volume.
+    Unbound(Vec<String>),
     /// Claims whose volumes grow.
     Resizing(Vec<String>),
     /// Claims whose volumes have grown, but not the file systems on them.
@@ -193,6 +238,10 @@ pub fn growth(claims: &[Claim], volume: &Volume, refused: Option<(String, String
     if !larger.is_empty() {
         return Growth::Larger(larger);
     }
+    let unbound = names(&|claim| claim.phase != "Bound");
+    if !unbound.is_empty() {
+        return Growth::Unbound(unbound);
+    }
     let pending = names(&|claim| claim.state() == "FileSystemPending");
     if !pending.is_empty() {
         return Growth::FileSystemPending(pending);
@@ -211,6 +260,7 @@ mod tests {
             requested: requested.to_owned(),
             capacity: Some(capacity.to_owned()),
             phase: "Bound".to_owned(),
+            annotations: prune_protection(&BTreeMap::new()),
             ..Claim::default()
         }
     }
@@ -240,7 +290,7 @@ mod tests {
             there.change(&wanted).unwrap(),
             json!({"metadata": {"annotations": {"backup": "daily"}, "labels": {"team": "blue"}}})
         );
-        there.annotations.clone_from(&wanted.annotations);
+        there.annotations.extend(wanted.annotations.clone());
         there.labels.insert("team".to_owned(), "blue".to_owned());
         assert_eq!(there.change(&wanted), None);
     }

@@ -101,7 +101,7 @@ pub struct Reading {
 pub fn read(pem: &str) -> Result<Reading, Error> {
     let der = CertificateDer::pem_slice_iter(pem.as_bytes())
         .next()
-        .ok_or_else(|| failed("no certificate in the text"))?
+        .ok_or_else(|| failed("no PEM certificate found"))?
         .map_err(failed)?;
     let (_, certificate) = X509Certificate::from_der(&der).map_err(failed)?;
     let names = certificate.subject_alternative_name().map_err(failed)?.map_or_else(Vec::new, |extension| {

@@ -4,15 +4,15 @@ use crd::conditions::{self, Finding, Status, finding};
 use crd::nats_cluster::status as report;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 
-use super::facts::Server;
+use super::facts::{Server, count};
 use super::observe::Observed;
-use super::reconcile::{Outcome, Pass};
+use super::pass::{Outcome, Pass};
 use super::reload::Progress;
 use super::rollout::plan::Step;
-use super::status::count;
 use super::tls;
 
 mod jetstream;
+mod replication;
 
 /// How long a server may take to see a new file before the message says so.
 const RELOAD_PATIENCE: SignedDuration = SignedDuration::from_mins(3);
@@ -26,15 +26,22 @@ pub fn findings(
     certificates: &[report::Certificate],
 ) -> Vec<Finding> {
     let available = available(pass, observed);
-    let progressing = progressing(pass, observed, outcome);
+    let mut progressing =
+        replication::progressing(pass, outcome).unwrap_or_else(|| progressing(pass, observed, outcome));
+    let mut stalled = replication::stalled(pass, observed, outcome).unwrap_or_else(|| stalled(outcome));
+    if let Some((_, cause)) = pending_cause(observed) {
+        for finding in [&mut progressing, &mut stalled] {
+            finding.message.push_str(&format!("; {cause}"));
+        }
+    }
     let applied = config_applied(pass, observed, outcome);
     let valid = certificates_valid(certificates, pass.now);
     let reconciled = match &outcome.error {
-        None => finding("Reconciled", true, "Success", "the last pass finished"),
+        None => finding("Reconciled", true, "Success", "the last reconcile succeeded"),
         Some(error) => finding("Reconciled", false, error.reconciled_reason(), error.to_string()),
     };
-    let stalled = stalled(outcome);
-    let jetstream = jetstream::healthy(pass, observed);
+    let jetstream =
+        replication::degraded(pass, observed, outcome).or_else(|| jetstream::healthy(pass, observed));
     let ready =
         ready(pass, observed, outcome, (&available, &progressing, &applied, &stalled), jetstream.as_ref());
     let mut all = vec![ready, reconciled, stalled, available, progressing];
@@ -49,25 +56,86 @@ pub fn findings(
             "Paused",
             true,
             "Paused",
-            "the annotation myelin.dev/paused is set: nothing is written",
+            "the annotation myelin.dev/paused is set: no changes are made",
         ));
     } else if was_paused {
-        all.push(finding("Paused", false, "Active", "the cluster is looked after"));
+        all.push(finding("Paused", false, "Active", "reconciliation is active"));
     }
     all
+}
+
+/// The one word that `kubectl get` shows: the most specific problem, otherwise the current activity.
+#[must_use]
+pub fn phase(observed: &Observed, findings: &[Finding]) -> String {
+    let reason = |type_: &str, status: Status| {
+        findings.iter().find(|found| found.type_ == type_ && found.status == status).map(|found| found.reason)
+    };
+    let failure = observed.servers.iter().find_map(|server| server.failure.as_deref()?.split(':').next());
+    let candidates = [
+        reason("Paused", Status::True),
+        reason("Reconciled", Status::False),
+        failure,
+        pending_cause(observed).map(|(word, _)| word),
+        reason("Stalled", Status::True),
+        reason("JetStreamHealthy", Status::False)
+            .filter(|reason| matches!(*reason, "QuorumLost" | "Unhealthy")),
+        reason("ConfigApplied", Status::False)
+            .filter(|reason| matches!(*reason, "ReloadRejected" | "ZoneUnknown")),
+        reason("Progressing", Status::True),
+        reason("Progressing", Status::False),
+    ];
+    candidates.into_iter().flatten().next().unwrap_or_default().to_owned()
+}
+
+/// Why a pod has not started, as one word and as a message.
+fn pending_cause(observed: &Observed) -> Option<(&'static str, String)> {
+    observed.servers.iter().filter(|server| !server.is_ready() && !server.stopping).find_map(|server| {
+        let claim = observed
+            .claims
+            .iter()
+            .find(|claim| claim.ordinal() == Some(server.ordinal) && claim.phase != "Bound");
+        let volume = claim.map(|claim| {
+            let class = claim.class.as_deref().unwrap_or("none");
+            format!("PVC {} is {} (storage class: {class})", claim.name, claim.state())
+        });
+        let pod = server
+            .unschedulable
+            .as_ref()
+            .map(|text| format!("pod {} cannot be scheduled: {text}", server.pod));
+        match (pod, volume) {
+            (Some(pod), Some(volume)) => Some(("Unschedulable", format!("{volume}; {pod}"))),
+            (Some(pod), None) => Some(("Unschedulable", pod)),
+            (None, volume) => volume.map(|volume| ("VolumePending", volume)),
+        }
+    })
+}
+
+/// Why the operator cannot query a server that Kubernetes reports as ready.
+fn login_problem(pass: &Pass<'_>, observed: &Observed) -> Option<String> {
+    let mut ready = observed.servers.iter().filter(|server| server.is_ready());
+    let (pod, error) = ready.find_map(|server| Some((&server.pod, server.request_error.as_ref()?)))?;
+    let verifies =
+        pass.cluster.spec.clients.tls.as_ref().is_some_and(|tls| tls.verify && tls.secret.is_some());
+    let hint = if verifies {
+        "; with clients.tls.verify the operator needs a certificate with the clientAuth usage from the client \
+         CA: name one in clients.tls.operatorSecretName"
+    } else {
+        ""
+    };
+    Some(format!("the operator cannot query {pod}: {error}{hint}"))
 }
 
 fn stalled(outcome: &Outcome) -> Finding {
     if let Some(error) = &outcome.error
         && let Some(reason) = error.stalled_reason()
     {
-        return finding("Stalled", true, reason, format!("{error}; the running servers are not touched"));
+        return finding("Stalled", true, reason, format!("{error}; the running servers are left unchanged"));
     }
     if let Some(Step::Stalled { pod, problem }) = &outcome.step {
-        let message = format!("{pod} does not become ready: {problem}; the other servers are not touched");
+        let message = format!("{pod} does not become ready: {problem}; the other servers are left unchanged");
         return finding("Stalled", true, "RolloutStalled", message);
     }
-    finding("Stalled", false, "Progressing", "nothing is in the way")
+    finding("Stalled", false, "Progressing", "reconciliation is not blocked")
 }
 
 fn available(pass: &Pass<'_>, observed: &Observed) -> Finding {
@@ -82,12 +150,34 @@ fn available(pass: &Pass<'_>, observed: &Observed) -> Finding {
 /// Nothing was decided in this pass; what was said last still describes the servers.
 fn held_up(last_reason: &str) -> Finding {
     match last_reason {
-        "RollingUpdate" => finding("Progressing", true, "RollingUpdate", "held up"),
-        "ScalingUp" => finding("Progressing", true, "ScalingUp", "held up"),
-        "ScalingDown" => finding("Progressing", true, "ScalingDown", "held up"),
-        "RecreatingStatefulSet" => finding("Progressing", true, "RecreatingStatefulSet", "held up"),
-        "RolloutStalled" => finding("Progressing", false, "RolloutStalled", "held up"),
-        _ => finding("Progressing", false, "Idle", "nothing is under way"),
+        "RollingUpdate" => finding(
+            "Progressing",
+            true,
+            "RollingUpdate",
+            "interrupted; see the Reconciled and Paused conditions",
+        ),
+        "ScalingUp" => {
+            finding("Progressing", true, "ScalingUp", "interrupted; see the Reconciled and Paused conditions")
+        }
+        "ScalingDown" => finding(
+            "Progressing",
+            true,
+            "ScalingDown",
+            "interrupted; see the Reconciled and Paused conditions",
+        ),
+        "RecreatingStatefulSet" => finding(
+            "Progressing",
+            true,
+            "RecreatingStatefulSet",
+            "interrupted; see the Reconciled and Paused conditions",
+        ),
+        "RolloutStalled" => finding(
+            "Progressing",
+            false,
+            "RolloutStalled",
+            "interrupted; see the Reconciled and Paused conditions",
+        ),
+        _ => finding("Progressing", false, "Idle", "no operation is in progress"),
     }
 }
 
@@ -105,7 +195,7 @@ fn progressing(pass: &Pass<'_>, observed: &Observed, outcome: &Outcome) -> Findi
             "Progressing",
             true,
             "ScalingDown",
-            format!("{leaving} is leaving; {there} servers, {wanted} wanted"),
+            format!("stopping {leaving}; {there} servers exist, {wanted} desired"),
         );
     }
     if outcome.recreating {
@@ -113,7 +203,7 @@ fn progressing(pass: &Pass<'_>, observed: &Observed, outcome: &Outcome) -> Findi
             "Progressing",
             true,
             "RecreatingStatefulSet",
-            "the StatefulSet is made anew for its claims; servers keep running",
+            "recreating the StatefulSet with a new PVC template; servers keep running",
         );
     }
     let outdated = outcome
@@ -141,7 +231,9 @@ fn progressing(pass: &Pass<'_>, observed: &Observed, outcome: &Outcome) -> Findi
                 "RollingUpdate"
             } else if created {
                 "Creating"
-            } else if there < wanted || old.is_some_and(|old| old.reason == "ScalingUp") {
+            } else if old.is_some_and(|old| old.reason == "ScalingDown") && there >= wanted {
+                "ScalingDown"
+            } else if observed.size() < wanted || old.is_some_and(|old| old.reason == "ScalingUp") {
                 "ScalingUp"
             } else {
                 "Recovering"
@@ -157,7 +249,7 @@ fn progressing(pass: &Pass<'_>, observed: &Observed, outcome: &Outcome) -> Findi
             "Progressing",
             false,
             "Idle",
-            format!("{ready} of {wanted} servers are ready, nothing is under way"),
+            format!("{ready} of {wanted} servers are ready, no operation is in progress"),
         ),
     }
 }
@@ -170,8 +262,12 @@ fn config_applied(pass: &Pass<'_>, observed: &Observed, outcome: &Outcome) -> Op
         return Some(finding("ConfigApplied", false, "RenderFailed", error.to_string()));
     }
     if let Some((pod, text)) = &outcome.refused {
-        let message = format!("{pod} refused its configuration: {text}; no other server was asked");
+        let message =
+            format!("{pod} refused its configuration: {text}; the remaining servers were not reloaded");
         return Some(finding("ConfigApplied", false, "ReloadRejected", message));
+    }
+    if let Some(problem) = &outcome.zone_problem {
+        return Some(finding("ConfigApplied", false, "ZoneUnknown", problem));
     }
     let wanted = outcome.config.as_ref()?;
     let pending = |who: String| {
@@ -182,7 +278,8 @@ fn config_applied(pass: &Pass<'_>, observed: &Observed, outcome: &Outcome) -> Op
             .and_then(|s| s.config.as_ref())
             .and_then(|c| c.pending_since.clone());
         let late = since.is_some_and(|since| since.0 + RELOAD_PATIENCE < pass.now);
-        let hint = if late { "; its node has not refreshed the file for minutes" } else { "" };
+        let hint =
+            if late { "; the kubelet has not refreshed the mounted Secret for over 3 minutes" } else { "" };
         finding(
             "ConfigApplied",
             false,
@@ -201,7 +298,10 @@ fn config_applied(pass: &Pass<'_>, observed: &Observed, outcome: &Outcome) -> Op
             finding("ConfigApplied", true, "Applied", "servers will start with the configuration")
         }
         Some(Progress::Reload { pod }) => pending(pod.clone()),
-        Some(Progress::Silent { pods }) => pending(pods.join(", ")),
+        Some(Progress::Silent { pods }) => match login_problem(pass, observed) {
+            Some(problem) => finding("ConfigApplied", false, "ReloadPending", problem),
+            None => pending(pods.join(", ")),
+        },
         Some(Progress::Restart { pods }) => {
             let fields = if wanted.restart_fields.is_empty() {
                 String::new()
@@ -209,7 +309,7 @@ fn config_applied(pass: &Pass<'_>, observed: &Observed, outcome: &Outcome) -> Op
                 format!(" ({})", wanted.restart_fields.join(", "))
             };
             let message =
-                format!("the change needs new processes{fields}; not yet replaced: {}", pods.join(", "));
+                format!("the change requires a restart{fields}; not yet restarted: {}", pods.join(", "));
             finding("ConfigApplied", false, "RestartRequired", message)
         }
         None => pending("a pod to be replaced".to_owned()),
@@ -222,7 +322,7 @@ fn certificates_valid(certificates: &[report::Certificate], now: Timestamp) -> F
         verdict.message = "no certificates are in use".to_owned();
     }
     for certificate in certificates {
-        let what = format!("certificate of {} in secret `{}`", certificate.listener, certificate.secret);
+        let what = format!("the {} certificate in Secret `{}`", certificate.listener, certificate.secret);
         match &certificate.not_after {
             None => return finding("CertificatesValid", false, "Missing", format!("{what} cannot be read")),
             Some(not_after) if not_after.0 <= now => {
@@ -230,7 +330,7 @@ fn certificates_valid(certificates: &[report::Certificate], now: Timestamp) -> F
                     "CertificatesValid",
                     false,
                     "Expired",
-                    format!("{what} ended at {}", not_after.0),
+                    format!("{what} expired at {}", not_after.0),
                 );
             }
             // Our own are made again in time; only those of others need a warning.
@@ -239,7 +339,7 @@ fn certificates_valid(certificates: &[report::Certificate], now: Timestamp) -> F
                     "CertificatesValid",
                     false,
                     "ExpiringSoon",
-                    format!("{what} ends at {}", not_after.0),
+                    format!("{what} expires at {}", not_after.0),
                 );
             }
             Some(_) => {}
@@ -256,16 +356,19 @@ fn ready(
     jetstream: Option<&Finding>,
 ) -> Finding {
     if pass.cluster.paused() {
-        return finding("Ready", Status::Unknown, "Paused", "the cluster is not looked after");
+        return finding("Ready", Status::Unknown, "Paused", "reconciliation is paused");
     }
     if pass.cluster.spec.hibernate && outcome.error.is_none() && observed.servers.is_empty() {
-        return finding("Ready", true, "Hibernating", "no server runs, as asked");
+        return finding("Ready", true, "Hibernating", "the cluster is hibernating");
     }
     if stalled.status == Status::True {
         return finding("Ready", false, "Failed", stalled.message.clone());
     }
     if let Some(error) = &outcome.error {
         return finding("Ready", false, "Degraded", error.to_string());
+    }
+    if let Some(lost) = jetstream.filter(|found| found.reason == "QuorumLost") {
+        return finding("Ready", false, "Degraded", lost.message.clone());
     }
     if progressing.status == Status::True || progressing.reason != "Idle" {
         return finding("Ready", false, "Progressing", progressing.message.clone());
@@ -303,7 +406,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::cluster::reconcile::Wanted;
+    use crate::cluster::pass::Wanted;
     use crate::cluster::scale::Scale;
     use crate::context::Context;
     use crate::error::Error;
@@ -334,6 +437,7 @@ mod tests {
                 hash: "h".to_owned(),
                 restart_hash: "r".to_owned(),
                 restart_fields: Vec::new(),
+                tags: Vec::new(),
             }),
             scale: Some(Scale { replicas: 2, leaving: None }),
             step: Some(Step::Done),
@@ -366,16 +470,7 @@ mod tests {
         });
         let identity = Identity::of(&cluster).unwrap();
         let pass = Pass { cluster: &cluster, identity: &identity, context: &context, now: now() };
-        let observed = Observed {
-            servers,
-            stateful_set: None,
-            config: None,
-            operator: None,
-            authority: None,
-            certificates: Vec::new(),
-            service: None,
-            claims: Vec::new(),
-        };
+        let observed = Observed { servers, ..Observed::default() };
         let findings = findings(&pass, &observed, &outcome, &[]);
         let word = |finding: &Finding| format!("{} {}", finding.status.as_str(), finding.reason);
         findings.iter().map(|finding| (finding.type_.to_owned(), word(finding))).collect()

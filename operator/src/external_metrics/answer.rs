@@ -116,7 +116,7 @@ pub async fn answer(
     headers: &HeaderMap,
 ) -> (StatusCode, Value) {
     let result = if method != Method::GET {
-        Err(Refusal::new(StatusCode::METHOD_NOT_ALLOWED, "MethodNotAllowed", "values can be read only"))
+        Err(Refusal::new(StatusCode::METHOD_NOT_ALLOWED, "MethodNotAllowed", "only GET is supported"))
     } else if let Some(document) = document(path) {
         Ok(document)
     } else {
@@ -124,7 +124,7 @@ pub async fn answer(
             Some((namespace, metric)) => {
                 Box::pin(value(state, front, (namespace, metric, query), headers)).await
             }
-            None => Err(Refusal::new(StatusCode::NOT_FOUND, "NotFound", "there is no such page")),
+            None => Err(Refusal::new(StatusCode::NOT_FOUND, "NotFound", "path not found")),
         }
     };
     match result {
@@ -181,15 +181,14 @@ async fn value(
 ) -> Result<Value, Refusal> {
     let caller = front
         .caller(headers)
-        .ok_or_else(|| Refusal::new(StatusCode::UNAUTHORIZED, "Unauthorized", "the request names no user"))?;
-    let metric = Metric::of(metric).ok_or_else(|| {
-        Refusal::new(StatusCode::NOT_FOUND, "NotFound", format!("there is no metric {metric}"))
-    })?;
+        .ok_or_else(|| Refusal::new(StatusCode::UNAUTHORIZED, "Unauthorized", "the request has no user"))?;
+    let metric = Metric::of(metric)
+        .ok_or_else(|| Refusal::new(StatusCode::NOT_FOUND, "NotFound", format!("unknown metric {metric}")))?;
     let query = Query::read(namespace, metric, query)
         .map_err(|problem| Refusal::new(StatusCode::BAD_REQUEST, "BadRequest", problem))?;
     let watched = &state.context.settings.watch_namespaces;
     if !watched.is_empty() && !watched.contains(&query.namespace) {
-        let text = format!("the operator does not look after namespace {namespace}");
+        let text = format!("the operator does not watch namespace {namespace}");
         return Err(Refusal::new(StatusCode::NOT_FOUND, "NotFound", text));
     }
     let allowed = front::is_allowed(&state.context.client, &caller, &query)
@@ -200,7 +199,7 @@ async fn value(
         return Err(Refusal::new(StatusCode::FORBIDDEN, "Forbidden", text));
     }
     let look = state.look(&query).ok_or_else(|| {
-        let text = format!("{} other values are asked for in namespace {namespace} already", SLOTS_MAX.1);
+        let text = format!("namespace {namespace} has reached the limit of {} distinct queries", SLOTS_MAX.1);
         Refusal::new(StatusCode::TOO_MANY_REQUESTS, "TooManyRequests", text)
     })?;
     let Answer { quantity, at } = Box::pin(read(state, &query, &mut *look.lock().await)).await?;
@@ -222,7 +221,7 @@ async fn read(state: &State, query: &Query, look: &mut Look) -> Result<Answer, R
     let answer = reading.map_err(|problem| refused(&problem)).and_then(|reading| {
         let at = reading.at;
         let quantity = quantity(query, &mut look.track, reading)
-            .ok_or_else(|| unavailable("a rate takes two looks: ask again in a moment"))?;
+            .ok_or_else(|| unavailable("a rate needs two polls: retry shortly"))?;
         Ok(Answer { quantity, at })
     });
     look.last = Some((Instant::now(), answer.clone()));

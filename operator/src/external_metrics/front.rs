@@ -66,7 +66,7 @@ impl Front {
             extra_prefixes: list("requestheader-extra-headers-prefix")?,
         };
         if front.authorities.is_empty() || front.user_headers.is_empty() {
-            return Err(Error::Certificate("extension-apiserver-authentication names nobody".to_owned()));
+            return Err(Error::Certificate("extension-apiserver-authentication lists no names".to_owned()));
         }
         Ok(front)
     }

@@ -91,7 +91,7 @@ impl Query {
     pub fn read(namespace: &str, metric: Metric, query: Option<&str>) -> Result<Self, String> {
         let is_name = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
         if namespace.is_empty() || namespace.len() > LABEL_LENGTH_MAX || !namespace.bytes().all(is_name) {
-            return Err("the address names no namespace".to_owned());
+            return Err("the path has no valid namespace".to_owned());
         }
         let labels = selector(query.unwrap_or_default())?;
         let missing: Vec<&str> =
@@ -174,7 +174,7 @@ fn selector(query: &str) -> Result<BTreeMap<String, String>, String> {
     let text = decoded(&text.replace('+', " ")).ok_or("labelSelector cannot be read")?;
     let mut labels = BTreeMap::new();
     for part in text.split(',').filter(|part| !part.is_empty()) {
-        let wrong = || format!("labelSelector: `{part}` is not a label, `=`, and one value");
+        let wrong = || format!("labelSelector: `{part}` must have the form label=value");
         let (name, value) = part.split_once('=').ok_or_else(wrong)?;
         let value = value.strip_prefix('=').unwrap_or(value);
         if name.is_empty() || !is_label_value(name) || !is_label_value(value) {
@@ -197,20 +197,14 @@ fn is_label_value(text: &str) -> bool {
         && bytes.iter().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-' | b'_'))
 }
 
-/// A text as it was before it was put into an address.
+/// Decodes a percent-encoded URL component.
 pub(super) fn decoded(text: &str) -> Option<String> {
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.bytes();
-    while let Some(byte) = rest.next() {
-        bytes.push(match byte {
-            b'%' => {
-                let mut digit = || char::from(rest.next()?).to_digit(16);
-                u8::try_from(digit()? * 16 + digit()?).ok()?
-            }
-            other => other,
-        });
+    // The library passes malformed escapes through.
+    let is_escape = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
+    if !text.split('%').skip(1).all(is_escape) {
+        return None;
     }
-    String::from_utf8(bytes).ok()
+    Some(percent_encoding::percent_decode_str(text).decode_utf8().ok()?.into_owned())
 }
 
 #[cfg(test)]
@@ -256,10 +250,10 @@ mod tests {
             ("labelSelector=stream=S,consumer=w,account=a,colour=red", "has no label colour"),
             ("labelSelector=stream=S,consumer=w,account=a,stream=T", "two values for stream"),
             ("labelSelector=stream=A.B,consumer=w,account=a", "is not a name"),
-            ("labelSelector=stream", "is not a label"),
-            ("labelSelector=stream!=S", "is not a label"),
-            ("labelSelector=stream=S,consumer=w,account=..", "is not a label"),
-            ("labelSelector=stream=S,consumer=w,account=a%2Fb", "is not a label"),
+            ("labelSelector=stream", "label=value"),
+            ("labelSelector=stream!=S", "label=value"),
+            ("labelSelector=stream=S,consumer=w,account=..", "label=value"),
+            ("labelSelector=stream=S,consumer=w,account=a%2Fb", "label=value"),
             ("labelSelector=stream=%zz", "cannot be read"),
             ("labelSelector=stream=%e", "cannot be read"),
         ] {

@@ -47,7 +47,7 @@ type Door = Arc<(Arc<ServerConfig>, Front)>;
 /// # Errors
 /// When the address cannot be had.
 pub async fn start(context: Arc<Context>, address: SocketAddr) -> std::io::Result<SocketAddr> {
-    let listener = TcpListener::bind(address).await?;
+    let listener = crate::listener::bind(address).await?;
     let bound = listener.local_addr()?;
     let door = Arc::new(Mutex::new(None));
     let state = Arc::new(State::new(context));
@@ -66,7 +66,7 @@ async fn refresh(state: Arc<State>, door: Arc<Mutex<Option<Door>>>) {
                 REFRESH_INTERVAL
             }
             Err(error) => {
-                tracing::warn!(%error, "external metrics: what is needed could not be read or written");
+                tracing::warn!(%error, "external metrics: failed to refresh certificates or the APIService");
                 RETRY_INTERVAL
             }
         };
@@ -79,7 +79,10 @@ async fn open(context: &Context) -> Result<(Arc<ServerConfig>, Front), Error> {
     let front = keys::front(context).await?;
     let opened = (encryption(&keys, &front)?, front);
     if !keys::announce(context, &keys.authority.certificate).await? {
-        tracing::warn!(name = crd::rbac::EXTERNAL_METRICS_SERVICE, "the APIService leads to somebody else");
+        tracing::warn!(
+            name = crd::rbac::EXTERNAL_METRICS_SERVICE,
+            "the APIService points to another provider"
+        );
     }
     Ok(opened)
 }
@@ -149,7 +152,7 @@ async fn serve(socket: TcpStream, state: Arc<State>, door: Door) {
         .and_then(|chain| chain.first())
         .is_some_and(|certificate| door.1.admits(certificate));
     if !admitted {
-        tracing::warn!("external metrics: somebody came past the API server and was refused");
+        tracing::warn!("external metrics: rejected a client that is not the API server's front proxy");
         return;
     }
     let service = service_fn(move |request: Request<Incoming>| {

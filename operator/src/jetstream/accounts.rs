@@ -43,7 +43,7 @@ pub async fn reconcile(account: Arc<Account>, state: Arc<State>) -> Result<Actio
 pub fn after_error(account: Arc<Account>, error: &Error, state: Arc<State>) -> Action {
     let key = key_of(&account);
     let pause = state.context.backoff(&label(&key));
-    tracing::warn!(object = label(&key), %error, pause_ms = pause.as_millis(), "a pass failed");
+    tracing::warn!(object = label(&key), %error, pause_ms = pause.as_millis(), "reconcile failed");
     Action::requeue(pause)
 }
 
@@ -168,19 +168,20 @@ fn findings(result: &Result<Login, Problem>, leaving: Option<usize>) -> Vec<Find
     };
     let stalled = match result.as_ref().err().and_then(Problem::stalled_reason) {
         Some(reason) => finding("Stalled", Holds::True, reason, connected.message.clone()),
-        None => finding("Stalled", Holds::False, "Progressing", "nothing is in the way".to_owned()),
+        None => finding("Stalled", Holds::False, "Progressing", "reconciliation is not blocked".to_owned()),
     };
     let ready = match (leaving, result) {
         (Some(count), _) => {
-            let text =
-                format!("{count} objects still connect by this one: delete them, or let them name another");
+            let text = format!(
+                "{count} resources still use this Account: delete them, or point them to another Account"
+            );
             finding("Ready", Holds::False, "Deleting", text)
         }
         (None, Ok(_)) => finding("Ready", Holds::True, "Ready", connected.message.clone()),
         (None, Err(problem)) => finding("Ready", Holds::False, "Errored", problem.to_string()),
     };
     let reconciled = match result {
-        Ok(_) => finding("Reconciled", Holds::True, "Success", "the last pass finished".to_owned()),
+        Ok(_) => finding("Reconciled", Holds::True, "Success", "the last reconcile succeeded".to_owned()),
         Err(problem) => finding("Reconciled", Holds::False, problem.reason(), problem.to_string()),
     };
     vec![ready, reconciled, stalled, connected]

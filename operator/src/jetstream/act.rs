@@ -101,7 +101,7 @@ pub async fn stream<K: Asset>(
         stream = name,
         action = plan.action(),
         reason = plan.reason,
-        "wrote to a server"
+        "applied a change to the server"
     );
     Ok(Decision::done(&plan, done(&plan, spec_changed)))
 }
@@ -188,7 +188,7 @@ pub async fn consumer<K: Asset>(
         consumer = name,
         action = plan.action(),
         reason = plan.reason,
-        "wrote to a server"
+        "applied a change to the server"
     );
     Ok(Decision::done(&plan, done(&plan, spec_changed)))
 }

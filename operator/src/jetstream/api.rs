@@ -45,12 +45,12 @@ struct Envelope {
 }
 
 fn nonsense() -> Problem {
-    Problem::transient("NatsError", "the server's answer is not what JetStream answers")
+    Problem::transient("NatsError", "the reply is not a valid JetStream API response")
 }
 
 /// Names end up in subjects; every name was checked when its spec was read.
 fn assert_token(name: &str) {
-    assert!(super::desired::is_token(name), "a name that is none reached a subject");
+    assert!(super::desired::is_token(name), "invalid stream or consumer name");
 }
 
 impl Js<'_> {

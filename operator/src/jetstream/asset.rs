@@ -90,6 +90,8 @@ pub trait Status: Clone + Default + PartialEq + Serialize + DeserializeOwned + S
         let ready = conditions::find(&report.conditions, "Ready");
         !report.last_applied_hash.is_empty() || ready.is_some_and(|ready| ready.status == "True")
     }
+    /// The name of the Raft leader.
+    fn leader(&self) -> Option<&str>;
     /// Takes over what was found.
     fn observe(&mut self, target: &Target, found: Option<&Found>);
     /// How many consumers there are, which a server tells of.
@@ -246,6 +248,10 @@ impl Status for StreamStatus {
         &mut self.report
     }
 
+    fn leader(&self) -> Option<&str> {
+        self.cluster.as_ref().map(|cluster| cluster.leader.as_str())
+    }
+
     fn existed(&self) -> bool {
         self.created.is_some()
     }
@@ -299,6 +305,10 @@ impl Status for ConsumerStatus {
 
     fn report_mut(&mut self) -> &mut Report {
         &mut self.report
+    }
+
+    fn leader(&self) -> Option<&str> {
+        self.cluster.as_ref().map(|cluster| cluster.leader.as_str())
     }
 
     fn existed(&self) -> bool {

@@ -25,12 +25,11 @@ use super::problem::Problem;
 use crate::cluster::credentials::{manager_password, manager_user, without_line_end};
 use crate::cluster::facts::Server;
 use crate::cluster::observe::{self, Access};
-use crate::cluster::render;
 use crate::nats::address::Address;
 use crate::nats::link::When;
 use crate::nats::login::Login;
-use crate::nats::session;
 use crate::nats::trust;
+use crate::nats::{session, system};
 use crate::objects::identity::Identity;
 use crate::objects::secrets::text;
 use crate::settings::Settings;
@@ -147,14 +146,14 @@ impl<'a> Resolver<'a> {
         if named.iter().filter(|named| **named).count() > 1 {
             return Err(Problem::stalled(
                 "InvalidSpec",
-                "name one of clusterRef, accountRef and account, not several",
+                "set only one of clusterRef, accountRef and account",
             ));
         }
         if let Some(reference) = &options.cluster_ref {
             if !options.servers.is_empty() {
                 return Err(Problem::stalled(
                     "InvalidSpec",
-                    "clusterRef says where to connect: remove servers, or clusterRef",
+                    "clusterRef and servers are mutually exclusive: remove one",
                 ));
             }
             return self.of_cluster(reference, self.namespace).await.map(Some);
@@ -174,7 +173,7 @@ impl<'a> Resolver<'a> {
             }
             None if options.servers.is_empty() => Err(Problem::stalled(
                 "InvalidSpec",
-                "nothing says where to connect: name a clusterRef, an account or servers",
+                "no connection is configured: set clusterRef, account or servers",
             )),
             None => Ok(None),
         }
@@ -249,7 +248,7 @@ impl<'a> Resolver<'a> {
         account.ok_or_else(|| {
             Problem::stalled(
                 "AccountMissing",
-                format!("there is no Account `{name}`: create it, or name another"),
+                format!("Account `{name}` not found: create it or correct the name"),
             )
         })
     }
@@ -336,7 +335,7 @@ impl<'a> Resolver<'a> {
             (Some(_), _) => {
                 return Err(Problem::stalled(
                     "InvalidSpec",
-                    "caFrom stands instead of tls.ca: remove one of them",
+                    "caFrom and tls.ca are mutually exclusive: remove one of them",
                 ));
             }
         };
@@ -358,10 +357,10 @@ impl<'a> Resolver<'a> {
         self.depends.push(Dependency::config_map(home, name));
         let api: Api<ConfigMap> = Api::namespaced(self.client.clone(), home);
         let map = found(api.get_opt(name).await, home != self.namespace)?.ok_or_else(|| {
-            self.missing(home, "ConfigMapMissing", format!("there is no ConfigMap `{name}`: create it"))
+            self.missing(home, "ConfigMapMissing", format!("ConfigMap `{name}` not found: create it"))
         })?;
         map.data.and_then(|mut data| data.remove(&from.key)).ok_or_else(|| {
-            let problem = format!("ConfigMap `{name}` has nothing under `{}`: add it", from.key);
+            let problem = format!("ConfigMap `{name}` has no key `{}`: add it", from.key);
             self.missing(home, "ConfigMapMissing", problem)
         })
     }
@@ -384,10 +383,14 @@ impl<'a> Resolver<'a> {
         self.depends.push(Dependency::secret(home, name));
         let api: Api<Secret> = Api::namespaced(self.client.clone(), home);
         let secret = found(api.get_opt(name).await, home != self.namespace)?.ok_or_else(|| {
-            self.missing(home, "SecretMissing", format!("there is no Secret `{name}`: create it"))
+            self.missing(home, "SecretMissing", format!("Secret `{name}` not found: create it"))
         })?;
         text(&secret, key).ok_or_else(|| {
-            self.missing(home, "SecretMissing", format!("Secret `{name}` has no text under `{key}`: add it"))
+            self.missing(
+                home,
+                "SecretMissing",
+                format!("Secret `{name}` has no UTF-8 value for key `{key}`: add it"),
+            )
         })
     }
 
@@ -403,19 +406,17 @@ impl<'a> Resolver<'a> {
             self.admit(grant, &namespace, &format!("NatsCluster `{}`", reference.name)).await?;
         }
         let cluster = cluster.ok_or_else(|| {
-            let text = format!("there is no NatsCluster `{}`: create it, or name another", reference.name);
+            let text = format!("NatsCluster `{}` not found: create it or correct the name", reference.name);
             Problem::stalled("ClusterMissing", text)
         })?;
         let account = account_of(&cluster, &reference.account)?;
         let identity = Identity::of(&cluster).map_err(Problem::Operator)?;
         self.depends.push(Dependency::secret(&namespace, &identity.operator()));
+        self.depends.extend(cluster.operator_certificate().map(|name| Dependency::secret(&namespace, name)));
         let observed =
             Box::pin(observe::objects(self.client, &identity, &cluster)).await.map_err(Problem::Operator)?;
         let starting = || {
-            Problem::transient(
-                "Unreachable",
-                format!("NatsCluster `{}` has no server that is ready", reference.name),
-            )
+            Problem::transient("Unreachable", format!("NatsCluster `{}` has no ready server", reference.name))
         };
         let access =
             Access::new(&identity, &cluster, &observed).map_err(Problem::Operator)?.ok_or_else(starting)?;
@@ -431,6 +432,11 @@ impl<'a> Resolver<'a> {
         let ready = first.tls.as_ref().map(|tls| {
             let parts = [
                 observed.client_certificate().unwrap_or_default(),
+                observed
+                    .operator_certificate
+                    .as_ref()
+                    .and_then(|secret| text(secret, "tls.crt"))
+                    .unwrap_or_default(),
                 observed.config.as_ref().map(|config| config.known.clone()).unwrap_or_default(),
             ];
             (Arc::clone(&tls.config), parts.concat())
@@ -452,7 +458,7 @@ impl<'a> Resolver<'a> {
                 user: manager_user(&account),
                 password: manager_password(&password, &account),
             }),
-            inbox_prefix: render::INBOX_PREFIX.to_owned(),
+            inbox_prefix: system::INBOX_PREFIX.to_owned(),
             domain: String::new(),
         })
     }
@@ -466,14 +472,11 @@ impl<'a> Resolver<'a> {
         if !source.domain.is_empty() && !is_token(&source.domain) {
             return Err(Problem::stalled(
                 "InvalidSpec",
-                "jsDomain: is no name of a domain: write it without dots and spaces",
+                "jsDomain must not contain dots, spaces or wildcards",
             ));
         }
         if !source.inbox_prefix.split('.').all(is_token) {
-            return Err(Problem::stalled(
-                "InvalidSpec",
-                "inboxPrefix: is no subject: write words with dots between",
-            ));
+            return Err(Problem::stalled("InvalidSpec", "inboxPrefix must be a subject without wildcards"));
         }
         let key = key(&source);
         let tls = match &source.tls.ready {
@@ -519,7 +522,7 @@ fn check_name(kind: &str, namespace: &str, name: &str) -> Result<(), Problem> {
         None => Ok(()),
         Some(text) => {
             let shown: String = text.chars().take(64).collect();
-            let text = format!("`{}` is no name of a {kind} or of its namespace", shown.escape_default());
+            let text = format!("`{}` is not a valid {kind} name or namespace", shown.escape_default());
             Err(Problem::stalled("InvalidSpec", text))
         }
     }
@@ -552,11 +555,14 @@ fn addresses(servers: &[String]) -> Result<Vec<Address>, Problem> {
     if all.is_empty() {
         return Err(Problem::stalled(
             "InvalidSpec",
-            "servers: there are none: write at least one, such as nats://nats:4222",
+            "servers is empty: add a URL such as nats://nats.my-namespace.svc:4222",
         ));
     }
     if all.len() > SERVERS_MAX {
-        return Err(Problem::stalled("InvalidSpec", format!("servers: more than {SERVERS_MAX}: name fewer")));
+        return Err(Problem::stalled(
+            "InvalidSpec",
+            format!("servers: at most {SERVERS_MAX} URLs are allowed"),
+        ));
     }
     all.into_iter().map(|text| Address::parse(text).map_err(Problem::from)).collect()
 }
@@ -567,16 +573,16 @@ fn account_of(cluster: &NatsCluster, named: &str) -> Result<Option<String>, Prob
     if auth.mode == AuthMode::None {
         return Ok(None);
     }
-    let names: Vec<&String> = auth.accounts.iter().map(|account| &account.name).collect();
-    match (named, names.as_slice()) {
-        ("", [only]) => Ok(Some((*only).clone())),
-        ("", _) => Err(Problem::stalled(
-            "InvalidSpec",
-            "clusterRef: the cluster has several accounts: name one of them as clusterRef.account",
-        )),
-        (named, names) if names.iter().any(|name| *name == named) => Ok(Some(named.to_owned())),
-        _ => Err(Problem::stalled("InvalidSpec", "clusterRef: the cluster has no account of this name")),
-    }
+    let names: Vec<&str> = auth.accounts.iter().map(|account| account.name.as_str()).collect();
+    let problem = match (named, names.as_slice()) {
+        ("", [only]) => return Ok(Some((*only).to_owned())),
+        ("", _) => "clusterRef.account must name one of the accounts".to_owned(),
+        _ if names.contains(&named) => return Ok(Some(named.to_owned())),
+        _ => format!("clusterRef: account `{named}` not found"),
+    };
+    let message =
+        format!("{problem} in NatsCluster `{}` (accounts: {})", cluster.name_any(), names.join(", "));
+    Err(Problem::stalled("InvalidSpec", message))
 }
 
 /// A digest of everything that makes a connection what it is.
@@ -677,6 +683,8 @@ mod tests {
         assert!(account_of(&one, "SYS").is_err());
         let two = cluster(r#"{"accounts":[{"name":"A"},{"name":"B"}]}"#);
         assert!(account_of(&two, "").is_err());
+        let message = account_of(&two, "a").unwrap_err().to_string();
+        assert_eq!(message, "clusterRef: account `a` not found in NatsCluster `c` (accounts: A, B)");
         assert_eq!(account_of(&two, "B").unwrap().as_deref(), Some("B"));
         assert_eq!(account_of(&cluster(r#"{"mode":"None","allowAnonymous":true}"#), "").unwrap(), None);
     }

@@ -12,6 +12,7 @@ use futures::{FutureExt, StreamExt};
 use k8s_openapi::api::core::v1::{ConfigMap, Secret};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ManagedFieldsEntry, ObjectMeta};
 use kube::api::PartialObjectMeta;
+use kube::core::DeserializeGuard;
 use kube::runtime::WatchStreamExt;
 use kube::runtime::controller::{Action, Config, ReconcileRequest, applier};
 use kube::runtime::reflector::{self, ObjectRef, Store};
@@ -30,8 +31,9 @@ use super::state::State;
 use super::versions::Versions;
 use crate::apply::Object;
 use crate::context::Context;
-use crate::error::Error;
+use crate::error::{Error, with_deadline};
 use crate::scope::{api, scopes};
+use crate::undecodable;
 
 /// Passes of one kind at a time.
 const CONCURRENCY: u16 = 32;
@@ -115,55 +117,56 @@ fn watched<K: Object + 'static>(
     state: &Arc<State>,
     kind: &'static str,
     scope: Option<&str>,
-) -> (Store<K>, BoxStream<'static, Trigger<K>>) {
-    let (store, writer) = reflector::store::<K>();
+) -> (Store<DeserializeGuard<K>>, BoxStream<'static, Trigger<DeserializeGuard<K>>>) {
+    let (store, writer) = reflector::store();
     let mut versions = Versions::<Identity>::default();
     let state = Arc::clone(state);
-    let requests = watcher(api::<K>(&state.context.client, scope), watcher::Config::default())
-        .default_backoff()
-        .modify(|object| {
-            *object.managed_fields_mut() = other_writer(object.meta()).into_iter().collect();
-            object.annotations_mut().remove(LAST_APPLIED);
-        })
-        .reflect(writer)
-        .filter_map(move |event| {
-            let request = match event {
-                Ok(Event::Apply(object) | Event::InitApply(object)) => {
-                    let identity = Identity::of(kind, &object);
-                    if let Some(other) = object.managed_fields().first() {
-                        state.disturbed(&identity.key, &object, other.manager.as_deref());
-                    }
-                    let new = versions.shown(identity, &version_of(&object));
-                    new.then(|| Ok(ObjectRef::from_obj(&object).into()))
-                }
-                Ok(Event::Delete(object)) => {
-                    let gone = Identity::of(kind, &object);
-                    versions.gone(&gone);
-                    state.forget(&gone.key, &gone.uid);
-                    None
-                }
-                Ok(Event::Init) => {
-                    versions.begin();
-                    None
-                }
-                Ok(Event::InitDone) => {
-                    let missing = versions.complete();
-                    let living: HashSet<_> = versions.keys().map(|identity| &identity.key).collect();
-                    for gone in &missing {
-                        // A successor of the name was shown already, and is looked after.
-                        if living.contains(&gone.key) {
-                            state.forget_status(&gone.uid);
-                        } else {
-                            state.forget(&gone.key, &gone.uid);
+    let requests =
+        watcher(api::<DeserializeGuard<K>>(&state.context.client, scope), watcher::Config::default())
+            .default_backoff()
+            .modify(|object| {
+                *object.managed_fields_mut() = other_writer(object.meta()).into_iter().collect();
+                object.annotations_mut().remove(LAST_APPLIED);
+            })
+            .reflect(writer)
+            .filter_map(move |event| {
+                let request = match event {
+                    Ok(Event::Apply(object) | Event::InitApply(object)) => {
+                        let identity = Identity::of(kind, &object);
+                        if let (Ok(object), Some(other)) = (&object.0, object.managed_fields().first()) {
+                            state.disturbed(&identity.key, object, other.manager.as_deref());
                         }
+                        let new = versions.shown(identity, &version_of(&object));
+                        new.then(|| Ok(ObjectRef::from_obj(&object).into()))
                     }
-                    None
-                }
-                Err(error) => Some(Err(error)),
-            };
-            futures::future::ready(request)
-        })
-        .boxed();
+                    Ok(Event::Delete(object)) => {
+                        let gone = Identity::of(kind, &object);
+                        versions.gone(&gone);
+                        state.forget(&gone.key, &gone.uid);
+                        None
+                    }
+                    Ok(Event::Init) => {
+                        versions.begin();
+                        None
+                    }
+                    Ok(Event::InitDone) => {
+                        let missing = versions.complete();
+                        let living: HashSet<_> = versions.keys().map(|identity| &identity.key).collect();
+                        for gone in &missing {
+                            // A successor of the name was shown already, and is looked after.
+                            if living.contains(&gone.key) {
+                                state.forget_status(&gone.uid);
+                            } else {
+                                state.forget(&gone.key, &gone.uid);
+                            }
+                        }
+                        None
+                    }
+                    Err(error) => Some(Err(error)),
+                };
+                futures::future::ready(request)
+            })
+            .boxed();
     (store, requests)
 }
 
@@ -198,7 +201,7 @@ impl<T> Drop for Running<T> {
 fn apart(
     pass: impl Future<Output = Result<Action, Error>> + Send + 'static,
 ) -> BoxFuture<'static, Result<Action, Error>> {
-    let mut task = Running(tokio::spawn(pass));
+    let mut task = Running(tokio::spawn(with_deadline(pass)));
     async move { (&mut task.0).await.unwrap_or(Err(Error::Panicked)) }.boxed()
 }
 
@@ -208,7 +211,7 @@ where
     F: Future<Output = ()> + Send + Sync + 'static,
     F::Output: Clone + Send + Sync,
 {
-    let dependants = |store: &Store<K>| {
+    let dependants = |store: &Store<DeserializeGuard<K>>| {
         let users = store.clone();
         state.add_dependants(Box::new(move |namespace, name| users_of(&users, namespace, name)));
     };
@@ -220,9 +223,9 @@ where
 async fn work<K, F>(
     state: &Arc<State>,
     (kind, scope): (&'static str, Option<String>),
-    begin: impl FnOnce(&Store<K>),
+    begin: impl FnOnce(&Store<DeserializeGuard<K>>),
     (pass, after_error): (
-        impl FnMut(Arc<K>, Arc<State>) -> BoxFuture<'static, Result<Action, Error>>,
+        impl Fn(Arc<K>, Arc<State>) -> BoxFuture<'static, Result<Action, Error>> + Copy + Send + 'static,
         impl Fn(Arc<K>, &Error, Arc<State>) -> Action,
     ),
     stop: Shared<F>,
@@ -234,20 +237,26 @@ async fn work<K, F>(
     let receiver = state.register(kind, scope.clone());
     let (store, requests) = watched::<K>(state, kind, scope.as_deref());
     begin(&store);
-    let queue = stream::select(requests, wake_ups::<K>(receiver)).take_until(stop);
+    let queue = stream::select(requests, wake_ups(receiver)).take_until(stop);
     let config = Config::default().concurrency(CONCURRENCY).debounce(DEBOUNCE);
+    let pass = |object, state: Arc<State>| {
+        undecodable::reconcile(object, Arc::clone(&state.context), move |object| pass(object, state)).boxed()
+    };
+    let after_error = |object: Arc<DeserializeGuard<K>>, error: &Error, state| {
+        undecodable::after_error(&object, |object| after_error(object, error, state))
+    };
     applier(pass, after_error, Arc::clone(state), store, queue, config)
         .for_each(|result| async move {
             if let Err(error) = result {
-                tracing::debug!(%error, kind, "the controller reports");
+                tracing::debug!(%error, kind, "controller error");
             }
         })
         .await;
 }
 
 /// Objects of one kind that connect by an Account.
-fn users_of<K: Asset>(store: &Store<K>, namespace: &str, name: &str) -> Vec<String> {
-    let uses = |object: &&Arc<K>| {
+fn users_of<K: Asset>(store: &Store<DeserializeGuard<K>>, namespace: &str, name: &str) -> Vec<String> {
+    let uses = |object: &&K| {
         let own = object.namespace().unwrap_or_default();
         let options = object.options();
         let by_name = own == namespace && options.account == name;
@@ -260,6 +269,7 @@ fn users_of<K: Asset>(store: &Store<K>, namespace: &str, name: &str) -> Vec<Stri
     let state = store.state();
     state
         .iter()
+        .filter_map(|object| object.0.as_ref().ok())
         .filter(uses)
         .map(|object| format!("{} {}/{}", K::KIND, object.namespace().unwrap_or_default(), object.name_any()))
         .collect()
@@ -285,7 +295,8 @@ async fn dependencies(state: Arc<State>, scope: Option<String>) {
         watcher(api::<PartialObjectMeta<ConfigMap>>(client, scope), everything()).default_backoff().boxed();
     let accounts =
         watcher(api::<PartialObjectMeta<Account>>(client, scope), everything()).default_backoff().boxed();
-    let clusters = watcher(api::<NatsCluster>(client, scope), everything()).default_backoff().boxed();
+    let clusters =
+        watcher(api::<DeserializeGuard<NatsCluster>>(client, scope), everything()).default_backoff().boxed();
     let secrets = changes(&state, secrets, Dependency::secret, ResourceExt::resource_version);
     let config_maps = changes(&state, config_maps, Dependency::config_map, ResourceExt::resource_version);
     let accounts = changes(&state, accounts, Dependency::account, generation);
@@ -299,11 +310,16 @@ fn generation<K: Resource>(object: &K) -> Option<String> {
     object.meta().generation.map(|generation| format!("{generation} {ending}"))
 }
 
-/// Connections lead to the servers that are ready. One that took the place of another has another address.
-fn servers(cluster: &NatsCluster) -> Option<String> {
+/// The parts of a cluster that its dependants react to: the ready servers, which connections lead to, and the
+/// applied configuration and membership, which may lift a limit that a stream ran into.
+fn servers(cluster: &DeserializeGuard<NatsCluster>) -> Option<String> {
+    let cluster = cluster.0.as_ref().ok()?;
+    let status = cluster.status.as_ref();
+    let applied = status.and_then(|status| status.config.as_ref()?.applied_hash.as_ref());
+    let meta = status.and_then(|status| status.meta_group.as_ref()).map(|meta| (&meta.leader, meta.size));
     let ready = cluster.status.iter().flat_map(|status| &status.servers).filter(|server| server.ready);
     let ready: Vec<_> = ready.map(|server| (&server.pod, &server.server_id)).collect();
-    generation(cluster).map(|generation| format!("{generation} {ready:?}"))
+    generation(cluster).map(|generation| format!("{generation} {ready:?} {applied:?} {meta:?}"))
 }
 
 /// Passes on what changed, once for each version.
@@ -330,7 +346,7 @@ async fn changes<K>(
             }
             Ok(Event::Init) => versions.begin(),
             Ok(Event::InitDone) => versions.complete().iter().for_each(|gone| state.changed(gone)),
-            Err(error) => tracing::debug!(%error, "a watch is made again"),
+            Err(error) => tracing::debug!(%error, "restarting a watch"),
         }
     }
 }

@@ -9,7 +9,7 @@ use crate::nats::login::CREDENTIALS_LENGTH_MAX;
 pub enum FileProblem {
     /// It is not below a folder that the object may read from. Whether it exists is not told.
     #[error(
-        "`{path}` is not below the folder of namespace `{namespace}` in a credential root of the operator: put the file there, or use an Account with a Secret"
+        "`{path}` is outside the directory of namespace `{namespace}` in a credential root of the operator: put the file there, or use an Account with a Secret"
     )]
     NotAllowed {
         /// The path as written.
@@ -46,12 +46,12 @@ fn read_now(roots: &[PathBuf], namespace: &str, path: &str) -> Result<String, Fi
     let unreadable = |problem| FileProblem::Unreadable { path: shown.clone(), problem };
     let length = std::fs::metadata(&found).map_err(|_| unreadable("could not be read"))?;
     if !length.is_file() {
-        return Err(unreadable("is no file"));
+        return Err(unreadable("is not a regular file"));
     }
     if length.len() > CREDENTIALS_LENGTH_MAX as u64 {
         return Err(unreadable("is larger than 64 KiB"));
     }
-    std::fs::read_to_string(&found).map_err(|_| unreadable("is no text"))
+    std::fs::read_to_string(&found).map_err(|_| unreadable("is not UTF-8 text"))
 }
 
 /// The real path of a file, links followed, if it is below the namespace's folder in one of the roots.

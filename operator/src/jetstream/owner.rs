@@ -83,7 +83,7 @@ impl Mark {
         }
         let parts: Vec<&str> = text.splitn(5, '/').collect();
         let [cluster, namespace, kind, name, _] = parts[..] else {
-            return Ownership::Other("something else".to_owned());
+            return Ownership::Other("an unknown owner".to_owned());
         };
         if cluster != self.cluster {
             return Ownership::Elsewhere(cluster.chars().filter(|c| !c.is_control()).take(64).collect());

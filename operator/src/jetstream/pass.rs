@@ -86,7 +86,7 @@ pub async fn reconcile<K: Asset>(object: Arc<K>, state: Arc<State>) -> Result<Ac
 pub fn after_error<K: Asset>(object: Arc<K>, error: &Error, state: Arc<State>) -> Action {
     let key = object_key(object.as_ref());
     let pause = state.context.backoff(&label(&key));
-    tracing::warn!(object = label(&key), %error, pause_ms = pause.as_millis(), "a pass failed");
+    tracing::warn!(object = label(&key), %error, pause_ms = pause.as_millis(), "reconcile failed");
     Action::requeue(pause)
 }
 
@@ -117,7 +117,8 @@ async fn run<K: Asset>(object: &K, state: &State) -> Result<Action, Error> {
     let Some(mut entered) = state.enter(&pass.key, !status.existed()) else {
         return Ok(Action::requeue(CROWDED_PAUSE.mul_f64(rand::random_range(0.5..1.5))));
     };
-    pass.told = entered.is_told();
+    let health = conditions::find(&status.report().conditions, "Healthy");
+    pass.told = entered.is_told() || health.is_some_and(|health| is_converging(&health.reason));
     if !pass.brakes.any() {
         let writer = &state.context.writer;
         match writer.set_finalizer_of(object, K::FINALIZER, FIELD_MANAGER, true).await {
@@ -150,6 +151,11 @@ fn is_unfinished(result: &Result<Decision, Problem>) -> bool {
         Ok(decision) => decision.outcome == RECREATED,
         Err(problem) => problem.is_unreachable(),
     }
+}
+
+/// Whether a `Healthy` reason is expected to clear by itself, so that cached listings are too old for it.
+fn is_converging(reason: &str) -> bool {
+    matches!(reason, "ReplicasLagging" | "NoLeader")
 }
 
 fn is_conflict(error: &Error) -> bool {
@@ -197,7 +203,7 @@ async fn compare<K: Asset>(
         Desired::Consumer(consumer) => {
             check_level(level::consumer_level(&consumer.config), account.api.level)?;
             let stream = stream_of(stream.as_ref()).ok_or_else(|| {
-                let text = format!("there is no stream `{}`: it is waited for", target.stream);
+                let text = format!("waiting for stream `{}` to be created", target.stream);
                 Problem::transient("StreamNotFound", text)
             })?;
             *found = look(target).await?;
@@ -319,7 +325,7 @@ fn check_kept(kept: &[Change]) -> Result<(), Problem> {
     match dropped {
         Some((_, field)) => Err(Problem::stalled(
             "ServerTooOld",
-            format!("the server does not know {field}: remove it, or use servers that do"),
+            format!("the server does not support {field}: remove it, or use Myelin servers"),
         )),
         None => Ok(()),
     }
@@ -348,9 +354,9 @@ impl<K: Asset> Pass<'_, K> {
     /// # Errors
     /// When they are no names.
     pub fn target(&self) -> Result<Target, Problem> {
-        self.object
-            .target()
-            .ok_or_else(|| Problem::stalled("InvalidSpec", "the name is no name of a stream or consumer"))
+        self.object.target().ok_or_else(|| {
+            Problem::stalled("InvalidSpec", "the stream or consumer name is missing or invalid")
+        })
     }
 
     /// The connection of the object, and how long its answers are waited for. Notes what the object depends on.
@@ -541,6 +547,11 @@ impl<K: Asset> Pass<'_, K> {
         for event in events {
             self.state.publish(&self.object.object_ref(&()), &event).await;
         }
+        // No advisory announces that a replica has caught up or that a move has finished.
+        let converging = findings.iter().any(|found| is_converging(found.reason));
+        if converging && result.is_ok() {
+            return Ok(Action::requeue(waiting(self.state.context.backoff(&label(&self.key)))));
+        }
         Ok(self.next(result))
     }
 
@@ -552,7 +563,11 @@ impl<K: Asset> Pass<'_, K> {
         let important = before.report() != status.report()
             || before.existed() != status.existed()
             || before.resume_at() != status.resume_at();
-        if !important && !self.state.may_write_numbers(before.consumers() != status.consumers()) {
+        if !important
+            && !self.state.may_write_numbers(
+                before.consumers() != status.consumers() || before.leader() != status.leader(),
+            )
+        {
             return Ok(());
         }
         let writer = &self.state.context.writer;
@@ -580,7 +595,7 @@ impl<K: Asset> Pass<'_, K> {
                 {
                     self.state.doubt(key);
                 }
-                tracing::debug!(object = name, %problem, "a pass ended early");
+                tracing::debug!(object = name, %problem, "reconcile ended early");
                 Action::requeue(match problem {
                     Problem::Stalled { .. } => STALLED_PAUSE,
                     _ => waiting(self.state.context.backoff(&name)),

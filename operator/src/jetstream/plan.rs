@@ -147,7 +147,7 @@ pub fn normal_stream(config: &StreamConfig) -> StreamConfig {
 pub fn stream(desired: &StreamConfig, observed: Option<&StreamInfo>, rules: &Rules) -> Plan<StreamConfig> {
     let Some(info) = observed else {
         if desired.sealed {
-            let text = "a new stream cannot be sealed: remove sealed, and set it when the stream is there";
+            let text = "a new stream cannot be sealed: remove sealed, and set it once the stream exists";
             return Plan::new(Step::Refuse("InvalidSpec"), text, Vec::new());
         }
         return absent(desired, rules, "the server has no such stream");
@@ -285,10 +285,14 @@ fn pause(
         return None;
     }
     match facts.pause_until.filter(|until| *until > facts.now) {
-        Some(until) if present.pause_until != Some(until) => {
-            Some(Plan::new(Step::Pause(until), format!("deliveries should stop until {until}"), Vec::new()))
+        Some(until) if present.pause_until != Some(until) => Some(Plan::new(
+            Step::Pause(until),
+            format!("delivery should be paused until {until}"),
+            Vec::new(),
+        )),
+        None if is_paused => {
+            Some(Plan::new(Step::Pause(Time::ZERO), "delivery should be resumed", Vec::new()))
         }
-        None if is_paused => Some(Plan::new(Step::Pause(Time::ZERO), "deliveries should go on", Vec::new())),
         _ => None,
     }
 }
@@ -335,8 +339,8 @@ fn existing<C: Config>(
     if changes.is_empty() && (!unmarked || rules.mark.is_none() || rules.prevent_update) {
         let kept: Vec<String> = rules.kept.iter().map(ToString::to_string).collect();
         let reason = match kept.is_empty() {
-            true => "it is as it should be".to_owned(),
-            false => format!("it is as the server lets it be, which kept {}", kept.join(", ")),
+            true => "the server matches the spec".to_owned(),
+            false => format!("the spec was applied, but the server overrode {}", kept.join(", ")),
         };
         return Plan::new(Step::Nothing, reason, changes);
     }
@@ -348,16 +352,16 @@ fn existing<C: Config>(
     };
     if !may_change {
         let why = if rules.prevent_update { "preventUpdate is true" } else { "driftPolicy is not Correct" };
-        return Plan::new(Step::Leave, format!("it differs, and {why}"), changes);
+        return Plan::new(Step::Leave, format!("the server differs from the spec, and {why}"), changes);
     }
     let next = marked(&wanted, rules);
     match judge(&next) {
         Ok(_) => {
             let reason = match (unmarked, changes.is_empty()) {
-                (true, true) => "it is to be managed by this object".to_owned(),
-                (true, false) => "it is to be managed by this object, and differs".to_owned(),
+                (true, true) => "adopting the existing configuration".to_owned(),
+                (true, false) => "adopting and updating the existing configuration".to_owned(),
                 (false, _) if rules.spec_changed => "the spec changed".to_owned(),
-                (false, _) => "it was changed on the server".to_owned(),
+                (false, _) => "the configuration was changed on the server".to_owned(),
             };
             Plan { adopts: unmarked, ..Plan::new(Step::Update(Box::new(next)), reason, changes) }
         }
@@ -379,17 +383,17 @@ fn foreign<C>(ownership: &Ownership, rules: &Rules, changes: &[Change]) -> Optio
     let refuse = |text: String| Some(Plan::new(Step::Refuse("OwnedByOther"), text, changes.to_vec()));
     match (ownership, rules.adoption) {
         (Ownership::Other(other), _) => refuse(format!(
-            "it is managed by {other}: delete one of the two objects, or choose another name"
+            "this name is already managed by {other}: delete one of the two resources, or choose another name"
         )),
         (Ownership::Elsewhere(cluster), _) => refuse(format!(
-            "it is managed from another Kubernetes cluster ({cluster}): choose another name, or, if that cluster is gone, give the operator its identity by clusterId of the chart"
+            "this name is managed from another Kubernetes cluster ({cluster}): choose another name, or, if that cluster is gone, set the chart value clusterId to its id"
         )),
         (Ownership::Unmarked, AdoptionPolicy::Never) => refuse(
-            "it exists and no object manages it, and adoptionPolicy is Never: choose another name, or set adoptionPolicy to Adopt"
+            "this name already exists on the server, and adoptionPolicy is Never: choose another name, or set adoptionPolicy to Adopt"
                 .to_owned(),
         ),
         (Ownership::Unmarked, AdoptionPolicy::IfMatching) if !changes.is_empty() => refuse(
-            "it exists and differs, and adoptionPolicy is IfMatching: make the spec match, or set adoptionPolicy to Adopt"
+            "this name exists with a different configuration, and adoptionPolicy is IfMatching: make the spec match, or set adoptionPolicy to Adopt"
                 .to_owned(),
         ),
         _ => None,
@@ -410,20 +414,20 @@ fn anew<C>(
     match rules.strategy {
         UpdateStrategy::InPlace => refuse(
             "ImmutableChange",
-            "restore the old value, or set updateStrategy to Recreate, which loses what is stored",
+            "restore the old value, or set updateStrategy to Recreate, which deletes the stored data",
         ),
         _ if *ownership == Ownership::Unmarked => refuse(
             "ImmutableChange",
-            "what no object manages yet is not deleted to make it anew: make the spec match first",
+            "an unmanaged stream or consumer is never recreated: make the spec match first",
         ),
         UpdateStrategy::RecreateIfEmpty if !is_empty => {
-            refuse("ImmutableChange", "it is not empty, and updateStrategy is RecreateIfEmpty")
+            refuse("ImmutableChange", "messages would be lost, and updateStrategy is RecreateIfEmpty")
         }
         UpdateStrategy::Recreate if rules.protected && !is_empty => {
-            refuse("Protected", "it is not empty, and deletionProtection is NonEmpty")
+            refuse("Protected", "messages would be lost, and deletionProtection is NonEmpty")
         }
         UpdateStrategy::Recreate | UpdateStrategy::RecreateIfEmpty => {
-            Plan::new(Step::Recreate, format!("{text}, so it is made anew"), changes)
+            Plan::new(Step::Recreate, format!("{text}, so it is being recreated"), changes)
         }
     }
 }

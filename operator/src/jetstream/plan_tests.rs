@@ -265,7 +265,7 @@ fn drift_is_treated_as_the_policy_says() {
     };
     let plan = drifted(rules());
     assert!(matches!(plan.step, Step::Update(_)));
-    assert_eq!(plan.reason, "it was changed on the server");
+    assert_eq!(plan.reason, "the configuration was changed on the server");
     assert_eq!(plan.changes[0].to_string(), "max_msgs: 7 -> -1");
     for drift in [DriftPolicy::Report, DriftPolicy::Ignore] {
         assert_eq!(drifted(Rules { drift, ..rules() }).step, Step::Leave);

@@ -178,7 +178,7 @@ impl Pool {
         let present = entries.values().filter(|shared| shared.home == connection.home).count();
         if present >= PER_NAMESPACE_MAX {
             let text = format!(
-                "namespace `{}` has {PER_NAMESPACE_MAX} connections already: share an Account",
+                "namespace `{}` has reached the limit of {PER_NAMESPACE_MAX} connections: share an Account",
                 connection.home
             );
             return Err(Problem::transient("TooManyConnections", text));

@@ -35,7 +35,7 @@ pub enum Problem {
         message: String,
     },
     /// The object changed while the pass was under way; the next one sees how.
-    #[error("the object changed meanwhile")]
+    #[error("the resource changed during the reconcile")]
     Outdated,
 }
 
@@ -117,12 +117,12 @@ impl From<NatsError> for Problem {
         match error {
             NatsError::Denied(_) => Self::stalled(
                 "PermissionDenied",
-                format!("{message}: give the user of this connection the right to publish there"),
+                format!("{message}: allow this user to publish to that subject"),
             ),
             NatsError::Timeout(_) => Self::transient("Timeout", message),
             NatsError::NoResponders(_) => Self::transient(
                 "Unreachable",
-                "no JetStream answers: it is off for this account or domain, or still starting",
+                "JetStream is not responding: it is disabled for this account or domain, or still starting",
             ),
             NatsError::Busy => Self::transient("Busy", message),
             _ => Self::transient("Unreachable", message),
@@ -131,7 +131,11 @@ impl From<NatsError> for Problem {
 }
 
 /// Errors that come and go with the state of the servers and not with the request.
-const PASSING: [ErrorCode; 8] = [
+const PASSING: [ErrorCode; 12] = [
+    ErrorCode::STREAM_OFFLINE,
+    ErrorCode::CONSUMER_OFFLINE,
+    ErrorCode::STREAM_MOVE_IN_PROGRESS,
+    ErrorCode::STREAM_RECONFIGURE_IN_PROGRESS,
     ErrorCode::CLUSTER_NOT_ACTIVE,
     ErrorCode::CLUSTER_NOT_ASSIGNED,
     ErrorCode::CLUSTER_NOT_LEADER,
@@ -156,12 +160,19 @@ impl From<ApiError> for Problem {
     fn from(error: ApiError) -> Self {
         let text: String =
             error.description.chars().filter(|c| !c.is_control()).take(TEXT_LENGTH_MAX).collect();
-        let message = format!("the server says: {text} ({})", error.err_code);
+        let message = format!("server error: {text} ({})", error.err_code);
         if ErrorCode::STREAM_NOT_FOUND.is(&error) {
             return Self::transient("StreamNotFound", message);
         }
         if LIMITS.iter().any(|limit| limit.is(&error)) {
-            return Self::stalled("LimitsExceeded", message);
+            let remedy = if ErrorCode::MEMORY_RESOURCES_EXCEEDED.is(&error) {
+                "; set storage to file, or raise jetstream.memoryStore.maxSize of the NatsCluster"
+            } else if ErrorCode::STORAGE_RESOURCES_EXCEEDED.is(&error) {
+                "; lower maxBytes, or raise storage.volume.size of the NatsCluster"
+            } else {
+                ""
+            };
+            return Self::stalled("LimitsExceeded", message + remedy);
         }
         // A consumer whose receiver listens cannot move; the receiver may go.
         let known = PASSING.iter().any(|known| known.is(&error)) || ErrorCode::CONSUMER_NAME_EXIST.is(&error);

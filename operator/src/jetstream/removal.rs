@@ -56,10 +56,10 @@ pub async fn run<K: Asset>(pass: &Pass<'_, K>) -> Result<Action, Error> {
         End::Released(
             EventType::Normal,
             "Retained",
-            "mode is Observe: nothing was written to the server".to_owned(),
+            "mode is Observe: the server was left unchanged".to_owned(),
         )
     } else if pass.brakes.any() {
-        End::Waits(Problem::transient("Paused", "the annotations hold up the end: nothing is written"))
+        End::Waits(Problem::transient("Paused", "deletion is blocked by the paused or dry-run annotation"))
     } else {
         match end(pass).await {
             Ok(end) => end,
@@ -71,7 +71,7 @@ pub async fn run<K: Asset>(pass: &Pass<'_, K>) -> Result<Action, Error> {
         End::Released(type_, reason, note) => {
             let writer = &pass.state.context.writer;
             writer.set_finalizer_of(pass.object, K::FINALIZER, FIELD_MANAGER, false).await?;
-            tracing::info!(object = label(&pass.key), reason, note, "an object may go");
+            tracing::info!(object = label(&pass.key), reason, note, "removed the finalizer");
             let event = events::event(type_, reason, "Finalize", note);
             pass.state.publish(&pass.object.object_ref(&()), &event).await;
             pass.state.forget(&pass.key, &pass.uid);
@@ -80,7 +80,7 @@ pub async fn run<K: Asset>(pass: &Pass<'_, K>) -> Result<Action, Error> {
         End::Waits(problem) => {
             let in_the_way =
                 problem.is_unreachable() || problem.stalled_reason().is_some_and(|r| r != PROTECTED);
-            let hint = "; with deletionPolicy Retain the object goes and leaves what is on the server";
+            let hint = "; set deletionPolicy Retain to delete the resource without changing the server";
             wait(pass, &if in_the_way { problem.and(hint) } else { problem }).await
         }
     }
@@ -92,7 +92,7 @@ async fn end<K: Asset>(pass: &Pass<'_, K>) -> Result<End, Problem> {
         return Ok(End::Released(
             EventType::Normal,
             "Deleted",
-            "it never had a name that a server takes".to_owned(),
+            "the resource never had a valid name".to_owned(),
         ));
     };
     let (shared, timeout, missing) = connect(pass, &target).await?;
@@ -115,9 +115,9 @@ async fn end<K: Asset>(pass: &Pass<'_, K>) -> Result<End, Problem> {
     );
     let wishes = Wishes { retain: is_retained(pass), protected, managed: pass.status().managed() };
     match plan::removal(observed, mark.as_ref(), options.adoption_policy, wishes) {
-        Removal::Gone => Ok(End::Released(EventType::Normal, "Deleted", format!("{what} is gone"))),
+        Removal::Gone => Ok(End::Released(EventType::Normal, "Deleted", format!("{what} no longer exists"))),
         Removal::Foreign(other) => {
-            let text = format!("{what} is managed by {other} and was left");
+            let text = format!("{what} is managed by {other} and was not deleted");
             Ok(End::Released(EventType::Warning, "Retained", text))
         }
         Removal::Retain { marked } => {
@@ -140,7 +140,7 @@ async fn end<K: Asset>(pass: &Pass<'_, K>) -> Result<End, Problem> {
             delete(&js, &shared, &target).await?;
             match look(&js, &target).await? {
                 None => Ok(End::Released(EventType::Normal, "Deleted", format!("{what} was deleted"))),
-                Some(_) => Ok(End::Waits(Problem::transient("NatsError", format!("{what} is still there")))),
+                Some(_) => Ok(End::Waits(Problem::transient("NatsError", format!("{what} still exists")))),
             }
         }
     }
@@ -218,17 +218,20 @@ async fn delete(js: &Js<'_>, shared: &Shared, target: &Target) -> Result<(), Pro
 /// What cannot be reached any more must not hold up the end for ever.
 async fn give_up<K: Asset>(pass: &Pass<'_, K>, problem: Problem) -> Result<End, Error> {
     let release = |note: String| Ok(End::Released(EventType::Warning, "Retained", note));
-    if !pass.status().existed() && problem.stalled_reason().is_some() {
-        return release(format!("nothing was ever made for this object: {problem}"));
+    let status = pass.status();
+    if !status.existed()
+        && (problem.stalled_reason().is_some() || (problem.is_unreachable() && !status.managed()))
+    {
+        return release(format!("this resource never created anything: {problem}"));
     }
     match problem.stalled_reason() {
-        Some("GrantMissing") => return release(format!("what is on the server stays: {problem}")),
-        Some("ClusterMissing") => return release(format!("the cluster is gone: {problem}")),
+        Some("GrantMissing") => return release(format!("the server was left unchanged: {problem}")),
+        Some("ClusterMissing") => return release(format!("the NatsCluster no longer exists: {problem}")),
         Some("SecretMissing" | "ConfigMapMissing" | "AccountMissing")
             if namespace_is_ending(pass).await? =>
         {
             return release(format!(
-                "the namespace goes with its credentials, what is on the server stays: {problem}"
+                "the credentials were deleted with the namespace, so the server was left unchanged: {problem}"
             ));
         }
         _ => {}
@@ -237,12 +240,12 @@ async fn give_up<K: Asset>(pass: &Pass<'_, K>, problem: Problem) -> Result<End, 
     let waited = since.map(|since| pass.now.duration_since(since.0).unsigned_abs()).unwrap_or_default();
     let patience = pass.state.context.settings.finalizer_timeout;
     if is_retained(pass) && (problem.stalled_reason().is_some() || waited >= RETAIN_PATIENCE) {
-        return release(format!("what is on the server stays, with the mark of this object: {problem}"));
+        return release(format!("the server was left unchanged, including the owner metadata: {problem}"));
     }
     let impatient = !patience.is_zero() && waited >= patience;
     if impatient || (waited >= NAMESPACE_PATIENCE && namespace_is_ending(pass).await?) {
         return release(format!(
-            "given up after {} s, what is on the server stays: {problem}",
+            "gave up after {} s and left the server unchanged: {problem}",
             waited.as_secs()
         ));
     }

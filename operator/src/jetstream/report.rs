@@ -180,10 +180,10 @@ pub fn findings(
             "Paused",
             true,
             "Paused",
-            "the annotation myelin.dev/paused is set: nothing is written",
+            "the annotation myelin.dev/paused is set: no changes are made",
         ));
     } else if was_paused {
-        all.push(finding("Paused", false, "Active", "the object is looked after"));
+        all.push(finding("Paused", false, "Active", "reconciliation is active"));
     }
     all
 }
@@ -196,16 +196,19 @@ fn ready(result: &Result<Decision, Problem>, found: Option<&Found>) -> Finding {
             Outcome::Refused(_) | Outcome::Left(false) => {
                 finding("Ready", false, "Errored", decision.reason.clone())
             }
-            Outcome::Held(_) if found.is_none() => {
-                finding("Ready", false, "Pending", format!("{}: nothing is written", decision.reason))
-            }
+            Outcome::Held(_) if found.is_none() => finding(
+                "Ready",
+                false,
+                "Pending",
+                format!("{}: not applied because of pause, dry run or Observe mode", decision.reason),
+            ),
             Outcome::Done("Recreated") => finding("Ready", false, "Progressing", decision.reason.clone()),
             Outcome::Held(_) => {
-                finding("Ready", true, "Ready", "it is there; what would be changed stands in plan")
+                finding("Ready", true, "Ready", "exists on the server; see status.plan for pending changes")
             }
             Outcome::Left(true) => finding("Ready", true, "Ready", decision.reason.clone()),
             Outcome::InSync | Outcome::Done(_) => {
-                finding("Ready", true, "Ready", "it is there and as it should be")
+                finding("Ready", true, "Ready", "exists on the server and matches the spec")
             }
         },
     }
@@ -217,22 +220,20 @@ fn reconciled(result: &Result<Decision, Problem>) -> Finding {
         Ok(Decision { outcome: Outcome::Refused(reason), reason: text, .. }) => {
             finding("Reconciled", false, reason, text.clone())
         }
-        Ok(_) => finding("Reconciled", true, "Success", "the last pass finished"),
+        Ok(_) => finding("Reconciled", true, "Success", "the last reconcile succeeded"),
     }
 }
 
 fn stalled(result: &Result<Decision, Problem>) -> Finding {
-    let nothing =
-        || finding("Stalled", false, "Progressing", "nothing is in the way that somebody has to remove");
     match result {
         Err(problem) => match problem.stalled_reason() {
             Some(reason) => finding("Stalled", true, reason, problem.to_string()),
-            None => nothing(),
+            None => finding("Stalled", false, "Progressing", format!("{problem}; retrying")),
         },
         Ok(Decision { outcome: Outcome::Refused(reason), reason: text, .. }) => {
             finding("Stalled", true, reason, text.clone())
         }
-        Ok(_) => nothing(),
+        Ok(_) => finding("Stalled", false, "Progressing", "reconciliation is not blocked"),
     }
 }
 
@@ -242,7 +243,12 @@ fn synced(result: &Result<Decision, Problem>) -> Finding {
             Err(Problem::Transient { reason: "StreamNotFound", .. }) => "StreamNotFound",
             _ => "Unknown",
         };
-        return finding("Synced", Holds::Unknown, reason, "the last pass could not compare");
+        return finding(
+            "Synced",
+            Holds::Unknown,
+            reason,
+            "the last reconcile could not compare the server with the spec",
+        );
     };
     let text = decision.text();
     match &decision.outcome {
@@ -261,14 +267,14 @@ fn healthy(result: &Result<Decision, Problem>, found: Option<&Found>) -> Finding
                 Err(Problem::Transient { reason: "StreamNotFound", .. }) => "StreamNotFound",
                 _ => "Unknown",
             };
-            return finding("Healthy", Holds::Unknown, reason, "it was not seen in the last pass");
+            return finding("Healthy", Holds::Unknown, reason, "not observed in the last reconcile");
         }
         Some(Found::Stream(info)) => {
             let origins = info.mirror.iter().chain(&info.sources);
             if let Some(late) = origins.clone().find(|origin| origin.lag > LAG_MAX || origin.error.is_some())
             {
                 let why = late.error.as_ref().map_or_else(
-                    || format!("{} messages are still to come", late.lag),
+                    || format!("{} messages behind", late.lag),
                     |error| error.description.clone(),
                 );
                 let name: String = late.name.chars().take(100).collect();
@@ -278,22 +284,31 @@ fn healthy(result: &Result<Decision, Problem>, found: Option<&Found>) -> Finding
         }
         Some(Found::Consumer(info)) => {
             if info.paused {
-                return finding("Healthy", true, "Paused", "deliveries are stopped until pauseUntil");
+                return finding("Healthy", true, "Paused", "delivery is paused until pauseUntil");
             }
             info.cluster.as_ref()
         }
     };
+    if cluster.is_some_and(|cluster| cluster.desired.is_some()) {
+        return finding("Healthy", false, "ReplicasLagging", "replicas are being added, removed or moved");
+    }
     let Some(cluster) = cluster.filter(|cluster| !cluster.replicas.is_empty()) else {
-        return finding("Healthy", true, "Healthy", "it answers");
+        return finding("Healthy", true, "Healthy", "available");
     };
     if cluster.leader.is_empty() {
-        return finding("Healthy", false, "NoLeader", "no server leads");
+        return finding("Healthy", false, "NoLeader", "the Raft group has no leader");
     }
-    let late = cluster.replicas.iter().filter(|peer| peer.offline || !peer.current).count();
-    if late > 0 {
-        return finding("Healthy", false, "ReplicasLagging", format!("{late} replicas are away or behind"));
+    let late = cluster.replicas.iter().filter(|peer| peer.offline || peer.pending || !peer.current);
+    let late: Vec<String> = late.take(CHANGES_MAX).map(|peer| format!("{:.100}", peer.name)).collect();
+    if !late.is_empty() {
+        return finding(
+            "Healthy",
+            false,
+            "ReplicasLagging",
+            format!("replicas offline or catching up: {}", late.join(", ")),
+        );
     }
-    finding("Healthy", true, "Healthy", "all replicas have everything")
+    finding("Healthy", true, "Healthy", "all replicas are current")
 }
 
 /// Conditions of an object that is being deleted and cannot go yet.
@@ -304,7 +319,7 @@ pub fn leaving(problem: &Problem) -> Vec<Finding> {
         finding("Reconciled", false, problem.reason(), problem.to_string()),
         match problem.stalled_reason() {
             Some(reason) => finding("Stalled", true, reason, problem.to_string()),
-            None => finding("Stalled", false, "Progressing", "the end is under way"),
+            None => finding("Stalled", false, "Progressing", "deletion is in progress"),
         },
     ]
 }
@@ -346,7 +361,7 @@ pub fn drift_of(event: &str, existed: bool) -> Option<&'static str> {
 #[must_use]
 pub fn disturbance(other: &str) -> Event {
     let text = format!(
-        "`{other}` writes the status of this object too: let one controller look after it, and scale the other to zero"
+        "`{other}` also writes the status of this resource: scale one of the two controllers to zero"
     );
     events::event(EventType::Warning, "AnotherController", "Report", text)
 }
@@ -510,8 +525,8 @@ mod tests {
 
         decision.settle(&plan(Step::Update(Box::new(())), "more", &["b"]));
         assert_eq!((&decision.outcome, decision.changes.len()), (&Outcome::Done("Updated"), 1));
-        decision.settle(&plan(Step::Nothing, "it is as it should be", &[]));
-        let settled = Decision::of(&plan(Step::Nothing, "it is as it should be", &[]), true);
+        decision.settle(&plan(Step::Nothing, "the server matches the spec", &[]));
+        let settled = Decision::of(&plan(Step::Nothing, "the server matches the spec", &[]), true);
         assert_eq!(Decision { did: None, ..decision.clone() }, settled, "as a later pass would report it");
         assert_eq!(decision.event().unwrap().note, event.note);
         assert!(settled.event().is_none());

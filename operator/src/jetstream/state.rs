@@ -483,7 +483,7 @@ impl State {
     /// Publishes an event. One that is lost changes nothing, so it is only logged.
     pub async fn publish(&self, object: &ObjectReference, event: &Event) {
         if let Err(error) = self.recorder.publish(event, object).await {
-            tracing::warn!(%error, reason = event.reason, "an event could not be written");
+            tracing::warn!(%error, reason = event.reason, "failed to publish an event");
         }
     }
 }

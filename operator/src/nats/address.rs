@@ -20,9 +20,7 @@ pub struct Address {
 
 /// Why a text is no address.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "`{text}` is no address of a server: write nats://host:4222 or tls://host:4222, credentials not included"
-)]
+#[error("`{text}` is not a valid server URL: use nats://host:4222 or tls://host:4222, without credentials")]
 pub struct AddressError {
     text: String,
 }

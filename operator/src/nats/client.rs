@@ -20,6 +20,14 @@ pub enum Error {
     /// The network.
     #[error("connection: {0}")]
     Io(#[from] std::io::Error),
+    /// The DNS lookup failed.
+    #[error("cannot resolve host `{host}`: {source}{}", service_hint(host))]
+    Resolve {
+        /// The host name.
+        host: String,
+        /// The resolver's error.
+        source: std::io::Error,
+    },
     /// Nothing came in time.
     #[error("no answer within {0:?}")]
     Timeout(Duration),
@@ -33,7 +41,7 @@ pub enum Error {
     #[error("the server does not offer TLS")]
     Plain,
     /// Nobody listens on the subject: the server is still starting, or is not ours.
-    #[error("nobody answers `{0}`")]
+    #[error("no responders for `{0}`")]
     NoResponders(String),
     /// The login cannot be used.
     #[error("login: {0}")]
@@ -45,11 +53,18 @@ pub enum Error {
     #[error("server: {0}")]
     Denied(String),
     /// More requests are on their way than are allowed at a time.
-    #[error("too many requests at a time")]
+    #[error("too many concurrent requests")]
     Busy,
     /// Something in the answer was not what it should be.
     #[error("answer: {0}")]
     Decode(#[from] serde_json::Error),
+}
+
+fn service_hint(host: &str) -> String {
+    if host.contains('.') {
+        return String::new();
+    }
+    format!("; short names resolve in the operator's namespace, so write {host}.<namespace>.svc")
 }
 
 impl Error {
@@ -58,12 +73,10 @@ impl Error {
     #[must_use]
     pub fn public(&self) -> String {
         match self {
-            Self::Protocol(_) | Self::Decode(_) => {
-                "what answers there does not speak as a NATS server does".to_owned()
-            }
+            Self::Protocol(_) | Self::Decode(_) => "the endpoint does not speak the NATS protocol".to_owned(),
             Self::Refused(text) | Self::Denied(text) => {
                 let text: String = text.chars().filter(|c| !c.is_control()).take(200).collect();
-                format!("the server says: {text}")
+                format!("server error: {text}")
             }
             other => other.to_string(),
         }
@@ -138,7 +151,7 @@ impl Connection {
                 return payload.ok_or_else(|| Error::NoResponders(subject.to_owned()));
             }
         }
-        Err(Error::Protocol("no answer among many lines".to_owned()))
+        Err(Error::Protocol("too many protocol lines before the reply".to_owned()))
     }
 }
 
@@ -212,5 +225,14 @@ mod tests {
     async fn sizes_above_the_bound_are_refused() {
         let answers = &[("PING", "PONG\r\n"), ("PUB", "MSG REPLY 1 999999999\r\n")];
         assert!(matches!(ask(answers).await, Err(Error::Protocol(_))));
+    }
+
+    #[test]
+    fn a_failed_lookup_names_the_host_and_suggests_the_service_name() {
+        let text = |host: &str| {
+            Error::Resolve { host: host.to_owned(), source: std::io::Error::other("not found") }.public()
+        };
+        assert!(text("js").ends_with("write js.<namespace>.svc"));
+        assert_eq!(text("js.team.svc"), "cannot resolve host `js.team.svc`: not found");
     }
 }

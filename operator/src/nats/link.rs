@@ -164,7 +164,7 @@ async fn encrypted(tcp: TcpStream, tls: &Tls) -> Result<BufReader<Box<dyn Stream
     let name = tls
         .server_name
         .clone()
-        .ok_or_else(|| Error::Unreachable("the host is no name of a certificate".to_owned()))?;
+        .ok_or_else(|| Error::Unreachable("the host is not a valid TLS server name".to_owned()))?;
     let stream = TlsConnector::from(Arc::clone(&tls.config)).connect(name, tcp).await?;
     Ok(BufReader::new(Box::new(stream)))
 }
@@ -200,7 +200,7 @@ pub(super) async fn read_line<S: AsyncRead + Unpin>(stream: &mut BufReader<S>) -
     (&mut *stream).take(LINE_LENGTH_MAX).read_until(b'\n', &mut bytes).await?;
     if bytes.last() != Some(&b'\n') {
         let problem =
-            if bytes.is_empty() { "the server closed the connection" } else { "a line without end" };
+            if bytes.is_empty() { "the server closed the connection" } else { "unterminated protocol line" };
         return Err(Error::Protocol(problem.to_owned()));
     }
     let text = String::from_utf8_lossy(&bytes);

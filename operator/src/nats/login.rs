@@ -66,7 +66,7 @@ impl Login {
             }
         }
         let [jwt, seed] = sections[..] else {
-            return Err(Error::Login("the credentials hold no user JWT with its seed"));
+            return Err(Error::Login("the credentials do not contain a user JWT and seed"));
         };
         check_seed(seed)?;
         Ok(Self::Jwt { jwt: jwt.to_owned(), seed: seed.to_owned() })
@@ -78,7 +78,7 @@ impl Login {
     /// When there is none.
     pub fn from_seed(text: &str) -> Result<Self, Error> {
         let seed = text.lines().map(str::trim).find(|line| line.starts_with("SU"));
-        let seed = seed.ok_or(Error::Login("the nkey holds no seed of a user"))?;
+        let seed = seed.ok_or(Error::Login("the NKey is not a user seed"))?;
         check_seed(seed)?;
         Ok(Self::Nkey(seed.to_owned()))
     }
@@ -115,15 +115,15 @@ impl Login {
 }
 
 fn check_seed(seed: &str) -> Result<(), Error> {
-    KeyPair::from_seed(seed).map(|_| ()).map_err(|_| Error::Login("the seed is damaged"))
+    KeyPair::from_seed(seed).map(|_| ()).map_err(|_| Error::Login("the seed is invalid"))
 }
 
 /// Public key and signature.
 fn sign(seed: &str, nonce: &str) -> Result<(String, String), Error> {
     if nonce.is_empty() {
-        return Err(Error::Login("the server gave nothing to sign: it does not use nkeys"));
+        return Err(Error::Login("the server sent no nonce: it is not configured for NKeys"));
     }
-    let pair = KeyPair::from_seed(seed).map_err(|_| Error::Login("the seed is damaged"))?;
+    let pair = KeyPair::from_seed(seed).map_err(|_| Error::Login("the seed is invalid"))?;
     let signature = pair.sign(nonce.as_bytes()).map_err(|_| Error::Login("the seed cannot sign"))?;
     Ok((pair.public_key(), URL_SAFE_NO_PAD.encode(signature)))
 }

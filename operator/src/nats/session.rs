@@ -34,7 +34,9 @@ const ADDRESSES_PER_ATTEMPT: usize = 3;
 /// Addresses that a name may stand for.
 const RESOLVED_MAX: usize = 16;
 /// Advisories about streams and consumers that came, went or changed.
-const ADVISORIES: [&str; 6] = [
+const ADVISORIES: [&str; 8] = [
+    "$JS.EVENT.ADVISORY.STREAM.LEADER_ELECTED.*",
+    "$JS.EVENT.ADVISORY.STREAM.QUORUM_LOST.*",
     "$JS.EVENT.ADVISORY.STREAM.CREATED.*",
     "$JS.EVENT.ADVISORY.STREAM.UPDATED.*",
     "$JS.EVENT.ADVISORY.STREAM.DELETED.*",
@@ -52,7 +54,7 @@ pub struct Options {
     pub tls: Arc<ClientConfig>,
     /// Refuse a server that does not encrypt.
     pub tls_required: bool,
-    /// Encrypt before the server has said anything.
+    /// Performs the TLS handshake before the server sends INFO.
     pub tls_first: bool,
     /// Who this is.
     pub login: Login,
@@ -245,7 +247,9 @@ impl Inner {
     }
 
     async fn dial(&self, address: &Address) -> Result<Arc<Link>, Error> {
-        let found = tokio::net::lookup_host((address.host.as_str(), address.port)).await?;
+        let found = tokio::net::lookup_host((address.host.as_str(), address.port))
+            .await
+            .map_err(|source| Error::Resolve { host: address.host.clone(), source })?;
         let found: Vec<_> = found.take(RESOLVED_MAX).collect();
         let (tls, login, prefix) = (self.tls(address), &self.options.login, &self.options.inbox_prefix);
         let link::Link { stream, info, inbox } = link::Link::open(&found, Some(&tls), login, prefix).await?;

@@ -1,20 +1,35 @@
 //! Requests to one server through the system account: what it is, and to read its configuration again.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use api::event::ServerApiResponse;
+use api::jetstream::cluster::PeerInfo;
+use api::jetstream::stream::Storage;
 use api::monitor::{
-    ConnInfo, ConnState, Connz, ConnzOptions, Demandz, DemandzOptions, Empty, HealthStatus, Jsz,
-    SubjectDemand, Varz,
+    ConnInfo, ConnState, Connz, ConnzOptions, Demandz, DemandzOptions, Empty, HealthStatus, Jsz, JszOptions,
+    MetaClusterInfo, StreamDetail, SubjectDemand, Varz,
 };
 use serde::de::DeserializeOwned;
 
 use super::client::{Connection, Error, Target};
 use super::document;
-use crate::cluster::render::{HASH_KEY, INBOX_PREFIX};
 
 /// Pages of connections that are asked for at most: some 65,000 connections.
 const PAGES_MAX: usize = 64;
+
+/// Moves all streams off a server.
+pub const EVACUATE: &str = "$JS.API.SERVER.EVACUATE";
+/// Removes a server from the meta group.
+pub const REMOVE: &str = "$JS.API.SERVER.REMOVE";
+/// Transfers meta leadership.
+pub const STEP_DOWN: &str = "$JS.API.META.LEADER.STEPDOWN";
+/// Lowers the meta group's quorum.
+pub const RESCUE: &str = "$JS.API.META.RESCUE";
+/// Key of the server metadata entry that holds the hash of the running configuration.
+pub const HASH_KEY: &str = "k8s-config-hash";
+/// Prefix of the operator's reply subjects.
+pub const INBOX_PREFIX: &str = "_INBOX_MYELIN_OPERATOR";
 
 /// What a server said about itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -29,6 +44,8 @@ pub struct Report {
     pub connections: i64,
     /// Route connections.
     pub routes: i64,
+    /// Server tags.
+    pub tags: Vec<String>,
     /// What it said about JetStream; `None` when it has none or was not asked.
     pub jetstream: Option<JetStreamReport>,
 }
@@ -46,13 +63,114 @@ pub struct JetStreamReport {
     pub memory: (i64, i64),
     /// What its health check found, in its own words; `None` when it is well.
     pub trouble: Option<String>,
+    /// Bytes reserved by the `max_bytes` of file streams.
+    pub reserved_storage: i64,
+    /// Bytes reserved by the `max_bytes` of memory streams.
+    pub reserved_memory: i64,
+    /// The server's view of the meta group; `None` if its version does not support replication.
+    pub meta: Option<MetaClusterInfo>,
+    /// The stream groups that this server leads; `None` if the request failed.
+    pub groups: Option<Vec<Group>>,
+}
+
+/// A Raft group as one server sees it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Group {
+    /// `account/stream`.
+    pub name: String,
+    /// The servers that hold a replica, including the leader.
+    pub members: BTreeSet<String>,
+    /// The members that are offline, lagging or not yet voting.
+    pub behind: BTreeSet<String>,
+    /// The number of consumers of the stream.
+    pub consumers: i64,
+}
+
+impl Group {
+    /// Builds a group from its leader and the other replicas.
+    #[must_use]
+    pub fn new(name: String, leader: &str, peers: &[PeerInfo]) -> Self {
+        let names = peers.iter().map(|peer| peer.name.as_str()).chain((!leader.is_empty()).then_some(leader));
+        let behind = peers.iter().filter(|peer| !peer.current || peer.offline || peer.pending);
+        Self {
+            name,
+            members: names.map(str::to_owned).collect(),
+            behind: behind.map(|peer| peer.name.clone()).collect(),
+            consumers: 0,
+        }
+    }
+
+    fn of(account: &str, stream: &StreamDetail) -> Self {
+        let cluster = stream.cluster.clone().unwrap_or_default();
+        let group = Self::new(format!("{account}/{}", stream.name), &cluster.leader, &cluster.replicas);
+        Self { consumers: stream.state.consumer_count, ..group }
+    }
+}
+
+/// A stream replica on a server, with the requirements for placing it elsewhere.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Replica {
+    /// The stream's Raft group.
+    pub group: Group,
+    /// The configured number of replicas.
+    pub replicas: usize,
+    /// Placement tags.
+    pub tags: Vec<String>,
+    /// Bytes stored or reserved, whichever is more.
+    pub bytes: i64,
+    /// Whether this is a memory stream.
+    pub in_memory: bool,
+}
+
+/// Lists the streams that have a replica on a server.
+///
+/// # Errors
+/// If the server does not answer.
+pub async fn replicas(target: &Target) -> Result<Vec<Replica>, Error> {
+    let mut connection = Connection::open(target, INBOX_PREFIX).await?;
+    let replica = |account: &str, stream: &StreamDetail| {
+        let config = stream.config.clone().unwrap_or_default();
+        Replica {
+            group: Group::of(account, stream),
+            replicas: usize::try_from(config.num_replicas).unwrap_or(1).max(1),
+            bytes: i64::try_from(stream.state.bytes).unwrap_or(i64::MAX).max(config.max_bytes),
+            in_memory: config.storage == Storage::Memory,
+            tags: config.placement.unwrap_or_default().tags,
+        }
+    };
+    streams(&mut connection, JszOptions { config: true, ..JszOptions::default() }, replica).await
+}
+
+async fn streams<T>(
+    connection: &mut Connection,
+    options: JszOptions,
+    convert: fn(&str, &StreamDetail) -> T,
+) -> Result<Vec<T>, Error> {
+    let request = serde_json::to_vec(&JszOptions { accounts: true, streams: true, ..options })?;
+    let answer = ask_with::<Jsz>(connection, "JSZ", &request).await?;
+    let jsz = answer.data.document().ok_or_else(|| Error::Protocol("JSZ without data".to_owned()))?;
+    let accounts = jsz.account_details.iter();
+    Ok(accounts
+        .flat_map(|account| account.streams.iter().map(|stream| convert(&account.name, stream)))
+        .collect())
+}
+
+/// Sends a JetStream cluster administration request.
+///
+/// # Errors
+/// If there is no reply, or the reply is an API error.
+pub async fn administer(target: &Target, subject: &str, request: &serde_json::Value) -> Result<(), Error> {
+    let mut connection = Connection::open(target, INBOX_PREFIX).await?;
+    let reply = connection.request(subject, request.to_string().as_bytes()).await?;
+    let reply: serde_json::Value = document::parse(&reply)?;
+    reply["error"]["description"].as_str().map_or(Ok(()), |text| Err(Error::Refused(text.to_owned())))
 }
 
 /// What came of a reload.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reloaded {
     /// The server read its file; this is what it runs now.
-    Done(Report),
+    Done(Box<Report>),
     /// The server refused its file, in its own words, and runs on as before.
     Refused(String),
 }
@@ -77,7 +195,18 @@ async fn jetstream(connection: &mut Connection) -> Result<Option<JetStreamReport
         return Err(Error::Protocol("HEALTHZ without data".to_owned()));
     };
     let signed = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
+    let groups = if jsz.meta.as_ref().is_some_and(|meta| meta.cluster_size > 1) {
+        let options = JszOptions { stream_leader_only: true, ..JszOptions::default() };
+        let groups = streams(connection, options, Group::of).await;
+        groups.inspect_err(|error| tracing::warn!(%error, "failed to list a server's Raft groups")).ok()
+    } else {
+        Some(Vec::new())
+    };
     Ok(Some(JetStreamReport {
+        groups,
+        meta: jsz.meta,
+        reserved_storage: signed(jsz.stats.reserved_storage),
+        reserved_memory: signed(jsz.stats.reserved_memory),
         streams: jsz.streams,
         consumers: jsz.consumers,
         storage: (signed(jsz.stats.storage), jsz.config.max_storage),
@@ -100,8 +229,8 @@ pub async fn reload(target: &Target) -> Result<Reloaded, Error> {
     }
     // The reload may have closed this connection: the login can have changed with it.
     match report(&mut connection).await {
-        Ok(report) => Ok(Reloaded::Done(report)),
-        Err(_) => look(target).await.map(Reloaded::Done),
+        Ok(report) => Ok(Reloaded::Done(Box::new(report))),
+        Err(_) => look(target).await.map(|report| Reloaded::Done(Box::new(report))),
     }
 }
 
@@ -119,6 +248,7 @@ async fn report(connection: &mut Connection) -> Result<Report, Error> {
         config_hash: varz.metadata.get(HASH_KEY).cloned(),
         connections: varz.connections,
         routes: varz.routes,
+        tags: varz.tags,
     })
 }
 

@@ -13,6 +13,20 @@ use crate::error::Error;
 /// Labels by name.
 pub type Labels = BTreeMap<String, String>;
 
+/// The Argo CD annotations that `present` lacks. With label tracking, Argo CD claims every ownerless object
+/// whose `app.kubernetes.io/instance` label equals an Application's name, and would prune it.
+#[must_use]
+pub fn prune_protection(present: &Labels) -> Labels {
+    [
+        ("argocd.argoproj.io/sync-options", "Prune=false,Delete=false"),
+        ("argocd.argoproj.io/compare-options", "IgnoreExtraneous"),
+    ]
+    .into_iter()
+    .filter(|(key, _)| !present.contains_key(*key))
+    .map(|(key, value)| (key.to_owned(), value.to_owned()))
+    .collect()
+}
+
 /// What every child object of one cluster shares.
 #[derive(Clone, Debug)]
 pub struct Identity {

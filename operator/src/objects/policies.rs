@@ -8,19 +8,22 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use super::identity::Identity;
 
-/// The budget, or none when the cluster wants none. `all_well`: every server is ready and nothing is under way.
+/// The PodDisruptionBudget, unless it is turned off. `may_evict` says whether the cluster can spare a server.
 #[must_use]
 pub fn disruption_budget(
     identity: &Identity,
     cluster: &NatsCluster,
-    all_well: bool,
+    may_evict: bool,
 ) -> Option<PodDisruptionBudget> {
     let settings = &cluster.spec.disruption;
     let max_unavailable = match settings.mode {
         DisruptionMode::Off => return None,
         DisruptionMode::Static => settings.max_unavailable,
-        // With one server a budget of zero would block node drains for ever.
-        DisruptionMode::Managed if all_well || cluster.desired_replicas() <= 1 => settings.max_unavailable,
+        // Two evictions at once would take the quorum of a stream with three replicas.
+        DisruptionMode::Managed if may_evict && cluster.jetstream().is_some() => {
+            settings.max_unavailable.min(1)
+        }
+        DisruptionMode::Managed if may_evict => settings.max_unavailable,
         DisruptionMode::Managed => 0,
     };
     Some(PodDisruptionBudget {

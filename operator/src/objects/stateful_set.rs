@@ -9,10 +9,11 @@ use crd::nats_cluster::pod::PullPolicy;
 use crd::{NatsCluster, annotation, common};
 use k8s_openapi::api::apps::v1::{StatefulSet, StatefulSetSpec, StatefulSetUpdateStrategy};
 use k8s_openapi::api::core::v1::{
-    Capabilities, Container, ContainerPort, EmptyDirVolumeSource, EnvVar, EnvVarSource, HTTPGetAction,
-    KeyToPath, ObjectFieldSelector, PodSecurityContext, PodSpec, PodTemplateSpec, Probe,
-    ProjectedVolumeSource, ResourceRequirements, SeccompProfile, SecretProjection, SecurityContext,
-    TopologySpreadConstraint, Volume, VolumeMount, VolumeProjection,
+    Capabilities, Container, ContainerPort, DownwardAPIProjection, DownwardAPIVolumeFile,
+    EmptyDirVolumeSource, EnvVar, EnvVarSource, HTTPGetAction, KeyToPath, ObjectFieldSelector,
+    PodSecurityContext, PodSpec, PodTemplateSpec, Probe, ProjectedVolumeSource, ResourceRequirements,
+    SeccompProfile, SecretProjection, SecurityContext, TopologySpreadConstraint, Volume, VolumeMount,
+    VolumeProjection,
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
@@ -49,6 +50,8 @@ pub struct Inputs<'a> {
     pub tls: &'a [TlsFiles],
     /// Size of the claims, when it is not that of the spec.
     pub claim_size: Option<&'a str>,
+    /// Whether to leave the user and group ids to OpenShift.
+    pub openshift: bool,
 }
 
 /// The StatefulSet of a cluster.
@@ -107,7 +110,9 @@ fn pod(identity: &Identity, cluster: &NatsCluster, inputs: &Inputs<'_>) -> PodSp
         automount_service_account_token: Some(false),
         enable_service_links: Some(false),
         termination_grace_period_seconds: Some(grace_period(cluster)),
-        security_context: Some(spec.pod_security_context.clone().unwrap_or_else(restricted_pod)),
+        security_context: Some(
+            spec.pod_security_context.clone().unwrap_or_else(|| restricted_pod(inputs.openshift)),
+        ),
         image_pull_secrets: (!pull_secrets.is_empty()).then_some(pull_secrets),
         affinity: spec.affinity.clone(),
         node_selector: none_if_empty(&spec.node_selector),
@@ -242,6 +247,7 @@ fn volumes(identity: &Identity, cluster: &NatsCluster, tls: &[TlsFiles]) -> Vec<
     };
     let mut sources = vec![secret(identity.config(), vec![(CONFIG_KEY.to_owned(), CONFIG_KEY.to_owned())])];
     sources.extend(tls.iter().map(|listener| secret(listener.secret.clone(), listener.items())));
+    sources.extend(cluster.zone_tag().map(|_| server_config()));
     let empty = |name: &str| Volume {
         name: name.to_owned(),
         empty_dir: Some(EmptyDirVolumeSource::default()),
@@ -260,12 +266,28 @@ fn volumes(identity: &Identity, cluster: &NatsCluster, tls: &[TlsFiles]) -> Vec<
     volumes
 }
 
-fn restricted_pod() -> PodSecurityContext {
+/// Projects the pod's own configuration annotation into a file, which is empty until the annotation is set.
+fn server_config() -> VolumeProjection {
+    let field_path = format!("metadata.annotations['{}']", annotation::SERVER_CONFIG);
+    let file = DownwardAPIVolumeFile {
+        path: files::SERVER_CONFIG.to_owned(),
+        field_ref: Some(ObjectFieldSelector { field_path, api_version: Some("v1".to_owned()) }),
+        ..DownwardAPIVolumeFile::default()
+    };
+    VolumeProjection {
+        downward_api: Some(DownwardAPIProjection { items: Some(vec![file]) }),
+        ..VolumeProjection::default()
+    }
+}
+
+fn restricted_pod(openshift: bool) -> PodSecurityContext {
+    // OpenShift's restricted-v2 SCC assigns ids from the namespace's range and rejects any others.
+    let id = (!openshift).then_some(USER);
     PodSecurityContext {
         run_as_non_root: Some(true),
-        run_as_user: Some(USER),
-        run_as_group: Some(USER),
-        fs_group: Some(USER),
+        run_as_user: id,
+        run_as_group: id,
+        fs_group: id,
         fs_group_change_policy: Some("OnRootMismatch".to_owned()),
         seccomp_profile: Some(SeccompProfile { type_: "RuntimeDefault".to_owned(), localhost_profile: None }),
         ..PodSecurityContext::default()

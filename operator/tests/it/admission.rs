@@ -59,8 +59,8 @@ async fn wrong_specs(world: &World) {
         world,
         json!({ "name": "s", "subjects": ["s"] }),
         &[
-            (two.clone(), "not several"),
-            (json!({ "clusterRef": { "name": "c" }, "servers": ["nats://x"] }), "remove servers"),
+            (two.clone(), "set only one of"),
+            (json!({ "clusterRef": { "name": "c" }, "servers": ["nats://x"] }), "mutually exclusive"),
             (reserved.clone(), "are reserved"),
             (json!({ "mirror": { "name": "m" } }), "a mirror has no subjects"),
             (
@@ -80,9 +80,9 @@ async fn wrong_specs(world: &World) {
         world,
         base,
         &[
-            (two.clone(), "not several"),
+            (two.clone(), "set only one of"),
             (json!({ "streamName": "" }), "set streamName"),
-            (json!({ "filterSubject": "a", "filterSubjects": ["b"] }), "put all into filterSubjects"),
+            (json!({ "filterSubject": "a", "filterSubjects": ["b"] }), "list all subjects in filterSubjects"),
             (json!({ "deliverPolicy": "byStartSequence" }), "needs optStartSeq"),
             (json!({ "deliverPolicy": "byStartTime" }), "needs optStartTime"),
         ],
@@ -94,7 +94,7 @@ async fn wrong_specs(world: &World) {
         &[
             (reserved.clone(), "are reserved"),
             (json!({ "bucket": "a.b" }), "letters, digits"),
-            (json!({ "history": 65 }), "1 to 64 values"),
+            (json!({ "history": 65 }), "between 1 and 64"),
         ],
     )
     .await;

@@ -339,7 +339,7 @@ async fn what_is_not_known_takes_nobody_away() {
     );
     world.apply("demo", asleep).await.unwrap();
     let object = until_condition(&world, "scaler", "MetricsAvailable", "False", "SourceStale").await;
-    assert!(object.status.unwrap().sources[0].error.as_ref().unwrap().contains("nothing was read since"));
+    assert!(object.status.unwrap().sources[0].error.as_ref().unwrap().contains("no successful poll since"));
     stays(&world, 3).await;
     until_condition(&world, "scaler", "ScalingActive", "True", "Hold").await;
 
@@ -633,7 +633,7 @@ async fn a_wrong_spec_is_refused_with_a_sentence_that_says_what_to_do() {
         (json!({ "idleReplicas": 1 }), "idleReplicas must not be above minReplicas"),
         (json!({ "sources": [] }), "should have at least 1 items"),
         (json!({ "sources": [both] }), "exactly one of consumer, workqueue, queueGroup and service"),
-        (json!({ "sources": [group()] }), "lose requests while nobody is there"),
+        (json!({ "sources": [group()] }), "lose requests at zero replicas"),
         (
             json!({ "minReplicas": 1, "sources": [{ "account": "a", "queueGroup": group()["queueGroup"] }] }),
             "needs a clusterRef",
@@ -648,11 +648,11 @@ async fn a_wrong_spec_is_refused_with_a_sentence_that_says_what_to_do() {
         ),
         (
             json!({ "preferIdlePods": true, "scaleTargetRef": { "kind": "StatefulSet", "name": "x" } }),
-            "preferIdlePods: only ReplicaSets",
+            "preferIdlePods requires a Deployment",
         ),
         (
             json!({ "preferIdlePods": true, "sources": [{ "account": "a", "workqueue": { "stream": "S", "target": 1 } }] }),
-            "preferIdlePods: what is on its way is seen from the system account",
+            "preferIdlePods reads connections through the system account",
         ),
         (json!({ "pollInterval": "10m" }), "between 1s and 5m"),
         (json!({ "activationInterval": "100ms" }), "between 1s and 30s"),
@@ -661,7 +661,7 @@ async fn a_wrong_spec_is_refused_with_a_sentence_that_says_what_to_do() {
         (json!({ "behavior": { "scaleUp": { "stabilizationWindow": "2h" } } }), "at most 1h"),
         (
             json!({ "schedule": [{ "cron": "0 8 * * *", "duration": "1h" }] }),
-            "a schedule sets minReplicas, maxReplicas or both",
+            "a schedule must set minReplicas, maxReplicas or both",
         ),
     ];
     are_refused(&world, &cases).await;

@@ -127,7 +127,7 @@ async fn the_reference_server_counts_nothing_and_that_is_said() {
     let source = source(Some(Activation::NoResponders));
     let problem = account.read(&[broker.system_target()], &source, Duration::ZERO).await.unwrap_err();
     assert_eq!(problem.reason(), "ActivationUnsupported");
-    assert!(problem.to_string().contains("leave out activation"), "{problem}");
+    assert!(problem.to_string().contains("remove activation"), "{problem}");
 }
 
 #[tokio::test]
@@ -138,19 +138,16 @@ async fn activation_that_cannot_work_is_refused_with_the_reason() {
         json!({ "clusterRef": { "name": "demo" }, "service": service })
     };
     let cases = [
-        (json!({ "sources": [service(json!({}))] }), "lose requests while nobody is there"),
-        (
-            json!({ "sources": [service(json!({ "activation": "NoResponders" }))] }),
-            "activation takes the subjects that requests to the service go to",
-        ),
+        (json!({ "sources": [service(json!({}))] }), "lose requests at zero replicas"),
+        (json!({ "sources": [service(json!({ "activation": "NoResponders" }))] }), "must be set together"),
         (
             json!({ "minReplicas": 1, "sources": [service(json!({ "subjects": ["a"] }))] }),
-            "activation takes the subjects that requests to the service go to",
+            "must be set together",
         ),
         (
             json!({ "sources": [with(service(json!({ "activation": "NoResponders", "subjects": ["a"] })),
                 json!({ "clusterRef": null, "account": "a" }))] }),
-            "activation: what is published is seen from the system account",
+            "activation reads message counts through the system account",
         ),
         (
             json!({ "sources": [{ "clusterRef": { "name": "demo" }, "queueGroup": group }] }),

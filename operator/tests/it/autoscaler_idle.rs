@@ -94,6 +94,6 @@ async fn that_nobody_knows_who_is_idle_holds_up_no_change() {
     apply(&world, "scaler", quick(source, settings)).await.unwrap();
     until_replicas(&world, 3).await;
     let told = told_of_the_change(&world).await;
-    let problem = "which pods are idle is not known: there is no NatsCluster `ghost`";
+    let problem = "cannot determine the idle pods: NatsCluster `ghost` not found";
     assert!(told.starts_with("Deployment workers from 5 to 3: ") && told.contains(problem), "{told}");
 }

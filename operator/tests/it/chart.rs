@@ -117,3 +117,55 @@ fn files_for_objects_can_be_mounted_where_the_operator_looks_for_them() {
     let read = arguments.iter().map(|argument| argument.as_str().unwrap().to_owned());
     operator::settings::parse(read, |_| None).unwrap();
 }
+
+#[test]
+fn the_uninstall_hook_follows_the_operators_settings() {
+    let values = json!({
+        "compat": { "jetstreamGroup": { "enabled": false } },
+        "nodeSelector": { "pool": "system" }, "tolerations": [{ "operator": "Exists" }],
+    });
+    let job = rendered("uninstall", values.clone()).unwrap().remove(0);
+    let pod = &job["spec"]["template"]["spec"];
+    assert!(pod["containers"][0]["args"].as_array().unwrap().contains(&json!("--jetstream-kinds=false")));
+    assert_eq!(pod["containers"][0]["resources"]["limits"]["memory"], "256Mi");
+    assert_eq!(
+        (&pod["nodeSelector"], &pod["tolerations"]),
+        (&values["nodeSelector"], &values["tolerations"])
+    );
+}
+
+#[tokio::test]
+async fn unusual_names_and_versions_give_valid_objects_on_openshift() {
+    let folder = tempfile::tempdir().unwrap();
+    let run = |arguments: &[&str]| {
+        let output = Command::new(helm())
+            .env_clear()
+            .env("HOME", folder.path())
+            .current_dir(folder.path())
+            .args(arguments)
+            .output()
+            .unwrap();
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        String::from_utf8(output.stdout).unwrap()
+    };
+    // Flux appends a digest to the version, and a parent chart passes its `enabled` condition down.
+    run(&["package", concat!(env!("CARGO_MANIFEST_DIR"), "/../charts/operator"), "--version=1.0.0+abc"]);
+    let text = run(&[
+        "template",
+        &"9".repeat(53),
+        "operator-1.0.0+abc.tgz",
+        "--namespace=1234",
+        "--kube-version",
+        KUBERNETES,
+        "--api-versions=security.openshift.io/v1",
+        "--set=enabled=true,externalMetrics.enabled=true,pdb.enabled=true,crds.install=false",
+    ]);
+    assert!(text.contains("runAsNonRoot") && !text.contains("65532"));
+
+    let client = crate::support::apiserver::admin().await;
+    let namespace = json!({ "apiVersion": "v1", "kind": "Namespace", "metadata": { "name": "1234" } });
+    crate::rights::install(&client, vec![namespace]).await;
+    let objects = serde_yaml::Deserializer::from_str(&text).map(|part| Value::deserialize(part).unwrap());
+    let parameters = kube::api::PatchParams::apply("helm").force().dry_run();
+    crate::rights::apply_all(&client, objects.filter(|object| !object.is_null()).collect(), parameters).await;
+}

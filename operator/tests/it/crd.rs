@@ -44,14 +44,15 @@ async fn a_wrong_spec_is_refused_with_a_sentence_that_says_what_to_do() {
             "shorter than lameDuck.duration",
         ),
         (json!({ "lameDuck": { "duration": "soon" } }), "should match"),
-        (json!({ "image": { "tag": "1" } }), "name image.repository"),
-        (json!({ "image": { "repository": "x" } }), "name a tag or a digest"),
+        (json!({ "image": { "tag": "1" } }), "require image.repository"),
+        (json!({ "image": { "repository": "x" } }), "requires image.tag or image.digest"),
         (json!({ "serviceAccount": { "create": false } }), "name an existing account"),
         (json!({ "service": { "loadBalancerClass": "x" } }), "needs service.type LoadBalancer"),
         (
             json!({ "service": { "externalTrafficPolicy": "Local" } }),
             "needs service.type NodePort or LoadBalancer",
         ),
+        (json!({ "resources": { "limits": { "cpu": "lots" } } }), "spec.resources.limits.cpu"),
         (json!({ "jetstreem": { "enabled": true } }), "field not declared in schema"),
         (json!({ "affinity": { "nodeAffinitty": {} } }), "field not declared in schema"),
     ] {

@@ -224,7 +224,7 @@ async fn the_chart_asks_who_provides_them_already(world: &World) {
 
 async fn what_is_not_known_is_no_number(client: &Client, own: &str) {
     for (metric, labels, refusal) in [
-        ("nats_colour", CONSUMER, (404, "there is no metric nats_colour")),
+        ("nats_colour", CONSUMER, (404, "unknown metric nats_colour")),
         ("nats_consumer_pending", "cluster=demo,stream=ORDERS", (400, "needs labels for consumer")),
         ("nats_consumer_pending", "stream=ORDERS,consumer=workers", (400, "give a label account")),
         ("nats_consumer_pending", "cluster=demo,stream=ORDERS,consumer=x", (404, "no consumer x")),
@@ -236,7 +236,7 @@ async fn what_is_not_known_is_no_number(client: &Client, own: &str) {
     ] {
         refused(client, (own, metric, labels), refusal).await;
     }
-    refused(client, ("default", "nats_consumer_pending", CONSUMER), (404, "does not look after")).await;
+    refused(client, ("default", "nats_consumer_pending", CONSUMER), (404, "does not watch")).await;
 }
 
 /// Rights are given in Kubernetes, for a metric in a namespace.

@@ -50,6 +50,7 @@ fn check(name: &str) {
     let jetstream = cluster.jetstream().map(|settings| jetstream::Inputs {
         sizes: sizes(&cluster.spec, settings, None).unwrap(),
         key: Some("the \"key\"".to_owned()),
+        cluster_id: (cluster.spec.replicas > 1).then(|| "00000000000000a1".to_owned()),
         previous_key: Some("the key before".to_owned()),
     });
     let tls = files::tls(&identity, &cluster);
@@ -87,6 +88,7 @@ fn check(name: &str) {
         restart_hash: "r",
         tls: &tls,
         claim_size: None,
+        openshift: false,
     };
     let mut text = String::new();
     document(&mut text, &stateful_set::build(&identity, &cluster, &inputs));
@@ -125,4 +127,21 @@ fn a_server_with_streams() {
 #[test]
 fn a_server_with_streams_and_all_their_settings() {
     check("streams-everything");
+}
+
+#[test]
+fn openshift_assigns_the_ids_of_server_pods() {
+    let (identity, cluster) = sample("streams");
+    let inputs = stateful_set::Inputs {
+        replicas: 1,
+        image: "i",
+        restart_hash: "r",
+        tls: &[],
+        claim_size: None,
+        openshift: true,
+    };
+    let pod = stateful_set::build(&identity, &cluster, &inputs).spec.unwrap().template.spec.unwrap();
+    let context = pod.security_context.unwrap();
+    assert_eq!((context.run_as_user, context.run_as_group, context.fs_group), (None, None, None));
+    assert_eq!(context.run_as_non_root, Some(true));
 }

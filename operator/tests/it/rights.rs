@@ -22,7 +22,10 @@ use crate::support::{apiserver, until};
 
 /// Applies objects of whatever kind, as Helm would.
 pub(crate) async fn install(client: &Client, objects: Vec<Value>) {
-    let parameters = PatchParams::apply("helm").force();
+    apply_all(client, objects, PatchParams::apply("helm").force()).await;
+}
+
+pub(crate) async fn apply_all(client: &Client, objects: Vec<Value>, parameters: PatchParams) {
     for object in objects {
         let object: DynamicObject = serde_json::from_value(object).unwrap();
         let types = object.types.clone().unwrap();

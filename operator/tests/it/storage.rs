@@ -44,19 +44,23 @@ fn store(class: &str, size: &str, jetstream: Value) -> Value {
     with(spec(1), json!({ "jetstream": jetstream, "storage": storage }))
 }
 
-async fn connect(world: &World) -> Connection {
+pub(crate) async fn connect(world: &World) -> Connection {
+    connect_as(world, "app", "x").await
+}
+
+pub(crate) async fn connect_as(world: &World, user: &str, password: &str) -> Connection {
     let pod = world.pods().await.into_iter().find(|pod| pod.name_any() == "demo-0").unwrap();
     let ip = pod.status.unwrap().pod_ip.unwrap();
     let target = Target {
         address: format!("{ip}:4222").parse().unwrap(),
         tls: None,
-        login: Login::Password { user: "app".to_owned(), password: "x".to_owned() },
+        login: Login::Password { user: user.to_owned(), password: password.to_owned() },
         timeout: std::time::Duration::from_secs(10),
     };
     Connection::open(&target, "_INBOX").await.unwrap()
 }
 
-async fn ask(connection: &mut Connection, subject: &str, request: Value) -> Value {
+pub(crate) async fn ask(connection: &mut Connection, subject: &str, request: Value) -> Value {
     let body = if request.is_null() { String::new() } else { request.to_string() };
     serde_json::from_slice(&connection.request(subject, body.as_bytes()).await.unwrap()).unwrap()
 }
@@ -227,9 +231,8 @@ async fn what_would_lose_messages_is_refused() {
         other => panic!("{other:?}"),
     };
     let cases = [
-        (json!({ "replicas": 3 }), "set replicas to 1, or remove jetstream"),
         (json!({ "storage": { "volume": {}, "ephemeral": {} } }), "choose one of"),
-        (storage(json!({ "size": "1.5Gi" })), "should match"),
+        (storage(json!({ "size": "1GB" })), "should match"),
         (json!({ "jetstream": { "fileStore": { "syncInterval": "never" } } }), "should match"),
     ];
     for (changes, part) in cases {
@@ -247,13 +250,8 @@ async fn what_would_lose_messages_is_refused() {
         let text = refusal(changed(changes.clone())).await;
         assert!(text.contains(part), "{changes} -> {text}");
     }
-    // `kubectl scale` goes another way to the same rule.
-    let scale = json!({ "spec": { "replicas": 3 } });
-    let scaled =
-        world.api::<NatsCluster>().patch_scale("demo", &PatchParams::default(), &Patch::Merge(&scale)).await;
-    assert!(scaled.unwrap_err().to_string().contains("set replicas to 1"));
     world
-        .apply("demo", changed(storage(json!({ "size": "3000Mi", "storageClassName": GROWING }))))
+        .apply("demo", changed(storage(json!({ "size": "2.5Gi", "storageClassName": GROWING }))))
         .await
         .unwrap();
 }

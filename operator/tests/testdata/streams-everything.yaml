@@ -3,7 +3,7 @@ kind: NatsCluster
 metadata:
   name: store
 spec:
-  replicas: 1
+  replicas: 3
   auth:
     accounts:
       - name: APP
@@ -25,6 +25,7 @@ spec:
             passwordSecretRef: {name: users, key: plain}
         jetstream: {enabled: false}
   jetstream:
+    zoneTag: {}
     domain: hub
     uniqueTag: "az:"
     memoryStore: {maxSize: 64Mi}

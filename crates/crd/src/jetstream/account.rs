@@ -11,7 +11,7 @@ use super::options::ClusterRef;
 use super::selector::matches;
 use super::status::AccountStatus;
 
-/// A login to NATS servers, for the objects that name it.
+/// Connection settings and credentials that other resources refer to.
 #[derive(CustomResource, KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[kube(
     group = "jetstream.nats.io",
@@ -25,7 +25,7 @@ use super::status::AccountStatus;
     namespaced,
     status = "AccountStatus",
     derive = "PartialEq",
-    doc = "A login to NATS servers, for the objects that name it.",
+    doc = "Connection settings and credentials that other resources refer to.",
     printcolumn(
         name = "State",
         type_ = "string",
@@ -37,24 +37,24 @@ use super::status::AccountStatus;
 )]
 #[serde(rename_all = "camelCase")]
 pub struct AccountSpec {
-    /// A name for people.
+    /// Display name. The operator does not use it.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     #[schemars(length(min = 1), regex(pattern = r"^[^.*>]*$"))]
     pub name: String,
-    /// Addresses of servers, such as `nats://nats:4222`.
+    /// Server URLs, such as `nats://nats.my-namespace.svc:4222`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(inner(length(min = 1)))]
     pub servers: Vec<String>,
-    /// A NatsCluster, instead of servers and credentials.
+    /// NatsCluster to connect to. Alternative to servers and credentials.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster_ref: Option<ClusterRef>,
-    /// Certificates, from a Secret or by path.
+    /// TLS certificates, from a Secret or from files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<TlsSecret>,
-    /// Certificates of authorities, such as a bundle that is published to many namespaces. Instead of tls.ca.
+    /// CA certificates from a ConfigMap or Secret. Alternative to tls.ca.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca_from: Option<CaFrom>,
-    /// Encrypt before the server has said anything.
+    /// Performs the TLS handshake before the server sends INFO.
     #[serde(default)]
     pub tls_first: bool,
     /// Credentials file, from a Secret or by path.
@@ -72,20 +72,20 @@ pub struct AccountSpec {
     /// JetStream domain to manage.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub js_domain: String,
-    /// Beginning of the subjects that answers come on, for users who may not subscribe to `_INBOX.>`.
+    /// Reply subject prefix, for users that may not subscribe to `_INBOX.>`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     #[schemars(length(max = 128))]
     pub inbox_prefix: String,
-    /// Namespaces whose objects may connect by accountRef. Only this one when unset.
+    /// Other namespaces whose resources may use this Account through accountRef. None if omitted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub allowed_namespaces: Option<AllowedNamespaces>,
 }
 
-/// A Secret of this namespace.
+/// A Secret in the same namespace.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SecretRef {
-    /// Its name.
+    /// Name of the Secret.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub name: String,
 }
@@ -98,25 +98,25 @@ impl SecretRef {
     }
 }
 
-/// Certificates.
+/// TLS certificates.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TlsSecret {
-    /// The Secret; without it the keys below are paths.
+    /// The Secret. If omitted, ca, cert and key are file paths.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret: Option<SecretRef>,
-    /// Key of the certificates of authorities.
+    /// Secret key or path of the CA certificates.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub ca: String,
-    /// Key of the own certificate.
+    /// Secret key or path of the client certificate.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub cert: String,
-    /// Key of its private key.
+    /// Secret key or path of the private key.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub key: String,
 }
 
-/// Certificates of authorities in a ConfigMap or Secret of this namespace.
+/// CA certificates in a ConfigMap or Secret in the same namespace.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = Rule::new("has(self.configMap) != has(self.secret)")
@@ -128,7 +128,7 @@ pub struct CaFrom {
     /// The Secret.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret: Option<ObjectName>,
-    /// Key of the certificates in it.
+    /// Key that holds the CA certificates.
     #[serde(default = "default_ca_key")]
     #[schemars(length(min = 1, max = 253))]
     pub key: String,
@@ -138,11 +138,11 @@ fn default_ca_key() -> String {
     "ca.crt".to_owned()
 }
 
-/// An object of this namespace.
+/// An object in the same namespace.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ObjectName {
-    /// Its name.
+    /// Name of the object.
     #[schemars(length(min = 1, max = 253))]
     pub name: String,
 }
@@ -183,32 +183,33 @@ pub struct TokenSecret {
     pub token: String,
 }
 
-/// A user name with its password.
+/// A user name and password.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct UserSecret {
     /// The Secret.
     #[serde(default, skip_serializing_if = "SecretRef::is_empty")]
     pub secret: SecretRef,
-    /// Key of the name.
+    /// Secret key that holds the user name.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub user: String,
-    /// Key of the password.
+    /// Secret key that holds the password.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub password: String,
 }
 
-/// Namespaces whose objects may use this one.
+/// Namespaces that may refer to a resource.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct AllowedNamespaces {
-    /// Which.
+    /// Same allows only this namespace, All allows every namespace, and Selector allows those that match
+    /// selector.
     #[serde(default)]
     pub from: From,
-    /// Labels of namespaces, with from Selector.
+    /// Namespace label selector, used with from: Selector.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub selector: Option<LabelSelector>,
-    /// Names of further namespaces.
+    /// Additional allowed namespaces.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 256))]
     pub names: Vec<String>,

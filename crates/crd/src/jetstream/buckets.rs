@@ -1,19 +1,17 @@
 //! `KeyValue` and `ObjectStore`: streams that hold a bucket.
 
-#![expect(clippy::duplicated_attributes, reason = "printer columns share the names of their attributes")]
-
 use std::collections::BTreeMap;
 
 use kube::{CustomResource, KubeSchema};
 use serde::{Deserialize, Serialize};
 
-use super::options::AssetOptions;
+use super::options::{AssetOptions, once_created};
 use super::parts::{Placement, Republish, Source, Storage};
 use super::span::{NanosOrSpan, Span};
 use super::status::StreamStatus;
 use crate::common::Size;
 
-/// A bucket of keys with their values.
+/// A JetStream key-value bucket.
 #[derive(CustomResource, KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[kube(
     group = "jetstream.nats.io",
@@ -27,7 +25,7 @@ use crate::common::Size;
     namespaced,
     status = "StreamStatus",
     derive = "PartialEq",
-    doc = "A bucket of keys with their values.",
+    doc = "A JetStream key-value bucket.",
     printcolumn(
         name = "State",
         type_ = "string",
@@ -43,71 +41,69 @@ use crate::common::Size;
     printcolumn(name = "Values", type_ = "integer", json_path = ".status.bucket.values"),
     printcolumn(name = "Bytes", type_ = "integer", json_path = ".status.bucket.bytes"),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
-    printcolumn(name = "Leader", type_ = "string", json_path = ".status.cluster.leader", priority = 1)
-)]
-#[serde(rename_all = "camelCase")]
-#[x_kube(
-    validation = Rule::new("!has(oldSelf.bucket) || (has(self.bucket) && self.bucket == oldSelf.bucket)")
+    printcolumn(name = "Leader", type_ = "string", json_path = ".status.cluster.leader", priority = 1),
+    validation = once_created("!has(oldSelf.spec.bucket) || (has(self.spec.bucket) && self.spec.bucket == oldSelf.spec.bucket)")
         .message("bucket cannot change: restore the old name, or create a new KeyValue"),
-    validation = Rule::new("(has(self.updateStrategy) && self.updateStrategy != 'InPlace') || !has(self.storage) || !has(oldSelf.storage) || self.storage == oldSelf.storage")
+    validation = once_created("(has(self.spec.updateStrategy) && self.spec.updateStrategy != 'InPlace') || !has(self.spec.storage) || !has(oldSelf.spec.storage) || self.spec.storage == oldSelf.spec.storage")
         .message("storage cannot change in place: restore it, or set updateStrategy to Recreate, which loses the values")
 )]
+#[serde(rename_all = "camelCase")]
 pub struct KeyValueSpec {
     /// Name of the bucket.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub bucket: String,
-    /// Text for people.
+    /// Free-form description.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub description: String,
-    /// Most bytes of one value.
+    /// Maximum size of a value in bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_value_size: Option<i64>,
-    /// Values kept of each key: 1 to 64, 1 when unset.
+    /// Number of revisions kept per key, from 1 to 64. Defaults to 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub history: Option<i64>,
-    /// Life of a value.
+    /// Maximum age of a value. Unlimited if omitted.
     #[serde(default, skip_serializing_if = "Span::is_empty")]
     pub ttl: Span,
-    /// Another word for ttl.
+    /// Alias of ttl.
     #[serde(default, skip_serializing_if = "Span::is_empty")]
     pub max_age: Span,
-    /// Leave a marker of this life when a key is gone, as a duration or a number of nanoseconds.
+    /// How long a delete marker remains after a key expires, as a duration or in nanoseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limit_marker_ttl: Option<NanosOrSpan>,
-    /// Most bytes, as a number or a quantity such as 10Gi.
+    /// Maximum size of the bucket, in bytes or as a quantity such as 10Gi.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_bytes: Option<Size>,
-    /// Where values are kept. On disk when unset.
+    /// Storage type: file (the default) or memory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub storage: Option<Storage>,
-    /// How many servers keep them.
+    /// Number of replicas, from 1 to 5. Can be changed in place.
     #[serde(default = "one")]
     #[schemars(range(min = 1, max = 5))]
     pub replicas: i64,
-    /// Which servers may keep it.
+    /// Constraints on the servers that hold the replicas. Changing them moves the data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub placement: Option<Placement>,
-    /// Publish values again.
+    /// Republishes every change to another subject.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub republish: Option<Republish>,
-    /// The bucket that this one is a copy of.
+    /// Bucket to mirror.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mirror: Option<Source>,
-    /// Pack blocks on disk.
+    /// Compresses stored data.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub compression: bool,
-    /// Buckets that this one takes values from.
+    /// Buckets to copy values from.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub sources: Vec<Source>,
-    /// Names and values of your choice. Names that begin with myelin.dev/ are the operator's.
+    /// Custom metadata. Keys that start with myelin.dev/ or _nats. are reserved.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub metadata: BTreeMap<String, String>,
-    /// How to reach the servers, and how to treat what is there.
+    /// Connection settings and management policies.
     #[serde(flatten)]
     pub options: AssetOptions,
 }
 
-/// A bucket of objects.
+/// A JetStream object store bucket.
 #[derive(CustomResource, KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[kube(
     group = "jetstream.nats.io",
@@ -121,7 +117,7 @@ pub struct KeyValueSpec {
     namespaced,
     status = "StreamStatus",
     derive = "PartialEq",
-    doc = "A bucket of objects.",
+    doc = "A JetStream object store bucket.",
     printcolumn(
         name = "State",
         type_ = "string",
@@ -136,45 +132,43 @@ pub struct KeyValueSpec {
     ),
     printcolumn(name = "Bytes", type_ = "integer", json_path = ".status.bucket.bytes"),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
-    printcolumn(name = "Leader", type_ = "string", json_path = ".status.cluster.leader", priority = 1)
-)]
-#[serde(rename_all = "camelCase")]
-#[x_kube(
-    validation = Rule::new("!has(oldSelf.bucket) || (has(self.bucket) && self.bucket == oldSelf.bucket)")
+    printcolumn(name = "Leader", type_ = "string", json_path = ".status.cluster.leader", priority = 1),
+    validation = once_created("!has(oldSelf.spec.bucket) || (has(self.spec.bucket) && self.spec.bucket == oldSelf.spec.bucket)")
         .message("bucket cannot change: restore the old name, or create a new ObjectStore"),
-    validation = Rule::new("(has(self.updateStrategy) && self.updateStrategy != 'InPlace') || !has(self.storage) || !has(oldSelf.storage) || self.storage == oldSelf.storage")
+    validation = once_created("(has(self.spec.updateStrategy) && self.spec.updateStrategy != 'InPlace') || !has(self.spec.storage) || !has(oldSelf.spec.storage) || self.spec.storage == oldSelf.spec.storage")
         .message("storage cannot change in place: restore it, or set updateStrategy to Recreate, which loses the objects")
 )]
+#[serde(rename_all = "camelCase")]
 pub struct ObjectStoreSpec {
     /// Name of the bucket.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub bucket: String,
-    /// Text for people.
+    /// Free-form description.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub description: String,
-    /// Life of an object.
+    /// Maximum age of an object. Unlimited if omitted.
     #[serde(default, skip_serializing_if = "Span::is_empty")]
     pub ttl: Span,
-    /// Most bytes, as a number or a quantity such as 10Gi.
+    /// Maximum size of the bucket, in bytes or as a quantity such as 10Gi.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_bytes: Option<Size>,
-    /// Where objects are kept. On disk when unset.
+    /// Storage type: file (the default) or memory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub storage: Option<Storage>,
-    /// How many servers keep them.
+    /// Number of replicas, from 1 to 5. Can be changed in place.
     #[serde(default = "one")]
     #[schemars(range(min = 1, max = 5))]
     pub replicas: i64,
-    /// Which servers may keep it.
+    /// Constraints on the servers that hold the replicas. Changing them moves the data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub placement: Option<Placement>,
-    /// Pack blocks on disk.
+    /// Compresses stored data.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub compression: bool,
-    /// Names and values of your choice. Names that begin with myelin.dev/ are the operator's.
+    /// Custom metadata. Keys that start with myelin.dev/ or _nats. are reserved.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub metadata: BTreeMap<String, String>,
-    /// How to reach the servers, and how to treat what is there.
+    /// Connection settings and management policies.
     #[serde(flatten)]
     pub options: AssetOptions,
 }

@@ -1,14 +1,12 @@
 //! `Consumer`.
 
-#![expect(clippy::duplicated_attributes, reason = "printer columns share the names of their attributes")]
-
 use std::collections::BTreeMap;
 
 use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::options::AssetOptions;
+use super::options::{AssetOptions, once_created};
 use super::span::Span;
 use super::status::ConsumerStatus;
 
@@ -54,137 +52,137 @@ use super::status::ConsumerStatus;
     printcolumn(name = "Pending", type_ = "integer", json_path = ".status.state.pending"),
     printcolumn(name = "Ack Pending", type_ = "integer", json_path = ".status.state.ackPending"),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
-    printcolumn(name = "Leader", type_ = "string", json_path = ".status.cluster.leader", priority = 1)
-)]
-#[serde(rename_all = "camelCase")]
-#[x_kube(
-    validation = Rule::new("!has(oldSelf.streamName) || (has(self.streamName) && self.streamName == oldSelf.streamName)")
+    printcolumn(name = "Leader", type_ = "string", json_path = ".status.cluster.leader", priority = 1),
+    validation = once_created("!has(oldSelf.spec.streamName) || (has(self.spec.streamName) && self.spec.streamName == oldSelf.spec.streamName)")
         .message("streamName cannot change: restore it, or create a new Consumer"),
-    validation = Rule::new("!has(oldSelf.durableName) || (has(self.durableName) && self.durableName == oldSelf.durableName)")
+    validation = once_created("!has(oldSelf.spec.durableName) || (has(self.spec.durableName) && self.spec.durableName == oldSelf.spec.durableName)")
         .message("durableName cannot change: restore it, or create a new Consumer"),
-    validation = Rule::new("!has(oldSelf.name) || (has(self.name) && self.name == oldSelf.name)")
+    validation = once_created("!has(oldSelf.spec.name) || (has(self.spec.name) && self.spec.name == oldSelf.spec.name)")
         .message("name cannot change: restore it, or create a new Consumer"),
-    validation = Rule::new("(has(self.updateStrategy) && self.updateStrategy != 'InPlace') || ((!has(self.deliverPolicy) || !has(oldSelf.deliverPolicy) || self.deliverPolicy == oldSelf.deliverPolicy) && (!has(self.ackPolicy) || !has(oldSelf.ackPolicy) || self.ackPolicy == oldSelf.ackPolicy) && (!has(self.replayPolicy) || !has(oldSelf.replayPolicy) || self.replayPolicy == oldSelf.replayPolicy) && (!has(self.memStorage) || !has(oldSelf.memStorage) || self.memStorage == oldSelf.memStorage))")
+    validation = once_created("(has(self.spec.updateStrategy) && self.spec.updateStrategy != 'InPlace') || ((!has(self.spec.deliverPolicy) || !has(oldSelf.spec.deliverPolicy) || self.spec.deliverPolicy == oldSelf.spec.deliverPolicy) && (!has(self.spec.ackPolicy) || !has(oldSelf.spec.ackPolicy) || self.spec.ackPolicy == oldSelf.spec.ackPolicy || (self.spec.ackPolicy.startsWith('flow') && oldSelf.spec.ackPolicy.startsWith('flow'))) && (!has(self.spec.replayPolicy) || !has(oldSelf.spec.replayPolicy) || self.spec.replayPolicy == oldSelf.spec.replayPolicy) && (!has(self.spec.memStorage) || !has(oldSelf.spec.memStorage) || self.spec.memStorage == oldSelf.spec.memStorage))")
         .message("deliverPolicy, ackPolicy, replayPolicy and memStorage cannot change in place: restore them, or set updateStrategy to Recreate")
 )]
+#[serde(rename_all = "camelCase")]
 pub struct ConsumerSpec {
-    /// Name of its stream.
+    /// Name of the stream. Immutable.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub stream_name: String,
     /// Name of the consumer.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     #[schemars(length(min = 1), regex(pattern = r"^[^.*>]+$"))]
     pub durable_name: String,
-    /// Another word for durableName.
+    /// Alias of durableName.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     #[schemars(regex(pattern = r"^[^.*>]*$"))]
     pub name: String,
-    /// Text for people.
+    /// Free-form description.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub description: String,
-    /// Where it begins.
+    /// Where in the stream delivery starts.
     #[serde(default)]
     pub deliver_policy: DeliverPolicy,
-    /// The sequence it begins at, with deliverPolicy byStartSequence.
+    /// First sequence to deliver, with deliverPolicy byStartSequence.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0))]
     pub opt_start_seq: Option<i64>,
-    /// The time it begins at, with deliverPolicy byStartTime.
+    /// Start time in RFC 3339 format, with deliverPolicy byStartTime.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub opt_start_time: String,
-    /// Where a push consumer delivers to; empty for a pull consumer.
+    /// Delivery subject of a push consumer. Omit it for a pull consumer.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub deliver_subject: String,
-    /// Queue group of the receivers of a push consumer.
+    /// Queue group of a push consumer.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub deliver_group: String,
-    /// How messages are acknowledged.
+    /// How messages are acknowledged: none, all (an ack covers earlier messages), explicit (each message) or
+    /// flow_control. flowControl is an alias of flow_control.
     #[serde(default)]
     pub ack_policy: AckPolicy,
-    /// How long an acknowledgement is waited for. The default 1ns stands for 30s.
+    /// How long to wait for an ack before redelivering. The default of 1ns, inherited from NACK, means 30s.
     #[serde(default = "unset_ack_wait")]
     pub ack_wait: Span,
-    /// Most deliveries of one message; -1 without limit.
+    /// Maximum number of deliveries per message. -1 is unlimited.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = -1))]
     pub max_deliver: Option<i64>,
-    /// How long the acknowledgement of each delivery is waited for.
+    /// Ack wait for each successive delivery. Overrides ackWait.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub backoff: Vec<Span>,
-    /// Subject wanted; empty for all.
+    /// Delivers only messages that match this subject.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub filter_subject: String,
-    /// Subjects wanted.
+    /// Delivers only messages that match one of these subjects.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub filter_subjects: Vec<String>,
-    /// How fast messages are delivered.
+    /// instant delivers as fast as possible. original keeps the intervals at which messages were published.
     #[serde(default)]
     pub replay_policy: ReplayPolicy,
-    /// Percentage of acknowledgements that are reported.
+    /// Percentage of acks to report as metric events.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub sample_freq: String,
-    /// Most pull requests that may wait.
+    /// Maximum number of waiting pull requests.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_waiting: Option<i64>,
-    /// Most bits a second of a push consumer.
+    /// Maximum delivery rate of a push consumer, in bits per second.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rate_limit_bps: Option<i64>,
-    /// Most messages that may wait for their acknowledgement.
+    /// Maximum number of unacknowledged messages.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_ack_pending: Option<i64>,
-    /// Stop deliveries until their receiver answers.
+    /// Enables flow control for a push consumer.
     #[serde(default)]
     pub flow_control: bool,
-    /// Deliver without the payload.
+    /// Delivers headers without the payload.
     #[serde(default)]
     pub headers_only: bool,
-    /// Longest silence of a push consumer.
+    /// Idle heartbeat interval of a push consumer.
     #[serde(default, skip_serializing_if = "Span::is_empty")]
     pub heartbeat_interval: Span,
-    /// Most messages of one pull request.
+    /// Maximum batch size of a pull request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_request_batch: Option<i64>,
-    /// Longest life of a pull request.
+    /// Maximum expiry of a pull request.
     #[serde(default, skip_serializing_if = "Span::is_empty")]
     pub max_request_expires: Span,
-    /// Most bytes of one pull request.
+    /// Maximum bytes of a pull request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_request_max_bytes: Option<i64>,
-    /// How long it lives without a client.
+    /// Idle time after which the server deletes the consumer.
     #[serde(default, skip_serializing_if = "Span::is_empty")]
     pub inactive_threshold: Span,
-    /// Deliver nothing until this time.
+    /// Pauses delivery until this time, in RFC 3339 format.
     #[serde(default)]
     pub pause_until: String,
-    /// Which of the waiting clients is served: none, overflow, pinned_client or prioritized.
+    /// Priority policy for pull requests: none, overflow, pinned_client or prioritized.
     #[serde(default)]
     pub priority_policy: String,
-    /// How long a silent client stays pinned.
+    /// How long an idle client stays pinned.
     #[serde(default)]
     pub pinned_ttl: Span,
-    /// Groups of clients that are served by priority.
+    /// Names of the priority groups.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub priority_groups: Vec<String>,
-    /// How many servers keep its state; as many as keep the stream when 0 or unset.
+    /// Number of replicas. Inherited from the stream if 0 or omitted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replicas: Option<i64>,
-    /// Keep its state in memory.
+    /// Keeps the consumer's state in memory.
     #[serde(default)]
     pub mem_storage: bool,
-    /// Where messages go that are given up. Needs servers that know it, and ackPolicy explicit.
+    /// Subject that receives messages that the consumer gives up on. Requires Myelin servers and ackPolicy
+    /// explicit.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub dead_letter_subject: String,
-    /// Most messages of one subject that may wait for their acknowledgement. Needs servers that know it.
+    /// Maximum number of unacknowledged messages per subject. Requires Myelin servers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0))]
     pub max_ack_pending_per_subject: Option<i64>,
-    /// Names and values of your choice. Names that begin with myelin.dev/ are the operator's.
+    /// Custom metadata. Keys that start with myelin.dev/ or _nats. are reserved.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub metadata: BTreeMap<String, String>,
-    /// With updateStrategy Recreate: go on after what was acknowledged rather than begin again.
+    /// With updateStrategy Recreate, resumes after the ack floor instead of starting over.
     #[serde(default = "yes")]
     pub preserve_position: bool,
-    /// How to reach the servers, and how to treat what is there.
+    /// Connection settings and management policies.
     #[serde(flatten)]
     pub options: AssetOptions,
 }
@@ -221,6 +219,9 @@ pub enum AckPolicy {
     Explicit,
     /// With all before, by the answers to flow control.
     FlowControl,
+    /// The same as flowControl, as NACK spells it.
+    #[serde(rename = "flow_control")]
+    FlowControlSnake,
 }
 
 /// How fast messages are delivered.

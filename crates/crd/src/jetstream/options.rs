@@ -9,111 +9,123 @@ use super::span::Span;
 /// A list of servers at most; a manifest with more is a mistake.
 pub const SERVERS_MAX: usize = 64;
 
-/// How to reach the servers, and how to treat what is there.
+/// A transition rule that is waived while the status shows that the resource failed without ever being created.
+pub(super) fn once_created(rule: &str) -> kube::core::Rule {
+    let never_created = "has(oldSelf.status) && !has(oldSelf.status.created) && !has(oldSelf.status.lastAppliedHash) \
+                         && (has(oldSelf.status.lastError) || has(oldSelf.status.plan))";
+    kube::core::Rule::new(format!("({never_created}) || {rule}"))
+}
+
+/// Connection settings and management policies.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct AssetOptions {
-    /// Name of the Account object in this namespace that says how to connect.
+    /// Name of an Account in this namespace to connect with.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     #[schemars(regex(pattern = r"^[^.*>]*$"))]
     pub account: String,
-    /// An Account object, perhaps of another namespace that allows it. Instead of account.
+    /// Account to connect with, possibly in another namespace that allows it. Alternative to account.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub account_ref: Option<AccountRef>,
-    /// A NatsCluster, instead of servers and credentials.
+    /// NatsCluster to connect to. Alternative to servers and credentials.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster_ref: Option<ClusterRef>,
-    /// Path of a credentials file, below the folder of this namespace in one of the operator's credential roots.
+    /// Path of a credentials file in the operator pod, inside this namespace's directory of a credential
+    /// root.
     #[serde(default)]
     pub creds: String,
-    /// Path of a file with an nkey seed, below the folder of this namespace in one of the operator's credential roots.
+    /// Path of an NKey seed file in the operator pod, inside this namespace's directory of a credential root.
     #[serde(default)]
     pub nkey: String,
-    /// Addresses of servers, such as `nats://nats:4222`.
+    /// Server URLs, such as `nats://nats.my-namespace.svc:4222`.
     #[serde(default)]
     pub servers: Vec<String>,
-    /// Certificates, by path.
+    /// TLS certificate files in the operator pod.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<TlsFiles>,
-    /// Encrypt before the server has said anything.
+    /// Performs the TLS handshake before the server sends INFO.
     #[serde(default)]
     pub tls_first: bool,
     /// JetStream domain to manage.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub js_domain: String,
-    /// Leave what is on the server when this object is deleted.
+    /// Keeps the stream or consumer on the server when this resource is deleted.
     #[serde(default)]
     pub prevent_delete: bool,
-    /// Never change what is on the server once it exists.
+    /// Never updates the stream or consumer after creating it.
     #[serde(default)]
     pub prevent_update: bool,
-    /// What happens on the server when this object is deleted. Retain when preventDelete is true; otherwise the operator's default.
+    /// Delete or Retain the stream or consumer when this resource is deleted. Defaults to the chart value
+    /// defaults.deletionPolicy. preventDelete forces Retain.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deletion_policy: Option<DeletionPolicy>,
-    /// What stands against deletion on the server.
+    /// NonEmpty blocks deletion while a stream has messages or a consumer has pending messages.
     #[serde(default)]
     pub deletion_protection: DeletionProtection,
-    /// What to do with something of this name that exists and that no object manages.
+    /// Whether to take over an existing, unmanaged stream or consumer of this name: Adopt, IfMatching (only
+    /// if it matches the spec) or Never.
     #[serde(default)]
     pub adoption_policy: AdoptionPolicy,
-    /// What to do when somebody changed it on the server. Report when preventUpdate is true; otherwise Correct.
+    /// How to handle changes made directly on the server: Correct (the default), Report or Ignore.
+    /// preventUpdate turns Correct into Report.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drift_policy: Option<DriftPolicy>,
-    /// What to do about changes that a server cannot make in place.
+    /// How to apply changes to immutable settings. InPlace refuses them. Recreate deletes and recreates the
+    /// stream or consumer, losing its data. RecreateIfEmpty does so only if it is empty.
     #[serde(default)]
     pub update_strategy: UpdateStrategy,
-    /// Whether to manage, or only to look.
+    /// Manage applies the spec to the server. Observe only reports status.
     #[serde(default)]
     pub mode: Mode,
-    /// Longest time to connect. 5s when unset.
+    /// Connection timeout. Defaults to 5s.
     #[serde(default, skip_serializing_if = "Span::is_empty")]
     pub connect_timeout: Span,
-    /// Longest time to wait for an answer. 10s when unset.
+    /// Timeout of JetStream API requests. Defaults to 10s.
     #[serde(default, skip_serializing_if = "Span::is_empty")]
     pub request_timeout: Span,
 }
 
-/// An Account object.
+/// A reference to an Account.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct AccountRef {
-    /// Name of the object.
+    /// Name of the Account.
     #[schemars(length(min = 1, max = 253))]
     pub name: String,
-    /// Its namespace; this one when unset.
+    /// Namespace of the referenced resource. Defaults to this namespace.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     #[schemars(length(max = 63))]
     pub namespace: String,
 }
 
-/// A NatsCluster, and which of its accounts.
+/// A reference to a NatsCluster and one of its accounts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ClusterRef {
     /// Name of the NatsCluster.
     #[schemars(length(min = 1, max = 253))]
     pub name: String,
-    /// Its namespace; this one when unset.
+    /// Namespace of the referenced resource. Defaults to this namespace.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     #[schemars(length(max = 63))]
     pub namespace: String,
-    /// Name of an account of the cluster; may be left out when it has only one.
+    /// Account in the NatsCluster. Optional if it has only one.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     #[schemars(length(max = 128))]
     pub account: String,
 }
 
-/// Certificates in files of the operator's pod.
+/// TLS certificate files in the operator pod.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TlsFiles {
-    /// Path of the own certificate.
+    /// Path of the client certificate.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub client_cert: String,
-    /// Path of its key.
+    /// Path of the private key.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub client_key: String,
-    /// Paths of certificates of authorities.
+    /// Paths of CA certificates.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub root_cas: Vec<String>,
 }

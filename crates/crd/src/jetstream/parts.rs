@@ -15,86 +15,86 @@ pub enum Storage {
     Memory,
 }
 
-/// Which servers may keep a stream.
+/// Placement constraints.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Placement {
-    /// Those of this cluster.
+    /// Name of the NATS cluster to place replicas in.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub cluster: String,
-    /// Those with all of these tags.
+    /// Tags that a server must have to hold a replica.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tags: Vec<String>,
 }
 
-/// Another stream that messages come from.
+/// A stream to copy messages from.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Source {
     /// Name of the stream.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub name: String,
-    /// First sequence wanted.
+    /// First sequence to copy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub opt_start_seq: Option<i64>,
-    /// Time of the first message wanted.
+    /// Time of the first message to copy, in RFC 3339 format.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub opt_start_time: String,
-    /// Subjects wanted.
+    /// Copies only messages that match this subject.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub filter_subject: String,
-    /// Prefix of the API of another account or domain.
+    /// JetStream API prefix of a stream in another account or domain.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub external_api_prefix: String,
-    /// Prefix of the subject that its messages are delivered to.
+    /// Delivery subject prefix for a stream in another account or domain.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub external_deliver_prefix: String,
-    /// Subjects wanted, and what they become.
+    /// Subject filters and the transforms applied to matching messages.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub subject_transforms: Vec<SubjectTransform>,
-    /// A consumer that somebody made for this, to read through.
+    /// Existing consumer to read through.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub consumer: Option<SourceConsumer>,
 }
 
-/// A consumer made for a mirror or source.
+/// An existing consumer used by a mirror or source.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SourceConsumer {
-    /// Its name.
+    /// Name of the consumer.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub name: String,
-    /// Where it delivers to.
+    /// Delivery subject of the consumer.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub deliver_subject: String,
 }
 
-/// What subjects become.
+/// A subject transform.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SubjectTransform {
-    /// Subjects concerned.
+    /// Subjects to match.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub source: String,
-    /// What they become.
+    /// Destination subject pattern.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub dest: String,
 }
 
-/// Where stored messages are published again.
+/// Republish settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Republish {
-    /// Subjects concerned.
+    /// Subjects to republish.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub source: String,
-    /// Where they go.
+    /// Destination subject pattern.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub destination: String,
-    /// Without the payload.
+    /// Republishes headers without the payload.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub headers_only: bool,
-    /// Another spelling of headersOnly.
+    /// Alias of headersOnly.
     #[serde(default, rename = "headers_only", skip_serializing_if = "std::ops::Not::not")]
     pub headers_only_snake: bool,
 }

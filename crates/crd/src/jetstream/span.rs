@@ -7,7 +7,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::de::{Error, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 
-use crate::common::{DurationError, PointStyle, sum_of_units};
+use crate::common::{DAYS_AND_WEEKS, DurationError};
 
 /// What the API server lets through.
 const PATTERN: &str = r"^$|^[+-]?(0|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h|d|w))+)$";
@@ -32,7 +32,8 @@ impl Span {
         if self.is_empty() {
             return Ok(0);
         }
-        parse(&self.0).ok_or_else(|| DurationError { text: self.0.chars().take(64).collect() })
+        api::duration::parse(&self.0, &DAYS_AND_WEEKS)
+            .map_err(|_| DurationError { text: self.0.chars().take(64).collect() })
     }
 }
 
@@ -40,18 +41,6 @@ impl From<&str> for Span {
     fn from(text: &str) -> Self {
         Self(text.to_owned())
     }
-}
-
-fn parse(text: &str) -> Option<i64> {
-    let (negative, rest) = match text.strip_prefix('-') {
-        Some(rest) => (true, rest),
-        None => (false, text.strip_prefix('+').unwrap_or(text)),
-    };
-    // Microseconds are written with either of two letters, or with the one that stands for them.
-    let plain = rest.replace(['\u{b5}', '\u{3bc}'], "u");
-    let total = if plain == "0" { 0 } else { sum_of_units(&plain, PointStyle::Anywhere)? };
-    let total = i64::try_from(total).ok()?;
-    Some(if negative { -total } else { total })
 }
 
 impl JsonSchema for Span {

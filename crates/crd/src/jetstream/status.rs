@@ -8,30 +8,30 @@ use serde_json::Value;
 /// Entries of a list in a status; the rest is left out.
 pub const LIST_MAX: usize = 32;
 
-/// What every status has.
+/// Status fields common to all JetStream resources.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Report {
-    /// Generation of the spec that the last pass saw.
+    /// The generation that this status describes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
-    /// What holds and what does not.
+    /// Status conditions.
     #[serde(default, skip_serializing_if = "Vec::is_empty", deserialize_with = "readable")]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["type".into()]))]
     pub conditions: Vec<Condition>,
-    /// What would be changed, or was changed last.
+    /// The change that is pending or was not applied.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub plan: Option<Plan>,
-    /// Why the last pass failed. Gone after one that did not.
+    /// Error of the last reconcile. Cleared on success.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub last_error: String,
     /// Hash of the configuration that was last applied.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub last_applied_hash: String,
-    /// The annotation reconcile-at as it was last seen.
+    /// The last value of the annotation `myelin.dev/reconcile-at` that was acted on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_handled_reconcile_at: Option<String>,
-    /// The server that answered.
+    /// The server that the operator is connected to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub server: Option<Server>,
 }
@@ -42,35 +42,35 @@ fn readable<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Condition>
     Ok(values.into_iter().filter_map(|value| serde_json::from_value(value).ok()).collect())
 }
 
-/// The next step, with its reason.
+/// A pending change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Plan {
     /// `Create`, `Update`, `Recreate`, `Adopt`, `Pause`, `Resume` or `None`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub action: String,
-    /// Why it is the next step, or why it is not taken.
+    /// Why the change is needed, or why it is not applied.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub reason: String,
-    /// Differences, each as `field: present -> wanted`.
+    /// Differences, each as `field: current -> desired`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub changes: Vec<String>,
 }
 
-/// A server as it introduced itself.
+/// The connected server.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Server {
-    /// Its name.
+    /// Server name.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub name: String,
-    /// Its version.
+    /// Server version.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub version: String,
-    /// Level of its JetStream API.
+    /// JetStream API level.
     #[serde(default)]
     pub api_level: i64,
-    /// Name of its cluster.
+    /// NATS cluster name.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub cluster: String,
 }
@@ -79,82 +79,82 @@ pub struct Server {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Replication {
-    /// Name of the server that leads.
+    /// Name of the leader.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub leader: String,
-    /// The others.
+    /// The followers.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub peers: Vec<Peer>,
 }
 
-/// A replica.
+/// A follower.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Peer {
     /// Name of the server.
     #[serde(default)]
     pub name: String,
-    /// It has everything.
+    /// Whether the replica is up to date.
     #[serde(default)]
     pub current: bool,
-    /// It was not seen lately.
+    /// Whether the server is offline.
     #[serde(default)]
     pub offline: bool,
-    /// Entries it lacks.
+    /// Number of log entries that the replica is behind.
     #[serde(default)]
     pub lag: i64,
 }
 
-/// What a stream holds.
+/// Stream statistics.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct StreamState {
-    /// Messages.
+    /// Number of messages.
     #[serde(default)]
     pub messages: i64,
-    /// Their bytes.
+    /// Total size of the messages.
     #[serde(default)]
     pub bytes: i64,
-    /// Sequence of the oldest.
+    /// Sequence of the oldest message.
     #[serde(default)]
     pub first_seq: i64,
-    /// Sequence of the newest.
+    /// Sequence of the newest message.
     #[serde(default)]
     pub last_seq: i64,
-    /// Time of the oldest.
+    /// Time of the oldest message.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub first_time: String,
-    /// Time of the newest.
+    /// Time of the newest message.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub last_time: String,
-    /// Subjects that have messages.
+    /// Number of distinct subjects.
     #[serde(default)]
     pub subjects: i64,
-    /// Consumers.
+    /// Number of consumers.
     #[serde(default)]
     pub consumers: i64,
-    /// Sequences without a message.
+    /// Number of deleted messages between the oldest and the newest.
     #[serde(default)]
     pub deleted: i64,
-    /// Messages lost to damage.
+    /// Number of messages lost to storage corruption.
     #[serde(default)]
     pub lost: i64,
 }
 
-/// How far a mirror or source is.
+/// Progress of a mirror or source.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SourceState {
-    /// Name of the other stream.
+    /// Name of the origin stream.
     #[serde(default)]
     pub name: String,
-    /// Messages still to come.
+    /// Number of messages not yet copied.
     #[serde(default)]
     pub lag: i64,
-    /// Something came within the last minute.
+    /// Whether the origin was heard from in the last minute.
     #[serde(default)]
     pub active: bool,
-    /// Why nothing comes.
+    /// The last error.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub error: String,
 }
@@ -169,40 +169,40 @@ pub struct StreamStatus {
     /// Name of the stream on the server.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub stream_name: String,
-    /// When it was made.
+    /// Creation time on the server.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub created: Option<Time>,
-    /// What it holds. Refreshed about once a minute.
+    /// Stream statistics, refreshed about once a minute.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state: Option<StreamState>,
-    /// Its replicas.
+    /// Leader and replica health.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster: Option<Replication>,
-    /// How far the mirror is.
+    /// Progress of the mirror.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mirror: Option<SourceState>,
-    /// How far each source is.
+    /// Progress of each source.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub sources: Vec<SourceState>,
-    /// What a bucket holds.
+    /// Bucket statistics.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bucket: Option<BucketState>,
 }
 
-/// What a bucket holds.
+/// Bucket statistics.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct BucketState {
-    /// Values, older ones included.
+    /// Number of values, including old revisions.
     #[serde(default)]
     pub values: i64,
-    /// Their bytes.
+    /// Total size of the values.
     #[serde(default)]
     pub bytes: i64,
-    /// Values kept of each key.
+    /// Number of revisions kept per key.
     #[serde(default)]
     pub history: i64,
-    /// Life of a value; empty for ever.
+    /// Maximum age of a value. Empty if unlimited.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub ttl: String,
 }
@@ -214,55 +214,55 @@ pub struct ConsumerStatus {
     /// What every status has.
     #[serde(flatten)]
     pub report: Report,
-    /// Name of its stream.
+    /// Name of the stream.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub stream_name: String,
     /// Name of the consumer.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub consumer_name: String,
-    /// When it was made.
+    /// Creation time on the server.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub created: Option<Time>,
-    /// How far it is. Refreshed about once a minute.
+    /// Delivery statistics, refreshed about once a minute.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state: Option<ConsumerState>,
-    /// Its replicas.
+    /// Leader and replica health.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster: Option<Replication>,
-    /// Where it goes on when it is made anew.
+    /// Sequence at which the consumer resumes after being recreated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resume_at: Option<i64>,
 }
 
-/// How far a consumer is.
+/// Delivery statistics.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ConsumerState {
-    /// Messages still to deliver.
+    /// Number of messages not yet delivered.
     #[serde(default)]
     pub pending: i64,
-    /// Messages that wait for their acknowledgement.
+    /// Number of delivered, unacknowledged messages.
     #[serde(default)]
     pub ack_pending: i64,
-    /// Those of them that were delivered more than once.
+    /// Number of unacknowledged messages that were redelivered.
     #[serde(default)]
     pub redelivered: i64,
-    /// Pull requests that wait.
+    /// Number of waiting pull requests.
     #[serde(default)]
     pub waiting: i64,
-    /// Sequence of the stream that was delivered last.
+    /// Last delivered stream sequence.
     #[serde(default)]
     pub delivered: i64,
-    /// Everything up to this sequence of the stream is acknowledged.
+    /// Stream sequence up to which all messages are acknowledged.
     #[serde(default)]
     pub ack_floor: i64,
-    /// Deliveries are stopped.
+    /// Whether delivery is paused.
     #[serde(default)]
     pub paused: bool,
-    /// Somebody listens to its deliveries.
+    /// Whether the delivery subject has a subscriber.
     #[serde(default)]
     pub push_bound: bool,
-    /// The client that is pinned.
+    /// Id of the pinned client.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub pinned_client: String,
 }
@@ -274,15 +274,15 @@ pub struct AccountStatus {
     /// What every status has.
     #[serde(flatten)]
     pub report: Report,
-    /// What the account uses of JetStream.
+    /// JetStream usage and limits. A limit of -1 is unlimited.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub usage: Option<AccountUsage>,
-    /// Objects that connect through this one, as far as they fit.
+    /// Up to 32 resources that use this Account.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub dependants: Vec<String>,
 }
 
-/// What an account uses of JetStream; -1 stands for no limit.
+/// JetStream usage and limits of an account.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct AccountUsage {
@@ -292,22 +292,22 @@ pub struct AccountUsage {
     /// Bytes of streams on disk.
     #[serde(default)]
     pub storage: i64,
-    /// Streams.
+    /// Number of streams.
     #[serde(default)]
     pub streams: i64,
-    /// Consumers.
+    /// Number of consumers.
     #[serde(default)]
     pub consumers: i64,
-    /// Most bytes of streams in memory.
+    /// Memory storage limit in bytes.
     #[serde(default)]
     pub max_memory: i64,
-    /// Most bytes of streams on disk.
+    /// File storage limit in bytes.
     #[serde(default)]
     pub max_storage: i64,
-    /// Most streams.
+    /// Maximum number of streams.
     #[serde(default)]
     pub max_streams: i64,
-    /// Most consumers of a stream.
+    /// Maximum number of consumers per stream.
     #[serde(default)]
     pub max_consumers: i64,
 }

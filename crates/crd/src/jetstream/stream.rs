@@ -1,20 +1,18 @@
 //! `Stream`.
 
-#![expect(clippy::duplicated_attributes, reason = "printer columns share the names of their attributes")]
-
 use std::collections::BTreeMap;
 
 use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::options::AssetOptions;
+use super::options::{AssetOptions, once_created};
 use super::parts::{Placement, Republish, Source, Storage, SubjectTransform};
 use super::span::{Sequence, Span};
 use super::status::StreamStatus;
 use crate::common::Size;
 
-/// A stream on a NATS server.
+/// A JetStream stream.
 #[derive(CustomResource, KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[kube(
     group = "jetstream.nats.io",
@@ -54,150 +52,153 @@ use crate::common::Size;
     printcolumn(name = "Leader", type_ = "string", json_path = ".status.cluster.leader", priority = 1),
     printcolumn(name = "Retention", type_ = "string", json_path = ".spec.retention", priority = 1),
     printcolumn(name = "Storage", type_ = "string", json_path = ".spec.storage", priority = 1),
-    printcolumn(name = "Replicas", type_ = "integer", json_path = ".spec.replicas", priority = 1)
-)]
-#[serde(rename_all = "camelCase")]
-#[x_kube(
-    validation = Rule::new("!has(oldSelf.name) || (has(self.name) && self.name == oldSelf.name)")
+    printcolumn(name = "Replicas", type_ = "integer", json_path = ".spec.replicas", priority = 1),
+    validation = once_created("!has(oldSelf.spec.name) || (has(self.spec.name) && self.spec.name == oldSelf.spec.name)")
         .message("name cannot change: restore the old name, or create a new Stream"),
-    validation = Rule::new("!has(oldSelf.sealed) || !oldSelf.sealed || (has(self.sealed) && self.sealed)")
-        .message("a sealed stream cannot be opened again: restore sealed, or create a new Stream"),
-    validation = Rule::new("(has(self.updateStrategy) && self.updateStrategy != 'InPlace') || !has(self.storage) || !has(oldSelf.storage) || self.storage == oldSelf.storage")
+    validation = once_created("!has(oldSelf.spec.sealed) || !oldSelf.spec.sealed || (has(self.spec.sealed) && self.spec.sealed)")
+        .message("a sealed stream cannot be unsealed: restore sealed, or create a new Stream"),
+    validation = once_created("(has(self.spec.updateStrategy) && self.spec.updateStrategy != 'InPlace') || !has(self.spec.storage) || !has(oldSelf.spec.storage) || self.spec.storage == oldSelf.spec.storage")
         .message("storage cannot change in place: restore it, or set updateStrategy to Recreate, which loses the messages")
 )]
+#[serde(rename_all = "camelCase")]
 pub struct StreamSpec {
     /// Name of the stream on the server.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     #[schemars(length(min = 1), regex(pattern = r"^[^.*>]*$"))]
     pub name: String,
-    /// Text for people.
+    /// Free-form description.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub description: String,
-    /// Subjects whose messages are stored. The name of the stream when there are none and no mirror or sources.
+    /// Subjects to store. Defaults to the stream name unless mirror or sources is set.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub subjects: Vec<String>,
-    /// What lets a message leave.
+    /// When messages are removed: limits (only by limits), interest (once all consumers have acknowledged) or
+    /// workqueue (once acknowledged).
     #[serde(default)]
     pub retention: Retention,
-    /// Most consumers; -1 without limit.
+    /// Maximum number of consumers. -1 is unlimited.
     #[serde(default = "unlimited")]
     #[schemars(range(min = -1))]
     pub max_consumers: i64,
-    /// Most messages; -1 without limit.
+    /// Maximum number of messages. -1 is unlimited.
     #[serde(default = "unlimited")]
     #[schemars(range(min = -1))]
     pub max_msgs: i64,
-    /// Most bytes, as a number or a quantity such as 10Gi; -1 without limit.
+    /// Maximum size, in bytes or as a quantity such as 10Gi. -1 is unlimited.
     #[serde(default = "unlimited_size")]
     pub max_bytes: Size,
-    /// What a full stream does with a new message.
+    /// When the stream is full, old removes the oldest messages and new rejects new ones.
     #[serde(default)]
     pub discard: Discard,
-    /// Refuse a new message whose subject has maxMsgsPerSubject.
+    /// Rejects new messages on a subject that has reached maxMsgsPerSubject. Requires discard: new.
     #[serde(default)]
     pub discard_per_subject: bool,
-    /// Longest life of a message; empty without limit.
+    /// Maximum age of a message. Unlimited if empty.
     #[serde(default)]
     pub max_age: Span,
-    /// Most messages of one subject; 0 without limit.
+    /// Maximum number of messages per subject. 0 is unlimited.
     #[serde(default)]
     pub max_msgs_per_subject: i64,
-    /// Most bytes of one message; -1 without limit.
+    /// Maximum message size in bytes. -1 is unlimited.
     #[serde(default = "unlimited")]
     #[schemars(range(min = -1))]
     pub max_msg_size: i64,
-    /// Where messages are kept.
+    /// Storage type: file or memory. The default is memory, as in NACK; use file for messages that must
+    /// survive restarts.
     #[serde(default)]
     pub storage: Storage,
-    /// How many servers keep them.
+    /// Number of replicas, from 1 to 5. Can be changed in place.
     #[serde(default = "one")]
     #[schemars(range(min = 1))]
     pub replicas: i64,
-    /// Do not acknowledge what is stored.
+    /// Disables publish acknowledgements.
     #[serde(default)]
     pub no_ack: bool,
-    /// How long message ids are remembered. Two minutes, or maxAge if that is less, when unset.
+    /// How long message ids are kept for deduplication. Defaults to 2m, or maxAge if that is shorter.
     #[serde(default, skip_serializing_if = "Span::is_empty")]
     pub duplicate_window: Span,
-    /// Which servers may keep it.
+    /// Constraints on the servers that hold the replicas. Changing them moves the data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub placement: Option<Placement>,
-    /// The stream that this one is a copy of.
+    /// Stream to mirror.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mirror: Option<Source>,
-    /// Streams that this one takes messages from.
+    /// Streams to copy messages from.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub sources: Vec<Source>,
-    /// Nothing may come in or go out any more. Only for a stream that exists.
+    /// Makes an existing stream permanently read-only.
     #[serde(default)]
     pub sealed: bool,
-    /// Refuse to delete messages.
+    /// Forbids deleting individual messages.
     #[serde(default)]
     pub deny_delete: bool,
-    /// Refuse to purge.
+    /// Forbids purging the stream.
     #[serde(default)]
     pub deny_purge: bool,
-    /// Let a header of a message remove older ones.
+    /// Allows the Nats-Rollup header, which removes earlier messages.
     #[serde(default)]
     pub allow_rollup: bool,
-    /// How blocks on disk are packed.
+    /// Compression of stored messages: none or s2.
     #[serde(default)]
     pub compression: Compression,
-    /// Sequence of the first message. Only for a new stream.
+    /// Sequence of the first message. Applies only at creation.
     #[serde(default)]
     pub first_sequence: Sequence,
-    /// Change subjects before anything else.
+    /// Rewrites subjects before messages are stored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub subject_transform: Option<SubjectTransform>,
-    /// Publish stored messages again.
+    /// Republishes stored messages to another subject.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub republish: Option<Republish>,
-    /// Let any replica answer reads.
+    /// Enables direct get requests, which any replica can answer.
     #[serde(default)]
     pub allow_direct: bool,
-    /// Let this mirror answer reads of its origin.
+    /// Lets this mirror answer direct get requests for its origin.
     #[serde(default)]
     pub mirror_direct: bool,
-    /// Let a header bound the life of a message.
+    /// Allows per-message TTLs with the Nats-TTL header.
     #[serde(default)]
     pub allow_msg_ttl: bool,
-    /// Leave a marker of this life when the last message of a subject is gone.
+    /// How long a delete marker remains after the last message of a subject expires.
     #[serde(default)]
     pub subject_delete_marker_ttl: Span,
-    /// Messages are counters.
+    /// Makes each subject a counter.
     #[serde(default)]
     pub allow_msg_counter: bool,
-    /// Let messages come in batches of which all or none is stored.
+    /// Allows atomic batch publishing.
     #[serde(default)]
     pub allow_atomic_publish: bool,
-    /// Let messages come in batches with one acknowledgement.
+    /// Alias of allowBatched.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub allow_batch_publish: bool,
-    /// Let messages be schedules.
+    /// Allows fast batch publishing, where one ack covers several messages.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_batched: bool,
+    /// Allows scheduled messages.
     #[serde(default)]
     pub allow_msg_schedules: bool,
-    /// When a message counts as stored: default or async.
+    /// default, or async to acknowledge messages before they are written.
     #[serde(default)]
     pub persist_mode: String,
-    /// Defaults and bounds of consumers.
+    /// Defaults and limits for the stream's consumers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub consumer_limits: Option<ConsumerLimits>,
-    /// Names and values of your choice. Names that begin with myelin.dev/ are the operator's.
+    /// Custom metadata. Keys that start with myelin.dev/ or _nats. are reserved.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub metadata: BTreeMap<String, String>,
-    /// How to reach the servers, and how to treat what is there.
+    /// Connection settings and management policies.
     #[serde(flatten)]
     pub options: AssetOptions,
 }
 
-/// Defaults and bounds of consumers of a stream.
+/// Defaults and limits for consumers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ConsumerLimits {
-    /// Longest time that an idle consumer may live.
+    /// Maximum idle time before a consumer is deleted.
     #[serde(default, skip_serializing_if = "Span::is_empty")]
     pub inactive_threshold: Span,
-    /// Most messages that may wait for their acknowledgement.
+    /// Maximum number of unacknowledged messages per consumer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_ack_pending: Option<i64>,
 }
@@ -290,6 +291,7 @@ impl Default for StreamSpec {
             allow_msg_counter: false,
             allow_atomic_publish: false,
             allow_batch_publish: false,
+            allow_batched: false,
             allow_msg_schedules: false,
             persist_mode: String::new(),
             consumer_limits: None,

@@ -19,7 +19,7 @@ pub use status::NatsAutoscalerStatus;
 /// Most replicas that may be asked for.
 pub const REPLICAS_MAX: i32 = 10_000;
 
-/// As many workers as there is work.
+/// Scales a workload on NATS backlog or traffic.
 #[derive(CustomResource, KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[kube(
     group = "myelin.dev",
@@ -31,7 +31,7 @@ pub const REPLICAS_MAX: i32 = 10_000;
     namespaced,
     status = "NatsAutoscalerStatus",
     derive = "PartialEq",
-    doc = "As many workers as there is work.",
+    doc = "Scales a workload on NATS backlog or traffic.",
     printcolumn(name = "Target", type_ = "string", json_path = ".spec.scaleTargetRef.name"),
     printcolumn(name = "Min", type_ = "integer", json_path = ".spec.minReplicas"),
     printcolumn(name = "Max", type_ = "integer", json_path = ".spec.maxReplicas"),
@@ -64,66 +64,66 @@ pub const REPLICAS_MAX: i32 = 10_000;
     validation = Rule::new("!has(self.idleReplicas) || self.idleReplicas <= self.minReplicas")
         .message("idleReplicas must not be above minReplicas"),
     validation = Rule::new("(self.minReplicas > 0 && (!has(self.idleReplicas) || self.idleReplicas > 0)) || self.sources.all(s, has(s.consumer) || has(s.workqueue) || (has(s.queueGroup) && has(s.queueGroup.activation)) || (has(s.service) && has(s.service.activation)))")
-        .message("queue groups and services lose requests while nobody is there: set minReplicas and idleReplicas to 1 or more, or activation: NoResponders on each of them"),
+        .message("queue groups and services lose requests at zero replicas: set minReplicas and idleReplicas to 1 or more, or activation: NoResponders on each of them"),
     validation = Rule::new("self.pollInterval.matches('[hdw]') ? false : duration(self.pollInterval) >= duration('1s') && duration(self.pollInterval) <= duration('5m')")
         .message("pollInterval must be between 1s and 5m"),
     validation = Rule::new("self.activationInterval.matches('[hdw]') ? false : duration(self.activationInterval) >= duration('1s') && duration(self.activationInterval) <= duration('30s')")
         .message("activationInterval must be between 1s and 30s"),
     validation = Rule::new("!has(self.preferIdlePods) || !self.preferIdlePods || (self.scaleTargetRef.apiVersion == 'apps/v1' && self.scaleTargetRef.kind in ['Deployment', 'ReplicaSet'])")
-        .message("preferIdlePods: only ReplicaSets, and Deployments by them, let pods go in an order: leave it out, or scale one of these"),
+        .message("preferIdlePods requires a Deployment or ReplicaSet as the target"),
     validation = Rule::new("!has(self.preferIdlePods) || !self.preferIdlePods || self.sources.exists(s, has(s.clusterRef))")
-        .message("preferIdlePods: what is on its way is seen from the system account, so it needs a source with a clusterRef"),
+        .message("preferIdlePods reads connections through the system account, so it needs a source with a clusterRef"),
     validation = Rule::new("!has(self.schedule) || self.schedule.all(s, !has(s.maxReplicas) || !has(s.minReplicas) || s.minReplicas <= s.maxReplicas)")
         .message("schedule: minReplicas must not be above maxReplicas")
 )]
 pub struct NatsAutoscalerSpec {
-    /// What is scaled, in this namespace.
+    /// The workload to scale, in this namespace. Immutable.
     pub scale_target_ref: TargetRef,
-    /// Least replicas while there is work.
+    /// Minimum number of replicas while there is work.
     #[serde(default = "one")]
     #[schemars(range(min = 0, max = 10_000))]
     pub min_replicas: i32,
-    /// Most replicas.
+    /// Maximum number of replicas.
     #[schemars(range(min = 1, max = 10_000))]
     pub max_replicas: i32,
-    /// Replicas when there was no work for the time of cooldown. minReplicas when unset; 0 is none at all.
+    /// Number of replicas after cooldown has passed without work. Defaults to minReplicas. 0 scales to zero.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 10_000))]
     pub idle_replicas: Option<i32>,
-    /// What the work is judged by.
+    /// Metric sources.
     #[schemars(length(min = 1, max = 8))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
     pub sources: Vec<Source>,
-    /// How several sources make one number.
+    /// How the sources' replica counts are combined: Max or Sum.
     #[serde(default)]
     pub combine: Combine,
-    /// How often sources are looked at.
+    /// How often the sources are polled.
     #[serde(default = "default_poll_interval")]
     pub poll_interval: Duration,
-    /// How often sources are looked at while nobody works.
+    /// How often the sources are polled while the workload is idle.
     #[serde(default = "default_activation_interval")]
     pub activation_interval: Duration,
-    /// Time without work after which idleReplicas are enough.
+    /// Time without work before scaling to idleReplicas.
     #[serde(default = "default_cooldown")]
     pub cooldown: Duration,
-    /// How fast the number of replicas may change.
+    /// Limits on the rate of scaling.
     #[serde(default)]
     pub behavior: Behavior,
-    /// What to do while a source cannot be read.
+    /// Behavior while a source cannot be read.
     #[serde(default)]
     pub fallback: Fallback,
-    /// Other limits at certain times. Of those in force the first counts.
+    /// Replica limits for recurring periods. The first active entry applies.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
     pub schedule: Vec<Schedule>,
-    /// Before there are fewer replicas, tell Kubernetes to whose pods least is on its way: those go first.
+    /// Makes scale-down remove the pods with the fewest in-flight messages first.
     #[serde(default, skip_serializing_if = "is_false")]
     pub prefer_idle_pods: bool,
-    /// Leave the target alone.
+    /// Suspends autoscaling.
     #[serde(default, skip_serializing_if = "is_false")]
     pub paused: bool,
-    /// While paused, this many replicas. As many as there are when unset.
+    /// Number of replicas while paused. Unchanged if omitted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 10_000))]
     pub paused_replicas: Option<i32>,
@@ -150,21 +150,22 @@ const fn is_false(value: &bool) -> bool {
     !*value
 }
 
-/// What is scaled.
+/// The workload to scale.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TargetRef {
-    /// Its API group and version.
+    /// API group and version of the workload.
     #[serde(default = "apps")]
     #[schemars(
         length(max = 253),
         regex(pattern = r"^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?v[0-9]+((alpha|beta)[0-9]+)?$")
     )]
     pub api_version: String,
-    /// Its kind: one that can be scaled, and that the operator may scale.
+    /// Kind of the workload. It needs a scale subresource; custom kinds must be listed in the chart value
+    /// autoscaler.targets.
     #[schemars(length(max = 63), regex(pattern = r"^[A-Z][A-Za-z0-9]*$"))]
     pub kind: String,
-    /// Its name.
+    /// Name of the workload.
     #[schemars(length(min = 1, max = 253))]
     pub name: String,
 }
@@ -201,17 +202,17 @@ pub enum Combine {
     Sum,
 }
 
-/// How fast the number of replicas may change.
+/// Limits on the rate of scaling.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Behavior {
-    /// Growing. At once, by 4 pods or 100 percent in 15 seconds.
+    /// Scale-up rules. By default, immediate and limited to 4 pods or 100% per 15s, whichever is more.
     #[serde(default = "default_up")]
     pub scale_up: Rules,
-    /// Shrinking. After 300 seconds without a larger need, by 50 percent in 60 seconds.
+    /// Scale-down rules. By default, stabilized over 300s and limited to 50% per 60s.
     #[serde(default = "default_down")]
     pub scale_down: Rules,
-    /// Percent that the need may differ from what there is before anything changes.
+    /// Deviation from the target, in percent, that causes no scaling.
     #[serde(default = "default_tolerance")]
     #[schemars(range(min = 0, max = 100))]
     pub tolerance_percent: i32,
@@ -244,21 +245,22 @@ fn default_down() -> Rules {
     }
 }
 
-/// How fast the number may change in one direction.
+/// Scaling rules for one direction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = Rule::new("self.stabilizationWindow.matches('[dw]') ? false : duration(self.stabilizationWindow) <= duration('1h')")
     .message("stabilizationWindow must be at most 1h"))]
 pub struct Rules {
-    /// The most careful need within this time counts.
+    /// The most conservative recommendation within this window is used.
     #[serde(default = "no_time")]
     pub stabilization_window: Duration,
-    /// Steps. Without any there is no bound.
+    /// Rate limits. Unlimited if empty.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 8))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
     pub policies: Vec<Policy>,
-    /// Which policy counts.
+    /// Max applies the policy that allows the largest change, Min the smallest. Disabled prevents scaling in
+    /// this direction.
     #[serde(default)]
     pub select: Select,
 }
@@ -279,19 +281,19 @@ pub enum Select {
     Disabled,
 }
 
-/// One step.
+/// A rate limit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = Rule::new("self.period.matches('[hdw]') ? false : duration(self.period) >= duration('1s') && duration(self.period) <= duration('30m')")
     .message("period must be between 1s and 30m"))]
 pub struct Policy {
-    /// Unit of the value.
+    /// Unit of value: Pods, or Percent of the replicas at the start of the period.
     #[serde(rename = "type")]
     pub type_: PolicyType,
-    /// How much.
+    /// Maximum change per period.
     #[schemars(range(min = 1, max = 10_000))]
     pub value: i32,
-    /// In which time.
+    /// Length of the period, from 1s to 30m.
     pub period: Duration,
 }
 
@@ -304,15 +306,15 @@ pub enum PolicyType {
     Percent,
 }
 
-/// What to do while a source cannot be read.
+/// Behavior while a source cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Fallback {
-    /// Looks without an answer before anything is done.
+    /// Number of consecutive failed polls before the fallback applies.
     #[serde(default = "default_failures")]
     #[schemars(range(min = 1, max = 1_000))]
     pub after_failures: i32,
-    /// At least this many replicas then. As many as there are when unset: what is not known is not zero.
+    /// Minimum number of replicas during the fallback. The current number is kept if omitted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 10_000))]
     pub replicas: Option<i32>,

@@ -1,5 +1,7 @@
 //! Limits at certain times: when a schedule begins, and whether it is in force. Pure.
 
+use croner::parser::{CronParser, Seconds, Year};
+use croner::{CronPattern, Weekday};
 use jiff::civil::Date;
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp, ToSpan, Zoned};
@@ -12,26 +14,27 @@ use crate::common::Duration;
 /// A schedule may last this long; one that is in force is looked for among as many days.
 const DAYS_MAX: i64 = 31;
 
-/// Other limits at certain times.
+/// Replica limits for a recurring period.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = Rule::new("has(self.minReplicas) || has(self.maxReplicas)")
-    .message("a schedule sets minReplicas, maxReplicas or both"))]
+    .message("a schedule must set minReplicas, maxReplicas or both"))]
 pub struct Schedule {
-    /// When it begins: minute, hour, day of the month, month, day of the week (0 is Sunday), with `*`, lists, ranges and steps.
-    #[schemars(length(min = 9, max = 256))]
+    /// Start of the period, as a five-field cron expression such as `0 8 * * MON-FRI`, or a macro such as
+    /// `@daily`.
+    #[schemars(length(min = 6, max = 256))]
     pub cron: String,
-    /// How long it is in force, at most 31 days.
+    /// Length of the period, at most 31 days.
     pub duration: Duration,
-    /// Time zone of the clock, such as `Europe/Berlin`. `UTC` when unset.
+    /// IANA time zone, such as `Europe/Berlin`. Defaults to UTC.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 64))]
     pub time_zone: Option<String>,
-    /// Least replicas then, also without work.
+    /// Minimum number of replicas during the period, even without work.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 10_000))]
     pub min_replicas: Option<i32>,
-    /// Most replicas then.
+    /// Maximum number of replicas during the period.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 10_000))]
     pub max_replicas: Option<i32>,
@@ -79,89 +82,47 @@ fn covers(start: &Zoned, duration: SignedDuration, now: &Zoned) -> bool {
     !since.is_negative() && since < duration
 }
 
-/// When something begins.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Cron {
-    minutes: Vec<i8>,
-    hours: Vec<i8>,
-    days: Vec<i8>,
-    months: Vec<i8>,
-    weekdays: Vec<i8>,
-    /// Both a day of the month and a day of the week are named: either will do, as everywhere with such texts.
-    either_day: bool,
-}
+/// A parsed cron expression.
+#[derive(Clone, Debug)]
+pub struct Cron(CronPattern);
 
 impl Cron {
-    /// Reads five fields.
+    /// Parses five fields, or a macro such as `@daily`.
     ///
     /// # Errors
-    /// What is wrong, in words.
+    /// The parser's message.
     pub fn parse(text: &str) -> Result<Self, String> {
-        let fields: Vec<&str> = text.split_ascii_whitespace().collect();
-        let [minutes, hours, days, months, weekdays] = fields[..] else {
-            return Err(format!("write five fields instead of {}", fields.len()));
-        };
-        let mut week = field(weekdays, 0, 7)?;
-        // Sunday has two numbers.
-        if week.contains(&7) {
-            week.retain(|day| *day != 7 && *day != 0);
-            week.insert(0, 0);
-        }
-        Ok(Self {
-            minutes: field(minutes, 0, 59)?,
-            hours: field(hours, 0, 23)?,
-            days: field(days, 1, 31)?,
-            months: field(months, 1, 12)?,
-            weekdays: week,
-            either_day: !days.starts_with('*') && !weekdays.starts_with('*'),
-        })
+        // As in Vixie cron, a day field that starts with `*`, such as `*/2`, narrows the other day field.
+        let narrows = text.split_ascii_whitespace().skip(2).step_by(2).any(|field| field.starts_with('*'));
+        let parser = CronParser::builder()
+            .seconds(Seconds::Disallowed)
+            .year(Year::Disallowed)
+            .sloppy_ranges(true)
+            .dom_and_dow(narrows);
+        parser.build().parse(text).map(|cron| Self(cron.pattern)).map_err(|error| error.to_string())
     }
 
     fn is_on(&self, date: Date) -> bool {
-        let in_month = self.days.contains(&date.day());
-        let in_week = self.weekdays.contains(&date.weekday().to_sunday_zero_offset());
-        let day = if self.either_day { in_month || in_week } else { in_month && in_week };
-        day && self.months.contains(&date.month())
+        let weekday = Weekday::from_days_from_sunday(unsigned(date.weekday().to_sunday_zero_offset()));
+        let (month, day) = (unsigned(date.month()), unsigned(date.day()));
+        self.0.month_match(month).unwrap_or(false)
+            && self.0.day_match(date.year().into(), month, day, weekday).unwrap_or(false)
     }
 
-    /// Beginnings on a day, in the time zone of `like`. A time that the clock skips is taken at the next one that it shows.
+    /// The start times on a day, in the time zone of `like`. A time skipped by daylight saving moves forward.
     fn times_on<'a>(&'a self, date: Date, like: &'a Zoned) -> impl Iterator<Item = Zoned> + 'a {
-        let times = self.hours.iter().flat_map(|hour| self.minutes.iter().map(|minute| (*hour, *minute)));
-        times.filter_map(move |(hour, minute)| {
-            date.at(hour, minute, 0, 0).to_zoned(like.time_zone().clone()).ok()
-        })
+        (0..24)
+            .filter(|hour| self.0.hour_match(unsigned(*hour)).unwrap_or(false))
+            .flat_map(|hour| (0..60).map(move |minute| (hour, minute)))
+            .filter(|(_, minute)| self.0.minute_match(unsigned(*minute)).unwrap_or(false))
+            .filter_map(move |(hour, minute)| {
+                date.at(hour, minute, 0, 0).to_zoned(like.time_zone().clone()).ok()
+            })
     }
 }
 
-/// Numbers of a field: `*`, numbers, ranges and steps, with commas between.
-fn field(text: &str, first: i8, last: i8) -> Result<Vec<i8>, String> {
-    let mut numbers = Vec::new();
-    for part in text.split(',') {
-        let wrong = || format!("`{part}` is not within {first}-{last}");
-        let number =
-            |text: &str| text.parse::<i8>().ok().filter(|n| (first..=last).contains(n)).ok_or_else(wrong);
-        let (range, step) = match part.split_once('/') {
-            None => (part, 1),
-            Some((range, step)) => {
-                let step = step.parse::<usize>().ok().filter(|step| (1..=60).contains(step));
-                (range, step.ok_or_else(|| format!("`{part}` has no step of 1-60"))?)
-            }
-        };
-        let (from, to) = match range.split_once('-') {
-            Some((from, to)) => (number(from)?, number(to)?),
-            None if range == "*" => (first, last),
-            // A number with a step goes on to the end.
-            None if step > 1 => (number(range)?, last),
-            None => (number(range)?, number(range)?),
-        };
-        if from > to {
-            return Err(wrong());
-        }
-        numbers.extend((from..=to).step_by(step));
-    }
-    numbers.sort_unstable();
-    numbers.dedup();
-    Ok(numbers)
+fn unsigned(number: i8) -> u32 {
+    number.unsigned_abs().into()
 }
 
 #[cfg(test)]
@@ -203,9 +164,19 @@ mod tests {
 
     #[test]
     fn fields_have_lists_ranges_and_steps() {
-        assert_eq!(field("*/15", 0, 59).unwrap(), [0, 15, 30, 45]);
-        assert_eq!(field("1,3-5,3", 0, 59).unwrap(), [1, 3, 4, 5]);
-        assert_eq!(field("50/5", 0, 59).unwrap(), [50, 55]);
+        let minutes = |field: &str| -> Vec<u32> {
+            let cron = Cron::parse(&format!("{field} * * * *")).unwrap();
+            (0..60).filter(|minute| cron.0.minute_match(*minute).unwrap()).collect()
+        };
+        assert_eq!(minutes("*/15"), [0, 15, 30, 45]);
+        assert_eq!(minutes("1,3-5,3"), [1, 3, 4, 5]);
+        assert_eq!(minutes("50/5"), [50, 55]);
+        assert_eq!(minutes("*/60"), [0]);
+        assert!(in_force("0 0 * DEC MON-FRI", "1h", None, "2026-12-04T00:30:00Z"));
+        assert!(!in_force("0 0 * * MON-FRI", "1h", None, "2026-12-05T00:30:00Z"));
+        assert!(in_force("@daily", "1h", None, "2026-12-05T00:30:00Z"));
+        assert!(in_force("0 0 * * 5-7", "1h", None, "2026-12-06T00:30:00Z"));
+        assert!(!in_force("0 0 */2 * 5", "1h", None, "2026-12-04T00:30:00Z"), "odd days that are Fridays");
         assert!(in_force("0 0 * * 7", "1h", None, "2026-12-06T00:30:00Z"), "Sunday has two numbers");
         assert!(in_force("0 0 13 * 5", "1h", None, "2026-12-04T00:30:00Z"), "either day");
         for wrong in [

@@ -10,40 +10,40 @@ use crate::jetstream::options::{AccountRef, ClusterRef};
 /// The measure that says how many more or fewer are needed, and not how many.
 pub(super) const SLOW_CONSUMERS: &str = "queueGroup.slowConsumers";
 
-/// One thing that work is judged by, and where it is.
+/// A metric source and how to connect to it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
     validation = Rule::new("[has(self.consumer), has(self.workqueue), has(self.queueGroup), has(self.service)].filter(x, x).size() == 1")
-        .message("a source is exactly one of consumer, workqueue, queueGroup and service"),
+        .message("a source must set exactly one of consumer, workqueue, queueGroup and service"),
     validation = Rule::new("[has(self.clusterRef), has(self.accountRef), has(self.account)].filter(x, x).size() == 1")
-        .message("a source is reached by exactly one of clusterRef, accountRef and account"),
+        .message("a source must set exactly one of clusterRef, accountRef and account"),
     validation = Rule::new("!has(self.queueGroup) || has(self.clusterRef)")
-        .message("a queueGroup is seen from the system account, so it needs a clusterRef"),
+        .message("a queueGroup is read through the system account, so it needs a clusterRef"),
     validation = Rule::new("!has(self.service) || !has(self.service.activation) || has(self.clusterRef)")
-        .message("activation: what is published is seen from the system account, so it needs a clusterRef")
+        .message("activation reads message counts through the system account, so it needs a clusterRef")
 )]
 pub struct Source {
-    /// A NatsCluster, and which of its accounts.
+    /// NatsCluster and account to connect to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster_ref: Option<ClusterRef>,
-    /// An Account object, perhaps of another namespace that allows it.
+    /// Account to connect with, possibly in another namespace that allows it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub account_ref: Option<AccountRef>,
-    /// Name of an Account object of this namespace.
+    /// Name of an Account in this namespace to connect with.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub account: Option<String>,
-    /// A consumer of a stream.
+    /// Scales on a JetStream consumer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub consumer: Option<ConsumerSource>,
-    /// The messages of a stream.
+    /// Scales on the number of messages in a stream.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub workqueue: Option<WorkqueueSource>,
-    /// Plain subscribers of a queue group.
+    /// Scales on a core NATS queue group. Requires clusterRef.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub queue_group: Option<QueueGroupSource>,
-    /// A service that tells its figures.
+    /// Scales on the statistics of a NATS micro service.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub service: Option<ServiceSource>,
 }
@@ -138,7 +138,7 @@ impl Source {
     }
 }
 
-/// A consumer of a stream.
+/// A JetStream consumer.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = Rule::new("[has(self.backlogPerReplica), has(self.drainTime), has(self.pullUtilizationPercent)].filter(x, x).size() == 1")
@@ -150,30 +150,30 @@ pub struct ConsumerSource {
     /// Name of the consumer.
     #[schemars(length(min = 1, max = 255), regex(pattern = r"^[^.*>/\\\s]+$"))]
     pub consumer: String,
-    /// So many messages for each replica.
+    /// Targets a backlog per replica.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backlog_per_replica: Option<Backlog>,
-    /// So many replicas that the backlog is gone within a time.
+    /// Targets a time within which the backlog is processed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drain_time: Option<DrainTime>,
-    /// Percent of the replicas that may work at a time. One that waits for work is known by its open pull, so each has one and no more.
+    /// Target percentage of busy replicas. Each idle replica must have exactly one open pull request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 100))]
     pub pull_utilization_percent: Option<i32>,
-    /// Messages up to which nobody has to work.
+    /// The source counts as idle while its backlog is at most this many messages.
     #[serde(default)]
     #[schemars(range(min = 0, max = 1_000_000_000))]
     pub activation_threshold: i64,
 }
 
-/// So many messages for each replica.
+/// A backlog target.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Backlog {
-    /// Messages for each replica.
+    /// Target number of messages per replica.
     #[schemars(range(min = 1, max = 1_000_000_000))]
     pub target: i64,
-    /// Which messages of a consumer count.
+    /// Pending counts undelivered messages. PendingAndAckPending also counts unacknowledged ones.
     #[serde(default)]
     pub count: Count,
 }
@@ -188,14 +188,14 @@ pub enum Count {
     Pending,
 }
 
-/// So many replicas that the backlog is gone within a time.
+/// A drain time target.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DrainTime {
-    /// The time.
+    /// Time within which the backlog should be processed.
     #[serde(default = "default_drain_time")]
     pub target: Duration,
-    /// Messages that a replica does in a second. Learnt while there is work when unset.
+    /// Messages per second that one replica processes. Measured under load if omitted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1_000_000_000))]
     pub per_replica_rate: Option<i64>,
@@ -211,50 +211,51 @@ fn default_drain_time() -> Duration {
     Duration::seconds(30)
 }
 
-/// The messages of a stream, such as one that removes them when they are done.
+/// The messages in a stream.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct WorkqueueSource {
     /// Name of the stream.
     #[schemars(length(min = 1, max = 255), regex(pattern = r"^[^.*>/\\\s]+$"))]
     pub stream: String,
-    /// Only messages with such a subject; wildcards are allowed.
+    /// Counts only messages that match this subject. Wildcards are allowed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 512))]
     pub filter: Option<String>,
-    /// Messages for each replica.
+    /// Target number of messages per replica.
     #[schemars(range(min = 1, max = 1_000_000_000))]
     pub target: i64,
-    /// Messages up to which nobody has to work.
+    /// The source counts as idle while its backlog is at most this many messages.
     #[serde(default)]
     #[schemars(range(min = 0, max = 1_000_000_000))]
     pub activation_threshold: i64,
 }
 
-/// Plain subscribers of a queue group.
+/// A core NATS queue group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = Rule::new("[has(self.pendingBytesPerMember), has(self.messageRatePerMember), has(self.slowConsumers)].filter(x, x).size() == 1")
     .message("choose exactly one of pendingBytesPerMember, messageRatePerMember and slowConsumers"))]
 pub struct QueueGroupSource {
-    /// Subject that the members subscribe to, as they write it.
+    /// The subject exactly as the members subscribe to it.
     #[schemars(length(min = 1, max = 512))]
     pub subject: String,
     /// Name of the group.
     #[schemars(length(min = 1, max = 255))]
     pub queue: String,
-    /// So many bytes on their way to each member.
+    /// Target number of pending bytes per member.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1_000_000_000_000i64))]
     pub pending_bytes_per_member: Option<i64>,
-    /// So many messages in a second to each member.
+    /// Target number of messages per second per member.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1_000_000_000))]
     pub message_rate_per_member: Option<i64>,
-    /// As many members that servers do not cut them off for taking too slowly.
+    /// Adds replicas when members are disconnected as slow consumers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub slow_consumers: Option<SlowConsumers>,
-    /// What brings the first member back when there is none. Without it there is always one.
+    /// NoResponders allows scaling to zero: a message without a subscriber starts the first replica. That
+    /// message is lost, so senders must retry. Requires Myelin servers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub activation: Option<Activation>,
 }
@@ -268,13 +269,13 @@ pub enum Activation {
     NoResponders,
 }
 
-/// When members that were cut off count.
+/// Scaling on slow consumer disconnects.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = Rule::new("self.window.matches('[dw]') ? false : duration(self.window) >= duration('10s') && duration(self.window) <= duration('1h')")
     .message("window must be between 10s and 1h"))]
 pub struct SlowConsumers {
-    /// Time in which nobody may have been cut off before one member fewer is tried.
+    /// Time without a slow consumer before one replica is removed.
     #[serde(default = "default_slow_window")]
     pub window: Duration,
 }
@@ -289,35 +290,36 @@ fn default_slow_window() -> Duration {
     Duration::seconds(300)
 }
 
-/// A service that tells its figures by `$SRV.STATS`.
+/// A NATS micro service that answers `$SRV.STATS`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
     validation = Rule::new("has(self.requestsPerSecond) != has(self.utilizationPercent)")
         .message("choose exactly one of requestsPerSecond and utilizationPercent"),
     validation = Rule::new("has(self.activation) == has(self.subjects)")
-        .message("activation takes the subjects that requests to the service go to, and subjects are for nothing else")
+        .message("service.activation and service.subjects must be set together")
 )]
 pub struct ServiceSource {
     /// Name of the service.
     #[schemars(length(min = 1, max = 255), regex(pattern = r"^[A-Za-z0-9_-]+$"))]
     pub name: String,
-    /// Only this endpoint of it.
+    /// Counts only this endpoint.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 255))]
     pub endpoint: Option<String>,
-    /// Requests in a second for each replica.
+    /// Target number of requests per second per replica.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1_000_000_000))]
     pub requests_per_second: Option<i64>,
-    /// Percent of its time that a replica may spend on requests.
+    /// Target percentage of time that a replica spends processing requests.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 10_000))]
     pub utilization_percent: Option<i32>,
-    /// What brings the first instance back when there is none. Without it there is always one.
+    /// NoResponders allows scaling to zero: a request without a responder starts the first replica. That
+    /// request fails, so clients must retry. Requires Myelin servers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub activation: Option<Activation>,
-    /// Subjects that requests to the service go to, for activation; wildcards are allowed.
+    /// Request subjects that trigger activation. Wildcards are allowed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(min = 1, max = 16), inner(length(min = 1, max = 512)))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]

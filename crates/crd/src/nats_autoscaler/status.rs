@@ -4,25 +4,25 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::KubeSchema;
 use serde::{Deserialize, Serialize};
 
-/// State of an autoscaler.
+/// Observed state of the autoscaler.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NatsAutoscalerStatus {
-    /// Generation of the spec that this status speaks of.
+    /// The generation that this status describes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
-    /// Findings by type.
+    /// Status conditions.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["type".into()]))]
     pub conditions: Vec<Condition>,
-    /// Replicas that the target asks for.
+    /// Current number of replicas of the workload.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub current_replicas: Option<i32>,
-    /// Replicas that it should ask for.
+    /// Desired number of replicas.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub desired_replicas: Option<i32>,
-    /// What the sources said.
+    /// The latest reading of each source.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 8))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
@@ -30,12 +30,12 @@ pub struct NatsAutoscalerStatus {
     /// When the number of replicas was last changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_scale_time: Option<Time>,
-    /// The latest changes of it, oldest first: steps in a time go on being counted by the next operator.
+    /// Recent scaling events, oldest first. They keep the rate limits valid across operator restarts.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
     pub recent_scales: Vec<RecentScale>,
-    /// When there was work last.
+    /// When a source last had work.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_active_time: Option<Time>,
     /// The last value of the annotation `myelin.dev/reconcile-at` that was acted on.
@@ -43,41 +43,41 @@ pub struct NatsAutoscalerStatus {
     pub last_handled_reconcile_at: Option<String>,
 }
 
-/// A change of the number of replicas.
+/// A scaling event.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RecentScale {
-    /// When.
+    /// Time of the change.
     pub time: Time,
-    /// Replicas that were added, or taken away when it is below zero.
+    /// Change in replicas. Negative for a scale-down.
     pub by: i32,
 }
 
-/// What a source said.
+/// The latest reading of a source.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SourceStatus {
-    /// What it is.
+    /// Description of the source.
     pub name: String,
-    /// Messages, bytes, or percent, as the source counts.
+    /// Metric value, in messages, bytes or percent depending on the source.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub value: Option<i64>,
-    /// Messages or requests that come in a second.
+    /// Incoming messages or requests per second.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rate: Option<i64>,
-    /// Messages that a replica does in a second, as far as that was learnt.
+    /// Measured messages per second per replica.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub service_rate: Option<i64>,
-    /// Replicas that it asks for.
+    /// Number of replicas that this source recommends.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub desired: Option<i32>,
-    /// Replicas above which a consumer gives nobody a message, because `max_ack_pending` of them are not acknowledged.
+    /// Number of replicas beyond which the consumer's `max_ack_pending` leaves additional ones idle.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub useful_replicas: Option<i32>,
-    /// When it was last read.
+    /// When the source was last read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_read: Option<Time>,
-    /// Why it cannot be read.
+    /// Why the source cannot be read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
 }

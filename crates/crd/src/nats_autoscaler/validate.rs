@@ -16,7 +16,7 @@ pub enum SpecError {
         source: DurationError,
     },
     /// A duration that must not be nothing is that.
-    #[error("{field} must be more than nothing")]
+    #[error("{field} must be greater than zero")]
     NoTime {
         /// Path of the field.
         field: &'static str,
@@ -30,13 +30,13 @@ pub enum SpecError {
         problem: String,
     },
     /// A text names no time zone.
-    #[error("schedule: there is no time zone `{zone}`: write one such as Europe/Berlin, or UTC")]
+    #[error("schedule: unknown time zone `{zone}`: use an IANA name such as Europe/Berlin, or UTC")]
     Zone {
         /// The text.
         zone: String,
     },
     /// Needs of different measures are to be added up.
-    #[error("combine: Sum adds up like with like, and there is {one} beside {other}: use Max")]
+    #[error("combine: Sum requires sources with the same metric, but found {one} and {other}: use Max")]
     Unlike {
         /// The first measure.
         one: &'static str,
@@ -55,7 +55,7 @@ pub enum SpecError {
         other: String,
     },
     /// A text is not a subject.
-    #[error("sources: `{text}` is not a subject")]
+    #[error("sources: `{text}` is not a valid subject")]
     Subject {
         /// The text.
         text: String,

@@ -17,33 +17,48 @@ pub enum AuthMode {
     Config,
 }
 
-/// Who may connect.
+/// Authentication settings.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
     validation = Rule::new("self.mode != 'None' || self.allowAnonymous")
-        .message("auth.mode None lets everybody in: set auth.allowAnonymous to true if that is meant, or use mode Config with accounts"),
+        .message("auth.mode None disables authentication: set auth.allowAnonymous to true to confirm, or use mode Config with accounts"),
     validation = Rule::new("self.mode != 'None' || !has(self.accounts)")
         .message("auth.accounts has no effect in auth.mode None: remove accounts, or use mode Config"),
+    validation = Rule::new("self.mode != 'None' || !has(self.systemUsers)")
+        .message("auth.systemUsers requires auth.mode Config"),
     validation = Rule::new("!has(self.accounts) || self.accounts.all(a, a.name != self.systemAccount)")
-        .message("the operator fills auth.systemAccount itself: give the account in auth.accounts another name")
+        .message("the system account cannot be listed in auth.accounts: use auth.systemUsers, or give the account in auth.accounts another name")
 )]
 pub struct Auth {
-    /// How clients prove who they are.
+    /// Config authenticates clients as the users in accounts. None admits every client and requires
+    /// allowAnonymous.
     #[serde(default)]
     pub mode: AuthMode,
-    /// Must be true before anything lets clients in without a password.
+    /// Confirms that clients may connect without credentials. Required for mode None and clients.noAuthUser.
     #[serde(default)]
     pub allow_anonymous: bool,
-    /// Account for events and requests about the servers. Only the operator has a user in it.
+    /// Name of the system account.
     #[serde(default = "default_system_account")]
     #[schemars(length(min = 1, max = 64), regex(pattern = r"^[A-Za-z0-9_-]+$"))]
     pub system_account: String,
-    /// Accounts: each is a subject space of its own.
+    /// Users of the system account, for administration commands such as `nats server report jetstream`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 16))]
+    #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
+    pub system_users: Vec<User>,
+    /// Accounts. Each has its own subjects and streams.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
     pub accounts: Vec<Account>,
+}
+
+impl Auth {
+    /// The users of all accounts, including the system account.
+    pub fn users(&self) -> Vec<&User> {
+        self.accounts.iter().flat_map(|account| &account.users).chain(&self.system_users).collect()
+    }
 }
 
 impl Default for Auth {
@@ -53,6 +68,7 @@ impl Default for Auth {
             allow_anonymous: false,
             system_account: default_system_account(),
             accounts: Vec::new(),
+            system_users: Vec::new(),
         }
     }
 }
@@ -61,7 +77,7 @@ fn default_system_account() -> String {
     "SYS".to_owned()
 }
 
-/// A subject space and the users who see it.
+/// A NATS account and its users.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Account {
@@ -73,26 +89,26 @@ pub struct Account {
     #[schemars(length(max = 256))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
     pub users: Vec<User>,
-    /// What the account may use of JetStream, when the cluster has it. Everything when unset.
+    /// JetStream limits of the account. Unlimited if omitted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub jetstream: Option<AccountJetStream>,
 }
 
-/// Somebody who may connect.
+/// A user with a password.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct User {
-    /// Name the client sends. Names are unique in the whole cluster.
+    /// User name. Must be unique across all accounts.
     #[schemars(length(min = 1, max = 128), regex(pattern = r"^[^\s\x00-\x1f]+$"))]
     pub name: String,
     /// The Secret that holds the password, plain or as bcrypt (`$2a$`...). A change is reloaded without a restart.
     pub password_secret_ref: SecretKeyRef,
-    /// What the user may do. Everything in the account when unset.
+    /// Permissions of the user. Unrestricted within the account if omitted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub permissions: Option<Permissions>,
 }
 
-/// What a user may do.
+/// Permissions of a user.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Permissions {
@@ -121,15 +137,15 @@ pub struct SubjectRules {
     pub deny: Vec<String>,
 }
 
-/// How a user may answer requests.
+/// Limits on replies to requests.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct AllowResponses {
-    /// Answers per request. One when unset.
+    /// Maximum number of replies per request. Defaults to 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1_000_000))]
     pub max: Option<i64>,
-    /// How long an answer may take. Two minutes when unset.
+    /// How long the user may reply to a request. Defaults to 2m.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ttl: Option<Duration>,
 }

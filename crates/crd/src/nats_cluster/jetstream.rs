@@ -6,42 +6,48 @@ use kube::KubeSchema;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 
-use crate::common::{Duration, Size};
+use crate::common::{Duration, QUANTITY, Size};
 
 /// Size of a volume unless the cluster says.
 pub const VOLUME_SIZE_DEFAULT: &str = "10Gi";
 
-/// What JetStream may use and how it works.
+/// JetStream settings.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct JetStream {
-    /// Whether servers keep streams. On when the section is there.
+    /// Enables JetStream.
     #[serde(default = "default_true")]
     pub enabled: bool,
-    /// Domain of the API. It tells apart the streams of clusters that are connected.
+    /// JetStream domain, which separates the JetStream APIs of connected clusters. Immutable in a replicated
+    /// cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 64), regex(pattern = r"^[A-Za-z0-9_-]+$"))]
     pub domain: Option<String>,
-    /// Beginning of a server tag that no two replicas of a stream may share, such as `az:`.
+    /// Server tag prefix, such as `az:`. The replicas of a stream are placed on servers whose tags with this
+    /// prefix differ.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 64), regex(pattern = r"^[^\s\x00-\x1f]+$"))]
     pub unique_tag: Option<String>,
-    /// Streams in memory.
+    /// Tags each server with its node's zone, for stream placement. Disabled if omitted. Adding or removing
+    /// it restarts the pods. Requires the chart value rbac.scope=cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub zone_tag: Option<ZoneTag>,
+    /// Settings for streams with memory storage.
     #[serde(default)]
     pub memory_store: MemoryStore,
-    /// Streams in files.
+    /// Settings for streams with file storage.
     #[serde(default)]
     pub file_store: FileStore,
-    /// Encryption at rest. It cannot be switched off again, or what is stored could not be read.
+    /// Encryption at rest. Cannot be removed once set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub encryption: Option<Encryption>,
-    /// Limits of streams and consumers, looked at when one is made or changed.
+    /// Server-wide limits, checked when a stream or consumer is created or updated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limits: Option<Limits>,
-    /// Bytes on their way to replicas that catch up.
+    /// Maximum bytes in flight to replicas that are catching up.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_outstanding_catchup: Option<Size>,
-    /// Requests of the API that may wait.
+    /// Maximum number of queued JetStream API requests.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1_000_000))]
     pub request_queue_limit: Option<i32>,
@@ -53,6 +59,7 @@ impl Default for JetStream {
             enabled: true,
             domain: None,
             unique_tag: None,
+            zone_tag: None,
             memory_store: MemoryStore::default(),
             file_store: FileStore::default(),
             encryption: None,
@@ -67,34 +74,60 @@ const fn default_true() -> bool {
     true
 }
 
-/// Streams in memory.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, KubeSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct MemoryStore {
-    /// Bytes that all of them may hold, at most three quarters of the memory limit of a server. None unless set.
-    #[serde(default = "nothing")]
-    pub max_size: Size,
-}
-
-impl Default for MemoryStore {
-    fn default() -> Self {
-        Self { max_size: nothing() }
+impl JetStream {
+    /// The `unique_tag` option: `uniqueTag`, or else the zone tag's prefix.
+    #[must_use]
+    pub fn effective_unique_tag(&self) -> Option<&str> {
+        let zone = self.zone_tag.as_ref().filter(|zone| zone.unique);
+        self.unique_tag.as_deref().or_else(|| zone.map(|zone| zone.prefix.as_str()))
     }
 }
 
-const fn nothing() -> Size {
-    Size::Bytes(0)
+/// Zone tag settings.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ZoneTag {
+    /// Node label that holds the zone.
+    #[serde(default = "default_topology_key")]
+    #[schemars(length(min = 1, max = 317))]
+    pub topology_key: String,
+    /// Prefix of the server tag. The zone is appended, as in `az:eu-west-1a`.
+    #[serde(default = "default_zone_prefix")]
+    #[schemars(length(min = 1, max = 32), regex(pattern = r"^[a-z0-9_:-]+$"))]
+    pub prefix: String,
+    /// Places each replica of a stream in a different zone, so a stream cannot have more replicas than there
+    /// are zones. Ignored if jetstream.uniqueTag is set.
+    #[serde(default = "default_true")]
+    pub unique: bool,
 }
 
-/// Streams in files.
+fn default_topology_key() -> String {
+    "topology.kubernetes.io/zone".to_owned()
+}
+
+fn default_zone_prefix() -> String {
+    "az:".to_owned()
+}
+
+/// Memory storage settings.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct MemoryStore {
+    /// Total size of memory streams per server, at most 75% of the memory limit. Defaults to 25% of the
+    /// limit, or 256Mi without one. 0 disables memory streams.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_size: Option<Size>,
+}
+
+/// File storage settings.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct FileStore {
-    /// Bytes that all of them may hold, at most 95 percent of the volume. 85 percent of the volume when unset.
+    /// Total size of file streams per server, at most 95% of the volume. Defaults to 85% of the volume.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_size: Option<Size>,
-    /// `always` acknowledges a message once it is on stable storage. A duration acknowledges it before, which a crash
-    /// of the machine may undo. `always` when unset.
+    /// `always` (the default) syncs a message to disk before acknowledging it. With a duration, a machine
+    /// crash can lose the messages of that interval. Replicated streams always sync.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sync_interval: Option<SyncInterval>,
 }
@@ -156,12 +189,12 @@ impl Cipher {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Encryption {
-    /// The cipher.
+    /// Cipher: chacha (ChaCha20-Poly1305) or aes (AES-GCM).
     #[serde(default)]
     pub cipher: Cipher,
     /// The Secret that holds the key.
     pub key_secret_ref: KeyRef,
-    /// The Secret that holds the key before, while stored data is written anew under the present one.
+    /// The Secret that holds the previous key, during a key rotation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub previous_key_secret_ref: Option<KeyRef>,
 }
@@ -187,19 +220,19 @@ fn default_key() -> String {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Limits {
-    /// Messages of a consumer that may wait for their acknowledgement.
+    /// Maximum number of unacknowledged messages per consumer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1_000_000_000))]
     pub max_ack_pending: Option<i32>,
-    /// Replicated streams and consumers on one server.
+    /// Maximum number of replicated streams and consumers per server.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1_000_000))]
     pub max_ha_assets: Option<i32>,
-    /// Messages of one pull request.
+    /// Maximum batch size of a pull request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1_000_000_000))]
     pub max_request_batch: Option<i32>,
-    /// Consumers of a stream that does not say.
+    /// Consumer limit for streams that do not set one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1_000_000))]
     pub default_max_consumers: Option<i32>,
@@ -215,55 +248,55 @@ pub struct Limits {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct BatchLimits {
-    /// Batches under way to one stream.
+    /// Maximum number of open batches per stream.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1_000_000))]
     pub max_inflight_per_stream: Option<i32>,
-    /// Batches under way to all streams.
+    /// Maximum number of open batches per server.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1_000_000))]
     pub max_inflight_total: Option<i32>,
-    /// Messages of one batch.
+    /// Maximum number of messages in a batch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1_000_000))]
     pub max_messages: Option<i32>,
-    /// Time after which a batch that is not continued is given up.
+    /// Idle time after which an open batch is abandoned.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeout: Option<Duration>,
 }
 
-/// What an account may use of JetStream. Unlimited where nothing is set.
+/// JetStream limits of an account. Omitted fields are unlimited.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct AccountJetStream {
     /// Whether the account may have streams.
     #[serde(default = "default_true")]
     pub enabled: bool,
-    /// Bytes of all streams in memory.
+    /// Maximum total size of memory streams.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_memory: Option<Size>,
-    /// Bytes of all streams in files.
+    /// Maximum total size of file streams.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_file: Option<Size>,
-    /// Number of streams.
+    /// Maximum number of streams.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 1_000_000))]
     pub max_streams: Option<i32>,
-    /// Number of consumers of a stream.
+    /// Maximum number of consumers per stream.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 1_000_000))]
     pub max_consumers: Option<i32>,
-    /// Messages of a consumer that may wait for their acknowledgement.
+    /// Maximum number of unacknowledged messages per consumer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1_000_000_000))]
     pub max_ack_pending: Option<i32>,
-    /// Bytes of one stream in memory.
+    /// Maximum size of one memory stream.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory_max_stream_bytes: Option<Size>,
-    /// Bytes of one stream in files.
+    /// Maximum size of one file stream.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub file_max_stream_bytes: Option<Size>,
-    /// A stream must say how large it may become.
+    /// Requires every stream to set maxBytes.
     #[serde(default, skip_serializing_if = "is_false")]
     pub max_bytes_required: bool,
 }
@@ -273,19 +306,19 @@ const fn is_false(value: &bool) -> bool {
     !*value
 }
 
-/// Where servers keep what must outlive them.
+/// Storage for JetStream data.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = Rule::new("!(has(self.volume) && has(self.ephemeral))")
     .message("choose one of storage.volume and storage.ephemeral"))]
 pub struct Storage {
-    /// A volume for each server. One of 10Gi when neither is set.
+    /// A PVC for each server. Defaults to 10Gi unless ephemeral is set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub volume: Option<Volume>,
-    /// Space that ends with its pod, for data that may be lost.
+    /// Uses an emptyDir instead of a PVC. A server's data is lost with its pod.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ephemeral: Option<Ephemeral>,
-    /// What becomes of volumes whose server is gone.
+    /// Whether PVCs are kept when their server is removed.
     #[serde(default)]
     pub retention: Retention,
 }
@@ -326,28 +359,28 @@ impl AccessMode {
     }
 }
 
-/// A volume for each server.
+/// PVC settings.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Volume {
-    /// Size. It may grow where the class of the volume allows that, and never shrink.
+    /// Size of each PVC. It can be increased if the storage class allows expansion, but never decreased.
     #[serde(default = "default_size")]
-    #[schemars(length(min = 1, max = 24), regex(pattern = r"^[1-9][0-9]*(Ki|Mi|Gi|Ti|k|M|G|T)?$"))]
+    #[schemars(length(min = 1, max = 24), regex(pattern = QUANTITY))]
     pub size: String,
-    /// Class of the volume. The default class of Kubernetes when unset.
+    /// Storage class. The Kubernetes default if omitted. Can only change while all PVCs are Pending.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub storage_class_name: Option<String>,
-    /// How many may use it at a time.
+    /// Access modes of the PVCs.
     #[serde(default = "default_access_modes")]
     #[schemars(length(min = 1, max = 3))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
     pub access_modes: Vec<AccessMode>,
-    /// Labels for the claims. Those that the operator sets win.
+    /// Labels for the PVCs. The operator's own labels take precedence.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 64))]
     pub labels: BTreeMap<String, String>,
-    /// Annotations for the claims.
+    /// Annotations for the PVCs.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 64))]
     pub annotations: BTreeMap<String, String>,
@@ -383,16 +416,16 @@ pub enum Medium {
     Memory,
 }
 
-/// Space that ends with its pod.
+/// Settings of the emptyDir volume.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Ephemeral {
-    /// What it is made of.
+    /// Disk or Memory. Memory counts against the server's memory limit.
     #[serde(default)]
     pub medium: Medium,
-    /// How much there may be. Without a limit JetStream takes three quarters of what the node has.
+    /// Size limit of the emptyDir. If omitted, JetStream uses up to 75% of the node's free space.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(length(min = 1, max = 24), regex(pattern = r"^[1-9][0-9]*(Ki|Mi|Gi|Ti|k|M|G|T)?$"))]
+    #[schemars(length(min = 1, max = 24), regex(pattern = QUANTITY))]
     pub size_limit: Option<String>,
 }
 
@@ -417,14 +450,14 @@ impl VolumeRetention {
     }
 }
 
-/// What becomes of volumes whose server is gone.
+/// PVC retention policy.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Retention {
-    /// When the cluster is deleted.
+    /// Retain or Delete the PVCs when the NatsCluster is deleted.
     #[serde(default)]
     pub when_deleted: VolumeRetention,
-    /// When the cluster shrinks. A sleeping cluster keeps its volumes in any case.
+    /// Retain or Delete a server's PVC when it is scaled away. Hibernation always retains PVCs.
     #[serde(default)]
     pub when_scaled: VolumeRetention,
 }

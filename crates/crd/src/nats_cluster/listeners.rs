@@ -12,45 +12,45 @@ use crate::common::{Duration, Empty, Size};
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Clients {
-    /// Port of clients.
+    /// Client port.
     #[serde(default = "default_client_port")]
     #[schemars(range(min = 1, max = 65_535))]
     pub port: i32,
-    /// Encrypts client connections.
+    /// TLS for client connections. Disabled if omitted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<ClientTls>,
-    /// Connections that one server holds at most.
+    /// Maximum number of client connections per server.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 10_000_000))]
     pub max_connections: Option<i64>,
-    /// Largest message: bytes, or a quantity such as 8Mi. 64Mi at most.
+    /// Maximum message size, in bytes or as a quantity such as 8Mi. At most 64Mi.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_payload: Option<Size>,
-    /// Bytes kept for a slow client before it is closed.
+    /// Maximum bytes buffered for a client before it is disconnected as a slow consumer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_pending: Option<Size>,
-    /// Subscriptions that one client may hold.
+    /// Maximum number of subscriptions per connection.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 100_000_000))]
     pub max_subscriptions: Option<i64>,
-    /// Longest protocol line: bytes, or a quantity.
+    /// Maximum length of a protocol line, in bytes or as a quantity.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_control_line: Option<Size>,
     /// How long a write to a client may take.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub write_deadline: Option<Duration>,
-    /// How often the server asks whether a client is alive.
+    /// Interval between pings to a client.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ping_interval: Option<Duration>,
     /// Unanswered pings after which a client is closed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1000))]
     pub max_pings_out: Option<i64>,
-    /// Address that servers tell clients, `host:port`.
+    /// Address advertised to clients, as `host:port`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 255))]
     pub advertise: Option<String>,
-    /// User that clients without a name become. Needs auth.allowAnonymous.
+    /// User assigned to clients that send no credentials. Requires auth.allowAnonymous.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 128))]
     pub no_auth_user: Option<String>,
@@ -79,22 +79,22 @@ const fn default_client_port() -> i32 {
     4222
 }
 
-/// A key pair in a Secret that somebody else looks after.
+/// A certificate in an existing Secret.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TlsSecret {
     /// Name of the Secret.
     #[schemars(length(min = 1, max = 253))]
     pub name: String,
-    /// Key of the certificate chain.
+    /// Secret key that holds the certificate chain.
     #[serde(default = "default_cert_key")]
     #[schemars(length(min = 1, max = 253))]
     pub cert_key: String,
-    /// Key of the private key.
+    /// Secret key that holds the private key.
     #[serde(default = "default_key_key")]
     #[schemars(length(min = 1, max = 253))]
     pub key_key: String,
-    /// Key of the certificate authority that peers are checked against.
+    /// Secret key that holds the CA certificates used to verify peers.
     #[serde(default = "default_ca_key")]
     #[schemars(length(min = 1, max = 253))]
     pub ca_key: String,
@@ -112,58 +112,63 @@ fn default_ca_key() -> String {
     "ca.crt".to_owned()
 }
 
-/// Encryption of client connections.
+/// TLS for client connections.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = Rule::new("has(self.builtin) != has(self.secret)")
     .message("name exactly one source of the certificate in clients.tls: builtin: {} or secret"))]
 pub struct ClientTls {
-    /// The operator's own certificate authority issues the certificate.
+    /// Uses a certificate from the operator's built-in CA. Write `builtin: {}`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub builtin: Option<Empty>,
-    /// The certificate comes from a Secret.
+    /// Uses the certificate in a Secret, such as one issued by cert-manager.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret: Option<TlsSecret>,
-    /// Clients must show a certificate of the same authority.
+    /// Requires a client certificate signed by the CA (mutual TLS).
     #[serde(default)]
     pub verify: bool,
+    /// Secret with the operator's own client certificate, in tls.crt and tls.key. Needed with verify if the
+    /// server certificate lacks the clientAuth usage or comes from another CA.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253))]
+    pub operator_secret_name: Option<String>,
     /// How long a handshake may take.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeout: Option<Duration>,
-    /// The handshake comes before the first protocol line.
+    /// Performs the TLS handshake before the server sends INFO.
     #[serde(default)]
     pub handshake_first: bool,
 }
 
-/// Encryption of routes: always mutual, on by default.
+/// Mutual TLS for routes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = Rule::new("[has(self.builtin), has(self.secret), self.disabled].filter(x, x).size() == 1")
     .message("choose exactly one of builtin: {}, secret and disabled: true in routes.tls"))]
 pub struct RouteTls {
-    /// The operator's own certificate authority issues the certificate.
+    /// Uses a certificate from the operator's built-in CA. Write `builtin: {}`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub builtin: Option<Empty>,
-    /// The certificate comes from a Secret. It must serve as server and as client certificate.
+    /// Uses the certificate in a Secret. It needs both the serverAuth and clientAuth usages.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret: Option<TlsSecret>,
-    /// Routes are not encrypted.
+    /// Disables TLS on routes.
     #[serde(default)]
     pub disabled: bool,
 }
 
-/// User and password of routes, kept in a Secret.
+/// Route credentials in a Secret.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RouteAuthRef {
     /// Name of the Secret.
     #[schemars(length(min = 1, max = 253))]
     pub name: String,
-    /// Key of the user name.
+    /// Secret key that holds the user name.
     #[serde(default = "default_username_key")]
     #[schemars(length(min = 1, max = 253))]
     pub username_key: String,
-    /// Key of the password.
+    /// Secret key that holds the password.
     #[serde(default = "default_password_key")]
     #[schemars(length(min = 1, max = 253))]
     pub password_key: String,
@@ -181,14 +186,14 @@ fn default_password_key() -> String {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Routes {
-    /// Port of routes.
+    /// Route port.
     #[serde(default = "default_route_port")]
     #[schemars(range(min = 1, max = 65_535))]
     pub port: i32,
-    /// Encryption. `builtin: {}` when unset.
+    /// Mutual TLS for routes. Uses the built-in CA if omitted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<RouteTls>,
-    /// Connections between each two servers. -1 is one connection without pooling.
+    /// Number of route connections between two servers. -1 disables pooling.
     #[serde(default = "default_pool_size")]
     #[schemars(range(min = -1, max = 64))]
     #[x_kube(validation = Rule::new("self != 0").message("set routes.poolSize to the number of connections between two servers, or to -1 for one without pooling"))]
@@ -198,13 +203,13 @@ pub struct Routes {
     #[schemars(length(max = 64), inner(length(min = 1, max = 64)))]
     #[x_kube(merge_strategy = ListMerge::Set)]
     pub accounts: Vec<String>,
-    /// Do not tell clients the addresses of the other servers.
+    /// Does not advertise the other servers' addresses to clients.
     #[serde(default = "default_no_advertise")]
     pub no_advertise: bool,
     /// User and password that servers use with each other.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub auth_secret_ref: Option<RouteAuthRef>,
-    /// Addresses of further servers, `nats-route://host:port`.
+    /// URLs of additional servers, as `nats-route://host:port`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(
         length(max = 64),
@@ -212,7 +217,7 @@ pub struct Routes {
     )]
     #[x_kube(merge_strategy = ListMerge::Set)]
     pub extra_routes: Vec<String>,
-    /// Write the cluster domain into the addresses of servers.
+    /// Appends the Kubernetes cluster domain to route host names.
     #[serde(default)]
     pub use_fqdn: bool,
 }
@@ -244,11 +249,11 @@ const fn default_no_advertise() -> bool {
     true
 }
 
-/// Health and figures over HTTP.
+/// The HTTP monitoring endpoint.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Monitoring {
-    /// Port of health, figures and metrics.
+    /// Port for /healthz, /metrics, /varz and the other monitoring endpoints.
     #[serde(default = "default_monitoring_port")]
     #[schemars(range(min = 1, max = 65_535))]
     pub port: i32,
@@ -285,7 +290,7 @@ pub enum TrafficPolicy {
     Local,
 }
 
-/// The Service in front of the client port.
+/// The Service for client connections.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
@@ -295,7 +300,7 @@ pub enum TrafficPolicy {
         .message("service.externalTrafficPolicy needs service.type NodePort or LoadBalancer")
 )]
 pub struct Service {
-    /// Kind of the Service.
+    /// Service type.
     #[serde(default, rename = "type")]
     pub type_: ServiceType,
     /// Labels for the Service.
@@ -306,11 +311,11 @@ pub struct Service {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 64))]
     pub annotations: BTreeMap<String, String>,
-    /// Which load balancer implementation serves it.
+    /// Load balancer class. Requires type LoadBalancer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub load_balancer_class: Option<String>,
-    /// Which endpoints traffic from outside may reach.
+    /// External traffic policy. Requires type NodePort or LoadBalancer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub external_traffic_policy: Option<TrafficPolicy>,
 }

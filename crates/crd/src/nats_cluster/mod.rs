@@ -24,7 +24,7 @@ use serde_json::{Map, Value};
 use crate::common::Resources;
 use crate::jetstream::account::AllowedNamespaces;
 use auth::Auth;
-use jetstream::{JetStream, Storage};
+use jetstream::{JetStream, Storage, ZoneTag};
 use listeners::{Clients, Monitoring, Routes, Service};
 use pod::{DeletionPolicy, Disruption, Image, LameDuck, Metadata, ServiceAccount, Update};
 pub use status::NatsClusterStatus;
@@ -53,13 +53,20 @@ pub const REPLICAS_MAX: i32 = 35;
     ),
     printcolumn(name = "Ready", type_ = "string", json_path = r#".status.conditions[?(@.type=="Ready")].status"#),
     printcolumn(name = "Running", type_ = "integer", json_path = ".status.readyReplicas", description = "servers that are ready"),
-    printcolumn(name = "Desired", type_ = "integer", json_path = ".spec.replicas", description = "servers asked for"),
+    printcolumn(name = "Desired", type_ = "integer", json_path = ".spec.replicas", description = "desired number of servers"),
     printcolumn(name = "Version", type_ = "string", json_path = ".status.version.current"),
-    printcolumn(name = "Status", type_ = "string", json_path = r#".status.conditions[?(@.type=="Progressing")].reason"#),
+    printcolumn(name = "Status", type_ = "string", json_path = ".status.phase"),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
     printcolumn(name = "Config", type_ = "string", json_path = ".status.config.appliedHash", priority = 1),
     printcolumn(name = "Image", type_ = "string", json_path = ".status.image.desired", priority = 1),
     printcolumn(name = "JetStream", type_ = "string", json_path = r#".status.conditions[?(@.type=="JetStreamHealthy")].reason"#, priority = 1),
+    printcolumn(name = "Meta Leader", type_ = "string", json_path = ".status.metaGroup.leader", priority = 1),
+    validation = Rule::new("(has(oldSelf.status) && has(oldSelf.status.volumes) && oldSelf.status.volumes.all(v, has(v.state) && v.state == 'Pending')) || !has(oldSelf.spec.jetstream) || !has(self.spec.jetstream) || has(self.spec.storage.ephemeral) || has(oldSelf.spec.storage.ephemeral) || (has(self.spec.storage.volume) && has(self.spec.storage.volume.storageClassName) ? self.spec.storage.volume.storageClassName : '') == (has(oldSelf.spec.storage.volume) && has(oldSelf.spec.storage.volume.storageClassName) ? oldSelf.spec.storage.volume.storageClassName : '')")
+        .message("storage.volume.storageClassName cannot change unless all PVCs are still Pending: restore the old value, or create a NatsCluster with another name"),
+    validation = Rule::new("!has(oldSelf.status) || !has(oldSelf.status.metaGroup) || (has(self.spec.serverNamePrefix) ? self.spec.serverNamePrefix : '') == (has(oldSelf.spec.serverNamePrefix) ? oldSelf.spec.serverNamePrefix : '')")
+        .message("serverNamePrefix cannot change in a replicated JetStream cluster, because members are identified by name: restore the old value"),
+    validation = Rule::new("!has(oldSelf.status) || !has(oldSelf.status.metaGroup) || !has(self.spec.jetstream) || !has(oldSelf.spec.jetstream) || (has(self.spec.jetstream.domain) ? self.spec.jetstream.domain : '') == (has(oldSelf.spec.jetstream.domain) ? oldSelf.spec.jetstream.domain : '')")
+        .message("jetstream.domain cannot change in a replicated JetStream cluster, because a rollout would split it: restore the old value"),
     validation = Rule::new("self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$') && size(self.metadata.name) <= 40")
         .message("choose a metadata.name of at most 40 lower-case letters, digits and dashes that starts with a letter: Services and pods are named after it")
 )]
@@ -70,69 +77,66 @@ pub const REPLICAS_MAX: i32 = 35;
     validation = Rule::new("self.clients.port != self.routes.port && self.clients.port != self.monitoring.port && self.routes.port != self.monitoring.port")
         .message("give clients.port, routes.port and monitoring.port three different numbers"),
     validation = Rule::new("self.auth.mode != 'Config' || (has(self.auth.accounts) && self.auth.accounts.exists(a, has(a.users) && size(a.users) > 0))")
-        .message("nobody could connect: add an account with a user to auth.accounts, or let everybody in with auth.mode None and auth.allowAnonymous true"),
+        .message("no client could connect: add an account with a user to auth.accounts, or disable authentication with auth.mode None and auth.allowAnonymous true"),
     validation = Rule::new("!has(self.clients.noAuthUser) || self.auth.allowAnonymous")
         .message("clients.noAuthUser lets clients in without a password: set auth.allowAnonymous to true as well, or remove noAuthUser"),
-    validation = Rule::new("!has(self.jetstream) || !self.jetstream.enabled || self.replicas == 1")
-        .message("JetStream does not replicate streams in this version: set replicas to 1, or remove jetstream"),
     validation = Rule::new("!has(oldSelf.jetstream) || !has(self.jetstream) || has(self.storage.ephemeral) == has(oldSelf.storage.ephemeral)")
-        .message("storage cannot change between a volume and ephemeral space while there is JetStream, because messages would be lost: remove jetstream first, or create a new NatsCluster"),
+        .message("storage cannot change between volume and ephemeral while JetStream is configured, because messages would be lost: remove jetstream first, or create a new NatsCluster"),
     validation = Rule::new("!has(oldSelf.jetstream) || !has(self.jetstream) || has(self.storage.ephemeral) || has(oldSelf.storage.ephemeral) || quantity(has(self.storage.volume) ? self.storage.volume.size : '10Gi').compareTo(quantity(has(oldSelf.storage.volume) ? oldSelf.storage.volume.size : '10Gi')) >= 0")
         .message("a volume cannot shrink: set storage.volume.size to the old size or more (10Gi when it was unset)"),
-    validation = Rule::new("!has(oldSelf.jetstream) || !has(self.jetstream) || has(self.storage.ephemeral) || has(oldSelf.storage.ephemeral) || (has(self.storage.volume) && has(self.storage.volume.storageClassName) ? self.storage.volume.storageClassName : '') == (has(oldSelf.storage.volume) && has(oldSelf.storage.volume.storageClassName) ? oldSelf.storage.volume.storageClassName : '')")
-        .message("storage.volume.storageClassName cannot change while there is JetStream: restore the old value, or create a new NatsCluster"),
     validation = Rule::new("!has(oldSelf.jetstream) || !has(oldSelf.jetstream.encryption) || !has(self.jetstream) || has(self.jetstream.encryption)")
-        .message("jetstream.encryption cannot be removed, because what is stored could not be read any more: restore it")
+        .message("jetstream.encryption cannot be removed, because the stored data would become unreadable: restore it")
 )]
 pub struct NatsClusterSpec {
-    /// Number of servers.
+    /// Number of servers. Use 3 or 5 for replicated streams. With JetStream, lowering it first moves streams
+    /// off the departing servers, and is blocked if they would not fit.
     #[serde(default = "default_replicas")]
     #[schemars(range(min = 1, max = 35))]
     pub replicas: i32,
 
-    /// Name that the servers give each other. The name of the object when unset.
+    /// NATS cluster name. Defaults to metadata.name. Immutable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 64), regex(pattern = r"^[A-Za-z0-9_-]+$"))]
     pub cluster_name: Option<String>,
 
-    /// Image of the server. The operator's default when unset.
+    /// Server image. Defaults to the chart value defaults.natsImage.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image: Option<Image>,
 
-    /// Put before the pod name to form the server name.
+    /// Prefix added to the pod name to form the server name. Immutable in a replicated JetStream cluster.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     #[schemars(length(max = 32), regex(pattern = r"^[A-Za-z0-9_-]*$"))]
     pub server_name_prefix: String,
 
-    /// What clients connect to.
+    /// Client listener and per-connection limits.
     #[serde(default)]
     pub clients: Clients,
 
-    /// What servers of the cluster connect to.
+    /// Connections between the servers of the cluster.
     #[serde(default)]
     pub routes: Routes,
 
-    /// Health and figures over HTTP.
+    /// HTTP monitoring endpoint.
     #[serde(default)]
     pub monitoring: Monitoring,
 
-    /// Streams. None unless the section is there.
+    /// JetStream settings. JetStream is disabled if omitted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub jetstream: Option<JetStream>,
 
-    /// Where servers keep streams.
+    /// Storage for JetStream data.
     #[serde(default)]
     pub storage: Storage,
 
-    /// Who may connect.
+    /// Authentication, accounts and users.
     #[serde(default)]
     pub auth: Auth,
 
-    /// Namespaces whose streams, consumers and buckets may name this cluster. Only this one when unset.
+    /// Other namespaces whose resources may refer to this cluster. None if omitted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub allowed_namespaces: Option<AllowedNamespaces>,
 
-    /// The Service in front of the client port.
+    /// The Service for client connections.
     #[serde(default)]
     pub service: Service,
 
@@ -140,27 +144,28 @@ pub struct NatsClusterSpec {
     #[serde(default, skip_serializing_if = "Metadata::is_empty")]
     pub pod_template: Metadata,
 
-    /// Compute resources of a server. One core and 1Gi when unset.
+    /// CPU and memory of each server. If omitted, requests and limits are 1 CPU and 1Gi.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resources: Option<Resources>,
 
-    /// Which nodes and neighbours the pods want.
+    /// Affinity rules of the pods.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "within_its_types::<Option<Affinity>>")]
     pub affinity: Option<Affinity>,
 
-    /// Labels that a node must carry.
+    /// Node selector of the pods.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 64))]
     pub node_selector: BTreeMap<String, String>,
 
-    /// Taints that the pods accept.
+    /// Tolerations of the pods.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
     pub tolerations: Vec<Toleration>,
 
-    /// How the pods spread. Over nodes and zones where possible when unset.
+    /// Topology spread constraints of the pods. By default, pods are spread over nodes and zones where
+    /// possible.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "within_its_types::<Option<Vec<TopologySpreadConstraint>>>", length(max = 16))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
@@ -176,7 +181,7 @@ pub struct NatsClusterSpec {
     #[schemars(length(min = 1, max = 253))]
     pub runtime_class_name: Option<String>,
 
-    /// How long a pod may take to stop. lameDuck.duration and half a minute, at least a minute, when unset.
+    /// How long a pod may take to stop. Defaults to lameDuck.duration plus 30 seconds, and at least 60.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 86_400))]
     pub termination_grace_period_seconds: Option<i64>,
@@ -193,19 +198,20 @@ pub struct NatsClusterSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub container_security_context: Option<SecurityContext>,
 
-    /// How many servers a node drain may take away at a time.
+    /// PodDisruptionBudget settings.
     #[serde(default)]
     pub disruption: Disruption,
 
-    /// How servers are replaced when a change needs new processes.
+    /// How pods are restarted when a change cannot be reloaded.
     #[serde(default)]
     pub update: Update,
 
-    /// How a stopping server sends its clients away.
+    /// How a stopping server drains its clients.
     #[serde(default)]
     pub lame_duck: LameDuck,
 
-    /// Server options that have no field here. Merged last over the rendered configuration.
+    /// Server options that have no field here, merged over the generated configuration. Sizes may be written
+    /// as 64MB or 64Mi.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "free_form")]
     pub additional_config: Option<Map<String, Value>>,
@@ -214,11 +220,12 @@ pub struct NatsClusterSpec {
     #[serde(default, skip_serializing_if = "is_false")]
     pub allow_overrides: bool,
 
-    /// Stop all servers and keep every object.
+    /// Stops all servers and keeps their volumes and other objects.
     #[serde(default, skip_serializing_if = "is_false")]
     pub hibernate: bool,
 
-    /// What happens to certificates and generated passwords when the cluster is deleted.
+    /// Delete or Retain. Retain keeps the generated CA and the operator's credentials when the cluster is
+    /// deleted. For PVCs, see storage.retention.
     #[serde(default)]
     pub deletion_policy: DeletionPolicy,
 }
@@ -275,6 +282,18 @@ impl NatsCluster {
     #[must_use]
     pub fn jetstream(&self) -> Option<&JetStream> {
         self.spec.jetstream.as_ref().filter(|jetstream| jetstream.enabled)
+    }
+
+    /// The zone tag settings, if zone tags are enabled.
+    #[must_use]
+    pub fn zone_tag(&self) -> Option<&ZoneTag> {
+        self.jetstream()?.zone_tag.as_ref()
+    }
+
+    /// The name of the Secret with the operator's client certificate, if the spec has one.
+    #[must_use]
+    pub fn operator_certificate(&self) -> Option<&str> {
+        self.spec.clients.tls.as_ref()?.operator_secret_name.as_deref()
     }
 
     /// An annotation of the object.

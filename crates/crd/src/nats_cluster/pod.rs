@@ -32,13 +32,13 @@ impl PullPolicy {
     }
 }
 
-/// Image of the server.
+/// The server image.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = Rule::new("!has(self.repository) || has(self.tag) || has(self.digest)")
-    .message("name a tag or a digest next to image.repository"))]
+    .message("image.repository requires image.tag or image.digest"))]
 #[x_kube(validation = Rule::new("has(self.repository) || (!has(self.tag) && !has(self.digest))")
-    .message("name image.repository next to the tag or digest"))]
+    .message("image.tag and image.digest require image.repository"))]
 pub struct Image {
     /// Registry and name. The operator's default image when unset.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -52,7 +52,7 @@ pub struct Image {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 71), regex(pattern = r"^sha256:[0-9a-f]{64}$"))]
     pub digest: Option<String>,
-    /// When the node fetches the image.
+    /// Image pull policy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pull_policy: Option<PullPolicy>,
     /// Secrets with registry credentials.
@@ -79,11 +79,11 @@ impl Image {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Metadata {
-    /// Labels. Those that the operator sets win.
+    /// Pod labels. The operator's own labels take precedence.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 64))]
     pub labels: BTreeMap<String, String>,
-    /// Annotations. Those that the operator sets win.
+    /// Pod annotations. The operator's own annotations take precedence.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 64))]
     pub annotations: BTreeMap<String, String>,
@@ -103,14 +103,14 @@ impl Metadata {
 #[x_kube(validation = Rule::new("self.create || has(self.name)")
     .message("name an existing account in serviceAccount.name, or set serviceAccount.create to true"))]
 pub struct ServiceAccount {
-    /// Create one named after the cluster, or after `name`.
+    /// Creates the ServiceAccount.
     #[serde(default = "default_true")]
     pub create: bool,
-    /// Name of the account.
+    /// Name of the ServiceAccount. Defaults to the NatsCluster's name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub name: Option<String>,
-    /// Annotations for a created account.
+    /// Annotations for the created ServiceAccount.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 64))]
     pub annotations: BTreeMap<String, String>,
@@ -138,14 +138,15 @@ pub enum DisruptionMode {
     Off,
 }
 
-/// How many servers a node drain may take away at a time.
+/// PodDisruptionBudget settings.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Disruption {
-    /// Who decides.
+    /// Managed allows evictions only while all servers and stream replicas are healthy. Static always allows
+    /// maxUnavailable. Off creates no PodDisruptionBudget.
     #[serde(default)]
     pub mode: DisruptionMode,
-    /// Servers that may be away at a time.
+    /// Number of servers that may be evicted at once. With JetStream, Managed allows at most 1.
     #[serde(default = "default_max_unavailable")]
     #[schemars(range(min = 0, max = 35))]
     pub max_unavailable: i32,
@@ -173,17 +174,19 @@ pub enum UpdateStrategy {
     Immediate,
 }
 
-/// How servers are replaced when a change needs new processes.
+/// Rollout settings.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Update {
-    /// How servers are replaced.
+    /// Gated restarts one pod at a time while all other servers and replicas are healthy, the meta leader
+    /// last. Manual waits for the annotation myelin.dev/force-rollout to name each pod. Immediate skips the
+    /// health checks.
     #[serde(default)]
     pub strategy: UpdateStrategy,
     /// How long a new pod may take to become ready before the rollout counts as stalled.
     #[serde(default = "default_ready_timeout")]
     pub ready_timeout: Duration,
-    /// How long a new pod must have been ready before the next one is touched.
+    /// How long a restarted pod must be ready before the next one is restarted.
     #[serde(default = "default_settle")]
     pub settle: Duration,
 }
@@ -206,7 +209,7 @@ fn default_settle() -> Duration {
     Duration::seconds(10)
 }
 
-/// How a stopping server sends its clients away.
+/// Lame duck settings.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
@@ -216,10 +219,10 @@ fn default_settle() -> Duration {
         .message("lameDuck.gracePeriod must be shorter than lameDuck.duration")
 )]
 pub struct LameDuck {
-    /// Over how long clients are closed, at least 30s.
+    /// Period over which clients are disconnected. At least 30s.
     #[serde(default = "default_lame_duck_duration")]
     pub duration: Duration,
-    /// How long clients are told before the first is closed.
+    /// Delay between notifying clients and disconnecting the first one.
     #[serde(default = "default_grace_period")]
     pub grace_period: Duration,
 }

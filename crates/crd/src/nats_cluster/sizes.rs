@@ -19,6 +19,8 @@ const MEMORY_DEFAULT: i64 = 1 << 30;
 pub struct Sizes {
     /// In memory.
     pub memory: i64,
+    /// The budget for caches and queues; `None` without a memory limit.
+    pub working_memory: Option<i64>,
     /// In files; `None` leaves it to the server, which looks at the disk.
     pub file: Option<i64>,
 }
@@ -33,8 +35,12 @@ pub fn sizes(
     jetstream: &JetStream,
     capacity: Option<i64>,
 ) -> Result<Sizes, SpecError> {
-    let memory = bytes("jetstream.memoryStore.maxSize", &jetstream.memory_store.max_size)?;
-    if let Some(limit) = memory_limit(spec)?
+    let limit = memory_limit(spec)?;
+    let memory = match &jetstream.memory_store.max_size {
+        Some(size) => bytes("jetstream.memoryStore.maxSize", size)?,
+        None => limit.unwrap_or(MEMORY_DEFAULT) / 4,
+    };
+    if let Some(limit) = limit
         && memory > limit / 100 * MEMORY_PERCENT_MAX
     {
         return Err(SpecError::MemoryStoreTooLarge { bytes: memory, limit });
@@ -58,7 +64,9 @@ pub fn sizes(
         (Some(asked), None) => Some(asked),
         (None, _) => derived,
     };
-    Ok(Sizes { memory, file })
+    // The rest is left for connections, indexes and allocator overhead.
+    let working_memory = limit.map(|limit| (limit / 4).min((limit - memory) / 3));
+    Ok(Sizes { memory, working_memory, file })
 }
 
 /// Checks everything about JetStream that the schema cannot.
@@ -66,9 +74,6 @@ pub(super) fn validate(spec: &NatsClusterSpec) -> Result<(), SpecError> {
     let Some(jetstream) = spec.jetstream.as_ref().filter(|jetstream| jetstream.enabled) else {
         return Ok(());
     };
-    if spec.replicas > 1 {
-        return Err(SpecError::JetStreamReplicas { replicas: spec.replicas });
-    }
     sizes(spec, jetstream, None)?;
     if let Some(size) = &jetstream.max_outstanding_catchup {
         bytes("jetstream.maxOutstandingCatchup", size)?;
@@ -114,7 +119,7 @@ fn room(spec: &NatsClusterSpec) -> Result<Option<i64>, SpecError> {
         },
         (None, None) => return Ok(None),
     };
-    quantity_bytes(&text).map(Some).ok_or(SpecError::Size { field, text })
+    quantity_bytes(&text).filter(|bytes| *bytes > 0).map(Some).ok_or(SpecError::Size { field, text })
 }
 
 /// Memory that a server may use; `None` without a limit.
@@ -178,12 +183,16 @@ mod tests {
     }
 
     #[test]
-    fn streams_are_not_replicated_yet() {
-        let mut spec = spec(json!({}), json!({}));
-        assert_eq!(validate(&spec), Ok(()));
-        spec.replicas = 3;
-        assert!(validate(&spec).unwrap_err().to_string().contains("set replicas to 1"));
-        spec.jetstream.as_mut().unwrap().enabled = false;
-        assert_eq!(validate(&spec), Ok(()));
+    fn memory_budgets_follow_the_limit() {
+        let budgets = |limit: &str, jetstream: Value| {
+            let mut spec = spec(json!({}), jetstream);
+            spec.resources = serde_json::from_value(json!({"limits": {"memory": limit}})).unwrap();
+            let sizes = sizes(&spec, spec.jetstream.as_ref().unwrap(), None).unwrap();
+            (sizes.memory >> 20, sizes.working_memory.unwrap() >> 20)
+        };
+        assert_eq!(budgets("256Mi", json!({})), (64, 64));
+        assert_eq!(budgets("1.5Gi", json!({})), (384, 384));
+        assert_eq!(budgets("256Mi", json!({"memoryStore": {"maxSize": 0}})), (0, 64));
+        assert_eq!(budgets("256Mi", json!({"memoryStore": {"maxSize": "160Mi"}})), (160, 32));
     }
 }

@@ -6,37 +6,40 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::KubeSchema;
 use serde::{Deserialize, Serialize};
 
-/// State of a cluster.
+/// Observed state of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NatsClusterStatus {
-    /// Generation of the spec that this status speaks of.
+    /// The generation that this status describes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
-    /// Findings by type.
+    /// Status conditions.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["type".into()]))]
     pub conditions: Vec<Condition>,
-    /// Servers that exist.
+    /// One-word summary: the most specific problem, otherwise the current activity.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub phase: String,
+    /// Number of pods.
     #[serde(default)]
     pub replicas: i32,
-    /// Servers that are ready.
+    /// Number of ready pods.
     #[serde(default)]
     pub ready_replicas: i32,
     /// Label selector of the pods, for the scale subresource.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub selector: String,
-    /// Name that the servers give each other.
+    /// NATS cluster name.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub cluster_name: String,
-    /// Versions that run.
+    /// Running server versions.
     #[serde(default)]
     pub version: Versions,
-    /// Images that are wanted and that run.
+    /// Desired and running images.
     #[serde(default)]
     pub image: Images,
-    /// Where to connect.
+    /// Client and monitoring URLs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub endpoints: Option<Endpoints>,
     /// The servers, by ordinal.
@@ -44,21 +47,24 @@ pub struct NatsClusterStatus {
     #[schemars(length(max = 70))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
     pub servers: Vec<Server>,
-    /// What JetStream holds.
+    /// JetStream usage, summed over all servers. Sizes are rounded down to 1% of the limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub jetstream: Option<JetStreamStatus>,
-    /// Volumes of the servers.
+    /// State of JetStream replication. Absent for a single server.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub meta_group: Option<MetaGroup>,
+    /// The servers' PVCs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 70))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["claim".into()]))]
     pub volumes: Vec<Volume>,
-    /// A replacement of servers that is under way.
+    /// The rollout in progress.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollout: Option<Rollout>,
-    /// A change of size that is under way.
+    /// The scaling operation in progress.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scaling: Option<Scaling>,
-    /// The configuration.
+    /// State of the server configuration.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub config: Option<ConfigStatus>,
     /// Certificates in use.
@@ -71,11 +77,11 @@ pub struct NatsClusterStatus {
     pub last_handled_reconcile_at: Option<String>,
 }
 
-/// Versions that run.
+/// Running server versions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Versions {
-    /// The version of the servers, or all of them with commas between.
+    /// Comma-separated list of the running versions.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub current: String,
     /// Number of servers by version.
@@ -96,15 +102,15 @@ pub struct Images {
     pub running: Vec<String>,
 }
 
-/// Where to connect from inside the Kubernetes cluster.
+/// Client and monitoring URLs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Endpoints {
-    /// Address for clients.
+    /// Client URL inside the Kubernetes cluster.
     pub client: String,
-    /// Address of health and figures.
+    /// Monitoring URL inside the Kubernetes cluster.
     pub monitoring: String,
-    /// Addresses that the load balancer gave out.
+    /// Client URLs of the load balancer.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16))]
     pub external: Vec<String>,
@@ -116,46 +122,52 @@ pub struct Endpoints {
 pub struct Server {
     /// Name of the server.
     pub name: String,
-    /// Number of the pod.
+    /// StatefulSet ordinal.
     pub ordinal: i32,
     /// Name of the pod.
     pub pod: String,
-    /// Node that runs it.
+    /// Node of the pod.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
-    /// Identity of the process.
+    /// Zone of the node, if jetstream.zoneTag is set.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub zone: Option<String>,
+    /// When the container was last killed for exceeding its memory limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_oom_kill: Option<Time>,
+    /// Server id. Changes at every restart.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub server_id: Option<String>,
-    /// Version that it reports.
+    /// Server version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
-    /// Whether Kubernetes holds the pod ready.
+    /// Whether the pod is ready.
     #[serde(default)]
     pub ready: bool,
-    /// Whether the process was sent away.
+    /// Whether the pod is terminating.
     #[serde(default)]
     pub lame_duck: bool,
     /// When the pod started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub start_time: Option<Time>,
-    /// Hash of the configuration that the process proved to run.
+    /// Hash of the configuration that the server is running.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub config_hash: Option<String>,
-    /// Client connections at the last look.
+    /// Approximate number of client connections.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub connections: Option<i64>,
-    /// Route connections at the last look.
+    /// Number of route connections.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub routes: Option<i64>,
 }
 
-/// A replacement of servers that is under way.
+/// A rollout in progress.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Rollout {
-    /// Revision that pods are replaced with.
+    /// Target StatefulSet revision.
     pub revision: String,
-    /// Pods on that revision.
+    /// Number of pods on that revision.
     pub updated: i32,
     /// Pod that is being replaced.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -163,47 +175,50 @@ pub struct Rollout {
     /// What the next step waits for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waiting_for: Option<String>,
-    /// When it began.
+    /// When the rollout began.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<Time>,
-    /// Why it does not go on.
+    /// Why the rollout is stalled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_error: Option<String>,
 }
 
-/// A change of size that is under way.
+/// A scaling operation in progress.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Scaling {
-    /// Servers at the start.
+    /// Number of servers at the start.
     pub from: i32,
-    /// Servers asked for.
+    /// Target number of servers.
     pub to: i32,
-    /// Pod that is leaving.
+    /// Pod that is being removed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leaving: Option<String>,
+    /// Number of streams still to be moved off that pod.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub remaining_streams: Option<i64>,
 }
 
-/// The configuration.
+/// State of the server configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ConfigStatus {
     /// Hash of the configuration that servers should run.
     pub hash: String,
-    /// Hash of the configuration that every server proved to run.
+    /// Hash of the last configuration that every server confirmed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub applied_hash: Option<String>,
-    /// Options whose change needs new processes.
+    /// Changed options that require a restart.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64))]
     pub restart_fields: Vec<String>,
-    /// When servers last took a new configuration.
+    /// When a server last reloaded its configuration.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_reload: Option<Time>,
     /// Why a server refused a configuration.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_reload_error: Option<String>,
-    /// Since when servers have not yet taken the configuration.
+    /// When the configuration became pending.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pending_since: Option<Time>,
 }
@@ -212,16 +227,16 @@ pub struct ConfigStatus {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Certificate {
-    /// Listener that shows it.
+    /// Listener that uses the certificate: clients or routes.
     pub listener: String,
-    /// Secret that holds it.
+    /// Secret that holds the certificate.
     pub secret: String,
-    /// When it ends.
+    /// Expiry time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub not_after: Option<Time>,
 }
 
-/// What JetStream holds. Bytes move in steps of a hundredth of their limit, so that a busy cluster is not written all the time.
+/// JetStream usage.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct JetStreamStatus {
@@ -231,10 +246,10 @@ pub struct JetStreamStatus {
     /// Number of consumers.
     #[serde(default)]
     pub consumers: i64,
-    /// Bytes of streams in files.
+    /// File storage usage.
     #[serde(default)]
     pub storage: Usage,
-    /// Bytes of streams in memory.
+    /// Memory storage usage.
     #[serde(default)]
     pub memory: Usage,
 }
@@ -251,19 +266,43 @@ pub struct Usage {
     pub limit: i64,
 }
 
-/// The volume of a server.
+/// The PVC of a server.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Volume {
-    /// Name of its claim.
+    /// Name of the PVC.
     pub claim: String,
-    /// Size that is asked for.
+    /// Requested size.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub requested: String,
-    /// Size that there is.
+    /// Actual size.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub capacity: Option<String>,
     /// `Bound`, `Pending`, `Resizing`, `FileSystemPending` or `Lost`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub state: String,
+}
+
+/// State of JetStream replication.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct MetaGroup {
+    /// JetStream cluster id. It is pinned in the configuration, so empty servers cannot found another cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster_id: Option<String>,
+    /// Name of the meta leader.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub leader: Option<String>,
+    /// When the operator first found no meta leader. Absent while there is one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub leaderless_since: Option<Time>,
+    /// Number of servers in the meta group.
+    #[serde(default)]
+    pub size: i64,
+    /// Names of the members, as last reported by a meta leader.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub members: Vec<String>,
+    /// Up to 20 degraded Raft groups, as account/stream, that one more failure would stop.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub groups_at_risk: Vec<String>,
 }

@@ -19,8 +19,8 @@ pub enum SpecError {
         /// What is wrong with the text.
         source: DurationError,
     },
-    /// A text is not an amount of bytes.
-    #[error("{field}: `{text}` is not an amount of bytes: write a whole number or a quantity such as 8Mi")]
+    /// A text is not a valid size.
+    #[error("{field}: `{text}` is not a valid size: write a whole number or a quantity such as 8Mi")]
     Size {
         /// Path of the field.
         field: &'static str,
@@ -52,7 +52,7 @@ pub enum SpecError {
         account: String,
     },
     /// A subject of a permission is not one.
-    #[error("auth.accounts: `{subject}` in the permissions of `{user}` is not a subject")]
+    #[error("auth.accounts: `{subject}` in the permissions of `{user}` is not a valid subject")]
     Subject {
         /// The user.
         user: String,
@@ -61,11 +61,11 @@ pub enum SpecError {
     },
     /// A server without any user would let everybody in.
     #[error(
-        "auth.accounts has no user: add one, or let everybody in with auth.mode None and auth.allowAnonymous true"
+        "auth.accounts has no user: add one, or disable authentication with auth.mode None and auth.allowAnonymous true"
     )]
     NoUsers,
     /// Anonymous access has to be said twice.
-    #[error("auth.mode None lets everybody in: set auth.allowAnonymous to true if that is meant")]
+    #[error("auth.mode None disables authentication: set auth.allowAnonymous to true to confirm")]
     AnonymousNotAllowed,
     /// Pods may not be killed before their clients left.
     #[error(
@@ -74,14 +74,6 @@ pub enum SpecError {
     GraceBelowLameDuck {
         /// The value.
         seconds: i64,
-    },
-    /// There is no replication yet.
-    #[error(
-        "replicas is {replicas}: JetStream does not replicate streams in this version: set replicas to 1, or remove jetstream"
-    )]
-    JetStreamReplicas {
-        /// Servers asked for.
-        replicas: i32,
     },
     /// Streams in memory would not fit.
     #[error(
@@ -105,7 +97,7 @@ pub enum SpecError {
     },
     /// The operator has users of its own.
     #[error(
-        "auth.accounts: `{user}`: names that begin with {RESERVED_USER} are the operator's: choose another name"
+        "auth.accounts: `{user}`: names that begin with {RESERVED_USER} are reserved: choose another name"
     )]
     ReservedUser {
         /// The name.
@@ -193,7 +185,7 @@ fn check_users(spec: &NatsClusterSpec) -> Result<(), SpecError> {
         AuthMode::None | AuthMode::Config => {}
     }
     let mut names = BTreeSet::new();
-    for user in spec.auth.accounts.iter().flat_map(|account| &account.users) {
+    for user in spec.auth.users() {
         if user.name.starts_with(RESERVED_USER) {
             return Err(SpecError::ReservedUser { user: user.name.clone() });
         }
@@ -269,7 +261,7 @@ mod tests {
             ("8Mi", Some(8 << 20)),
             ("10", Some(10)),
             ("1k", Some(1000)),
-            ("1.5Mi", None),
+            ("1.5Mi", Some(3 << 19)),
             ("Mi", None),
             ("-1", None),
         ] {
@@ -284,7 +276,7 @@ mod tests {
             (serde_json::json!({"lameDuck": {"duration": "20s"}}), "at least 30s"),
             (serde_json::json!({"lameDuck": {"duration": "1d", "gracePeriod": "1d"}}), "shorter"),
             (serde_json::json!({"terminationGracePeriodSeconds": 30}), "must exceed lameDuck.duration"),
-            (serde_json::json!({"clients": {"maxPayload": "1.5Mi"}}), "write a whole number"),
+            (serde_json::json!({"clients": {"maxPayload": "lots"}}), "write a whole number"),
             (
                 serde_json::json!({"clients": {"noAuthUser": "x"}, "auth": {"accounts": [{"name": "A", "users": [user("u")]}]}}),
                 "add the user",

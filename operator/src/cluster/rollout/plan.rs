@@ -5,6 +5,7 @@ use k8s_openapi::jiff::{SignedDuration, Timestamp};
 
 use super::gate;
 use crate::cluster::facts::Server;
+use crate::cluster::raft::health::Health;
 
 /// What a rollout looks at.
 #[derive(Clone, Debug)]
@@ -17,6 +18,8 @@ pub struct Rollout<'a> {
     pub servers: &'a [Server],
     /// Whether servers keep streams, which have to be there again before a server counts as well.
     pub jetstream: bool,
+    /// Raft health of a replicated JetStream cluster.
+    pub raft: Option<&'a Health>,
     /// How a person wants it.
     pub strategy: UpdateStrategy,
     /// Pod that a person named to be replaced without asking the gate.
@@ -91,12 +94,14 @@ pub fn next(rollout: &Rollout<'_>) -> Step {
         return Step::Wait { waiting_for: format!("{} to become ready", server.pod) };
     }
     if rollout.jetstream
-        && let Some(waiting_for) = fresh.iter().find_map(|server| unrecovered(server, !stale.is_empty()))
+        && let Some(waiting_for) =
+            fresh.iter().find_map(|server| unrecovered(server, rollout.raft.is_none() && !stale.is_empty()))
     {
         return Step::Wait { waiting_for };
     }
-    let Some(candidate) = candidate(&stale) else {
-        return Step::Done;
+    let Some(candidate) = candidate(&stale, rollout.raft) else {
+        let obstacle = rollout.raft.and_then(|health| health.obstacle(None));
+        return obstacle.map_or(Step::Done, |waiting_for| Step::Wait { waiting_for });
     };
     if rollout.strategy == UpdateStrategy::Manual {
         return Step::Approve { pod: candidate.pod.clone() };
@@ -106,7 +111,8 @@ pub fn next(rollout: &Rollout<'_>) -> Step {
         return restart(candidate, false);
     }
     match gate::check(&candidate.pod, rollout.expected, rollout.servers, rollout.settle, rollout.now) {
-        Ok(()) => restart(candidate, false),
+        Ok(()) => raft_obstacle(candidate, rollout)
+            .map_or_else(|| restart(candidate, false), |waiting_for| Step::Wait { waiting_for }),
         Err(closed) => Step::Wait { waiting_for: closed.waiting_for },
     }
 }
@@ -134,9 +140,30 @@ fn absent(rollout: &Rollout<'_>) -> Option<String> {
     })
 }
 
-/// Pods that are not ready first, then from the highest number down.
-fn candidate<'a>(stale: &[&'a Server]) -> Option<&'a Server> {
-    stale.iter().copied().max_by_key(|server| (!server.is_ready(), server.ordinal))
+/// The next pod to restart: unready and unhealthy pods first, the meta leader last, otherwise the highest ordinal.
+fn candidate<'a>(stale: &[&'a Server], raft: Option<&Health>) -> Option<&'a Server> {
+    stale.iter().copied().max_by_key(|server| {
+        let faulty = raft.is_some_and(|health| health.is_faulty(&server.name));
+        let leads = raft.is_some_and(|health| health.meta.leader.as_ref() == Some(&server.name));
+        // When JetStream is being enabled, pod 0 may have a retained volume whose cluster the others must join.
+        let founder = raft.is_some_and(|health| health.meta.cluster_id.is_none()) && server.ordinal == 0;
+        (!server.is_ready(), founder, faulty, !leads, server.ordinal)
+    })
+}
+
+/// Why the Raft groups cannot do without `candidate` yet.
+fn raft_obstacle(candidate: &Server, rollout: &Rollout<'_>) -> Option<String> {
+    let health = rollout.raft?;
+    if let Some(old) =
+        rollout.servers.iter().find(|server| server.lacks_replication() && server.pod != candidate.pod)
+    {
+        return Some(format!("{} to run an image that supports replication", old.pod));
+    }
+    // A server that has not joined holds no replicas.
+    if rollout.expected.len() == 1 || (candidate.report.is_some() && candidate.cluster_id().is_none()) {
+        return None;
+    }
+    health.obstacle(Some(&candidate.name))
 }
 
 fn stalled(server: &Server, rollout: &Rollout<'_>) -> Option<Step> {
@@ -183,6 +210,7 @@ mod tests {
             expected: &expected,
             servers,
             jetstream: false,
+            raft: None,
             strategy: UpdateStrategy::Gated,
             forced: None,
             settle: SignedDuration::from_secs(10),

@@ -3,7 +3,7 @@
 use crd::conditions::{self, Finding, Status, finding};
 
 use crate::cluster::observe::Observed;
-use crate::cluster::reconcile::{Outcome, Pass};
+use crate::cluster::pass::{Outcome, Pass};
 use crate::cluster::storage::Growth;
 
 /// Percent of the bytes for streams in files from which on there is too little left.
@@ -16,12 +16,12 @@ pub(super) fn healthy(pass: &Pass<'_>, observed: &Observed) -> Option<Finding> {
         |status: Status, reason, message: String| Some(finding("JetStreamHealthy", status, reason, message));
     if pass.cluster.jetstream().is_none() {
         was_reported(pass, "JetStreamHealthy")?;
-        return verdict(Status::Unknown, "Disabled", "the cluster has no JetStream".to_owned());
+        return verdict(Status::Unknown, "Disabled", "JetStream is disabled".to_owned());
     }
     if observed.servers.is_empty() {
-        return verdict(Status::Unknown, "NoServers", "no server runs".to_owned());
+        return verdict(Status::Unknown, "NoServers", "no server is running".to_owned());
     }
-    let (mut streams, mut consumers, mut low) = (0, 0, None);
+    let mut low = None;
     for server in &observed.servers {
         let pod = &server.pod;
         let Some(report) = &server.report else {
@@ -38,16 +38,14 @@ pub(super) fn healthy(pass: &Pass<'_>, observed: &Observed) -> Option<Finding> {
         if limit > 0 && used >= limit / 100 * STORAGE_LOW_PERCENT {
             low = low.or(Some((pod, used, limit)));
         }
-        streams += jetstream.streams;
-        consumers += jetstream.consumers;
     }
     if let Some((pod, used, limit)) = low {
         let message = format!(
-            "streams of {pod} take {used} of {limit} bytes: make storage.volume.size larger, or remove messages"
+            "file streams on {pod} use {used} of {limit} bytes: make storage.volume.size larger, or remove messages"
         );
         return verdict(Status::False, "StorageLow", message);
     }
-    let message = format!("{streams} streams and {consumers} consumers can be used");
+    let message = "all streams and consumers are available and up to date".to_owned();
     verdict(Status::True, "AllCurrent", message)
 }
 
@@ -67,26 +65,32 @@ pub(super) fn expanded(pass: &Pass<'_>, outcome: &Outcome) -> Option<Finding> {
     let size = pass.cluster.spec.storage.wanted_volume().unwrap_or_default().size;
     match growth {
         Growth::Done => verdict(true, "UpToDate", format!("every volume has {size}")),
+        Growth::Unbound(claims) => Some(finding(
+            "StorageExpanded",
+            Status::Unknown,
+            "VolumePending",
+            format!("PVCs not bound: {}", claims.join(", ")),
+        )),
         Growth::Resizing(claims) => {
-            verdict(false, "Resizing", format!("growing to {size}: {}", claims.join(", ")))
+            verdict(false, "Resizing", format!("expanding to {size}: {}", claims.join(", ")))
         }
         Growth::FileSystemPending(claims) => verdict(
             false,
             "FileSystemPending",
-            format!("the volume has grown and its file system follows: {}", claims.join(", ")),
+            format!("waiting for the file system to be resized: {}", claims.join(", ")),
         ),
         Growth::Refused { claim, problem } => verdict(
             false,
             "NotSupported",
             format!(
-                "{claim} cannot grow to {size}: {problem}; restore storage.volume.size, or use a class that allows growth"
+                "{claim} cannot grow to {size}: {problem}; set allowVolumeExpansion on the storage class"
             ),
         ),
         Growth::Larger(claims) => verdict(
             false,
             "ShrinkRefused",
             format!(
-                "larger than {size} and volumes never shrink: {}; raise storage.volume.size",
+                "PVCs are larger than {size} and cannot shrink: {}; raise storage.volume.size",
                 claims.join(", ")
             ),
         ),

@@ -25,7 +25,7 @@ pub fn key_value(spec: &KeyValueSpec) -> Result<StreamConfig, SpecProblem> {
     let bucket = bucket_name(&spec.bucket)?;
     let history = spec.history.filter(|history| *history != 0).unwrap_or(1);
     if !(1..=HISTORY_MAX).contains(&history) {
-        return Err(problem("history", format!("is {history}: keep 1 to {HISTORY_MAX} values of a key")));
+        return Err(problem("history", format!("is {history}, but must be between 1 and {HISTORY_MAX}")));
     }
     let ttl = if spec.ttl.is_empty() { nanos("maxAge", &spec.max_age)? } else { nanos("ttl", &spec.ttl)? };
     let marker = match &spec.limit_marker_ttl {
@@ -141,7 +141,7 @@ fn bucket_name(bucket: &str) -> Result<&str, SpecProblem> {
     if bucket.is_empty() || bucket.len() > 240 || !bucket.bytes().all(allowed) {
         let shown: String = bucket.chars().take(64).collect();
         let text = format!(
-            "`{}` is no name of a bucket: write 1 to 240 letters, digits, `_` and `-`",
+            "`{}` is not a valid bucket name: write 1 to 240 letters, digits, `_` and `-`",
             shown.escape_default()
         );
         return Err(problem("bucket", text));
@@ -209,10 +209,10 @@ mod tests {
     fn names_of_buckets_have_no_dots_and_history_has_a_bound() {
         for bucket in ["", "a.b", "a b", "../x", "a\r\n"] {
             assert!(
-                keys(json!({ "bucket": bucket })).unwrap_err().contains("is no name of a bucket"),
+                keys(json!({ "bucket": bucket })).unwrap_err().contains("is not a valid bucket name"),
                 "{bucket}"
             );
         }
-        assert!(keys(json!({ "bucket": "a", "history": 65 })).unwrap_err().contains("1 to 64"));
+        assert!(keys(json!({ "bucket": "a", "history": 65 })).unwrap_err().contains("between 1 and 64"));
     }
 }

@@ -105,7 +105,7 @@ fn filters(spec: &ConsumerSpec) -> Result<ConsumerConfig, SpecProblem> {
         (_, _) => {
             return Err(problem(
                 "filterSubjects",
-                "cannot stand beside filterSubject: put all into filterSubjects",
+                "cannot be combined with filterSubject: list all subjects in filterSubjects",
             ));
         }
     }
@@ -124,7 +124,7 @@ fn sampling(text: &str) -> Result<String, SpecProblem> {
     match text.strip_suffix('%').unwrap_or(text).trim().parse::<u8>() {
         Ok(0) => Ok(String::new()),
         Ok(percent @ 1..=100) => Ok(format!("{percent}%")),
-        _ => Err(problem("sampleFreq", "is no percentage: write a number from 0 to 100")),
+        _ => Err(problem("sampleFreq", "is not a percentage: write a number from 0 to 100")),
     }
 }
 
@@ -148,7 +148,7 @@ const fn ack_policy(policy: spec::AckPolicy) -> AckPolicy {
         spec::AckPolicy::None => AckPolicy::None,
         spec::AckPolicy::All => AckPolicy::All,
         spec::AckPolicy::Explicit => AckPolicy::Explicit,
-        spec::AckPolicy::FlowControl => AckPolicy::FlowControl,
+        spec::AckPolicy::FlowControl | spec::AckPolicy::FlowControlSnake => AckPolicy::FlowControl,
     }
 }
 
@@ -158,7 +158,7 @@ fn priority_policy(text: &str) -> Result<PriorityPolicy, SpecProblem> {
         "overflow" => Ok(PriorityPolicy::Overflow),
         "pinned_client" => Ok(PriorityPolicy::PinnedClient),
         "prioritized" => Ok(PriorityPolicy::Prioritized),
-        _ => Err(problem("priorityPolicy", "is none of none, overflow, pinned_client and prioritized")),
+        _ => Err(problem("priorityPolicy", "must be none, overflow, pinned_client or prioritized")),
     }
 }
 
@@ -221,16 +221,16 @@ mod tests {
     #[test]
     fn what_no_server_takes_is_refused_with_what_to_change() {
         for (spec, part) in [
-            (json!({ "durableName": "a b" }), "is no name"),
-            (json!({ "streamName": "a.b" }), "is no name"),
-            (json!({ "streamName": "x\r\nSUB > 1" }), "is no name"),
+            (json!({ "durableName": "a b" }), "is not a valid name"),
+            (json!({ "streamName": "a.b" }), "is not a valid name"),
+            (json!({ "streamName": "x\r\nSUB > 1" }), "is not a valid name"),
             (json!({ "name": "other" }), "differs from durableName"),
-            (json!({ "filterSubject": "a", "filterSubjects": ["b"] }), "put all into filterSubjects"),
+            (json!({ "filterSubject": "a", "filterSubjects": ["b"] }), "list all subjects in filterSubjects"),
             (json!({ "deliverPolicy": "byStartTime" }), "start time is not set"),
             (json!({ "deliverPolicy": "lastPerSubject" }), "filter subject is not set"),
             (json!({ "optStartTime": "now" }), "is not a time"),
-            (json!({ "sampleFreq": "often" }), "is no percentage"),
-            (json!({ "priorityPolicy": "best" }), "is none of"),
+            (json!({ "sampleFreq": "often" }), "is not a percentage"),
+            (json!({ "priorityPolicy": "best" }), "must be none"),
             (json!({ "heartbeatInterval": "1s" }), "push"),
             (json!({ "deliverSubject": "a.*" }), "wildcards"),
             (json!({ "deadLetterSubject": "dead.*", "ackPolicy": "explicit" }), "wildcards"),

@@ -60,7 +60,7 @@ pub enum SpecProblem {
         text: String,
     },
     /// An amount of bytes that cannot be read.
-    #[error("{field}: `{text}` is not an amount of bytes: write a number, or a quantity such as 10Gi")]
+    #[error("{field}: `{text}` is not a valid size: write a number, or a quantity such as 10Gi")]
     Size {
         /// Where it stands.
         field: &'static str,
@@ -76,7 +76,7 @@ pub enum SpecProblem {
         problem: String,
     },
     /// A server would refuse it, in its own words.
-    #[error("a server would refuse this: {0}")]
+    #[error("invalid configuration: {0}")]
     Refused(String),
 }
 
@@ -119,7 +119,7 @@ fn checked_name(field: &'static str, text: &str) -> Result<String, SpecProblem> 
         return Err(problem(
             field,
             format!(
-                "`{}` is no name: write 1 to 255 characters without spaces, `.`, `*`, `>`, `/` and `\\`",
+                "`{}` is not a valid name: use 1 to 255 characters without spaces, `.`, `*`, `>`, `/` and `\\`",
                 shown.escape_default()
             ),
         ));

@@ -73,7 +73,7 @@ pub fn stream(spec: &StreamSpec) -> Result<StreamConfig, SpecProblem> {
         allow_atomic: spec.allow_atomic_publish,
         allow_msg_schedules: spec.allow_msg_schedules,
         persist_mode: persist_mode(&spec.persist_mode)?,
-        allow_batched: spec.allow_batch_publish,
+        allow_batched: spec.allow_batched || spec.allow_batch_publish,
         metadata: metadata(&spec.metadata)?,
     };
     fill(config)
@@ -183,13 +183,13 @@ mod tests {
     #[test]
     fn what_no_server_takes_is_refused_with_what_to_change() {
         for (spec, part) in [
-            (json!({ "name": "a b" }), "is no name"),
+            (json!({ "name": "a b" }), "is not a valid name"),
             (json!({ "name": "a\r\nPUB x 0\r\n" }), r"a\r\nPUB x 0\r\n"),
-            (json!({ "name": "../../etc" }), "is no name"),
-            (json!({ "name": "" }), "is no name"),
+            (json!({ "name": "../../etc" }), "is not a valid name"),
+            (json!({ "name": "" }), "is not a valid name"),
             (json!({ "maxAge": "soon" }), "maxAge: `soon` is not a duration"),
             (json!({ "maxAge": "1ms" }), "max age needs to be >= 100ms"),
-            (json!({ "maxBytes": "many" }), "maxBytes: `many` is not an amount"),
+            (json!({ "maxBytes": "many" }), "maxBytes: `many` is not a valid size"),
             (json!({ "subjects": ["a..b"] }), "invalid subject"),
             (json!({ "subjects": [">"] }), "no-ack"),
             (json!({ "discardPerSubject": true }), "requires discard new"),

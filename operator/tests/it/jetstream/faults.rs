@@ -382,8 +382,8 @@ async fn a_wrong_spec_is_told_and_touches_nothing() {
         (json!({ "subjects": ["a..b"] }), "invalid subject"),
         (json!({ "discardPerSubject": true }), "requires discard new"),
         (json!({ "metadata": { "myelin.dev/owner": "me" } }), "is reserved"),
-        (json!({ "account": "none" }), "there is no Account `none`"),
-        (json!({ "servers": ["http://x"] }), "is no address"),
+        (json!({ "account": "none" }), "Account `none` not found"),
+        (json!({ "servers": ["http://x"] }), "is not a valid server URL"),
     ] {
         apply::<Stream>(&world, "s", stream("s", changes.clone())).await.unwrap();
         let object: Stream = until_says(&world, "s", ("Stalled", "True", "")).await;

@@ -114,7 +114,7 @@ async fn a_consumer_waits_for_its_stream_and_says_so() {
     let (world, _broker) = world().await;
     apply::<Consumer>(&world, "early", consumer("late", "early", json!({}))).await.unwrap();
     let object: Consumer = until_says(&world, "early", ("Reconciled", "False", "StreamNotFound")).await;
-    assert!(message(&object, "Ready").contains("there is no stream `late`"));
+    assert!(message(&object, "Ready").contains("waiting for stream `late`"));
     apply::<Stream>(&world, "late", stream("late", json!({}))).await.unwrap();
     until_ready::<Consumer>(&world, "early").await;
     // Deleted together, the stream first: nobody waits for anybody.

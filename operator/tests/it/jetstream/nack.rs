@@ -223,7 +223,7 @@ async fn authorities_may_come_from_a_bundle_that_is_published_later() {
     world.start_operator().await;
     foo_and_bar(&world).await;
     let object: Stream = until_says(&world, "foo", ("Stalled", "True", "ConfigMapMissing")).await;
-    assert!(message(&object, "Ready").contains("there is no ConfigMap `bundle`"), "{object:?}");
+    assert!(message(&object, "Ready").contains("ConfigMap `bundle` not found"), "{object:?}");
     let bundle = json!({ "metadata": { "name": "bundle" }, "data": { "roots.pem": shown.authority } });
     let bundle = serde_json::from_value(bundle).unwrap();
     world.api::<ConfigMap>().create(&PostParams::default(), &bundle).await.unwrap();

@@ -140,11 +140,7 @@ async fn an_object_that_leaves_its_stream_does_not_wait_for_servers() {
     // One that was to be deleted waits, and says how it need not.
     world.api::<Stream>().delete("deleted", &DeleteParams::default()).await.unwrap();
     let object: Stream = until_says(&world, "deleted", ("Ready", "False", "Deleting")).await;
-    assert!(
-        message(&object, "Ready").contains("with deletionPolicy Retain"),
-        "{}",
-        message(&object, "Ready")
-    );
+    assert!(message(&object, "Ready").contains("set deletionPolicy Retain"), "{}", message(&object, "Ready"));
     let retain = json!({ "spec": { "deletionPolicy": "Retain" } });
     world.api::<Stream>().patch("deleted", &PatchParams::default(), &Patch::Merge(&retain)).await.unwrap();
     super::until_gone::<Stream>(&world, "deleted").await;

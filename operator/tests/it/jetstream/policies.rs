@@ -187,7 +187,7 @@ async fn nothing_is_written_while_an_object_only_looks_pauses_or_asks_for_a_plan
         world.api::<Stream>().delete("held", &DeleteParams::default()).await.unwrap();
         until("the end to wait", async || {
             let object = world.api::<Stream>().get("held").await.unwrap();
-            object.status?.report.last_error.contains("nothing is written").then_some(())
+            object.status?.report.last_error.contains("deletion is blocked").then_some(())
         })
         .await;
         assert!(js.stream("held").await.unwrap().is_some());

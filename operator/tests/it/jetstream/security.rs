@@ -150,7 +150,7 @@ async fn names_of_objects_lead_to_no_other_namespace() {
             let name = format!("s{number}-{}", field.to_lowercase());
             apply::<Stream>(&red, &name, json!({ "name": name, field: reference })).await.unwrap();
             let object: Stream = until_says(&red, &name, ("Stalled", "True", "InvalidSpec")).await;
-            assert!(message(&object, "Stalled").contains("is no name of a"));
+            assert!(message(&object, "Stalled").contains("name or namespace"));
         }
     }
     let secret = json!({ "name": format!("../../{there}/secrets/login") });
@@ -277,7 +277,7 @@ async fn paths_lead_nowhere_but_below_the_folder_of_the_namespace() {
         .unwrap();
     let object: Stream = until_says(&world, "own", ("Reconciled", "False", "")).await;
     let text = message(&object, "Ready");
-    assert!(text.contains("no user JWT") && !text.contains("secret-file-content"), "{text}");
+    assert!(text.contains("do not contain a user JWT") && !text.contains("secret-file-content"), "{text}");
 }
 
 #[tokio::test]
@@ -364,7 +364,7 @@ async fn names_that_would_be_commands_never_reach_a_server() {
         let object = format!("n{number}");
         apply::<Stream>(&world, &object, json!({ "name": name, "account": "main" })).await.unwrap();
         let found: Stream = until_says(&world, &object, ("Stalled", "True", "InvalidSpec")).await;
-        assert!(message(&found, "Stalled").contains("is no name"));
+        assert!(message(&found, "Stalled").contains("is not a valid name"));
         super::delete::<Stream>(&world, &object).await;
     }
     let domain = json!({ "name": "d", "account": "main", "jsDomain": "x.API.STREAM.DELETE.y\r\n" });

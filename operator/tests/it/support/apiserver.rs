@@ -188,7 +188,7 @@ async fn prepared(client: Client) -> Client {
 
 async fn grant(client: &Client, parameters: &PatchParams) {
     let metadata = || ObjectMeta { name: Some("operator".to_owned()), ..ObjectMeta::default() };
-    let rules = [::crd::rbac::WATCHED, ::crd::rbac::OWN_NAMESPACE].concat();
+    let rules = [::crd::rbac::WATCHED, ::crd::rbac::CLUSTER_WIDE, ::crd::rbac::OWN_NAMESPACE].concat();
     let role = ClusterRole {
         metadata: metadata(),
         rules: Some(::crd::rbac::rules(&rules)),

@@ -22,7 +22,7 @@ use super::LOOK;
 /// Last parts of loopback addresses given out.
 static ADDRESSES: AtomicU32 = AtomicU32::new(1);
 
-/// Image names that start with this cannot be pulled.
+/// Images whose name starts with this cannot be pulled, and PVCs of this storage class never bind.
 pub(crate) const BROKEN: &str = "broken";
 
 /// Where the server binary is.
@@ -55,8 +55,10 @@ pub(crate) struct Kubelet {
     client: Client,
     namespace: String,
     running: HashMap<String, Running>,
-    /// Folders of volumes by claim; they outlive pods.
-    volumes: HashMap<String, TempDir>,
+    /// The UID and the directory of each bound PVC, by name.
+    volumes: HashMap<String, (Option<String>, TempDir)>,
+    /// Addresses of pods that routes lead to. There is no DNS, so these pods keep their address.
+    routed: HashMap<String, String>,
     broker: PathBuf,
 }
 
@@ -68,6 +70,7 @@ impl Kubelet {
             namespace: namespace.to_owned(),
             running: HashMap::new(),
             volumes: HashMap::new(),
+            routed: HashMap::new(),
             broker: broker(),
         };
         tokio::spawn(async move {
@@ -104,9 +107,13 @@ impl Kubelet {
     /// Gives each claim a folder and lets volumes grow, as a provisioner does.
     async fn sync_claims(&mut self) -> kube::Result<()> {
         let claims: Api<PersistentVolumeClaim> = Api::namespaced(self.client.clone(), &self.namespace);
-        for claim in claims.list(&ListParams::default()).await?.items {
-            let name = claim.name_any();
-            self.volumes.entry(name.clone()).or_insert_with(|| TempDir::new().unwrap());
+        let list = claims.list(&ListParams::default()).await?.items;
+        self.volumes.retain(|_, (uid, _)| list.iter().any(|claim| claim.uid() == *uid));
+        for claim in list {
+            if claim.spec.as_ref().unwrap().storage_class_name.as_deref() == Some(BROKEN) {
+                continue;
+            }
+            self.volumes.entry(claim.name_any()).or_insert_with(|| (claim.uid(), TempDir::new().unwrap()));
             bind_claim(&claims, &claim).await?;
         }
         Ok(())
@@ -114,26 +121,17 @@ impl Kubelet {
 
     async fn sync_pod(&mut self, name: &str, pod: &Pod) -> kube::Result<()> {
         if pod.spec.as_ref().is_none_or(|spec| spec.node_name.is_none()) {
-            return self.bind(name).await;
+            return if self.has_volumes(pod).await? { self.bind(name).await } else { Ok(()) };
         }
         if pod.metadata.deletion_timestamp.is_some() {
             return self.stop(name, pod).await;
-        }
-        let claims = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
-        let mut claims = claims.filter_map(|volume| volume.persistent_volume_claim.as_ref());
-        if claims.any(|claim| !self.volumes.contains_key(&claim.claim_name)) {
-            return Ok(());
         }
         let image = pod.spec.as_ref().and_then(|spec| spec.containers[0].image.clone()).unwrap_or_default();
         if image.starts_with(BROKEN) {
             return self.report_failure(name, pod, &image).await;
         }
         if !self.running.contains_key(name) {
-            let ip = format!(
-                "127.77.{}.{}",
-                std::process::id() % 250,
-                ADDRESSES.fetch_add(1, Ordering::SeqCst) % 250 + 1
-            );
+            let ip = self.routed.get(name).cloned().unwrap_or_else(new_address);
             let running = Running {
                 uid: pod.uid().unwrap_or_default(),
                 ip,
@@ -149,12 +147,26 @@ impl Kubelet {
         self.report(name, pod).await
     }
 
+    /// The scheduler waits until every PVC of a pod is bound and not terminating.
+    async fn has_volumes(&self, pod: &Pod) -> kube::Result<bool> {
+        let claims: Api<PersistentVolumeClaim> = Api::namespaced(self.client.clone(), &self.namespace);
+        for volume in pod.spec.as_ref().and_then(|spec| spec.volumes.as_deref()).unwrap_or_default() {
+            let Some(source) = &volume.persistent_volume_claim else { continue };
+            let claim = claims.get(&source.claim_name).await?;
+            let is_bound = self.volumes.get(&source.claim_name).is_some_and(|(uid, _)| claim.uid() == *uid);
+            if !is_bound || claim.metadata.deletion_timestamp.is_some() {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
     async fn bind(&self, name: &str) -> kube::Result<()> {
         let binding = Binding {
             metadata: ObjectMeta { name: Some(name.to_owned()), ..ObjectMeta::default() },
             target: ObjectReference {
                 kind: Some("Node".to_owned()),
-                name: Some("node".to_owned()),
+                name: Some(format!("node-of-{name}")),
                 ..ObjectReference::default()
             },
         };
@@ -185,6 +197,8 @@ impl Kubelet {
     /// Writes what the projected volume holds, again whenever the pod object changes: as a kubelet does.
     async fn write_files(&mut self, name: &str, pod: &Pod) -> kube::Result<()> {
         let secrets: Api<Secret> = Api::namespaced(self.client.clone(), &self.namespace);
+        let addresses: HashMap<_, _> =
+            self.running.iter().map(|(name, pod)| (name.clone(), pod.ip.clone())).collect();
         let Some(running) = self.running.get_mut(name) else {
             return Ok(());
         };
@@ -196,12 +210,20 @@ impl Kubelet {
         let volumes = || pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
         let claim = volumes().find_map(|volume| volume.persistent_volume_claim.as_ref());
         let data = match claim.and_then(|claim| self.volumes.get(&claim.claim_name)) {
-            Some(volume) => volume.path().to_owned(),
+            Some((_, volume)) => volume.path().to_owned(),
             None => folder.join("data"),
         };
         for source in
             volumes().filter_map(|volume| volume.projected.as_ref()).flat_map(|p| p.sources.iter().flatten())
         {
+            for item in source.downward_api.iter().flat_map(|api| api.items.iter().flatten()) {
+                let key = item.field_ref.as_ref().unwrap().field_path.split('\'').nth(1).unwrap();
+                std::fs::write(
+                    folder.join(&item.path),
+                    pod.annotations().get(key).map_or("", String::as_str),
+                )
+                .unwrap();
+            }
             let Some(projection) = &source.secret else { continue };
             let secret = secrets.get(&projection.name).await?;
             for item in projection.items.iter().flatten() {
@@ -210,8 +232,11 @@ impl Kubelet {
                 std::fs::create_dir_all(path.parent().unwrap()).unwrap();
                 let content = match item.path.as_str() {
                     "nats.conf" => {
-                        localised(std::str::from_utf8(content).unwrap(), folder, &data, &running.ip)
-                            .into_bytes()
+                        let text = resolve_routes(std::str::from_utf8(content).unwrap(), |pod| {
+                            let address = || addresses.get(pod).cloned().unwrap_or_else(new_address);
+                            self.routed.entry(pod.to_owned()).or_insert_with(address).clone()
+                        });
+                        localised(&text, folder, &data, &running.ip).into_bytes()
                     }
                     _ => content.clone(),
                 };
@@ -345,4 +370,26 @@ fn localised(text: &str, folder: &Path, data: &Path, ip: &str) -> String {
     let text = text.replace("\"/data\"", &format!("{:?}", data.display().to_string()));
     let text = text.replacen("cluster: {\n", &format!("cluster: {{\n  host: \"{ip}\"\n"), 1);
     format!("host: \"{ip}\"\n{text}")
+}
+
+fn new_address() -> String {
+    format!("127.77.{}.{}", std::process::id() % 250, ADDRESSES.fetch_add(1, Ordering::SeqCst) % 250 + 1)
+}
+
+/// Replaces the pod host names in the routes of a JetStream cluster by addresses. The route certificates are not
+/// valid for addresses, so route TLS is dropped; the end-to-end tests cover it.
+fn resolve_routes(text: &str, mut address: impl FnMut(&str) -> String) -> String {
+    if !text.contains("\njetstream: {") {
+        return text.to_owned();
+    }
+    let mut text = text.to_owned();
+    while let Some(at) = text.find("-headless.") {
+        let host = text[..at].rfind(['/', '@']).unwrap() + 1..at + text[at..].find(':').unwrap();
+        let ip = address(text[host.clone()].split('.').next().unwrap());
+        text.replace_range(host, &ip);
+    }
+    if let Some(at) = text.find("/tls/routes/") {
+        text.replace_range(text[..at].rfind("tls: {").unwrap()..=at + text[at..].find('}').unwrap(), "");
+    }
+    text
 }

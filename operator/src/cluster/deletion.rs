@@ -1,0 +1,85 @@
+//! Finalizes a deleted NatsCluster.
+
+use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::core::v1::{ConfigMap, Secret, Service, ServiceAccount};
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+use kube::ResourceExt;
+use kube::runtime::events::EventType;
+
+use super::files;
+use super::observe::{self, Observed};
+use super::pass::Pass;
+use crate::error::Error;
+use crate::events;
+use crate::objects::{services, stateful_set};
+
+/// Deletes the cluster's objects, unless they are being orphaned, and removes the finalizer. Returns false if
+/// it must be called again.
+pub async fn finalize(pass: &Pass<'_>) -> Result<bool, Error> {
+    let observed = Box::pin(observe::objects(&pass.context.client, pass.identity, pass.cluster)).await?;
+    // `--cascade=orphan` adds this finalizer. The garbage collector removes it after the owner references.
+    let orphaned = pass.cluster.finalizers().iter().any(|finalizer| finalizer == "orphan")
+        || observed.service.as_ref().is_some_and(|service| {
+            service.owner_references().is_empty()
+                && service.labels().get(crd::CLUSTER_LABEL) == Some(&pass.identity.name)
+        });
+    if !orphaned {
+        if adopt_pods(pass, &observed).await? {
+            return Ok(false);
+        }
+        delete_children(pass).await?;
+    }
+    pass.context.metrics.forget(&pass.identity.namespace, &pass.identity.name);
+    pass.context.writer.set_finalizer(pass.cluster, false).await?;
+    Ok(true)
+}
+
+/// Pods have no owner while their StatefulSet is being recreated. Creates an empty StatefulSet that adopts and
+/// deletes them, and returns true until it has.
+async fn adopt_pods(pass: &Pass<'_>, observed: &Observed) -> Result<bool, Error> {
+    if !observed.servers.iter().any(|server| server.orphan && !server.stopping) {
+        return Ok(false);
+    }
+    if observed.stateful_set.is_some() {
+        return Ok(true);
+    }
+    let inputs = stateful_set::Inputs {
+        replicas: 0,
+        image: "none",
+        restart_hash: "",
+        tls: &[],
+        claim_size: None,
+        openshift: false,
+    };
+    let set = stateful_set::build(pass.identity, pass.cluster, &inputs);
+    match pass.context.writer.apply(&pass.identity.namespace, &set).await {
+        // A terminating namespace rejects new objects and deletes the pods itself.
+        Err(Error::Kube(kube::Error::Api(status))) if status.code == 403 => Ok(false),
+        result => result.map(|_| true),
+    }
+}
+
+async fn delete_children(pass: &Pass<'_>) -> Result<(), Error> {
+    let (writer, identity) = (&pass.context.writer, pass.identity);
+    writer.delete::<StatefulSet>(identity, &identity.name).await?;
+    writer.delete::<PodDisruptionBudget>(identity, &identity.name).await?;
+    for name in [identity.name.clone(), identity.headless()] {
+        writer.delete::<Service>(identity, &name).await?;
+    }
+    if let Some(account) = services::service_account(identity, pass.cluster) {
+        writer.delete::<ServiceAccount>(identity, &account.name_any()).await?;
+    }
+    writer.delete::<ConfigMap>(identity, &identity.authority_bundle()).await?;
+    let mut names = vec![identity.config()];
+    names.extend([files::CLIENTS, files::ROUTES].map(|listener| identity.certificate(listener)));
+    if !identity.retains() {
+        names.extend([identity.authority(), identity.operator()]);
+    }
+    for name in names {
+        writer.delete::<Secret>(identity, &name).await?;
+    }
+    let note = "deleting the cluster's pods, Services and Secrets".to_owned();
+    events::publish(pass.context, pass.cluster, &events::event(EventType::Normal, "Deleted", "Delete", note))
+        .await;
+    Ok(())
+}

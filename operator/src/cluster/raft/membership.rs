@@ -1,0 +1,112 @@
+//! Chooses the StatefulSet size and the next membership change of a JetStream cluster.
+//!
+//! A cluster starts as one server and grows only after its id is pinned, so empty pods never found a second
+//! cluster. It shrinks one server at a time: evacuate, remove from the meta group, then stop the pod. The
+//! removal comes before the stop because a group of two cannot commit it with one member down.
+
+use super::fit;
+use super::health::Health;
+use crate::cluster::facts::Server;
+
+/// Input of [`next`].
+#[derive(Clone, Copy)]
+pub struct Input<'a> {
+    /// The size that the spec asks for; 0 when hibernating.
+    pub wanted: i32,
+    /// The current size of the StatefulSet.
+    pub current: i32,
+    /// The smallest size that includes every existing PVC.
+    pub volumes: i32,
+    /// The pods that exist.
+    pub servers: &'a [Server],
+    /// Raft health.
+    pub health: &'a Health,
+    /// The `unique_tag` option of the servers.
+    pub unique_tag: Option<&'a str>,
+}
+
+/// A step towards the wanted size, other than resizing the StatefulSet.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Change {
+    /// Growth waits for the first server to report its cluster id.
+    Bootstrap,
+    /// The scale-down waits. The text completes "waiting for ...".
+    Wait(String),
+    /// These streams would not fit on the remaining servers.
+    Blocked(Vec<String>),
+    /// Move all streams off a server.
+    Evacuate {
+        /// The server's name.
+        server: String,
+        /// The number of streams still on it.
+        remaining: usize,
+    },
+    /// Transfer meta leadership to the named server.
+    StepDown(String),
+    /// Remove the named, empty server from the meta group.
+    Remove(String),
+}
+
+/// The size that is safe now, and the step that leads further.
+#[must_use]
+pub fn next(input: &Input<'_>) -> (i32, Option<Change>) {
+    let Input { wanted, current, health, .. } = *input;
+    if wanted == 0 {
+        return (0, None);
+    }
+    if health.meta.cluster_id.is_none() {
+        // Retained volumes may hold a cluster, so all their servers start together.
+        let size = if current == 0 { input.volumes.max(1) } else { current }.min(wanted);
+        return (size, (size < wanted).then_some(Change::Bootstrap));
+    }
+    // Members without a pod, as after hibernation, are started so that they can be evacuated.
+    let size = if current == 0 || health.meta.leader.is_some() { current.max(health.span) } else { current };
+    if wanted >= size {
+        return (wanted, None);
+    }
+    if health.meta.leader.is_some() && health.span < size {
+        return (size - 1, None);
+    }
+    (size, Some(shrink(input, size)))
+}
+
+/// The next step in removing the member with the highest ordinal.
+fn shrink(input: &Input<'_>, size: i32) -> Change {
+    let Input { servers, health, wanted, .. } = *input;
+    let server = |ordinal| servers.iter().find(|server| server.ordinal == ordinal);
+    let is_known = |server: &Server| {
+        server.jetstream().is_some() && (server.ordinal < wanted || server.replicas.is_some())
+    };
+    // A pod that never joined holds no streams, and may be unable to start.
+    let is_outsider =
+        |server: &Server| server.ordinal >= wanted && !health.meta.members.contains(&server.name);
+    let all_known =
+        (0..size).all(|n| server(n).is_some_and(|server| is_known(server) || is_outsider(server)));
+    let (Some(leader), Some(first), Some(leaving), true) =
+        (&health.meta.leader, server(0), server(size - 1), all_known)
+    else {
+        return Change::Wait(
+            health.obstacle(None).unwrap_or_else(|| "every server to list its streams".to_owned()),
+        );
+    };
+    let misfits = fit::misfits(servers, wanted, input.unique_tag);
+    if !misfits.is_empty() {
+        return Change::Blocked(misfits);
+    }
+    let groups = servers.iter().filter_map(|server| server.jetstream()?.groups.as_ref()).flatten();
+    let assigned = groups.filter(|group| group.members.contains(&leaving.name)).count();
+    let remaining = assigned.max(leaving.replicas.as_ref().map_or(0, Vec::len));
+    if remaining > 0 {
+        return Change::Evacuate { server: leaving.name.clone(), remaining };
+    }
+    if let Some(obstacle) = health.obstacle_among(|name| {
+        name != leaving.name && !servers.iter().any(|server| server.name == name && is_outsider(server))
+    }) {
+        return Change::Wait(obstacle);
+    }
+    if *leader == leaving.name {
+        Change::StepDown(first.name.clone())
+    } else {
+        Change::Remove(leaving.name.clone())
+    }
+}

@@ -1,0 +1,318 @@
+//! Tests of the decisions that depend on Raft health: pinning, scaling, rollouts and PVC replacement.
+
+use api::jetstream::cluster::PeerInfo;
+use api::monitor::MetaClusterInfo;
+use crd::nats_cluster::pod::UpdateStrategy;
+use crd::nats_cluster::status::MetaGroup;
+use k8s_openapi::jiff::{SignedDuration, Timestamp};
+
+use super::fit::misfits;
+use super::health::{self, Health, State};
+use super::membership::{self, Change};
+use crate::cluster::facts::Server;
+use crate::cluster::recovery::{self, Recovery};
+use crate::cluster::rollout::plan::{self, Rollout, Step};
+use crate::cluster::storage::Claim;
+use crate::nats::system::{Group, JetStreamReport, Replica, Report};
+
+const ID: &str = "00000000000000a1";
+
+fn name(ordinal: i32) -> String {
+    format!("c-{ordinal}")
+}
+
+struct Cluster {
+    servers: Vec<Server>,
+    size: i32,
+    recorded: MetaGroup,
+    may_reset: bool,
+    now: Timestamp,
+}
+
+impl Cluster {
+    /// A healthy cluster whose status has been recorded.
+    fn new(size: i32, leader: i32) -> Self {
+        let server = |ordinal| {
+            let followers = (0..size).filter(|other| ordinal == leader && *other != leader);
+            let meta = MetaClusterInfo {
+                cluster_id: ID.to_owned(),
+                leader: name(leader),
+                cluster_size: size.into(),
+                replicas: followers
+                    .map(|n| PeerInfo { name: name(n), current: true, ..PeerInfo::default() })
+                    .collect(),
+                ..MetaClusterInfo::default()
+            };
+            let jetstream = JetStreamReport {
+                meta: Some(meta),
+                groups: Some(Vec::new()),
+                storage: (0, 100),
+                ..JetStreamReport::default()
+            };
+            Server {
+                ordinal,
+                name: name(ordinal),
+                pod: name(ordinal),
+                ready_since: Some(Timestamp::UNIX_EPOCH),
+                replicas: Some(Vec::new()),
+                report: Some(Report { jetstream: Some(jetstream), ..Report::default() }),
+                ..Server::default()
+            }
+        };
+        let now = Timestamp::from_second(1000).unwrap();
+        let mut cluster = Self {
+            servers: (0..size).map(server).collect(),
+            size,
+            recorded: MetaGroup::default(),
+            may_reset: false,
+            now,
+        };
+        cluster.record();
+        cluster
+    }
+
+    fn record(&mut self) {
+        self.recorded = self.health().meta;
+    }
+
+    fn health(&self) -> Health {
+        Health::assess(&health::Input {
+            prefix: "c-",
+            replicas: self.size,
+            servers: &self.servers,
+            recorded: &self.recorded,
+            may_reset: self.may_reset,
+            now: self.now,
+        })
+    }
+
+    fn report(&mut self, at: usize) -> &mut Report {
+        self.servers[at].report.as_mut().unwrap()
+    }
+
+    fn jetstream(&mut self, at: usize) -> &mut JetStreamReport {
+        self.report(at).jetstream.as_mut().unwrap()
+    }
+
+    fn meta(&mut self, at: usize) -> &mut MetaClusterInfo {
+        self.jetstream(at).meta.as_mut().unwrap()
+    }
+
+    fn wipe(&mut self, at: usize) {
+        *self.meta(at) = MetaClusterInfo::default();
+    }
+
+    /// Adds a stream that the first of `members` leads.
+    fn stream(&mut self, stream: &str, members: &[usize], change: impl FnOnce(&mut Replica)) {
+        let names = members.iter().map(|at| self.servers[*at].name.clone()).collect();
+        let group = Group { name: stream.to_owned(), members: names, ..Group::default() };
+        let mut replica = Replica { group, replicas: members.len(), ..Replica::default() };
+        change(&mut replica);
+        for at in members {
+            self.servers[*at].replicas.as_mut().unwrap().push(replica.clone());
+        }
+        self.jetstream(members[0]).groups.as_mut().unwrap().push(replica.group);
+    }
+
+    fn scale_with(&self, wanted: i32, volumes: i32) -> (i32, Option<Change>) {
+        membership::next(&membership::Input {
+            wanted,
+            volumes,
+            current: self.size,
+            servers: &self.servers,
+            health: &self.health(),
+            unique_tag: None,
+        })
+    }
+
+    fn scale(&self, wanted: i32) -> (i32, Option<Change>) {
+        self.scale_with(wanted, 0)
+    }
+
+    /// Runs a rollout until it ends or waits, and returns the ordinals in the order of their restarts.
+    fn roll(&mut self) -> (Vec<i32>, Step) {
+        let expected: Vec<String> = (0..self.size).map(name).collect();
+        let mut order = Vec::new();
+        loop {
+            let step = plan::next(&Rollout {
+                revision: "new",
+                expected: &expected,
+                servers: &self.servers,
+                jetstream: true,
+                raft: Some(&self.health()),
+                strategy: UpdateStrategy::Gated,
+                forced: None,
+                settle: SignedDuration::ZERO,
+                ready_timeout: SignedDuration::ZERO,
+                now: self.now,
+            });
+            let Step::Restart { pod, .. } = &step else { return (order, step) };
+            let server = self.servers.iter_mut().find(|server| server.pod == *pod).unwrap();
+            server.revision = "new".to_owned();
+            order.push(server.ordinal);
+        }
+    }
+
+    fn recover(&self, claim: &Claim, class: Option<&str>) -> Option<Result<(), String>> {
+        let step = recovery::next(&self.servers, std::slice::from_ref(claim), class, Some(&self.health()))?;
+        Some(match step {
+            Recovery::Replace(..) => Ok(()),
+            Recovery::Wait(text) => Err(text),
+        })
+    }
+}
+
+#[test]
+fn empty_pods_are_added_only_once_the_cluster_id_is_known() {
+    assert_eq!(Cluster::new(0, 0).scale(3), (1, Some(Change::Bootstrap)));
+    assert_eq!(Cluster::new(0, 0).scale_with(3, 3), (3, None), "retained volumes start together");
+    let mut cluster = Cluster::new(1, 0);
+    assert_eq!(cluster.recorded.cluster_id.as_deref(), Some(ID));
+    assert_eq!(cluster.scale(3), (3, None));
+
+    cluster.recorded = MetaGroup::default();
+    cluster.jetstream(0).meta = None;
+    assert!(cluster.servers[0].lacks_replication());
+    assert_eq!(cluster.scale(3), (1, Some(Change::Bootstrap)));
+    assert_eq!(cluster.roll().0, [0], "the image can be upgraded meanwhile");
+}
+
+#[test]
+fn the_pin_is_dropped_only_on_request_and_if_every_server_is_empty() {
+    let mut cluster = Cluster::new(3, 0);
+    (0..3).for_each(|at| cluster.wipe(at));
+    assert_eq!(cluster.health().state, State::DataLost);
+    assert_eq!(cluster.health().meta.cluster_id.as_deref(), Some(ID));
+    cluster.may_reset = true;
+    assert_eq!(cluster.health().meta, MetaGroup::default());
+    cluster.servers[2].report = None;
+    assert_eq!(cluster.health().meta.cluster_id.as_deref(), Some(ID));
+}
+
+#[test]
+fn a_rescue_token_is_valid_for_one_outage() {
+    let mut cluster = Cluster::new(3, 0);
+    (0..3).for_each(|at| cluster.meta(at).leader.clear());
+    cluster.wipe(1);
+    assert_eq!((cluster.health().state, cluster.health().rescue_token()), (State::MetaLeaderMissing, None));
+    cluster.wipe(2);
+    cluster.record();
+    cluster.now += SignedDuration::from_secs(50);
+    assert_eq!(cluster.health().rescue_token().as_deref(), Some("1@1000"));
+    cluster.meta(0).leader = name(0);
+    cluster.record();
+    cluster.meta(0).leader.clear();
+    assert_eq!(cluster.health().rescue_token().as_deref(), Some("1@1050"));
+}
+
+#[test]
+fn the_meta_leader_restarts_last() {
+    assert_eq!(Cluster::new(3, 2).roll(), (vec![1, 0, 2], Step::Done));
+    assert_eq!(Cluster::new(5, 1).roll(), (vec![4, 3, 2, 0, 1], Step::Done));
+}
+
+#[test]
+fn no_healthy_server_restarts_while_another_has_any_fault() {
+    let faults: [fn(&mut Cluster); 9] = [
+        |cluster| cluster.servers[1].report = None,
+        |cluster| cluster.wipe(1),
+        |cluster| cluster.meta(1).cluster_id = "00000000000000b2".to_owned(),
+        |cluster| cluster.meta(0).replicas[0].current = false,
+        |cluster| cluster.meta(0).replicas[0].pending = true,
+        |cluster| cluster.meta(0).replicas.retain(|peer| peer.name != "c-1"),
+        |cluster| cluster.jetstream(1).trouble = Some("catching up".to_owned()),
+        |cluster| cluster.jetstream(1).groups = None,
+        |cluster| cluster.stream("A/s", &[2, 1, 0], |stream| stream.group.behind = [name(1)].into()),
+    ];
+    for (number, fault) in faults.into_iter().enumerate() {
+        let mut cluster = Cluster::new(3, 0);
+        fault(&mut cluster);
+        assert_ne!(cluster.health().state, State::AllCurrent, "{number}");
+        let (order, step) = cluster.roll();
+        assert_eq!(order, [1], "{number}");
+        assert!(matches!(&step, Step::Wait { waiting_for } if waiting_for.starts_with("c-1 to")), "{step:?}");
+        assert!(matches!(cluster.scale(2), (3, Some(Change::Wait(_)))), "{number}");
+    }
+}
+
+#[test]
+fn only_groups_without_a_spare_replica_are_at_risk() {
+    let mut cluster = Cluster::new(5, 0);
+    cluster.stream("A/five", &[0, 1, 2, 3, 4], |stream| stream.group.behind = [name(1)].into());
+    assert_eq!(cluster.health().state, State::GroupsLagging);
+    cluster.stream("A/three", &[0, 1, 2], |stream| stream.group.behind = [name(1)].into());
+    assert_eq!(cluster.health().state, State::QuorumAtRisk);
+    assert_eq!(cluster.health().meta.groups_at_risk, ["A/three"]);
+}
+
+#[test]
+fn a_pod_stops_only_after_evacuation_and_removal() {
+    let mut cluster = Cluster::new(5, 4);
+    assert_eq!(cluster.scale(3), (5, Some(Change::StepDown(name(0)))));
+    cluster.stream("A/s", &[0, 1, 4], |_| ());
+    assert_eq!(cluster.scale(3), (5, Some(Change::Evacuate { server: name(4), remaining: 1 })));
+    assert_eq!(cluster.scale(5), (5, None));
+    cluster.servers[4].replicas = None;
+    assert!(matches!(cluster.scale(3), (5, Some(Change::Wait(_)))));
+
+    let mut cluster = Cluster::new(5, 0);
+    assert_eq!(cluster.scale(3), (5, Some(Change::Remove(name(4)))));
+    cluster.meta(0).replicas.pop();
+    assert_eq!(cluster.scale(3), (4, None));
+}
+
+#[test]
+fn a_cluster_wakes_with_all_members_even_if_replicas_was_lowered() {
+    let mut cluster = Cluster::new(5, 0);
+    assert_eq!(cluster.scale(0), (0, None));
+    (cluster.size, cluster.servers) = (0, Vec::new());
+    assert_eq!(cluster.scale(1).0, 5);
+}
+
+#[test]
+fn streams_that_would_not_fit_are_named() {
+    let mut cluster = Cluster::new(3, 0);
+    cluster.stream("A/big1", &[2, 0], |stream| stream.bytes = 70);
+    cluster.stream("A/big2", &[2, 0], |stream| stream.bytes = 60);
+    cluster.stream("A/fits", &[2], |stream| stream.bytes = 60);
+    cluster.stream("A/tagged", &[2], |stream| stream.tags = vec!["ssd".to_owned()]);
+    cluster.stream("A/wide", &[0, 1, 2], |_| ());
+    let names =
+        ["A/big2 (needs 60 bytes of free storage)", "A/tagged (placement tags ssd)", "A/wide (3 replicas)"];
+    assert_eq!(cluster.scale(2), (3, Some(Change::Blocked(names.map(str::to_owned).into()))));
+}
+
+#[test]
+fn replicas_need_distinct_zones() {
+    let mut cluster = Cluster::new(3, 0);
+    cluster.stream("A/s", &[0, 2], |_| ());
+    (0..2).for_each(|at| cluster.report(at).tags = vec!["az:a".to_owned()]);
+    assert_eq!(misfits(&cluster.servers, 2, Some("az:")), ["A/s (needs 2 distinct az: tags)"]);
+    cluster.report(1).tags = vec!["AZ:b".to_owned()];
+    assert!(misfits(&cluster.servers, 2, Some("az:")).is_empty());
+}
+
+#[test]
+fn a_pvc_is_replaced_only_if_no_readable_data_is_lost() {
+    let bound = Claim { name: "js-c-0".to_owned(), phase: "Bound".to_owned(), ..Claim::default() };
+    let deleted = Claim { deleting: true, ..bound.clone() };
+    let lost = Claim { phase: "Lost".to_owned(), ..bound.clone() };
+    assert_eq!(Cluster::new(1, 0).recover(&deleted, None), None);
+    let mut cluster = Cluster::new(3, 1);
+    assert_eq!(cluster.recover(&bound, Some("other")), None);
+    assert_eq!(cluster.recover(&lost, None), None, "the server still reads it");
+    assert_eq!(cluster.recover(&deleted, None), Some(Ok(())));
+    cluster.stream("A/single", &[0], |_| ());
+    assert!(cluster.recover(&deleted, None).unwrap().unwrap_err().contains("A/single"));
+    cluster.servers[0].ready_since = None;
+    assert_eq!(cluster.recover(&lost, None), Some(Ok(())));
+    cluster.wipe(2);
+    assert!(cluster.recover(&lost, None).unwrap().is_err());
+
+    let mut pending = Claim { phase: "Pending".to_owned(), class: Some("a".to_owned()), ..bound };
+    assert_eq!(cluster.recover(&pending, Some("a")), None);
+    assert_eq!(cluster.recover(&pending, None), None, "the class is the default one");
+    assert_eq!(cluster.recover(&pending, Some("b")), Some(Ok(())));
+    pending.requested_class = Some("a".to_owned());
+    assert_eq!(cluster.recover(&pending, None), Some(Ok(())));
+}

@@ -1,0 +1,187 @@
+//! Replicated JetStream clusters of real servers: growth, rollouts, scale-down, lost volumes and zones.
+
+use std::collections::BTreeSet;
+
+use ::crd::NatsCluster;
+use ::crd::jetstream::Stream;
+use ::crd::nats_cluster::status::MetaGroup;
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+use kube::ResourceExt;
+use kube::api::DeleteParams;
+use serde_json::{Value, json};
+
+use crate::jetstream::{apply, until_says};
+use crate::storage::connect;
+use crate::support::objects::{spec, with};
+use crate::support::until;
+use crate::support::world::{World, message};
+
+fn servers(replicas: i32) -> Value {
+    with(spec(replicas), json!({ "jetstream": {} }))
+}
+
+async fn start(spec: Value) -> (World, MetaGroup) {
+    let world = World::with_servers().await;
+    world.secret("users", &[("app", "x")]).await;
+    let meta = converge(&world, spec).await;
+    (world, meta)
+}
+
+async fn converge(world: &World, spec: Value) -> MetaGroup {
+    world.apply("demo", spec).await.unwrap();
+    meta(world.until_ready("demo").await)
+}
+
+fn meta(cluster: NatsCluster) -> MetaGroup {
+    cluster.status.unwrap().meta_group.unwrap_or_default()
+}
+
+/// Applies the Stream `orders` and waits until its status shows that many healthy replicas. Returns their servers.
+async fn orders(world: &World, replicas: usize, tags: &[&str]) -> BTreeSet<String> {
+    let mut spec = json!({ "clusterRef": { "name": "demo" }, "name": "orders", "storage": "file" });
+    spec["replicas"] = json!(replicas);
+    if !tags.is_empty() {
+        spec["placement"] = json!({ "tags": tags });
+    }
+    apply::<Stream>(world, "orders", spec).await.unwrap();
+    until("the stream's replicas", async || {
+        until_says::<Stream>(world, "orders", ("Synced", "True", "InSync")).await;
+        let stream: Stream = until_says(world, "orders", ("Healthy", "True", "Healthy")).await;
+        let cluster = stream.status?.cluster?;
+        let names: BTreeSet<_> =
+            cluster.peers.into_iter().map(|peer| peer.name).chain([cluster.leader]).collect();
+        (names.len() == replicas).then_some(names)
+    })
+    .await
+}
+
+/// Sends a request once the stream has a leader.
+async fn request(world: &World, subject: &str, body: &str) -> Value {
+    let mut connection = connect(world).await;
+    until("the stream's leader", async || {
+        let reply: Value =
+            serde_json::from_slice(&connection.request(subject, body.as_bytes()).await.ok()?).unwrap();
+        (reply["error"]["code"] != 503).then_some(reply)
+    })
+    .await
+}
+
+async fn publish(world: &World) {
+    assert_eq!(request(world, "orders", "kept").await["stream"], "orders");
+}
+
+async fn assert_message_is_kept(world: &World) {
+    let reply = request(world, "$JS.API.STREAM.MSG.GET.orders", r#"{"seq":1}"#).await;
+    assert_eq!(reply["message"]["data"], "a2VwdA==", "{reply}");
+}
+
+async fn evictions_allowed(world: &World) -> Value {
+    json!(world.api::<PodDisruptionBudget>().get("demo").await.unwrap().spec.unwrap().max_unavailable)
+}
+
+#[tokio::test]
+async fn a_populated_server_grows_to_three_and_shrinks_once_its_streams_fit() {
+    let (world, _) = start(servers(1)).await;
+    orders(&world, 1, &[]).await;
+    publish(&world).await;
+    let pod = world.pods().await[0].uid();
+    assert_eq!(converge(&world, servers(3)).await.members, ["demo-0", "demo-1", "demo-2"]);
+    assert_eq!(evictions_allowed(&world).await, 1);
+    orders(&world, 3, &[]).await;
+    let renamed = world.apply("demo", with(servers(3), json!({ "serverNamePrefix": "x" }))).await;
+    assert!(renamed.unwrap_err().to_string().contains("serverNamePrefix cannot change"));
+
+    world.apply("demo", servers(1)).await.unwrap();
+    let blocked = world.until_condition("demo", "Stalled", "True", "ScaleDownBlocked").await;
+    assert!(message(&blocked, "Stalled").contains("APP/orders (3 replicas)"));
+    assert_eq!(world.pods().await.len(), 3);
+    orders(&world, 1, &[]).await;
+    world.until_ready("demo").await;
+    assert_eq!(world.pods().await.iter().map(ResourceExt::uid).collect::<Vec<_>>(), [pod]);
+    assert_message_is_kept(&world).await;
+}
+
+#[tokio::test]
+async fn a_rollout_and_the_deletion_of_every_pvc_proceed_one_server_at_a_time() {
+    let (world, before) = start(servers(3)).await;
+    orders(&world, 3, &[]).await;
+    publish(&world).await;
+    converge(&world, with(servers(3), json!({ "image": { "repository": "r", "tag": "2" } }))).await;
+    assert_eq!(world.cluster("demo").await.status.unwrap().image.running, ["r:2"]);
+
+    let claims = world.api::<PersistentVolumeClaim>();
+    let all = kube::api::ListParams::default();
+    claims.delete_collection(&DeleteParams::default(), &all).await.unwrap();
+    until("three new PVCs", async || {
+        let claims = claims.list(&all).await.unwrap();
+        (claims.iter().filter(|claim| claim.metadata.deletion_timestamp.is_none()).count() == 3).then_some(())
+    })
+    .await;
+    assert_eq!(meta(world.until_ready("demo").await).cluster_id, before.cluster_id);
+    assert_message_is_kept(&world).await;
+}
+
+/// Stops the cluster, deletes some PVCs and starts it again.
+async fn lose_volumes(world: &World, ordinals: &[i32]) {
+    world.apply("demo", with(servers(3), json!({ "hibernate": true }))).await.unwrap();
+    world.until_condition("demo", "Ready", "True", "Hibernating").await;
+    for ordinal in ordinals {
+        crate::jetstream::delete::<PersistentVolumeClaim>(world, &format!("js-demo-{ordinal}")).await;
+    }
+    world.apply("demo", servers(3)).await.unwrap();
+}
+
+/// Waits for `reason` and sets the annotation that its message ends with.
+async fn follow_advice(world: &World, reason: &str) -> MetaGroup {
+    let cluster = world.until_condition("demo", "JetStreamHealthy", "False", reason).await;
+    assert_eq!(evictions_allowed(world).await, 0);
+    let advice = message(&cluster, "JetStreamHealthy");
+    let (key, value) = advice.rsplit(' ').next().unwrap().split_once('=').unwrap();
+    world.apply_with("demo", servers(3), json!({ key: value })).await.unwrap();
+    meta(world.until_ready("demo").await)
+}
+
+#[tokio::test]
+async fn the_status_gives_the_way_out_of_losing_most_or_all_volumes() {
+    let (world, before) = start(servers(3)).await;
+    orders(&world, 3, &[]).await;
+    publish(&world).await;
+    lose_volumes(&world, &[0, 1]).await;
+    assert_eq!(follow_advice(&world, "QuorumLost").await.cluster_id, before.cluster_id);
+    assert_message_is_kept(&world).await;
+
+    lose_volumes(&world, &[0, 1, 2]).await;
+    let after = follow_advice(&world, "DataLost").await;
+    assert!(after.cluster_id.is_some() && after.cluster_id != before.cluster_id);
+}
+
+#[tokio::test]
+async fn zone_tags_place_a_stream_and_scale_down_evacuates_it() {
+    let node = |ordinal: i32| {
+        let labels = json!({ "topology.kubernetes.io/zone": format!("z{ordinal}") });
+        let metadata = json!({ "name": format!("node-of-demo-{ordinal}"), "labels": labels });
+        json!({ "apiVersion": "v1", "kind": "Node", "metadata": metadata })
+    };
+    crate::rights::install(&crate::support::apiserver::admin().await, (0..3).map(node).collect()).await;
+    let zoned = |replicas| with(spec(replicas), json!({ "jetstream": { "zoneTag": {} } }));
+    let (world, _) = start(zoned(3)).await;
+    assert!(orders(&world, 1, &["az:z1"]).await.contains("demo-1"));
+    publish(&world).await;
+    until("the move", async || orders(&world, 1, &["az:z2"]).await.contains("demo-2").then_some(())).await;
+
+    world.apply("demo", zoned(2)).await.unwrap();
+    let blocked = world.until_condition("demo", "Stalled", "True", "ScaleDownBlocked").await;
+    assert!(message(&blocked, "Stalled").contains("APP/orders (placement tags az:z2)"));
+    orders(&world, 1, &[]).await;
+    assert_eq!(meta(world.until_ready("demo").await).members, ["demo-0", "demo-1"]);
+    assert_message_is_kept(&world).await;
+}
+
+#[tokio::test]
+async fn jetstream_can_be_enabled_on_a_running_cluster() {
+    let (world, _) = start(spec(3)).await;
+    assert_eq!(converge(&world, servers(3)).await.size, 3);
+    orders(&world, 3, &[]).await;
+    publish(&world).await;
+}
