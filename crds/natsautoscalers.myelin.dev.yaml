@@ -47,14 +47,14 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: As many workers as there is work.
+        description: Scales a workload on NATS backlog or traffic.
         properties:
           spec:
-            description: As many workers as there is work.
+            description: Scales a workload on NATS backlog or traffic.
             properties:
               activationInterval:
                 default: 2s
-                description: How often sources are looked at while nobody works.
+                description: How often the sources are polled while the workload is idle.
                 maxLength: 32
                 pattern: ^([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h|d|w))+$
                 type: string
@@ -78,7 +78,7 @@ spec:
                       period: 60s
                     select: Max
                   tolerancePercent: 10
-                description: How fast the number of replicas may change.
+                description: Limits on the rate of scaling.
                 properties:
                   scaleDown:
                     default:
@@ -88,26 +88,26 @@ spec:
                         value: 50
                         period: 60s
                       select: Max
-                    description: Shrinking. After 300 seconds without a larger need, by 50 percent in 60 seconds.
+                    description: Scale-down rules. By default, stabilized over 300s and limited to 50% per 60s.
                     properties:
                       policies:
-                        description: Steps. Without any there is no bound.
+                        description: Rate limits. Unlimited if empty.
                         items:
-                          description: One step.
+                          description: A rate limit.
                           properties:
                             period:
-                              description: In which time.
+                              description: Length of the period, from 1s to 30m.
                               maxLength: 32
                               pattern: ^([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h|d|w))+$
                               type: string
                             type:
-                              description: Unit of the value.
+                              description: 'Unit of value: Pods, or Percent of the replicas at the start of the period.'
                               enum:
                               - Pods
                               - Percent
                               type: string
                             value:
-                              description: How much.
+                              description: Maximum change per period.
                               format: int32
                               maximum: 10000.0
                               minimum: 1.0
@@ -125,7 +125,9 @@ spec:
                         x-kubernetes-list-type: atomic
                       select:
                         default: Max
-                        description: Which policy counts.
+                        description: |-
+                          Max applies the policy that allows the largest change, Min the smallest. Disabled prevents scaling in
+                          this direction.
                         enum:
                         - Max
                         - Min
@@ -133,7 +135,7 @@ spec:
                         type: string
                       stabilizationWindow:
                         default: 0s
-                        description: The most careful need within this time counts.
+                        description: The most conservative recommendation within this window is used.
                         maxLength: 32
                         pattern: ^([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h|d|w))+$
                         type: string
@@ -152,26 +154,26 @@ spec:
                         value: 100
                         period: 15s
                       select: Max
-                    description: Growing. At once, by 4 pods or 100 percent in 15 seconds.
+                    description: Scale-up rules. By default, immediate and limited to 4 pods or 100% per 15s, whichever is more.
                     properties:
                       policies:
-                        description: Steps. Without any there is no bound.
+                        description: Rate limits. Unlimited if empty.
                         items:
-                          description: One step.
+                          description: A rate limit.
                           properties:
                             period:
-                              description: In which time.
+                              description: Length of the period, from 1s to 30m.
                               maxLength: 32
                               pattern: ^([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h|d|w))+$
                               type: string
                             type:
-                              description: Unit of the value.
+                              description: 'Unit of value: Pods, or Percent of the replicas at the start of the period.'
                               enum:
                               - Pods
                               - Percent
                               type: string
                             value:
-                              description: How much.
+                              description: Maximum change per period.
                               format: int32
                               maximum: 10000.0
                               minimum: 1.0
@@ -189,7 +191,9 @@ spec:
                         x-kubernetes-list-type: atomic
                       select:
                         default: Max
-                        description: Which policy counts.
+                        description: |-
+                          Max applies the policy that allows the largest change, Min the smallest. Disabled prevents scaling in
+                          this direction.
                         enum:
                         - Max
                         - Min
@@ -197,7 +201,7 @@ spec:
                         type: string
                       stabilizationWindow:
                         default: 0s
-                        description: The most careful need within this time counts.
+                        description: The most conservative recommendation within this window is used.
                         maxLength: 32
                         pattern: ^([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h|d|w))+$
                         type: string
@@ -207,7 +211,7 @@ spec:
                       rule: 'self.stabilizationWindow.matches(''[dw]'') ? false : duration(self.stabilizationWindow) <= duration(''1h'')'
                   tolerancePercent:
                     default: 10
-                    description: Percent that the need may differ from what there is before anything changes.
+                    description: Deviation from the target, in percent, that causes no scaling.
                     format: int32
                     maximum: 100.0
                     minimum: 0.0
@@ -215,31 +219,31 @@ spec:
                 type: object
               combine:
                 default: Max
-                description: How several sources make one number.
+                description: 'How the sources'' replica counts are combined: Max or Sum.'
                 enum:
                 - Max
                 - Sum
                 type: string
               cooldown:
                 default: 300s
-                description: Time without work after which idleReplicas are enough.
+                description: Time without work before scaling to idleReplicas.
                 maxLength: 32
                 pattern: ^([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h|d|w))+$
                 type: string
               fallback:
                 default:
                   afterFailures: 3
-                description: What to do while a source cannot be read.
+                description: Behavior while a source cannot be read.
                 properties:
                   afterFailures:
                     default: 3
-                    description: Looks without an answer before anything is done.
+                    description: Number of consecutive failed polls before the fallback applies.
                     format: int32
                     maximum: 1000.0
                     minimum: 1.0
                     type: integer
                   replicas:
-                    description: 'At least this many replicas then. As many as there are when unset: what is not known is not zero.'
+                    description: Minimum number of replicas during the fallback. The current number is kept if omitted.
                     format: int32
                     maximum: 10000.0
                     minimum: 1.0
@@ -247,30 +251,30 @@ spec:
                     type: integer
                 type: object
               idleReplicas:
-                description: Replicas when there was no work for the time of cooldown. minReplicas when unset; 0 is none at all.
+                description: Number of replicas after cooldown has passed without work. Defaults to minReplicas. 0 scales to zero.
                 format: int32
                 maximum: 10000.0
                 minimum: 0.0
                 nullable: true
                 type: integer
               maxReplicas:
-                description: Most replicas.
+                description: Maximum number of replicas.
                 format: int32
                 maximum: 10000.0
                 minimum: 1.0
                 type: integer
               minReplicas:
                 default: 1
-                description: Least replicas while there is work.
+                description: Minimum number of replicas while there is work.
                 format: int32
                 maximum: 10000.0
                 minimum: 0.0
                 type: integer
               paused:
-                description: Leave the target alone.
+                description: Suspends autoscaling.
                 type: boolean
               pausedReplicas:
-                description: While paused, this many replicas. As many as there are when unset.
+                description: Number of replicas while paused. Unchanged if omitted.
                 format: int32
                 maximum: 10000.0
                 minimum: 0.0
@@ -278,29 +282,31 @@ spec:
                 type: integer
               pollInterval:
                 default: 5s
-                description: How often sources are looked at.
+                description: How often the sources are polled.
                 maxLength: 32
                 pattern: ^([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h|d|w))+$
                 type: string
               preferIdlePods:
-                description: 'Before there are fewer replicas, tell Kubernetes to whose pods least is on its way: those go first.'
+                description: Makes scale-down remove the pods with the fewest in-flight messages first.
                 type: boolean
               scaleTargetRef:
-                description: What is scaled, in this namespace.
+                description: The workload to scale, in this namespace. Immutable.
                 properties:
                   apiVersion:
                     default: apps/v1
-                    description: Its API group and version.
+                    description: API group and version of the workload.
                     maxLength: 253
                     pattern: ^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?v[0-9]+((alpha|beta)[0-9]+)?$
                     type: string
                   kind:
-                    description: 'Its kind: one that can be scaled, and that the operator may scale.'
+                    description: |-
+                      Kind of the workload. It needs a scale subresource; custom kinds must be listed in the chart value
+                      autoscaler.targets.
                     maxLength: 63
                     pattern: ^[A-Z][A-Za-z0-9]*$
                     type: string
                   name:
-                    description: Its name.
+                    description: Name of the workload.
                     maxLength: 253
                     minLength: 1
                     type: string
@@ -309,36 +315,38 @@ spec:
                 - name
                 type: object
               schedule:
-                description: Other limits at certain times. Of those in force the first counts.
+                description: Replica limits for recurring periods. The first active entry applies.
                 items:
-                  description: Other limits at certain times.
+                  description: Replica limits for a recurring period.
                   properties:
                     cron:
-                      description: 'When it begins: minute, hour, day of the month, month, day of the week (0 is Sunday), with `*`, lists, ranges and steps.'
+                      description: |-
+                        Start of the period, as a five-field cron expression such as `0 8 * * MON-FRI`, or a macro such as
+                        `@daily`.
                       maxLength: 256
-                      minLength: 9
+                      minLength: 6
                       type: string
                     duration:
-                      description: How long it is in force, at most 31 days.
+                      description: Length of the period, at most 31 days.
                       maxLength: 32
                       pattern: ^([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h|d|w))+$
                       type: string
                     maxReplicas:
-                      description: Most replicas then.
+                      description: Maximum number of replicas during the period.
                       format: int32
                       maximum: 10000.0
                       minimum: 0.0
                       nullable: true
                       type: integer
                     minReplicas:
-                      description: Least replicas then, also without work.
+                      description: Minimum number of replicas during the period, even without work.
                       format: int32
                       maximum: 10000.0
                       minimum: 0.0
                       nullable: true
                       type: integer
                     timeZone:
-                      description: Time zone of the clock, such as `Europe/Berlin`. `UTC` when unset.
+                      description: IANA time zone, such as `Europe/Berlin`. Defaults to UTC.
                       maxLength: 64
                       minLength: 1
                       nullable: true
@@ -348,44 +356,44 @@ spec:
                   - duration
                   type: object
                   x-kubernetes-validations:
-                  - message: a schedule sets minReplicas, maxReplicas or both
+                  - message: a schedule must set minReplicas, maxReplicas or both
                     rule: has(self.minReplicas) || has(self.maxReplicas)
                 maxItems: 16
                 type: array
                 x-kubernetes-list-type: atomic
               sources:
-                description: What the work is judged by.
+                description: Metric sources.
                 items:
-                  description: One thing that work is judged by, and where it is.
+                  description: A metric source and how to connect to it.
                   properties:
                     account:
-                      description: Name of an Account object of this namespace.
+                      description: Name of an Account in this namespace to connect with.
                       maxLength: 253
                       minLength: 1
                       nullable: true
                       type: string
                     accountRef:
-                      description: An Account object, perhaps of another namespace that allows it.
+                      description: Account to connect with, possibly in another namespace that allows it.
                       nullable: true
                       properties:
                         name:
-                          description: Name of the object.
+                          description: Name of the Account.
                           maxLength: 253
                           minLength: 1
                           type: string
                         namespace:
-                          description: Its namespace; this one when unset.
+                          description: Namespace of the referenced resource. Defaults to this namespace.
                           maxLength: 63
                           type: string
                       required:
                       - name
                       type: object
                     clusterRef:
-                      description: A NatsCluster, and which of its accounts.
+                      description: NatsCluster and account to connect to.
                       nullable: true
                       properties:
                         account:
-                          description: Name of an account of the cluster; may be left out when it has only one.
+                          description: Account in the NatsCluster. Optional if it has only one.
                           maxLength: 128
                           type: string
                         name:
@@ -394,36 +402,36 @@ spec:
                           minLength: 1
                           type: string
                         namespace:
-                          description: Its namespace; this one when unset.
+                          description: Namespace of the referenced resource. Defaults to this namespace.
                           maxLength: 63
                           type: string
                       required:
                       - name
                       type: object
                     consumer:
-                      description: A consumer of a stream.
+                      description: Scales on a JetStream consumer.
                       nullable: true
                       properties:
                         activationThreshold:
                           default: 0
-                          description: Messages up to which nobody has to work.
+                          description: The source counts as idle while its backlog is at most this many messages.
                           format: int64
                           maximum: 1000000000.0
                           minimum: 0.0
                           type: integer
                         backlogPerReplica:
-                          description: So many messages for each replica.
+                          description: Targets a backlog per replica.
                           nullable: true
                           properties:
                             count:
                               default: PendingAndAckPending
-                              description: Which messages of a consumer count.
+                              description: Pending counts undelivered messages. PendingAndAckPending also counts unacknowledged ones.
                               enum:
                               - PendingAndAckPending
                               - Pending
                               type: string
                             target:
-                              description: Messages for each replica.
+                              description: Target number of messages per replica.
                               format: int64
                               maximum: 1000000000.0
                               minimum: 1.0
@@ -438,11 +446,11 @@ spec:
                           pattern: ^[^.*>/\\\s]+$
                           type: string
                         drainTime:
-                          description: So many replicas that the backlog is gone within a time.
+                          description: Targets a time within which the backlog is processed.
                           nullable: true
                           properties:
                             perReplicaRate:
-                              description: Messages that a replica does in a second. Learnt while there is work when unset.
+                              description: Messages per second that one replica processes. Measured under load if omitted.
                               format: int64
                               maximum: 1000000000.0
                               minimum: 1.0
@@ -450,13 +458,13 @@ spec:
                               type: integer
                             target:
                               default: 30s
-                              description: The time.
+                              description: Time within which the backlog should be processed.
                               maxLength: 32
                               pattern: ^([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h|d|w))+$
                               type: string
                           type: object
                         pullUtilizationPercent:
-                          description: Percent of the replicas that may work at a time. One that waits for work is known by its open pull, so each has one and no more.
+                          description: Target percentage of busy replicas. Each idle replica must have exactly one open pull request.
                           format: int32
                           maximum: 100.0
                           minimum: 1.0
@@ -476,7 +484,7 @@ spec:
                       - message: choose exactly one of backlogPerReplica, drainTime and pullUtilizationPercent
                         rule: '[has(self.backlogPerReplica), has(self.drainTime), has(self.pullUtilizationPercent)].filter(x, x).size() == 1'
                     queueGroup:
-                      description: Plain subscribers of a queue group.
+                      description: Scales on a core NATS queue group. Requires clusterRef.
                       nullable: true
                       properties:
                         activation:
@@ -486,14 +494,14 @@ spec:
                           nullable: true
                           type: string
                         messageRatePerMember:
-                          description: So many messages in a second to each member.
+                          description: Target number of messages per second per member.
                           format: int64
                           maximum: 1000000000.0
                           minimum: 1.0
                           nullable: true
                           type: integer
                         pendingBytesPerMember:
-                          description: So many bytes on their way to each member.
+                          description: Target number of pending bytes per member.
                           format: int64
                           maximum: 1000000000000.0
                           minimum: 1.0
@@ -505,12 +513,12 @@ spec:
                           minLength: 1
                           type: string
                         slowConsumers:
-                          description: As many members that servers do not cut them off for taking too slowly.
+                          description: Adds replicas when members are disconnected as slow consumers.
                           nullable: true
                           properties:
                             window:
                               default: 300s
-                              description: Time in which nobody may have been cut off before one member fewer is tried.
+                              description: Time without a slow consumer before one replica is removed.
                               maxLength: 32
                               pattern: ^([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h|d|w))+$
                               type: string
@@ -519,7 +527,7 @@ spec:
                           - message: window must be between 10s and 1h
                             rule: 'self.window.matches(''[dw]'') ? false : duration(self.window) >= duration(''10s'') && duration(self.window) <= duration(''1h'')'
                         subject:
-                          description: Subject that the members subscribe to, as they write it.
+                          description: The subject exactly as the members subscribe to it.
                           maxLength: 512
                           minLength: 1
                           type: string
@@ -531,7 +539,7 @@ spec:
                       - message: choose exactly one of pendingBytesPerMember, messageRatePerMember and slowConsumers
                         rule: '[has(self.pendingBytesPerMember), has(self.messageRatePerMember), has(self.slowConsumers)].filter(x, x).size() == 1'
                     service:
-                      description: A service that tells its figures.
+                      description: Scales on the statistics of a NATS micro service.
                       nullable: true
                       properties:
                         activation:
@@ -541,7 +549,7 @@ spec:
                           nullable: true
                           type: string
                         endpoint:
-                          description: Only this endpoint of it.
+                          description: Counts only this endpoint.
                           maxLength: 255
                           minLength: 1
                           nullable: true
@@ -553,14 +561,14 @@ spec:
                           pattern: ^[A-Za-z0-9_-]+$
                           type: string
                         requestsPerSecond:
-                          description: Requests in a second for each replica.
+                          description: Target number of requests per second per replica.
                           format: int64
                           maximum: 1000000000.0
                           minimum: 1.0
                           nullable: true
                           type: integer
                         subjects:
-                          description: Subjects that requests to the service go to, for activation; wildcards are allowed.
+                          description: Request subjects that trigger activation. Wildcards are allowed.
                           items:
                             maxLength: 512
                             minLength: 1
@@ -570,7 +578,7 @@ spec:
                           type: array
                           x-kubernetes-list-type: atomic
                         utilizationPercent:
-                          description: Percent of its time that a replica may spend on requests.
+                          description: Target percentage of time that a replica spends processing requests.
                           format: int32
                           maximum: 10000.0
                           minimum: 1.0
@@ -582,21 +590,21 @@ spec:
                       x-kubernetes-validations:
                       - message: choose exactly one of requestsPerSecond and utilizationPercent
                         rule: has(self.requestsPerSecond) != has(self.utilizationPercent)
-                      - message: activation takes the subjects that requests to the service go to, and subjects are for nothing else
+                      - message: service.activation and service.subjects must be set together
                         rule: has(self.activation) == has(self.subjects)
                     workqueue:
-                      description: The messages of a stream.
+                      description: Scales on the number of messages in a stream.
                       nullable: true
                       properties:
                         activationThreshold:
                           default: 0
-                          description: Messages up to which nobody has to work.
+                          description: The source counts as idle while its backlog is at most this many messages.
                           format: int64
                           maximum: 1000000000.0
                           minimum: 0.0
                           type: integer
                         filter:
-                          description: Only messages with such a subject; wildcards are allowed.
+                          description: Counts only messages that match this subject. Wildcards are allowed.
                           maxLength: 512
                           minLength: 1
                           nullable: true
@@ -608,7 +616,7 @@ spec:
                           pattern: ^[^.*>/\\\s]+$
                           type: string
                         target:
-                          description: Messages for each replica.
+                          description: Target number of messages per replica.
                           format: int64
                           maximum: 1000000000.0
                           minimum: 1.0
@@ -619,13 +627,13 @@ spec:
                       type: object
                   type: object
                   x-kubernetes-validations:
-                  - message: a source is exactly one of consumer, workqueue, queueGroup and service
+                  - message: a source must set exactly one of consumer, workqueue, queueGroup and service
                     rule: '[has(self.consumer), has(self.workqueue), has(self.queueGroup), has(self.service)].filter(x, x).size() == 1'
-                  - message: a source is reached by exactly one of clusterRef, accountRef and account
+                  - message: a source must set exactly one of clusterRef, accountRef and account
                     rule: '[has(self.clusterRef), has(self.accountRef), has(self.account)].filter(x, x).size() == 1'
-                  - message: a queueGroup is seen from the system account, so it needs a clusterRef
+                  - message: a queueGroup is read through the system account, so it needs a clusterRef
                     rule: '!has(self.queueGroup) || has(self.clusterRef)'
-                  - message: 'activation: what is published is seen from the system account, so it needs a clusterRef'
+                  - message: activation reads message counts through the system account, so it needs a clusterRef
                     rule: '!has(self.service) || !has(self.service.activation) || has(self.clusterRef)'
                 maxItems: 8
                 minItems: 1
@@ -643,24 +651,24 @@ spec:
               rule: self.minReplicas <= self.maxReplicas
             - message: idleReplicas must not be above minReplicas
               rule: '!has(self.idleReplicas) || self.idleReplicas <= self.minReplicas'
-            - message: 'queue groups and services lose requests while nobody is there: set minReplicas and idleReplicas to 1 or more, or activation: NoResponders on each of them'
+            - message: 'queue groups and services lose requests at zero replicas: set minReplicas and idleReplicas to 1 or more, or activation: NoResponders on each of them'
               rule: (self.minReplicas > 0 && (!has(self.idleReplicas) || self.idleReplicas > 0)) || self.sources.all(s, has(s.consumer) || has(s.workqueue) || (has(s.queueGroup) && has(s.queueGroup.activation)) || (has(s.service) && has(s.service.activation)))
             - message: pollInterval must be between 1s and 5m
               rule: 'self.pollInterval.matches(''[hdw]'') ? false : duration(self.pollInterval) >= duration(''1s'') && duration(self.pollInterval) <= duration(''5m'')'
             - message: activationInterval must be between 1s and 30s
               rule: 'self.activationInterval.matches(''[hdw]'') ? false : duration(self.activationInterval) >= duration(''1s'') && duration(self.activationInterval) <= duration(''30s'')'
-            - message: 'preferIdlePods: only ReplicaSets, and Deployments by them, let pods go in an order: leave it out, or scale one of these'
+            - message: preferIdlePods requires a Deployment or ReplicaSet as the target
               rule: '!has(self.preferIdlePods) || !self.preferIdlePods || (self.scaleTargetRef.apiVersion == ''apps/v1'' && self.scaleTargetRef.kind in [''Deployment'', ''ReplicaSet''])'
-            - message: 'preferIdlePods: what is on its way is seen from the system account, so it needs a source with a clusterRef'
+            - message: preferIdlePods reads connections through the system account, so it needs a source with a clusterRef
               rule: '!has(self.preferIdlePods) || !self.preferIdlePods || self.sources.exists(s, has(s.clusterRef))'
             - message: 'schedule: minReplicas must not be above maxReplicas'
               rule: '!has(self.schedule) || self.schedule.all(s, !has(s.maxReplicas) || !has(s.minReplicas) || s.minReplicas <= s.maxReplicas)'
           status:
-            description: State of an autoscaler.
+            description: Observed state of the autoscaler.
             nullable: true
             properties:
               conditions:
-                description: Findings by type.
+                description: Status conditions.
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:
@@ -697,17 +705,17 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               currentReplicas:
-                description: Replicas that the target asks for.
+                description: Current number of replicas of the workload.
                 format: int32
                 nullable: true
                 type: integer
               desiredReplicas:
-                description: Replicas that it should ask for.
+                description: Desired number of replicas.
                 format: int32
                 nullable: true
                 type: integer
               lastActiveTime:
-                description: When there was work last.
+                description: When a source last had work.
                 format: date-time
                 nullable: true
                 type: string
@@ -721,21 +729,21 @@ spec:
                 nullable: true
                 type: string
               observedGeneration:
-                description: Generation of the spec that this status speaks of.
+                description: The generation that this status describes.
                 format: int64
                 nullable: true
                 type: integer
               recentScales:
-                description: 'The latest changes of it, oldest first: steps in a time go on being counted by the next operator.'
+                description: Recent scaling events, oldest first. They keep the rate limits valid across operator restarts.
                 items:
-                  description: A change of the number of replicas.
+                  description: A scaling event.
                   properties:
                     by:
-                      description: Replicas that were added, or taken away when it is below zero.
+                      description: Change in replicas. Negative for a scale-down.
                       format: int32
                       type: integer
                     time:
-                      description: When.
+                      description: Time of the change.
                       format: date-time
                       type: string
                   required:
@@ -746,44 +754,44 @@ spec:
                 type: array
                 x-kubernetes-list-type: atomic
               sources:
-                description: What the sources said.
+                description: The latest reading of each source.
                 items:
-                  description: What a source said.
+                  description: The latest reading of a source.
                   properties:
                     desired:
-                      description: Replicas that it asks for.
+                      description: Number of replicas that this source recommends.
                       format: int32
                       nullable: true
                       type: integer
                     error:
-                      description: Why it cannot be read.
+                      description: Why the source cannot be read.
                       nullable: true
                       type: string
                     lastRead:
-                      description: When it was last read.
+                      description: When the source was last read.
                       format: date-time
                       nullable: true
                       type: string
                     name:
-                      description: What it is.
+                      description: Description of the source.
                       type: string
                     rate:
-                      description: Messages or requests that come in a second.
+                      description: Incoming messages or requests per second.
                       format: int64
                       nullable: true
                       type: integer
                     serviceRate:
-                      description: Messages that a replica does in a second, as far as that was learnt.
+                      description: Measured messages per second per replica.
                       format: int64
                       nullable: true
                       type: integer
                     usefulReplicas:
-                      description: Replicas above which a consumer gives nobody a message, because `max_ack_pending` of them are not acknowledged.
+                      description: Number of replicas beyond which the consumer's `max_ack_pending` leaves additional ones idle.
                       format: int32
                       nullable: true
                       type: integer
                     value:
-                      description: Messages, bytes, or percent, as the source counts.
+                      description: Metric value, in messages, bytes or percent depending on the source.
                       format: int64
                       nullable: true
                       type: integer

@@ -23,14 +23,14 @@ spec:
       jsonPath: .status.readyReplicas
       name: Running
       type: integer
-    - description: servers asked for
+    - description: desired number of servers
       jsonPath: .spec.replicas
       name: Desired
       type: integer
     - jsonPath: .status.version.current
       name: Version
       type: string
-    - jsonPath: .status.conditions[?(@.type=="Progressing")].reason
+    - jsonPath: .status.phase
       name: Status
       type: string
     - jsonPath: .metadata.creationTimestamp
@@ -48,6 +48,10 @@ spec:
       name: JetStream
       priority: 1
       type: string
+    - jsonPath: .status.metaGroup.leader
+      name: Meta Leader
+      priority: 1
+      type: string
     name: v1alpha1
     schema:
       openAPIV3Schema:
@@ -57,12 +61,14 @@ spec:
             description: A cluster of NATS servers.
             properties:
               additionalConfig:
-                description: Server options that have no field here. Merged last over the rendered configuration.
+                description: |-
+                  Server options that have no field here, merged over the generated configuration. Sizes may be written
+                  as 64MB or 64Mi.
                 nullable: true
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
               affinity:
-                description: Which nodes and neighbours the pods want.
+                description: Affinity rules of the pods.
                 nullable: true
                 properties:
                   nodeAffinity:
@@ -573,25 +579,27 @@ spec:
                 description: Lets additionalConfig replace options that the operator sets.
                 type: boolean
               allowedNamespaces:
-                description: Namespaces whose streams, consumers and buckets may name this cluster. Only this one when unset.
+                description: Other namespaces whose resources may refer to this cluster. None if omitted.
                 nullable: true
                 properties:
                   from:
                     default: Same
-                    description: Which.
+                    description: |-
+                      Same allows only this namespace, All allows every namespace, and Selector allows those that match
+                      selector.
                     enum:
                     - Same
                     - All
                     - Selector
                     type: string
                   names:
-                    description: Names of further namespaces.
+                    description: Additional allowed namespaces.
                     items:
                       type: string
                     maxItems: 256
                     type: array
                   selector:
-                    description: Labels of namespaces, with from Selector.
+                    description: 'Namespace label selector, used with from: Selector.'
                     nullable: true
                     properties:
                       matchExpressions:
@@ -627,15 +635,15 @@ spec:
                   mode: Config
                   allowAnonymous: false
                   systemAccount: SYS
-                description: Who may connect.
+                description: Authentication, accounts and users.
                 properties:
                   accounts:
-                    description: 'Accounts: each is a subject space of its own.'
+                    description: Accounts. Each has its own subjects and streams.
                     items:
-                      description: A subject space and the users who see it.
+                      description: A NATS account and its users.
                       properties:
                         jetstream:
-                          description: What the account may use of JetStream, when the cluster has it. Everything when unset.
+                          description: JetStream limits of the account. Unlimited if omitted.
                           nullable: true
                           properties:
                             enabled:
@@ -643,43 +651,43 @@ spec:
                               description: Whether the account may have streams.
                               type: boolean
                             fileMaxStreamBytes:
-                              description: Bytes of one stream in files.
+                              description: Maximum size of one file stream.
                               nullable: true
                               x-kubernetes-int-or-string: true
                             maxAckPending:
-                              description: Messages of a consumer that may wait for their acknowledgement.
+                              description: Maximum number of unacknowledged messages per consumer.
                               format: int32
                               maximum: 1000000000.0
                               minimum: 1.0
                               nullable: true
                               type: integer
                             maxBytesRequired:
-                              description: A stream must say how large it may become.
+                              description: Requires every stream to set maxBytes.
                               type: boolean
                             maxConsumers:
-                              description: Number of consumers of a stream.
+                              description: Maximum number of consumers per stream.
                               format: int32
                               maximum: 1000000.0
                               minimum: 0.0
                               nullable: true
                               type: integer
                             maxFile:
-                              description: Bytes of all streams in files.
+                              description: Maximum total size of file streams.
                               nullable: true
                               x-kubernetes-int-or-string: true
                             maxMemory:
-                              description: Bytes of all streams in memory.
+                              description: Maximum total size of memory streams.
                               nullable: true
                               x-kubernetes-int-or-string: true
                             maxStreams:
-                              description: Number of streams.
+                              description: Maximum number of streams.
                               format: int32
                               maximum: 1000000.0
                               minimum: 0.0
                               nullable: true
                               type: integer
                             memoryMaxStreamBytes:
-                              description: Bytes of one stream in memory.
+                              description: Maximum size of one memory stream.
                               nullable: true
                               x-kubernetes-int-or-string: true
                           type: object
@@ -692,10 +700,10 @@ spec:
                         users:
                           description: Users of the account.
                           items:
-                            description: Somebody who may connect.
+                            description: A user with a password.
                             properties:
                               name:
-                                description: Name the client sends. Names are unique in the whole cluster.
+                                description: User name. Must be unique across all accounts.
                                 maxLength: 128
                                 minLength: 1
                                 pattern: ^[^\s\x00-\x1f]+$
@@ -718,7 +726,7 @@ spec:
                                 - name
                                 type: object
                               permissions:
-                                description: What the user may do. Everything in the account when unset.
+                                description: Permissions of the user. Unrestricted within the account if omitted.
                                 nullable: true
                                 properties:
                                   allowResponses:
@@ -726,14 +734,14 @@ spec:
                                     nullable: true
                                     properties:
                                       max:
-                                        description: Answers per request. One when unset.
+                                        description: Maximum number of replies per request. Defaults to 1.
                                         format: int64
                                         maximum: 1000000.0
                                         minimum: 1.0
                                         nullable: true
                                         type: integer
                                       ttl:
-                                        description: How long an answer may take. Two minutes when unset.
+                                        description: How long the user may reply to a request. Defaults to 2m.
                                         maxLength: 32
                                         nullable: true
                                         pattern: ^([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h|d|w))+$
@@ -801,58 +809,164 @@ spec:
                     x-kubernetes-list-type: map
                   allowAnonymous:
                     default: false
-                    description: Must be true before anything lets clients in without a password.
+                    description: Confirms that clients may connect without credentials. Required for mode None and clients.noAuthUser.
                     type: boolean
                   mode:
                     default: Config
-                    description: How clients prove who they are.
+                    description: |-
+                      Config authenticates clients as the users in accounts. None admits every client and requires
+                      allowAnonymous.
                     enum:
                     - None
                     - Config
                     type: string
                   systemAccount:
                     default: SYS
-                    description: Account for events and requests about the servers. Only the operator has a user in it.
+                    description: Name of the system account.
                     maxLength: 64
                     minLength: 1
                     pattern: ^[A-Za-z0-9_-]+$
                     type: string
+                  systemUsers:
+                    description: Users of the system account, for administration commands such as `nats server report jetstream`.
+                    items:
+                      description: A user with a password.
+                      properties:
+                        name:
+                          description: User name. Must be unique across all accounts.
+                          maxLength: 128
+                          minLength: 1
+                          pattern: ^[^\s\x00-\x1f]+$
+                          type: string
+                        passwordSecretRef:
+                          description: The Secret that holds the password, plain or as bcrypt (`$2a$`...). A change is reloaded without a restart.
+                          properties:
+                            key:
+                              default: password
+                              description: Key inside the Secret.
+                              maxLength: 253
+                              minLength: 1
+                              type: string
+                            name:
+                              description: Name of the Secret.
+                              maxLength: 253
+                              minLength: 1
+                              type: string
+                          required:
+                          - name
+                          type: object
+                        permissions:
+                          description: Permissions of the user. Unrestricted within the account if omitted.
+                          nullable: true
+                          properties:
+                            allowResponses:
+                              description: Lets the user answer requests that it receives.
+                              nullable: true
+                              properties:
+                                max:
+                                  description: Maximum number of replies per request. Defaults to 1.
+                                  format: int64
+                                  maximum: 1000000.0
+                                  minimum: 1.0
+                                  nullable: true
+                                  type: integer
+                                ttl:
+                                  description: How long the user may reply to a request. Defaults to 2m.
+                                  maxLength: 32
+                                  nullable: true
+                                  pattern: ^([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h|d|w))+$
+                                  type: string
+                              type: object
+                            publish:
+                              description: Subjects the user may publish to.
+                              nullable: true
+                              properties:
+                                allow:
+                                  description: Allowed subjects, with wildcards. All when unset.
+                                  items:
+                                    maxLength: 512
+                                    minLength: 1
+                                    type: string
+                                  maxItems: 256
+                                  type: array
+                                deny:
+                                  description: Denied subjects, with wildcards.
+                                  items:
+                                    maxLength: 512
+                                    minLength: 1
+                                    type: string
+                                  maxItems: 256
+                                  type: array
+                              type: object
+                            subscribe:
+                              description: Subjects the user may subscribe to. An entry may name a queue group after a space.
+                              nullable: true
+                              properties:
+                                allow:
+                                  description: Allowed subjects, with wildcards. All when unset.
+                                  items:
+                                    maxLength: 512
+                                    minLength: 1
+                                    type: string
+                                  maxItems: 256
+                                  type: array
+                                deny:
+                                  description: Denied subjects, with wildcards.
+                                  items:
+                                    maxLength: 512
+                                    minLength: 1
+                                    type: string
+                                  maxItems: 256
+                                  type: array
+                              type: object
+                          type: object
+                      required:
+                      - name
+                      - passwordSecretRef
+                      type: object
+                    maxItems: 16
+                    type: array
+                    x-kubernetes-list-map-keys:
+                    - name
+                    x-kubernetes-list-type: map
                 type: object
                 x-kubernetes-validations:
-                - message: 'auth.mode None lets everybody in: set auth.allowAnonymous to true if that is meant, or use mode Config with accounts'
+                - message: 'auth.mode None disables authentication: set auth.allowAnonymous to true to confirm, or use mode Config with accounts'
                   rule: self.mode != 'None' || self.allowAnonymous
                 - message: 'auth.accounts has no effect in auth.mode None: remove accounts, or use mode Config'
                   rule: self.mode != 'None' || !has(self.accounts)
-                - message: 'the operator fills auth.systemAccount itself: give the account in auth.accounts another name'
+                - message: auth.systemUsers requires auth.mode Config
+                  rule: self.mode != 'None' || !has(self.systemUsers)
+                - message: 'the system account cannot be listed in auth.accounts: use auth.systemUsers, or give the account in auth.accounts another name'
                   rule: '!has(self.accounts) || self.accounts.all(a, a.name != self.systemAccount)'
               clients:
                 default:
                   port: 4222
-                description: What clients connect to.
+                description: Client listener and per-connection limits.
                 properties:
                   advertise:
-                    description: Address that servers tell clients, `host:port`.
+                    description: Address advertised to clients, as `host:port`.
                     maxLength: 255
                     minLength: 1
                     nullable: true
                     type: string
                   maxConnections:
-                    description: Connections that one server holds at most.
+                    description: Maximum number of client connections per server.
                     format: int64
                     maximum: 10000000.0
                     minimum: 1.0
                     nullable: true
                     type: integer
                   maxControlLine:
-                    description: 'Longest protocol line: bytes, or a quantity.'
+                    description: Maximum length of a protocol line, in bytes or as a quantity.
                     nullable: true
                     x-kubernetes-int-or-string: true
                   maxPayload:
-                    description: 'Largest message: bytes, or a quantity such as 8Mi. 64Mi at most.'
+                    description: Maximum message size, in bytes or as a quantity such as 8Mi. At most 64Mi.
                     nullable: true
                     x-kubernetes-int-or-string: true
                   maxPending:
-                    description: Bytes kept for a slow client before it is closed.
+                    description: Maximum bytes buffered for a client before it is disconnected as a slow consumer.
                     nullable: true
                     x-kubernetes-int-or-string: true
                   maxPingsOut:
@@ -863,62 +977,70 @@ spec:
                     nullable: true
                     type: integer
                   maxSubscriptions:
-                    description: Subscriptions that one client may hold.
+                    description: Maximum number of subscriptions per connection.
                     format: int64
                     maximum: 100000000.0
                     minimum: 1.0
                     nullable: true
                     type: integer
                   noAuthUser:
-                    description: User that clients without a name become. Needs auth.allowAnonymous.
+                    description: User assigned to clients that send no credentials. Requires auth.allowAnonymous.
                     maxLength: 128
                     minLength: 1
                     nullable: true
                     type: string
                   pingInterval:
-                    description: How often the server asks whether a client is alive.
+                    description: Interval between pings to a client.
                     maxLength: 32
                     nullable: true
                     pattern: ^([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h|d|w))+$
                     type: string
                   port:
                     default: 4222
-                    description: Port of clients.
+                    description: Client port.
                     format: int32
                     maximum: 65535.0
                     minimum: 1.0
                     type: integer
                   tls:
-                    description: Encrypts client connections.
+                    description: TLS for client connections. Disabled if omitted.
                     nullable: true
                     properties:
                       builtin:
-                        description: The operator's own certificate authority issues the certificate.
+                        description: 'Uses a certificate from the operator''s built-in CA. Write `builtin: {}`.'
                         nullable: true
                         type: object
                       handshakeFirst:
                         default: false
-                        description: The handshake comes before the first protocol line.
+                        description: Performs the TLS handshake before the server sends INFO.
                         type: boolean
+                      operatorSecretName:
+                        description: |-
+                          Secret with the operator's own client certificate, in tls.crt and tls.key. Needed with verify if the
+                          server certificate lacks the clientAuth usage or comes from another CA.
+                        maxLength: 253
+                        minLength: 1
+                        nullable: true
+                        type: string
                       secret:
-                        description: The certificate comes from a Secret.
+                        description: Uses the certificate in a Secret, such as one issued by cert-manager.
                         nullable: true
                         properties:
                           caKey:
                             default: ca.crt
-                            description: Key of the certificate authority that peers are checked against.
+                            description: Secret key that holds the CA certificates used to verify peers.
                             maxLength: 253
                             minLength: 1
                             type: string
                           certKey:
                             default: tls.crt
-                            description: Key of the certificate chain.
+                            description: Secret key that holds the certificate chain.
                             maxLength: 253
                             minLength: 1
                             type: string
                           keyKey:
                             default: tls.key
-                            description: Key of the private key.
+                            description: Secret key that holds the private key.
                             maxLength: 253
                             minLength: 1
                             type: string
@@ -938,7 +1060,7 @@ spec:
                         type: string
                       verify:
                         default: false
-                        description: Clients must show a certificate of the same authority.
+                        description: Requires a client certificate signed by the CA (mutual TLS).
                         type: boolean
                     type: object
                     x-kubernetes-validations:
@@ -952,7 +1074,7 @@ spec:
                     type: string
                 type: object
               clusterName:
-                description: Name that the servers give each other. The name of the object when unset.
+                description: NATS cluster name. Defaults to metadata.name. Immutable.
                 maxLength: 64
                 minLength: 1
                 nullable: true
@@ -1065,7 +1187,9 @@ spec:
                 type: object
               deletionPolicy:
                 default: Delete
-                description: What happens to certificates and generated passwords when the cluster is deleted.
+                description: |-
+                  Delete or Retain. Retain keeps the generated CA and the operator's credentials when the cluster is
+                  deleted. For PVCs, see storage.retention.
                 enum:
                 - Delete
                 - Retain
@@ -1074,18 +1198,20 @@ spec:
                 default:
                   mode: Managed
                   maxUnavailable: 1
-                description: How many servers a node drain may take away at a time.
+                description: PodDisruptionBudget settings.
                 properties:
                   maxUnavailable:
                     default: 1
-                    description: Servers that may be away at a time.
+                    description: Number of servers that may be evicted at once. With JetStream, Managed allows at most 1.
                     format: int32
                     maximum: 35.0
                     minimum: 0.0
                     type: integer
                   mode:
                     default: Managed
-                    description: Who decides.
+                    description: |-
+                      Managed allows evictions only while all servers and stream replicas are healthy. Static always allows
+                      maxUnavailable. Off creates no PodDisruptionBudget.
                     enum:
                     - Managed
                     - Static
@@ -1093,10 +1219,10 @@ spec:
                     type: string
                 type: object
               hibernate:
-                description: Stop all servers and keep every object.
+                description: Stops all servers and keeps their volumes and other objects.
                 type: boolean
               image:
-                description: Image of the server. The operator's default when unset.
+                description: Server image. Defaults to the chart value defaults.natsImage.
                 nullable: true
                 properties:
                   digest:
@@ -1142,16 +1268,18 @@ spec:
                     type: string
                 type: object
                 x-kubernetes-validations:
-                - message: name a tag or a digest next to image.repository
+                - message: image.repository requires image.tag or image.digest
                   rule: '!has(self.repository) || has(self.tag) || has(self.digest)'
-                - message: name image.repository next to the tag or digest
+                - message: image.tag and image.digest require image.repository
                   rule: has(self.repository) || (!has(self.tag) && !has(self.digest))
               jetstream:
-                description: Streams. None unless the section is there.
+                description: JetStream settings. JetStream is disabled if omitted.
                 nullable: true
                 properties:
                   domain:
-                    description: Domain of the API. It tells apart the streams of clusters that are connected.
+                    description: |-
+                      JetStream domain, which separates the JetStream APIs of connected clusters. Immutable in a replicated
+                      cluster.
                     maxLength: 64
                     minLength: 1
                     nullable: true
@@ -1159,15 +1287,15 @@ spec:
                     type: string
                   enabled:
                     default: true
-                    description: Whether servers keep streams. On when the section is there.
+                    description: Enables JetStream.
                     type: boolean
                   encryption:
-                    description: Encryption at rest. It cannot be switched off again, or what is stored could not be read.
+                    description: Encryption at rest. Cannot be removed once set.
                     nullable: true
                     properties:
                       cipher:
                         default: chacha
-                        description: The cipher.
+                        description: 'Cipher: chacha (ChaCha20-Poly1305) or aes (AES-GCM).'
                         enum:
                         - chacha
                         - aes
@@ -1190,7 +1318,7 @@ spec:
                         - name
                         type: object
                       previousKeySecretRef:
-                        description: The Secret that holds the key before, while stored data is written anew under the present one.
+                        description: The Secret that holds the previous key, during a key rotation.
                         nullable: true
                         properties:
                           key:
@@ -1212,23 +1340,23 @@ spec:
                     type: object
                   fileStore:
                     default: {}
-                    description: Streams in files.
+                    description: Settings for streams with file storage.
                     properties:
                       maxSize:
-                        description: Bytes that all of them may hold, at most 95 percent of the volume. 85 percent of the volume when unset.
+                        description: Total size of file streams per server, at most 95% of the volume. Defaults to 85% of the volume.
                         nullable: true
                         x-kubernetes-int-or-string: true
                       syncInterval:
                         description: |-
-                          `always` acknowledges a message once it is on stable storage. A duration acknowledges it before, which a crash
-                          of the machine may undo. `always` when unset.
+                          `always` (the default) syncs a message to disk before acknowledging it. With a duration, a machine
+                          crash can lose the messages of that interval. Replicated streams always sync.
                         maxLength: 32
                         nullable: true
                         pattern: ^(always|([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h|d|w))+)$
                         type: string
                     type: object
                   limits:
-                    description: Limits of streams and consumers, looked at when one is made or changed.
+                    description: Server-wide limits, checked when a stream or consumer is created or updated.
                     nullable: true
                     properties:
                       batch:
@@ -1236,35 +1364,35 @@ spec:
                         nullable: true
                         properties:
                           maxInflightPerStream:
-                            description: Batches under way to one stream.
+                            description: Maximum number of open batches per stream.
                             format: int32
                             maximum: 1000000.0
                             minimum: 1.0
                             nullable: true
                             type: integer
                           maxInflightTotal:
-                            description: Batches under way to all streams.
+                            description: Maximum number of open batches per server.
                             format: int32
                             maximum: 1000000.0
                             minimum: 1.0
                             nullable: true
                             type: integer
                           maxMessages:
-                            description: Messages of one batch.
+                            description: Maximum number of messages in a batch.
                             format: int32
                             maximum: 1000000.0
                             minimum: 1.0
                             nullable: true
                             type: integer
                           timeout:
-                            description: Time after which a batch that is not continued is given up.
+                            description: Idle time after which an open batch is abandoned.
                             maxLength: 32
                             nullable: true
                             pattern: ^([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h|d|w))+$
                             type: string
                         type: object
                       defaultMaxConsumers:
-                        description: Consumers of a stream that does not say.
+                        description: Consumer limit for streams that do not set one.
                         format: int32
                         maximum: 1000000.0
                         minimum: 1.0
@@ -1277,21 +1405,21 @@ spec:
                         pattern: ^([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h|d|w))+$
                         type: string
                       maxAckPending:
-                        description: Messages of a consumer that may wait for their acknowledgement.
+                        description: Maximum number of unacknowledged messages per consumer.
                         format: int32
                         maximum: 1000000000.0
                         minimum: 1.0
                         nullable: true
                         type: integer
                       maxHaAssets:
-                        description: Replicated streams and consumers on one server.
+                        description: Maximum number of replicated streams and consumers per server.
                         format: int32
                         maximum: 1000000.0
                         minimum: 1.0
                         nullable: true
                         type: integer
                       maxRequestBatch:
-                        description: Messages of one pull request.
+                        description: Maximum batch size of a pull request.
                         format: int32
                         maximum: 1000000000.0
                         minimum: 1.0
@@ -1299,50 +1427,78 @@ spec:
                         type: integer
                     type: object
                   maxOutstandingCatchup:
-                    description: Bytes on their way to replicas that catch up.
+                    description: Maximum bytes in flight to replicas that are catching up.
                     nullable: true
                     x-kubernetes-int-or-string: true
                   memoryStore:
-                    default:
-                      maxSize: 0
-                    description: Streams in memory.
+                    default: {}
+                    description: Settings for streams with memory storage.
                     properties:
                       maxSize:
-                        default: 0
-                        description: Bytes that all of them may hold, at most three quarters of the memory limit of a server. None unless set.
+                        description: |-
+                          Total size of memory streams per server, at most 75% of the memory limit. Defaults to 25% of the
+                          limit, or 256Mi without one. 0 disables memory streams.
                         nullable: true
                         x-kubernetes-int-or-string: true
                     type: object
                   requestQueueLimit:
-                    description: Requests of the API that may wait.
+                    description: Maximum number of queued JetStream API requests.
                     format: int32
                     maximum: 1000000.0
                     minimum: 1.0
                     nullable: true
                     type: integer
                   uniqueTag:
-                    description: Beginning of a server tag that no two replicas of a stream may share, such as `az:`.
+                    description: |-
+                      Server tag prefix, such as `az:`. The replicas of a stream are placed on servers whose tags with this
+                      prefix differ.
                     maxLength: 64
                     minLength: 1
                     nullable: true
                     pattern: ^[^\s\x00-\x1f]+$
                     type: string
+                  zoneTag:
+                    description: |-
+                      Tags each server with its node's zone, for stream placement. Disabled if omitted. Adding or removing
+                      it restarts the pods. Requires the chart value rbac.scope=cluster.
+                    nullable: true
+                    properties:
+                      prefix:
+                        default: 'az:'
+                        description: Prefix of the server tag. The zone is appended, as in `az:eu-west-1a`.
+                        maxLength: 32
+                        minLength: 1
+                        pattern: ^[a-z0-9_:-]+$
+                        type: string
+                      topologyKey:
+                        default: topology.kubernetes.io/zone
+                        description: Node label that holds the zone.
+                        maxLength: 317
+                        minLength: 1
+                        type: string
+                      unique:
+                        default: true
+                        description: |-
+                          Places each replica of a stream in a different zone, so a stream cannot have more replicas than there
+                          are zones. Ignored if jetstream.uniqueTag is set.
+                        type: boolean
+                    type: object
                 type: object
               lameDuck:
                 default:
                   duration: 30s
                   gracePeriod: 10s
-                description: How a stopping server sends its clients away.
+                description: How a stopping server drains its clients.
                 properties:
                   duration:
                     default: 30s
-                    description: Over how long clients are closed, at least 30s.
+                    description: Period over which clients are disconnected. At least 30s.
                     maxLength: 32
                     pattern: ^([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h|d|w))+$
                     type: string
                   gracePeriod:
                     default: 10s
-                    description: How long clients are told before the first is closed.
+                    description: Delay between notifying clients and disconnecting the first one.
                     maxLength: 32
                     pattern: ^([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h|d|w))+$
                     type: string
@@ -1355,11 +1511,11 @@ spec:
               monitoring:
                 default:
                   port: 8222
-                description: Health and figures over HTTP.
+                description: HTTP monitoring endpoint.
                 properties:
                   port:
                     default: 8222
-                    description: Port of health, figures and metrics.
+                    description: Port for /healthz, /metrics, /varz and the other monitoring endpoints.
                     format: int32
                     maximum: 65535.0
                     minimum: 1.0
@@ -1368,7 +1524,7 @@ spec:
               nodeSelector:
                 additionalProperties:
                   type: string
-                description: Labels that a node must carry.
+                description: Node selector of the pods.
                 maxProperties: 64
                 type: object
               podSecurityContext:
@@ -1507,13 +1663,13 @@ spec:
                   annotations:
                     additionalProperties:
                       type: string
-                    description: Annotations. Those that the operator sets win.
+                    description: Pod annotations. The operator's own annotations take precedence.
                     maxProperties: 64
                     type: object
                   labels:
                     additionalProperties:
                       type: string
-                    description: Labels. Those that the operator sets win.
+                    description: Pod labels. The operator's own labels take precedence.
                     maxProperties: 64
                     type: object
                 type: object
@@ -1525,25 +1681,29 @@ spec:
                 type: string
               replicas:
                 default: 3
-                description: Number of servers.
+                description: |-
+                  Number of servers. Use 3 or 5 for replicated streams. With JetStream, lowering it first moves streams
+                  off the departing servers, and is blocked if they would not fit.
                 format: int32
                 maximum: 35.0
                 minimum: 1.0
                 type: integer
               resources:
-                description: Compute resources of a server. One core and 1Gi when unset.
+                description: CPU and memory of each server. If omitted, requests and limits are 1 CPU and 1Gi.
                 nullable: true
                 properties:
                   limits:
                     additionalProperties:
+                      pattern: ^\+?([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]{1,2})?$
                       x-kubernetes-int-or-string: true
-                    description: What the container may use at most.
+                    description: Resource limits.
                     maxProperties: 16
                     type: object
                   requests:
                     additionalProperties:
+                      pattern: ^\+?([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]{1,2})?$
                       x-kubernetes-int-or-string: true
-                    description: What the scheduler reserves.
+                    description: Resource requests.
                     maxProperties: 16
                     type: object
                 type: object
@@ -1553,7 +1713,7 @@ spec:
                   poolSize: 3
                   noAdvertise: true
                   useFqdn: false
-                description: What servers of the cluster connect to.
+                description: Connections between the servers of the cluster.
                 properties:
                   accounts:
                     description: Accounts that get a route connection of their own.
@@ -1575,13 +1735,13 @@ spec:
                         type: string
                       passwordKey:
                         default: password
-                        description: Key of the password.
+                        description: Secret key that holds the password.
                         maxLength: 253
                         minLength: 1
                         type: string
                       usernameKey:
                         default: username
-                        description: Key of the user name.
+                        description: Secret key that holds the user name.
                         maxLength: 253
                         minLength: 1
                         type: string
@@ -1589,7 +1749,7 @@ spec:
                     - name
                     type: object
                   extraRoutes:
-                    description: Addresses of further servers, `nats-route://host:port`.
+                    description: URLs of additional servers, as `nats-route://host:port`.
                     items:
                       maxLength: 512
                       minLength: 1
@@ -1600,11 +1760,11 @@ spec:
                     x-kubernetes-list-type: set
                   noAdvertise:
                     default: true
-                    description: Do not tell clients the addresses of the other servers.
+                    description: Does not advertise the other servers' addresses to clients.
                     type: boolean
                   poolSize:
                     default: 3
-                    description: Connections between each two servers. -1 is one connection without pooling.
+                    description: Number of route connections between two servers. -1 disables pooling.
                     format: int32
                     maximum: 64.0
                     minimum: -1.0
@@ -1614,42 +1774,42 @@ spec:
                       rule: self != 0
                   port:
                     default: 6222
-                    description: Port of routes.
+                    description: Route port.
                     format: int32
                     maximum: 65535.0
                     minimum: 1.0
                     type: integer
                   tls:
-                    description: 'Encryption. `builtin: {}` when unset.'
+                    description: Mutual TLS for routes. Uses the built-in CA if omitted.
                     nullable: true
                     properties:
                       builtin:
-                        description: The operator's own certificate authority issues the certificate.
+                        description: 'Uses a certificate from the operator''s built-in CA. Write `builtin: {}`.'
                         nullable: true
                         type: object
                       disabled:
                         default: false
-                        description: Routes are not encrypted.
+                        description: Disables TLS on routes.
                         type: boolean
                       secret:
-                        description: The certificate comes from a Secret. It must serve as server and as client certificate.
+                        description: Uses the certificate in a Secret. It needs both the serverAuth and clientAuth usages.
                         nullable: true
                         properties:
                           caKey:
                             default: ca.crt
-                            description: Key of the certificate authority that peers are checked against.
+                            description: Secret key that holds the CA certificates used to verify peers.
                             maxLength: 253
                             minLength: 1
                             type: string
                           certKey:
                             default: tls.crt
-                            description: Key of the certificate chain.
+                            description: Secret key that holds the certificate chain.
                             maxLength: 253
                             minLength: 1
                             type: string
                           keyKey:
                             default: tls.key
-                            description: Key of the private key.
+                            description: Secret key that holds the private key.
                             maxLength: 253
                             minLength: 1
                             type: string
@@ -1667,7 +1827,7 @@ spec:
                       rule: '[has(self.builtin), has(self.secret), self.disabled].filter(x, x).size() == 1'
                   useFqdn:
                     default: false
-                    description: Write the cluster domain into the addresses of servers.
+                    description: Appends the Kubernetes cluster domain to route host names.
                     type: boolean
                 type: object
               runtimeClassName:
@@ -1677,14 +1837,14 @@ spec:
                 nullable: true
                 type: string
               serverNamePrefix:
-                description: Put before the pod name to form the server name.
+                description: Prefix added to the pod name to form the server name. Immutable in a replicated JetStream cluster.
                 maxLength: 32
                 pattern: ^[A-Za-z0-9_-]*$
                 type: string
               service:
                 default:
                   type: ClusterIP
-                description: The Service in front of the client port.
+                description: The Service for client connections.
                 properties:
                   annotations:
                     additionalProperties:
@@ -1706,14 +1866,14 @@ spec:
                     maxProperties: 64
                     type: object
                   loadBalancerClass:
-                    description: Which load balancer implementation serves it.
+                    description: Load balancer class. Requires type LoadBalancer.
                     maxLength: 253
                     minLength: 1
                     nullable: true
                     type: string
                   type:
                     default: ClusterIP
-                    description: Kind of the Service.
+                    description: Service type.
                     enum:
                     - ClusterIP
                     - NodePort
@@ -1733,15 +1893,15 @@ spec:
                   annotations:
                     additionalProperties:
                       type: string
-                    description: Annotations for a created account.
+                    description: Annotations for the created ServiceAccount.
                     maxProperties: 64
                     type: object
                   create:
                     default: true
-                    description: Create one named after the cluster, or after `name`.
+                    description: Creates the ServiceAccount.
                     type: boolean
                   name:
-                    description: Name of the account.
+                    description: Name of the ServiceAccount. Defaults to the NatsCluster's name.
                     maxLength: 253
                     minLength: 1
                     nullable: true
@@ -1755,56 +1915,56 @@ spec:
                   retention:
                     whenDeleted: Retain
                     whenScaled: Retain
-                description: Where servers keep streams.
+                description: Storage for JetStream data.
                 properties:
                   ephemeral:
-                    description: Space that ends with its pod, for data that may be lost.
+                    description: Uses an emptyDir instead of a PVC. A server's data is lost with its pod.
                     nullable: true
                     properties:
                       medium:
                         default: Disk
-                        description: What it is made of.
+                        description: Disk or Memory. Memory counts against the server's memory limit.
                         enum:
                         - Disk
                         - Memory
                         type: string
                       sizeLimit:
-                        description: How much there may be. Without a limit JetStream takes three quarters of what the node has.
+                        description: Size limit of the emptyDir. If omitted, JetStream uses up to 75% of the node's free space.
                         maxLength: 24
                         minLength: 1
                         nullable: true
-                        pattern: ^[1-9][0-9]*(Ki|Mi|Gi|Ti|k|M|G|T)?$
+                        pattern: ^\+?([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]{1,2})?$
                         type: string
                     type: object
                   retention:
                     default:
                       whenDeleted: Retain
                       whenScaled: Retain
-                    description: What becomes of volumes whose server is gone.
+                    description: Whether PVCs are kept when their server is removed.
                     properties:
                       whenDeleted:
                         default: Retain
-                        description: When the cluster is deleted.
+                        description: Retain or Delete the PVCs when the NatsCluster is deleted.
                         enum:
                         - Retain
                         - Delete
                         type: string
                       whenScaled:
                         default: Retain
-                        description: When the cluster shrinks. A sleeping cluster keeps its volumes in any case.
+                        description: Retain or Delete a server's PVC when it is scaled away. Hibernation always retains PVCs.
                         enum:
                         - Retain
                         - Delete
                         type: string
                     type: object
                   volume:
-                    description: A volume for each server. One of 10Gi when neither is set.
+                    description: A PVC for each server. Defaults to 10Gi unless ephemeral is set.
                     nullable: true
                     properties:
                       accessModes:
                         default:
                         - ReadWriteOnce
-                        description: How many may use it at a time.
+                        description: Access modes of the PVCs.
                         items:
                           description: How many may use a volume at a time.
                           enum:
@@ -1819,24 +1979,24 @@ spec:
                       annotations:
                         additionalProperties:
                           type: string
-                        description: Annotations for the claims.
+                        description: Annotations for the PVCs.
                         maxProperties: 64
                         type: object
                       labels:
                         additionalProperties:
                           type: string
-                        description: Labels for the claims. Those that the operator sets win.
+                        description: Labels for the PVCs. The operator's own labels take precedence.
                         maxProperties: 64
                         type: object
                       size:
                         default: 10Gi
-                        description: Size. It may grow where the class of the volume allows that, and never shrink.
+                        description: Size of each PVC. It can be increased if the storage class allows expansion, but never decreased.
                         maxLength: 24
                         minLength: 1
-                        pattern: ^[1-9][0-9]*(Ki|Mi|Gi|Ti|k|M|G|T)?$
+                        pattern: ^\+?([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]{1,2})?$
                         type: string
                       storageClassName:
-                        description: Class of the volume. The default class of Kubernetes when unset.
+                        description: Storage class. The Kubernetes default if omitted. Can only change while all PVCs are Pending.
                         maxLength: 253
                         minLength: 1
                         nullable: true
@@ -1847,14 +2007,14 @@ spec:
                 - message: choose one of storage.volume and storage.ephemeral
                   rule: '!(has(self.volume) && has(self.ephemeral))'
               terminationGracePeriodSeconds:
-                description: How long a pod may take to stop. lameDuck.duration and half a minute, at least a minute, when unset.
+                description: How long a pod may take to stop. Defaults to lameDuck.duration plus 30 seconds, and at least 60.
                 format: int64
                 maximum: 86400.0
                 minimum: 1.0
                 nullable: true
                 type: integer
               tolerations:
-                description: Taints that the pods accept.
+                description: Tolerations of the pods.
                 items:
                   description: The pod this Toleration is attached to tolerates any taint that matches the triple <key,value,effect> using the matching operator <operator>.
                   properties:
@@ -1879,7 +2039,9 @@ spec:
                 type: array
                 x-kubernetes-list-type: atomic
               topologySpreadConstraints:
-                description: How the pods spread. Over nodes and zones where possible when unset.
+                description: |-
+                  Topology spread constraints of the pods. By default, pods are spread over nodes and zones where
+                  possible.
                 items:
                   description: TopologySpreadConstraint specifies how to spread matching pods among the given topology.
                   properties:
@@ -1972,7 +2134,7 @@ spec:
                   strategy: Gated
                   readyTimeout: 15m
                   settle: 10s
-                description: How servers are replaced when a change needs new processes.
+                description: How pods are restarted when a change cannot be reloaded.
                 properties:
                   readyTimeout:
                     default: 15m
@@ -1982,13 +2144,16 @@ spec:
                     type: string
                   settle:
                     default: 10s
-                    description: How long a new pod must have been ready before the next one is touched.
+                    description: How long a restarted pod must be ready before the next one is restarted.
                     maxLength: 32
                     pattern: ^([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h|d|w))+$
                     type: string
                   strategy:
                     default: Gated
-                    description: How servers are replaced.
+                    description: |-
+                      Gated restarts one pod at a time while all other servers and replicas are healthy, the meta leader
+                      last. Manual waits for the annotation myelin.dev/force-rollout to name each pod. Immediate skips the
+                      health checks.
                     enum:
                     - Gated
                     - Manual
@@ -2001,22 +2166,18 @@ spec:
               rule: has(self.clusterName) == has(oldSelf.clusterName) && (!has(self.clusterName) || self.clusterName == oldSelf.clusterName)
             - message: give clients.port, routes.port and monitoring.port three different numbers
               rule: self.clients.port != self.routes.port && self.clients.port != self.monitoring.port && self.routes.port != self.monitoring.port
-            - message: 'nobody could connect: add an account with a user to auth.accounts, or let everybody in with auth.mode None and auth.allowAnonymous true'
+            - message: 'no client could connect: add an account with a user to auth.accounts, or disable authentication with auth.mode None and auth.allowAnonymous true'
               rule: self.auth.mode != 'Config' || (has(self.auth.accounts) && self.auth.accounts.exists(a, has(a.users) && size(a.users) > 0))
             - message: 'clients.noAuthUser lets clients in without a password: set auth.allowAnonymous to true as well, or remove noAuthUser'
               rule: '!has(self.clients.noAuthUser) || self.auth.allowAnonymous'
-            - message: 'JetStream does not replicate streams in this version: set replicas to 1, or remove jetstream'
-              rule: '!has(self.jetstream) || !self.jetstream.enabled || self.replicas == 1'
-            - message: 'storage cannot change between a volume and ephemeral space while there is JetStream, because messages would be lost: remove jetstream first, or create a new NatsCluster'
+            - message: 'storage cannot change between volume and ephemeral while JetStream is configured, because messages would be lost: remove jetstream first, or create a new NatsCluster'
               rule: '!has(oldSelf.jetstream) || !has(self.jetstream) || has(self.storage.ephemeral) == has(oldSelf.storage.ephemeral)'
             - message: 'a volume cannot shrink: set storage.volume.size to the old size or more (10Gi when it was unset)'
               rule: '!has(oldSelf.jetstream) || !has(self.jetstream) || has(self.storage.ephemeral) || has(oldSelf.storage.ephemeral) || quantity(has(self.storage.volume) ? self.storage.volume.size : ''10Gi'').compareTo(quantity(has(oldSelf.storage.volume) ? oldSelf.storage.volume.size : ''10Gi'')) >= 0'
-            - message: 'storage.volume.storageClassName cannot change while there is JetStream: restore the old value, or create a new NatsCluster'
-              rule: '!has(oldSelf.jetstream) || !has(self.jetstream) || has(self.storage.ephemeral) || has(oldSelf.storage.ephemeral) || (has(self.storage.volume) && has(self.storage.volume.storageClassName) ? self.storage.volume.storageClassName : '''') == (has(oldSelf.storage.volume) && has(oldSelf.storage.volume.storageClassName) ? oldSelf.storage.volume.storageClassName : '''')'
-            - message: 'jetstream.encryption cannot be removed, because what is stored could not be read any more: restore it'
+            - message: 'jetstream.encryption cannot be removed, because the stored data would become unreadable: restore it'
               rule: '!has(oldSelf.jetstream) || !has(oldSelf.jetstream.encryption) || !has(self.jetstream) || has(self.jetstream.encryption)'
           status:
-            description: State of a cluster.
+            description: Observed state of the cluster.
             nullable: true
             properties:
               certificates:
@@ -2025,15 +2186,15 @@ spec:
                   description: A certificate in use.
                   properties:
                     listener:
-                      description: Listener that shows it.
+                      description: 'Listener that uses the certificate: clients or routes.'
                       type: string
                     notAfter:
-                      description: When it ends.
+                      description: Expiry time.
                       format: date-time
                       nullable: true
                       type: string
                     secret:
-                      description: Secret that holds it.
+                      description: Secret that holds the certificate.
                       type: string
                   required:
                   - listener
@@ -2045,10 +2206,10 @@ spec:
                 - listener
                 x-kubernetes-list-type: map
               clusterName:
-                description: Name that the servers give each other.
+                description: NATS cluster name.
                 type: string
               conditions:
-                description: Findings by type.
+                description: Status conditions.
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:
@@ -2085,18 +2246,18 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               config:
-                description: The configuration.
+                description: State of the server configuration.
                 nullable: true
                 properties:
                   appliedHash:
-                    description: Hash of the configuration that every server proved to run.
+                    description: Hash of the last configuration that every server confirmed.
                     nullable: true
                     type: string
                   hash:
                     description: Hash of the configuration that servers should run.
                     type: string
                   lastReload:
-                    description: When servers last took a new configuration.
+                    description: When a server last reloaded its configuration.
                     format: date-time
                     nullable: true
                     type: string
@@ -2105,12 +2266,12 @@ spec:
                     nullable: true
                     type: string
                   pendingSince:
-                    description: Since when servers have not yet taken the configuration.
+                    description: When the configuration became pending.
                     format: date-time
                     nullable: true
                     type: string
                   restartFields:
-                    description: Options whose change needs new processes.
+                    description: Changed options that require a restart.
                     items:
                       type: string
                     maxItems: 64
@@ -2119,20 +2280,20 @@ spec:
                 - hash
                 type: object
               endpoints:
-                description: Where to connect.
+                description: Client and monitoring URLs.
                 nullable: true
                 properties:
                   client:
-                    description: Address for clients.
+                    description: Client URL inside the Kubernetes cluster.
                     type: string
                   external:
-                    description: Addresses that the load balancer gave out.
+                    description: Client URLs of the load balancer.
                     items:
                       type: string
                     maxItems: 16
                     type: array
                   monitoring:
-                    description: Address of health and figures.
+                    description: Monitoring URL inside the Kubernetes cluster.
                     type: string
                 required:
                 - client
@@ -2140,7 +2301,7 @@ spec:
                 type: object
               image:
                 default: {}
-                description: Images that are wanted and that run.
+                description: Desired and running images.
                 properties:
                   desired:
                     description: Image that every server should run.
@@ -2153,7 +2314,7 @@ spec:
                     type: array
                 type: object
               jetstream:
-                description: What JetStream holds.
+                description: JetStream usage, summed over all servers. Sizes are rounded down to 1% of the limit.
                 nullable: true
                 properties:
                   consumers:
@@ -2165,7 +2326,7 @@ spec:
                     default:
                       used: 0
                       limit: 0
-                    description: Bytes of streams in memory.
+                    description: Memory storage usage.
                     properties:
                       limit:
                         default: 0
@@ -2182,7 +2343,7 @@ spec:
                     default:
                       used: 0
                       limit: 0
-                    description: Bytes of streams in files.
+                    description: File storage usage.
                     properties:
                       limit:
                         default: 0
@@ -2205,23 +2366,59 @@ spec:
                 description: The last value of the annotation `myelin.dev/reconcile-at` that was acted on.
                 nullable: true
                 type: string
+              metaGroup:
+                description: State of JetStream replication. Absent for a single server.
+                nullable: true
+                properties:
+                  clusterId:
+                    description: JetStream cluster id. It is pinned in the configuration, so empty servers cannot found another cluster.
+                    nullable: true
+                    type: string
+                  groupsAtRisk:
+                    description: Up to 20 degraded Raft groups, as account/stream, that one more failure would stop.
+                    items:
+                      type: string
+                    type: array
+                  leader:
+                    description: Name of the meta leader.
+                    nullable: true
+                    type: string
+                  leaderlessSince:
+                    description: When the operator first found no meta leader. Absent while there is one.
+                    format: date-time
+                    nullable: true
+                    type: string
+                  members:
+                    description: Names of the members, as last reported by a meta leader.
+                    items:
+                      type: string
+                    type: array
+                  size:
+                    default: 0
+                    description: Number of servers in the meta group.
+                    format: int64
+                    type: integer
+                type: object
               observedGeneration:
-                description: Generation of the spec that this status speaks of.
+                description: The generation that this status describes.
                 format: int64
                 nullable: true
                 type: integer
+              phase:
+                description: 'One-word summary: the most specific problem, otherwise the current activity.'
+                type: string
               readyReplicas:
                 default: 0
-                description: Servers that are ready.
+                description: Number of ready pods.
                 format: int32
                 type: integer
               replicas:
                 default: 0
-                description: Servers that exist.
+                description: Number of pods.
                 format: int32
                 type: integer
               rollout:
-                description: A replacement of servers that is under way.
+                description: The rollout in progress.
                 nullable: true
                 properties:
                   current:
@@ -2229,19 +2426,19 @@ spec:
                     nullable: true
                     type: string
                   lastError:
-                    description: Why it does not go on.
+                    description: Why the rollout is stalled.
                     nullable: true
                     type: string
                   revision:
-                    description: Revision that pods are replaced with.
+                    description: Target StatefulSet revision.
                     type: string
                   since:
-                    description: When it began.
+                    description: When the rollout began.
                     format: date-time
                     nullable: true
                     type: string
                   updated:
-                    description: Pods on that revision.
+                    description: Number of pods on that revision.
                     format: int32
                     type: integer
                   waitingFor:
@@ -2253,19 +2450,24 @@ spec:
                 - updated
                 type: object
               scaling:
-                description: A change of size that is under way.
+                description: The scaling operation in progress.
                 nullable: true
                 properties:
                   from:
-                    description: Servers at the start.
+                    description: Number of servers at the start.
                     format: int32
                     type: integer
                   leaving:
-                    description: Pod that is leaving.
+                    description: Pod that is being removed.
                     nullable: true
                     type: string
+                  remainingStreams:
+                    description: Number of streams still to be moved off that pod.
+                    format: int64
+                    nullable: true
+                    type: integer
                   to:
-                    description: Servers asked for.
+                    description: Target number of servers.
                     format: int32
                     type: integer
                 required:
@@ -2281,27 +2483,32 @@ spec:
                   description: One server.
                   properties:
                     configHash:
-                      description: Hash of the configuration that the process proved to run.
+                      description: Hash of the configuration that the server is running.
                       nullable: true
                       type: string
                     connections:
-                      description: Client connections at the last look.
+                      description: Approximate number of client connections.
                       format: int64
                       nullable: true
                       type: integer
                     lameDuck:
                       default: false
-                      description: Whether the process was sent away.
+                      description: Whether the pod is terminating.
                       type: boolean
+                    lastOomKill:
+                      description: When the container was last killed for exceeding its memory limit.
+                      format: date-time
+                      nullable: true
+                      type: string
                     name:
                       description: Name of the server.
                       type: string
                     node:
-                      description: Node that runs it.
+                      description: Node of the pod.
                       nullable: true
                       type: string
                     ordinal:
-                      description: Number of the pod.
+                      description: StatefulSet ordinal.
                       format: int32
                       type: integer
                     pod:
@@ -2309,15 +2516,15 @@ spec:
                       type: string
                     ready:
                       default: false
-                      description: Whether Kubernetes holds the pod ready.
+                      description: Whether the pod is ready.
                       type: boolean
                     routes:
-                      description: Route connections at the last look.
+                      description: Number of route connections.
                       format: int64
                       nullable: true
                       type: integer
                     serverId:
-                      description: Identity of the process.
+                      description: Server id. Changes at every restart.
                       nullable: true
                       type: string
                     startTime:
@@ -2326,7 +2533,11 @@ spec:
                       nullable: true
                       type: string
                     version:
-                      description: Version that it reports.
+                      description: Server version.
+                      nullable: true
+                      type: string
+                    zone:
+                      description: Zone of the node, if jetstream.zoneTag is set.
                       nullable: true
                       type: string
                   required:
@@ -2341,10 +2552,10 @@ spec:
                 x-kubernetes-list-type: map
               version:
                 default: {}
-                description: Versions that run.
+                description: Running server versions.
                 properties:
                   current:
-                    description: The version of the servers, or all of them with commas between.
+                    description: Comma-separated list of the running versions.
                     type: string
                   running:
                     additionalProperties:
@@ -2354,19 +2565,19 @@ spec:
                     type: object
                 type: object
               volumes:
-                description: Volumes of the servers.
+                description: The servers' PVCs.
                 items:
-                  description: The volume of a server.
+                  description: The PVC of a server.
                   properties:
                     capacity:
-                      description: Size that there is.
+                      description: Actual size.
                       nullable: true
                       type: string
                     claim:
-                      description: Name of its claim.
+                      description: Name of the PVC.
                       type: string
                     requested:
-                      description: Size that is asked for.
+                      description: Requested size.
                       type: string
                     state:
                       description: '`Bound`, `Pending`, `Resizing`, `FileSystemPending` or `Lost`.'
@@ -2385,6 +2596,12 @@ spec:
         title: NatsCluster
         type: object
         x-kubernetes-validations:
+        - message: 'storage.volume.storageClassName cannot change unless all PVCs are still Pending: restore the old value, or create a NatsCluster with another name'
+          rule: '(has(oldSelf.status) && has(oldSelf.status.volumes) && oldSelf.status.volumes.all(v, has(v.state) && v.state == ''Pending'')) || !has(oldSelf.spec.jetstream) || !has(self.spec.jetstream) || has(self.spec.storage.ephemeral) || has(oldSelf.spec.storage.ephemeral) || (has(self.spec.storage.volume) && has(self.spec.storage.volume.storageClassName) ? self.spec.storage.volume.storageClassName : '''') == (has(oldSelf.spec.storage.volume) && has(oldSelf.spec.storage.volume.storageClassName) ? oldSelf.spec.storage.volume.storageClassName : '''')'
+        - message: 'serverNamePrefix cannot change in a replicated JetStream cluster, because members are identified by name: restore the old value'
+          rule: '!has(oldSelf.status) || !has(oldSelf.status.metaGroup) || (has(self.spec.serverNamePrefix) ? self.spec.serverNamePrefix : '''') == (has(oldSelf.spec.serverNamePrefix) ? oldSelf.spec.serverNamePrefix : '''')'
+        - message: 'jetstream.domain cannot change in a replicated JetStream cluster, because a rollout would split it: restore the old value'
+          rule: '!has(oldSelf.status) || !has(oldSelf.status.metaGroup) || !has(self.spec.jetstream) || !has(oldSelf.spec.jetstream) || (has(self.spec.jetstream.domain) ? self.spec.jetstream.domain : '''') == (has(oldSelf.spec.jetstream.domain) ? oldSelf.spec.jetstream.domain : '''')'
         - message: 'choose a metadata.name of at most 40 lower-case letters, digits and dashes that starts with a letter: Services and pods are named after it'
           rule: self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$') && size(self.metadata.name) <= 40
     served: true

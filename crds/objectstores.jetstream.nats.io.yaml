@@ -38,27 +38,27 @@ spec:
     name: v1beta2
     schema:
       openAPIV3Schema:
-        description: A bucket of objects.
+        description: A JetStream object store bucket.
         properties:
           spec:
             default: {}
-            description: A bucket of objects.
+            description: A JetStream object store bucket.
             properties:
               account:
-                description: Name of the Account object in this namespace that says how to connect.
+                description: Name of an Account in this namespace to connect with.
                 pattern: ^[^.*>]*$
                 type: string
               accountRef:
-                description: An Account object, perhaps of another namespace that allows it. Instead of account.
+                description: Account to connect with, possibly in another namespace that allows it. Alternative to account.
                 nullable: true
                 properties:
                   name:
-                    description: Name of the object.
+                    description: Name of the Account.
                     maxLength: 253
                     minLength: 1
                     type: string
                   namespace:
-                    description: Its namespace; this one when unset.
+                    description: Namespace of the referenced resource. Defaults to this namespace.
                     maxLength: 63
                     type: string
                 required:
@@ -66,7 +66,9 @@ spec:
                 type: object
               adoptionPolicy:
                 default: Adopt
-                description: What to do with something of this name that exists and that no object manages.
+                description: |-
+                  Whether to take over an existing, unmanaged stream or consumer of this name: Adopt, IfMatching (only
+                  if it matches the spec) or Never.
                 enum:
                 - Adopt
                 - IfMatching
@@ -76,11 +78,11 @@ spec:
                 description: Name of the bucket.
                 type: string
               clusterRef:
-                description: A NatsCluster, instead of servers and credentials.
+                description: NatsCluster to connect to. Alternative to servers and credentials.
                 nullable: true
                 properties:
                   account:
-                    description: Name of an account of the cluster; may be left out when it has only one.
+                    description: Account in the NatsCluster. Optional if it has only one.
                     maxLength: 128
                     type: string
                   name:
@@ -89,22 +91,24 @@ spec:
                     minLength: 1
                     type: string
                   namespace:
-                    description: Its namespace; this one when unset.
+                    description: Namespace of the referenced resource. Defaults to this namespace.
                     maxLength: 63
                     type: string
                 required:
                 - name
                 type: object
               compression:
-                description: Pack blocks on disk.
+                description: Compresses stored data.
                 type: boolean
               connectTimeout:
-                description: Longest time to connect. 5s when unset.
+                description: Connection timeout. Defaults to 5s.
                 pattern: ^$|^[+-]?(0|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h|d|w))+)$
                 type: string
               creds:
                 default: ''
-                description: Path of a credentials file, below the folder of this namespace in one of the operator's credential roots.
+                description: |-
+                  Path of a credentials file in the operator pod, inside this namespace's directory of a credential
+                  root.
                 type: string
               deletionPolicy:
                 description: What happens on the server when the object is deleted.
@@ -115,13 +119,13 @@ spec:
                 type: string
               deletionProtection:
                 default: None
-                description: What stands against deletion on the server.
+                description: NonEmpty blocks deletion while a stream has messages or a consumer has pending messages.
                 enum:
                 - None
                 - NonEmpty
                 type: string
               description:
-                description: Text for people.
+                description: Free-form description.
                 type: string
               driftPolicy:
                 description: What to do about changes by others.
@@ -135,60 +139,60 @@ spec:
                 description: JetStream domain to manage.
                 type: string
               maxBytes:
-                description: Most bytes, as a number or a quantity such as 10Gi.
+                description: Maximum size of the bucket, in bytes or as a quantity such as 10Gi.
                 nullable: true
                 x-kubernetes-int-or-string: true
               metadata:
                 additionalProperties:
                   type: string
-                description: Names and values of your choice. Names that begin with myelin.dev/ are the operator's.
+                description: Custom metadata. Keys that start with myelin.dev/ or _nats. are reserved.
                 type: object
               mode:
                 default: Manage
-                description: Whether to manage, or only to look.
+                description: Manage applies the spec to the server. Observe only reports status.
                 enum:
                 - Manage
                 - Observe
                 type: string
               nkey:
                 default: ''
-                description: Path of a file with an nkey seed, below the folder of this namespace in one of the operator's credential roots.
+                description: Path of an NKey seed file in the operator pod, inside this namespace's directory of a credential root.
                 type: string
               placement:
-                description: Which servers may keep it.
+                description: Constraints on the servers that hold the replicas. Changing them moves the data.
                 nullable: true
                 properties:
                   cluster:
-                    description: Those of this cluster.
+                    description: Name of the NATS cluster to place replicas in.
                     type: string
                   tags:
-                    description: Those with all of these tags.
+                    description: Tags that a server must have to hold a replica.
                     items:
                       type: string
                     type: array
                 type: object
               preventDelete:
                 default: false
-                description: Leave what is on the server when this object is deleted.
+                description: Keeps the stream or consumer on the server when this resource is deleted.
                 type: boolean
               preventUpdate:
                 default: false
-                description: Never change what is on the server once it exists.
+                description: Never updates the stream or consumer after creating it.
                 type: boolean
               replicas:
                 default: 1
-                description: How many servers keep them.
+                description: Number of replicas, from 1 to 5. Can be changed in place.
                 format: int64
                 maximum: 5.0
                 minimum: 1.0
                 type: integer
               requestTimeout:
-                description: Longest time to wait for an answer. 10s when unset.
+                description: Timeout of JetStream API requests. Defaults to 10s.
                 pattern: ^$|^[+-]?(0|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h|d|w))+)$
                 type: string
               servers:
                 default: []
-                description: Addresses of servers, such as `nats://nats:4222`.
+                description: Server URLs, such as `nats://nats.my-namespace.svc:4222`.
                 items:
                   type: string
                 type: array
@@ -200,89 +204,86 @@ spec:
                 nullable: true
                 type: string
               tls:
-                description: Certificates, by path.
+                description: TLS certificate files in the operator pod.
                 nullable: true
                 properties:
                   clientCert:
-                    description: Path of the own certificate.
+                    description: Path of the client certificate.
                     type: string
                   clientKey:
-                    description: Path of its key.
+                    description: Path of the private key.
                     type: string
                   rootCas:
-                    description: Paths of certificates of authorities.
+                    description: Paths of CA certificates.
                     items:
                       type: string
                     type: array
                 type: object
               tlsFirst:
                 default: false
-                description: Encrypt before the server has said anything.
+                description: Performs the TLS handshake before the server sends INFO.
                 type: boolean
               ttl:
-                description: Life of an object.
+                description: Maximum age of an object. Unlimited if omitted.
                 pattern: ^$|^[+-]?(0|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h|d|w))+)$
                 type: string
               updateStrategy:
                 default: InPlace
-                description: What to do about changes that a server cannot make in place.
+                description: |-
+                  How to apply changes to immutable settings. InPlace refuses them. Recreate deletes and recreates the
+                  stream or consumer, losing its data. RecreateIfEmpty does so only if it is empty.
                 enum:
                 - InPlace
                 - Recreate
                 - RecreateIfEmpty
                 type: string
             type: object
-            x-kubernetes-validations:
-            - message: 'bucket cannot change: restore the old name, or create a new ObjectStore'
-              rule: '!has(oldSelf.bucket) || (has(self.bucket) && self.bucket == oldSelf.bucket)'
-            - message: 'storage cannot change in place: restore it, or set updateStrategy to Recreate, which loses the objects'
-              rule: (has(self.updateStrategy) && self.updateStrategy != 'InPlace') || !has(self.storage) || !has(oldSelf.storage) || self.storage == oldSelf.storage
           status:
             description: Status of a Stream, KeyValue or ObjectStore.
             nullable: true
             properties:
               bucket:
-                description: What a bucket holds.
+                description: Bucket statistics.
                 nullable: true
                 properties:
                   bytes:
                     default: 0
-                    description: Their bytes.
+                    description: Total size of the values.
                     format: int64
                     type: integer
                   history:
                     default: 0
-                    description: Values kept of each key.
+                    description: Number of revisions kept per key.
                     format: int64
                     type: integer
                   ttl:
-                    description: Life of a value; empty for ever.
+                    description: Maximum age of a value. Empty if unlimited.
                     type: string
                   values:
                     default: 0
-                    description: Values, older ones included.
+                    description: Number of values, including old revisions.
                     format: int64
                     type: integer
                 type: object
               cluster:
-                description: Its replicas.
+                description: Leader and replica health.
                 nullable: true
                 properties:
                   leader:
-                    description: Name of the server that leads.
+                    description: Name of the leader.
                     type: string
                   peers:
-                    description: The others.
+                    description: The followers.
                     items:
-                      description: A replica.
+                      description: A follower.
                       properties:
                         current:
                           default: false
-                          description: It has everything.
+                          description: Whether the replica is up to date.
                           type: boolean
                         lag:
                           default: 0
-                          description: Entries it lacks.
+                          description: Number of log entries that the replica is behind.
                           format: int64
                           type: integer
                         name:
@@ -291,13 +292,13 @@ spec:
                           type: string
                         offline:
                           default: false
-                          description: It was not seen lately.
+                          description: Whether the server is offline.
                           type: boolean
                       type: object
                     type: array
                 type: object
               conditions:
-                description: What holds and what does not.
+                description: Status conditions.
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:
@@ -333,7 +334,7 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               created:
-                description: When it was made.
+                description: Creation time on the server.
                 format: date-time
                 nullable: true
                 type: string
@@ -341,144 +342,144 @@ spec:
                 description: Hash of the configuration that was last applied.
                 type: string
               lastError:
-                description: Why the last pass failed. Gone after one that did not.
+                description: Error of the last reconcile. Cleared on success.
                 type: string
               lastHandledReconcileAt:
-                description: The annotation reconcile-at as it was last seen.
+                description: The last value of the annotation `myelin.dev/reconcile-at` that was acted on.
                 nullable: true
                 type: string
               mirror:
-                description: How far the mirror is.
+                description: Progress of the mirror.
                 nullable: true
                 properties:
                   active:
                     default: false
-                    description: Something came within the last minute.
+                    description: Whether the origin was heard from in the last minute.
                     type: boolean
                   error:
-                    description: Why nothing comes.
+                    description: The last error.
                     type: string
                   lag:
                     default: 0
-                    description: Messages still to come.
+                    description: Number of messages not yet copied.
                     format: int64
                     type: integer
                   name:
                     default: ''
-                    description: Name of the other stream.
+                    description: Name of the origin stream.
                     type: string
                 type: object
               observedGeneration:
-                description: Generation of the spec that the last pass saw.
+                description: The generation that this status describes.
                 format: int64
                 nullable: true
                 type: integer
               plan:
-                description: What would be changed, or was changed last.
+                description: The change that is pending or was not applied.
                 nullable: true
                 properties:
                   action:
                     description: '`Create`, `Update`, `Recreate`, `Adopt`, `Pause`, `Resume` or `None`.'
                     type: string
                   changes:
-                    description: 'Differences, each as `field: present -> wanted`.'
+                    description: 'Differences, each as `field: current -> desired`.'
                     items:
                       type: string
                     type: array
                   reason:
-                    description: Why it is the next step, or why it is not taken.
+                    description: Why the change is needed, or why it is not applied.
                     type: string
                 type: object
               server:
-                description: The server that answered.
+                description: The server that the operator is connected to.
                 nullable: true
                 properties:
                   apiLevel:
                     default: 0
-                    description: Level of its JetStream API.
+                    description: JetStream API level.
                     format: int64
                     type: integer
                   cluster:
-                    description: Name of its cluster.
+                    description: NATS cluster name.
                     type: string
                   name:
-                    description: Its name.
+                    description: Server name.
                     type: string
                   version:
-                    description: Its version.
+                    description: Server version.
                     type: string
                 type: object
               sources:
-                description: How far each source is.
+                description: Progress of each source.
                 items:
-                  description: How far a mirror or source is.
+                  description: Progress of a mirror or source.
                   properties:
                     active:
                       default: false
-                      description: Something came within the last minute.
+                      description: Whether the origin was heard from in the last minute.
                       type: boolean
                     error:
-                      description: Why nothing comes.
+                      description: The last error.
                       type: string
                     lag:
                       default: 0
-                      description: Messages still to come.
+                      description: Number of messages not yet copied.
                       format: int64
                       type: integer
                     name:
                       default: ''
-                      description: Name of the other stream.
+                      description: Name of the origin stream.
                       type: string
                   type: object
                 type: array
               state:
-                description: What it holds. Refreshed about once a minute.
+                description: Stream statistics, refreshed about once a minute.
                 nullable: true
                 properties:
                   bytes:
                     default: 0
-                    description: Their bytes.
+                    description: Total size of the messages.
                     format: int64
                     type: integer
                   consumers:
                     default: 0
-                    description: Consumers.
+                    description: Number of consumers.
                     format: int64
                     type: integer
                   deleted:
                     default: 0
-                    description: Sequences without a message.
+                    description: Number of deleted messages between the oldest and the newest.
                     format: int64
                     type: integer
                   firstSeq:
                     default: 0
-                    description: Sequence of the oldest.
+                    description: Sequence of the oldest message.
                     format: int64
                     type: integer
                   firstTime:
-                    description: Time of the oldest.
+                    description: Time of the oldest message.
                     type: string
                   lastSeq:
                     default: 0
-                    description: Sequence of the newest.
+                    description: Sequence of the newest message.
                     format: int64
                     type: integer
                   lastTime:
-                    description: Time of the newest.
+                    description: Time of the newest message.
                     type: string
                   lost:
                     default: 0
-                    description: Messages lost to damage.
+                    description: Number of messages lost to storage corruption.
                     format: int64
                     type: integer
                   messages:
                     default: 0
-                    description: Messages.
+                    description: Number of messages.
                     format: int64
                     type: integer
                   subjects:
                     default: 0
-                    description: Subjects that have messages.
+                    description: Number of distinct subjects.
                     format: int64
                     type: integer
                 type: object
@@ -488,6 +489,11 @@ spec:
             type: object
         title: ObjectStore
         type: object
+        x-kubernetes-validations:
+        - message: 'bucket cannot change: restore the old name, or create a new ObjectStore'
+          rule: (has(oldSelf.status) && !has(oldSelf.status.created) && !has(oldSelf.status.lastAppliedHash) && (has(oldSelf.status.lastError) || has(oldSelf.status.plan))) || !has(oldSelf.spec.bucket) || (has(self.spec.bucket) && self.spec.bucket == oldSelf.spec.bucket)
+        - message: 'storage cannot change in place: restore it, or set updateStrategy to Recreate, which loses the objects'
+          rule: (has(oldSelf.status) && !has(oldSelf.status.created) && !has(oldSelf.status.lastAppliedHash) && (has(oldSelf.status.lastError) || has(oldSelf.status.plan))) || (has(self.spec.updateStrategy) && self.spec.updateStrategy != 'InPlace') || !has(self.spec.storage) || !has(oldSelf.spec.storage) || self.spec.storage == oldSelf.spec.storage
     served: true
     storage: true
     subresources:

@@ -65,23 +65,23 @@ spec:
         properties:
           spec:
             default: {}
-            description: A stream on a NATS server.
+            description: A JetStream stream.
             properties:
               account:
-                description: Name of the Account object in this namespace that says how to connect.
+                description: Name of an Account in this namespace to connect with.
                 pattern: ^[^.*>]*$
                 type: string
               accountRef:
-                description: An Account object, perhaps of another namespace that allows it. Instead of account.
+                description: Account to connect with, possibly in another namespace that allows it. Alternative to account.
                 nullable: true
                 properties:
                   name:
-                    description: Name of the object.
+                    description: Name of the Account.
                     maxLength: 253
                     minLength: 1
                     type: string
                   namespace:
-                    description: Its namespace; this one when unset.
+                    description: Namespace of the referenced resource. Defaults to this namespace.
                     maxLength: 63
                     type: string
                 required:
@@ -89,7 +89,9 @@ spec:
                 type: object
               adoptionPolicy:
                 default: Adopt
-                description: What to do with something of this name that exists and that no object manages.
+                description: |-
+                  Whether to take over an existing, unmanaged stream or consumer of this name: Adopt, IfMatching (only
+                  if it matches the spec) or Never.
                 enum:
                 - Adopt
                 - IfMatching
@@ -97,37 +99,40 @@ spec:
                 type: string
               allowAtomicPublish:
                 default: false
-                description: Let messages come in batches of which all or none is stored.
+                description: Allows atomic batch publishing.
                 type: boolean
               allowBatchPublish:
-                description: Let messages come in batches with one acknowledgement.
+                description: Alias of allowBatched.
+                type: boolean
+              allowBatched:
+                description: Allows fast batch publishing, where one ack covers several messages.
                 type: boolean
               allowDirect:
                 default: false
-                description: Let any replica answer reads.
+                description: Enables direct get requests, which any replica can answer.
                 type: boolean
               allowMsgCounter:
                 default: false
-                description: Messages are counters.
+                description: Makes each subject a counter.
                 type: boolean
               allowMsgSchedules:
                 default: false
-                description: Let messages be schedules.
+                description: Allows scheduled messages.
                 type: boolean
               allowMsgTtl:
                 default: false
-                description: Let a header bound the life of a message.
+                description: Allows per-message TTLs with the Nats-TTL header.
                 type: boolean
               allowRollup:
                 default: false
-                description: Let a header of a message remove older ones.
+                description: Allows the Nats-Rollup header, which removes earlier messages.
                 type: boolean
               clusterRef:
-                description: A NatsCluster, instead of servers and credentials.
+                description: NatsCluster to connect to. Alternative to servers and credentials.
                 nullable: true
                 properties:
                   account:
-                    description: Name of an account of the cluster; may be left out when it has only one.
+                    description: Account in the NatsCluster. Optional if it has only one.
                     maxLength: 128
                     type: string
                   name:
@@ -136,7 +141,7 @@ spec:
                     minLength: 1
                     type: string
                   namespace:
-                    description: Its namespace; this one when unset.
+                    description: Namespace of the referenced resource. Defaults to this namespace.
                     maxLength: 63
                     type: string
                 required:
@@ -144,33 +149,35 @@ spec:
                 type: object
               compression:
                 default: ''
-                description: How blocks on disk are packed.
+                description: 'Compression of stored messages: none or s2.'
                 enum:
                 - ''
                 - none
                 - s2
                 type: string
               connectTimeout:
-                description: Longest time to connect. 5s when unset.
+                description: Connection timeout. Defaults to 5s.
                 pattern: ^$|^[+-]?(0|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h|d|w))+)$
                 type: string
               consumerLimits:
-                description: Defaults and bounds of consumers.
+                description: Defaults and limits for the stream's consumers.
                 nullable: true
                 properties:
                   inactiveThreshold:
-                    description: Longest time that an idle consumer may live.
+                    description: Maximum idle time before a consumer is deleted.
                     pattern: ^$|^[+-]?(0|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h|d|w))+)$
                     type: string
                   maxAckPending:
-                    description: Most messages that may wait for their acknowledgement.
+                    description: Maximum number of unacknowledged messages per consumer.
                     format: int64
                     nullable: true
                     type: integer
                 type: object
               creds:
                 default: ''
-                description: Path of a credentials file, below the folder of this namespace in one of the operator's credential roots.
+                description: |-
+                  Path of a credentials file in the operator pod, inside this namespace's directory of a credential
+                  root.
                 type: string
               deletionPolicy:
                 description: What happens on the server when the object is deleted.
@@ -181,32 +188,32 @@ spec:
                 type: string
               deletionProtection:
                 default: None
-                description: What stands against deletion on the server.
+                description: NonEmpty blocks deletion while a stream has messages or a consumer has pending messages.
                 enum:
                 - None
                 - NonEmpty
                 type: string
               denyDelete:
                 default: false
-                description: Refuse to delete messages.
+                description: Forbids deleting individual messages.
                 type: boolean
               denyPurge:
                 default: false
-                description: Refuse to purge.
+                description: Forbids purging the stream.
                 type: boolean
               description:
-                description: Text for people.
+                description: Free-form description.
                 type: string
               discard:
                 default: old
-                description: What a full stream does with a new message.
+                description: When the stream is full, old removes the oldest messages and new rejects new ones.
                 enum:
                 - old
                 - new
                 type: string
               discardPerSubject:
                 default: false
-                description: Refuse a new message whose subject has maxMsgsPerSubject.
+                description: 'Rejects new messages on a subject that has reached maxMsgsPerSubject. Requires discard: new.'
                 type: boolean
               driftPolicy:
                 description: What to do about changes by others.
@@ -217,12 +224,12 @@ spec:
                 nullable: true
                 type: string
               duplicateWindow:
-                description: How long message ids are remembered. Two minutes, or maxAge if that is less, when unset.
+                description: How long message ids are kept for deduplication. Defaults to 2m, or maxAge if that is shorter.
                 pattern: ^$|^[+-]?(0|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h|d|w))+)$
                 type: string
               firstSequence:
                 default: 0
-                description: Sequence of the first message. Only for a new stream.
+                description: Sequence of the first message. Applies only at creation.
                 minimum: 0.0
                 type: number
               jsDomain:
@@ -230,98 +237,98 @@ spec:
                 type: string
               maxAge:
                 default: ''
-                description: Longest life of a message; empty without limit.
+                description: Maximum age of a message. Unlimited if empty.
                 pattern: ^$|^[+-]?(0|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h|d|w))+)$
                 type: string
               maxBytes:
                 default: -1
-                description: Most bytes, as a number or a quantity such as 10Gi; -1 without limit.
+                description: Maximum size, in bytes or as a quantity such as 10Gi. -1 is unlimited.
                 nullable: true
                 x-kubernetes-int-or-string: true
               maxConsumers:
                 default: -1
-                description: Most consumers; -1 without limit.
+                description: Maximum number of consumers. -1 is unlimited.
                 format: int64
                 minimum: -1.0
                 type: integer
               maxMsgSize:
                 default: -1
-                description: Most bytes of one message; -1 without limit.
+                description: Maximum message size in bytes. -1 is unlimited.
                 format: int64
                 minimum: -1.0
                 type: integer
               maxMsgs:
                 default: -1
-                description: Most messages; -1 without limit.
+                description: Maximum number of messages. -1 is unlimited.
                 format: int64
                 minimum: -1.0
                 type: integer
               maxMsgsPerSubject:
                 default: 0
-                description: Most messages of one subject; 0 without limit.
+                description: Maximum number of messages per subject. 0 is unlimited.
                 format: int64
                 type: integer
               metadata:
                 additionalProperties:
                   type: string
-                description: Names and values of your choice. Names that begin with myelin.dev/ are the operator's.
+                description: Custom metadata. Keys that start with myelin.dev/ or _nats. are reserved.
                 type: object
               mirror:
-                description: The stream that this one is a copy of.
+                description: Stream to mirror.
                 nullable: true
                 properties:
                   consumer:
-                    description: A consumer that somebody made for this, to read through.
+                    description: Existing consumer to read through.
                     nullable: true
                     properties:
                       deliverSubject:
-                        description: Where it delivers to.
+                        description: Delivery subject of the consumer.
                         type: string
                       name:
-                        description: Its name.
+                        description: Name of the consumer.
                         type: string
                     type: object
                   externalApiPrefix:
-                    description: Prefix of the API of another account or domain.
+                    description: JetStream API prefix of a stream in another account or domain.
                     type: string
                   externalDeliverPrefix:
-                    description: Prefix of the subject that its messages are delivered to.
+                    description: Delivery subject prefix for a stream in another account or domain.
                     type: string
                   filterSubject:
-                    description: Subjects wanted.
+                    description: Copies only messages that match this subject.
                     type: string
                   name:
                     description: Name of the stream.
                     type: string
                   optStartSeq:
-                    description: First sequence wanted.
+                    description: First sequence to copy.
                     format: int64
                     nullable: true
                     type: integer
                   optStartTime:
-                    description: Time of the first message wanted.
+                    description: Time of the first message to copy, in RFC 3339 format.
                     type: string
                   subjectTransforms:
-                    description: Subjects wanted, and what they become.
+                    description: Subject filters and the transforms applied to matching messages.
                     items:
-                      description: What subjects become.
+                      description: A subject transform.
                       properties:
                         dest:
-                          description: What they become.
+                          description: Destination subject pattern.
                           type: string
                         source:
-                          description: Subjects concerned.
+                          description: Subjects to match.
                           type: string
                       type: object
                     type: array
                 type: object
               mirrorDirect:
                 default: false
-                description: Let this mirror answer reads of its origin.
+                description: Lets this mirror answer direct get requests for its origin.
                 type: boolean
               mode:
                 default: Manage
-                description: Whether to manage, or only to look.
+                description: Manage applies the spec to the server. Observe only reports status.
                 enum:
                 - Manage
                 - Observe
@@ -333,67 +340,69 @@ spec:
                 type: string
               nkey:
                 default: ''
-                description: Path of a file with an nkey seed, below the folder of this namespace in one of the operator's credential roots.
+                description: Path of an NKey seed file in the operator pod, inside this namespace's directory of a credential root.
                 type: string
               noAck:
                 default: false
-                description: Do not acknowledge what is stored.
+                description: Disables publish acknowledgements.
                 type: boolean
               persistMode:
                 default: ''
-                description: 'When a message counts as stored: default or async.'
+                description: default, or async to acknowledge messages before they are written.
                 type: string
               placement:
-                description: Which servers may keep it.
+                description: Constraints on the servers that hold the replicas. Changing them moves the data.
                 nullable: true
                 properties:
                   cluster:
-                    description: Those of this cluster.
+                    description: Name of the NATS cluster to place replicas in.
                     type: string
                   tags:
-                    description: Those with all of these tags.
+                    description: Tags that a server must have to hold a replica.
                     items:
                       type: string
                     type: array
                 type: object
               preventDelete:
                 default: false
-                description: Leave what is on the server when this object is deleted.
+                description: Keeps the stream or consumer on the server when this resource is deleted.
                 type: boolean
               preventUpdate:
                 default: false
-                description: Never change what is on the server once it exists.
+                description: Never updates the stream or consumer after creating it.
                 type: boolean
               replicas:
                 default: 1
-                description: How many servers keep them.
+                description: Number of replicas, from 1 to 5. Can be changed in place.
                 format: int64
                 minimum: 1.0
                 type: integer
               republish:
-                description: Publish stored messages again.
+                description: Republishes stored messages to another subject.
                 nullable: true
                 properties:
                   destination:
-                    description: Where they go.
+                    description: Destination subject pattern.
                     type: string
                   headersOnly:
-                    description: Without the payload.
+                    description: Republishes headers without the payload.
                     type: boolean
                   headers_only:
-                    description: Another spelling of headersOnly.
+                    description: Alias of headersOnly.
                     type: boolean
                   source:
-                    description: Subjects concerned.
+                    description: Subjects to republish.
                     type: string
                 type: object
               requestTimeout:
-                description: Longest time to wait for an answer. 10s when unset.
+                description: Timeout of JetStream API requests. Defaults to 10s.
                 pattern: ^$|^[+-]?(0|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h|d|w))+)$
                 type: string
               retention:
                 default: limits
-                description: What lets a message leave.
+                description: |-
+                  When messages are removed: limits (only by limits), interest (once all consumers have acknowledged) or
+                  workqueue (once acknowledged).
                 enum:
                 - limits
                 - interest
@@ -401,60 +410,60 @@ spec:
                 type: string
               sealed:
                 default: false
-                description: Nothing may come in or go out any more. Only for a stream that exists.
+                description: Makes an existing stream permanently read-only.
                 type: boolean
               servers:
                 default: []
-                description: Addresses of servers, such as `nats://nats:4222`.
+                description: Server URLs, such as `nats://nats.my-namespace.svc:4222`.
                 items:
                   type: string
                 type: array
               sources:
-                description: Streams that this one takes messages from.
+                description: Streams to copy messages from.
                 items:
-                  description: Another stream that messages come from.
+                  description: A stream to copy messages from.
                   properties:
                     consumer:
-                      description: A consumer that somebody made for this, to read through.
+                      description: Existing consumer to read through.
                       nullable: true
                       properties:
                         deliverSubject:
-                          description: Where it delivers to.
+                          description: Delivery subject of the consumer.
                           type: string
                         name:
-                          description: Its name.
+                          description: Name of the consumer.
                           type: string
                       type: object
                     externalApiPrefix:
-                      description: Prefix of the API of another account or domain.
+                      description: JetStream API prefix of a stream in another account or domain.
                       type: string
                     externalDeliverPrefix:
-                      description: Prefix of the subject that its messages are delivered to.
+                      description: Delivery subject prefix for a stream in another account or domain.
                       type: string
                     filterSubject:
-                      description: Subjects wanted.
+                      description: Copies only messages that match this subject.
                       type: string
                     name:
                       description: Name of the stream.
                       type: string
                     optStartSeq:
-                      description: First sequence wanted.
+                      description: First sequence to copy.
                       format: int64
                       nullable: true
                       type: integer
                     optStartTime:
-                      description: Time of the first message wanted.
+                      description: Time of the first message to copy, in RFC 3339 format.
                       type: string
                     subjectTransforms:
-                      description: Subjects wanted, and what they become.
+                      description: Subject filters and the transforms applied to matching messages.
                       items:
-                        description: What subjects become.
+                        description: A subject transform.
                         properties:
                           dest:
-                            description: What they become.
+                            description: Destination subject pattern.
                             type: string
                           source:
-                            description: Subjects concerned.
+                            description: Subjects to match.
                             type: string
                         type: object
                       type: array
@@ -462,114 +471,111 @@ spec:
                 type: array
               storage:
                 default: memory
-                description: Where messages are kept.
+                description: |-
+                  Storage type: file or memory. The default is memory, as in NACK; use file for messages that must
+                  survive restarts.
                 enum:
                 - file
                 - memory
                 type: string
               subjectDeleteMarkerTtl:
                 default: ''
-                description: Leave a marker of this life when the last message of a subject is gone.
+                description: How long a delete marker remains after the last message of a subject expires.
                 pattern: ^$|^[+-]?(0|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h|d|w))+)$
                 type: string
               subjectTransform:
-                description: Change subjects before anything else.
+                description: Rewrites subjects before messages are stored.
                 nullable: true
                 properties:
                   dest:
-                    description: What they become.
+                    description: Destination subject pattern.
                     type: string
                   source:
-                    description: Subjects concerned.
+                    description: Subjects to match.
                     type: string
                 type: object
               subjects:
-                description: Subjects whose messages are stored. The name of the stream when there are none and no mirror or sources.
+                description: Subjects to store. Defaults to the stream name unless mirror or sources is set.
                 items:
                   type: string
                 type: array
               tls:
-                description: Certificates, by path.
+                description: TLS certificate files in the operator pod.
                 nullable: true
                 properties:
                   clientCert:
-                    description: Path of the own certificate.
+                    description: Path of the client certificate.
                     type: string
                   clientKey:
-                    description: Path of its key.
+                    description: Path of the private key.
                     type: string
                   rootCas:
-                    description: Paths of certificates of authorities.
+                    description: Paths of CA certificates.
                     items:
                       type: string
                     type: array
                 type: object
               tlsFirst:
                 default: false
-                description: Encrypt before the server has said anything.
+                description: Performs the TLS handshake before the server sends INFO.
                 type: boolean
               updateStrategy:
                 default: InPlace
-                description: What to do about changes that a server cannot make in place.
+                description: |-
+                  How to apply changes to immutable settings. InPlace refuses them. Recreate deletes and recreates the
+                  stream or consumer, losing its data. RecreateIfEmpty does so only if it is empty.
                 enum:
                 - InPlace
                 - Recreate
                 - RecreateIfEmpty
                 type: string
             type: object
-            x-kubernetes-validations:
-            - message: 'name cannot change: restore the old name, or create a new Stream'
-              rule: '!has(oldSelf.name) || (has(self.name) && self.name == oldSelf.name)'
-            - message: 'a sealed stream cannot be opened again: restore sealed, or create a new Stream'
-              rule: '!has(oldSelf.sealed) || !oldSelf.sealed || (has(self.sealed) && self.sealed)'
-            - message: 'storage cannot change in place: restore it, or set updateStrategy to Recreate, which loses the messages'
-              rule: (has(self.updateStrategy) && self.updateStrategy != 'InPlace') || !has(self.storage) || !has(oldSelf.storage) || self.storage == oldSelf.storage
           status:
             description: Status of a Stream, KeyValue or ObjectStore.
             nullable: true
             properties:
               bucket:
-                description: What a bucket holds.
+                description: Bucket statistics.
                 nullable: true
                 properties:
                   bytes:
                     default: 0
-                    description: Their bytes.
+                    description: Total size of the values.
                     format: int64
                     type: integer
                   history:
                     default: 0
-                    description: Values kept of each key.
+                    description: Number of revisions kept per key.
                     format: int64
                     type: integer
                   ttl:
-                    description: Life of a value; empty for ever.
+                    description: Maximum age of a value. Empty if unlimited.
                     type: string
                   values:
                     default: 0
-                    description: Values, older ones included.
+                    description: Number of values, including old revisions.
                     format: int64
                     type: integer
                 type: object
               cluster:
-                description: Its replicas.
+                description: Leader and replica health.
                 nullable: true
                 properties:
                   leader:
-                    description: Name of the server that leads.
+                    description: Name of the leader.
                     type: string
                   peers:
-                    description: The others.
+                    description: The followers.
                     items:
-                      description: A replica.
+                      description: A follower.
                       properties:
                         current:
                           default: false
-                          description: It has everything.
+                          description: Whether the replica is up to date.
                           type: boolean
                         lag:
                           default: 0
-                          description: Entries it lacks.
+                          description: Number of log entries that the replica is behind.
                           format: int64
                           type: integer
                         name:
@@ -578,13 +584,13 @@ spec:
                           type: string
                         offline:
                           default: false
-                          description: It was not seen lately.
+                          description: Whether the server is offline.
                           type: boolean
                       type: object
                     type: array
                 type: object
               conditions:
-                description: What holds and what does not.
+                description: Status conditions.
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:
@@ -620,7 +626,7 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               created:
-                description: When it was made.
+                description: Creation time on the server.
                 format: date-time
                 nullable: true
                 type: string
@@ -628,144 +634,144 @@ spec:
                 description: Hash of the configuration that was last applied.
                 type: string
               lastError:
-                description: Why the last pass failed. Gone after one that did not.
+                description: Error of the last reconcile. Cleared on success.
                 type: string
               lastHandledReconcileAt:
-                description: The annotation reconcile-at as it was last seen.
+                description: The last value of the annotation `myelin.dev/reconcile-at` that was acted on.
                 nullable: true
                 type: string
               mirror:
-                description: How far the mirror is.
+                description: Progress of the mirror.
                 nullable: true
                 properties:
                   active:
                     default: false
-                    description: Something came within the last minute.
+                    description: Whether the origin was heard from in the last minute.
                     type: boolean
                   error:
-                    description: Why nothing comes.
+                    description: The last error.
                     type: string
                   lag:
                     default: 0
-                    description: Messages still to come.
+                    description: Number of messages not yet copied.
                     format: int64
                     type: integer
                   name:
                     default: ''
-                    description: Name of the other stream.
+                    description: Name of the origin stream.
                     type: string
                 type: object
               observedGeneration:
-                description: Generation of the spec that the last pass saw.
+                description: The generation that this status describes.
                 format: int64
                 nullable: true
                 type: integer
               plan:
-                description: What would be changed, or was changed last.
+                description: The change that is pending or was not applied.
                 nullable: true
                 properties:
                   action:
                     description: '`Create`, `Update`, `Recreate`, `Adopt`, `Pause`, `Resume` or `None`.'
                     type: string
                   changes:
-                    description: 'Differences, each as `field: present -> wanted`.'
+                    description: 'Differences, each as `field: current -> desired`.'
                     items:
                       type: string
                     type: array
                   reason:
-                    description: Why it is the next step, or why it is not taken.
+                    description: Why the change is needed, or why it is not applied.
                     type: string
                 type: object
               server:
-                description: The server that answered.
+                description: The server that the operator is connected to.
                 nullable: true
                 properties:
                   apiLevel:
                     default: 0
-                    description: Level of its JetStream API.
+                    description: JetStream API level.
                     format: int64
                     type: integer
                   cluster:
-                    description: Name of its cluster.
+                    description: NATS cluster name.
                     type: string
                   name:
-                    description: Its name.
+                    description: Server name.
                     type: string
                   version:
-                    description: Its version.
+                    description: Server version.
                     type: string
                 type: object
               sources:
-                description: How far each source is.
+                description: Progress of each source.
                 items:
-                  description: How far a mirror or source is.
+                  description: Progress of a mirror or source.
                   properties:
                     active:
                       default: false
-                      description: Something came within the last minute.
+                      description: Whether the origin was heard from in the last minute.
                       type: boolean
                     error:
-                      description: Why nothing comes.
+                      description: The last error.
                       type: string
                     lag:
                       default: 0
-                      description: Messages still to come.
+                      description: Number of messages not yet copied.
                       format: int64
                       type: integer
                     name:
                       default: ''
-                      description: Name of the other stream.
+                      description: Name of the origin stream.
                       type: string
                   type: object
                 type: array
               state:
-                description: What it holds. Refreshed about once a minute.
+                description: Stream statistics, refreshed about once a minute.
                 nullable: true
                 properties:
                   bytes:
                     default: 0
-                    description: Their bytes.
+                    description: Total size of the messages.
                     format: int64
                     type: integer
                   consumers:
                     default: 0
-                    description: Consumers.
+                    description: Number of consumers.
                     format: int64
                     type: integer
                   deleted:
                     default: 0
-                    description: Sequences without a message.
+                    description: Number of deleted messages between the oldest and the newest.
                     format: int64
                     type: integer
                   firstSeq:
                     default: 0
-                    description: Sequence of the oldest.
+                    description: Sequence of the oldest message.
                     format: int64
                     type: integer
                   firstTime:
-                    description: Time of the oldest.
+                    description: Time of the oldest message.
                     type: string
                   lastSeq:
                     default: 0
-                    description: Sequence of the newest.
+                    description: Sequence of the newest message.
                     format: int64
                     type: integer
                   lastTime:
-                    description: Time of the newest.
+                    description: Time of the newest message.
                     type: string
                   lost:
                     default: 0
-                    description: Messages lost to damage.
+                    description: Number of messages lost to storage corruption.
                     format: int64
                     type: integer
                   messages:
                     default: 0
-                    description: Messages.
+                    description: Number of messages.
                     format: int64
                     type: integer
                   subjects:
                     default: 0
-                    description: Subjects that have messages.
+                    description: Number of distinct subjects.
                     format: int64
                     type: integer
                 type: object
@@ -775,6 +781,13 @@ spec:
             type: object
         title: Stream
         type: object
+        x-kubernetes-validations:
+        - message: 'name cannot change: restore the old name, or create a new Stream'
+          rule: (has(oldSelf.status) && !has(oldSelf.status.created) && !has(oldSelf.status.lastAppliedHash) && (has(oldSelf.status.lastError) || has(oldSelf.status.plan))) || !has(oldSelf.spec.name) || (has(self.spec.name) && self.spec.name == oldSelf.spec.name)
+        - message: 'a sealed stream cannot be unsealed: restore sealed, or create a new Stream'
+          rule: (has(oldSelf.status) && !has(oldSelf.status.created) && !has(oldSelf.status.lastAppliedHash) && (has(oldSelf.status.lastError) || has(oldSelf.status.plan))) || !has(oldSelf.spec.sealed) || !oldSelf.spec.sealed || (has(self.spec.sealed) && self.spec.sealed)
+        - message: 'storage cannot change in place: restore it, or set updateStrategy to Recreate, which loses the messages'
+          rule: (has(oldSelf.status) && !has(oldSelf.status.created) && !has(oldSelf.status.lastAppliedHash) && (has(oldSelf.status.lastError) || has(oldSelf.status.plan))) || (has(self.spec.updateStrategy) && self.spec.updateStrategy != 'InPlace') || !has(self.spec.storage) || !has(oldSelf.spec.storage) || self.spec.storage == oldSelf.spec.storage
     served: true
     storage: true
     subresources:

@@ -20,6 +20,9 @@ use crate::error::Error;
 use crate::objects::identity::Identity;
 use crd::{CLUSTER_FINALIZER, CLUSTER_LABEL, FIELD_MANAGER, NatsCluster, NatsClusterStatus};
 
+/// How often an apply is repeated because another controller changed the object in between.
+const CONFLICTS_MAX: u32 = 10;
+
 /// Stops the operator before one of its writes. Tests use it to show that every half-done pass is finished by the next.
 #[derive(Debug)]
 pub struct Failpoint {
@@ -91,12 +94,32 @@ impl Writer {
         Api::namespaced(self.client.clone(), namespace)
     }
 
-    /// Makes the fields of `object` so, and leaves all others to whoever owns them.
+    /// Server-side applies `object`, unless the live object belongs to another owner or has just been orphaned.
     pub async fn apply<K: Object>(&self, namespace: &str, object: &K) -> Result<K, Error> {
-        self.refuse_foreign(namespace, object).await?;
         self.pass()?;
+        let (api, name) = (self.api::<K>(namespace), object.name_any());
         let parameters = PatchParams::apply(FIELD_MANAGER).force();
-        Ok(self.api(namespace).patch(&object.name_any(), &parameters, &Patch::Apply(object)).await?)
+        let mut object = Box::new(object.clone());
+        let mut conflicts = 0;
+        loop {
+            let live = api.get_metadata_opt(&name).await?.map(|live| live.metadata);
+            if let Some(live) = &live {
+                if let Some(owner) = foreign_owner(live, object.meta()) {
+                    return Err(Error::OwnedByOther { kind: K::kind(&()).into_owned(), name, owner });
+                }
+                if self.is_orphaned(namespace, live, object.meta()).await? {
+                    return Ok(api.get(&name).await?);
+                }
+            }
+            // The ownership checks hold only for the version that they saw.
+            object.meta_mut().resource_version = live.and_then(|live| live.resource_version);
+            match api.patch(&name, &parameters, &Patch::Apply(&object)).await {
+                Err(kube::Error::Api(status)) if status.code == 409 && conflicts < CONFLICTS_MAX => {
+                    conflicts += 1
+                }
+                result => return Ok(result?),
+            }
+        }
     }
 
     /// Writes an object only if there is none: generated secrets are never generated twice.
@@ -117,17 +140,20 @@ impl Writer {
         Ok(())
     }
 
-    /// Refuses to take over an object that another controller owns, or that carries no mark of this cluster.
-    async fn refuse_foreign<K: Object>(&self, namespace: &str, object: &K) -> Result<(), Error> {
-        let Some(live) = self.api::<K>(namespace).get_metadata_opt(&object.name_any()).await? else {
-            return Ok(());
-        };
-        match foreign_owner(&live.metadata, object.meta()) {
-            Some(owner) => {
-                Err(Error::OwnedByOther { kind: K::kind(&()).into_owned(), name: object.name_any(), owner })
-            }
-            None => Ok(()),
+    /// Whether `live` lost its owner because the cluster is being deleted with `--cascade=orphan`. A reconcile that
+    /// began before the deletion must not restore the reference, or the garbage collector would delete the object.
+    async fn is_orphaned(
+        &self,
+        namespace: &str,
+        live: &ObjectMeta,
+        wanted: &ObjectMeta,
+    ) -> Result<bool, Error> {
+        let Some(owner) = wanted.owner_references.iter().flatten().next() else { return Ok(false) };
+        if live.owner_references.iter().flatten().any(|present| present.uid == owner.uid) {
+            return Ok(false);
         }
+        let cluster = self.api::<NatsCluster>(namespace).get_metadata_opt(&owner.name).await?;
+        Ok(cluster.is_none_or(|cluster| cluster.metadata.deletion_timestamp.is_some()))
     }
 
     /// Deletes an object that the cluster owns. Missing and foreign objects are left alone.

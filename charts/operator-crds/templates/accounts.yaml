@@ -39,32 +39,34 @@ spec:
     name: v1beta2
     schema:
       openAPIV3Schema:
-        description: A login to NATS servers, for the objects that name it.
+        description: Connection settings and credentials that other resources refer to.
         properties:
           spec:
             default: {}
-            description: A login to NATS servers, for the objects that name it.
+            description: Connection settings and credentials that other resources refer to.
             properties:
               allowedNamespaces:
-                description: Namespaces whose objects may connect by accountRef. Only this one when unset.
+                description: Other namespaces whose resources may use this Account through accountRef. None if omitted.
                 nullable: true
                 properties:
                   from:
                     default: Same
-                    description: Which.
+                    description: |-
+                      Same allows only this namespace, All allows every namespace, and Selector allows those that match
+                      selector.
                     enum:
                     - Same
                     - All
                     - Selector
                     type: string
                   names:
-                    description: Names of further namespaces.
+                    description: Additional allowed namespaces.
                     items:
                       type: string
                     maxItems: 256
                     type: array
                   selector:
-                    description: Labels of namespaces, with from Selector.
+                    description: 'Namespace label selector, used with from: Selector.'
                     nullable: true
                     properties:
                       matchExpressions:
@@ -96,7 +98,7 @@ spec:
                     type: object
                 type: object
               caFrom:
-                description: Certificates of authorities, such as a bundle that is published to many namespaces. Instead of tls.ca.
+                description: CA certificates from a ConfigMap or Secret. Alternative to tls.ca.
                 nullable: true
                 properties:
                   configMap:
@@ -104,7 +106,7 @@ spec:
                     nullable: true
                     properties:
                       name:
-                        description: Its name.
+                        description: Name of the object.
                         maxLength: 253
                         minLength: 1
                         type: string
@@ -113,7 +115,7 @@ spec:
                     type: object
                   key:
                     default: ca.crt
-                    description: Key of the certificates in it.
+                    description: Key that holds the CA certificates.
                     maxLength: 253
                     minLength: 1
                     type: string
@@ -122,7 +124,7 @@ spec:
                     nullable: true
                     properties:
                       name:
-                        description: Its name.
+                        description: Name of the object.
                         maxLength: 253
                         minLength: 1
                         type: string
@@ -134,11 +136,11 @@ spec:
                 - message: name either a configMap or a secret in caFrom
                   rule: has(self.configMap) != has(self.secret)
               clusterRef:
-                description: A NatsCluster, instead of servers and credentials.
+                description: NatsCluster to connect to. Alternative to servers and credentials.
                 nullable: true
                 properties:
                   account:
-                    description: Name of an account of the cluster; may be left out when it has only one.
+                    description: Account in the NatsCluster. Optional if it has only one.
                     maxLength: 128
                     type: string
                   name:
@@ -147,7 +149,7 @@ spec:
                     minLength: 1
                     type: string
                   namespace:
-                    description: Its namespace; this one when unset.
+                    description: Namespace of the referenced resource. Defaults to this namespace.
                     maxLength: 63
                     type: string
                 required:
@@ -165,19 +167,19 @@ spec:
                     nullable: true
                     properties:
                       name:
-                        description: Its name.
+                        description: Name of the Secret.
                         type: string
                     type: object
                 type: object
               inboxPrefix:
-                description: Beginning of the subjects that answers come on, for users who may not subscribe to `_INBOX.>`.
+                description: Reply subject prefix, for users that may not subscribe to `_INBOX.>`.
                 maxLength: 128
                 type: string
               jsDomain:
                 description: JetStream domain to manage.
                 type: string
               name:
-                description: A name for people.
+                description: Display name. The operator does not use it.
                 minLength: 1
                 pattern: ^[^.*>]*$
                 type: string
@@ -190,7 +192,7 @@ spec:
                     nullable: true
                     properties:
                       name:
-                        description: Its name.
+                        description: Name of the Secret.
                         type: string
                     type: object
                   seed:
@@ -198,36 +200,36 @@ spec:
                     type: string
                 type: object
               servers:
-                description: Addresses of servers, such as `nats://nats:4222`.
+                description: Server URLs, such as `nats://nats.my-namespace.svc:4222`.
                 items:
                   minLength: 1
                   type: string
                 type: array
               tls:
-                description: Certificates, from a Secret or by path.
+                description: TLS certificates, from a Secret or from files.
                 nullable: true
                 properties:
                   ca:
-                    description: Key of the certificates of authorities.
+                    description: Secret key or path of the CA certificates.
                     type: string
                   cert:
-                    description: Key of the own certificate.
+                    description: Secret key or path of the client certificate.
                     type: string
                   key:
-                    description: Key of its private key.
+                    description: Secret key or path of the private key.
                     type: string
                   secret:
-                    description: The Secret; without it the keys below are paths.
+                    description: The Secret. If omitted, ca, cert and key are file paths.
                     nullable: true
                     properties:
                       name:
-                        description: Its name.
+                        description: Name of the Secret.
                         type: string
                     type: object
                 type: object
               tlsFirst:
                 default: false
-                description: Encrypt before the server has said anything.
+                description: Performs the TLS handshake before the server sends INFO.
                 type: boolean
               token:
                 description: Token, from a Secret.
@@ -237,7 +239,7 @@ spec:
                     description: The Secret.
                     properties:
                       name:
-                        description: Its name.
+                        description: Name of the Secret.
                         type: string
                     type: object
                   token:
@@ -249,17 +251,17 @@ spec:
                 nullable: true
                 properties:
                   password:
-                    description: Key of the password.
+                    description: Secret key that holds the password.
                     type: string
                   secret:
                     description: The Secret.
                     properties:
                       name:
-                        description: Its name.
+                        description: Name of the Secret.
                         type: string
                     type: object
                   user:
-                    description: Key of the name.
+                    description: Secret key that holds the user name.
                     type: string
                 type: object
             type: object
@@ -268,7 +270,7 @@ spec:
             nullable: true
             properties:
               conditions:
-                description: What holds and what does not.
+                description: Status conditions.
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:
@@ -304,7 +306,7 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               dependants:
-                description: Objects that connect through this one, as far as they fit.
+                description: Up to 32 resources that use this Account.
                 items:
                   type: string
                 type: array
@@ -312,79 +314,79 @@ spec:
                 description: Hash of the configuration that was last applied.
                 type: string
               lastError:
-                description: Why the last pass failed. Gone after one that did not.
+                description: Error of the last reconcile. Cleared on success.
                 type: string
               lastHandledReconcileAt:
-                description: The annotation reconcile-at as it was last seen.
+                description: The last value of the annotation `myelin.dev/reconcile-at` that was acted on.
                 nullable: true
                 type: string
               observedGeneration:
-                description: Generation of the spec that the last pass saw.
+                description: The generation that this status describes.
                 format: int64
                 nullable: true
                 type: integer
               plan:
-                description: What would be changed, or was changed last.
+                description: The change that is pending or was not applied.
                 nullable: true
                 properties:
                   action:
                     description: '`Create`, `Update`, `Recreate`, `Adopt`, `Pause`, `Resume` or `None`.'
                     type: string
                   changes:
-                    description: 'Differences, each as `field: present -> wanted`.'
+                    description: 'Differences, each as `field: current -> desired`.'
                     items:
                       type: string
                     type: array
                   reason:
-                    description: Why it is the next step, or why it is not taken.
+                    description: Why the change is needed, or why it is not applied.
                     type: string
                 type: object
               server:
-                description: The server that answered.
+                description: The server that the operator is connected to.
                 nullable: true
                 properties:
                   apiLevel:
                     default: 0
-                    description: Level of its JetStream API.
+                    description: JetStream API level.
                     format: int64
                     type: integer
                   cluster:
-                    description: Name of its cluster.
+                    description: NATS cluster name.
                     type: string
                   name:
-                    description: Its name.
+                    description: Server name.
                     type: string
                   version:
-                    description: Its version.
+                    description: Server version.
                     type: string
                 type: object
               usage:
-                description: What the account uses of JetStream.
+                description: JetStream usage and limits. A limit of -1 is unlimited.
                 nullable: true
                 properties:
                   consumers:
                     default: 0
-                    description: Consumers.
+                    description: Number of consumers.
                     format: int64
                     type: integer
                   maxConsumers:
                     default: 0
-                    description: Most consumers of a stream.
+                    description: Maximum number of consumers per stream.
                     format: int64
                     type: integer
                   maxMemory:
                     default: 0
-                    description: Most bytes of streams in memory.
+                    description: Memory storage limit in bytes.
                     format: int64
                     type: integer
                   maxStorage:
                     default: 0
-                    description: Most bytes of streams on disk.
+                    description: File storage limit in bytes.
                     format: int64
                     type: integer
                   maxStreams:
                     default: 0
-                    description: Most streams.
+                    description: Maximum number of streams.
                     format: int64
                     type: integer
                   memory:
@@ -399,7 +401,7 @@ spec:
                     type: integer
                   streams:
                     default: 0
-                    description: Streams.
+                    description: Number of streams.
                     format: int64
                     type: integer
                 type: object

@@ -63,20 +63,20 @@ spec:
             description: A durable consumer of a stream.
             properties:
               account:
-                description: Name of the Account object in this namespace that says how to connect.
+                description: Name of an Account in this namespace to connect with.
                 pattern: ^[^.*>]*$
                 type: string
               accountRef:
-                description: An Account object, perhaps of another namespace that allows it. Instead of account.
+                description: Account to connect with, possibly in another namespace that allows it. Alternative to account.
                 nullable: true
                 properties:
                   name:
-                    description: Name of the object.
+                    description: Name of the Account.
                     maxLength: 253
                     minLength: 1
                     type: string
                   namespace:
-                    description: Its namespace; this one when unset.
+                    description: Namespace of the referenced resource. Defaults to this namespace.
                     maxLength: 63
                     type: string
                 required:
@@ -84,38 +84,43 @@ spec:
                 type: object
               ackPolicy:
                 default: none
-                description: How messages are acknowledged.
+                description: |-
+                  How messages are acknowledged: none, all (an ack covers earlier messages), explicit (each message) or
+                  flow_control. flowControl is an alias of flow_control.
                 enum:
                 - none
                 - all
                 - explicit
                 - flowControl
+                - flow_control
                 type: string
               ackWait:
                 default: 1ns
-                description: How long an acknowledgement is waited for. The default 1ns stands for 30s.
+                description: How long to wait for an ack before redelivering. The default of 1ns, inherited from NACK, means 30s.
                 pattern: ^$|^[+-]?(0|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h|d|w))+)$
                 type: string
               adoptionPolicy:
                 default: Adopt
-                description: What to do with something of this name that exists and that no object manages.
+                description: |-
+                  Whether to take over an existing, unmanaged stream or consumer of this name: Adopt, IfMatching (only
+                  if it matches the spec) or Never.
                 enum:
                 - Adopt
                 - IfMatching
                 - Never
                 type: string
               backoff:
-                description: How long the acknowledgement of each delivery is waited for.
+                description: Ack wait for each successive delivery. Overrides ackWait.
                 items:
                   pattern: ^$|^[+-]?(0|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h|d|w))+)$
                   type: string
                 type: array
               clusterRef:
-                description: A NatsCluster, instead of servers and credentials.
+                description: NatsCluster to connect to. Alternative to servers and credentials.
                 nullable: true
                 properties:
                   account:
-                    description: Name of an account of the cluster; may be left out when it has only one.
+                    description: Account in the NatsCluster. Optional if it has only one.
                     maxLength: 128
                     type: string
                   name:
@@ -124,22 +129,26 @@ spec:
                     minLength: 1
                     type: string
                   namespace:
-                    description: Its namespace; this one when unset.
+                    description: Namespace of the referenced resource. Defaults to this namespace.
                     maxLength: 63
                     type: string
                 required:
                 - name
                 type: object
               connectTimeout:
-                description: Longest time to connect. 5s when unset.
+                description: Connection timeout. Defaults to 5s.
                 pattern: ^$|^[+-]?(0|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h|d|w))+)$
                 type: string
               creds:
                 default: ''
-                description: Path of a credentials file, below the folder of this namespace in one of the operator's credential roots.
+                description: |-
+                  Path of a credentials file in the operator pod, inside this namespace's directory of a credential
+                  root.
                 type: string
               deadLetterSubject:
-                description: Where messages go that are given up. Needs servers that know it, and ackPolicy explicit.
+                description: |-
+                  Subject that receives messages that the consumer gives up on. Requires Myelin servers and ackPolicy
+                  explicit.
                 type: string
               deletionPolicy:
                 description: What happens on the server when the object is deleted.
@@ -150,17 +159,17 @@ spec:
                 type: string
               deletionProtection:
                 default: None
-                description: What stands against deletion on the server.
+                description: NonEmpty blocks deletion while a stream has messages or a consumer has pending messages.
                 enum:
                 - None
                 - NonEmpty
                 type: string
               deliverGroup:
-                description: Queue group of the receivers of a push consumer.
+                description: Queue group of a push consumer.
                 type: string
               deliverPolicy:
                 default: all
-                description: Where it begins.
+                description: Where in the stream delivery starts.
                 enum:
                 - all
                 - last
@@ -170,10 +179,10 @@ spec:
                 - lastPerSubject
                 type: string
               deliverSubject:
-                description: Where a push consumer delivers to; empty for a pull consumer.
+                description: Delivery subject of a push consumer. Omit it for a pull consumer.
                 type: string
               description:
-                description: Text for people.
+                description: Free-form description.
                 type: string
               driftPolicy:
                 description: What to do about changes by others.
@@ -189,225 +198,218 @@ spec:
                 pattern: ^[^.*>]+$
                 type: string
               filterSubject:
-                description: Subject wanted; empty for all.
+                description: Delivers only messages that match this subject.
                 type: string
               filterSubjects:
-                description: Subjects wanted.
+                description: Delivers only messages that match one of these subjects.
                 items:
                   type: string
                 type: array
               flowControl:
                 default: false
-                description: Stop deliveries until their receiver answers.
+                description: Enables flow control for a push consumer.
                 type: boolean
               headersOnly:
                 default: false
-                description: Deliver without the payload.
+                description: Delivers headers without the payload.
                 type: boolean
               heartbeatInterval:
-                description: Longest silence of a push consumer.
+                description: Idle heartbeat interval of a push consumer.
                 pattern: ^$|^[+-]?(0|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h|d|w))+)$
                 type: string
               inactiveThreshold:
-                description: How long it lives without a client.
+                description: Idle time after which the server deletes the consumer.
                 pattern: ^$|^[+-]?(0|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h|d|w))+)$
                 type: string
               jsDomain:
                 description: JetStream domain to manage.
                 type: string
               maxAckPending:
-                description: Most messages that may wait for their acknowledgement.
+                description: Maximum number of unacknowledged messages.
                 format: int64
                 nullable: true
                 type: integer
               maxAckPendingPerSubject:
-                description: Most messages of one subject that may wait for their acknowledgement. Needs servers that know it.
+                description: Maximum number of unacknowledged messages per subject. Requires Myelin servers.
                 format: int64
                 minimum: 0.0
                 nullable: true
                 type: integer
               maxDeliver:
-                description: Most deliveries of one message; -1 without limit.
+                description: Maximum number of deliveries per message. -1 is unlimited.
                 format: int64
                 minimum: -1.0
                 nullable: true
                 type: integer
               maxRequestBatch:
-                description: Most messages of one pull request.
+                description: Maximum batch size of a pull request.
                 format: int64
                 nullable: true
                 type: integer
               maxRequestExpires:
-                description: Longest life of a pull request.
+                description: Maximum expiry of a pull request.
                 pattern: ^$|^[+-]?(0|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h|d|w))+)$
                 type: string
               maxRequestMaxBytes:
-                description: Most bytes of one pull request.
+                description: Maximum bytes of a pull request.
                 format: int64
                 nullable: true
                 type: integer
               maxWaiting:
-                description: Most pull requests that may wait.
+                description: Maximum number of waiting pull requests.
                 format: int64
                 nullable: true
                 type: integer
               memStorage:
                 default: false
-                description: Keep its state in memory.
+                description: Keeps the consumer's state in memory.
                 type: boolean
               metadata:
                 additionalProperties:
                   type: string
-                description: Names and values of your choice. Names that begin with myelin.dev/ are the operator's.
+                description: Custom metadata. Keys that start with myelin.dev/ or _nats. are reserved.
                 type: object
               mode:
                 default: Manage
-                description: Whether to manage, or only to look.
+                description: Manage applies the spec to the server. Observe only reports status.
                 enum:
                 - Manage
                 - Observe
                 type: string
               name:
-                description: Another word for durableName.
+                description: Alias of durableName.
                 pattern: ^[^.*>]*$
                 type: string
               nkey:
                 default: ''
-                description: Path of a file with an nkey seed, below the folder of this namespace in one of the operator's credential roots.
+                description: Path of an NKey seed file in the operator pod, inside this namespace's directory of a credential root.
                 type: string
               optStartSeq:
-                description: The sequence it begins at, with deliverPolicy byStartSequence.
+                description: First sequence to deliver, with deliverPolicy byStartSequence.
                 format: int64
                 minimum: 0.0
                 nullable: true
                 type: integer
               optStartTime:
-                description: The time it begins at, with deliverPolicy byStartTime.
+                description: Start time in RFC 3339 format, with deliverPolicy byStartTime.
                 type: string
               pauseUntil:
                 default: ''
-                description: Deliver nothing until this time.
+                description: Pauses delivery until this time, in RFC 3339 format.
                 type: string
               pinnedTtl:
                 default: ''
-                description: How long a silent client stays pinned.
+                description: How long an idle client stays pinned.
                 pattern: ^$|^[+-]?(0|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h|d|w))+)$
                 type: string
               preservePosition:
                 default: true
-                description: 'With updateStrategy Recreate: go on after what was acknowledged rather than begin again.'
+                description: With updateStrategy Recreate, resumes after the ack floor instead of starting over.
                 type: boolean
               preventDelete:
                 default: false
-                description: Leave what is on the server when this object is deleted.
+                description: Keeps the stream or consumer on the server when this resource is deleted.
                 type: boolean
               preventUpdate:
                 default: false
-                description: Never change what is on the server once it exists.
+                description: Never updates the stream or consumer after creating it.
                 type: boolean
               priorityGroups:
-                description: Groups of clients that are served by priority.
+                description: Names of the priority groups.
                 items:
                   type: string
                 type: array
               priorityPolicy:
                 default: ''
-                description: 'Which of the waiting clients is served: none, overflow, pinned_client or prioritized.'
+                description: 'Priority policy for pull requests: none, overflow, pinned_client or prioritized.'
                 type: string
               rateLimitBps:
-                description: Most bits a second of a push consumer.
+                description: Maximum delivery rate of a push consumer, in bits per second.
                 format: int64
                 nullable: true
                 type: integer
               replayPolicy:
                 default: instant
-                description: How fast messages are delivered.
+                description: instant delivers as fast as possible. original keeps the intervals at which messages were published.
                 enum:
                 - instant
                 - original
                 type: string
               replicas:
-                description: How many servers keep its state; as many as keep the stream when 0 or unset.
+                description: Number of replicas. Inherited from the stream if 0 or omitted.
                 format: int64
                 nullable: true
                 type: integer
               requestTimeout:
-                description: Longest time to wait for an answer. 10s when unset.
+                description: Timeout of JetStream API requests. Defaults to 10s.
                 pattern: ^$|^[+-]?(0|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h|d|w))+)$
                 type: string
               sampleFreq:
-                description: Percentage of acknowledgements that are reported.
+                description: Percentage of acks to report as metric events.
                 type: string
               servers:
                 default: []
-                description: Addresses of servers, such as `nats://nats:4222`.
+                description: Server URLs, such as `nats://nats.my-namespace.svc:4222`.
                 items:
                   type: string
                 type: array
               streamName:
-                description: Name of its stream.
+                description: Name of the stream. Immutable.
                 type: string
               tls:
-                description: Certificates, by path.
+                description: TLS certificate files in the operator pod.
                 nullable: true
                 properties:
                   clientCert:
-                    description: Path of the own certificate.
+                    description: Path of the client certificate.
                     type: string
                   clientKey:
-                    description: Path of its key.
+                    description: Path of the private key.
                     type: string
                   rootCas:
-                    description: Paths of certificates of authorities.
+                    description: Paths of CA certificates.
                     items:
                       type: string
                     type: array
                 type: object
               tlsFirst:
                 default: false
-                description: Encrypt before the server has said anything.
+                description: Performs the TLS handshake before the server sends INFO.
                 type: boolean
               updateStrategy:
                 default: InPlace
-                description: What to do about changes that a server cannot make in place.
+                description: |-
+                  How to apply changes to immutable settings. InPlace refuses them. Recreate deletes and recreates the
+                  stream or consumer, losing its data. RecreateIfEmpty does so only if it is empty.
                 enum:
                 - InPlace
                 - Recreate
                 - RecreateIfEmpty
                 type: string
             type: object
-            x-kubernetes-validations:
-            - message: 'streamName cannot change: restore it, or create a new Consumer'
-              rule: '!has(oldSelf.streamName) || (has(self.streamName) && self.streamName == oldSelf.streamName)'
-            - message: 'durableName cannot change: restore it, or create a new Consumer'
-              rule: '!has(oldSelf.durableName) || (has(self.durableName) && self.durableName == oldSelf.durableName)'
-            - message: 'name cannot change: restore it, or create a new Consumer'
-              rule: '!has(oldSelf.name) || (has(self.name) && self.name == oldSelf.name)'
-            - message: 'deliverPolicy, ackPolicy, replayPolicy and memStorage cannot change in place: restore them, or set updateStrategy to Recreate'
-              rule: (has(self.updateStrategy) && self.updateStrategy != 'InPlace') || ((!has(self.deliverPolicy) || !has(oldSelf.deliverPolicy) || self.deliverPolicy == oldSelf.deliverPolicy) && (!has(self.ackPolicy) || !has(oldSelf.ackPolicy) || self.ackPolicy == oldSelf.ackPolicy) && (!has(self.replayPolicy) || !has(oldSelf.replayPolicy) || self.replayPolicy == oldSelf.replayPolicy) && (!has(self.memStorage) || !has(oldSelf.memStorage) || self.memStorage == oldSelf.memStorage))
           status:
             description: Status of a Consumer.
             nullable: true
             properties:
               cluster:
-                description: Its replicas.
+                description: Leader and replica health.
                 nullable: true
                 properties:
                   leader:
-                    description: Name of the server that leads.
+                    description: Name of the leader.
                     type: string
                   peers:
-                    description: The others.
+                    description: The followers.
                     items:
-                      description: A replica.
+                      description: A follower.
                       properties:
                         current:
                           default: false
-                          description: It has everything.
+                          description: Whether the replica is up to date.
                           type: boolean
                         lag:
                           default: 0
-                          description: Entries it lacks.
+                          description: Number of log entries that the replica is behind.
                           format: int64
                           type: integer
                         name:
@@ -416,13 +418,13 @@ spec:
                           type: string
                         offline:
                           default: false
-                          description: It was not seen lately.
+                          description: Whether the server is offline.
                           type: boolean
                       type: object
                     type: array
                 type: object
               conditions:
-                description: What holds and what does not.
+                description: Status conditions.
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:
@@ -461,7 +463,7 @@ spec:
                 description: Name of the consumer.
                 type: string
               created:
-                description: When it was made.
+                description: Creation time on the server.
                 format: date-time
                 nullable: true
                 type: string
@@ -469,109 +471,118 @@ spec:
                 description: Hash of the configuration that was last applied.
                 type: string
               lastError:
-                description: Why the last pass failed. Gone after one that did not.
+                description: Error of the last reconcile. Cleared on success.
                 type: string
               lastHandledReconcileAt:
-                description: The annotation reconcile-at as it was last seen.
+                description: The last value of the annotation `myelin.dev/reconcile-at` that was acted on.
                 nullable: true
                 type: string
               observedGeneration:
-                description: Generation of the spec that the last pass saw.
+                description: The generation that this status describes.
                 format: int64
                 nullable: true
                 type: integer
               plan:
-                description: What would be changed, or was changed last.
+                description: The change that is pending or was not applied.
                 nullable: true
                 properties:
                   action:
                     description: '`Create`, `Update`, `Recreate`, `Adopt`, `Pause`, `Resume` or `None`.'
                     type: string
                   changes:
-                    description: 'Differences, each as `field: present -> wanted`.'
+                    description: 'Differences, each as `field: current -> desired`.'
                     items:
                       type: string
                     type: array
                   reason:
-                    description: Why it is the next step, or why it is not taken.
+                    description: Why the change is needed, or why it is not applied.
                     type: string
                 type: object
               resumeAt:
-                description: Where it goes on when it is made anew.
+                description: Sequence at which the consumer resumes after being recreated.
                 format: int64
                 nullable: true
                 type: integer
               server:
-                description: The server that answered.
+                description: The server that the operator is connected to.
                 nullable: true
                 properties:
                   apiLevel:
                     default: 0
-                    description: Level of its JetStream API.
+                    description: JetStream API level.
                     format: int64
                     type: integer
                   cluster:
-                    description: Name of its cluster.
+                    description: NATS cluster name.
                     type: string
                   name:
-                    description: Its name.
+                    description: Server name.
                     type: string
                   version:
-                    description: Its version.
+                    description: Server version.
                     type: string
                 type: object
               state:
-                description: How far it is. Refreshed about once a minute.
+                description: Delivery statistics, refreshed about once a minute.
                 nullable: true
                 properties:
                   ackFloor:
                     default: 0
-                    description: Everything up to this sequence of the stream is acknowledged.
+                    description: Stream sequence up to which all messages are acknowledged.
                     format: int64
                     type: integer
                   ackPending:
                     default: 0
-                    description: Messages that wait for their acknowledgement.
+                    description: Number of delivered, unacknowledged messages.
                     format: int64
                     type: integer
                   delivered:
                     default: 0
-                    description: Sequence of the stream that was delivered last.
+                    description: Last delivered stream sequence.
                     format: int64
                     type: integer
                   paused:
                     default: false
-                    description: Deliveries are stopped.
+                    description: Whether delivery is paused.
                     type: boolean
                   pending:
                     default: 0
-                    description: Messages still to deliver.
+                    description: Number of messages not yet delivered.
                     format: int64
                     type: integer
                   pinnedClient:
-                    description: The client that is pinned.
+                    description: Id of the pinned client.
                     type: string
                   pushBound:
                     default: false
-                    description: Somebody listens to its deliveries.
+                    description: Whether the delivery subject has a subscriber.
                     type: boolean
                   redelivered:
                     default: 0
-                    description: Those of them that were delivered more than once.
+                    description: Number of unacknowledged messages that were redelivered.
                     format: int64
                     type: integer
                   waiting:
                     default: 0
-                    description: Pull requests that wait.
+                    description: Number of waiting pull requests.
                     format: int64
                     type: integer
                 type: object
               streamName:
-                description: Name of its stream.
+                description: Name of the stream.
                 type: string
             type: object
         title: Consumer
         type: object
+        x-kubernetes-validations:
+        - message: 'streamName cannot change: restore it, or create a new Consumer'
+          rule: (has(oldSelf.status) && !has(oldSelf.status.created) && !has(oldSelf.status.lastAppliedHash) && (has(oldSelf.status.lastError) || has(oldSelf.status.plan))) || !has(oldSelf.spec.streamName) || (has(self.spec.streamName) && self.spec.streamName == oldSelf.spec.streamName)
+        - message: 'durableName cannot change: restore it, or create a new Consumer'
+          rule: (has(oldSelf.status) && !has(oldSelf.status.created) && !has(oldSelf.status.lastAppliedHash) && (has(oldSelf.status.lastError) || has(oldSelf.status.plan))) || !has(oldSelf.spec.durableName) || (has(self.spec.durableName) && self.spec.durableName == oldSelf.spec.durableName)
+        - message: 'name cannot change: restore it, or create a new Consumer'
+          rule: (has(oldSelf.status) && !has(oldSelf.status.created) && !has(oldSelf.status.lastAppliedHash) && (has(oldSelf.status.lastError) || has(oldSelf.status.plan))) || !has(oldSelf.spec.name) || (has(self.spec.name) && self.spec.name == oldSelf.spec.name)
+        - message: 'deliverPolicy, ackPolicy, replayPolicy and memStorage cannot change in place: restore them, or set updateStrategy to Recreate'
+          rule: (has(oldSelf.status) && !has(oldSelf.status.created) && !has(oldSelf.status.lastAppliedHash) && (has(oldSelf.status.lastError) || has(oldSelf.status.plan))) || (has(self.spec.updateStrategy) && self.spec.updateStrategy != 'InPlace') || ((!has(self.spec.deliverPolicy) || !has(oldSelf.spec.deliverPolicy) || self.spec.deliverPolicy == oldSelf.spec.deliverPolicy) && (!has(self.spec.ackPolicy) || !has(oldSelf.spec.ackPolicy) || self.spec.ackPolicy == oldSelf.spec.ackPolicy || (self.spec.ackPolicy.startsWith('flow') && oldSelf.spec.ackPolicy.startsWith('flow'))) && (!has(self.spec.replayPolicy) || !has(oldSelf.spec.replayPolicy) || self.spec.replayPolicy == oldSelf.spec.replayPolicy) && (!has(self.spec.memStorage) || !has(oldSelf.spec.memStorage) || self.spec.memStorage == oldSelf.spec.memStorage))
     served: true
     storage: true
     subresources:

@@ -100,6 +100,7 @@
   resources:
   - persistentvolumeclaims
   verbs:
+  - delete
   - get
   - list
   - patch
@@ -157,6 +158,14 @@
   verbs:
   - create
   - patch
+{{- end -}}
+{{- define "operator.rules.clusterWide" -}}
+- apiGroups:
+  - ''
+  resources:
+  - nodes
+  verbs:
+  - get
 {{- end -}}
 {{- define "operator.rules.own" -}}
 - apiGroups:

@@ -1,7 +1,7 @@
 apiVersion: apps/v1
 kind: Deployment
 metadata:
-  name: {{ include "operator.name" . }}
+  name: {{ include "operator.name" . | quote }}
   namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "operator.labels" . | nindent 4 }}

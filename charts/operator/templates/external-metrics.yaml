@@ -28,14 +28,14 @@ spec:
   groupPriorityMinimum: 100
   versionPriority: 100
   service:
-    name: {{ $name }}
+    name: {{ $name | quote }}
     namespace: {{ .Release.Namespace | quote }}
     port: 443
 ---
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ $name }}
+  name: {{ $name | quote }}
   namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- $labels | nindent 4 }}
@@ -51,7 +51,7 @@ spec:
 apiVersion: v1
 kind: Secret
 metadata:
-  name: {{ $name }}
+  name: {{ $name | quote }}
   namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- $labels | nindent 4 }}

@@ -2,7 +2,7 @@
 apiVersion: v1
 kind: ServiceAccount
 metadata:
-  name: {{ include "operator.serviceAccount" . }}
+  name: {{ include "operator.serviceAccount" . | quote }}
   namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "operator.labels" . | nindent 4 }}

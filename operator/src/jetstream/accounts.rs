@@ -173,7 +173,7 @@ fn findings(result: &Result<Login, Problem>, leaving: Option<usize>) -> Vec<Find
     let ready = match (leaving, result) {
         (Some(count), _) => {
             let text = format!(
-                "{count} resources still use this Account: delete them, or point them to another Account"
+                "{count} resource(s) still use this Account: delete them, or point them to another Account"
             );
             finding("Ready", Holds::False, "Deleting", text)
         }

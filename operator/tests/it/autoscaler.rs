@@ -565,7 +565,7 @@ async fn a_target_that_is_missing_and_a_pause_are_told() {
     let elsewhere = json!({ "clusterRef": { "name": "demo", "account": "NOBODY" }, "workqueue": { "stream": "S", "target": 1 } });
     apply(&world, "scaler", quick(elsewhere, json!({}))).await.unwrap();
     let object = until_condition(&world, "scaler", "MetricsAvailable", "False", "InvalidSpec").await;
-    assert!(object.status.unwrap().sources[0].error.as_ref().unwrap().contains("no account of this name"));
+    assert!(object.status.unwrap().sources[0].error.as_ref().unwrap().contains("not found in NatsCluster"));
     let nowhere =
         json!({ "cron": "0 8 * * *", "duration": "1h", "timeZone": "Mars/Olympus", "minReplicas": 1 });
     apply(&world, "scaler", quick(consumer(), json!({ "schedule": [nowhere] }))).await.unwrap();

@@ -228,9 +228,9 @@ async fn what_is_not_known_is_no_number(client: &Client, own: &str) {
         ("nats_consumer_pending", "cluster=demo,stream=ORDERS", (400, "needs labels for consumer")),
         ("nats_consumer_pending", "stream=ORDERS,consumer=workers", (400, "give a label account")),
         ("nats_consumer_pending", "cluster=demo,stream=ORDERS,consumer=x", (404, "no consumer x")),
-        ("nats_stream_messages", "cluster=demo,stream=NONE", (404, "no stream NONE")),
-        ("nats_stream_messages", "cluster=none,stream=ORDERS", (404, "no NatsCluster `none`")),
-        ("nats_stream_messages", "account=none,stream=ORDERS", (404, "no Account `none`")),
+        ("nats_stream_messages", "cluster=demo,stream=NONE", (404, "stream NONE not found")),
+        ("nats_stream_messages", "cluster=none,stream=ORDERS", (404, "NatsCluster `none` not found")),
+        ("nats_stream_messages", "account=none,stream=ORDERS", (404, "Account `none` not found")),
         ("nats_queue_group_pending_bytes", "cluster=demo,subject=a.b,queue=q", (404, "has no members")),
         ("nats_service_utilisation", "cluster=demo,service=billing", (404, "no instance of service billing")),
     ] {
@@ -266,7 +266,7 @@ async fn callers_need_the_right(admin: &Client, own: &str) {
 /// The namespace that asks decides what is seen, and the one that is asked about decides who may.
 async fn another_namespace_needs_a_grant(world: &World, other: &str) {
     let (metric, elsewhere) = ("nats_consumer_pending", format!("{CONSUMER},namespace={}", world.namespace));
-    refused(&world.client, (other, metric, CONSUMER), (404, "no NatsCluster `demo`")).await;
+    refused(&world.client, (other, metric, CONSUMER), (404, "NatsCluster `demo` not found")).await;
     refused(&world.client, (other, metric, &elsewhere), (403, "does not allow namespace")).await;
     let open = json!({ "jetstream": {}, "storage": { "ephemeral": { "sizeLimit": "1Gi" } },
                        "allowedNamespaces": { "names": [other] } });

@@ -22,7 +22,7 @@ spec:
     whenDeleted: Delete
     whenScaled: Delete
   podManagementPolicy: Parallel
-  replicas: 1
+  replicas: 3
   revisionHistoryLimit: 5
   selector:
     matchLabels:
@@ -167,6 +167,12 @@ spec:
               - key: ca.crt
                 path: tls/routes/ca.crt
               name: store-routes-tls
+          - downwardAPI:
+              items:
+              - fieldRef:
+                  apiVersion: v1
+                  fieldPath: metadata.annotations['myelin.dev/server-config']
+                path: server.conf
       - emptyDir: {}
         name: run
       - emptyDir: {}

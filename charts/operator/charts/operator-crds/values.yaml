@@ -1,5 +1,5 @@
-# Keep the definitions, and with them every cluster, when the release is uninstalled.
+# Keep the CRDs, and therefore all resources, when the release is uninstalled.
 keep: true
 
-# Streams, consumers, buckets and accounts of the group jetstream.nats.io. Turn off when another controller owns them.
+# Install the jetstream.nats.io CRDs. Set to false if NACK or another release owns them.
 jetstreamGroup: true

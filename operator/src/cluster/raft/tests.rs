@@ -222,7 +222,7 @@ fn no_healthy_server_restarts_while_another_has_any_fault() {
         |cluster| cluster.meta(0).replicas.retain(|peer| peer.name != "c-1"),
         |cluster| cluster.jetstream(1).trouble = Some("catching up".to_owned()),
         |cluster| cluster.jetstream(1).groups = None,
-        |cluster| cluster.stream("A/s", &[2, 1, 0], |stream| stream.group.behind = [name(1)].into()),
+        |cluster| cluster.stream("A/s", &[0, 1], |stream| stream.group.behind = [name(1)].into()),
     ];
     for (number, fault) in faults.into_iter().enumerate() {
         let mut cluster = Cluster::new(3, 0);

@@ -149,7 +149,7 @@ async fn an_account_tells_whether_it_can_log_in_and_stays_while_it_is_used() {
     let deleting =
         until("the wait", async || is("Ready", "False").await.filter(|ready| ready.reason == "Deleting"))
             .await;
-    assert!(deleting.message.contains("1 objects"), "{}", deleting.message);
+    assert!(deleting.message.contains("1 resource(s)"), "{}", deleting.message);
     delete::<Stream>(&world, "s").await;
     super::until_gone::<Account>(&world, "main").await;
 }

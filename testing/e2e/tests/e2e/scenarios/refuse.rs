@@ -39,8 +39,8 @@ fn object(name: &str, spec: &Value) -> Value {
 fn wrong_specs() -> Vec<(Value, &'static str)> {
     let open = json!({"mode": "None", "allowAnonymous": true});
     vec![
-        (json!({}), "nobody could connect: add an account with a user to auth.accounts"),
-        (json!({"auth": {"mode": "None"}}), "set auth.allowAnonymous to true if that is meant"),
+        (json!({}), "no client could connect: add an account with a user to auth.accounts"),
+        (json!({"auth": {"mode": "None"}}), "set auth.allowAnonymous to true to confirm"),
         (
             json!({"auth": open, "jetstream": {"enabled": true}}),
             "JetStream does not replicate streams in this version: set replicas to 1, or remove jetstream",
@@ -59,7 +59,7 @@ fn wrong_specs() -> Vec<(Value, &'static str)> {
         ),
         (
             json!({"auth": open, "image": {"repository": "myelin/broker"}}),
-            "name a tag or a digest next to image.repository",
+            "image.repository requires image.tag or image.digest",
         ),
         (
             json!({"auth": open, "clients": {"tls": {"verify": true}}}),
@@ -100,7 +100,7 @@ fn bad_values() -> Vec<(Value, Value, &'static str, &'static str)> {
             json!({"clients": {"maxPayload": "1.5Mi"}}),
             json!({"clients": {"maxPayload": null}}),
             "InvalidSpec",
-            "clients.maxPayload: `1.5Mi` is not an amount of bytes: write a whole number or a quantity such as 8Mi",
+            "clients.maxPayload: `1.5Mi` is not a valid size: write a whole number or a quantity such as 8Mi",
         ),
         (
             accounts(user("nobody")),

@@ -21,7 +21,7 @@ pub(super) fn uninstall_is_refused(world: &World) -> Result<()> {
     let namespace = ["--namespace", OPERATOR_NAMESPACE];
     let answer = kubernetes.helm(&[&["uninstall", "myelin"], &namespace[..]].concat())?.failure()?;
     ensure!(answer.contains("e2e-example/demo"), "{answer}");
-    ensure!(answer.contains("objects still exist that wait for the operator"), "{answer}");
+    ensure!(answer.contains("resources still have the operator's finalizer"), "{answer}");
     let deployment = kubernetes.json(&[&["get", "deployment/myelin-operator"], &namespace[..]].concat())?;
     ensure!(deployment["status"]["readyReplicas"] == 1, "the operator is gone: {}", deployment["status"]);
     cluster.send_across(0, 1)
