@@ -236,17 +236,16 @@ impl Stream {
     ) -> Result<(), StoreError> {
         let (filter, up_to, reason) = what;
         let mut gone: Vec<Removed> = Vec::new();
-        let tell = !self.consumers.is_empty() || !self.schedules.is_empty();
+        // Consumers handle the purge of all subjects in one step, whatever the number of messages.
+        let one_by_one = *filter != Filter::All && !self.consumers.is_empty();
         self.store.purge(filter, up_to, &mut |removed| {
-            if tell {
+            self.schedules.remove(&removed.subject, removed.sequence);
+            self.held.forget(removed.sequence);
+            if one_by_one {
                 gone.push(removed);
             }
         })?;
         gone.sort_unstable_by_key(|removed| removed.sequence);
-        for removed in &gone {
-            self.schedules.remove(&removed.subject, removed.sequence);
-            self.held.forget(removed.sequence);
-        }
         let (consumers, mut ctx) = self.split(outside, effects);
         for removed in &gone {
             consumers.removed(&mut ctx, removed, reason);

@@ -46,6 +46,8 @@ pub(crate) struct Consumers {
     others: BTreeSet<u64>,
     /// Those that may hold messages of an older filter.
     straying: BTreeSet<u64>,
+    /// None of those messages has a higher sequence.
+    straying_up_to: u64,
     /// Deliver subjects of those that push, with the consumer's number.
     pushing: BTreeSet<(Box<[u8]>, u64)>,
     /// Somebody waits for their messages. The others need not hear of new ones: whoever comes to wait makes them look.
@@ -118,6 +120,7 @@ impl Consumers {
         // What it has delivered may have come under another filter, which the checkpoint does not tell.
         if consumer.is_holding() {
             self.straying.insert(id);
+            self.straying_up_to = self.straying_up_to.max(consumer.delivered().stream);
         }
         self.insert_slot(id, Slot { consumer, timeout: None, deleting: false, saved: true });
     }
@@ -256,6 +259,7 @@ impl Consumers {
         if before != after {
             self.unindex(id, &before);
             self.index(id, &after);
+            self.straying_up_to = self.straying_up_to.max(self.get(id)?.delivered().stream);
             self.straying.insert(id);
         }
         if pushed_before != pushed {
@@ -345,7 +349,7 @@ impl Consumers {
             return;
         }
         let mut ids = self.wanting(&removed.subject);
-        if !self.straying.is_empty() {
+        if removed.sequence <= self.straying_up_to {
             ids.extend(&self.straying);
             ids.sort_unstable();
             ids.dedup();
