@@ -488,7 +488,9 @@ spec:
                       nullable: true
                       properties:
                         activation:
-                          description: What brings the first one back when nobody is there.
+                          description: |-
+                            NoResponders allows scaling to zero: a message without a subscriber starts the first replica. That message
+                            is lost, so senders must retry. Requires Myelin servers.
                           enum:
                           - NoResponders
                           nullable: true
@@ -543,7 +545,9 @@ spec:
                       nullable: true
                       properties:
                         activation:
-                          description: What brings the first one back when nobody is there.
+                          description: |-
+                            NoResponders allows scaling to zero: a message without a subscriber starts the first replica. That message
+                            is lost, so senders must retry. Requires Myelin servers.
                           enum:
                           - NoResponders
                           nullable: true

@@ -180,7 +180,9 @@ spec:
                   root.
                 type: string
               deletionPolicy:
-                description: What happens on the server when the object is deleted.
+                description: |-
+                  Delete or Retain the stream or consumer when this resource is deleted. Defaults to the chart value
+                  defaults.deletionPolicy. preventDelete forces Retain.
                 enum:
                 - Delete
                 - Retain
@@ -216,7 +218,9 @@ spec:
                 description: 'Rejects new messages on a subject that has reached maxMsgsPerSubject. Requires discard: new.'
                 type: boolean
               driftPolicy:
-                description: What to do about changes by others.
+                description: |-
+                  How to handle changes made directly on the server: Correct (the default), Report or Ignore.
+                  preventUpdate turns Correct into Report.
                 enum:
                 - Correct
                 - Report

@@ -494,7 +494,9 @@ spec:
                       nullable: true
                       properties:
                         activation:
-                          description: What brings the first one back when nobody is there.
+                          description: |-
+                            NoResponders allows scaling to zero: a message without a subscriber starts the first replica. That message
+                            is lost, so senders must retry. Requires Myelin servers.
                           enum:
                           - NoResponders
                           nullable: true
@@ -549,7 +551,9 @@ spec:
                       nullable: true
                       properties:
                         activation:
-                          description: What brings the first one back when nobody is there.
+                          description: |-
+                            NoResponders allows scaling to zero: a message without a subscriber starts the first replica. That message
+                            is lost, so senders must retry. Requires Myelin servers.
                           enum:
                           - NoResponders
                           nullable: true

@@ -144,7 +144,8 @@ macro_rules! choice {
 }
 
 choice! {
-    /// What happens on the server when the object is deleted.
+    /// Delete or Retain the stream or consumer when this resource is deleted. Defaults to the chart value
+    /// defaults.deletionPolicy. preventDelete forces Retain.
     DeletionPolicy {
         /// It is deleted.
         Delete,
@@ -176,7 +177,8 @@ choice! {
 }
 
 choice! {
-    /// What to do about changes by others.
+    /// How to handle changes made directly on the server: Correct (the default), Report or Ignore.
+    /// preventUpdate turns Correct into Report.
     DriftPolicy {
         /// Undo them.
         Correct,

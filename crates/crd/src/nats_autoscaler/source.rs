@@ -260,11 +260,11 @@ pub struct QueueGroupSource {
     pub activation: Option<Activation>,
 }
 
-/// What brings the first one back when nobody is there.
+/// NoResponders allows scaling to zero: a message without a subscriber starts the first replica. That message
+/// is lost, so senders must retry. Requires Myelin servers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum Activation {
-    /// A message that none of them hears. It is lost, and a request is told so: who sends it again finds somebody. Servers of a NatsCluster
-    /// count what is published; those of the reference do not, and there nobody goes.
+    /// Starts the first replica when a message finds no subscriber.
     #[default]
     NoResponders,
 }

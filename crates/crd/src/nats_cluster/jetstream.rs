@@ -335,7 +335,7 @@ impl Storage {
     }
 }
 
-/// How many may use a volume at a time.
+/// A PVC access mode.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum AccessMode {
     /// One node.

@@ -281,7 +281,7 @@ pub enum ServiceType {
     LoadBalancer,
 }
 
-/// Which endpoints traffic from outside may reach.
+/// External traffic policy. Requires type NodePort or LoadBalancer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum TrafficPolicy {
     /// Any pod.

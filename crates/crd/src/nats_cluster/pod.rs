@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::common::Duration;
 
-/// When the node fetches an image.
+/// Image pull policy. Defaults to IfNotPresent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum PullPolicy {
     /// At every start.

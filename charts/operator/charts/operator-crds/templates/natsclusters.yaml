@@ -1238,7 +1238,7 @@ spec:
                     pattern: ^sha256:[0-9a-f]{64}$
                     type: string
                   pullPolicy:
-                    description: When the node fetches an image.
+                    description: Image pull policy. Defaults to IfNotPresent.
                     enum:
                     - Always
                     - IfNotPresent
@@ -1859,7 +1859,7 @@ spec:
                     maxProperties: 64
                     type: object
                   externalTrafficPolicy:
-                    description: Which endpoints traffic from outside may reach.
+                    description: External traffic policy. Requires type NodePort or LoadBalancer.
                     enum:
                     - Cluster
                     - Local
@@ -1972,7 +1972,7 @@ spec:
                         - ReadWriteOnce
                         description: Access modes of the PVCs.
                         items:
-                          description: How many may use a volume at a time.
+                          description: A PVC access mode.
                           enum:
                           - ReadWriteOnce
                           - ReadWriteOncePod

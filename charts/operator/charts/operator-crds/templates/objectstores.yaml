@@ -118,7 +118,9 @@ spec:
                   root.
                 type: string
               deletionPolicy:
-                description: What happens on the server when the object is deleted.
+                description: |-
+                  Delete or Retain the stream or consumer when this resource is deleted. Defaults to the chart value
+                  defaults.deletionPolicy. preventDelete forces Retain.
                 enum:
                 - Delete
                 - Retain
@@ -135,7 +137,9 @@ spec:
                 description: Free-form description.
                 type: string
               driftPolicy:
-                description: What to do about changes by others.
+                description: |-
+                  How to handle changes made directly on the server: Correct (the default), Report or Ignore.
+                  preventUpdate turns Correct into Report.
                 enum:
                 - Correct
                 - Report
@@ -204,7 +208,7 @@ spec:
                   type: string
                 type: array
               storage:
-                description: Where messages are kept.
+                description: 'Storage type: file or memory. Buckets default to file.'
                 enum:
                 - file
                 - memory
