@@ -60,10 +60,6 @@ pub(crate) struct Schedules {
 }
 
 impl Schedules {
-    pub(crate) fn is_empty(&self) -> bool {
-        self.subjects.is_empty()
-    }
-
     /// A message with a schedule was stored. One in the past is due at once.
     pub(crate) fn insert(&mut self, subject: &[u8], sequence: u64, message: (&[u8], Timestamp)) {
         let (block, stored) = message;
