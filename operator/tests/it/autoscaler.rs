@@ -576,7 +576,7 @@ async fn a_target_that_is_missing_and_a_pause_are_told() {
     apply(&world, "scaler", quick(consumer(), added)).await.unwrap();
     let object = until_condition(&world, "scaler", "Stalled", "True", "InvalidSpec").await;
     let message = conditions::find(&object.status.unwrap().conditions, "Ready").unwrap().message.clone();
-    assert!(message.contains("consumer.backlogPerReplica beside workqueue"), "{message}");
+    assert!(message.contains("consumer.backlogPerReplica and workqueue"), "{message}");
     assert_eq!(replicas(&world).await, 4);
 }
 
