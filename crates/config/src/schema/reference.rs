@@ -32,10 +32,10 @@ const SECTIONS: &[(Section, &str)] = &[
 const PREFACE: &str = "\
 # Options
 
-Made from the table in `crates/config/src/schema`; do not edit.
+Generated from `crates/config/src/schema`; do not edit.
 
-Keys are read in any case. *Reload* says what a change asks for: **hot** is applied by a reload, **restart** makes a
-reload fail until the server starts anew, and a key inside a block without an entry is as the block.
+Keys are case-insensitive. In the *Reload* column, **hot** options can be reloaded, and changing a **restart** option
+makes a reload fail. An empty cell inherits from the enclosing block.
 ";
 
 /// The option reference.
@@ -59,7 +59,8 @@ pub fn reference() -> String {
             .map(|key| format!("`{}`", key.name))
             .collect();
         if !absent.is_empty() {
-            let _ = writeln!(page, "\nRefused by this version unless off or empty: {}.", absent.join(", "));
+            let _ =
+                writeln!(page, "\nNot supported; rejected unless disabled or empty: {}.", absent.join(", "));
         }
     }
     page
