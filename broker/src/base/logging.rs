@@ -266,7 +266,7 @@ impl<S: Subscriber> Layer<S> for Log {
 /// Filters out events from third-party libraries.
 fn is_ours(metadata: &Metadata<'_>) -> bool {
     let crate_name = metadata.target().split("::").next();
-    matches!(crate_name, Some("broker" | "myelin"))
+    matches!(crate_name, Some("broker" | "engine" | "myelin"))
 }
 
 /// Collects the text of an event; further fields follow as `name=value`.

@@ -15,7 +15,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use super::pages::{self, HEALTHZ, Page};
+use super::pages::{self, Page};
 use crate::http::HttpService;
 use crate::transport::address;
 use crate::transport::stream::Socket;
@@ -91,7 +91,7 @@ async fn answer(
         return respond(Page::text(404, "404 page not found\n"));
     };
     let query = request.uri().query().unwrap_or_default().to_owned();
-    if name == HEALTHZ {
+    if pages::is_immediate(&service.reporter, name, &query) {
         return respond(pages::make(&service.reporter, name, &query));
     }
     // Large documents are slow to build, so they use a blocking thread.

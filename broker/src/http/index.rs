@@ -6,7 +6,7 @@ use crate::base::{COMPATIBLE_VERSION, VERSION};
 use crate::report::Reporter;
 
 /// Endpoints and their descriptions.
-const LINKS: [(&str, &str); 11] = [
+const LINKS: [(&str, &str); 12] = [
     ("varz", "the server: identity, options in effect, counters"),
     ("connz", "client connections, open and closed"),
     ("routez", "connections to other servers of the cluster"),
@@ -17,6 +17,7 @@ const LINKS: [(&str, &str); 11] = [
     ("metrics", "the numbers of these pages for Prometheus"),
     ("gatewayz", "gateways (not served by this version)"),
     ("leafz", "leaf nodes (not served by this version)"),
+    ("raftz", "Raft groups of a JetStream cluster"),
     ("jsz", "JetStream: accounts, streams, consumers"),
 ];
 

@@ -2,13 +2,16 @@
 
 use api::json::{to_vec, to_vec_pretty};
 use api::monitor::{
-    AccountzOptions, AccstatzOptions, ConnzOptions, HealthzOptions, JszOptions, RoutezOptions, SubszOptions,
+    AccountzOptions, AccstatzOptions, ConnzOptions, HealthzOptions, JszOptions, RaftzOptions, RoutezOptions,
+    SubszOptions,
 };
 use api::query::{Query, QueryError};
 use serde::Serialize;
 
 use super::index;
-use crate::report::{PageError, Reporter, accounts, connz, health, jsz, links, metrics, routez, subsz, varz};
+use crate::report::{
+    PageError, Reporter, accounts, connz, health, jsz, links, metrics, raftz, routez, subsz, varz,
+};
 
 /// Type of documents.
 pub(super) const JSON: &str = "application/json";
@@ -29,7 +32,7 @@ pub(super) struct Page {
 type Handler = fn(&Reporter, &Query<'_>) -> Result<Page, PageError>;
 
 /// Endpoints by path.
-const PAGES: [(&str, Handler); 13] = [
+const PAGES: [(&str, Handler); 14] = [
     ("/", |reporter, _| {
         Ok(Page::ok(
             HTML,
@@ -60,14 +63,15 @@ const PAGES: [(&str, Handler); 13] = [
         document(&links::leafz(reporter))
     }),
     ("/jsz", |reporter, query| document(&jsz::jsz(reporter, &JszOptions::from_query(query)?)?)),
+    ("/raftz", |reporter, query| document(&raftz::raftz(reporter, &RaftzOptions::from_query(query))?)),
     ("/metrics", |reporter, query| {
         let detail = metrics::Detail::from_query(query)?;
         Ok(Page::ok(metrics::CONTENT_TYPE, metrics::page(reporter, detail).into_bytes()))
     }),
 ];
 
-/// The health endpoint, which is exempt from the concurrency limit.
-pub(super) const HEALTHZ: &str = "/healthz";
+/// The health endpoint.
+const HEALTHZ: &str = "/healthz";
 
 impl Page {
     fn ok(content_type: &'static str, body: Vec<u8>) -> Self {
@@ -97,6 +101,7 @@ pub(super) fn make(reporter: &Reporter, name: &'static str, query: &str) -> Page
         Ok(page) => page,
         Err(error @ PageError::Encode(_)) => Page::text(500, &error.to_string()),
         Err(error @ PageError::Busy) => Page::text(503, &error.to_string()),
+        Err(error @ PageError::NoRaftGroups) => Page::text(404, &error.to_string()),
         Err(error) => Page::text(400, &error.to_string()),
     }
 }
@@ -113,6 +118,13 @@ fn document<T: Serialize>(document: &T) -> Result<Page, PageError> {
 /// The value of an option that has no effect must still be good.
 fn check(query: &Query<'_>, boolean: &'static str) -> Result<(), QueryError> {
     query.boolean(boolean).map(drop)
+}
+
+/// Whether the response can be built without blocking. Liveness probes rely on that.
+pub(super) fn is_immediate(reporter: &Reporter, name: &str, query: &str) -> bool {
+    name == HEALTHZ
+        && !HealthzOptions::from_query(&Query::parse(query))
+            .is_ok_and(|options| health::may_block(reporter, &options))
 }
 
 fn healthz(reporter: &Reporter, query: &Query<'_>) -> Result<Page, PageError> {

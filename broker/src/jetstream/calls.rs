@@ -7,7 +7,7 @@ use std::path::Path;
 use store::disk::os::Calls;
 
 /// The calls of this system.
-pub fn calls() -> Calls {
+pub(super) fn calls() -> Calls {
     Calls { reserve: Some(reserve), free_space: Some(free_space) }
 }
 

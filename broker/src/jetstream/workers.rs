@@ -1,57 +1,32 @@
-//! Threads for work that waits for the disk and that nobody's turn should: the jobs of checkpoints.
+//! A thread pool for the engine's disk jobs. Each stream and each restore has at most one job queued.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::JoinHandle;
 
+use engine::Job;
 use parking_lot::Mutex;
-use store::stream::{CheckpointJob, Error};
 
-use super::inbox::Inbox;
-use super::shard::Input;
-use super::slow::Watch;
-use crate::base::clock;
+use super::threads;
 
-/// Threads: enough to keep a disk busy while one waits for it.
+/// Enough to keep the disk busy while one thread waits for it.
 const THREADS: usize = 2;
-/// Further ones when the server ends, and clients do not wait for the same disk any more: many streams then share the syncs of the file system.
-const THREADS_AT_END: usize = 14;
+/// Added at shutdown, when no client competes for the disk and many streams can share its syncs.
+const SHUTDOWN_THREADS: usize = 14;
 
-struct Task {
-    group: u64,
-    inbox: Arc<Inbox>,
-    job: CheckpointJob,
-}
-
-/// The pool. Its queue is bounded by the number of streams, because each has at most one job out.
-#[derive(Debug)]
-pub struct Workers {
-    queue: Mutex<Option<Sender<Task>>>,
-    tasks: Arc<Mutex<Receiver<Task>>>,
+pub(super) struct Workers {
+    sender: Mutex<Option<Sender<Job>>>,
+    jobs: Arc<Mutex<Receiver<Job>>>,
     threads: Mutex<Vec<JoinHandle<()>>>,
-    stats: Arc<Stats>,
-}
-
-/// Counters of checkpoints, for monitoring.
-#[derive(Debug)]
-pub struct Stats {
-    /// Checkpoints written.
-    pub checkpoints: AtomicU64,
-    /// Those that took long.
-    pub slow: Watch,
 }
 
 impl Workers {
-    /// Starts the threads.
-    pub fn start() -> std::io::Result<Self> {
+    pub(super) fn start() -> std::io::Result<Self> {
         let (sender, receiver) = channel();
         let workers = Self {
-            queue: Mutex::new(Some(sender)),
-            tasks: Arc::new(Mutex::new(receiver)),
+            sender: Mutex::new(Some(sender)),
+            jobs: Arc::new(Mutex::new(receiver)),
             threads: Mutex::default(),
-            stats: Arc::new(Stats { checkpoints: AtomicU64::new(0), slow: Watch::new("a checkpoint") }),
         };
         workers.add(THREADS)?;
         Ok(workers)
@@ -60,56 +35,30 @@ impl Workers {
     fn add(&self, count: usize) -> std::io::Result<()> {
         let mut threads = self.threads.lock();
         for _ in 0..count {
-            let (tasks, stats) = (Arc::clone(&self.tasks), Arc::clone(&self.stats));
-            let name = format!("checkpoint-{}", threads.len());
-            threads.push(std::thread::Builder::new().name(name).spawn(move || run(&tasks, &stats))?);
+            let (jobs, name) = (Arc::clone(&self.jobs), format!("checkpoint-{}", threads.len()));
+            let next = move || jobs.lock().recv().ok();
+            threads.push(threads::spawn_vital(name, || std::iter::from_fn(next).for_each(|job| job()))?);
         }
         Ok(())
     }
 
-    /// The server is about to end.
-    pub fn hurry(&self) {
-        if let Err(error) = self.add(THREADS_AT_END) {
-            tracing::debug!("the last checkpoints are taken by fewer threads: {error}");
+    /// Adds threads for the last checkpoints.
+    pub(super) fn hurry(&self) {
+        if let Err(error) = self.add(SHUTDOWN_THREADS) {
+            tracing::debug!("the last checkpoints use fewer threads: {error}");
         }
     }
 
-    /// Counters.
-    pub fn stats(&self) -> &Stats {
-        &self.stats
-    }
-
-    /// Has the job done. The inbox hears of it.
-    pub fn checkpoint(&self, group: u64, inbox: Arc<Inbox>, job: CheckpointJob) {
-        let task = Task { group, inbox, job };
-        if let Some(queue) = &*self.queue.lock() {
-            // The threads end only after the queue was closed, which takes it away above.
-            let _ = queue.send(task);
+    pub(super) fn spawn(&self, job: Job) {
+        if let Some(sender) = &*self.sender.lock() {
+            // The receiver lives as long as the pool.
+            let _ = sender.send(job);
         }
     }
 
-    /// Waits until all jobs are done and ends the threads.
-    pub fn stop(&self) {
-        drop(self.queue.lock().take());
-        for thread in self.threads.lock().drain(..) {
-            if thread.join().is_err() {
-                tracing::error!("a checkpoint thread ended in a panic");
-            }
-        }
-    }
-}
-
-fn run(tasks: &Mutex<Receiver<Task>>, stats: &Stats) {
-    loop {
-        let task = tasks.lock().recv();
-        let Ok(Task { group, inbox, job }) = task else { return };
-        let began = clock::now();
-        // Who waits for it would wait for ever.
-        let result = catch_unwind(AssertUnwindSafe(job))
-            .unwrap_or_else(|_| Err(Error::Failed { reason: "its checkpoint ended in a panic".to_owned() }));
-        let ended = clock::now();
-        stats.checkpoints.fetch_add(1, Relaxed);
-        stats.slow.took(ended.saturating_duration_since(began), ended);
-        inbox.push(Input::CheckpointDone { group, result });
+    /// Waits for all jobs and ends the threads.
+    pub(super) fn stop(&self) {
+        drop(self.sender.lock().take());
+        self.threads.lock().drain(..).for_each(threads::join);
     }
 }

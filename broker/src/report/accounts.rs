@@ -67,7 +67,7 @@ pub fn detail(reporter: &Reporter, name: &str) -> Result<AccountDetail, PageErro
 }
 
 fn has_jetstream(reporter: &Reporter, name: &str) -> bool {
-    reporter.jetstream.get().is_some_and(|jetstream| jetstream.shared.directory.account(name).is_some())
+    reporter.jetstream.get().is_some_and(|jetstream| jetstream.engine().directory().account(name).is_some())
 }
 
 /// `/accstatz`: counters of the accounts that have connections, or of all.

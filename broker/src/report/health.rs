@@ -1,16 +1,25 @@
-//! `/healthz`: whether the server takes connections, and whether JetStream is there and every stream of it can be written.
+//! `/healthz`: whether the server accepts clients, and whether its JetStream replicas are writable and current.
 //!
-//! A stream that lost a part and works on does not make the server ill: sending it no clients any more would help nobody. Who asks for
-//! details sees it.
+//! A stream that lost data but still works does not fail the check. It is listed with `details=true`.
+
+use std::collections::HashMap;
 
 use api::monitor::{HealthError, HealthErrorKind, HealthStatus, HealthzOptions, JetStreamFault};
+use engine::{Engine, Fault, Progress, Report};
 use store::disk::Failure;
 
+use super::cluster;
 use crate::base::Life;
-use crate::jetstream::{Progress, Report, Shared, Trouble};
 use crate::report::Reporter;
 
-/// The answer to a health check.
+/// Whether the check waits for the shards, and so needs a blocking thread.
+pub fn may_block(reporter: &Reporter, options: &HealthzOptions) -> bool {
+    let is_shallow =
+        options.js_server_only || options.js_enabled_only || options.js_enabled || options.js_meta_only;
+    !is_shallow && reporter.engine().is_some_and(|engine| engine.config().clustered)
+}
+
+/// Runs a health check.
 pub fn healthz(reporter: &Reporter, options: &HealthzOptions) -> HealthStatus {
     if let Some(status) = basics(reporter.bus.life(), reporter.recovery(), options) {
         return status;
@@ -18,22 +27,23 @@ pub fn healthz(reporter: &Reporter, options: &HealthzOptions) -> HealthStatus {
     if options.js_server_only || !reporter.bus.options().jetstream.enabled {
         return HealthStatus::ok();
     }
-    let Some(jetstream) = reporter.jetstream.get() else {
+    let Some(engine) = reporter.engine() else {
         return HealthStatus::of_jetstream(&[JetStreamFault::NotEnabled], options.details);
     };
     if options.js_enabled_only || options.js_enabled {
         return HealthStatus::ok();
     }
-    streams(&jetstream.shared, options)
+    streams(engine, options)
 }
 
-/// What has to be right before JetStream is looked at; `None` if it is.
+/// Checks the request and the lifecycle state. `None` if both are fine.
 fn basics(life: Life, recovery: Option<Progress>, options: &HealthzOptions) -> Option<HealthStatus> {
     if let Some(contradiction) = options.contradiction() {
         return Some(contradiction);
     }
     let text = match (life, recovery) {
-        (Life::Running | Life::LameDuck, _) => return None,
+        (Life::Running, _) => return None,
+        (Life::LameDuck, _) => "not ready for connections: the server is in lame duck mode",
         (Life::Starting, Some(progress)) if progress != Progress::Done && !options.js_server_only => {
             let kind = HealthErrorKind::JetStream;
             return Some(HealthStatus::failed(503, kind, progress.to_string(), options.details));
@@ -44,59 +54,109 @@ fn basics(life: Life, recovery: Option<Progress>, options: &HealthzOptions) -> O
     Some(HealthStatus::failed(500, HealthErrorKind::Connection, text, options.details))
 }
 
-fn streams(shared: &Shared, options: &HealthzOptions) -> HealthStatus {
+fn streams(engine: &Engine, options: &HealthzOptions) -> HealthStatus {
     let mut faults = Vec::new();
-    if let Some(reason) = shared.log.stats.failure.get() {
+    if let Some(reason) = engine.wal_stats().failure.get() {
         faults.push(JetStreamFault::MetaUnwritable { reason });
     }
-    let troubles = if options.js_meta_only { Vec::new() } else { shared.health.troubles() };
-    if !options.js_meta_only {
-        faults.extend(missing(shared, options));
+    let (view, clustered) = (engine.cluster(), engine.config().clustered);
+    if clustered && view.meta_leader.is_none() {
+        faults.push(JetStreamFault::MetaLeaderless);
+    } else if clustered && view.meta.problem.is_some() {
+        faults.push(JetStreamFault::MetaBehind);
     }
-    let (damage, ill): (Vec<_>, Vec<_>) = troubles
+    let reports = if options.js_meta_only { Vec::new() } else { engine.health().faults() };
+    if !options.js_meta_only {
+        faults.extend(missing(engine, options));
+    }
+    let (damage, ill): (Vec<_>, Vec<_>) = reports
         .iter()
         .filter(|report| concerns(report, options))
-        .partition(|report| matches!(report.trouble, Trouble::Damaged(_)));
+        .partition(|report| matches!(report.fault, Fault::Damaged(_)));
     faults.extend(ill.into_iter().filter_map(fault));
+    let checks_replicas = clustered && !options.js_meta_only && (faults.is_empty() || options.details);
+    let behind = if checks_replicas { replicas_behind(engine, options) } else { Vec::new() };
+    faults.extend(behind.iter().map(|(account, stream, reason)| JetStreamFault::StreamBehind {
+        account,
+        stream,
+        reason,
+    }));
     let mut status = HealthStatus::of_jetstream(&faults, options.details);
     if options.details {
         status.errors.extend(damage.into_iter().map(damaged));
+        status.errors.extend(view.problems.iter().map(|problem| HealthError {
+            kind: HealthErrorKind::JetStream,
+            error: problem.clone(),
+            ..HealthError::default()
+        }));
+    } else if let (Some(JetStreamFault::MetaLeaderless), Some(problem)) =
+        (faults.first(), view.problems.first())
+    {
+        status.error = format!("{}: {problem}", status.error);
     }
     status
 }
 
-/// What was asked for and is not there.
-fn missing<'a>(shared: &Shared, options: &'a HealthzOptions) -> Option<JetStreamFault<'a>> {
+/// Account, stream and reason for each selected replica that is assigned to this server but is not current.
+fn replicas_behind(engine: &Engine, options: &HealthzOptions) -> Vec<(String, String, &'static str)> {
+    // Assignments are read first, so that a stream created during the check is not reported as missing.
+    let accounts = engine.directory().accounts();
+    let assigned: Vec<_> = accounts
+        .iter()
+        .filter(|account| selects(&options.account, &account.name))
+        .map(|account| (&*account.name, account.sorted()))
+        .collect();
+    let groups = cluster::groups(engine);
+    let absent = if groups.is_ok() { "stream not found" } else { "shard did not answer in time" };
+    let problems: HashMap<_, _> =
+        groups.iter().flatten().map(|group| ((&*group.account, &*group.stream), group.problem)).collect();
+    let mut behind = Vec::new();
+    for (account, streams) in &assigned {
+        for stream in
+            streams.iter().filter(|stream| stream.is_local() && selects(&options.stream, &stream.name))
+        {
+            let problem = problems.get(&(*account, &*stream.name)).copied().unwrap_or(Some(absent));
+            behind.extend(problem.map(|reason| ((*account).to_owned(), stream.name.to_string(), reason)));
+        }
+    }
+    behind
+}
+
+fn selects(filter: &str, name: &str) -> bool {
+    filter.is_empty() || name.is_empty() || filter == name
+}
+
+/// The requested account, stream or consumer, if it is not on this server.
+fn missing<'a>(engine: &Engine, options: &'a HealthzOptions) -> Option<JetStreamFault<'a>> {
     let HealthzOptions { account, stream, consumer, .. } = options;
     if account.is_empty() {
         return None;
     }
-    let Some(entry) = shared.directory.account(account) else {
+    let Some(entry) = engine.directory().account(account) else {
         return Some(JetStreamFault::AccountMissing { account });
     };
     if stream.is_empty() {
         return None;
     }
-    let Some(found) = entry.stream(stream.as_bytes()) else {
+    let Some(found) = entry.stream(stream.as_bytes()).filter(|stream| stream.is_local()) else {
         return Some(JetStreamFault::StreamMissing { account, stream });
     };
     let is_there = consumer.is_empty() || found.consumers.read().contains_key(consumer.as_str());
     (!is_there).then_some(JetStreamFault::ConsumerMissing { account, stream, consumer })
 }
 
-/// Is the report about what was asked for? Damage of the log, which has no stream, is about everything.
+/// Whether the request selects this report. Reports about the WAL are always selected.
 fn concerns(Report { account, stream, .. }: &Report, options: &HealthzOptions) -> bool {
-    let fits = |wanted: &str, actual: &str| wanted.is_empty() || actual.is_empty() || wanted == actual;
-    fits(&options.account, account) && fits(&options.stream, stream)
+    selects(&options.account, account) && selects(&options.stream, stream)
 }
 
-fn fault(Report { account, stream, trouble }: &Report) -> Option<JetStreamFault<'_>> {
-    match trouble {
-        Trouble::Lost(_) => Some(JetStreamFault::StreamLost { account, stream }),
-        Trouble::Failed(Failure { reason, .. }) => {
+fn fault(Report { account, stream, fault }: &Report) -> Option<JetStreamFault<'_>> {
+    match fault {
+        Fault::Lost(_) => Some(JetStreamFault::StreamLost { account, stream }),
+        Fault::Failed(Failure { reason, .. }) => {
             Some(JetStreamFault::StreamUnwritable { account, stream, reason })
         }
-        Trouble::Damaged(_) => None,
+        Fault::Damaged(_) => None,
     }
 }
 
@@ -124,7 +184,7 @@ mod tests {
     fn only_a_server_that_serves_is_healthy() {
         let options = HealthzOptions::default();
         for (life, expected) in
-            [(Life::Starting, 500), (Life::Running, 200), (Life::LameDuck, 200), (Life::Stopping, 500)]
+            [(Life::Starting, 500), (Life::Running, 200), (Life::LameDuck, 500), (Life::Stopping, 500)]
         {
             assert_eq!(code(life, None, &options), expected, "{life:?}");
         }
@@ -151,9 +211,9 @@ mod tests {
     }
 
     #[test]
-    fn troubles_are_told_of_the_stream_that_was_asked_for() {
+    fn reports_are_filtered_by_account_and_stream() {
         let report = |account: &str, stream: &str| -> Report {
-            Report::new(account, stream, Trouble::Damaged(store::stream::Damage::somewhere("x".to_owned())))
+            Report::new(account, stream, Fault::Damaged(store::stream::Damage::somewhere("x".to_owned())))
         };
         let options = HealthzOptions { account: "A".to_owned(), ..HealthzOptions::default() };
         assert!(concerns(&report("A", "S"), &options) && !concerns(&report("B", "S"), &options));

@@ -13,91 +13,86 @@ use api::monitor::{
     JetStreamAccount, JetStreamConfig, JetStreamLimits, JetStreamStats, JetStreamVarz, Jsz, JszOptions,
 };
 use config::options::{Options, SyncMode};
+use engine::{AccountEntry, Engine, StreamEntry};
 use jetstream::limits::AccountLimits;
 
-use super::{PageError, now};
-use crate::jetstream::{AccountEntry, Shared};
+use super::{PageError, cluster, now};
 use crate::report::Reporter;
 
 /// `default_max_consumers` without a limit, as documents write it.
 const UNLIMITED: i64 = -1;
 
-/// What all streams of all accounts hold together.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Totals {
-    /// Messages.
-    pub messages: u64,
-    /// Their bytes.
-    pub bytes: u64,
-    /// Streams that lead.
-    pub streams_leading: i64,
-    /// Consumers of those.
-    pub consumers_leading: i64,
-}
-
 /// `/jsz`. Asks all shards, so it must not run where connections are served.
 pub fn jsz(reporter: &Reporter, options: &JszOptions) -> Result<Jsz, PageError> {
+    if options.leader_only && !reporter.engine().is_some_and(cluster::is_meta_leader) {
+        return Err(PageError::NotLeader);
+    }
     let mut page = Jsz { server_id: reporter.bus.identity.id.clone(), now: now(), ..Jsz::default() };
-    let Some(jetstream) = reporter.jetstream.get() else {
+    let Some(engine) = reporter.engine() else {
         page.disabled = true;
         return Ok(page);
     };
-    let shared = &jetstream.shared;
     let options = options.clone().implied();
-    let entries = shared.directory.accounts();
-    let totals = totals(shared)?;
-    page.stats = stats(shared);
-    page.config = config(shared, &reporter.bus.options());
+    let entries = engine.directory().accounts();
+    (page.messages, page.bytes) = totals(engine)?;
+    page.meta = cluster::meta(engine);
+    page.stats = stats(engine);
+    page.config = config(engine, &reporter.bus.options());
     page.limits = Some(limits(&reporter.bus.options()));
-    page.working_memory = Some(shared.working_memory());
-    page.streams = entries.iter().map(|entry| entry.streams.read().len() as i64).sum();
+    page.working_memory = Some(engine.working_memory());
+    page.streams = entries.iter().map(|entry| streams(entry)).sum();
     page.consumers = entries.iter().map(|entry| consumers(entry)).sum();
     if options.raft {
-        page.streams_leader = totals.streams_leading;
-        page.consumers_leader = totals.consumers_leading;
+        for group in cluster::groups(engine)? {
+            let stream = engine
+                .directory()
+                .account(&group.account)
+                .and_then(|account| account.stream(group.stream.as_bytes()));
+            if let Some(stream) = stream.filter(|_| group.cluster.leader == engine.config().server_name) {
+                page.streams_leader += 1;
+                page.consumers_leader += stream_consumers(&stream);
+            }
+        }
     }
-    page.messages = totals.messages;
-    page.bytes = totals.bytes;
     page.total = entries.len() as i64;
-    let one = entries.iter().find(|entry| entry.account.name() == options.account);
+    let one = entries.iter().find(|entry| *entry.name == options.account);
     let listed = match one {
         Some(one) => std::slice::from_ref(one),
         None if options.accounts => &entries[options.page().range(entries.len())],
         None => &[],
     };
     for entry in listed {
-        page.account_details.push(account(shared, entry, &options)?);
+        page.account_details.push(account(engine, entry, &options)?);
     }
     Ok(page)
 }
 
-/// JetStream of one account, as the request for it shows it. Unlike on the page, consumers alone do not stand for their streams.
+/// The response to an account JSZ request. Unlike in `/jsz`, `consumer` does not imply `streams`.
 pub fn of_account(
     reporter: &Reporter,
     name: &str,
     options: &JszOptions,
 ) -> Result<JetStreamAccount, PageError> {
-    let Some(jetstream) = reporter.jetstream.get() else { return Err(PageError::NoJetStream) };
+    let Some(engine) = reporter.engine() else { return Err(PageError::NoJetStream) };
     if reporter.bus.accounts.get(name).is_none() {
         return Err(PageError::AccountNotFound(name.to_owned()));
     }
-    let shared = &jetstream.shared;
-    let entry = shared.directory.account(name);
+    let entry = engine.directory().account(name);
     let entry = entry.ok_or_else(|| PageError::AccountWithoutJetStream(name.to_owned()))?;
-    account(shared, &entry, options)
+    account(engine, &entry, options)
 }
 
 fn account(
-    shared: &Shared,
+    engine: &Engine,
     entry: &AccountEntry,
     options: &JszOptions,
 ) -> Result<JetStreamAccount, PageError> {
-    let streams = if options.streams { gather::streams(shared, entry, options)? } else { Vec::new() };
-    let name = entry.account.name().to_owned();
+    let streams = if options.streams { gather::streams(engine, entry, options)? } else { Vec::new() };
+    let name = entry.name.to_string();
     Ok(JetStreamAccount { id: name.clone(), name, stats: account_stats(entry), streams })
 }
 
-/// Use of an account. What it may use stands where other pages have what is promised.
+/// An account's usage. As in nats-server, the `reserved` fields hold its limits.
 pub fn account_stats(entry: &AccountEntry) -> JetStreamStats {
     let limits = entry.limits.load();
     let max = |storage| match &limits.account {
@@ -124,23 +119,33 @@ fn api_stats(entry: &AccountEntry) -> ApiStats {
     }
 }
 
-/// Consumers of an account, without those of mirrors and sources that do not last.
-pub fn consumers(entry: &AccountEntry) -> i64 {
-    let streams = entry.streams.read();
-    let counts = streams
-        .values()
-        .map(|stream| stream.consumers.read().values().filter(|known| !known.config.direct).count() as i64);
-    counts.sum()
+/// Sums a value over the account's streams that have a replica on this server.
+fn sum_local(entry: &AccountEntry, value: impl Fn(&StreamEntry) -> i64) -> i64 {
+    entry.streams.read().values().filter(|stream| stream.is_local()).map(|stream| value(stream)).sum()
+}
+
+/// Number of the account's streams on this server.
+pub(super) fn streams(entry: &AccountEntry) -> i64 {
+    sum_local(entry, |_| 1)
+}
+
+/// Number of the account's consumers on this server.
+pub(super) fn consumers(entry: &AccountEntry) -> i64 {
+    sum_local(entry, stream_consumers)
+}
+
+/// The temporary consumers of mirrors and sources are not counted.
+fn stream_consumers(stream: &StreamEntry) -> i64 {
+    stream.consumers.read().values().filter(|consumer| !consumer.config.direct).count() as i64
 }
 
 fn async_streams(entry: &AccountEntry) -> u64 {
-    let streams = entry.streams.read();
-    streams.values().filter(|stream| stream.config.load().persist_mode == PersistMode::Async).count() as u64
+    sum_local(entry, |stream| (stream.config().persist_mode == PersistMode::Async).into()).unsigned_abs()
 }
 
 /// Use of the server.
-fn stats(shared: &Shared) -> JetStreamStats {
-    let entries = shared.directory.accounts();
+fn stats(engine: &Engine) -> JetStreamStats {
+    let entries = engine.directory().accounts();
     let mut api = ApiStats { level: API_LEVEL, ..ApiStats::default() };
     let (mut memory, mut storage) = (0u64, 0u64);
     for entry in &entries {
@@ -148,35 +153,40 @@ fn stats(shared: &Shared) -> JetStreamStats {
         api.total += of_account.total;
         api.errors += of_account.errors;
         api.inflight += of_account.inflight;
-        memory = memory.saturating_add(entry.reserved(Storage::Memory));
-        storage = storage.saturating_add(entry.reserved(Storage::File));
+        memory = memory.saturating_add(entry.reserved_locally(Storage::Memory));
+        storage = storage.saturating_add(entry.reserved_locally(Storage::File));
     }
     JetStreamStats {
-        memory: shared.usage.used.get(Storage::Memory),
-        storage: shared.usage.used.get(Storage::File),
+        memory: engine.usage().used.get(Storage::Memory),
+        storage: engine.usage().used.get(Storage::File),
         reserved_memory: memory,
         reserved_storage: storage,
         accounts: entries.len() as i64,
-        ha_assets: 0,
+        // Raft groups: the meta group and one per replicated stream.
+        ha_assets: i64::from(engine.config().clustered)
+            + entries
+                .iter()
+                .map(|entry| sum_local(entry, |stream| (stream.config().num_replicas > 1).into()))
+                .sum::<i64>(),
         api,
     }
 }
 
-fn config(shared: &Shared, options: &Options) -> JetStreamConfig {
-    let capacity = *shared.capacity.lock();
+fn config(engine: &Engine, options: &Options) -> JetStreamConfig {
+    let settings = engine.settings();
     let bytes = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
     let (sync_always, sync_interval) = match options.jetstream.sync {
         SyncMode::Always => (true, Duration::ZERO),
         SyncMode::Interval(interval) => (false, interval),
     };
     JetStreamConfig {
-        max_memory: bytes(capacity.memory),
-        max_storage: bytes(capacity.storage),
-        store_dir: shared.dir().display().to_string(),
+        max_memory: bytes(settings.limits.memory_bytes_max),
+        max_storage: bytes(settings.limits.storage_bytes_max),
+        store_dir: engine.config().dir.display().to_string(),
         sync_interval,
         sync_always,
-        async_streams: shared.directory.accounts().iter().map(|entry| async_streams(entry)).sum(),
-        domain: shared.domain.clone().unwrap_or_default(),
+        async_streams: engine.directory().accounts().iter().map(|entry| async_streams(entry)).sum(),
+        domain: engine.config().domain.clone().unwrap_or_default(),
         compress_ok: false,
         unique_tag: options.jetstream.unique_tag.clone().unwrap_or_default(),
         strict: options.jetstream.strict,
@@ -201,19 +211,19 @@ fn limits(options: &Options) -> JetStreamLimits {
     }
 }
 
-/// JetStream on the general page.
+/// The JetStream part of `/varz`.
 pub fn varz(reporter: &Reporter) -> JetStreamVarz {
-    let Some(jetstream) = reporter.jetstream.get() else { return JetStreamVarz::default() };
-    let (shared, options) = (&jetstream.shared, reporter.bus.options());
+    let Some(engine) = reporter.engine() else { return JetStreamVarz::default() };
+    let options = reporter.bus.options();
     JetStreamVarz {
-        config: Some(config(shared, &options)),
-        stats: Some(stats(shared)),
-        meta: None,
+        config: Some(config(engine, &options)),
+        stats: Some(stats(engine)),
+        meta: cluster::meta(engine),
         limits: Some(limits(&options)),
     }
 }
 
-/// JetStream in the periodic figures: others need not know where it stores.
+/// The JetStream part of STATSZ, which omits the store directory.
 pub fn statsz(reporter: &Reporter) -> Option<JetStreamVarz> {
     reporter.jetstream.get()?;
     let mut varz = varz(reporter);
@@ -223,30 +233,16 @@ pub fn statsz(reporter: &Reporter) -> Option<JetStreamVarz> {
     Some(varz)
 }
 
-/// Sums over all streams of accounts with JetStream.
-pub fn totals(shared: &Shared) -> Result<Totals, PageError> {
-    let of_shards = shared.inspect(|shard| {
-        let mut totals = Totals::default();
-        for hosted in shard.hosted().filter(|hosted| hosted.entry.account.is_enabled()) {
-            let state = hosted.stream.state();
-            totals.messages += state.messages;
-            totals.bytes += state.bytes;
-            if hosted.leads {
-                totals.streams_leading += 1;
-                let consumers = hosted.stream.consumers();
-                totals.consumers_leading +=
-                    consumers.filter(|consumer| !consumer.config().direct).count() as i64;
-            }
-        }
-        totals
-    });
-    let sums = of_shards.ok_or(PageError::Busy)?.into_iter().reduce(|one, other| Totals {
-        messages: one.messages + other.messages,
-        bytes: one.bytes + other.bytes,
-        streams_leading: one.streams_leading + other.streams_leading,
-        consumers_leading: one.consumers_leading + other.consumers_leading,
-    });
-    Ok(sums.unwrap_or_default())
+/// Messages and bytes of the local replicas in accounts that have JetStream enabled.
+fn totals(engine: &Engine) -> Result<(u64, u64), PageError> {
+    fn add(sum: (u64, u64), next: (u64, u64)) -> (u64, u64) {
+        (sum.0 + next.0, sum.1 + next.1)
+    }
+    let shards = cluster::inspect(engine, |shard| {
+        let enabled = shard.streams().into_iter().filter(|(account, _)| account.is_enabled());
+        enabled.map(|(_, stream)| stream.state()).map(|state| (state.messages, state.bytes)).fold((0, 0), add)
+    })?;
+    Ok(shards.into_iter().fold((0, 0), add))
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@
 //! with `myelin_`.
 
 mod jetstream;
+mod replication;
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

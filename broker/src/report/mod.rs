@@ -1,12 +1,14 @@
 //! Builds the monitoring documents that are served over HTTP and through the system account.
 
 pub mod accounts;
+mod cluster;
 pub mod connz;
 pub mod health;
 pub mod jsz;
 pub mod links;
 pub mod metrics;
 mod process;
+pub mod raftz;
 pub mod routez;
 pub mod statsz;
 pub mod subsz;
@@ -18,13 +20,14 @@ use std::sync::{Arc, OnceLock};
 
 use api::monitor::OptionsError;
 use api::query::QueryError;
+use engine::{Engine, Health, Progress};
 use parking_lot::Mutex;
 
 use crate::base::clock;
 use crate::base::convert::{count, now, signed, text, time};
 use crate::bus::Bus;
 use crate::client::ClientService;
-use crate::jetstream::{Health, JetStream, Progress};
+use crate::jetstream::JetStream;
 use crate::route::RouteService;
 
 /// A monitoring request failed.
@@ -54,6 +57,12 @@ pub enum PageError {
     /// A thread of JetStream does not answer.
     #[error("JetStream did not answer in time")]
     Busy,
+    /// The request is for the meta leader only.
+    #[error("filtered response: not leader")]
+    NotLeader,
+    /// This server is not in a JetStream cluster.
+    #[error("No Raft nodes registered")]
+    NoRaftGroups,
     /// The document cannot be written.
     #[error("error encoding the response: {0}")]
     Encode(#[from] serde_json::Error),
@@ -101,6 +110,10 @@ impl Reporter {
     /// Progress of JetStream's recovery, if JetStream is enabled.
     pub fn recovery(&self) -> Option<Progress> {
         self.bus.options().jetstream.enabled.then(|| self.health.progress())
+    }
+
+    fn engine(&self) -> Option<&Engine> {
+        self.jetstream.get().map(|jetstream| jetstream.engine())
     }
 
     /// Counts an HTTP request for `/varz`.

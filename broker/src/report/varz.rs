@@ -195,7 +195,7 @@ fn write_timeout(policy: WriteTimeout) -> &'static str {
 pub(super) fn active_accounts(reporter: &Reporter) -> i64 {
     let jetstream = reporter.jetstream.get();
     let has_streams = |name: &str| {
-        let entry = jetstream.and_then(|jetstream| jetstream.shared.directory.account(name));
+        let entry = jetstream.and_then(|jetstream| jetstream.engine().directory().account(name));
         entry.is_some_and(|entry| !entry.streams.read().is_empty())
     };
     let all = reporter.bus.accounts.all();

@@ -6,8 +6,8 @@ use api::ApiError;
 use api::event::{ServerApiResponse, ServerId, StatszMessage, decode_request};
 use api::json::to_vec;
 use api::monitor::{
-    AccountzOptions, ConnzOptions, DemandzOptions, Empty, HealthzOptions, JszOptions, RoutezOptions,
-    SubszOptions,
+    AccountzOptions, ConnzOptions, DemandzOptions, Empty, HealthzOptions, JszOptions, RaftzOptions,
+    RoutezOptions, SubszOptions,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -16,7 +16,7 @@ use tokio::sync::mpsc::Receiver;
 use super::account_requests::{self, AccountHandler};
 use super::queue::Delivered;
 use super::{actions, demand, events, server_info, subscribers, user};
-use crate::report::{PageError, accounts, connz, health, jsz, links, routez, statsz, subsz, varz};
+use crate::report::{PageError, accounts, connz, health, jsz, links, raftz, routez, statsz, subsz, varz};
 use crate::system::SystemService;
 
 const SERVER: &str = "$SYS.REQ.SERVER.";
@@ -30,7 +30,7 @@ const COUNT_EVERYWHERE: &str = "$SYS.DEBUG.SUBSCRIBERS";
 type Handler = fn(&SystemService, &[u8]) -> Option<Vec<u8>>;
 
 /// Requests to one server by its id, or to all by `PING`.
-const PAGES: [(&str, Handler); 13] = [
+const PAGES: [(&str, Handler); 14] = [
     ("IDZ", identity),
     ("STATSZ", statistics),
     ("VARZ", |service, body| page(service, body, |_: &Empty| Ok(varz::varz(&service.reporter)))),
@@ -55,6 +55,12 @@ const PAGES: [(&str, Handler); 13] = [
     ("GATEWAYZ", |service, body| page(service, body, |_: &Empty| Ok(links::gatewayz(&service.reporter)))),
     ("LEAFZ", |service, body| page(service, body, |_: &Empty| Ok(links::leafz(&service.reporter)))),
     ("JSZ", |service, body| page(service, body, |options: &JszOptions| jsz::jsz(&service.reporter, options))),
+    ("RAFTZ", |service, body| {
+        page(service, body, |options: &RaftzOptions| match raftz::raftz(&service.reporter, options) {
+            Err(PageError::NoRaftGroups) => Ok(api::monitor::Raftz::new()),
+            result => result,
+        })
+    }),
     ("PROFILEZ", |service, body| {
         refuse(service, body, "profiles of this server are not taken through requests")
     }),
@@ -196,6 +202,7 @@ where
         return None;
     }
     match build(&options) {
+        Err(PageError::NotLeader) => None,
         Ok(data) => encode(&ServerApiResponse::data(info, data)),
         Err(error) => {
             encode(&ServerApiResponse::<Empty>::failed(info, ApiError::internal(error.to_string())))

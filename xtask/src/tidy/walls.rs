@@ -27,10 +27,11 @@ const ROOMS: &[Room] = &[
     Room { name: "store", uses: &["subject"], tests_use: &[] },
     Room { name: "multiraft", uses: &[], tests_use: &[] },
     Room { name: "jetstream", uses: &["subject", "api", "store"], tests_use: &[] },
+    Room { name: "engine", uses: &["subject", "api", "protocol", "store", "multiraft", "jetstream"], tests_use: &[] },
     Room { name: "crd", uses: &["subject", "api"], tests_use: &[] },
     Room {
         name: "broker",
-        uses: &["subject", "api", "protocol", "config", "store", "multiraft", "jetstream", "routing"],
+        uses: &["subject", "api", "protocol", "config", "store", "multiraft", "jetstream", "engine", "routing"],
         tests_use: &["testkit"],
     },
     Room { name: "operator", uses: &["subject", "api", "config", "crd"], tests_use: &["testkit"] },

@@ -1,41 +1,45 @@
-//! Details of streams and consumers, which their shards have: asked for a few streams at a time, so that no shard is held up for long.
+//! Stream and consumer details for `/jsz`, read in batches so that no shard is held up for long.
 
 use std::sync::Arc;
-use std::sync::mpsc::{Sender, channel};
+use std::sync::mpsc::channel;
 
 use api::jetstream::cluster::ClusterInfo;
 use api::jetstream::consumer::ConsumerInfo;
 use api::jetstream::request::StreamInfoDetails;
 use api::jetstream::stream::StreamInfo;
-use api::monitor::{JszOptions, StreamDetail};
+use api::monitor::{JszOptions, RaftGroupDetail, StreamDetail};
+use engine::{AccountEntry, Engine, StreamEntry};
 use jetstream::{Request, Response};
 
-use crate::jetstream::shard::{Input, Respond};
-use crate::jetstream::{ANSWER_WITHIN, AccountEntry, Shared, StreamEntry};
 use crate::report::PageError;
+use crate::report::cluster::SHARD_TIMEOUT;
 
 /// Streams that are asked at one time.
 const STREAMS_AT_ONCE: usize = 64;
 
-/// Place of a stream among those asked, and what its shard says.
-type Answer = (usize, Option<Response>);
-
 /// The streams of an account, by name.
 pub(super) fn streams(
-    shared: &Shared,
+    engine: &Engine,
     entry: &AccountEntry,
     options: &JszOptions,
 ) -> Result<Vec<StreamDetail>, PageError> {
     let mut details = Vec::new();
-    for chunk in entry.sorted().chunks(STREAMS_AT_ONCE) {
-        details.extend(ask(shared, chunk, options)?);
+    let mut local = entry.sorted();
+    local.retain(|stream| stream.is_local());
+    for chunk in local.chunks(STREAMS_AT_ONCE) {
+        details.extend(ask(engine, chunk, options)?);
+    }
+    if options.stream_leader_only {
+        details.retain(|stream| {
+            stream.cluster.as_ref().is_some_and(|cluster| cluster.leader == engine.config().server_name)
+        });
     }
     Ok(details)
 }
 
-/// What the shards say of these streams. A stream that goes meanwhile, or that failed to open, is left out.
+/// Reads one batch. Streams that were deleted meanwhile or failed to open are left out.
 fn ask(
-    shared: &Shared,
+    engine: &Engine,
     streams: &[Arc<StreamEntry>],
     options: &JszOptions,
 ) -> Result<Vec<StreamDetail>, PageError> {
@@ -44,7 +48,8 @@ fn ask(
     for (place, stream) in streams.iter().enumerate() {
         let mut ask = |request| {
             questions += 1;
-            question(stream, request, place, sender.clone());
+            let sender = sender.clone();
+            engine.glance(stream, request, move |result| drop(sender.send((place, result.ok()))));
         };
         ask(Request::StreamInfo(StreamInfoDetails::default()));
         if options.consumer {
@@ -55,10 +60,10 @@ fn ask(
     let mut details: Vec<Option<StreamDetail>> = streams.iter().map(|_| None).collect();
     let mut consumers: Vec<Vec<ConsumerInfo>> = streams.iter().map(|_| Vec::new()).collect();
     for _ in 0..questions {
-        let (place, answer) = receiver.recv_timeout(ANSWER_WITHIN).map_err(|_| PageError::Busy)?;
+        let (place, answer) = receiver.recv_timeout(SHARD_TIMEOUT).map_err(|_| PageError::Busy)?;
         match answer {
             Some(Response::StreamPage { info, .. }) => {
-                details[place] = Some(detail(&shared.server.identity.name, *info, options));
+                details[place] = Some(detail(&engine.config().server_name, *info, options));
             }
             Some(Response::Consumers { infos, .. }) => consumers[place] = infos,
             _ => {}
@@ -66,15 +71,25 @@ fn ask(
     }
     let complete = details.into_iter().zip(consumers).filter_map(|(detail, consumers)| {
         let [consumers, direct_consumers] = sort(consumers, options.config);
-        Some(StreamDetail { consumers, direct_consumers, ..detail? })
+        let group = |consumer: &ConsumerInfo| {
+            Some(RaftGroupDetail {
+                name: consumer.name.clone(),
+                raft_group: consumer.cluster.as_ref()?.raft_group.clone(),
+            })
+        };
+        let consumer_raft_groups = consumers.iter().filter(|_| options.raft).filter_map(group).collect();
+        Some(StreamDetail { consumers, consumer_raft_groups, direct_consumers, ..detail? })
     });
     Ok(complete.collect())
 }
 
 fn detail(server: &str, info: StreamInfo, options: &JszOptions) -> StreamDetail {
+    let cluster =
+        info.cluster.unwrap_or_else(|| ClusterInfo { leader: server.to_owned(), ..ClusterInfo::default() });
     StreamDetail {
         created: info.created,
-        cluster: Some(ClusterInfo { leader: server.to_owned(), ..ClusterInfo::default() }),
+        raft_group: if options.raft { cluster.raft_group.clone() } else { String::new() },
+        cluster: Some(cluster),
         state: info.state,
         mirror: info.mirror,
         sources: info.sources,
@@ -84,15 +99,7 @@ fn detail(server: &str, info: StreamInfo, options: &JszOptions) -> StreamDetail 
     }
 }
 
-fn question(stream: &StreamEntry, request: Request, place: usize, sender: Sender<Answer>) {
-    let respond = Respond::new(move |_, result| {
-        // Who asked may have lost patience.
-        drop(sender.send((place, result.ok())));
-    });
-    stream.inbox.push(Input::Glance { group: stream.group, request: Box::new(request), respond });
-}
-
-/// Those that are listed everywhere, and those of mirrors and sources, with their configuration or without. The reader of a queue is listed: it lasts.
+/// Splits consumers into ordinary ones and the direct consumers of mirrors and sources.
 fn sort(consumers: Vec<ConsumerInfo>, with_config: bool) -> [Vec<ConsumerInfo>; 2] {
     let mut sorted = [Vec::new(), Vec::new()];
     for mut consumer in consumers {

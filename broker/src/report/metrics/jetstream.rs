@@ -1,6 +1,6 @@
-//! JetStream in `/metrics`: the series of the usual exporter (`jetstream_…`), and what only this server knows (`myelin_jetstream_…`).
+//! JetStream metrics: those of prometheus-nats-exporter (`jetstream_*`) and Myelin's own (`myelin_jetstream_*`).
 //!
-//! A series for each stream and consumer is too much where there are very many, so beyond a bound only sums for each account are shown.
+//! With very many streams or consumers, only per-account sums are exported.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -8,9 +8,9 @@ use api::jetstream::consumer::ConsumerInfo;
 use api::jetstream::stream::StreamSourceInfo;
 use api::monitor::{JetStreamAccount, Jsz, JszOptions, StreamDetail};
 use api::query::Query;
+use engine::{AccountEntry, Engine, Progress, SYNC_BUCKETS};
 
 use super::Exposition;
-use crate::jetstream::{JetStream, Progress, SYNC_BUCKETS, Shared};
 use crate::report::{PageError, Reporter, jsz};
 
 /// Streams that have series of their own, at most. Each has a few kilobytes of text.
@@ -111,8 +111,8 @@ const CONSUMER: [Series<ConsumerInfo>; 10] = [
 ];
 
 const SOURCE: [Series<StreamSourceInfo>; 2] = [
-    ("lag", "Number of messages still to come from the other stream", |source| Some(source.lag as f64)),
-    ("active_duration_ns", "Time since something came, in nanoseconds; -1 for never", |source| {
+    ("lag", "Messages not yet copied from the origin stream", |source| Some(source.lag as f64)),
+    ("active_duration_ns", "Nanoseconds since the origin was last heard from; -1 for never", |source| {
         Some(source.active.0 as f64)
     }),
 ];
@@ -142,9 +142,9 @@ impl Detail {
 
 /// Everything about JetStream.
 pub(super) fn show(text: &mut Exposition, reporter: &Reporter, wanted: Detail) {
-    let jetstream = reporter.jetstream.get();
-    let entries = jetstream.map(|jetstream| jetstream.shared.directory.accounts()).unwrap_or_default();
-    let streams: i64 = entries.iter().map(|entry| entry.streams.read().len() as i64).sum();
+    let engine = reporter.engine();
+    let entries = engine.map(|engine| engine.directory().accounts()).unwrap_or_default();
+    let streams: i64 = entries.iter().map(|entry| jsz::streams(entry)).sum();
     let consumers: i64 = entries.iter().map(|entry| jsz::consumers(entry)).sum();
     let detail = wanted.within_bounds(streams, consumers);
     let options = JszOptions {
@@ -152,6 +152,7 @@ pub(super) fn show(text: &mut Exposition, reporter: &Reporter, wanted: Detail) {
         streams: detail >= Detail::Streams,
         consumer: detail >= Detail::Consumers,
         config: true,
+        raft: engine.is_some_and(|engine| engine.config().clustered),
         limit: i64::MAX,
         ..JszOptions::default()
     };
@@ -160,22 +161,33 @@ pub(super) fn show(text: &mut Exposition, reporter: &Reporter, wanted: Detail) {
     if let Ok(page) = page {
         documents(text, reporter, &page);
     }
-    if let Some(jetstream) = jetstream {
-        text.gauge("myelin_jetstream_silent", "1 if a thread of JetStream did not answer in time", silent);
-        own(text, jetstream, (detail, wanted));
+    if let Some(engine) = engine {
+        text.gauge(
+            "myelin_jetstream_silent",
+            "1 if a JetStream shard did not answer this scrape in time",
+            silent,
+        );
+        own(text, engine, (detail, wanted));
+        super::replication::show(text, engine);
     }
     let recovering = reporter.recovery().is_some_and(|progress| progress != Progress::Done);
-    text.gauge("myelin_jetstream_recovering", "1 while JetStream starts", f64::from(u8::from(recovering)));
+    text.gauge(
+        "myelin_jetstream_recovering",
+        "1 while JetStream recovers its local data",
+        f64::from(u8::from(recovering)),
+    );
 }
 
 /// The series of the exporter.
 fn documents(text: &mut Exposition, reporter: &Reporter, page: &Jsz) {
+    let own_name = &reporter.bus.identity.name;
+    let meta = page.meta.clone().unwrap_or_default();
     let base: Labels = vec![
         ("server_name", reporter.bus.identity.name.clone()),
-        ("cluster", String::new()),
+        ("cluster", meta.name),
         ("domain", page.config.domain.clone()),
-        ("meta_leader", String::new()),
-        ("is_meta_leader", "true".to_owned()),
+        ("meta_leader", meta.leader.clone()),
+        ("is_meta_leader", (page.meta.is_none() || meta.leader == *own_name).to_string()),
     ];
     families(text, "jetstream_server", &SERVER, &[(base.clone(), page)]);
     let mut accounts = Vec::new();
@@ -187,16 +199,21 @@ fn documents(text: &mut Exposition, reporter: &Reporter, page: &Jsz) {
             [("account", &*account.name), ("account_name", &account.name), ("account_id", &account.id)],
         );
         for stream in &account.streams {
-            let leader = &reporter.bus.identity.name;
+            let leader = stream.cluster.as_ref().map_or(own_name, |cluster| &cluster.leader);
             let labels = with(
                 &of_account,
-                [("stream_name", &*stream.name), ("stream_leader", leader), ("is_stream_leader", "true")],
+                [
+                    ("stream_name", &*stream.name),
+                    ("stream_leader", leader),
+                    ("is_stream_leader", &(leader == own_name).to_string()),
+                ],
             );
             let labels = with(&labels, [("stream_raft_group", &*stream.raft_group)]);
             sources.extend(stream.sources.iter().map(|source| (origin(&labels, "source", source), source)));
             mirrors.extend(stream.mirror.iter().map(|mirror| (origin(&labels, "mirror", mirror), mirror)));
-            consumers
-                .extend(stream.consumers.iter().map(|consumer| (of_consumer(&labels, consumer), consumer)));
+            consumers.extend(
+                stream.consumers.iter().map(|consumer| (of_consumer(&labels, consumer, own_name), consumer)),
+            );
             streams.push((labels, stream));
         }
         accounts.push((of_account, account));
@@ -226,14 +243,15 @@ fn origin(labels: &Labels, kind: &str, source: &StreamSourceInfo) -> Labels {
     with(labels, names.into_iter().zip([&*source.name, api, deliver]))
 }
 
-fn of_consumer(labels: &Labels, consumer: &ConsumerInfo) -> Labels {
+fn of_consumer(labels: &Labels, consumer: &ConsumerInfo, own_name: &str) -> Labels {
+    let leader = consumer.cluster.as_ref().map(|cluster| cluster.leader.as_str());
     let description = consumer.config.as_ref().map(|config| &*config.description).unwrap_or_default();
     with(
         labels,
         [
             ("consumer_name", &*consumer.name),
-            ("consumer_leader", ""),
-            ("is_consumer_leader", "true"),
+            ("consumer_leader", leader.unwrap_or_default()),
+            ("is_consumer_leader", &leader.is_none_or(|leader| leader == own_name).to_string()),
             ("consumer_desc", description),
         ],
     )
@@ -255,52 +273,51 @@ fn families<T>(text: &mut Exposition, prefix: &str, series: &[Series<T>], rows: 
     }
 }
 
-/// What only this server has to say.
-fn own(text: &mut Exposition, jetstream: &JetStream, (detail, wanted): (Detail, Detail)) {
-    let shared = &jetstream.shared;
+/// Myelin's own metrics.
+fn own(text: &mut Exposition, engine: &Engine, (detail, wanted): (Detail, Detail)) {
     text.gauge(
         "myelin_jetstream_aggregated",
-        "1 if streams or consumers are too many for series of their own",
+        "1 if per-stream or per-consumer series are omitted because there are too many",
         f64::from(u8::from(detail < wanted)),
     );
-    let (failed, damaged) = shared.health.counts();
-    text.gauge("myelin_jetstream_failed_streams", "Streams that take no changes", failed as f64);
-    text.gauge("myelin_jetstream_damaged_streams", "Streams of which a part is lost", damaged as f64);
-    log(text, shared);
+    let (failed, damaged) = engine.health().counts();
+    text.gauge(
+        "myelin_jetstream_failed_streams",
+        "Streams that reject writes after a storage error",
+        failed as f64,
+    );
+    text.gauge("myelin_jetstream_damaged_streams", "Streams with unreadable data", damaged as f64);
+    log(text, engine);
     text.counter(
         "myelin_jetstream_api_dropped_total",
-        "Requests dropped because too many waited",
-        shared.overflow.total() as f64,
+        "API requests dropped because the queue was full",
+        engine.counters().dropped_requests.load(Relaxed) as f64,
     );
-    let waiting = shared.waiting();
+    let waiting = engine.backlog();
     let shards: Vec<String> = (0..waiting.len()).map(|number| number.to_string()).collect();
-    text.family("myelin_jetstream_inbox_messages", "gauge", "Messages of clients that wait for a shard");
+    text.family("myelin_jetstream_inbox_messages", "gauge", "Client messages queued at a shard");
     for (shard, (messages, _)) in shards.iter().zip(&waiting) {
         text.sample("myelin_jetstream_inbox_messages", &[("shard", shard)], *messages as f64);
     }
-    text.family("myelin_jetstream_inbox_bytes", "gauge", "Bytes of messages that wait for a shard");
+    text.family("myelin_jetstream_inbox_bytes", "gauge", "Bytes of client messages queued at a shard");
     for (shard, (_, bytes)) in shards.iter().zip(&waiting) {
         text.sample("myelin_jetstream_inbox_bytes", &[("shard", shard)], *bytes as f64);
     }
-    text.family("myelin_jetstream_cache_bytes", "gauge", "Memory that holds parts of files");
-    for (part, bytes) in shared.cache().bytes_by_part() {
+    text.family("myelin_jetstream_cache_bytes", "gauge", "Memory used by the block cache");
+    for (part, bytes) in engine.cache().bytes_by_part() {
         text.sample("myelin_jetstream_cache_bytes", &[("part", part)], bytes as f64);
     }
-    memory(text, shared);
-    accounts(text, shared);
+    memory(text, engine);
+    accounts(text, engine);
 }
 
-fn memory(text: &mut Exposition, shared: &Shared) {
-    let memory = shared.working_memory();
+fn memory(text: &mut Exposition, engine: &Engine) {
+    let memory = engine.working_memory();
     for (name, help, value) in [
-        (
-            "myelin_jetstream_working_memory_max_bytes",
-            "Bound of caches and of what waits for clients",
-            memory.max,
-        ),
-        ("myelin_jetstream_waiting_bytes", "Memory for what waits for clients", memory.waiting),
-        ("myelin_jetstream_waiting_pulls", "Pull requests that wait", memory.pull_requests),
-        ("myelin_jetstream_waiting_acks", "Messages that wait for their acknowledgement", memory.ack_pending),
+        ("myelin_jetstream_working_memory_max_bytes", "Effective max_working_memory", memory.max),
+        ("myelin_jetstream_waiting_bytes", "Working memory used outside of caches", memory.waiting),
+        ("myelin_jetstream_waiting_pulls", "Waiting pull requests", memory.pull_requests),
+        ("myelin_jetstream_waiting_acks", "Delivered messages that are not acknowledged", memory.ack_pending),
     ] {
         text.gauge(name, help, value as f64);
     }
@@ -316,49 +333,53 @@ fn memory(text: &mut Exposition, shared: &Shared) {
     );
 }
 
-fn log(text: &mut Exposition, shared: &Shared) {
-    let stats = &shared.log.stats;
+fn log(text: &mut Exposition, engine: &Engine) {
+    let stats = engine.wal_stats();
     let failed = stats.failure.get().is_some();
-    text.gauge("myelin_jetstream_log_failed", "1 if the log takes nothing more", f64::from(u8::from(failed)));
-    text.gauge("myelin_jetstream_log_bytes", "Size of the log", stats.held.load(Relaxed) as f64);
+    text.gauge(
+        "myelin_jetstream_log_failed",
+        "1 if the WAL rejects writes after an error",
+        f64::from(u8::from(failed)),
+    );
+    text.gauge("myelin_jetstream_log_bytes", "Size of the WAL", stats.held.load(Relaxed) as f64);
     let written = stats.bytes.load(Relaxed) as f64;
-    text.counter("myelin_jetstream_log_written_bytes_total", "Bytes written to the log", written);
+    text.counter("myelin_jetstream_log_written_bytes_total", "Bytes written to the WAL", written);
     let counts: Vec<u64> = stats.histogram.iter().map(|count| count.load(Relaxed)).collect();
     let bounds: Vec<f64> = SYNC_BUCKETS.iter().map(|micros| *micros as f64 / 1e6).collect();
     text.histogram(
         "myelin_jetstream_log_sync_seconds",
-        "Time of a sync of the log",
+        "Duration of WAL syncs",
         (&bounds, &counts),
         stats.sync_micros.load(Relaxed) as f64 / 1e6,
     );
     let slow = stats.slow.slow() as f64;
-    text.counter("myelin_jetstream_slow_syncs_total", "Syncs of the log that took more than a second", slow);
-    let checkpoints = shared.checkpoints();
+    text.counter("myelin_jetstream_slow_syncs_total", "WAL syncs that took more than a second", slow);
+    let counters = engine.counters();
     text.counter(
         "myelin_jetstream_checkpoints_total",
         "Checkpoints of streams",
-        checkpoints.checkpoints.load(Relaxed) as f64,
+        counters.checkpoints.load(Relaxed) as f64,
     );
     text.counter(
         "myelin_jetstream_slow_checkpoints_total",
         "Checkpoints of streams that took more than a second",
-        checkpoints.slow.slow() as f64,
+        counters.slow_checkpoints.slow() as f64,
     );
 }
 
-fn accounts(text: &mut Exposition, shared: &Shared) {
-    let entries = shared.directory.accounts();
-    type Series = (&'static str, &'static str, &'static str, fn(&crate::jetstream::AccountEntry) -> f64);
+fn accounts(text: &mut Exposition, engine: &Engine) {
+    let entries = engine.directory().accounts();
+    type Series = (&'static str, &'static str, &'static str, fn(&AccountEntry) -> f64);
     let series: [Series; 5] = [
-        ("account_streams", "gauge", "Streams of an account", |entry| entry.streams.read().len() as f64),
+        ("account_streams", "gauge", "Streams of an account", |entry| jsz::streams(entry) as f64),
         ("account_consumers", "gauge", "Consumers of an account", |entry| jsz::consumers(entry) as f64),
         ("api_requests_total", "counter", "Requests to the API of an account", |entry| {
             entry.api.total.load(Relaxed) as f64
         }),
-        ("api_errors_total", "counter", "Those that were answered by an error", |entry| {
+        ("api_errors_total", "counter", "API requests that failed", |entry| {
             entry.api.errors.load(Relaxed) as f64
         }),
-        ("api_inflight", "gauge", "Those that wait for their answer", |entry| {
+        ("api_inflight", "gauge", "API requests in progress", |entry| {
             entry.api.inflight.load(Relaxed) as f64
         }),
     ];
@@ -366,7 +387,7 @@ fn accounts(text: &mut Exposition, shared: &Shared) {
         let name = format!("myelin_jetstream_{name}");
         text.family(&name, kind, help);
         for entry in &entries {
-            text.sample(&name, &[("account", entry.account.name())], value(entry));
+            text.sample(&name, &[("account", &entry.name)], value(entry));
         }
     }
 }
@@ -397,7 +418,12 @@ mod tests {
     fn series_without_a_value_have_no_family() {
         let mut text = Exposition::new("N1");
         let never = ConsumerInfo { name: "C".to_owned(), num_pending: 7, ..ConsumerInfo::default() };
-        families(&mut text, "jetstream_consumer", &CONSUMER, &[(of_consumer(&Vec::new(), &never), &never)]);
+        families(
+            &mut text,
+            "jetstream_consumer",
+            &CONSUMER,
+            &[(of_consumer(&Vec::new(), &never, "n1"), &never)],
+        );
         let text = text.finish();
         let expected = "jetstream_consumer_num_pending{server_id=\"N1\",consumer_name=\"C\",consumer_leader=\"\",is_consumer_leader=\"true\",consumer_desc=\"\"} 7\n";
         assert!(text.contains(expected), "{text}");

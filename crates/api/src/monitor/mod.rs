@@ -10,6 +10,7 @@ pub mod health;
 pub mod jsz;
 pub mod links;
 mod page;
+pub mod raftz;
 pub mod subsz;
 pub mod varz;
 
@@ -26,5 +27,6 @@ pub use jsz::{
 };
 pub use links::{RouteInfo, Routez, RoutezOptions, SubjectPermission};
 pub use page::{LIMIT_DEFAULT, OptionsError, Page};
+pub use raftz::{Raftz, RaftzGroup, RaftzOptions, RaftzPeer};
 pub use subsz::{SublistStats, Subsz, SubszOptions};
 pub use varz::{ClusterVarz, DiskIoWaitStats, Empty, KindCounts, Varz};

@@ -10,7 +10,7 @@ use super::ALPHABET;
 const LENGTH: usize = 8;
 
 /// Eight characters that stand for a text.
-pub(crate) fn short(text: &str) -> String {
+pub fn short(text: &str) -> String {
     let digest = Sha256::digest(text.as_bytes());
     digest.iter().take(LENGTH).map(|byte| char::from(ALPHABET[usize::from(*byte) % ALPHABET.len()])).collect()
 }

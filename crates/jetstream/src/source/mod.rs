@@ -31,7 +31,7 @@ use crate::outside::Outside;
 use crate::stream::facts::StreamFacts;
 use crate::stream::headers;
 use delivery::{Control, Delivery};
-pub use hash::identity;
+pub use hash::{identity, short as short_hash};
 use mark::Position;
 pub(crate) use origin::index_name;
 use origin::{Ask, Level, Start};

@@ -1,0 +1,216 @@
+//! Connects the engine to the message bus.
+
+use std::sync::Arc;
+
+use api::event::ClientInfo;
+use bytes::Bytes;
+use engine::{Batch, Engine, Host, Job, Lane, Now, Outbound, RoutedPeer, Routes};
+use hashbrown::HashMap;
+
+use super::threads;
+use super::wal_thread::WalThread;
+use super::workers::Workers;
+use crate::base::clock;
+use crate::bus::{self, Account, Bus, Delivery, Envelope, FrameHandler, InterestObserver, Side};
+
+pub(super) struct BrokerHost {
+    pub(super) bus: Arc<Bus>,
+    pub(super) wal: Arc<WalThread>,
+    pub(super) workers: Workers,
+}
+
+impl Host for BrokerHost {
+    fn now(&self) -> Now {
+        Now { monotonic: threads::monotonic(), wall: store::Timestamp(clock::unix_nanos()) }
+    }
+
+    fn random(&self) -> u64 {
+        rand::random()
+    }
+
+    fn publisher(&self) -> Box<dyn engine::Publisher> {
+        let bus = Arc::clone(&self.bus);
+        Box::new(BusPublisher { inner: bus::Publisher::new(Arc::clone(&bus)), accounts: HashMap::new(), bus })
+    }
+
+    fn watch_interest(&self, account: &str, observer: engine::InterestObserver) {
+        // An account that is no longer configured may return with a reload.
+        if let Some(account) = self.bus.accounts.for_peer(account) {
+            account.interest.observe(Arc::new(Observer(observer)));
+        }
+    }
+
+    fn client(&self, id: u64) -> ClientInfo {
+        self.bus.client_info(Some(id))
+    }
+
+    fn routes(&self) -> Routes {
+        let options = self.bus.options();
+        // Counted first, so that every reached server is among the peers.
+        let (reached, configured) = self.bus.links.configured_routes();
+        let peers = self.bus.links.peers().into_iter();
+        let peers =
+            peers.filter(|peer| peer.jetstream && peer.domain == options.jetstream.domain).map(|peer| {
+                RoutedPeer {
+                    server_id: peer.server_id.into(),
+                    name: peer.name,
+                    speaks_frames: peer.frame_version.is_some(),
+                }
+            });
+        // The engine starts before the routes are dialled.
+        let is_dialling =
+            configured > 0 || options.cluster.as_ref().is_none_or(|cluster| cluster.routes.is_empty());
+        let configured = if is_dialling { configured } else { 1 };
+        Routes {
+            cluster_name: self.bus.cluster_name().unwrap_or_default(),
+            peers: peers.collect(),
+            configured,
+            reached,
+        }
+    }
+
+    fn write_wal(&self, batch: Batch) {
+        self.wal.write(batch);
+    }
+
+    fn write_wal_in_place(&self, batch: &Batch) -> Option<bool> {
+        self.wal.write_in_place(batch)
+    }
+
+    fn spawn(&self, job: Job) {
+        self.workers.spawn(job);
+    }
+}
+
+struct Observer(engine::InterestObserver);
+
+impl InterestObserver for Observer {
+    fn changed(&self, subject: &[u8], _queue: Option<&[u8]>, _side: Side) {
+        (self.0)(subject);
+    }
+}
+
+/// Passes frames and route changes to the engine.
+#[derive(Debug)]
+pub(super) struct Frames(pub(super) Arc<Engine>);
+
+impl FrameHandler for Frames {
+    fn frame(&self, server_id: &str, frame: Bytes) {
+        self.0.receive_frame(server_id, frame);
+    }
+
+    fn peer_changed(&self, _server_id: &str, _connected: bool) {
+        self.0.routes_changed();
+    }
+}
+
+struct EngineHandler {
+    id: u64,
+    inner: Arc<dyn engine::Handler>,
+}
+
+impl std::fmt::Debug for EngineHandler {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "JetStream handler {}", self.id)
+    }
+}
+
+impl bus::Handler for EngineHandler {
+    fn id(&self) -> u64 {
+        self.id
+    }
+
+    fn deliver(&self, delivery: &Delivery<'_>) -> bool {
+        // Another account must not choose the subject that a stream stores.
+        let bus::Message { subject, reply, header_len, payload } =
+            if delivery.imported { delivery.as_routed() } else { delivery.message };
+        let message = engine::Message { to: delivery.routed_by, subject, reply, header_len, payload };
+        self.inner.deliver(&message, delivery.origin.client_id())
+    }
+
+    fn counts_as_interest(&self) -> bool {
+        !self.inner.is_catch_all()
+    }
+}
+
+struct BusPublisher {
+    bus: Arc<Bus>,
+    inner: bus::Publisher,
+    accounts: HashMap<Box<str>, Arc<Account>>,
+}
+
+impl BusPublisher {
+    /// Returns the default if the account does not exist.
+    fn in_account<T: Default>(
+        &mut self,
+        name: &str,
+        work: impl FnOnce(&mut bus::Publisher, &Arc<Account>) -> T,
+    ) -> T {
+        if let Some(account) = self.accounts.get(name) {
+            return work(&mut self.inner, account);
+        }
+        let Some(account) = self.bus.accounts.for_peer(name) else { return T::default() };
+        work(&mut self.inner, self.accounts.entry(name.into()).or_insert(account))
+    }
+}
+
+impl engine::Publisher for BusPublisher {
+    fn send(&mut self, account: &str, message: &Outbound<'_>) {
+        let Outbound { to, subject, reply, headers, payload } = *message;
+        self.in_account(account, |inner, account| {
+            inner.send(account, &Envelope { to, subject, reply, headers, payload })
+        });
+    }
+
+    fn has_interest(&mut self, account: &str, subject: &[u8]) -> bool {
+        self.in_account(account, |inner, account| inner.has_interest(account, subject))
+    }
+
+    fn has_receiver(&mut self, account: &str, subject: &[u8], queue: &[u8]) -> bool {
+        self.in_account(account, |inner, account| inner.has_receiver(account, subject, queue))
+    }
+
+    fn has_literal_interest(&mut self, account: &str, subject: &[u8]) -> bool {
+        self.in_account(account, |inner, account| inner.has_literal_interest(account, subject))
+    }
+
+    fn subscribe(
+        &mut self,
+        account: &str,
+        subject: &[u8],
+        queue: Option<&[u8]>,
+        handler: Arc<dyn engine::Handler>,
+    ) -> engine::Subscription {
+        let handler = Arc::new(EngineHandler { id: self.bus.next_id(), inner: handler });
+        Box::new(self.in_account(account, |inner, account| {
+            let subscribed = inner.subscribe(account, subject, queue, handler);
+            subscribed
+                .inspect_err(|error| tracing::error!("JetStream in account {:?}: {error}", account.name()))
+                .ok()
+        }))
+    }
+
+    fn unsubscribe(&mut self, account: &str, subscription: engine::Subscription) {
+        if let Some(Some(subscription)) = subscription.downcast_ref::<Option<Arc<bus::Subscription>>>() {
+            self.in_account(account, |inner, account| inner.unsubscribe(account, subscription));
+        }
+    }
+
+    fn send_frame(&mut self, server_id: &str, lane: Lane<'_>, parts: &[&[u8]]) -> bool {
+        let lane = match lane {
+            Lane::Control => bus::Lane::Control,
+            Lane::Append => bus::Lane::Append,
+            Lane::Bulk => bus::Lane::Bulk,
+            Lane::Account(name) => bus::Lane::Account(name),
+        };
+        self.inner.send_frame(server_id, lane, parts)
+    }
+
+    fn random(&mut self) -> u64 {
+        self.inner.random().next_u64()
+    }
+
+    fn flush(&mut self) {
+        self.inner.flush();
+    }
+}

@@ -1,0 +1,59 @@
+//! Replication metrics. Only servers in a JetStream cluster export them.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use engine::Engine;
+
+use super::Exposition;
+use crate::report::cluster;
+
+pub(super) fn show(text: &mut Exposition, engine: &Engine) {
+    if !engine.config().clustered {
+        return;
+    }
+    let view = engine.cluster();
+    let mut gauge =
+        |name, help, value: usize| text.gauge(&format!("myelin_jetstream_{name}"), help, value as f64);
+    gauge("has_meta_leader", "1 if this server knows a meta leader", view.meta_leader.is_some().into());
+    gauge("is_meta_leader", "1 if this server is the meta leader", cluster::is_meta_leader(engine).into());
+    gauge("cluster_size", "Servers in the JetStream cluster", view.size);
+    gauge(
+        "servers_online",
+        "JetStream servers that are reachable, including this one",
+        view.servers.values().filter(|server| server.is_online).count(),
+    );
+    gauge(
+        "cluster_problems",
+        "Conflicts that need an administrator; see /healthz?details=true",
+        view.problems.len(),
+    );
+    if let Ok(mut groups) = cluster::groups(engine) {
+        groups.retain(|group| !group.cluster.raft_group.is_empty());
+        let led = || groups.iter().filter(|group| group.cluster.leader == engine.config().server_name);
+        gauge("raft_groups", "Replicated streams with a replica on this server", groups.len());
+        gauge("leaderships", "Replicated streams that this server leads", led().count());
+        gauge(
+            "leaderless_groups",
+            "Replicated streams on this server that have no leader",
+            groups.iter().filter(|group| group.cluster.leader.is_empty()).count(),
+        );
+        gauge(
+            "lagging_replicas",
+            "Followers that are offline or behind, in the streams that this server leads",
+            led().flat_map(|group| &group.cluster.replicas).filter(|replica| !replica.current).count(),
+        );
+    }
+    let counters = engine.counters();
+    for (name, help, counter) in [
+        ("elections", "Stream leader elections won by this server", &counters.elections),
+        ("snapshots_installed", "Stream snapshots installed to catch up", &counters.snapshots),
+        ("repairs", "Damaged replicas repaired from peers", &counters.repairs),
+        (
+            "digest_mismatches",
+            "Times that a replica's state differed from its leader's",
+            &counters.digest_mismatches,
+        ),
+    ] {
+        text.counter(&format!("myelin_jetstream_{name}_total"), help, counter.load(Relaxed) as f64);
+    }
+}

@@ -1,0 +1,275 @@
+//! Cluster administration: stepdown, peer removal, moves, evacuation and rescue.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::ApiError;
+use api::error::jetstream::ErrorCode;
+use api::jetstream::advisory::{MetaRescue, ServerRemoved};
+use api::jetstream::request::{self, EvacuatePeer, LeaderStepdown, RemovePeer, ServerEvacuate, ServerRemove};
+use api::jetstream::response::{self, Body};
+use api::jetstream::stream::StreamInfo;
+use jetstream::Stream;
+
+use super::context::Ctx;
+use super::refusal;
+use crate::advisory;
+use crate::clock::api_time;
+use crate::cluster::{consumer_replicas, peer_id};
+use crate::host::{Now, Outgoing};
+use crate::input::{Change, Join, MetaInput, ShardInput, StreamChange, StreamInput, Task};
+
+/// Sends a change to the meta leader, and answers with `done` once it has committed.
+fn submit<T: Body + Send + 'static>(
+    ctx: Ctx,
+    outgoing: &mut Outgoing,
+    change: Result<Change, ApiError>,
+    done: T,
+) {
+    match change {
+        Ok(change) => ctx.change(change, |ctx, outgoing, result| ctx.answer(outgoing, result.map(|_| done))),
+        Err(error) => ctx.answer::<T>(outgoing, Err(error)),
+    }
+}
+
+/// Requests about one stream, made in its own account.
+pub(super) fn stream_request(ctx: Ctx, outgoing: &mut Outgoing, tokens: &[&str]) {
+    let remove = |name, peer: String| match peer.is_empty() {
+        true => Err(ErrorCode::BAD_REQUEST.into()),
+        false => Ok(ctx.stream_change(name, StreamChange::RemovePeer(peer))),
+    };
+    match *tokens {
+        ["STREAM", "LEADER", "STEPDOWN", name] => {
+            step_down(ctx, outgoing, name, None, response::StreamLeaderStepdown::done())
+        }
+        ["CONSUMER", "LEADER", "STEPDOWN", name, consumer] => {
+            step_down(ctx, outgoing, name, Some(consumer), response::ConsumerLeaderStepdown::done());
+        }
+        ["STREAM", "PEER", "REMOVE", name] => {
+            let change = ctx.required_body().and_then(|RemovePeer { peer }| remove(name, peer));
+            submit(ctx, outgoing, change, response::StreamRemovePeer::done());
+        }
+        ["STREAM", "PEER", "EVACUATE", name] => {
+            let change = ctx.required_body().and_then(|EvacuatePeer { peer }| remove(name, peer));
+            submit(ctx, outgoing, change, response::StreamEvacuatePeer::done());
+        }
+        ["STREAM", "CANCEL_MOVE", name] => {
+            let change = ctx.stream_change(name, StreamChange::CancelMove);
+            submit(ctx, outgoing, Ok(change), response::StreamCancelMove::done());
+        }
+        ["STREAM", "RESCUE", name] => {
+            let change = ctx.stream_change(name, StreamChange::Rescue);
+            submit(ctx, outgoing, Ok(change), response::StreamRemovePeer::done());
+        }
+        _ => ctx.ignore(),
+    }
+}
+
+/// A consumer's leader is its stream's, so both requests move the stream.
+fn step_down<T: Body + Send + 'static>(
+    ctx: Ctx,
+    outgoing: &mut Outgoing,
+    name: &str,
+    consumer: Option<&str>,
+    done: T,
+) {
+    let asked = ctx.stream(name).and_then(|stream| Ok((stream, ctx.lax_body::<LeaderStepdown>()?)));
+    let (stream, body) = match asked {
+        Ok(asked) => asked,
+        Err(error) => return ctx.answer::<T>(outgoing, Err(error)),
+    };
+    match consumer.map(|name| stream.consumers.read().get(name).cloned()) {
+        Some(None) => ctx.answer::<T>(outgoing, Err(ErrorCode::CONSUMER_NOT_FOUND.into())),
+        Some(Some(consumer)) if consumer_replicas(&consumer.config, &stream.config()) == 1 => {
+            ctx.answer(outgoing, Ok(done))
+        }
+        _ => {
+            let shared = Arc::clone(&ctx.shared);
+            let respond = ctx.then(|ctx, outgoing, result| ctx.answer(outgoing, result.map(|()| done)));
+            shared.post(stream.group, StreamInput::StepDown(body.placement.map(Box::new), respond));
+        }
+    }
+}
+
+/// Requests in the system account, which has no streams of its own.
+pub(super) fn system_request(ctx: Ctx, outgoing: &mut Outgoing, tokens: &[&str]) {
+    let refused = ErrorCode::NOT_ENABLED_FOR_ACCOUNT.into();
+    let either = |name: String, id: String| if id.is_empty() { name } else { id };
+    let is_administration = matches!(
+        tokens,
+        ["ACCOUNT", _, ..]
+            | ["META", "LEADER", "STEPDOWN"]
+            | ["META", "RESCUE"]
+            | ["SERVER", "REMOVE" | "EVACUATE"]
+    );
+    match *tokens {
+        ["INFO"] => ctx.answer::<response::AccountInfo>(outgoing, Err(refused)),
+        ["ACCOUNT", "PURGE", account] if ctx.meets_level() => purge_account(ctx, account),
+        ["SERVER", "DIGEST", account, name] => digest(ctx, outgoing, account, name),
+        _ if !is_administration => ctx.answer::<response::System>(outgoing, Err(refused)),
+        _ if !ctx.shared.config.clustered => ctx.ignore(),
+        _ if !ctx.meets_level() => {
+            refusal::refuse(ctx, outgoing, tokens, ErrorCode::REQUIRED_API_LEVEL.into())
+        }
+        ["META", "LEADER", "STEPDOWN"] => {
+            let change = ctx.lax_body().map(|LeaderStepdown { placement }| Change::StepDown(placement));
+            submit(ctx, outgoing, change, response::MetaLeaderStepdown::done());
+        }
+        ["META", "RESCUE"] => rescue(ctx, outgoing),
+        ["SERVER", "REMOVE"] => match ctx.required_body() {
+            Ok(ServerRemove { server, peer_id }) => remove_server(ctx, either(server, peer_id)),
+            Err(error) => ctx.answer::<response::MetaServerRemove>(outgoing, Err(error)),
+        },
+        ["SERVER", "EVACUATE"] => {
+            let change = ctx
+                .required_body()
+                .map(|ServerEvacuate { server, peer_id }| Change::EvacuateServer(either(server, peer_id)));
+            submit(ctx, outgoing, change, response::MetaServerEvacuate::done());
+        }
+        ["ACCOUNT", "STREAM", "MOVE", account, name] => {
+            let change = ctx.body().map(StreamChange::Move);
+            move_stream(ctx, outgoing, account, name, change);
+        }
+        ["ACCOUNT", "STREAM", "CANCEL_MOVE", account, name] => {
+            move_stream(ctx, outgoing, account, name, Ok(StreamChange::CancelMove))
+        }
+        _ => ctx.ignore(),
+    }
+}
+
+/// Deletes all streams of an account, even one that is disabled or no longer configured.
+fn purge_account(ctx: Ctx, account: &str) {
+    ctx.change(Change::PurgeAccount(account.to_owned()), |ctx, outgoing, result| {
+        let shared = Arc::clone(&ctx.shared);
+        let result = result.map(|_| response::AccountPurge { initiated: true });
+        let join = Join::new(ctx.then(|ctx, outgoing, _| ctx.answer(outgoing, result)));
+        shared.post_to_shards(|| ShardInput::Settle(None, join.part()));
+        join.finish(outgoing);
+    });
+}
+
+fn remove_server(ctx: Ctx, name: String) {
+    ctx.change(Change::RemoveServer(name.clone()), move |ctx, outgoing, result| {
+        let view = ctx.shared.cluster.load();
+        let found =
+            view.servers.iter().rfind(|(_, server)| server.name == name || peer_id(&server.name) == name);
+        if let Some((node, server)) = found.filter(|_| result.is_ok()) {
+            tracing::info!("JetStream removed server {:?} from the cluster", server.name);
+            let own_id = (*node == view.node).then_some(ctx.shared.config.server_id.as_str());
+            let server_id =
+                server.contact.as_ref().map(|contact| &*contact.server_id).or(own_id).unwrap_or_default();
+            let body = ServerRemoved {
+                server: server.name.clone(),
+                server_id: server_id.to_owned(),
+                cluster: view.name.clone(),
+                domain: ctx.shared.domain(),
+            };
+            advisory::publish_system(&ctx.shared, outgoing, "ADVISORY.SERVER.REMOVED", body);
+        }
+        ctx.answer(outgoing, result.map(|_| response::MetaServerRemove::done()));
+    });
+}
+
+fn move_stream(
+    ctx: Ctx,
+    outgoing: &mut Outgoing,
+    account: &str,
+    name: &str,
+    change: Result<StreamChange, ApiError>,
+) {
+    let change = change.and_then(|change| {
+        let account = ctx.shared.directory.entry(account).ok_or(ErrorCode::NO_ACCOUNT)?;
+        Ok(Change::Stream { account, name: name.to_owned(), change })
+    });
+    match change {
+        Err(error) => ctx.answer::<response::StreamUpdate>(outgoing, Err(error)),
+        Ok(change) => ctx.change(change, |ctx, outgoing, result| {
+            let document = result.map(|asset| response::StreamUpdate {
+                info: asset.map(|asset| StreamInfo {
+                    config: (*asset.config).clone(),
+                    created: api_time(store::Timestamp(asset.created)),
+                    ..StreamInfo::default()
+                }),
+            });
+            ctx.answer(outgoing, document);
+        }),
+    }
+}
+
+/// Runs on the reachable server with the newest meta log.
+fn rescue(ctx: Ctx, outgoing: &mut Outgoing) {
+    let view = ctx.shared.cluster.load_full();
+    let (prev_quorum, online) =
+        (view.quorum as i64, view.servers.values().filter(|server| server.is_online).count());
+    let checked = ctx.required_body().and_then(|request::MetaRescue { quorum_needed }| {
+        let reason = if view.id == 0 {
+            "this server has no meta log; send the request to a server that has kept its store".to_owned()
+        } else if !(1..=prev_quorum).contains(&quorum_needed) {
+            format!("quorum_needed is {quorum_needed}, and must be between 1 and {prev_quorum}")
+        } else if quorum_needed > online as i64 {
+            format!("quorum_needed is {quorum_needed}, but only {online} servers with a store are reachable")
+        } else {
+            return Ok(quorum_needed);
+        };
+        Err(ErrorCode::CLUSTER_RESCUE.because(reason))
+    });
+    let new_quorum = match checked {
+        Ok(quorum) => quorum,
+        Err(error) => return ctx.answer::<response::MetaRescue>(outgoing, Err(error)),
+    };
+    Arc::clone(&ctx.shared).meta.push(MetaInput::Rescue(ctx.then(move |ctx, outgoing, result| {
+        let (server, server_id) =
+            (ctx.shared.config.server_name.clone(), ctx.shared.config.server_id.clone());
+        let done = response::MetaRescue {
+            server: server.clone(),
+            server_id: server_id.clone(),
+            prev_quorum,
+            new_quorum,
+        };
+        if result.is_ok() {
+            let body = MetaRescue {
+                server,
+                server_id,
+                prev_quorum,
+                new_quorum,
+                cluster: view.name.clone(),
+                domain: ctx.shared.domain(),
+            };
+            advisory::publish_system(&ctx.shared, outgoing, "ADVISORY.SERVER.META_RESCUE", body);
+        }
+        ctx.answer(outgoing, result.map(|()| done));
+    })));
+}
+
+/// Answers with a digest of the local replica, for comparing replicas. It reads every message.
+fn digest(ctx: Ctx, outgoing: &mut Outgoing, account: &str, name: &str) {
+    let stream = ctx.shared.directory.entry(account).and_then(|account| account.stream(name.as_bytes()));
+    match stream.filter(|stream| stream.is_local()) {
+        Some(stream) => {
+            Arc::clone(&ctx.shared).post(stream.group, StreamInput::Task(Box::new(Digest(Some(ctx)))))
+        }
+        None => ctx.answer::<response::System>(outgoing, Err(ErrorCode::STREAM_NOT_FOUND.into())),
+    }
+}
+
+struct Digest(Option<Ctx>);
+
+impl Task for Digest {
+    fn poll(&mut self, stream: Option<&mut Stream>, outgoing: &mut Outgoing, _now: Now) -> Option<Duration> {
+        let ctx = self.0.take()?;
+        let result = stream.ok_or_else(|| ErrorCode::STREAM_OFFLINE.into()).and_then(|stream| {
+            let content =
+                stream.content_digest().map_err(|error| ErrorCode::STREAM_OFFLINE_REASON.because(error))?;
+            Ok(format!(
+                r#"{{"applied":{},"digest":"{:016x}{content:016x}"}}"#,
+                stream.applied(),
+                stream.digest()
+            ))
+        });
+        match result {
+            Ok(document) => ctx.answer_raw(outgoing, document.as_bytes(), false),
+            Err(error) => ctx.answer::<response::System>(outgoing, Err(error)),
+        }
+        None
+    }
+}

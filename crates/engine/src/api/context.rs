@@ -1,0 +1,263 @@
+//! What all requests share: parsing the body, asking the owner, answering, and the audit advisory.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+
+use api::ApiError;
+use api::error::jetstream::ErrorCode;
+use api::event::ClientInfo;
+use api::jetstream::advisory::ApiAudit;
+use api::jetstream::decode::{self, Mode};
+use api::jetstream::request::{StreamInfoDetails, StreamRequest};
+use api::jetstream::response::{Body, Response as Document};
+use api::jetstream::stream::Storage;
+use api::jetstream::{API_LEVEL, metadata};
+use jetstream::{Request, Response};
+use serde::de::DeserializeOwned;
+
+use crate::advisory;
+use crate::catalogue::Asset;
+use crate::directory::StreamEntry;
+use crate::host::Outgoing;
+use crate::input::{ApiInput, Change, MetaInput, Respond, ShardInput, StreamChange, StreamInput};
+use crate::message::Outbound;
+use crate::request::{ApiRequest, Stage};
+use crate::shared::Shared;
+
+/// The meta leader's answer: the stream that a change concerns.
+pub(super) type Outcome = Result<Option<Arc<Asset>>, ApiError>;
+
+/// A request that this server is working on.
+pub(super) struct Ctx {
+    pub(super) shared: Arc<Shared>,
+    pub(super) request: ApiRequest,
+    /// Header block of a successful answer.
+    headers: Vec<u8>,
+}
+
+pub(super) fn encode<T: Body>(result: Result<T, ApiError>) -> Vec<u8> {
+    let document = result.map_or_else(Document::failed, Document::ok);
+    let Ok(payload) = api::json::to_vec(&document) else { unreachable!("plain data has a JSON form") };
+    payload
+}
+
+/// The stream answers this once everything before it is applied.
+pub(super) fn plain_info() -> Request {
+    Request::StreamInfo(StreamInfoDetails::default())
+}
+
+impl Ctx {
+    pub(super) fn new(shared: Arc<Shared>, request: ApiRequest) -> Self {
+        let ctx = Self { shared, request, headers: Vec::new() };
+        if ctx.is_counted() {
+            ctx.request.account.api.total.fetch_add(1, Relaxed);
+            ctx.request.account.api.inflight.fetch_add(1, Relaxed);
+        }
+        ctx
+    }
+
+    /// Requests that the server makes itself are neither counted nor audited.
+    fn is_counted(&self) -> bool {
+        !matches!(self.request.itinerary.stage, Stage::ListItem { .. } | Stage::Restored { .. })
+    }
+
+    fn release(self) -> (Arc<Shared>, Box<ApiRequest>) {
+        if self.is_counted() {
+            self.request.account.api.total.fetch_sub(1, Relaxed);
+            self.request.account.api.inflight.fetch_sub(1, Relaxed);
+        }
+        (self.shared, Box::new(self.request))
+    }
+
+    /// Leaves the request unanswered, like one for an unknown endpoint.
+    pub(super) fn ignore(self) {
+        self.release();
+    }
+
+    /// Routes the request again after a pause.
+    pub(super) fn retry(self) {
+        let (shared, request) = self.release();
+        shared.api.push(ApiInput::Retry(request));
+    }
+
+    /// Routes the request to the owner of its next stage, whose catalogue must be as new as this one.
+    pub(super) fn advance(self, stage: Stage) {
+        let (shared, mut request) = self.release();
+        let itinerary = &mut request.itinerary;
+        (itinerary.stage, itinerary.meta_index, itinerary.hops) = (stage, shared.meta_index.load(SeqCst), 0);
+        request.waiting_since = None;
+        shared.api.push(ApiInput::Request(request));
+    }
+
+    /// Adds the stream's identity to the answer, and returns it. It changes when sequences start again.
+    pub(super) fn identify(&mut self, stream: &StreamEntry) -> String {
+        let asset = stream.asset.load();
+        let mut began = asset.created.max(asset.assignment.emptied);
+        if asset.config.storage == Storage::Memory && !self.shared.cluster.load().is_registered {
+            began = began.max(self.shared.started.0);
+        }
+        let identity = jetstream::source::identity(store::Timestamp(began));
+        self.headers = format!("NATS/1.0\r\nNats-Stream-Identity: {identity}\r\n\r\n").into_bytes();
+        identity
+    }
+
+    /// Whether this server has the API level that the request requires.
+    pub(super) fn meets_level(&self) -> bool {
+        let wanted = protocol::header::find(&self.request.message.headers, b"Nats-Required-Api-Level");
+        let Some(wanted) = wanted.filter(|wanted| !wanted.is_empty()) else { return true };
+        let level = std::str::from_utf8(wanted).ok().and_then(|text| text.parse::<i64>().ok());
+        level.is_some_and(|level| level <= API_LEVEL)
+    }
+
+    pub(super) fn body<T: DeserializeOwned + Default>(&self) -> Result<T, ApiError> {
+        Ok(decode::decode(&self.request.message.payload, self.mode())?)
+    }
+
+    /// Parses a body that must not be empty.
+    pub(super) fn required_body<T: DeserializeOwned + Default>(&self) -> Result<T, ApiError> {
+        if self.has_body() { self.body() } else { Err(ErrorCode::BAD_REQUEST.into()) }
+    }
+
+    /// Parses an optional body. Anything but a JSON object or array counts as absent.
+    pub(super) fn lax_body<T: DeserializeOwned + Default>(&self) -> Result<T, ApiError> {
+        if decode::is_object_or_array(&self.request.message.payload) { self.body() } else { Ok(T::default()) }
+    }
+
+    /// Parses a body for an endpoint that is never strict and reports no offsets.
+    pub(super) fn loose_body<T: DeserializeOwned + Default>(&self) -> Result<T, ApiError> {
+        decode::decode_one(&self.request.message.payload).map_err(|error| {
+            let text = error.to_string();
+            ErrorCode::INVALID_JSON.because(text.split(" at offset ").next().unwrap_or_default())
+        })
+    }
+
+    pub(super) fn stream_request(&self) -> Result<Box<StreamRequest>, ApiError> {
+        Ok(Box::new(decode::stream_request(&self.request.message.payload, self.mode())?))
+    }
+
+    fn mode(&self) -> Mode {
+        if self.shared.settings.load().strict { Mode::Strict } else { Mode::Lenient }
+    }
+
+    /// False for an empty body and for `{}`.
+    pub(super) fn has_body(&self) -> bool {
+        !decode::is_empty_request(&self.request.message.payload)
+    }
+
+    pub(super) fn stream(&self, name: &str) -> Result<Arc<StreamEntry>, ApiError> {
+        self.request.account.stream(name.as_bytes()).ok_or_else(|| ErrorCode::STREAM_NOT_FOUND.into())
+    }
+
+    /// Wraps a continuation. If the request turns out to have reached a former leader, it is routed again.
+    pub(super) fn then<T>(
+        self,
+        next: impl FnOnce(Self, &mut Outgoing, Result<T, ApiError>) + Send + 'static,
+    ) -> Respond<T> {
+        Box::new(|outgoing, result| match result {
+            Err(error) if ErrorCode::CLUSTER_NOT_LEADER.is(&error) => self.retry(),
+            result => next(self, outgoing, result),
+        })
+    }
+
+    /// Sends a request to the local replica.
+    pub(super) fn ask_then(
+        self,
+        stream: &StreamEntry,
+        request: Request,
+        next: impl FnOnce(Self, &mut Outgoing, Result<Response, ApiError>) + Send + 'static,
+    ) {
+        let shard = Arc::clone(self.shared.shard(stream.group));
+        shard.push_request(ShardInput::Stream(
+            stream.group,
+            StreamInput::Request(Box::new(request), self.then(next)),
+        ));
+    }
+
+    /// Sends a request to the local replica, and answers with the document made from its response.
+    pub(super) fn ask<T: Body>(
+        self,
+        stream: &StreamEntry,
+        request: Request,
+        document: impl FnOnce(Response) -> T + Send + 'static,
+    ) {
+        self.ask_then(stream, request, |ctx, outgoing, result| {
+            let result = result.map(|response| document(ctx.with_metadata(response)));
+            ctx.answer(outgoing, result);
+        });
+    }
+
+    /// Adds the server's version and sync mode to the metadata. They are not stored.
+    pub(super) fn with_metadata(&self, mut response: Response) -> Response {
+        let config = &self.shared.config;
+        match &mut response {
+            Response::Stream(info) | Response::StreamPage { info, .. } => {
+                let stream = &mut info.config;
+                stream.metadata = metadata::with_server(&stream.metadata, config.version);
+                let is_affected = stream.storage == Storage::File && stream.num_replicas <= 1;
+                if let Some(interval) = config.sync_interval_text.clone().filter(|_| is_affected) {
+                    stream.metadata.insert(metadata::SYNC_INTERVAL.to_owned(), interval);
+                }
+            }
+            Response::Consumer(info) | Response::Reset { info, .. } => {
+                if let Some(consumer) = &mut info.config {
+                    consumer.metadata = metadata::with_server(&consumer.metadata, config.version);
+                }
+            }
+            _ => {}
+        }
+        response
+    }
+
+    /// Sends a change to the meta machine.
+    pub(super) fn change(
+        self,
+        change: Change,
+        next: impl FnOnce(Self, &mut Outgoing, Outcome) + Send + 'static,
+    ) {
+        Arc::clone(&self.shared).meta.push(MetaInput::Change(Box::new(change), self.then(next)));
+    }
+
+    pub(super) fn stream_change(&self, name: &str, change: StreamChange) -> Change {
+        Change::Stream { account: Arc::clone(&self.request.account), name: name.to_owned(), change }
+    }
+
+    /// The requesting client, for advisories.
+    pub(super) fn client(&self) -> ClientInfo {
+        match self.request.connection {
+            _ if self.request.account.is_system => ClientInfo::default(),
+            Some(connection) => self.shared.host.client(connection),
+            None => self.request.itinerary.client.as_deref().cloned().unwrap_or_default(),
+        }
+    }
+
+    pub(super) fn answer<T: Body>(self, outgoing: &mut Outgoing, result: Result<T, ApiError>) {
+        let is_error = result.is_err();
+        self.answer_raw(outgoing, &encode(result), is_error);
+    }
+
+    pub(super) fn answer_raw(self, outgoing: &mut Outgoing, payload: &[u8], is_error: bool) {
+        let ApiRequest { account, itinerary, message, .. } = &self.request;
+        if self.is_counted() {
+            account.api.inflight.fetch_sub(1, Relaxed);
+            account.api.errors.fetch_add(is_error.into(), Relaxed);
+        }
+        let headers = if is_error { &[] } else { self.headers.as_slice() };
+        outgoing.send(
+            &account.name,
+            &Outbound::new(message.reply.as_deref().unwrap_or_default(), headers, payload),
+        );
+        let is_audited = self.is_counted() && !itinerary.path.starts_with("STREAM.MSG.GET.");
+        if is_audited && outgoing.has_interest(&account.name, b"$JS.EVENT.ADVISORY.API") {
+            let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+            let audit = ApiAudit {
+                server: self.shared.config.server_name.clone(),
+                client: self.client(),
+                subject: text(&message.subject),
+                request: text(&message.payload),
+                response: text(payload),
+                domain: self.shared.domain(),
+            };
+            advisory::publish(&self.shared, outgoing, &account.name, "ADVISORY.API", audit);
+        }
+    }
+}

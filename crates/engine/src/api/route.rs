@@ -1,0 +1,152 @@
+//! Decides which server handles a request, and forwards it there.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
+
+use api::error::jetstream::ErrorCode;
+
+use crate::catalogue::Node;
+use crate::cluster::ClusterView;
+use crate::directory::StreamEntry;
+use crate::frame::{ApiFrame, Body};
+use crate::host::{Lane, Outgoing};
+use crate::message::Inbound;
+use crate::request::{ApiRequest, Stage};
+use crate::shared::Shared;
+
+/// A request that was forwarded this often is refused.
+const HOPS_MAX: u8 = 40;
+const UNAVAILABLE: Route = Route::Wait(ErrorCode::CLUSTER_NOT_AVAIL);
+
+pub(super) enum Route {
+    Here,
+    /// Here, once a read barrier has shown that this server's catalogue is current.
+    Confirm,
+    To(Node),
+    /// No owner is known. This is the error if that lasts.
+    Wait(ErrorCode),
+}
+
+/// How long a request waits for its owner. It covers an election, and is shorter than clients' timeouts.
+pub(super) fn patience(request: &ApiRequest, code: ErrorCode) -> Duration {
+    Duration::from_millis(match request.itinerary.stage {
+        _ if request.itinerary.hops >= HOPS_MAX => 0,
+        _ if code == ErrorCode::STREAM_OFFLINE => 500,
+        Stage::Restored { .. } => 3_600_000,
+        Stage::Created { .. } | Stage::Updated { .. } => 10_000,
+        _ => 2_500,
+    })
+}
+
+pub(super) fn route(shared: &Shared, request: &mut ApiRequest) -> Route {
+    let ApiRequest { account, itinerary, .. } = request;
+    if !shared.config.clustered || !account.is_enabled() && !account.is_system {
+        return Route::Here;
+    }
+    if shared.meta_index.load(SeqCst) < itinerary.meta_index {
+        return UNAVAILABLE;
+    }
+    let view = shared.cluster.load();
+    let to_meta = |here| match view.meta_leader {
+        Some(node) if node == view.node => here,
+        Some(node) if view.is_online(node) => Route::To(node),
+        _ => UNAVAILABLE,
+    };
+    // Only a current catalogue can say that something does not exist. That of a lone server always is.
+    let is_current = !matches!(itinerary.stage, Stage::New) || view.size == 1 && view.servers.len() == 1;
+    let current_catalogue = || if is_current { Route::Here } else { to_meta(Route::Confirm) };
+    let stream = |name: &str| account.stream(name.as_bytes());
+    let to_stream = |name: &str| {
+        stream(name).map_or_else(current_catalogue, |own| to_leader(&view, &own, itinerary.hops))
+    };
+    match &itinerary.stage {
+        Stage::Restored { name }
+            if stream(name).is_some_and(|own| !own.asset.load().assignment.is_settled) =>
+        {
+            return UNAVAILABLE;
+        }
+        Stage::Created { name }
+        | Stage::Updated { name }
+        | Stage::Restored { name }
+        | Stage::ListItem { name, .. } => {
+            return to_stream(name);
+        }
+        Stage::Deleted { remaining, .. } if !remaining.contains(&view.node) => {
+            return remaining
+                .iter()
+                .find(|node| view.is_online(**node))
+                .map_or(Route::Here, |node| Route::To(*node));
+        }
+        Stage::Deleted { .. } => return Route::Here,
+        _ => {}
+    }
+    match *itinerary.path.split('.').collect::<Vec<_>>() {
+        ["META", "RESCUE"] if account.is_system && itinerary.hops == 0 => to_best_catalogue(&view),
+        ["ACCOUNT", ..] | ["META", "LEADER", _] | ["SERVER", "REMOVE" | "EVACUATE"] => to_meta(Route::Here),
+        _ if account.is_system => Route::Here,
+        ["INFO"] | ["STREAM", "NAMES" | "LIST"] => current_catalogue(),
+        ["STREAM", "UPDATE", name] if matches!(itinerary.stage, Stage::New) => {
+            // Validation needs the stream's consumers. Its leader knows them best, but an update works without.
+            let Some(stream) = stream(name) else { return to_meta(Route::Here) };
+            if let Route::To(node) = to_leader(&view, &stream, itinerary.hops)
+                && itinerary.hops < 3
+            {
+                return Route::To(node);
+            }
+            (itinerary.stage, itinerary.hops) = (Stage::HasConsumers(stream.consumer_configs()), 0);
+            to_meta(Route::Here)
+        }
+        ["STREAM", "CREATE" | "UPDATE" | "DELETE" | "RESTORE" | "CANCEL_MOVE" | "RESCUE", _]
+        | ["STREAM", "PEER", _, _] => to_meta(Route::Here),
+        ["STREAM", "MSG" | "LEADER", _, name] | ["CONSUMER", "DURABLE" | "LEADER", _, name, _] => {
+            to_stream(name)
+        }
+        ["STREAM", _, name] | ["CONSUMER", _, name, ..] => to_stream(name),
+        _ => Route::Here,
+    }
+}
+
+fn to_leader(view: &ClusterView, stream: &StreamEntry, hops: u8) -> Route {
+    match stream.leader().filter(|_| stream.is_local()) {
+        Some(node) if node == view.node => return Route::Here,
+        Some(node) if view.is_online(node) => return Route::To(node),
+        _ if stream.is_local() && stream.is_running.load(SeqCst) && !view.is_stalled => return UNAVAILABLE,
+        _ => {}
+    }
+    // Any running replica knows the leader.
+    let asset = stream.asset.load();
+    let nodes = asset.assignment.replicas.iter().map(|id| id.node());
+    let online = nodes.filter(|node| *node != view.node && view.is_online(*node));
+    match online.cycle().nth(usize::from(hops / 2)) {
+        Some(node) => Route::To(node),
+        None if stream.is_local() => UNAVAILABLE,
+        None => Route::Wait(ErrorCode::STREAM_OFFLINE),
+    }
+}
+
+fn to_best_catalogue(view: &ClusterView) -> Route {
+    let online = view.servers.iter().filter(|(_, server)| server.is_online);
+    let best = online.max_by_key(|(_, server)| server.meta_log).map(|(node, _)| *node);
+    best.filter(|node| *node != view.node).map_or(Route::Here, Route::To)
+}
+
+/// Sends a request on its account's route connection, so that it stays behind the client's earlier messages.
+pub(super) fn forward(shared: &Shared, outgoing: &mut Outgoing, request: &ApiRequest, to: Node) -> bool {
+    let mut itinerary = request.itinerary.clone();
+    itinerary.hops = itinerary.hops.saturating_add(1);
+    if let Some(connection) = request.connection {
+        itinerary.client = Some(Box::new(shared.host.client(connection)));
+    }
+    let Inbound { subject, reply, headers, payload } = &request.message;
+    let reply = reply.as_deref().unwrap_or_default();
+    let (account, lengths) = (Arc::clone(&request.account.name), [subject.len(), reply.len(), headers.len()]);
+    let frame = Body::Api(Box::new(ApiFrame::Forward { account, itinerary, lengths }));
+    shared.send(
+        outgoing,
+        to,
+        Lane::Account(&request.account.name),
+        frame,
+        &[subject, reply, headers, payload].concat(),
+    )
+}

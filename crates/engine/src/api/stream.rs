@@ -1,0 +1,201 @@
+//! Stream requests. Create, update and delete have two stages: the catalogue commits, then a replica answers.
+
+use std::sync::Arc;
+
+use api::error::jetstream::ErrorCode;
+use api::jetstream::advisory::Action;
+use api::jetstream::cluster::ClusterInfo;
+use api::jetstream::request::{MsgDelete, MsgGet, Purge, StreamInfoDetails};
+use api::jetstream::response::{self, Paged, SUBJECTS_LIMIT};
+use api::jetstream::stream::{StreamAlternate, StreamInfo};
+use jetstream::{Request, Response};
+
+use super::context::{Ctx, plain_info};
+use crate::advisory;
+use crate::catalogue::Node;
+use crate::directory::StreamEntry;
+use crate::host::Outgoing;
+use crate::input::{ShardInput, StreamChange};
+use crate::request::Stage;
+
+pub(super) fn info_of(response: Response) -> Option<StreamInfo> {
+    match response {
+        Response::Stream(info) | Response::StreamPage { info, .. } => Some(*info),
+        _ => None,
+    }
+}
+
+pub(super) fn create(ctx: Ctx, outgoing: &mut Outgoing, name: &str) {
+    let change = match ctx.stream_request() {
+        Ok(request) => ctx.stream_change(name, StreamChange::Create(request)),
+        Err(error) => return ctx.answer::<response::StreamCreate>(outgoing, Err(error)),
+    };
+    let name = name.to_owned();
+    ctx.change(change, |ctx, outgoing, result| match result {
+        Ok(_) if ctx.shared.config.clustered => ctx.advance(Stage::Created { name }),
+        Ok(_) => finish_create(ctx, outgoing, &name, false),
+        Err(error) => ctx.answer::<response::StreamCreate>(outgoing, Err(error)),
+    });
+}
+
+pub(super) fn finish_create(ctx: Ctx, outgoing: &mut Outgoing, name: &str, is_restored: bool) {
+    match ctx.stream(name) {
+        Err(error) => ctx.answer::<response::StreamCreate>(outgoing, Err(error)),
+        Ok(stream) => ctx.ask(&stream, plain_info(), move |response| {
+            // nats-server omits the domain in this answer only.
+            let info = info_of(response)
+                .map(|info| if is_restored { info } else { StreamInfo { domain: String::new(), ..info } });
+            response::StreamCreate { info, did_create: !is_restored }
+        }),
+    }
+}
+
+pub(super) fn update(ctx: Ctx, outgoing: &mut Outgoing, name: &str) {
+    let consumers = match &ctx.request.itinerary.stage {
+        Stage::HasConsumers(consumers) => consumers.clone(),
+        _ => ctx.stream(name).map(|stream| stream.consumer_configs()).unwrap_or_default(),
+    };
+    let change = match ctx.stream_request() {
+        Ok(request) => ctx.stream_change(name, StreamChange::Update(request, consumers)),
+        Err(error) => return ctx.answer::<response::StreamUpdate>(outgoing, Err(error)),
+    };
+    let name = name.to_owned();
+    ctx.change(change, |ctx, outgoing, result| match result {
+        Ok(_) if ctx.shared.config.clustered => ctx.advance(Stage::Updated { name }),
+        Ok(_) => finish_update(ctx, outgoing, &name),
+        Err(error) => ctx.answer::<response::StreamUpdate>(outgoing, Err(error)),
+    });
+}
+
+pub(super) fn finish_update(ctx: Ctx, outgoing: &mut Outgoing, name: &str) {
+    let stream = match ctx.stream(name) {
+        Ok(stream) => stream,
+        Err(error) => return ctx.answer::<response::StreamUpdate>(outgoing, Err(error)),
+    };
+    let asset = stream.asset.load_full();
+    let request =
+        Request::UpdateStream { config: Box::new((*asset.config).clone()), version: asset.config_version };
+    ctx.ask_then(&stream, request, |ctx, outgoing, result| match result {
+        // Applying a version twice has no effect, so the next leader can answer.
+        Err(error) if ErrorCode::CLUSTER_NOT_AVAIL.is(&error) => ctx.retry(),
+        result => {
+            let result =
+                result.map(|response| response::StreamUpdate { info: info_of(ctx.with_metadata(response)) });
+            ctx.answer(outgoing, result);
+        }
+    });
+}
+
+pub(super) fn delete(ctx: Ctx, outgoing: &mut Outgoing, name: &str) {
+    if ctx.has_body() {
+        return ctx.answer::<response::StreamDelete>(outgoing, Err(ErrorCode::NOT_EMPTY_REQUEST.into()));
+    }
+    let leader = ctx.stream(name).ok().and_then(|stream| stream.leader());
+    let change = ctx.stream_change(name, StreamChange::Delete);
+    ctx.change(change, move |ctx, outgoing, result| match result {
+        Ok(Some(asset)) => {
+            let nodes = asset.assignment.replicas.iter().map(|id| id.node());
+            let remaining = nodes.filter(|node| leader.is_none_or(|leader| leader == *node)).collect();
+            ctx.advance(Stage::Deleted { name: asset.config.name.clone(), group: asset.group, remaining });
+        }
+        result => ctx.answer(outgoing, result.map(|_| response::StreamDelete::done())),
+    });
+}
+
+/// Waits until the local replica is gone, then passes the request on or answers it.
+pub(super) fn finish_delete(ctx: Ctx, name: String, group: u64, mut remaining: Vec<Node>) {
+    let view = ctx.shared.cluster.load();
+    remaining.retain(|node| *node != view.node && view.is_online(*node));
+    let shard = Arc::clone(ctx.shared.shard(group));
+    let respond = ctx.then(move |ctx, outgoing, _| {
+        if remaining.is_empty() {
+            confirm_delete(ctx, outgoing, &name)
+        } else {
+            ctx.advance(Stage::Deleted { name, group, remaining })
+        }
+    });
+    shard.push(ShardInput::Settle(None, respond));
+}
+
+pub(super) fn confirm_delete(ctx: Ctx, outgoing: &mut Outgoing, name: &str) {
+    advisory::stream_action(&ctx.shared, outgoing, &ctx.request.account.name, name, Action::Delete);
+    ctx.answer(outgoing, Ok(response::StreamDelete::done()));
+}
+
+pub(super) fn info(ctx: Ctx, outgoing: &mut Outgoing, name: &str) {
+    let asked = ctx.lax_body::<StreamInfoDetails>().and_then(|body| Ok((body, ctx.stream(name)?)));
+    let (details, stream) = match asked {
+        Ok(asked) => asked,
+        Err(error) => return ctx.answer::<response::StreamInfoPage>(outgoing, Err(error)),
+    };
+    let (offset, is_filtered) = (details.offset.max(0), !details.subjects_filter.is_empty());
+    let (leader, alternates) = (ctx.shared.config.server_name.clone(), alternates(&ctx, &stream));
+    ctx.ask(&stream, Request::StreamInfo(details), move |response| {
+        let Response::StreamPage { mut info, subjects } = response else {
+            return response::StreamInfoPage::default();
+        };
+        let total = i64::try_from(subjects).unwrap_or(i64::MAX);
+        let page = if is_filtered && total > 0 {
+            Paged { total, offset, limit: SUBJECTS_LIMIT }
+        } else {
+            Paged::default()
+        };
+        info.cluster.get_or_insert_with(|| ClusterInfo { leader, ..ClusterInfo::default() });
+        response::StreamInfoPage { page, info: Some(StreamInfo { alternates, ..*info }) }
+    });
+}
+
+/// The stream and its mirrors, if it has any in this cluster.
+fn alternates(ctx: &Ctx, stream: &StreamEntry) -> Vec<StreamAlternate> {
+    let mirrors = ctx.request.account.mirrors(&stream.name);
+    if mirrors.is_empty() || !ctx.shared.config.clustered {
+        return Vec::new();
+    }
+    let describe = |entry: &StreamEntry| StreamAlternate {
+        name: entry.name.to_string(),
+        domain: ctx.shared.domain(),
+        cluster: ctx.shared.cluster.load().name.clone(),
+    };
+    std::iter::once(stream).chain(mirrors.iter().map(|mirror| &**mirror)).map(describe).collect()
+}
+
+pub(super) fn purge(ctx: Ctx, outgoing: &mut Outgoing, name: &str) {
+    let body = ctx.lax_body::<Purge>().and_then(|body| jetstream::request::check_purge(&body).map(|()| body));
+    let asked = body.and_then(|body| Ok((body, ctx.stream(name)?)));
+    match asked {
+        Err(error) => ctx.answer::<response::StreamPurge>(outgoing, Err(error)),
+        Ok((purge, stream)) => ctx.ask(&stream, Request::Purge(purge), |answer| match answer {
+            Response::Purged(purged) => response::StreamPurge { success: true, purged },
+            _ => response::StreamPurge::default(),
+        }),
+    }
+}
+
+pub(super) fn get_message(ctx: Ctx, outgoing: &mut Outgoing, name: &str) {
+    if ctx.request.message.payload.is_empty() {
+        return ctx.answer::<response::MsgGet>(outgoing, Err(ErrorCode::BAD_REQUEST.into()));
+    }
+    let body = ctx.body::<MsgGet>().and_then(|body| jetstream::request::check_get(&body).map(|()| body));
+    let asked = body.and_then(|body| Ok((body, ctx.stream(name)?)));
+    match asked {
+        Err(error) => ctx.answer::<response::MsgGet>(outgoing, Err(error)),
+        Ok((get, stream)) => ctx.ask(&stream, Request::GetMessage(Box::new(get)), |answer| match answer {
+            Response::Message(message) => response::MsgGet { message: Some(*message) },
+            _ => response::MsgGet::default(),
+        }),
+    }
+}
+
+pub(super) fn delete_message(ctx: Ctx, outgoing: &mut Outgoing, name: &str) {
+    if !ctx.has_body() {
+        return ctx.answer::<response::MsgDelete>(outgoing, Err(ErrorCode::BAD_REQUEST.into()));
+    }
+    let asked = ctx.body::<MsgDelete>().and_then(|body| Ok((body, ctx.stream(name)?)));
+    match asked {
+        Err(error) => ctx.answer::<response::MsgDelete>(outgoing, Err(error)),
+        Ok((delete, stream)) => {
+            let request = Request::DeleteMessage { sequence: delete.seq, erase: !delete.no_erase };
+            ctx.ask(&stream, request, |_| response::MsgDelete::done());
+        }
+    }
+}

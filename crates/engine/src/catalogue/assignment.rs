@@ -1,0 +1,189 @@
+//! Where a stream's replicas are, and where they should be.
+//!
+//! The catalogue only states intent. The stream's own Raft log decides who votes: its leader moves the
+//! membership to the target and then reports the assignment as settled.
+
+use api::jetstream::stream::Placement;
+use multiraft::{NodeId, PeerId};
+use serde::{Deserialize, Serialize};
+
+/// A server's number within its cluster. Never reused.
+pub(crate) type Node = u32;
+
+/// The number of a standalone server, and of the server that founds a cluster.
+pub(crate) const FIRST_NODE: Node = 1;
+
+/// A member of one Raft group. A replica that may have forgotten a vote or an entry gets a new id.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct ReplicaId(pub(crate) u64);
+
+impl ReplicaId {
+    /// The only member of every group on a standalone server.
+    pub(crate) const STANDALONE: Self = Self(FIRST_NODE as u64);
+
+    /// The id given out on `node` by that version of the group's assignment.
+    pub(crate) fn new(node: Node, version: u32) -> Self {
+        Self(PeerId::new(NodeId(node), version).0)
+    }
+
+    pub(crate) fn node(self) -> Node {
+        self.peer().node().0
+    }
+
+    pub(crate) fn peer(self) -> PeerId {
+        PeerId(self.0)
+    }
+
+    pub(crate) fn peers(ids: &[Self]) -> Vec<PeerId> {
+        ids.iter().map(|id| id.peer()).collect()
+    }
+}
+
+/// What an administrator has allowed for a stream without a quorum.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Rescue {
+    #[default]
+    No,
+    /// Continue from the best survivor if a majority is gone for good.
+    IfMajorityLost,
+    /// Continue from the best survivor unless the stream has an intact leader.
+    Forced,
+}
+
+/// What cancelling a move or a scale returns to.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Origin {
+    pub(crate) nodes: Vec<Node>,
+    pub(crate) num_replicas: i64,
+    pub(crate) placement: Option<Placement>,
+    /// When the change was requested, in Unix nanoseconds.
+    pub(crate) since: i64,
+}
+
+/// The replicas of one stream.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Assignment {
+    /// Incremented whenever the target changes.
+    pub(crate) version: u32,
+    /// Changes when the group restarts from one survivor. Data of different epochs may conflict.
+    pub(crate) epoch: u32,
+    /// The voters that the epoch began with. The first one campaigns at once.
+    pub(crate) founders: Vec<ReplicaId>,
+    /// Every replica that has to run, at most one per server. Includes the target.
+    pub(crate) replicas: Vec<ReplicaId>,
+    /// The desired voters.
+    pub(crate) target: Vec<ReplicaId>,
+    /// Whether the group has committed the target. Only then do other servers delete their copies.
+    pub(crate) is_settled: bool,
+    pub(crate) rescue: Rescue,
+    pub(crate) origin: Option<Box<Origin>>,
+    /// When the stream last restarted empty, in Unix nanoseconds. Mirrors then treat it as a new stream.
+    pub(crate) emptied: i64,
+}
+
+impl Default for Assignment {
+    fn default() -> Self {
+        Self::new(&[FIRST_NODE])
+    }
+}
+
+impl Assignment {
+    /// The assignment of a new stream.
+    pub(crate) fn new(nodes: &[Node]) -> Self {
+        let ids: Vec<_> = nodes.iter().map(|node| ReplicaId::new(*node, 0)).collect();
+        Self {
+            version: 0,
+            epoch: 0,
+            founders: ids.clone(),
+            replicas: ids.clone(),
+            target: ids,
+            is_settled: true,
+            rescue: Rescue::No,
+            origin: None,
+            emptied: 0,
+        }
+    }
+
+    pub(crate) fn replica_on(&self, node: Node) -> Option<ReplicaId> {
+        self.replicas.iter().copied().find(|id| id.node() == node)
+    }
+
+    pub(crate) fn target_nodes(&self) -> Vec<Node> {
+        self.target.iter().map(|id| id.node()).collect()
+    }
+
+    /// Whether the group has exactly one member and is not changing.
+    pub(crate) fn is_sole(&self) -> bool {
+        self.is_settled && self.replicas.len() == 1
+    }
+
+    fn next(&self) -> Self {
+        Self { version: self.version + 1, is_settled: false, ..self.clone() }
+    }
+
+    /// Moves the stream to these servers. Current replicas keep running until the move has settled.
+    pub(crate) fn retarget(&self, nodes: &[Node]) -> Self {
+        let mut next = self.next();
+        next.target.clear();
+        for node in nodes {
+            let id = self.replica_on(*node).unwrap_or_else(|| ReplicaId::new(*node, next.version));
+            next.target.push(id);
+            if !next.replicas.contains(&id) {
+                next.replicas.push(id);
+            }
+        }
+        next
+    }
+
+    /// Retires the replica on `old` and starts one with a new id on `new`, which may be the same server.
+    pub(crate) fn replace(&self, old: Node, new: Node) -> Self {
+        let mut next = self.next();
+        for id in next.replicas.iter_mut().chain(&mut next.target).filter(|id| id.node() == old) {
+            *id = ReplicaId::new(new, next.version);
+        }
+        next
+    }
+
+    pub(crate) fn settle(&self) -> Self {
+        Self {
+            replicas: self.target.clone(),
+            is_settled: true,
+            rescue: Rescue::No,
+            origin: None,
+            ..self.clone()
+        }
+    }
+
+    /// Starts a new epoch from the data on `survivor`. All replicas get new ids, which fences the old group.
+    pub(crate) fn refound(&self, survivor: Node) -> Self {
+        let mut next = self.next();
+        for id in next.replicas.iter_mut().chain(&mut next.target) {
+            *id = ReplicaId::new(id.node(), next.version);
+        }
+        next.founders = vec![ReplicaId::new(survivor, next.version)];
+        Self { epoch: next.version, rescue: Rescue::No, ..next }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_replica_that_leaves_and_returns_has_a_new_id() {
+        let first = Assignment::new(&[1, 2, 3]);
+        let moving = first.retarget(&[1, 2, 4]);
+        assert_eq!((moving.replicas.len(), moving.replica_on(3)), (4, first.replica_on(3)));
+        assert_eq!(moving.settle().replica_on(3), None);
+        assert_eq!(moving.settle().retarget(&[1, 2, 3]).replica_on(3), Some(ReplicaId::new(3, 2)));
+    }
+
+    #[test]
+    fn a_new_epoch_shares_no_id_with_the_old_one() {
+        let old = Assignment::new(&[1, 2, 3]).replace(2, 2);
+        let new = old.refound(3);
+        assert!(new.replicas.iter().all(|id| !old.replicas.contains(id)));
+        assert_eq!((new.epoch, new.founders[0]), (2, new.replica_on(3).unwrap()));
+    }
+}

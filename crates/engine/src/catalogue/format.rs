@@ -1,0 +1,155 @@
+//! Catalogue commands and snapshots as JSON. Both are rare, and a person may need to read them.
+//!
+//! Version 1 has no servers and no assignments: its streams belong to the standalone server.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::sync::{Arc, LazyLock};
+
+use api::jetstream::stream::StreamConfig;
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::assignment::{Assignment, Node, ReplicaId};
+use super::servers::{Amnesia, Profile, Servers};
+
+const VERSION: u32 = 2;
+
+/// A stream as the catalogue records it.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Asset {
+    pub(crate) account: Arc<str>,
+    /// Its Raft group. Never reused, so a recreated stream is a different one.
+    pub(crate) group: u64,
+    /// Creation time in Unix nanoseconds.
+    pub(crate) created: i64,
+    pub(crate) config: Arc<StreamConfig>,
+    /// Incremented by every update.
+    #[serde(default)]
+    pub(crate) config_version: u64,
+    #[serde(default = "standalone", skip_serializing_if = "is_standalone")]
+    pub(crate) assignment: Arc<Assignment>,
+}
+
+/// The assignment that all streams of a standalone server share.
+pub(crate) fn standalone() -> Arc<Assignment> {
+    static SHARED: LazyLock<Arc<Assignment>> = LazyLock::new(Arc::default);
+    Arc::clone(&SHARED)
+}
+
+fn is_standalone(assignment: &Arc<Assignment>) -> bool {
+    *assignment == standalone()
+}
+
+/// A change to the catalogue.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Command {
+    Create(Arc<Asset>),
+    Update {
+        account: Arc<str>,
+        config: Arc<StreamConfig>,
+        #[serde(default)]
+        assignment: Option<Arc<Assignment>>,
+    },
+    Delete {
+        account: Arc<str>,
+        name: Box<str>,
+    },
+    /// Takes a group number for a stream that is being restored.
+    Reserve {
+        group: u64,
+    },
+    Assign {
+        group: u64,
+        assignment: Arc<Assignment>,
+    },
+    /// Adds or updates a server, and gives new ids to the replicas that it has lost.
+    Register {
+        node: Node,
+        profile: Box<Profile>,
+        /// Applies if the profile has a new incarnation.
+        amnesia: Amnesia,
+        /// The server whose name and replicas it takes over.
+        replaces: Option<Node>,
+    },
+    RemoveServer {
+        node: Node,
+        at: i64,
+    },
+    ReadmitServer {
+        node: Node,
+    },
+    /// Gives a server a new id in the meta group.
+    ReplaceMetaReplica {
+        node: Node,
+    },
+}
+
+/// The meta group's Raft state at a snapshot, saved atomically with it.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct RaftState {
+    pub(crate) replica: ReplicaId,
+    pub(crate) term: u64,
+    /// An encoded `multiraft::Membership`.
+    pub(crate) membership: Vec<u8>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Snapshot {
+    pub(super) applied: u64,
+    pub(super) next_group: u64,
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) lost: BTreeSet<u64>,
+    #[serde(default)]
+    pub(super) skipped: Vec<Range<u64>>,
+    #[serde(default)]
+    pub(super) servers: Servers,
+    #[serde(default)]
+    pub(super) raft: Option<RaftState>,
+    pub(super) streams: Vec<Arc<Asset>>,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum DecodeError {
+    #[error("damaged catalogue record: {0}")]
+    Syntax(#[from] serde_json::Error),
+    #[error("catalogue record of version {0}; this server reads versions up to {VERSION}, so upgrade it")]
+    Version(u32),
+}
+
+#[derive(Serialize, Deserialize)]
+struct Envelope<T> {
+    version: u32,
+    #[serde(flatten)]
+    content: T,
+}
+
+pub(super) fn encode<T: Serialize>(content: T) -> Bytes {
+    let bytes = serde_json::to_vec(&Envelope { version: VERSION, content });
+    let Ok(bytes) = bytes else { unreachable!("plain data has a JSON form") };
+    bytes.into()
+}
+
+pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
+    #[derive(Deserialize)]
+    struct Header {
+        version: u32,
+    }
+    let Header { version } = serde_json::from_slice(bytes)?;
+    if !(1..=VERSION).contains(&version) {
+        return Err(DecodeError::Version(version));
+    }
+    Ok(serde_json::from_slice::<Envelope<T>>(bytes)?.content)
+}
+
+impl Command {
+    pub(crate) fn encode(&self) -> Bytes {
+        encode(self)
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
+        decode(bytes)
+    }
+}

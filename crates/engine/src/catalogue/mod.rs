@@ -1,0 +1,302 @@
+//! The catalogue: the state machine of the meta group. It records servers, streams and their placement.
+//!
+//! Consumers are not in it: they live in their stream's group.
+
+mod account;
+mod assignment;
+mod format;
+mod servers;
+mod subjects;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::Arc;
+
+use api::jetstream::limits::Totals;
+use api::jetstream::stream::Storage;
+use bytes::Bytes;
+
+use account::Account;
+pub(crate) use assignment::{Assignment, FIRST_NODE, Node, Origin, ReplicaId, Rescue};
+use format::Snapshot;
+pub(crate) use format::{Asset, Command, DecodeError, RaftState, standalone};
+pub(crate) use servers::{Amnesia, Profile, Server, ServerState, Servers};
+
+pub(crate) const META_GROUP: u64 = 1;
+const FIRST_STREAM_GROUP: u64 = 16;
+/// A rescue skips this many of every kind of number, because lost entries may have used them.
+const RESCUE_GAP: u32 = 1 << 20;
+
+/// What is placed on one server.
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
+pub(crate) struct Load {
+    pub(crate) streams: i64,
+    pub(crate) replicated: i64,
+    /// Streams whose first leader it was.
+    pub(crate) founded: i64,
+    reserved: [i128; 2],
+}
+
+impl Load {
+    /// Sum of `max_bytes`.
+    pub(crate) fn reserved(&self, storage: Storage) -> u64 {
+        u64::try_from(self.reserved[usize::from(storage == Storage::Memory)]).unwrap_or(u64::MAX)
+    }
+}
+
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(crate) struct Catalogue {
+    groups: BTreeMap<u64, Arc<Asset>>,
+    accounts: BTreeMap<Arc<str>, Account>,
+    loads: BTreeMap<Node, Load>,
+    pub(crate) servers: Servers,
+    next_group: u64,
+    /// Groups with data on disk whose creation a standalone catalogue has lost.
+    lost: BTreeSet<u64>,
+    /// Group numbers skipped by rescues.
+    skipped: Vec<Range<u64>>,
+    /// Index of the last applied entry.
+    pub(crate) applied: u64,
+}
+
+impl Catalogue {
+    pub(crate) fn get(&self, account: &str, name: &str) -> Option<&Arc<Asset>> {
+        self.accounts.get(account)?.get(name)
+    }
+
+    pub(crate) fn group(&self, group: u64) -> Option<&Arc<Asset>> {
+        self.groups.get(&group)
+    }
+
+    /// All streams, by group.
+    pub(crate) fn all(&self) -> impl ExactSizeIterator<Item = &Arc<Asset>> {
+        self.groups.values()
+    }
+
+    /// An account's streams, by name.
+    pub(crate) fn streams(&self, account: &str) -> impl Iterator<Item = &Arc<Asset>> {
+        self.accounts.get(account).into_iter().flat_map(Account::streams)
+    }
+
+    /// Whether the subjects overlap those of any stream of the account other than `name`.
+    pub(crate) fn overlaps(&self, account: &str, name: &str, subjects: &[String]) -> bool {
+        self.accounts.get(account).is_some_and(|account| account.overlaps(name, subjects))
+    }
+
+    /// An account's stream counts and reservations, by replicas and storage.
+    pub(crate) fn totals(&self, account: &str) -> impl Iterator<Item = Totals> {
+        self.accounts.get(account).into_iter().flat_map(Account::totals)
+    }
+
+    pub(crate) fn load(&self, node: Node) -> Load {
+        self.loads.get(&node).copied().unwrap_or_default()
+    }
+
+    pub(crate) fn next_group(&self) -> u64 {
+        self.next_group.max(FIRST_STREAM_GROUP)
+    }
+
+    /// Whether it holds streams, or knows of data whose stream it has lost.
+    pub(crate) fn is_populated(&self) -> bool {
+        !self.groups.is_empty() || !self.lost.is_empty()
+    }
+
+    /// Whether a committed entry has deleted the group. Data of other unknown groups is kept.
+    pub(crate) fn is_deleted(&self, group: u64) -> bool {
+        group < self.next_group
+            && !self.groups.contains_key(&group)
+            && !self.lost.contains(&group)
+            && !self.skipped.iter().any(|range| range.contains(&group))
+    }
+
+    /// Records which groups on a standalone server's disk were never created, so that their numbers are not
+    /// reused. Returns true if that set has changed.
+    pub(crate) fn find_lost(&mut self, on_disk: impl Iterator<Item = u64>) -> bool {
+        let is_lost = |group: &u64| !self.groups.contains_key(group) && !self.is_deleted(*group);
+        let lost: BTreeSet<u64> = on_disk.filter(is_lost).collect();
+        if let Some(last) = lost.last() {
+            self.next_group = self.next_group.max(last.saturating_add(1));
+        }
+        std::mem::replace(&mut self.lost, lost) != self.lost
+    }
+
+    pub(crate) fn lost(&self) -> &BTreeSet<u64> {
+        &self.lost
+    }
+
+    /// Applies a command and returns the groups that it affects.
+    pub(crate) fn apply(&mut self, command: Command) -> Vec<u64> {
+        let changed = match command {
+            Command::Create(asset) => {
+                self.next_group = self.next_group.max(asset.group + 1);
+                self.get(&asset.account, &asset.config.name).is_none().then(|| self.put(asset))
+            }
+            Command::Update { account, config, assignment } => {
+                self.get(&account, &config.name).cloned().map(|old| {
+                    let assignment = assignment.unwrap_or_else(|| Arc::clone(&old.assignment));
+                    let config_version = old.config_version + 1;
+                    self.put(Arc::new(Asset { account, config, config_version, assignment, ..*old }))
+                })
+            }
+            Command::Delete { account, name } => {
+                self.get(&account, &name).map(|asset| asset.group).inspect(|group| self.remove(*group))
+            }
+            Command::Reserve { group } => {
+                self.next_group = self.next_group.max(group + 1);
+                None
+            }
+            Command::Assign { group, assignment } => self.assign(group, assignment),
+            Command::Register { node, profile, amnesia, replaces } => {
+                return self.register(node, *profile, amnesia, replaces);
+            }
+            Command::RemoveServer { node, at } => {
+                self.change_server(node, |server, _| server.state = ServerState::Removed(at));
+                None
+            }
+            Command::ReadmitServer { node } => {
+                self.change_server(node, |server, _| server.state = ServerState::Active);
+                None
+            }
+            Command::ReplaceMetaReplica { node } => {
+                self.change_server(node, |server, fresh_id| server.meta_replica = fresh_id);
+                None
+            }
+        };
+        changed.into_iter().collect()
+    }
+
+    fn change_server(&mut self, node: Node, change: impl FnOnce(&mut Server, ReplicaId)) {
+        self.servers.version += 1;
+        let fresh_id = ReplicaId::new(node, self.servers.version);
+        if let Some(server) = self.servers.get_mut(node) {
+            change(server, fresh_id);
+        }
+        self.servers.prune(|node| !self.loads.contains_key(&node));
+    }
+
+    fn register(
+        &mut self,
+        node: Node,
+        profile: Profile,
+        amnesia: Amnesia,
+        replaces: Option<Node>,
+    ) -> Vec<u64> {
+        let old = self.servers.get(node).map(|server| &server.profile);
+        let has_restarted = old.is_none_or(|old| old.boot != profile.boot);
+        let has_forgotten = old.is_some_and(|old| old.incarnation != profile.incarnation);
+        let amnesia = if has_forgotten { amnesia } else { Amnesia::default() };
+        let is_joining = old.is_none() && node != FIRST_NODE;
+        if old.is_none() {
+            let (state, meta_replica) = (ServerState::Active, ReplicaId::STANDALONE);
+            self.servers.list.push(Server { node, profile: Profile::default(), state, meta_replica });
+            self.servers.last_node = self.servers.last_node.max(node);
+        }
+        let started = profile.started;
+        self.change_server(node, |server, fresh_id| {
+            server.profile = profile;
+            if is_joining || amnesia.covers(META_GROUP) {
+                server.meta_replica = fresh_id;
+            }
+        });
+        if let Some(old) = replaces {
+            self.change_server(old, |server, _| server.state = ServerState::Replaced);
+        }
+        let from = replaces.unwrap_or(node);
+        let hosted = self.all().filter(|asset| asset.assignment.replica_on(from).is_some());
+        let hosted: Vec<_> = hosted.cloned().collect();
+        for asset in &hosted {
+            let old = &asset.assignment;
+            let is_emptied = has_restarted && asset.config.storage == Storage::Memory;
+            if replaces.is_some() || amnesia.covers(asset.group) || is_emptied && !old.is_sole() {
+                self.assign(asset.group, old.replace(from, node).into());
+            } else if is_emptied {
+                self.assign(asset.group, Assignment { emptied: started, ..Assignment::clone(old) }.into());
+            }
+        }
+        hosted.iter().map(|asset| asset.group).collect()
+    }
+
+    /// Makes this copy the start of a new meta group, after the old one has lost its majority.
+    pub(crate) fn rescue(&mut self) {
+        let next_group = self.next_group();
+        self.next_group = next_group + u64::from(RESCUE_GAP);
+        self.skipped.push(next_group..self.next_group);
+        self.servers.version += RESCUE_GAP;
+        self.servers.last_node += RESCUE_GAP;
+        for server in &mut self.servers.list {
+            server.meta_replica = ReplicaId::new(server.node, self.servers.version);
+        }
+        for old in self.all().cloned().collect::<Vec<_>>() {
+            let assignment = Arc::new(Assignment {
+                version: old.assignment.version + RESCUE_GAP,
+                is_settled: false,
+                rescue: Rescue::IfMajorityLost,
+                ..Assignment::clone(&old.assignment)
+            });
+            let config_version = old.config_version + u64::from(RESCUE_GAP);
+            self.put(Arc::new(Asset { assignment, config_version, ..Asset::clone(&old) }));
+        }
+    }
+
+    fn assign(&mut self, group: u64, assignment: Arc<Assignment>) -> Option<u64> {
+        let asset = Asset { assignment, ..Asset::clone(self.group(group)?) };
+        Some(self.put(Arc::new(asset)))
+    }
+
+    fn put(&mut self, asset: Arc<Asset>) -> u64 {
+        let group = asset.group;
+        self.remove(group);
+        self.count(&asset, 1);
+        self.accounts.entry(Arc::clone(&asset.account)).or_default().insert(Arc::clone(&asset));
+        self.groups.insert(group, asset);
+        group
+    }
+
+    fn remove(&mut self, group: u64) {
+        let Some(asset) = self.groups.remove(&group) else { return };
+        self.count(&asset, -1);
+        let Some(account) = self.accounts.get_mut(&asset.account) else { return };
+        account.remove(&asset);
+        if account.streams().next().is_none() {
+            self.accounts.remove(&asset.account);
+        }
+    }
+
+    fn count(&mut self, asset: &Asset, sign: i64) {
+        let Asset { config, assignment, .. } = asset;
+        for id in &assignment.replicas {
+            let load = self.loads.entry(id.node()).or_default();
+            load.streams += sign;
+            load.replicated += sign * i64::from(config.num_replicas > 1);
+            load.founded += sign * i64::from(assignment.founders.first() == Some(id));
+            load.reserved[usize::from(config.storage == Storage::Memory)] +=
+                i128::from(sign) * i128::from(config.max_bytes.max(0));
+            if load.streams == 0 {
+                self.loads.remove(&id.node());
+            }
+        }
+    }
+
+    pub(crate) fn encode(&self, raft: Option<RaftState>) -> Bytes {
+        format::encode(Snapshot {
+            applied: self.applied,
+            next_group: self.next_group,
+            lost: self.lost.clone(),
+            skipped: self.skipped.clone(),
+            servers: self.servers.clone(),
+            raft,
+            streams: self.all().cloned().collect(),
+        })
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> Result<(Self, Option<RaftState>), DecodeError> {
+        let Snapshot { applied, next_group, lost, skipped, servers, raft, streams } = format::decode(bytes)?;
+        let mut catalogue = Self { applied, next_group, lost, skipped, servers, ..Self::default() };
+        for asset in streams {
+            catalogue.put(asset);
+        }
+        Ok((catalogue, raft))
+    }
+}

@@ -1,0 +1,144 @@
+//! Tests of the catalogue.
+
+use api::jetstream::stream::StreamConfig;
+
+use super::*;
+
+fn config(name: &str, max_bytes: i64) -> StreamConfig {
+    let subjects = vec![name.to_lowercase()];
+    StreamConfig { name: name.to_owned(), subjects, max_bytes, num_replicas: 1, ..StreamConfig::default() }
+}
+
+fn apply(catalogue: &mut Catalogue, command: &Command) -> Vec<u64> {
+    catalogue.apply(Command::decode(&command.encode()).unwrap())
+}
+
+fn create(catalogue: &mut Catalogue, account: &str, config: StreamConfig, nodes: &[Node]) -> Vec<u64> {
+    let asset = Asset {
+        account: account.into(),
+        group: catalogue.next_group(),
+        created: 5,
+        config: config.into(),
+        config_version: 0,
+        assignment: Assignment::new(nodes).into(),
+    };
+    apply(catalogue, &Command::Create(asset.into()))
+}
+
+fn delete(catalogue: &mut Catalogue, name: &str) -> Vec<u64> {
+    apply(catalogue, &Command::Delete { account: "A".into(), name: name.into() })
+}
+
+fn register(catalogue: &mut Catalogue, node: Node, profile: Profile, replaces: Option<Node>) {
+    apply(catalogue, &Command::Register { node, profile: profile.into(), amnesia: Amnesia::ALL, replaces });
+}
+
+/// Three servers with a file stream (16) and a memory stream (17) on all of them.
+fn cluster() -> Catalogue {
+    let mut catalogue = Catalogue::default();
+    (1..=3).for_each(|node| register(&mut catalogue, node, Profile::default(), None));
+    create(&mut catalogue, "A", config("F", 10), &[1, 2, 3]);
+    create(&mut catalogue, "A", StreamConfig { storage: Storage::Memory, ..config("M", 0) }, &[1, 2, 3]);
+    catalogue
+}
+
+#[test]
+fn a_recreated_stream_has_a_new_group() {
+    let mut catalogue = Catalogue::default();
+    assert_eq!(create(&mut catalogue, "A", config("S", 0), &[1]), [16]);
+    assert!(create(&mut catalogue, "A", config("S", 0), &[1]).is_empty());
+    assert_eq!(delete(&mut catalogue, "S"), [16]);
+    assert!(delete(&mut catalogue, "S").is_empty());
+    assert_eq!(create(&mut catalogue, "A", config("S", 0), &[1]), [18]);
+}
+
+#[test]
+fn a_snapshot_round_trips() {
+    let mut catalogue = cluster();
+    catalogue.rescue();
+    assert_eq!(Catalogue::decode(&catalogue.encode(None)).unwrap(), (catalogue, None));
+}
+
+#[test]
+fn totals_and_subjects_follow_every_change() {
+    let mut catalogue = Catalogue::default();
+    for (account, config) in [("A", config("S", 100)), ("A", config("T", -1)), ("B", config("S", 7))] {
+        create(&mut catalogue, account, config, &[1]);
+    }
+    let totals = |catalogue: &Catalogue| {
+        let account = catalogue.totals("A").next().unwrap();
+        (account.streams, account.bytes, catalogue.load(1).reserved(Storage::File))
+    };
+    assert_eq!(totals(&catalogue), (2, 100, 107));
+    assert!(catalogue.overlaps("A", "U", &["*".to_owned()]));
+    assert!(!catalogue.overlaps("A", "S", &["s".to_owned()]));
+    assert!(!catalogue.overlaps("C", "S", &["s".to_owned()]));
+    let config = StreamConfig { subjects: vec!["other".to_owned()], ..config("S", 1000) }.into();
+    apply(&mut catalogue, &Command::Update { account: "A".into(), config, assignment: None });
+    assert_eq!(totals(&catalogue), (2, 1000, 1007));
+    assert!(!catalogue.overlaps("A", "T", &["s".to_owned()]));
+    assert!(catalogue.overlaps("A", "T", &["other".to_owned()]));
+    delete(&mut catalogue, "S");
+    assert_eq!(totals(&catalogue), (1, 0, 7));
+    assert!(!catalogue.overlaps("A", "T", &[">".to_owned()]));
+}
+
+#[test]
+fn groups_that_were_never_created_are_lost_until_their_files_are_gone() {
+    let mut catalogue = Catalogue::default();
+    create(&mut catalogue, "A", config("S", 0), &[1]);
+    delete(&mut catalogue, "S");
+    assert!(!catalogue.find_lost([16].into_iter()));
+    assert!(catalogue.find_lost([16, 19].into_iter()));
+    assert_eq!(create(&mut catalogue, "A", config("T", 0), &[1]), [20]);
+    let mut again = Catalogue::decode(&catalogue.encode(None)).unwrap().0;
+    assert!(!again.find_lost([16, 19].into_iter()));
+    assert!(again.is_deleted(16) && !again.is_deleted(19));
+    assert!(again.find_lost(std::iter::empty()) && again.lost().is_empty());
+}
+
+#[test]
+fn replicas_get_new_ids_exactly_when_they_may_have_lost_data() {
+    let ids = |catalogue: &Catalogue, node| {
+        let of = |group| catalogue.group(group).unwrap().assignment.replica_on(node);
+        [of(16), of(17), catalogue.servers.get(node).map(|server| server.meta_replica)]
+    };
+    let changed_by = |profile| {
+        let mut catalogue = cluster();
+        register(&mut catalogue, 2, profile, None);
+        [0, 1, 2].map(|at| ids(&catalogue, 2)[at] != ids(&cluster(), 2)[at])
+    };
+    assert_eq!(changed_by(Profile { storage_max: 1, ..Profile::default() }), [false, false, false]);
+    assert_eq!(changed_by(Profile { boot: 1, ..Profile::default() }), [false, true, false]);
+    assert_eq!(changed_by(Profile { incarnation: 1, ..Profile::default() }), [true, true, true]);
+    let mut catalogue = cluster();
+    register(&mut catalogue, 4, Profile::default(), Some(2));
+    assert_eq!(catalogue.group(16).unwrap().assignment.target_nodes(), [1, 4, 3]);
+    assert!(!catalogue.servers.is_active(2));
+}
+
+#[test]
+fn meta_voters_are_spread_over_zones() {
+    let mut catalogue = Catalogue::default();
+    for (node, zone) in (1..).zip(["a", "a", "a", "a", "b", "b", "c"]) {
+        register(&mut catalogue, node, Profile { zone: zone.to_owned(), ..Profile::default() }, None);
+    }
+    let learners = catalogue.servers.meta_target().1;
+    assert_eq!(learners.iter().map(|id| id.node()).collect::<Vec<_>>(), [3, 4]);
+}
+
+#[test]
+fn a_rescue_never_deletes_streams_that_the_survivor_missed() {
+    let mut catalogue = cluster();
+    catalogue.rescue();
+    assert!(catalogue.next_group() > 18 && !catalogue.is_deleted(18));
+}
+
+#[test]
+fn version_1_is_read_and_unknown_records_are_refused() {
+    let old = br#"{"version":1,"create":{"account":"A","group":16,"created":5,"config":{"name":"S"}}}"#;
+    let Command::Create(asset) = Command::decode(old).unwrap() else { panic!("not a creation") };
+    assert_eq!(asset.assignment.replicas, [ReplicaId::STANDALONE]);
+    assert!(matches!(Command::decode(br#"{"version":3,"new":{}}"#), Err(DecodeError::Version(3))));
+    assert!(Catalogue::decode(b"{}").is_err() && Command::decode(b"nonsense").is_err());
+}

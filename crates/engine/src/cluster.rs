@@ -1,0 +1,218 @@
+//! This server's view of the cluster. The meta machine publishes it; all threads read it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::time::Duration;
+
+use api::ApiError;
+use api::error::jetstream::ErrorCode;
+use api::jetstream::cluster::{ClusterInfo, PeerInfo};
+use api::jetstream::consumer::ConsumerConfig;
+use api::jetstream::stream::{Placement, Retention, StreamConfig};
+use multiraft::{Membership, Progress, Status};
+
+use crate::catalogue::{Node, ReplicaId};
+use crate::placement;
+
+/// The id by which the API knows a server: a hash of its name.
+pub fn peer_id(server_name: &str) -> String {
+    jetstream::source::short_hash(server_name)
+}
+
+/// The replica count that the API reports for a consumer. Its state is on every replica of its stream.
+pub(crate) fn consumer_replicas(consumer: &ConsumerConfig, stream: &StreamConfig) -> usize {
+    let replicas = match consumer.num_replicas {
+        0 if consumer.durable_name.is_empty() && stream.retention == Retention::Limits => 1,
+        0 => stream.num_replicas,
+        configured => configured,
+    };
+    usize::try_from(replicas).unwrap_or(1).max(1)
+}
+
+/// One process of a peer. Threads that receive its frames update this.
+#[derive(Debug)]
+pub(crate) struct Contact {
+    pub(crate) server_id: Arc<str>,
+    /// A frame has arrived since the last tick.
+    pub(crate) is_heard: AtomicBool,
+    /// The highest WAL position in its frames.
+    pub(crate) position: AtomicU64,
+}
+
+/// A server of the cluster.
+#[derive(Debug, Clone, Default)]
+pub struct ServerView {
+    /// Its name.
+    pub name: String,
+    /// Whether it is reachable in both directions and able to store.
+    pub is_online: bool,
+    pub(crate) is_leaving: bool,
+    pub(crate) tags: Vec<String>,
+    pub(crate) silent_for: Duration,
+    pub(crate) leaders: u64,
+    pub(crate) memory_used: u64,
+    pub(crate) storage_used: u64,
+    pub(crate) meta_log: (u64, u64),
+    /// Present once frames may be exchanged with it.
+    pub(crate) contact: Option<Arc<Contact>>,
+}
+
+/// A snapshot of the cluster's state.
+#[derive(Debug, Clone, Default)]
+pub struct ClusterView {
+    /// The cluster id. Zero until this server has founded or joined a cluster.
+    pub id: u64,
+    /// The cluster's name.
+    pub name: String,
+    /// This server's key in `servers`.
+    pub node: u32,
+    /// All known servers, including this one.
+    pub servers: BTreeMap<u32, ServerView>,
+    /// Number of servers that are not removed.
+    pub size: usize,
+    /// Number of votes that the meta group needs.
+    pub quorum: usize,
+    /// The meta leader's key in `servers`.
+    pub meta_leader: Option<u32>,
+    /// This server's replica of the meta group.
+    pub meta: GroupStatus,
+    /// Conflicts that an administrator has to resolve, each with its remedy.
+    pub problems: Vec<String>,
+    /// This server's disk is stalled, so it takes no part in Raft.
+    pub(crate) is_stalled: bool,
+    /// Whether this run is recorded on disk, so that peers may witness it.
+    pub(crate) is_recorded: bool,
+    /// Whether the catalogue knows about this run.
+    pub(crate) is_registered: bool,
+}
+
+/// The state of a local replica, for monitoring.
+#[derive(Debug, Clone, Default)]
+pub struct GroupStatus {
+    /// The stream's account. Empty for the meta group.
+    pub account: Arc<str>,
+    /// The stream's name. Empty for the meta group.
+    pub stream: String,
+    /// Raft's state. `None` while the replica takes no part in its group.
+    pub raft: Option<Status>,
+    /// Group name, leader and the other replicas. Only a leader knows their progress.
+    pub cluster: ClusterInfo,
+    /// Why the replica is not a current member, in nats-server's words.
+    pub problem: Option<&'static str>,
+}
+
+/// One replica's knowledge of its group.
+pub(crate) struct GroupView<'a> {
+    pub(crate) status: Option<Status>,
+    pub(crate) membership: Option<&'a Membership>,
+    /// Empty on a follower.
+    pub(crate) progress: Vec<Progress>,
+    /// A recent commit index. A replica that has reached it counts as current, even under load.
+    pub(crate) recent_commit: u64,
+}
+
+impl<'a> GroupView<'a> {
+    pub(crate) fn new(raft: &'a multiraft::Node, group: u64, recent_commit: u64) -> Self {
+        let id = multiraft::GroupId(group);
+        Self {
+            status: raft.status(id),
+            membership: raft.membership(id),
+            progress: raft.progress(id),
+            recent_commit,
+        }
+    }
+
+    pub(crate) fn leader(&self) -> Option<Node> {
+        Some(self.status?.leader?.node().0)
+    }
+
+    pub(crate) fn is_voter(&self, id: ReplicaId) -> bool {
+        self.membership.is_some_and(|membership| membership.voters.contains(&id.peer()))
+    }
+
+    fn is_current(&self, progress: &Progress) -> bool {
+        !progress.needs_snapshot && progress.matched >= self.recent_commit.max(1)
+    }
+}
+
+impl ClusterView {
+    pub(crate) fn is_online(&self, node: Node) -> bool {
+        self.servers.get(&node).is_some_and(|server| server.is_online)
+    }
+
+    pub(crate) fn server_name(&self, node: Node) -> &str {
+        self.servers.get(&node).map_or("", |server| &server.name)
+    }
+
+    /// Describes a group. `replicas` are its assigned members, and `voters` those that should vote.
+    pub(crate) fn describe(
+        &self,
+        raft_group: String,
+        group: &GroupView<'_>,
+        replicas: &[ReplicaId],
+        voters: &[ReplicaId],
+    ) -> ClusterInfo {
+        let describe = |id: &ReplicaId| {
+            let node = id.node();
+            let progress = group.progress.iter().find(|progress| progress.peer == id.peer());
+            let pending = voters.contains(id) && !group.is_voter(*id);
+            let is_current =
+                progress.map_or_else(|| group.leader() == Some(node), |own| group.is_current(own));
+            let silent_for = self.servers.get(&node).map_or(Duration::ZERO, |server| server.silent_for);
+            PeerInfo {
+                name: self.server_name(node).to_owned(),
+                current: is_current && self.is_online(node) && !pending,
+                offline: !self.is_online(node),
+                active: silent_for.into(),
+                lag: progress
+                    .zip(group.status)
+                    .map_or(0, |(own, all)| all.commit.saturating_sub(own.matched)),
+                peer: peer_id(self.server_name(node)),
+                pending,
+            }
+        };
+        let mut replicas: Vec<_> =
+            replicas.iter().filter(|id| id.node() != self.node).map(describe).collect();
+        replicas.sort_by(|a, b| a.name.cmp(&b.name));
+        let leader = group.leader().map_or("", |node| self.server_name(node)).to_owned();
+        ClusterInfo { name: self.name.clone(), raft_group, leader, replicas, ..ClusterInfo::default() }
+    }
+
+    /// Chooses the next leader of a group that this server leads: the current voter with the fewest
+    /// leaderships that satisfies `wanted`.
+    pub(crate) fn successor(
+        &self,
+        group: &GroupView<'_>,
+        wanted: Option<&Placement>,
+    ) -> Result<ReplicaId, ApiError> {
+        let refuse = |text: String| ErrorCode::CLUSTER_NO_PEERS.because(text);
+        let preferred = wanted.map(|wanted| wanted.preferred.as_str()).filter(|name| !name.is_empty());
+        if let Some(name) = preferred {
+            if name == self.server_name(self.node) {
+                return Err(refuse(format!("preferred server {name:?} is already leader")));
+            }
+            if !group.progress.iter().any(|progress| self.server_name(progress.peer.node().0) == name) {
+                return Err(refuse(format!("preferred server {name:?} not known")));
+            }
+        }
+        let is_wanted = |server: &ServerView| match preferred {
+            Some(name) => server.name == name,
+            None => {
+                wanted.is_none_or(|wanted| wanted.cluster.is_empty() || wanted.cluster == self.name)
+                    && placement::matches_tags(wanted, &server.tags)
+            }
+        };
+        let candidates = group.progress.iter().filter_map(|progress| {
+            let id = ReplicaId(progress.peer.0);
+            let server = self.servers.get(&id.node()).filter(|_| id.node() != self.node)?;
+            let is_able =
+                server.is_online && !server.is_leaving && group.is_voter(id) && !progress.needs_snapshot;
+            (is_able && is_wanted(server)).then(|| (!group.is_current(progress), server.leaders, id))
+        });
+        candidates
+            .min()
+            .map(|(_, _, id)| id)
+            .ok_or_else(|| refuse("no replacement peer connected".to_owned()))
+    }
+}

@@ -1,0 +1,312 @@
+//! Accounts, streams and consumers by name, for the threads that route messages and requests.
+//!
+//! The meta machine adds and removes streams. A stream's shard maintains its leader and its consumers.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize};
+
+use api::jetstream::account::{self, AccountStats, ApiStats};
+use api::jetstream::consumer::{AckPolicy, ConsumerConfig};
+use api::jetstream::stream::{Storage, StreamConfig};
+use arc_swap::ArcSwap;
+use bytes::Bytes;
+use hashbrown::HashMap;
+use jetstream::limits::{AccountLimits, AccountUsage, Limits, TierLimits};
+use parking_lot::{Mutex, RwLock};
+
+use crate::catalogue::{Asset, Node};
+
+/// A consumer.
+#[derive(Debug, Clone)]
+pub struct ConsumerEntry {
+    /// Its number within the stream.
+    pub number: u64,
+    /// Its configuration.
+    pub config: Arc<ConsumerConfig>,
+}
+
+/// A stream of the cluster, with or without a replica on this server.
+#[derive(Debug)]
+pub struct StreamEntry {
+    /// Its name.
+    pub name: Box<str>,
+    /// Its Raft group.
+    pub group: u64,
+    /// Its consumers. Without a local replica, only those that send dead letters.
+    pub consumers: RwLock<HashMap<Box<str>, ConsumerEntry>>,
+    pub(crate) asset: ArcSwap<Asset>,
+    /// The leader as the local replica knows it; zero for none.
+    pub(crate) leader: AtomicU32,
+    /// Whether the catalogue assigns a replica to this server.
+    pub(crate) is_local: AtomicBool,
+    /// Whether the local replica takes part in its group, and so learns about new leaders.
+    pub(crate) is_running: AtomicBool,
+    /// It is a current mirror that answers direct gets for its origin.
+    pub(crate) answers_for_origin: AtomicBool,
+    dead_letter_writers: Arc<AtomicUsize>,
+}
+
+impl StreamEntry {
+    /// The configuration in the catalogue.
+    pub fn config(&self) -> Arc<StreamConfig> {
+        Arc::clone(&self.asset.load().config)
+    }
+
+    /// Whether this server has a replica.
+    pub fn is_local(&self) -> bool {
+        self.is_local.load(Acquire)
+    }
+
+    pub(crate) fn leader(&self) -> Option<Node> {
+        Some(self.leader.load(Acquire)).filter(|node| *node != 0)
+    }
+
+    pub(crate) fn put_consumer(&self, name: Box<str>, entry: ConsumerEntry) {
+        self.dead_letter_writers.fetch_add(usize::from(dead_letter_subject(&entry.config).is_some()), AcqRel);
+        self.uncount(self.consumers.write().insert(name, entry));
+    }
+
+    pub(crate) fn remove_consumer(&self, name: &str) {
+        self.uncount(self.consumers.write().remove(name));
+    }
+
+    pub(crate) fn clear_consumers(&self) {
+        self.uncount(std::mem::take(&mut *self.consumers.write()).into_values());
+    }
+
+    fn uncount(&self, removed: impl IntoIterator<Item = ConsumerEntry>) {
+        let writers = removed.into_iter().filter(|entry| dead_letter_subject(&entry.config).is_some());
+        self.dead_letter_writers.fetch_sub(writers.count(), AcqRel);
+    }
+
+    /// The consumers' configurations, oldest first.
+    pub(crate) fn consumer_configs(&self) -> Vec<Arc<ConsumerConfig>> {
+        let mut consumers: Vec<_> = self.consumers.read().values().cloned().collect();
+        consumers.sort_by_key(|consumer| consumer.number);
+        consumers.into_iter().map(|consumer| consumer.config).collect()
+    }
+}
+
+impl Drop for StreamEntry {
+    fn drop(&mut self) {
+        self.clear_consumers();
+    }
+}
+
+/// The subject that a consumer sends dead letters to, if any.
+pub(crate) fn dead_letter_subject(config: &ConsumerConfig) -> Option<&str> {
+    let subject = config.dead_letter_subject.as_str();
+    (!subject.is_empty() && config.ack_policy == AckPolicy::Explicit).then_some(subject)
+}
+
+/// A validated change that has not committed yet.
+#[derive(Debug)]
+pub(crate) enum PendingChange {
+    Consumer { stream: Box<str>, name: Box<str>, config: Arc<ConsumerConfig> },
+    Stream(Arc<StreamConfig>),
+}
+
+/// Numbered pending changes, at most one per unanswered request.
+#[derive(Debug, Default)]
+pub(crate) struct PendingChanges {
+    pub(crate) changes: Vec<(u64, PendingChange)>,
+    pub(crate) next: u64,
+}
+
+/// Counters of the API requests that this server has handled.
+#[derive(Debug, Default)]
+pub struct ApiCounters {
+    /// All requests.
+    pub total: AtomicU64,
+    /// Requests answered with an error.
+    pub errors: AtomicU64,
+    /// Unanswered requests.
+    pub inflight: AtomicU64,
+}
+
+/// An account. The entry and its streams remain when a reload disables JetStream for it.
+#[derive(Debug, Default)]
+pub struct AccountEntry {
+    /// Its name.
+    pub name: Arc<str>,
+    /// Its streams by name.
+    pub streams: RwLock<HashMap<Box<str>, Arc<StreamEntry>>>,
+    /// Its usage.
+    pub usage: Arc<AccountUsage>,
+    /// Its limits.
+    pub limits: ArcSwap<Limits>,
+    /// Its API requests.
+    pub api: ApiCounters,
+    pub(crate) is_system: bool,
+    /// Deliver subjects of push consumers, each with the groups to notify when interest changes.
+    pub(crate) watched: Mutex<BTreeMap<Bytes, Vec<u64>>>,
+    pub(crate) pending: Mutex<PendingChanges>,
+    dead_letter_writers: Arc<AtomicUsize>,
+    /// The streams that were created as mirrors, by group.
+    mirrors: RwLock<BTreeMap<u64, Arc<StreamEntry>>>,
+    enabled: AtomicBool,
+}
+
+impl AccountEntry {
+    pub(crate) fn new(name: &str, is_system: bool) -> Self {
+        Self { name: name.into(), is_system, ..Self::default() }
+    }
+
+    /// Adds a stream, or updates its entry.
+    pub(crate) fn put_stream(&self, asset: &Arc<Asset>, is_local: bool) -> Arc<StreamEntry> {
+        let name = asset.config.name.as_str();
+        if let Some(entry) = self.stream(name.as_bytes()).filter(|entry| entry.group == asset.group) {
+            entry.asset.store(Arc::clone(asset));
+            entry.is_local.store(is_local, Release);
+            return entry;
+        }
+        let entry = Arc::new(StreamEntry {
+            name: name.into(),
+            group: asset.group,
+            consumers: RwLock::default(),
+            asset: ArcSwap::new(Arc::clone(asset)),
+            leader: AtomicU32::new(0),
+            is_local: is_local.into(),
+            is_running: is_local.into(),
+            answers_for_origin: false.into(),
+            dead_letter_writers: Arc::clone(&self.dead_letter_writers),
+        });
+        if asset.config.mirror.is_some() {
+            self.mirrors.write().insert(asset.group, Arc::clone(&entry));
+        }
+        self.streams.write().insert(name.into(), Arc::clone(&entry));
+        entry
+    }
+
+    pub(crate) fn remove_stream(&self, entry: &StreamEntry) {
+        self.streams.write().remove(&entry.name);
+        self.mirrors.write().remove(&entry.group);
+    }
+
+    /// The mirrors of the stream `origin`, oldest first.
+    pub(crate) fn mirrors(&self, origin: &str) -> Vec<Arc<StreamEntry>> {
+        let is_of_origin = |stream: &&Arc<StreamEntry>| {
+            stream.config().mirror.as_ref().is_some_and(|own| own.name == origin)
+        };
+        self.mirrors.read().values().filter(is_of_origin).cloned().collect()
+    }
+
+    /// The oldest local mirror that answers direct gets for the stream `origin`.
+    pub(crate) fn mirror_of(&self, origin: &[u8]) -> Option<Arc<StreamEntry>> {
+        self.mirrors(std::str::from_utf8(origin).ok()?)
+            .into_iter()
+            .find(|stream| stream.answers_for_origin.load(Relaxed))
+    }
+
+    pub(crate) fn has_dead_letter_writers(&self) -> bool {
+        self.dead_letter_writers.load(Acquire) > 0
+    }
+
+    /// Whether JetStream is enabled for the account.
+    pub fn is_enabled(&self) -> bool {
+        self.enabled.load(Acquire)
+    }
+
+    /// Returns true if the setting has changed.
+    pub(crate) fn set_enabled(&self, enabled: bool) -> bool {
+        self.enabled.swap(enabled, AcqRel) != enabled
+    }
+
+    /// Sum of `max_bytes` over all replicas in the cluster.
+    pub fn reserved(&self, storage: Storage) -> u64 {
+        self.sum_reserved(storage, |stream| stream.config().num_replicas.max(1).unsigned_abs())
+    }
+
+    /// Sum of `max_bytes` over the replicas on this server.
+    pub fn reserved_locally(&self, storage: Storage) -> u64 {
+        self.sum_reserved(storage, |stream| stream.is_local().into())
+    }
+
+    fn sum_reserved(&self, storage: Storage, copies: impl Fn(&StreamEntry) -> u64) -> u64 {
+        let reserved = |stream: &Arc<StreamEntry>| {
+            let config = Some(stream.config()).filter(|config| config.storage == storage)?;
+            Some(u64::try_from(config.max_bytes).ok()?.saturating_mul(copies(stream)))
+        };
+        self.streams.read().values().filter_map(reserved).fold(0, u64::saturating_add)
+    }
+
+    /// The stream with this name.
+    pub fn stream(&self, name: &[u8]) -> Option<Arc<StreamEntry>> {
+        self.streams.read().get(std::str::from_utf8(name).ok()?).cloned()
+    }
+
+    /// All streams, ordered by name.
+    pub fn sorted(&self) -> Vec<Arc<StreamEntry>> {
+        let mut streams: Vec<_> = self.streams.read().values().cloned().collect();
+        streams.sort_by(|a, b| a.name.cmp(&b.name));
+        streams
+    }
+
+    /// Usage and limits, as `$JS.API.INFO` reports them. The asking request is not counted.
+    pub(crate) fn stats(&self, domain: String) -> AccountStats {
+        AccountStats {
+            memory: self.usage.used(Storage::Memory),
+            storage: self.usage.used(Storage::File),
+            reserved_memory: self.reserved(Storage::Memory),
+            reserved_storage: self.reserved(Storage::File),
+            streams: i64::try_from(self.streams.read().len()).unwrap_or(i64::MAX),
+            consumers: self.usage.consumers(),
+            limits: match &self.limits.load().account {
+                AccountLimits::Flat(limits) => api_limits(limits),
+                AccountLimits::Tiered(_) => account::Limits::default(),
+            },
+            domain,
+            api: ApiStats {
+                level: api::jetstream::API_LEVEL,
+                total: self.api.total.load(Relaxed).saturating_sub(1),
+                errors: self.api.errors.load(Relaxed),
+                inflight: self.api.inflight.load(Relaxed).saturating_sub(1),
+            },
+            tiers: BTreeMap::new(),
+        }
+    }
+}
+
+/// All accounts.
+#[derive(Debug, Default)]
+pub struct Directory {
+    pub(crate) accounts: RwLock<BTreeMap<Arc<str>, Arc<AccountEntry>>>,
+}
+
+impl Directory {
+    /// The account with this name, if JetStream is enabled for it.
+    pub fn account(&self, name: &str) -> Option<Arc<AccountEntry>> {
+        self.entry(name).filter(|entry| entry.is_enabled())
+    }
+
+    /// The account with this name, enabled or not.
+    pub fn entry(&self, name: &str) -> Option<Arc<AccountEntry>> {
+        self.accounts.read().get(name).cloned()
+    }
+
+    /// The accounts with JetStream enabled, ordered by name.
+    pub fn accounts(&self) -> Vec<Arc<AccountEntry>> {
+        self.accounts.read().values().filter(|entry| entry.is_enabled()).cloned().collect()
+    }
+
+    /// All accounts, ordered by name.
+    pub fn entries(&self) -> Vec<Arc<AccountEntry>> {
+        self.accounts.read().values().cloned().collect()
+    }
+}
+
+/// Limits in their API form.
+pub(crate) fn api_limits(limits: &TierLimits) -> account::Limits {
+    account::Limits {
+        max_memory: limits.memory_bytes_max,
+        max_storage: limits.storage_bytes_max,
+        max_streams: limits.streams_max,
+        max_consumers: limits.consumers_max,
+        max_ack_pending: limits.ack_pending_max,
+        memory_max_stream_bytes: limits.memory_stream_bytes_max,
+        storage_max_stream_bytes: limits.storage_stream_bytes_max,
+        max_bytes_required: limits.bytes_required,
+    }
+}

@@ -1,0 +1,238 @@
+//! The driver's handle to the engine.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+
+use api::ApiError;
+use bytes::Bytes;
+use jetstream::limits::ServerUsage;
+use jetstream::{Request, Response};
+use parking_lot::Mutex;
+use store::stream::Cache;
+
+use crate::api::Api;
+use crate::cluster::ClusterView;
+use crate::directory::{Directory, StreamEntry};
+use crate::handlers::Subscriptions;
+use crate::health::{Health, Progress};
+use crate::host::{Host, Machine};
+use crate::input::{ApiInput, MetaInput, ShardInput, ShardView, StreamInput};
+use crate::meta::Meta;
+use crate::recovery::{self, StartError};
+use crate::settings::{Config, Settings};
+use crate::shard::Shard;
+use crate::shared::{Counters, Shared};
+use crate::wal_batch::WalStats;
+use crate::wal_writer::WalWriter;
+use crate::{accounts, advisory};
+
+/// Creates a machine on the thread that will run it.
+pub type MachineBuilder = Box<dyn FnOnce() -> Box<dyn Machine> + Send>;
+
+/// The result of [`Engine::open`].
+pub struct Opened {
+    /// The handle.
+    pub engine: Engine,
+    /// The WAL writer.
+    pub wal: WalWriter,
+    /// The machines, with their names.
+    pub machines: Vec<(String, MachineBuilder)>,
+}
+
+/// One server's JetStream.
+pub struct Engine {
+    shared: Arc<Shared>,
+    api_subscriptions: Mutex<BTreeMap<Arc<str>, Subscriptions>>,
+}
+
+impl Engine {
+    /// Reads the WAL and the catalogue, waiting for the disk. The machines then open the streams; call
+    /// [`Self::serve`] once [`Self::is_recovered`].
+    pub fn open(
+        host: Arc<dyn Host>,
+        config: Config,
+        settings: Settings,
+        health: Arc<Health>,
+    ) -> Result<Opened, StartError> {
+        let shared = Arc::new(Shared::new(host, config, settings, health));
+        let (wal, recovered) =
+            recovery::recover(&shared.config, &shared.storage, &*shared.host, &shared.health)?;
+        accounts::configure(&shared);
+        let (for_meta, for_api) = (Arc::clone(&shared), Arc::clone(&shared));
+        let mut machines: Vec<(String, MachineBuilder)> = vec![
+            ("meta".to_owned(), Box::new(|| Box::new(Meta::new(for_meta, recovered)))),
+            ("api".to_owned(), Box::new(|| Box::new(Api::new(for_api)))),
+        ];
+        for number in 0..shared.shards.len() {
+            let shared = Arc::clone(&shared);
+            machines
+                .push((format!("shard-{number}"), Box::new(move || Box::new(Shard::new(number, shared)))));
+        }
+        let wal = WalWriter::new(wal, Arc::clone(&shared));
+        Ok(Opened { engine: Self { shared, api_subscriptions: Mutex::default() }, wal, machines })
+    }
+
+    /// Whether all local streams are open. This never depends on other servers.
+    pub fn is_recovered(&self) -> bool {
+        match self.shared.health.progress() {
+            Progress::Streams(recovered, all) => recovered >= all,
+            progress => progress == Progress::Done,
+        }
+    }
+
+    /// Subscribes to the API, and publishes advisories for the faults that recovery found.
+    pub fn serve(&self) {
+        let mut outgoing = self.shared.host.publisher();
+        accounts::subscribe(&self.shared, &mut *outgoing, &mut self.api_subscriptions.lock());
+        self.shared.health.started();
+        advisory::new_faults(&self.shared, &mut *outgoing);
+        outgoing.flush();
+    }
+
+    /// Applies new settings to a serving engine.
+    pub fn reload(&self, settings: Settings) {
+        self.shared.memory.resize(settings.working_memory);
+        self.shared.settings.store(Arc::new(settings));
+        accounts::configure(&self.shared);
+        self.serve();
+    }
+
+    /// Takes a frame from another server.
+    pub fn receive_frame(&self, server_id: &str, frame: Bytes) {
+        self.shared.receive(server_id, frame);
+    }
+
+    /// Reports that [`Host::routes`] has changed.
+    pub fn routes_changed(&self) {
+        self.shared.meta.push(MetaInput::RoutesChanged);
+    }
+
+    /// Starts to transfer all leaderships, and accepts no new ones.
+    pub fn hand_over(&self) {
+        self.shared.is_leaving.store(true, SeqCst);
+        self.shared.meta.push(MetaInput::HandOver);
+        self.shared.post_to_shards(|| ShardInput::HandOver);
+    }
+
+    /// Whether this server leads no replicated group, or has no peer to hand over to.
+    pub fn is_handed_over(&self) -> bool {
+        let view = self.cluster();
+        let mut others = view.servers.iter().filter(|(node, _)| **node != view.node);
+        let leads_meta = view.meta_leader == Some(view.node) && view.quorum > 1;
+        !others.any(|(_, server)| server.is_online && !server.is_leaving)
+            || !leads_meta && self.shared.counters.leaders.load(Relaxed) == 0
+    }
+
+    /// Tells waiting clients that the server is shutting down. Each shard then calls `done`.
+    pub fn take_leave(&self, done: impl FnOnce() + Clone + Send + 'static) {
+        self.shared.post_to_shards(|| ShardInput::TakeLeave(Box::new(done.clone())));
+    }
+
+    /// Makes the machines checkpoint and finish. Afterwards, write their last batches and close the WAL.
+    pub fn stop(&self) {
+        self.shared.api.push(ApiInput::Stop);
+        self.shared.meta.push(MetaInput::Stop);
+        self.shared.post_to_shards(|| ShardInput::Stop);
+    }
+
+    /// Runs `inspect` on every shard.
+    pub fn inspect(&self, inspect: impl FnOnce(&dyn ShardView) + Clone + Send + 'static) {
+        self.shared.post_to_shards(|| ShardInput::Inspect(Box::new(inspect.clone())));
+    }
+
+    /// Reads stream or consumer information from the local replica, whether it leads or not.
+    pub fn glance(
+        &self,
+        stream: &StreamEntry,
+        request: Request,
+        respond: impl FnOnce(Result<Response, ApiError>) + Send + 'static,
+    ) {
+        let input = StreamInput::Glance(Box::new(request), Box::new(|_, result| respond(result)));
+        self.shared.post(stream.group, input);
+    }
+
+    /// The fixed configuration.
+    pub fn config(&self) -> &Config {
+        &self.shared.config
+    }
+
+    /// The current settings.
+    pub fn settings(&self) -> Arc<Settings> {
+        self.shared.settings.load_full()
+    }
+
+    /// Accounts and streams.
+    pub fn directory(&self) -> &Directory {
+        &self.shared.directory
+    }
+
+    /// The state of the cluster, at most one tick old.
+    pub fn cluster(&self) -> Arc<ClusterView> {
+        self.shared.cluster.load_full()
+    }
+
+    /// Faults and recovery progress.
+    pub fn health(&self) -> &Health {
+        &self.shared.health
+    }
+
+    /// What the local replicas use.
+    pub fn usage(&self) -> &ServerUsage {
+        &self.shared.usage
+    }
+
+    /// WAL counters.
+    pub fn wal_stats(&self) -> &WalStats {
+        &self.shared.wal
+    }
+
+    /// Other counters.
+    pub fn counters(&self) -> &Counters {
+        &self.shared.counters
+    }
+
+    /// The block cache.
+    pub fn cache(&self) -> &Cache {
+        &self.shared.storage.cache
+    }
+
+    /// Number and bytes of the client messages queued at each shard.
+    pub fn backlog(&self) -> Vec<(usize, usize)> {
+        self.shared.shards.iter().map(|shard| shard.backlog()).collect()
+    }
+
+    /// Number of queued API requests.
+    pub fn queued_requests(&self) -> usize {
+        self.shared.api.backlog().0
+    }
+
+    /// How the working memory is used.
+    pub fn working_memory(&self) -> api::monitor::WorkingMemory {
+        let waiting = &self.shared.usage.waiting;
+        api::monitor::WorkingMemory {
+            max: self.shared.memory.bytes_max(),
+            caches: self.cache().bytes() as u64,
+            waiting: waiting.bytes(),
+            pull_requests: waiting.pulls(),
+            ack_pending: waiting.acks(),
+            refused: waiting.refused.load(Relaxed),
+            held: waiting.held.load(Relaxed),
+        }
+    }
+}
+
+impl std::fmt::Debug for Engine {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Engine").field("dir", &self.shared.config.dir).finish_non_exhaustive()
+    }
+}
+
+impl Drop for Engine {
+    /// Queued requests refer to the shared state and would keep it alive.
+    fn drop(&mut self) {
+        self.shared.api.clear();
+        self.shared.meta.clear();
+        self.shared.shards.iter().for_each(|shard| shard.clear());
+    }
+}

@@ -1,0 +1,245 @@
+//! Recovery progress, and the faults of streams and of the WAL.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering::Relaxed};
+
+use parking_lot::Mutex;
+use store::disk::Failure;
+use store::stream::Damage;
+
+/// Reports kept per stream and kind.
+const REPORTS_MAX: usize = 8;
+/// Streams for which reports are kept.
+const STREAMS_MAX: usize = 4096;
+
+/// Recovery phases; see [`Progress`].
+const LOG: u8 = 0;
+const CATALOGUE: u8 = 1;
+const STREAMS: u8 = 2;
+const DONE: u8 = 3;
+
+/// Faults by account and stream.
+type Faults = BTreeMap<(Box<str>, Box<str>), Vec<Fault>>;
+
+/// The health of this server's JetStream.
+#[derive(Debug, Default)]
+pub struct Health {
+    faults: Mutex<Faults>,
+    unpublished: Mutex<Vec<Report>>,
+    was_full: AtomicBool,
+    phase: AtomicU8,
+    to_recover: AtomicU64,
+    recovered: AtomicU64,
+}
+
+/// Recovery progress.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Progress {
+    /// The WAL is being read.
+    Log,
+    /// The catalogue is being read.
+    Catalogue,
+    /// Recovered streams, and all streams.
+    Streams(u64, u64),
+    /// Recovery is complete.
+    Done,
+}
+
+impl fmt::Display for Progress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Log => f.write_str("JetStream is still recovering: reading the log"),
+            Self::Catalogue => f.write_str("JetStream is still recovering: reading the catalogue"),
+            Self::Streams(recovered, all) => {
+                write!(f, "JetStream is still recovering: {recovered} of {all} streams")
+            }
+            Self::Done => f.write_str("JetStream is recovered"),
+        }
+    }
+}
+
+/// A storage fault.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Fault {
+    /// The stream could not be opened.
+    Lost(Failure),
+    /// The stream accepts no more changes.
+    Failed(Failure),
+    /// Some of its data is unreadable.
+    Damaged(Damage),
+}
+
+/// A fault and the stream that it affects.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Report {
+    /// Account of the stream.
+    pub account: Box<str>,
+    /// The stream. Account and stream are empty for the WAL.
+    pub stream: Box<str>,
+    /// The fault.
+    pub fault: Fault,
+}
+
+impl Report {
+    /// A report about a stream.
+    pub fn new(account: &str, stream: &str, fault: Fault) -> Self {
+        Self { account: account.into(), stream: stream.into(), fault }
+    }
+
+    /// A report about the WAL.
+    pub fn of_log(fault: Fault) -> Self {
+        Self::new("", "", fault)
+    }
+}
+
+impl fmt::Display for Report {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &*self.stream {
+            "" => f.write_str("JetStream log")?,
+            stream => write!(f, "JetStream stream '{} > {stream}'", self.account)?,
+        }
+        match &self.fault {
+            Fault::Lost(failure) => write!(f, " does not open: {}", failure.reason),
+            Fault::Failed(failure) => write!(f, " failed: {}", failure.reason),
+            Fault::Damaged(damage) => write!(f, " is damaged: {damage}"),
+        }
+    }
+}
+
+impl Health {
+    /// Logs a report, and keeps it for `/healthz` and an advisory unless it is a repeat or over the limit.
+    pub fn report(&self, report: Report) {
+        tracing::error!("{report}");
+        let mut faults = self.faults.lock();
+        let key = (report.account.clone(), report.stream.clone());
+        if faults.len() >= STREAMS_MAX && !faults.contains_key(&key) {
+            return;
+        }
+        let reports = faults.entry(key).or_default();
+        let kind = std::mem::discriminant(&report.fault);
+        let known = reports.iter().filter(|known| std::mem::discriminant(*known) == kind).count();
+        if known < REPORTS_MAX && !reports.contains(&report.fault) {
+            reports.push(report.fault.clone());
+            self.unpublished.lock().push(report);
+        }
+    }
+
+    /// Reports that still need an advisory. Empty during recovery, when streams cannot store advisories yet.
+    pub fn take_unpublished(&self) -> Vec<Report> {
+        let mut unpublished = self.unpublished.lock();
+        if self.progress() == Progress::Done { std::mem::take(&mut unpublished) } else { Vec::new() }
+    }
+
+    /// Records a full disk. Returns true the first time.
+    pub fn note_full(&self) -> bool {
+        !self.was_full.swap(true, Relaxed)
+    }
+
+    /// Clears the faults of a deleted or repaired stream.
+    pub fn forget(&self, account: &str, stream: &str) {
+        self.faults.lock().remove(&(account.into(), stream.into()));
+    }
+
+    /// All faults, by account and stream.
+    pub fn faults(&self) -> Vec<Report> {
+        let faults = self.faults.lock();
+        let each = faults.iter().flat_map(|((account, stream), reports)| {
+            reports.iter().map(|fault| Report::new(account, stream, fault.clone()))
+        });
+        each.collect()
+    }
+
+    /// Numbers of failed and of damaged streams.
+    pub fn counts(&self) -> (u64, u64) {
+        let faults = self.faults.lock();
+        let having =
+            |of: fn(&Fault) -> bool| faults.values().filter(|reports| reports.iter().any(of)).count() as u64;
+        (
+            having(|fault| matches!(fault, Fault::Lost(_) | Fault::Failed(_))),
+            having(|fault| matches!(fault, Fault::Damaged(_))),
+        )
+    }
+
+    /// The WAL has been read.
+    pub fn log_is_read(&self) {
+        self.phase.store(CATALOGUE, Relaxed);
+    }
+
+    /// The catalogue has been read.
+    pub fn catalogue_is_read(&self) {
+        self.phase.store(STREAMS, Relaxed);
+    }
+
+    /// Recovery is complete.
+    pub fn started(&self) {
+        self.phase.store(DONE, Relaxed);
+    }
+
+    /// Adds streams that recovery waits for.
+    pub fn expect(&self, streams: u64) {
+        self.to_recover.fetch_add(streams, Relaxed);
+    }
+
+    /// One more stream is recovered.
+    pub fn recovered(&self) {
+        self.recovered.fetch_add(1, Relaxed);
+    }
+
+    /// Recovery progress.
+    pub fn progress(&self) -> Progress {
+        match self.phase.load(Relaxed) {
+            LOG => Progress::Log,
+            CATALOGUE => Progress::Catalogue,
+            STREAMS => Progress::Streams(self.recovered.load(Relaxed), self.to_recover.load(Relaxed)),
+            _ => Progress::Done,
+        }
+    }
+
+    /// Number of streams found at the start.
+    pub fn streams(&self) -> u64 {
+        self.to_recover.load(Relaxed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reports_are_kept_once_and_bounded() {
+        let health = Health::default();
+        for n in 0..2 * REPORTS_MAX {
+            let report = Report::new("A", "S", Fault::Damaged(Damage::somewhere(format!("block {n}"))));
+            health.report(report.clone());
+            health.report(report);
+        }
+        assert_eq!(health.faults().len(), REPORTS_MAX);
+        assert_eq!(health.take_unpublished(), []);
+        health.started();
+        assert_eq!((health.take_unpublished(), health.take_unpublished()), (health.faults(), Vec::new()));
+        let failure = Failure::of(&fmt::Error);
+        health.report(Report::new("A", "S", Fault::Failed(failure.clone())));
+        health.report(Report::new("B", "T", Fault::Lost(failure)));
+        assert_eq!(health.counts(), (2, 1));
+        health.forget("A", "S");
+        assert_eq!(health.counts(), (1, 0));
+        health.forget("B", "T");
+        assert!(health.faults().is_empty());
+    }
+
+    #[test]
+    fn recovery_reports_its_progress() {
+        let health = Health::default();
+        assert_eq!(health.progress(), Progress::Log);
+        health.log_is_read();
+        assert_eq!(health.progress(), Progress::Catalogue);
+        health.expect(3);
+        health.catalogue_is_read();
+        health.recovered();
+        let text = health.progress().to_string();
+        assert_eq!(text, "JetStream is still recovering: 1 of 3 streams");
+        health.started();
+        assert_eq!(health.progress(), Progress::Done);
+    }
+}

@@ -1,0 +1,161 @@
+//! The interface between the engine and its driver.
+
+use std::any::Any;
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::event::ClientInfo;
+use store::Timestamp;
+
+use crate::message::{Message, Outbound};
+use crate::wal_batch::Batch;
+
+/// A reading of both clocks.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Now {
+    /// Time since an arbitrary start. Never decreases.
+    pub monotonic: Duration,
+    /// Wall clock time.
+    pub wall: Timestamp,
+}
+
+/// Work that waits for the disk.
+pub type Job = Box<dyn FnOnce() + Send>;
+/// Called when a waiting machine receives input.
+pub type Waker = Box<dyn Fn() + Send + Sync>;
+/// Called with the subject of a subscription that was added or removed.
+pub type InterestObserver = Box<dyn Fn(&[u8]) + Send + Sync>;
+/// The host's handle for a subscription.
+pub type Subscription = Box<dyn Any + Send>;
+
+/// The server that the engine runs in.
+pub trait Host: Send + Sync {
+    /// Reads the clocks.
+    fn now(&self) -> Now;
+    /// A random number.
+    fn random(&self) -> u64;
+    /// Creates a publisher. Each machine has its own.
+    fn publisher(&self) -> Box<dyn Publisher>;
+    /// Reports every change of the account's interest, on this server and on others.
+    fn watch_interest(&self, account: &str, observer: InterestObserver);
+    /// Describes a client connection for advisories.
+    fn client(&self, id: u64) -> ClientInfo;
+    /// The current state of the routes.
+    fn routes(&self) -> Routes;
+    /// Queues a batch for `WalWriter::write`. Batches keep their order.
+    fn write_wal(&self, batch: Batch);
+    /// Runs `WalWriter::write_in_place` on the calling thread and returns its result. Returns `None` without
+    /// writing if the WAL is busy or batches are queued.
+    fn write_wal_in_place(&self, batch: &Batch) -> Option<bool>;
+    /// Runs a job in the background.
+    fn spawn(&self, job: Job);
+}
+
+/// Sends messages and frames. Output may be buffered until [`Publisher::flush`].
+pub trait Publisher {
+    /// Publishes to subscribers on this server and on others.
+    fn send(&mut self, account: &str, message: &Outbound<'_>);
+    /// Whether any subscription matches the subject. Catch-all handlers do not count.
+    fn has_interest(&mut self, account: &str, subject: &[u8]) -> bool;
+    /// Whether a subscription names exactly this subject, in the queue group `queue` (none if empty).
+    fn has_receiver(&mut self, account: &str, subject: &[u8], queue: &[u8]) -> bool;
+    /// Whether a subscription names exactly this subject, in any queue group or none.
+    fn has_literal_interest(&mut self, account: &str, subject: &[u8]) -> bool;
+    /// Subscribes a handler. In a queue group, a handler on the publisher's own server is preferred.
+    fn subscribe(
+        &mut self,
+        account: &str,
+        subject: &[u8],
+        queue: Option<&[u8]>,
+        handler: Arc<dyn Handler>,
+    ) -> Subscription;
+    /// Ends a subscription.
+    fn unsubscribe(&mut self, account: &str, subscription: Subscription);
+    /// Sends the concatenated parts to `Engine::receive_frame` of another server. Frames may be lost,
+    /// duplicated or reordered, except on [`Lane::Account`], where they may only be lost. Returns false if the
+    /// frame was certainly not sent.
+    fn send_frame(&mut self, server_id: &str, lane: Lane<'_>, parts: &[&[u8]]) -> bool;
+    /// A random number for names and jitter.
+    fn random(&mut self) -> u64;
+    /// Writes buffered output.
+    fn flush(&mut self);
+}
+
+/// A machine's publisher.
+pub(crate) type Outgoing = dyn Publisher;
+
+/// Receives the messages of a subscription on the publishing thread. It never blocks or publishes.
+pub trait Handler: Send + Sync {
+    /// Returns false if the message has no receiver, so that a requester gets "no responders". `client` is
+    /// the local connection that published it.
+    fn deliver(&self, message: &Message<'_>, client: Option<u64>) -> bool;
+
+    /// Whether the handler subscribes to more subjects than it serves.
+    fn is_catch_all(&self) -> bool {
+        false
+    }
+}
+
+/// The connection that a frame takes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Lane<'a> {
+    /// Heartbeats and the meta group.
+    Control,
+    /// Raft traffic of streams.
+    Append,
+    /// Snapshots and repairs.
+    Bulk,
+    /// In order with the messages of this account.
+    Account(&'a str),
+}
+
+/// The state of a server's routes.
+#[derive(Debug, Clone, Default)]
+pub struct Routes {
+    /// Name of the cluster.
+    pub cluster_name: String,
+    /// Connected servers that have JetStream enabled in this server's domain.
+    pub peers: Vec<RoutedPeer>,
+    /// Number of configured routes.
+    pub configured: usize,
+    /// How many of them are connected or lead to this server itself.
+    pub reached: usize,
+}
+
+/// A connected server.
+#[derive(Debug, Clone)]
+pub struct RoutedPeer {
+    /// Its server id, which changes at every start.
+    pub server_id: Arc<str>,
+    /// Its name.
+    pub name: String,
+    /// Whether it exchanges frames. nats-server does not.
+    pub speaks_frames: bool,
+}
+
+/// What a machine waits for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Wait {
+    /// Nothing: it has work.
+    Ready,
+    /// Input, or this monotonic time.
+    Until(Duration),
+    /// Input.
+    Input,
+    /// It has stopped for good.
+    Finished,
+}
+
+/// A part of the engine that works in turns on one thread.
+pub trait Machine {
+    /// Handles queued input and due timers.
+    fn turn(&mut self);
+    /// Says when the next turn is due. Input that arrives after this call triggers the waker.
+    fn wait(&mut self) -> Wait;
+    /// Sets the waker. A driver that polls [`Machine::wait`] needs none.
+    fn set_waker(&self, waker: Waker);
+    /// Whether a client that was just answered is likely to send its next request at once.
+    fn expects_input(&self) -> bool {
+        false
+    }
+}

@@ -1,0 +1,256 @@
+//! The inputs of the machines.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::ApiError;
+use api::jetstream::consumer::ConsumerConfig;
+use api::jetstream::request::{StreamMove, StreamRequest};
+use api::jetstream::stream::{Placement, StreamInfo};
+use bytes::Bytes;
+use jetstream::{Request, Response, Stream};
+use multiraft::Entry;
+use store::disk::Failure;
+use store::stream::{CheckpointDone, Error as StoreError};
+
+use crate::catalogue::{Asset, Node};
+use crate::cluster::GroupStatus;
+use crate::directory::{AccountEntry, StreamEntry};
+use crate::draft::Draft;
+use crate::frame::{Hello, MetaFrame, StreamFrame};
+use crate::host::{Now, Outgoing};
+use crate::mailbox::Weighted;
+use crate::message::{Ack, Inbound};
+use crate::raft_log::GroupLog;
+use crate::request::ApiRequest;
+use crate::wal_batch::Receipt;
+
+/// Receives the result of a request, on the thread of the machine that produced it.
+///
+/// The error `CLUSTER_NOT_LEADER` promises that the request was not executed, so it may be routed again.
+pub(crate) type Respond<T = Response> = Box<dyn FnOnce(&mut Outgoing, Result<T, ApiError>) + Send>;
+
+/// Runs on a shard's thread.
+pub(crate) type Inspect = Box<dyn FnOnce(&dyn ShardView) + Send>;
+
+/// Read access to a shard.
+pub trait ShardView {
+    /// The local replicas, in no particular order.
+    fn streams(&self) -> Vec<(&AccountEntry, &Stream)>;
+    /// The replication state of the local replicas, by group number.
+    fn groups(&self) -> Vec<GroupStatus>;
+}
+
+/// Long work that a machine advances a little in each turn.
+pub(crate) trait Task: Send {
+    /// Returns the monotonic time of the next call, or `None` when finished. On a shard, `stream` is the
+    /// task's stream unless that is gone.
+    fn poll(&mut self, stream: Option<&mut Stream>, outgoing: &mut Outgoing, now: Now) -> Option<Duration>;
+}
+
+pub(crate) enum WalEvent {
+    Persisted(Receipt),
+    /// The answer to a `Record::Read`. Empty if the entries are unreadable.
+    Entries {
+        group: u64,
+        first: u64,
+        entries: Vec<Entry>,
+    },
+    /// The WAL needs the space that the group's entries occupy.
+    Reclaim {
+        group: u64,
+    },
+    Failed(Failure),
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum PeerEvent {
+    Up,
+    Down,
+    /// It has stopped a leader without a handover.
+    StoppedLeader,
+}
+
+impl PeerEvent {
+    pub(crate) fn apply(self, raft: &mut multiraft::Node, node: Node) {
+        let node = multiraft::NodeId(node);
+        match self {
+            Self::Up => raft.peer_up(node),
+            Self::Down => raft.peer_down(node),
+            Self::StoppedLeader => raft.wake_followers_of(node),
+        }
+    }
+}
+
+/// Input for one stream.
+pub(crate) enum StreamInput {
+    Publish(Inbound),
+    /// A publish found the mailbox full. This is its reply subject.
+    Refuse(Bytes),
+    Pull(Inbound),
+    Ack(Ack),
+    FlowControl(Inbound),
+    DirectGet(Inbound),
+    /// A message for the numbered subscription of a mirror or source.
+    Sourced(u64, Inbound),
+    /// Interest in this watched subject has changed.
+    Interest(Bytes),
+    Request(Box<Request>, Respond),
+    /// A read of the local replica's current state, for monitoring.
+    Glance(Box<Request>, Respond),
+    StepDown(Option<Box<Placement>>, Respond<()>),
+    Task(Box<dyn Task>),
+    /// The catalogue has a new configuration.
+    Reconfigure,
+    Assign(Box<Assign>),
+    /// Delete the local replica. `is_deleted` is false if the stream lives on elsewhere.
+    Destroy {
+        is_deleted: bool,
+    },
+    CheckpointDone(Box<Result<CheckpointDone, StoreError>>),
+    Frame(Node, Box<StreamFrame>, Bytes),
+}
+
+/// Tells a shard what the catalogue says about a stream that has, or should have, a local replica.
+pub(crate) struct Assign {
+    pub(crate) account: Arc<AccountEntry>,
+    pub(crate) entry: Arc<StreamEntry>,
+    pub(crate) asset: Arc<Asset>,
+    /// The replica has lost data, and the catalogue has not replaced its id yet.
+    pub(crate) is_suspended: bool,
+    pub(crate) log: GroupLog,
+    /// Whether `log` is the stream's whole history.
+    pub(crate) is_replayed: bool,
+    pub(crate) draft: Option<Box<Draft>>,
+    /// Recovery waits for this stream.
+    pub(crate) is_recovering: bool,
+}
+
+pub(crate) enum ShardInput {
+    Stream(u64, StreamInput),
+    Raft(Node, Bytes),
+    Wal(WalEvent),
+    Peer(Node, PeerEvent),
+    /// An account, or the whole server, has started or stopped serving.
+    ServingChanged,
+    /// Responds once earlier input is handled, and the account's commands in flight are applied.
+    Settle(Option<Arc<AccountEntry>>, Respond<()>),
+    Inspect(Inspect),
+    /// A task has new input.
+    Wake,
+    /// Transfer all leaderships.
+    HandOver,
+    /// Tell waiting clients that the server is shutting down, then call back.
+    TakeLeave(Box<dyn FnOnce() + Send>),
+    Stop,
+}
+
+impl Weighted for ShardInput {
+    fn size(&self) -> usize {
+        use StreamInput::{Ack, DirectGet, FlowControl, Publish, Pull, Sourced};
+        match self {
+            Self::Stream(
+                _,
+                Publish(message)
+                | Pull(message)
+                | FlowControl(message)
+                | DirectGet(message)
+                | Sourced(_, message),
+            ) => message.size(),
+            Self::Stream(_, Ack(ack)) => ack.size(),
+            _ => 0,
+        }
+    }
+}
+
+/// A requested change to one stream.
+pub(crate) enum StreamChange {
+    Create(Box<StreamRequest>),
+    Update(Box<StreamRequest>, Vec<Arc<ConsumerConfig>>),
+    Delete,
+    /// Validate a restore and give it a group.
+    Reserve(Box<StreamRequest>),
+    /// Add a restored stream.
+    Adopt(Box<StreamRequest>, Box<Draft>),
+    /// Replace the replica on the server with this name or peer id.
+    RemovePeer(String),
+    Move(StreamMove),
+    CancelMove,
+    Rescue,
+}
+
+/// A request to the meta leader.
+pub(crate) enum Change {
+    /// Only confirm that this server's catalogue is current.
+    Barrier,
+    Stream {
+        account: Arc<AccountEntry>,
+        name: String,
+        change: StreamChange,
+    },
+    PurgeAccount(String),
+    /// These name a server by name or peer id.
+    RemoveServer(String),
+    EvacuateServer(String),
+    StepDown(Option<Placement>),
+}
+
+pub(crate) enum MetaInput {
+    /// The response is the stream that the change concerns, if any.
+    Change(Box<Change>, Respond<Option<Arc<Asset>>>),
+    /// Restart the meta group from this server's catalogue.
+    Rescue(Respond<()>),
+    Hello {
+        server_id: Arc<str>,
+        position: u64,
+        hello: Box<Hello>,
+    },
+    Frame(MetaFrame, Bytes),
+    Raft(Node, Bytes),
+    Wal(WalEvent),
+    RoutesChanged,
+    WitnessesSaved,
+    HandOver,
+    Stop,
+}
+
+impl Weighted for MetaInput {}
+
+pub(crate) enum ApiInput {
+    Request(Box<ApiRequest>),
+    /// A request that reached a former leader. It waits before it is routed again.
+    Retry(Box<ApiRequest>),
+    ListItem {
+        list: u64,
+        name: String,
+        info: Result<Box<StreamInfo>, ApiError>,
+    },
+    Task(Box<dyn Task>),
+    /// A leader or the catalogue has changed, or a task has new input.
+    Wake,
+    Stop,
+}
+
+impl Weighted for ApiInput {}
+
+/// Responds once every clone has finished.
+#[derive(Clone)]
+pub(crate) struct Join(Arc<parking_lot::Mutex<Respond<()>>>);
+
+impl Join {
+    pub(crate) fn new(respond: Respond<()>) -> Self {
+        Self(Arc::new(respond.into()))
+    }
+
+    /// A responder that the join waits for. Its result is ignored.
+    pub(crate) fn part<T>(&self) -> Respond<T> {
+        let join = self.clone();
+        Box::new(|outgoing, _| join.finish(outgoing))
+    }
+
+    pub(crate) fn finish(self, outgoing: &mut Outgoing) {
+        if let Some(respond) = Arc::into_inner(self.0) {
+            respond.into_inner()(outgoing, Ok(()));
+        }
+    }
+}

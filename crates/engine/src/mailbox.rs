@@ -1,0 +1,226 @@
+//! A machine's input queue, with one lane for clients and one for the server itself.
+//!
+//! The client lane is bounded in messages and bytes. The control lane always accepts, so that a full mailbox
+//! can drain; its senders bound their own outstanding work.
+
+use std::collections::VecDeque;
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use parking_lot::{Mutex, MutexGuard};
+
+use crate::host::{Wait, Waker};
+
+/// Optional inputs per turn.
+const OPTIONAL_MAX: usize = 4096;
+/// Client inputs per turn, so that control input and deliveries are not starved.
+const TURN_MESSAGES: usize = 2048;
+
+/// An input that counts against the byte limit of the client lane.
+pub(crate) trait Weighted {
+    fn size(&self) -> usize {
+        0
+    }
+}
+
+pub(crate) struct Mailbox<T> {
+    messages_max: usize,
+    bytes_max: usize,
+    queue: Mutex<Queue<T>>,
+    waker: OnceLock<Waker>,
+}
+
+struct Queue<T> {
+    control: VecDeque<T>,
+    clients: VecDeque<T>,
+    bytes: usize,
+    optional: usize,
+    is_waiting: bool,
+    /// The machine is holding clients back, so their input does not wake it.
+    control_only: bool,
+}
+
+impl<T> Queue<T> {
+    fn is_empty(&self) -> bool {
+        self.control.is_empty() && (self.control_only || self.clients.is_empty())
+    }
+}
+
+impl<T: Weighted> Mailbox<T> {
+    pub(crate) fn new(messages_max: usize, bytes_max: usize) -> Self {
+        let queue = Queue {
+            control: VecDeque::new(),
+            clients: VecDeque::new(),
+            bytes: 0,
+            optional: 0,
+            is_waiting: false,
+            control_only: false,
+        };
+        Self { messages_max, bytes_max, queue: Mutex::new(queue), waker: OnceLock::new() }
+    }
+
+    pub(crate) fn set_waker(&self, waker: Waker) {
+        assert!(self.waker.set(waker).is_ok(), "a mailbox has one reader");
+    }
+
+    /// Queues control input.
+    pub(crate) fn push(&self, input: T) {
+        let mut queue = self.queue.lock();
+        queue.control.push_back(input);
+        self.wake(queue);
+    }
+
+    /// Queues an API request behind earlier client messages, or ahead of them if their lane is full.
+    pub(crate) fn push_request(&self, input: T) {
+        let mut queue = self.queue.lock();
+        if queue.clients.len() < self.messages_max {
+            queue.clients.push_back(input);
+        } else {
+            queue.control.push_back(input);
+        }
+        self.wake(queue);
+    }
+
+    /// Queues input behind earlier client messages, even if their lane is full.
+    pub(crate) fn push_in_order(&self, input: T) {
+        let mut queue = self.queue.lock();
+        queue.clients.push_back(input);
+        self.wake(queue);
+    }
+
+    /// Queues a client message of `size` bytes. Returns false if the lane is full.
+    pub(crate) fn push_message(&self, size: usize, input: impl FnOnce() -> T) -> bool {
+        let mut queue = self.queue.lock();
+        let fits = queue.clients.len() < self.messages_max && queue.bytes + size <= self.bytes_max;
+        if fits {
+            queue.bytes += size;
+            queue.clients.push_back(input());
+            self.wake(queue);
+        }
+        fits
+    }
+
+    /// Queues control input that clients can cause, such as a refusal, unless too much of it is queued.
+    pub(crate) fn push_optional(&self, input: T) {
+        let mut queue = self.queue.lock();
+        if queue.optional < OPTIONAL_MAX {
+            queue.optional += 1;
+            queue.control.push_back(input);
+            self.wake(queue);
+        }
+    }
+
+    fn wake(&self, mut queue: MutexGuard<'_, Queue<T>>) {
+        if !queue.is_waiting || queue.is_empty() {
+            return;
+        }
+        queue.is_waiting = false;
+        drop(queue);
+        if let Some(waker) = self.waker.get() {
+            waker();
+        }
+    }
+
+    /// Moves all control input and one turn's client input into the empty `inputs`.
+    pub(crate) fn take(&self, inputs: &mut VecDeque<T>, control_only: bool) {
+        let mut queue = self.queue.lock();
+        queue.is_waiting = false;
+        queue.control_only = control_only;
+        queue.optional = 0;
+        std::mem::swap(&mut queue.control, inputs);
+        if control_only {
+            return;
+        }
+        if queue.clients.len() <= TURN_MESSAGES {
+            inputs.append(&mut queue.clients);
+            queue.bytes = 0;
+            return;
+        }
+        let before = inputs.len();
+        inputs.extend(queue.clients.drain(..TURN_MESSAGES));
+        queue.bytes -= inputs.range(before..).map(T::size).sum::<usize>();
+    }
+
+    /// Arms the waker unless input is queued.
+    pub(crate) fn wait(&self, deadline: Option<Duration>, control_only: bool) -> Wait {
+        let mut queue = self.queue.lock();
+        queue.control_only = control_only;
+        queue.is_waiting = queue.is_empty();
+        if queue.is_waiting { deadline.map_or(Wait::Input, Wait::Until) } else { Wait::Ready }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.queue.lock().is_empty()
+    }
+
+    /// Number and bytes of queued client messages.
+    pub(crate) fn backlog(&self) -> (usize, usize) {
+        let queue = self.queue.lock();
+        (queue.clients.len(), queue.bytes)
+    }
+
+    /// Drops all queued input.
+    pub(crate) fn clear(&self) {
+        let mut queue = self.queue.lock();
+        queue.bytes = 0;
+        let inputs = (std::mem::take(&mut queue.control), std::mem::take(&mut queue.clients));
+        drop(queue);
+        drop(inputs);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    impl Weighted for &str {
+        fn size(&self) -> usize {
+            self.len()
+        }
+    }
+
+    fn take(mailbox: &Mailbox<&'static str>, control_only: bool) -> VecDeque<&'static str> {
+        let mut inputs = VecDeque::new();
+        mailbox.take(&mut inputs, control_only);
+        inputs
+    }
+
+    #[test]
+    fn messages_and_refusals_are_bounded() {
+        let mailbox = Mailbox::new(2, 4);
+        let accepted = ["aa", "bbb", "cc", ""].map(|text| mailbox.push_message(text.len(), || text));
+        assert_eq!(accepted, [true, false, true, false]);
+        mailbox.push_optional("refusal");
+        assert_eq!(take(&mailbox, false), ["refusal", "aa", "cc"]);
+        (0..2 * OPTIONAL_MAX).for_each(|_| mailbox.push_optional("refusal"));
+        assert_eq!(take(&mailbox, false).len(), OPTIONAL_MAX);
+    }
+
+    #[test]
+    fn control_input_passes_while_clients_are_held_back() {
+        let mailbox = Mailbox::new(2, 100);
+        mailbox.push_message(1, || "m");
+        assert_eq!(mailbox.wait(None, true), Wait::Input);
+        mailbox.push("control");
+        assert_eq!(take(&mailbox, true), ["control"]);
+        assert_eq!(mailbox.wait(None, false), Wait::Ready);
+        assert_eq!(take(&mailbox, false), ["m"]);
+    }
+
+    #[test]
+    fn a_turn_takes_a_bounded_number_of_messages() {
+        let mailbox = Mailbox::new(3 * TURN_MESSAGES, 10 * TURN_MESSAGES);
+        assert!((0..TURN_MESSAGES + 5).all(|_| mailbox.push_message(3, || "abc")));
+        assert_eq!((take(&mailbox, false).len(), mailbox.backlog()), (TURN_MESSAGES, (5, 15)));
+        assert_eq!((take(&mailbox, false).len(), mailbox.backlog()), (5, (0, 0)));
+    }
+
+    #[test]
+    fn a_request_overtakes_messages_only_when_their_lane_is_full() {
+        let mailbox = Mailbox::new(2, 100);
+        mailbox.push_message(1, || "m");
+        mailbox.push_request("first");
+        mailbox.push_request("second");
+        assert_eq!(take(&mailbox, false), ["second", "m", "first"]);
+    }
+}

@@ -1,0 +1,139 @@
+//! `max_working_memory`: one budget for caches and for state held on behalf of clients.
+//!
+//! Client state takes memory from the caches, down to their minimum share. When it has used the rest,
+//! consumers accept no more work.
+
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+
+use jetstream::limits::Waiting;
+use store::Timestamp;
+use store::stream::Cache;
+
+/// The caches get at most one part in this many.
+const CACHE_PART_MOST: u64 = 4;
+/// The caches keep at least one part in this many.
+const CACHE_PART_LEAST: u64 = 8;
+/// Caches are resized in steps of one part in this many.
+const STEP_PART: u64 = 64;
+/// A shortage ends when client state falls below this share of its limit.
+const RELIEF_PERCENT: u64 = 90;
+
+/// Length of a cache generation. Entries unused for five generations are dropped.
+const AGE: Duration = Duration::from_secs(1);
+
+#[derive(Debug)]
+pub(crate) struct WorkingMemory {
+    bytes_max: AtomicU64,
+    is_short: AtomicBool,
+    /// When the next cache generation begins.
+    age_at: AtomicI64,
+}
+
+/// The part of the working memory that client state may use.
+pub fn waiting_max(bytes_max: u64) -> u64 {
+    bytes_max - bytes_max / CACHE_PART_LEAST
+}
+
+impl WorkingMemory {
+    pub(crate) fn new(bytes_max: u64) -> Self {
+        Self {
+            bytes_max: AtomicU64::new(bytes_max),
+            is_short: AtomicBool::new(false),
+            age_at: AtomicI64::new(0),
+        }
+    }
+
+    pub(crate) fn resize(&self, bytes_max: u64) {
+        self.bytes_max.store(bytes_max, Relaxed);
+    }
+
+    pub(crate) fn bytes_max(&self) -> u64 {
+        self.bytes_max.load(Relaxed)
+    }
+
+    /// The cache limit, given the bytes of client state.
+    pub(crate) fn cache_max(&self, waiting: u64) -> usize {
+        let all = self.bytes_max();
+        let free = all.saturating_sub(waiting).clamp(all / CACHE_PART_LEAST, all / CACHE_PART_MOST);
+        let step = (all / STEP_PART).max(1);
+        usize::try_from(free / step * step).unwrap_or(usize::MAX)
+    }
+
+    /// Returns true for exactly one caller per generation.
+    fn begin_age(&self, now: Timestamp) -> bool {
+        let at = self.age_at.load(Relaxed);
+        let next = now.saturating_add(AGE).0;
+        at <= now.0 && self.age_at.compare_exchange(at, next, Relaxed, Relaxed).is_ok()
+    }
+
+    /// Returns `Some` when a shortage begins or ends.
+    fn note(&self, waiting: u64) -> Option<bool> {
+        let (max, was_short) = (waiting_max(self.bytes_max()), self.is_short.load(Relaxed));
+        let is_short = if was_short { waiting > max / 100 * RELIEF_PERCENT } else { waiting >= max };
+        let changed = is_short != was_short && self.is_short.swap(is_short, Relaxed) == was_short;
+        changed.then_some(is_short)
+    }
+
+    /// Ages and resizes the cache. Called in every turn of a shard.
+    pub(crate) fn balance(&self, cache: &Cache, waiting: &Waiting, now: Timestamp) {
+        if self.begin_age(now) {
+            cache.age();
+        }
+        let bytes = waiting.bytes();
+        let cache_max = self.cache_max(bytes);
+        if cache_max != cache.bytes_max() {
+            cache.resize(cache_max);
+        }
+        match self.note(bytes) {
+            None => {}
+            Some(false) => tracing::info!("JetStream has working memory again"),
+            Some(true) => tracing::warn!(
+                "JetStream: {} pull requests, {} unacknowledged messages and open batches use {bytes} bytes \
+                 of max_working_memory ({}); consumers now wait for acks, and new pull requests and large \
+                 batches are refused",
+                waiting.pulls(),
+                waiting.acks(),
+                self.bytes_max()
+            ),
+        }
+    }
+
+    /// When `balance` has to run even if the shard is idle.
+    pub(crate) fn deadline(&self, cache: &Cache) -> Option<Timestamp> {
+        (cache.bytes() > 0).then(|| Timestamp(self.age_at.load(Relaxed)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn caches_have_what_is_left_within_their_shares() {
+        let memory = WorkingMemory::new(6400);
+        assert_eq!(waiting_max(6400), 5600);
+        for (waiting, expected) in
+            [(0, 1600), (4800, 1600), (4900, 1500), (5000, 1400), (5600, 800), (9999, 800)]
+        {
+            assert_eq!(memory.cache_max(waiting), expected, "{waiting}");
+        }
+        memory.resize(3);
+        assert_eq!(memory.cache_max(0), 0);
+    }
+
+    #[test]
+    fn an_age_begins_once_a_second_whoever_asks() {
+        let memory = WorkingMemory::new(6400);
+        let at = |millis: i64| Timestamp(1_000_000_000 + millis * 1_000_000);
+        let began = [0, 0, 999, 1000, 1000, 9000, 9999].map(|millis| memory.begin_age(at(millis)));
+        assert_eq!(began, [true, false, false, true, false, true, false]);
+    }
+
+    #[test]
+    fn a_shortage_is_told_when_it_begins_and_when_it_is_over() {
+        let memory = WorkingMemory::new(6400);
+        let told = [5599, 5600, 5599, 5041, 5040, 5599, 5600].map(|waiting| memory.note(waiting));
+        assert_eq!(told, [None, Some(true), None, None, Some(false), None, Some(true)]);
+    }
+}

@@ -1,0 +1,114 @@
+//! The meta leader admits servers, and keeps the catalogue's record of them current.
+
+use super::Meta;
+use super::peers::Peer;
+use crate::catalogue::{Command, Node, ServerState, Servers};
+use crate::frame::{Admission, Hello};
+
+/// A removed server that keeps running rejoins after this many nanoseconds.
+const READMIT_AFTER: i64 = 300_000_000_000;
+/// Active servers per cluster.
+const SERVERS_MAX: usize = 200;
+
+impl Meta {
+    /// Whether a peer belongs to this cluster or may join it.
+    fn is_applicant(&self, peer: &Peer) -> bool {
+        let (hello, own) = (&peer.hello, self.identity.cluster);
+        let may_join =
+            hello.cluster == 0 && !hello.is_populated && hello.pinned_cluster.is_none_or(|id| id == own);
+        peer.is_verified() && (hello.cluster == own || may_join)
+    }
+
+    /// The node of a server and the node that it replaces, or why it cannot be a member.
+    fn seat(&self, servers: &Servers, peer: &Peer) -> Result<(Node, Option<Node>), String> {
+        let profile = &peer.hello.profile;
+        let name = &profile.name;
+        let is_older_twin = |other: &Peer| {
+            other.hello.profile.store == profile.store
+                && (other.first_tick, &other.contact.server_id) < (peer.first_tick, &peer.contact.server_id)
+        };
+        if profile.store == self.identity.store || self.peers.heard().any(is_older_twin) {
+            return Err(
+                "another running server has a copy of the same store; start this one with an empty store"
+                    .to_owned(),
+            );
+        }
+        let mut members = servers.iter().filter(|server| server.state != ServerState::Replaced);
+        let known = servers.iter().find(|server| server.profile.store == profile.store);
+        let namesake =
+            members.find(|server| server.profile.name == *name && server.profile.store != profile.store);
+        let is_running = |store| {
+            store == self.identity.store || self.peers.heard().any(|own| own.hello.profile.store == store)
+        };
+        if known.map_or(peer.hello.cluster != 0, |server| server.state == ServerState::Replaced) {
+            Err("the cluster has replaced or forgotten this store; move it away and start with an empty one"
+                .to_owned())
+        } else if namesake.is_some_and(|server| known.is_some() || is_running(server.profile.store)) {
+            Err(format!("another server is named {name:?}; give each server its own server_name"))
+        } else if let Some(server) = known {
+            Ok((server.node, None))
+        } else if namesake.is_none() && servers.active().count() >= SERVERS_MAX {
+            Err(format!("the cluster has reached its limit of {SERVERS_MAX} JetStream servers"))
+        } else {
+            Ok((servers.last_node + 1, namesake.map(|server| server.node)))
+        }
+    }
+
+    /// What the meta leader tells a peer about its membership. Only committed records count.
+    pub(super) fn admission(&self, peer: &Peer) -> Option<Result<Admission, String>> {
+        self.leader.as_ref().filter(|_| self.is_applicant(peer))?;
+        let servers = &self.catalogue.servers;
+        let server = self.seat(servers, peer).map(|(node, _)| servers.get(node)).transpose()?;
+        Some(server.map(|server| Admission {
+            meta_replica: server.meta_replica,
+            incarnation: server.profile.incarnation,
+        }))
+    }
+
+    pub(super) fn admit_servers(&mut self) {
+        if self.leader.is_none() {
+            return;
+        }
+        self.register(&self.hello(), self.identity.node, None);
+        for id in self.peers.all.keys().cloned().collect::<Vec<_>>() {
+            let (Some(leader), peer) = (&self.leader, &self.peers.all[&id]) else { return };
+            if peer.is_online()
+                && self.is_applicant(peer)
+                && let Ok((node, replaces)) = self.seat(&leader.overlay.servers, peer)
+            {
+                self.register(&peer.hello.clone(), node, replaces);
+            }
+        }
+    }
+
+    fn register(&mut self, hello: &Hello, node: Node, replaces: Option<Node>) {
+        let Some(leader) = &self.leader else { return };
+        let command = match leader.overlay.servers.get(node).filter(|server| server.profile == hello.profile)
+        {
+            None => {
+                if replaces.is_some() {
+                    tracing::warn!(
+                        "JetStream: server {:?} has returned with an empty store",
+                        hello.profile.name
+                    );
+                }
+                Command::Register {
+                    node,
+                    profile: Box::new(hello.profile.clone()),
+                    amnesia: hello.amnesia.clone(),
+                    replaces,
+                }
+            }
+            Some(server) if hello.retired_meta_replica == Some(server.meta_replica) => {
+                Command::ReplaceMetaReplica { node }
+            }
+            Some(server) => match server.state {
+                ServerState::Removed(at) if self.now.wall.0.saturating_sub(at) > READMIT_AFTER => {
+                    Command::ReadmitServer { node }
+                }
+                _ => return,
+            },
+        };
+        self.propose(command);
+    }
+}

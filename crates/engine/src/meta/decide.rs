@@ -1,0 +1,395 @@
+//! Turns a requested change into catalogue commands, or refuses it. Changes nothing itself.
+
+use std::sync::Arc;
+
+use api::ApiError;
+use api::error::jetstream::ErrorCode;
+use api::jetstream::advisory::Action;
+use api::jetstream::request::{StreamMove, StreamRequest};
+use api::jetstream::stream::{Storage, StreamConfig};
+
+use crate::catalogue::{
+    self, Asset, Assignment, Catalogue, Command, FIRST_NODE, Node, Origin, Rescue, Server, ServerState,
+};
+use crate::cluster::{ClusterView, peer_id};
+use crate::dead_letter_cycles::{self, PendingGuard};
+use crate::directory::AccountEntry;
+use crate::draft::Draft;
+use crate::input::{Change, StreamChange};
+use crate::placement::{self, Candidate, Rules};
+use crate::shared::Shared;
+use crate::validate;
+
+#[derive(Default)]
+pub(super) struct Decision {
+    pub(super) commands: Vec<Command>,
+    /// The stream that the change concerns.
+    pub(super) asset: Option<Arc<Asset>>,
+    pub(super) advisories: Vec<(Arc<Asset>, Action)>,
+    pub(super) guard: Option<PendingGuard>,
+    pub(super) draft: Option<Box<Draft>>,
+    pub(super) evacuated: Option<Node>,
+}
+
+impl Decision {
+    fn of(asset: &Arc<Asset>, command: Command) -> Self {
+        Self { commands: vec![command], asset: Some(Arc::clone(asset)), ..Self::default() }
+    }
+
+    fn announced(asset: &Arc<Asset>, command: Command, action: Action, guard: Option<PendingGuard>) -> Self {
+        Self { advisories: vec![(Arc::clone(asset), action)], guard, ..Self::of(asset, command) }
+    }
+}
+
+pub(super) fn assign(asset: &Asset, assignment: Assignment) -> Command {
+    Command::Assign { group: asset.group, assignment: assignment.into() }
+}
+
+fn delete(asset: &Arc<Asset>) -> Command {
+    Command::Delete { account: Arc::clone(&asset.account), name: asset.config.name.as_str().into() }
+}
+
+/// The facts that the meta leader decides on.
+pub(super) struct Planner<'a> {
+    pub(super) catalogue: &'a Catalogue,
+    pub(super) shared: &'a Shared,
+    pub(super) view: Arc<ClusterView>,
+    /// Servers that get no new replicas.
+    pub(super) avoided: Vec<Node>,
+    pub(super) now: i64,
+}
+
+impl Planner<'_> {
+    pub(super) fn decide(mut self, change: Change) -> Result<Decision, ApiError> {
+        match change {
+            Change::Barrier | Change::StepDown(_) => Ok(Decision::default()),
+            Change::Stream { account, name, change } => self.change_stream(&account, &name, change),
+            Change::PurgeAccount(account) => Ok(Decision {
+                commands: self.catalogue.streams(&account).map(delete).collect(),
+                advisories: self
+                    .catalogue
+                    .streams(&account)
+                    .map(|asset| (Arc::clone(asset), Action::Delete))
+                    .collect(),
+                ..Decision::default()
+            }),
+            Change::RemoveServer(name) => {
+                let node = self.active_server(&name)?;
+                if !self
+                    .catalogue
+                    .servers
+                    .active()
+                    .any(|server| server.node != node && self.view.is_online(server.node))
+                {
+                    return Err(ErrorCode::CLUSTER_NO_PEERS
+                        .because(format!("server {name:?} is the last one online")));
+                }
+                Ok(Decision {
+                    commands: vec![Command::RemoveServer { node, at: self.now }],
+                    ..Decision::default()
+                })
+            }
+            Change::EvacuateServer(name) => {
+                let node = self.active_server(&name)?;
+                self.avoided.push(node);
+                // Each move counts towards the load that the next one sees.
+                let mut scratch = self.catalogue.clone();
+                let mut commands = Vec::new();
+                for asset in
+                    self.catalogue.all().filter(|asset| asset.assignment.target_nodes().contains(&node))
+                {
+                    let planner = Planner {
+                        catalogue: &scratch,
+                        view: Arc::clone(&self.view),
+                        avoided: self.avoided.clone(),
+                        ..self
+                    };
+                    if let Ok(command) = planner.move_off(asset, &asset.config, node) {
+                        scratch.apply(command.clone());
+                        commands.push(command);
+                    }
+                }
+                Ok(Decision { commands, evacuated: Some(node), ..Decision::default() })
+            }
+        }
+    }
+
+    fn change_stream(
+        &mut self,
+        account: &Arc<AccountEntry>,
+        name: &str,
+        change: StreamChange,
+    ) -> Result<Decision, ApiError> {
+        let existing = self.catalogue.get(&account.name, name).ok_or(ErrorCode::STREAM_NOT_FOUND);
+        match change {
+            StreamChange::Create(request) => {
+                let config = validate::create(self.catalogue, account, name, &request)?;
+                if let Ok(asset) = existing {
+                    return Ok(Decision { asset: Some(Arc::clone(asset)), ..Decision::default() });
+                }
+                let guard = dead_letter_cycles::check_stream(account, &config)?;
+                let nodes = self.place_new(&config)?;
+                let asset = self.new_asset(account, config, &nodes);
+                Ok(Decision::announced(
+                    &asset,
+                    Command::Create(Arc::clone(&asset)),
+                    Action::Create,
+                    Some(guard),
+                ))
+            }
+            StreamChange::Update(request, consumers) => {
+                let config = validate::update(self.catalogue, account, name, &request, &consumers)?;
+                let guard = dead_letter_cycles::check_stream(account, &config)?;
+                let assignment = self.place_update(existing?, &config)?.map(Arc::new);
+                let command =
+                    Command::Update { account: Arc::clone(&account.name), config: config.into(), assignment };
+                Ok(Decision::announced(existing?, command, Action::Modify, Some(guard)))
+            }
+            StreamChange::Delete => Ok(Decision::of(existing?, delete(existing?))),
+            StreamChange::Reserve(request) => {
+                let config = self.restorable(account, name, *request)?.0;
+                self.place_new(&config)?;
+                let asset = self.new_asset(account, config, &[self.view.node]);
+                Ok(Decision::of(&asset, Command::Reserve { group: asset.group }))
+            }
+            StreamChange::Adopt(request, draft) => {
+                // The stream was built on this server, and moves to its place like any other.
+                let guard = self.restorable(account, name, *request)?.1;
+                let (mut asset, nodes) = (Arc::clone(&draft.asset), self.place_new(&draft.asset.config)?);
+                if nodes != [self.view.node] {
+                    Arc::make_mut(&mut asset).assignment = asset.assignment.retarget(&nodes).into();
+                }
+                let decision = Decision::announced(
+                    &asset,
+                    Command::Create(Arc::clone(&asset)),
+                    Action::Create,
+                    Some(guard),
+                );
+                Ok(Decision { draft: Some(draft), ..decision })
+            }
+            StreamChange::RemovePeer(peer) => self.remove_peer(existing?, &peer),
+            StreamChange::Move(wanted) => self.move_stream(existing?, wanted),
+            StreamChange::CancelMove => cancel_move(existing?),
+            StreamChange::Rescue => self.rescue_stream(existing?),
+        }
+    }
+
+    fn new_asset(&self, account: &AccountEntry, config: StreamConfig, nodes: &[Node]) -> Arc<Asset> {
+        Arc::new(Asset {
+            account: Arc::clone(&account.name),
+            group: self.catalogue.next_group(),
+            created: self.now,
+            config: config.into(),
+            config_version: 0,
+            assignment: if nodes == [FIRST_NODE] {
+                catalogue::standalone()
+            } else {
+                Assignment::new(nodes).into()
+            },
+        })
+    }
+
+    /// Validates the configuration of a backup. Unlike a new stream, it may be sealed.
+    fn restorable(
+        &self,
+        account: &Arc<AccountEntry>,
+        name: &str,
+        mut request: StreamRequest,
+    ) -> Result<(StreamConfig, PendingGuard), ApiError> {
+        let sealed = std::mem::take(&mut request.config.sealed);
+        let config = match validate::create(self.catalogue, account, name, &request) {
+            Ok(config) if self.catalogue.get(&account.name, name).is_none() => config,
+            Err(error) if !ErrorCode::STREAM_NAME_EXIST.is(&error) => return Err(error),
+            _ => return Err(ErrorCode::STREAM_NAME_EXIST_RESTORE_FAILED.into()),
+        };
+        let guard = dead_letter_cycles::check_stream(account, &config)?;
+        Ok((StreamConfig { sealed, ..config }, guard))
+    }
+
+    fn server(&self, name: &str) -> Option<&Server> {
+        let mut known = self.catalogue.servers.iter().filter(|server| server.state != ServerState::Replaced);
+        known.find(|server| server.profile.name == name || peer_id(&server.profile.name) == name)
+    }
+
+    fn active_server(&self, name: &str) -> Result<Node, ErrorCode> {
+        let server = self.server(name).filter(|server| server.is_active());
+        server.map(|server| server.node).ok_or(ErrorCode::CLUSTER_SERVER_NOT_MEMBER)
+    }
+
+    /// Extends `kept` to the stream's replica count.
+    pub(super) fn select(&self, config: &StreamConfig, kept: Vec<Node>) -> Result<Vec<Node>, ApiError> {
+        let servers = self.catalogue.servers.active();
+        let usable =
+            servers.filter(|server| kept.contains(&server.node) || !self.avoided.contains(&server.node));
+        let candidates = usable.map(|server| {
+            let (node, load) = (server.node, self.catalogue.load(server.node));
+            let live = self.view.servers.get(&node);
+            let used = live.map_or(0, |live| {
+                if config.storage == Storage::Memory { live.memory_used } else { live.storage_used }
+            });
+            Candidate {
+                node,
+                tags: &server.profile.tags,
+                is_online: live.is_some_and(|live| live.is_online && !live.is_leaving),
+                available: server
+                    .profile
+                    .bytes_max(config.storage)
+                    .saturating_sub(used.max(load.reserved(config.storage))),
+                load,
+            }
+        });
+        let candidates = candidates.collect();
+        let settings = self.shared.settings.load();
+        let rules = Rules {
+            cluster_name: &self.view.name,
+            unique_tag: settings.unique_tag.as_deref(),
+            ha_assets_max: settings.ha_assets_max,
+        };
+        placement::select(config, kept, candidates, &rules)
+    }
+
+    /// The servers of a new stream, its first leader first.
+    fn place_new(&self, config: &StreamConfig) -> Result<Vec<Node>, ApiError> {
+        // A lone JetStream server ignores placement, with routes or without.
+        if !self.shared.config.clustered || self.is_alone() && config.num_replicas <= 1 {
+            return Ok(vec![self.view.node]);
+        }
+        let mut nodes = self.select(config, Vec::new())?;
+        nodes.sort_by_key(|node| (!self.view.is_online(*node), self.catalogue.load(*node).founded));
+        Ok(nodes)
+    }
+
+    fn is_alone(&self) -> bool {
+        self.catalogue.servers.iter().count() <= 1
+    }
+
+    /// The new assignment, if the update scales or moves the stream.
+    fn place_update(&self, asset: &Asset, config: &StreamConfig) -> Result<Option<Assignment>, ApiError> {
+        if !self.shared.config.clustered || self.is_alone() && config.num_replicas <= 1 {
+            return Ok(None);
+        }
+        let (old, assignment) = (&asset.config, &asset.assignment);
+        if !assignment.replicas.iter().any(|id| self.view.is_online(id.node())) {
+            return Err(ErrorCode::STREAM_OFFLINE.into());
+        }
+        self.check_growth(asset, config)?;
+        let is_scale = config.num_replicas != old.num_replicas;
+        let is_move = config.placement.is_some() && config.placement != old.placement;
+        let is_moving = assignment.origin.as_ref().map(|origin| origin.placement != old.placement);
+        match (is_move, is_scale, is_moving) {
+            (false, false, _) => return Ok(None),
+            (true, true, _) => return Err(ErrorCode::STREAM_MOVE_AND_SCALE.into()),
+            (_, _, Some(true)) => return Err(ErrorCode::STREAM_MOVE_IN_PROGRESS.into()),
+            (true, _, Some(false)) => return Err(ErrorCode::STREAM_RECONFIGURE_IN_PROGRESS.into()),
+            _ => {}
+        }
+        let mut kept = assignment.target_nodes();
+        kept.retain(|node| {
+            let server = self.catalogue.servers.get(*node).filter(|server| server.is_active());
+            server.is_some_and(|server| {
+                placement::matches_tags(config.placement.as_ref(), &server.profile.tags)
+            })
+        });
+        let entry = self
+            .shared
+            .directory
+            .entry(&asset.account)
+            .and_then(|account| account.stream(old.name.as_bytes()));
+        let leader = entry.and_then(|entry| entry.leader());
+        kept.sort_by_key(|node| (!self.view.is_online(*node), Some(*node) != leader));
+        kept.truncate(usize::try_from(config.num_replicas).unwrap_or(1).max(1));
+        Ok(Some(self.retarget(asset, &self.select(config, kept)?)))
+    }
+
+    /// Checks that the stream's servers can reserve a larger `max_bytes`.
+    fn check_growth(&self, asset: &Asset, config: &StreamConfig) -> Result<(), ErrorCode> {
+        let growth = u64::try_from(config.max_bytes.max(0) - asset.config.max_bytes.max(0)).unwrap_or(0);
+        let mut servers =
+            asset.assignment.target.iter().filter_map(|id| self.catalogue.servers.get(id.node()));
+        let fits = servers.all(|server| {
+            let reserved = self.catalogue.load(server.node).reserved(config.storage);
+            growth <= server.profile.bytes_max(config.storage).saturating_sub(reserved)
+        });
+        match config.storage {
+            _ if fits => Ok(()),
+            Storage::Memory => Err(ErrorCode::MEMORY_RESOURCES_EXCEEDED),
+            Storage::File => Err(ErrorCode::STORAGE_RESOURCES_EXCEEDED),
+        }
+    }
+
+    /// A requested move, which can be cancelled until it has settled.
+    fn retarget(&self, asset: &Asset, nodes: &[Node]) -> Assignment {
+        let mut next = asset.assignment.retarget(nodes);
+        next.origin.get_or_insert_with(|| {
+            Box::new(Origin {
+                nodes: asset.assignment.target_nodes(),
+                num_replicas: asset.config.num_replicas,
+                placement: asset.config.placement.clone(),
+                since: self.now,
+            })
+        });
+        next
+    }
+
+    /// Replaces the replica on `node`, which must be in `avoided`, with one on an online server.
+    fn move_off(&self, asset: &Asset, config: &StreamConfig, node: Node) -> Result<Command, ApiError> {
+        let mut kept = asset.assignment.target_nodes();
+        kept.retain(|own| *own != node);
+        let nodes = self.select(config, kept.clone())?;
+        if !nodes.iter().all(|node| kept.contains(node) || self.view.is_online(*node)) {
+            return Err(ErrorCode::CLUSTER_NO_PEERS.because("no suitable peers for placement, peer offline"));
+        }
+        Ok(assign(asset, self.retarget(asset, &nodes)))
+    }
+
+    fn remove_peer(&mut self, asset: &Arc<Asset>, peer: &str) -> Result<Decision, ApiError> {
+        let node = self.server(peer).map(|server| server.node);
+        let node = node
+            .filter(|node| asset.assignment.target_nodes().contains(node))
+            .ok_or(ErrorCode::CLUSTER_PEER_NOT_MEMBER)?;
+        self.avoided.push(node);
+        Ok(Decision::of(asset, self.move_off(asset, &asset.config, node).map_err(|_| ErrorCode::PEER_REMAP)?))
+    }
+
+    fn move_stream(&mut self, asset: &Arc<Asset>, wanted: StreamMove) -> Result<Decision, ApiError> {
+        let is_elsewhere = |given: &str, own: &str| !given.is_empty() && given != own;
+        if is_elsewhere(&wanted.cluster, &self.view.name)
+            || is_elsewhere(&wanted.domain, &self.shared.domain())
+        {
+            return Err(ErrorCode::CLUSTER_SERVER_NOT_MEMBER.into());
+        }
+        let node = self.active_server(&wanted.server)?;
+        if !asset.assignment.target_nodes().contains(&node) {
+            return Err(ErrorCode::CLUSTER_PEER_NOT_MEMBER.into());
+        }
+        if asset.assignment.origin.is_some() {
+            return Err(ErrorCode::STREAM_MOVE_IN_PROGRESS.into());
+        }
+        let mut config = StreamConfig::clone(&asset.config);
+        config.placement.get_or_insert_default().tags.extend(wanted.tags);
+        self.avoided.push(node);
+        Ok(Decision::of(asset, self.move_off(asset, &config, node)?))
+    }
+
+    /// Gives up the offline replicas, and lets the stream continue from the best of the others.
+    fn rescue_stream(&self, asset: &Arc<Asset>) -> Result<Decision, ApiError> {
+        let replicas = asset.assignment.replicas.iter().map(|id| id.node());
+        let online: Vec<Node> = replicas.filter(|node| self.view.is_online(*node)).collect();
+        if online.is_empty() {
+            return Err(ErrorCode::STREAM_OFFLINE.into());
+        }
+        let next = asset.assignment.retarget(&online);
+        let next = Assignment { replicas: next.target.clone(), rescue: Rescue::Forced, origin: None, ..next };
+        Ok(Decision::of(asset, assign(asset, next)))
+    }
+}
+
+fn cancel_move(asset: &Arc<Asset>) -> Result<Decision, ApiError> {
+    let origin = asset.assignment.origin.clone().ok_or(ErrorCode::STREAM_RECONFIGURE_NOT_IN_PROGRESS)?;
+    let Origin { nodes, num_replicas, placement, .. } = *origin;
+    let config = Arc::new(StreamConfig { num_replicas, placement, ..StreamConfig::clone(&asset.config) });
+    let reverted = Arc::new(Asset { config: Arc::clone(&config), ..Asset::clone(asset) });
+    let assignment = Some(Arc::new(Assignment { origin: None, ..asset.assignment.retarget(&nodes) }));
+    let command = Command::Update { account: Arc::clone(&asset.account), config, assignment };
+    Ok(Decision::announced(&reverted, command, Action::Modify, None))
+}

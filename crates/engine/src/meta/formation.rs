@@ -1,0 +1,193 @@
+//! Founding, joining and rescuing a cluster.
+//!
+//! One server founds a cluster alone, and all others join it as learners. A populated store always founds, so
+//! a standalone server grows into a cluster with its data. Clusters never merge, but one without streams gives
+//! way to another.
+
+use api::ApiError;
+use api::error::jetstream::ErrorCode;
+use multiraft::HardState;
+
+use super::{GROUP, Meta};
+use crate::catalogue::{Catalogue, Command};
+use crate::frame::{Admission, Hello};
+use crate::identity::Identity;
+use crate::raft_log::is_command;
+
+/// Ticks after which half of the configured routes are enough to found a cluster.
+const FOUNDING_TICKS: u64 = 20;
+
+impl Meta {
+    pub(super) fn is_populated(&self) -> bool {
+        self.catalogue.is_populated()
+            || !self.orphans.is_empty()
+            || self.leader.as_ref().is_some_and(|leader| leader.overlay.is_populated())
+    }
+
+    /// The store that should found a cluster of empty servers.
+    pub(super) fn founder(&self) -> u64 {
+        self.peers.heard().map(|peer| peer.hello.profile.store).fold(self.identity.store, u64::min)
+    }
+
+    pub(super) fn form_cluster(&mut self) {
+        let pinned = self.shared.settings.load().cluster_id;
+        let own = self.identity.cluster;
+        if own == 0 {
+            if pinned.is_none() && (self.is_populated() || self.may_found()) {
+                self.found();
+            }
+            return;
+        }
+        let members = || self.peers.heard().filter(|peer| peer.hello.cluster == own);
+        let is_dispensable = !self.is_populated() && !members().any(|peer| peer.hello.is_populated);
+        let has_members = members().next().is_some();
+        let is_preferred =
+            |other: &Hello| other.is_populated || other.pinned_cluster.is_some() || other.cluster < own;
+        let has_rival = match pinned {
+            Some(id) => id != own,
+            None => self
+                .peers
+                .heard()
+                .any(|peer| ![0, own].contains(&peer.hello.cluster) && is_preferred(&peer.hello)),
+        };
+        if is_dispensable && has_rival {
+            self.abandon();
+        } else if has_members && !std::mem::replace(&mut self.identity.has_peers, true) {
+            self.identity.has_peers = self.save_identity();
+        }
+    }
+
+    fn may_found(&self) -> bool {
+        let routes = &self.peers.routes;
+        let has_routes = routes.reached >= routes.configured
+            || self.ticks >= FOUNDING_TICKS && 2 * routes.reached >= routes.configured;
+        let agrees = |hello: &Hello| {
+            hello.cluster == 0
+                && hello.pinned_cluster.is_none()
+                && !hello.is_populated
+                && hello.founder == self.identity.store
+        };
+        has_routes
+            && routes
+                .peers
+                .iter()
+                .all(|routed| self.peers.all.get(&routed.server_id).is_some_and(|peer| agrees(&peer.hello)))
+    }
+
+    /// Makes `next` this server's identity if it can be saved.
+    fn change_identity(&mut self, next: Identity) -> bool {
+        let previous = std::mem::replace(&mut self.identity, next);
+        let is_saved = self.save_identity();
+        if !is_saved {
+            self.identity = previous;
+        }
+        is_saved
+    }
+
+    fn found(&mut self) {
+        let mut next = self.identity.clone();
+        next.cluster = self.shared.host.random().max(1);
+        if !self.change_identity(next) {
+            return;
+        }
+        tracing::info!("JetStream founds cluster {:016x}", self.identity.cluster);
+        if self.unstarted.is_some() {
+            self.resume();
+        } else {
+            self.start_alone(self.applied.term + 1);
+        }
+    }
+
+    /// Leaves a cluster that has no streams, to join another.
+    fn abandon(&mut self) {
+        if !self.drop_catalogue() {
+            return;
+        }
+        tracing::info!(
+            "JetStream leaves cluster {:016x}, which has no streams, for another one",
+            self.identity.cluster
+        );
+        self.identity = Identity::standalone(self.shared.host.random(), self.identity.boot);
+        self.is_recorded = false;
+        self.peers.all.clear();
+    }
+
+    fn drop_catalogue(&mut self) -> bool {
+        // The file may still list streams that the log has deleted.
+        if self.catalogue.applied > 0 && !self.write_catalogue(&self.catalogue.encode(None)) {
+            return false;
+        }
+        self.stop_raft();
+        (self.catalogue, self.unstarted) = (Catalogue::default(), None);
+        self.reconcile_all();
+        true
+    }
+
+    /// Acts on what a meta leader's heartbeat says about this server.
+    pub(super) fn accept_admission(&mut self, leader: &Hello) {
+        let Some(admission) = leader.echo.as_ref().and_then(|echo| echo.admission.clone()) else { return };
+        self.peers.refusal = admission.as_ref().err().cloned();
+        let Ok(Admission { meta_replica, incarnation }) = admission else { return };
+        let is_joining = self.identity.cluster == 0 && !self.is_populated();
+        let is_renewed = self.identity.cluster == leader.cluster && meta_replica > self.identity.meta_replica;
+        if !(is_joining || is_renewed) || incarnation != self.identity.incarnation {
+            return;
+        }
+        // The old log is about to go, so the file has to hold everything that was acted on.
+        let is_prepared = if is_joining {
+            self.drop_catalogue()
+        } else {
+            self.write_catalogue(&self.catalogue.encode(None))
+        };
+        let mut next = self.identity.clone();
+        (next.cluster, next.node, next.meta_replica) = (leader.cluster, meta_replica.node(), meta_replica);
+        (next.is_meta_retired, next.has_peers) = (false, true);
+        if is_prepared && self.change_identity(next) {
+            tracing::info!(
+                "JetStream joins cluster {:016x} through server {:?}",
+                leader.cluster,
+                leader.profile.name
+            );
+            self.start_empty(HardState::default());
+        }
+    }
+
+    /// Restarts the meta group from this server's log. Changes that only lost servers had are gone.
+    pub(super) fn rescue(&mut self) -> Result<(), ApiError> {
+        let refuse = |reason: &str| ErrorCode::CLUSTER_RESCUE.because(reason);
+        self.drain_raft();
+        let (status, node) = (self.raft.status(GROUP), self.identity.node);
+        if status.is_some_and(|status| status.leader.is_some()) {
+            return Err(refuse("a meta leader is known"));
+        }
+        let mut catalogue = self.catalogue.clone();
+        for entry in self.raft.unapplied(GROUP).iter().filter(|entry| entry.index > self.catalogue.applied) {
+            if is_command(entry) {
+                catalogue.apply(Command::decode(&entry.payload).map_err(|error| refuse(&error.to_string()))?);
+            }
+            catalogue.applied = entry.index;
+        }
+        if self.identity.cluster == 0 || !catalogue.servers.is_active(node) {
+            return Err(refuse("this server is not a member of the meta group"));
+        }
+        let Hello { profile, amnesia, .. } = self.hello();
+        catalogue.apply(Command::Register { node, profile: Box::new(profile), amnesia, replaces: None });
+        catalogue.rescue();
+        let mut next = self.identity.clone();
+        next.meta_replica = catalogue.servers.get(node).map(|server| server.meta_replica).unwrap_or_default();
+        next.is_meta_retired = false;
+        let unwritable = || refuse("the store cannot be written; see the server log");
+        if !self.write_catalogue(&self.catalogue.encode(None)) || !self.change_identity(next) {
+            return Err(unwritable());
+        }
+        self.stop_raft();
+        let previous = std::mem::replace(&mut self.catalogue, catalogue);
+        if !self.start_alone(status.map_or(0, |status| status.term) + 1) {
+            self.catalogue = previous;
+            return Err(unwritable());
+        }
+        tracing::warn!("JetStream meta group was rescued: it continues from this server's catalogue");
+        self.reconcile_all();
+        Ok(())
+    }
+}

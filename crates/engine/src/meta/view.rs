@@ -1,0 +1,187 @@
+//! Builds the cluster view, and tells Raft which servers are up.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
+
+use super::Meta;
+use super::peers::Peer;
+use crate::catalogue::{META_GROUP, Node, ServerState};
+use crate::clock::TICK;
+use crate::cluster::{ClusterView, GroupStatus, GroupView, ServerView};
+use crate::frame::{Hello, VERSION};
+use crate::input::{PeerEvent, ShardInput};
+
+/// Ticks after a start for which R1 streams wait for a current catalogue. They then serve without one.
+const GRACE_TICKS: u64 = 30;
+
+fn describe(hello: &Hello) -> ServerView {
+    ServerView {
+        name: hello.profile.name.clone(),
+        is_online: !hello.is_unavailable,
+        is_leaving: hello.is_leaving,
+        tags: hello.profile.tags.clone(),
+        leaders: hello.leaders,
+        meta_log: hello.meta_log,
+        memory_used: hello.memory_used,
+        storage_used: hello.storage_used,
+        ..ServerView::default()
+    }
+}
+
+impl Meta {
+    /// The peer process that speaks for each node. Of two with the same store, the first one heard stays.
+    fn members(&self) -> BTreeMap<Node, &Peer> {
+        let is_member = |peer: &&Peer| {
+            let Hello { cluster, node, ref profile, .. } = peer.hello;
+            let record =
+                self.catalogue.servers.get(node).filter(|server| server.profile.store == profile.store);
+            self.identity.has_peers
+                && peer.is_verified()
+                && cluster == self.identity.cluster
+                && node != self.identity.node
+                && record.is_none_or(|server| server.state != ServerState::Replaced)
+        };
+        let mut members: Vec<&Peer> = self.peers.all.values().filter(is_member).collect();
+        members.sort_by_key(|peer| (!peer.is_heard(), peer.first_tick));
+        members.into_iter().rev().map(|peer| (peer.hello.node, peer)).collect()
+    }
+
+    pub(super) fn publish_view(&mut self) {
+        let members = self.members();
+        let view = self.build_view(&members);
+        let liveness = view.servers.keys().filter(|node| **node != view.node).map(|node| {
+            let online = members.get(node).filter(|peer| peer.is_online() && !view.is_stalled);
+            (*node, online.map(|peer| (peer.hello.profile.boot, peer.hello.stopped_leaders)))
+        });
+        let liveness: Vec<_> = liveness.collect();
+        let view = Arc::new(view);
+        let before = self.shared.cluster.swap(Arc::clone(&view));
+        for problem in view.problems.iter().filter(|problem| !before.problems.contains(problem)) {
+            tracing::error!("JetStream: {problem}");
+        }
+        for (node, state) in liveness {
+            self.report_liveness(node, state);
+        }
+        let may_serve = !self.identity.has_peers
+            || view.size == 1
+            || self.is_current() && view.is_registered
+            || self.ticks >= GRACE_TICKS;
+        if may_serve && !self.shared.is_serving.swap(true, SeqCst) {
+            self.shared.post_to_shards(|| ShardInput::ServingChanged);
+        }
+        if view.size > 1 && view.meta.problem.is_none() && before.meta.problem.is_some() {
+            // Every replica that WAL damage may have affected now has a new id.
+            self.shared.health.forget("", "");
+        }
+        self.shared.wake_api();
+    }
+
+    fn report_liveness(&mut self, node: Node, state: Option<(u64, u64)>) {
+        if state.is_some() {
+            self.peers.last_heard.insert(node, self.ticks);
+        }
+        let events: &[PeerEvent] = match (self.peers.reported.insert(node, state), state) {
+            (Some(before), _) if before == state => &[],
+            (_, None) => &[PeerEvent::Down],
+            (Some(Some((before, _))), Some((boot, _))) if before == boot => &[PeerEvent::StoppedLeader],
+            (Some(Some(_)), Some(_)) => &[PeerEvent::Down, PeerEvent::Up],
+            (_, Some(_)) => &[PeerEvent::Up],
+        };
+        for event in events {
+            event.apply(&mut self.raft, node);
+            self.shared.post_to_shards(|| ShardInput::Peer(node, *event));
+        }
+    }
+
+    fn build_view(&self, members: &BTreeMap<Node, &Peer>) -> ClusterView {
+        let duration = |ticks: u64| TICK * u32::try_from(ticks).unwrap_or(u32::MAX);
+        let mut servers = BTreeMap::new();
+        for server in self.catalogue.servers.iter() {
+            let silent_for = duration(self.ticks - self.peers.last_heard.get(&server.node).unwrap_or(&0));
+            servers.insert(
+                server.node,
+                ServerView { name: server.profile.name.clone(), silent_for, ..ServerView::default() },
+            );
+        }
+        for (node, peer) in members {
+            // Tools take an activity of zero for "never seen".
+            let (silent_for, contact) = (duration(peer.silent_ticks + 1), Some(Arc::clone(&peer.contact)));
+            servers.insert(
+                *node,
+                ServerView { is_online: peer.is_online(), silent_for, contact, ..describe(&peer.hello) },
+            );
+        }
+        servers.insert(self.identity.node, describe(&self.hello()));
+        let group = GroupView::new(&self.raft, META_GROUP, self.commit_marks[0]);
+        // A server outside the meta group can still forward requests.
+        let claimed =
+            members.iter().find(|(_, peer)| peer.is_online() && peer.hello.leads_meta).map(|(node, _)| *node);
+        let is_following = group.status.is_some() && !self.peers.is_wal_stalled();
+        let voters = self.catalogue.servers.meta_target().0;
+        let voting = group.membership.map(|members| members.voters.len()).filter(|count| *count > 0);
+        let mut view = ClusterView {
+            id: self.identity.cluster,
+            name: self.peers.routes.cluster_name.clone(),
+            node: self.identity.node,
+            size: self.catalogue.servers.active().count(),
+            quorum: voting.unwrap_or(voters.len()) / 2 + 1,
+            meta_leader: if is_following { group.leader() } else { claimed },
+            meta: GroupStatus::default(),
+            problems: self.problems(),
+            is_stalled: self.peers.is_wal_stalled(),
+            is_recorded: self.is_recorded,
+            is_registered: self.is_registered(),
+            servers,
+        };
+        let own = self.identity.meta_replica;
+        let is_member = view.is_registered
+            && !self.identity.has_pending_amnesia(&self.catalogue)
+            && group.is_voter(own) == voters.contains(&own);
+        let problem = if group.leader().is_none() {
+            Some("JetStream has not established contact with a meta leader")
+        } else {
+            (!self.is_current() || !is_member).then_some("JetStream is not current with the meta leader")
+        };
+        let replicas: Vec<_> = self.catalogue.servers.active().map(|server| server.meta_replica).collect();
+        let cluster = view.describe("_meta_".to_owned(), &group, &replicas, &voters);
+        view.meta = GroupStatus { raft: group.status, cluster, problem, ..GroupStatus::default() };
+        view
+    }
+
+    fn problems(&self) -> Vec<String> {
+        let own = self.identity.cluster;
+        let pinned = self.shared.settings.load().cluster_id.filter(|_| self.shared.config.clustered);
+        let mut problems: Vec<String> = self.peers.refusal.iter().cloned().collect();
+        if let Some(pinned) = pinned.filter(|pinned| *pinned != own && self.is_populated()) {
+            problems.push(format!(
+                "cluster_id is {pinned:016x}, but this store has streams and belongs to cluster {own:016x}; \
+                 correct or remove the option"
+            ));
+        }
+        for routed in self.peers.routes.peers.iter().filter(|routed| !routed.speaks_frames) {
+            problems.push(format!(
+                "server {:?} has JetStream enabled in this domain but does not speak Myelin's replication \
+                 protocol; disable JetStream on it, give it another domain, or upgrade it",
+                routed.name
+            ));
+        }
+        let expected = pinned.filter(|_| own == 0).unwrap_or(own);
+        for peer in self.peers.heard() {
+            let Hello { cluster, ref profile, is_populated, .. } = peer.hello;
+            let (name, (lowest, highest)) = (&profile.name, profile.versions);
+            if !peer.is_compatible() {
+                problems.push(format!(
+                    "server {name:?} speaks replication protocol versions {lowest} to {highest}, and this server \
+                     version {VERSION}; upgrade the older one"
+                ));
+            } else if is_populated && expected != 0 && cluster != 0 && cluster != expected {
+                problems.push(format!(
+                    "server {name:?} has streams of cluster {cluster:016x}, and this server belongs to cluster \
+                     {expected:016x}; clusters never merge, so back up the streams of one and empty its stores"
+                ));
+            }
+        }
+        problems
+    }
+}

@@ -1,0 +1,194 @@
+//! Chooses servers for a stream's replicas. A pure function; the meta leader logs its result.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+use api::ApiError;
+use api::error::jetstream::ErrorCode;
+use api::jetstream::stream::{Placement, StreamConfig};
+
+use crate::catalogue::{Load, Node};
+
+/// A server with this tag gets no new replicas.
+const EXCLUDE_TAG: &str = "!jetstream";
+
+/// A server that may take a replica.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Candidate<'a> {
+    pub(crate) node: Node,
+    pub(crate) tags: &'a [String],
+    pub(crate) is_online: bool,
+    /// Bytes of the stream's storage type that are neither reserved nor used.
+    pub(crate) available: u64,
+    pub(crate) load: Load,
+}
+
+/// Cluster-wide placement rules.
+#[derive(Debug, Default)]
+pub(crate) struct Rules<'a> {
+    pub(crate) cluster_name: &'a str,
+    pub(crate) unique_tag: Option<&'a str>,
+    pub(crate) ha_assets_max: Option<u32>,
+}
+
+/// Why a server was passed over, in the order of nats-server's error text.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Reason<'a> {
+    Offline,
+    ExcludeTag,
+    Storage,
+    NotUnique,
+    TooManyAssets,
+    MissingTag(&'a str),
+    ExcludedTag(&'a str),
+}
+
+fn tag_mismatch<'a>(placement: Option<&'a Placement>, tags: &[String]) -> Option<Reason<'a>> {
+    let has = |wanted: &str| tags.iter().any(|tag| tag.eq_ignore_ascii_case(wanted));
+    placement?.tags.iter().find_map(|tag| match tag.strip_prefix('!') {
+        Some(excluded) => has(excluded).then_some(Reason::ExcludedTag(excluded)),
+        None => (!has(tag)).then_some(Reason::MissingTag(tag)),
+    })
+}
+
+/// Whether a server with these tags satisfies the placement's tags.
+pub(crate) fn matches_tags(placement: Option<&Placement>, tags: &[String]) -> bool {
+    tag_mismatch(placement, tags).is_none()
+}
+
+/// The first tag with this prefix.
+pub(crate) fn zone<'a>(tags: &'a [String], prefix: &str) -> Option<&'a str> {
+    let has_prefix =
+        |tag: &&str| tag.get(..prefix.len()).is_some_and(|start| start.eq_ignore_ascii_case(prefix));
+    tags.iter().map(String::as_str).find(has_prefix)
+}
+
+/// Extends `chosen` to the stream's replica count. Offline servers are a last resort, and a majority of the
+/// result is online.
+pub(crate) fn select(
+    config: &StreamConfig,
+    mut chosen: Vec<Node>,
+    mut candidates: Vec<Candidate<'_>>,
+    rules: &Rules<'_>,
+) -> Result<Vec<Node>, ApiError> {
+    let wanted = usize::try_from(config.num_replicas).unwrap_or(1).max(1);
+    let placement = config.placement.as_ref();
+    if placement.is_some_and(|wanted| !wanted.cluster.is_empty() && wanted.cluster != rules.cluster_name) {
+        return Err(no_peers(&BTreeSet::new()));
+    }
+    // Placement tags that name a zone override the rule that zones differ.
+    let unique =
+        rules.unique_tag.filter(|prefix| placement.is_none_or(|own| zone(&own.tags, prefix).is_none()));
+    let kept: Vec<_> = candidates.extract_if(.., |server| chosen.contains(&server.node)).collect();
+    let mut zones: BTreeSet<_> = kept.iter().filter_map(|server| zone(server.tags, unique?)).collect();
+    let mut offline = kept.iter().filter(|server| !server.is_online).count();
+    candidates.sort_by_key(|server| {
+        let replicated = if wanted > 1 { server.load.replicated } else { 0 };
+        // Free space counts by its magnitude, so that similar servers take turns.
+        (!server.is_online, replicated, Reverse(server.available.checked_ilog2()), server.load.streams)
+    });
+    let mut reasons = BTreeSet::new();
+    for server in candidates {
+        if chosen.len() >= wanted {
+            break;
+        }
+        let is_full =
+            rules.ha_assets_max.is_some_and(|max| max > 0 && server.load.replicated >= i64::from(max));
+        let reason = if !server.is_online && offline >= (wanted - 1) / 2 {
+            Reason::Offline
+        } else if server.tags.iter().any(|tag| tag == EXCLUDE_TAG) {
+            Reason::ExcludeTag
+        } else if let Some(reason) = tag_mismatch(placement, server.tags) {
+            reason
+        } else if u64::try_from(config.max_bytes).is_ok_and(|bytes| bytes > server.available) {
+            Reason::Storage
+        } else if wanted > 1 && is_full {
+            Reason::TooManyAssets
+        } else if unique
+            .is_some_and(|prefix| !zone(server.tags, prefix).is_some_and(|zone| zones.insert(zone)))
+        {
+            Reason::NotUnique
+        } else {
+            offline += usize::from(!server.is_online);
+            chosen.push(server.node);
+            continue;
+        };
+        reasons.insert(reason);
+    }
+    if chosen.len() < wanted { Err(no_peers(&reasons)) } else { Ok(chosen) }
+}
+
+fn no_peers(reasons: &BTreeSet<Reason<'_>>) -> ApiError {
+    let mut text = String::from("no suitable peers for placement");
+    let (mut missing, mut excluded) = (Vec::new(), Vec::new());
+    for reason in reasons {
+        match reason {
+            Reason::Offline => text.push_str(", peer offline"),
+            Reason::ExcludeTag => text.push_str(", exclude tag set"),
+            Reason::Storage => text.push_str(", insufficient storage"),
+            Reason::NotUnique => text.push_str(", server tag not unique"),
+            Reason::TooManyAssets => text.push_str(", miscellaneous issue"),
+            Reason::MissingTag(tag) => missing.push(*tag),
+            Reason::ExcludedTag(tag) => excluded.push(*tag),
+        }
+    }
+    for (label, tags) in [("not matched", missing), ("excluded", excluded)] {
+        if !tags.is_empty() {
+            text.push_str(&format!(", tags {label} ['{}']", tags.join("', '")));
+        }
+    }
+    ErrorCode::CLUSTER_NO_PEERS.because(text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn words(text: &str) -> Vec<String> {
+        text.split_whitespace().map(str::to_owned).collect()
+    }
+
+    /// Places a stream of 10 bytes. The tags `down` and `full` describe the state of a server.
+    fn place(
+        servers: &[&str],
+        replicas: i64,
+        tags: &str,
+        unique_tag: Option<&str>,
+    ) -> Result<Vec<Node>, String> {
+        let servers: Vec<_> = servers.iter().map(|tags| words(tags)).collect();
+        let candidates = (1..).zip(&servers).map(|(node, tags)| {
+            let has = |word: &str| tags.iter().any(|tag| tag == word);
+            let available = if has("full") { 9 } else { 10 };
+            Candidate { node, tags, is_online: !has("down"), available, load: Load::default() }
+        });
+        let placement = Some(Placement { tags: words(tags), ..Placement::default() });
+        let config =
+            StreamConfig { num_replicas: replicas, max_bytes: 10, placement, ..StreamConfig::default() };
+        select(&config, Vec::new(), candidates.collect(), &Rules { unique_tag, ..Rules::default() })
+            .map_err(|error| error.description.replace("no suitable peers for placement", ""))
+    }
+
+    #[test]
+    fn a_majority_of_the_replicas_is_online() {
+        assert_eq!(place(&["down", "", "", ""], 3, "", None), Ok(vec![2, 3, 4]));
+        assert_eq!(place(&["down", "", ""], 3, "", None), Ok(vec![2, 3, 1]));
+        assert_eq!(place(&["down", "down", ""], 3, "", None).unwrap_err(), ", peer offline");
+        assert_eq!(place(&["down", ""], 2, "", None).unwrap_err(), ", peer offline");
+    }
+
+    #[test]
+    fn zones_differ_unless_the_stream_names_one() {
+        let servers = ["az:1", "az:1", "az:2", ""];
+        assert_eq!(place(&servers, 2, "", Some("az:")), Ok(vec![1, 3]));
+        assert_eq!(place(&servers, 3, "", Some("az:")).unwrap_err(), ", server tag not unique");
+        assert_eq!(place(&servers, 2, "AZ:1", Some("az:")), Ok(vec![1, 2]));
+    }
+
+    #[test]
+    fn the_error_lists_every_reason() {
+        assert_eq!(
+            place(&["a b full", "a b !jetstream", "a", "b", "a b c"], 1, "a b !c", None).unwrap_err(),
+            ", exclude tag set, insufficient storage, tags not matched ['a', 'b'], tags excluded ['c']"
+        );
+    }
+}

@@ -1,0 +1,114 @@
+//! An API request on its way to the server that answers it.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
+
+use api::event::ClientInfo;
+use api::jetstream::consumer::ConsumerConfig;
+use serde::{Deserialize, Serialize};
+
+use crate::catalogue::Node;
+use crate::directory::AccountEntry;
+use crate::message::Inbound;
+
+/// Bytes of all unanswered requests.
+const UNANSWERED_BYTES_MAX: usize = 256 << 20;
+/// What a request counts in addition to its message.
+const OVERHEAD_BYTES: usize = 1024;
+
+/// The work that has already been done for a request.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) enum Stage {
+    #[default]
+    New,
+    /// The meta leader has confirmed that a catalogue at `Itinerary::meta_index` is recent enough.
+    Confirmed,
+    /// An update, with the stream's consumers for its validation.
+    HasConsumers(Vec<Arc<ConsumerConfig>>),
+    /// The catalogue has the stream, and its leader answers.
+    Created { name: String },
+    /// The catalogue has the update, and the stream's leader applies it and answers.
+    Updated { name: String },
+    /// The catalogue has the restored stream. Its leader answers once all replicas have a copy.
+    Restored { name: String },
+    /// The catalogue has deleted the stream. These servers must drop it before the client hears so.
+    Deleted { name: String, group: u64, remaining: Vec<Node> },
+    /// One stream's part of a `STREAM.LIST` that runs on `node`.
+    ListItem { name: String, node: Node, list: u64 },
+}
+
+/// The part of a request that travels with it between servers, apart from its message.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Itinerary {
+    /// The subject after `$JS.API.`.
+    pub(crate) path: String,
+    pub(crate) stage: Stage,
+    /// A server handles the request only after its catalogue has reached this index.
+    pub(crate) meta_index: u64,
+    /// Times forwarded in this stage.
+    pub(crate) hops: u8,
+    /// The requesting client, if it is connected to another server.
+    pub(crate) client: Option<Box<ClientInfo>>,
+}
+
+#[derive(Debug)]
+pub(crate) struct ApiRequest {
+    pub(crate) account: Arc<AccountEntry>,
+    pub(crate) itinerary: Itinerary,
+    pub(crate) message: Inbound,
+    /// The requesting client, if it is connected to this server.
+    pub(crate) connection: Option<u64>,
+    /// Monotonic time at which it began to wait for a leader on this server.
+    pub(crate) waiting_since: Option<Duration>,
+    pub(crate) permit: Option<Permit>,
+}
+
+impl ApiRequest {
+    pub(crate) fn new(account: Arc<AccountEntry>, itinerary: Itinerary, message: Inbound) -> Self {
+        Self { account, itinerary, message, connection: None, waiting_since: None, permit: None }
+    }
+}
+
+/// A counting semaphore that never waits.
+#[derive(Debug, Default)]
+pub(crate) struct Quota(Arc<AtomicUsize>);
+
+/// A share of a [`Quota`], returned when dropped.
+#[derive(Debug)]
+pub(crate) struct Permit {
+    used: Arc<AtomicUsize>,
+    amount: usize,
+}
+
+impl Quota {
+    pub(crate) fn take(&self, amount: usize, max: usize) -> Option<Permit> {
+        self.0.fetch_update(Relaxed, Relaxed, |used| Some(used + amount).filter(|used| *used <= max)).ok()?;
+        Some(Permit { used: Arc::clone(&self.0), amount })
+    }
+
+    /// Takes the memory for a request whose message has this size.
+    pub(crate) fn admit_request(&self, bytes: usize) -> Option<Permit> {
+        self.take(bytes + OVERHEAD_BYTES, UNANSWERED_BYTES_MAX)
+    }
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        self.used.fetch_sub(self.amount, Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_request_holds_its_memory_until_it_is_dropped() {
+        let quota = Quota::default();
+        let mut admitted: Vec<_> = (0..300).filter_map(|_| quota.admit_request(1 << 20)).collect();
+        assert_eq!(admitted.len(), 255);
+        admitted.pop();
+        assert!(quota.admit_request(1 << 20).is_some());
+    }
+}

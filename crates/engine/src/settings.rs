@@ -1,0 +1,135 @@
+//! The engine's configuration.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use jetstream::limits::{AccountLimits, ServerLimits};
+use store::disk::Disk;
+use store::wal;
+
+/// When the WAL is synced. Replicated groups always sync before they acknowledge.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SyncPolicy {
+    /// Before anything is acknowledged.
+    BeforeAck,
+    /// At this interval. A power loss may lose what was acknowledged since the last sync.
+    Every(Duration),
+}
+
+/// Configuration that is fixed while the engine runs.
+#[derive(Clone)]
+pub struct Config {
+    /// The server's name.
+    pub server_name: String,
+    /// The server's id.
+    pub server_id: String,
+    /// The nats-server version shown in stream and consumer metadata.
+    pub version: &'static str,
+    /// The JetStream domain.
+    pub domain: Option<String>,
+    /// Whether the server accepts routes.
+    pub clustered: bool,
+    /// Name of the system account.
+    pub system_account: Option<String>,
+    /// The file system.
+    pub disk: Arc<dyn Disk>,
+    /// The store directory.
+    pub dir: PathBuf,
+    /// WAL options. Their keyring encrypts all other files too.
+    pub wal: wal::Options,
+    /// When the WAL is synced.
+    pub sync: SyncPolicy,
+    /// `sync_interval` as shown in stream metadata.
+    pub sync_interval_text: Option<String>,
+    /// Number of shards.
+    pub shards: usize,
+    /// Client messages that may wait for one shard.
+    pub buffered_messages_max: usize,
+    /// Bytes of those messages.
+    pub buffered_bytes_max: usize,
+    /// Bytes that a shard may have unsynced, or uncommitted, before it holds clients back.
+    pub inflight_bytes_max: u64,
+    /// WAL bytes of one stream after which it takes a checkpoint.
+    pub checkpoint_bytes: u64,
+    /// API requests that may wait.
+    pub requests_max: usize,
+}
+
+impl Config {
+    /// Defaults for a standalone server with one shard.
+    pub fn new(server_name: &str, disk: Arc<dyn Disk>, dir: PathBuf, wal: wal::Options) -> Self {
+        Self {
+            server_name: server_name.to_owned(),
+            server_id: server_name.to_owned(),
+            version: "",
+            domain: None,
+            clustered: false,
+            system_account: None,
+            disk,
+            dir,
+            wal,
+            sync: SyncPolicy::BeforeAck,
+            sync_interval_text: None,
+            shards: 1,
+            buffered_messages_max: 100_000,
+            buffered_bytes_max: 128 << 20,
+            inflight_bytes_max: 64 << 20,
+            checkpoint_bytes: 32 << 20,
+            requests_max: 10_000,
+        }
+    }
+}
+
+/// Configuration that a reload can change.
+#[derive(Debug, Clone)]
+pub struct Settings {
+    /// Server-wide limits.
+    pub limits: ServerLimits,
+    /// All configured accounts.
+    pub accounts: Vec<AccountSettings>,
+    /// Whether unknown fields in requests are errors.
+    pub strict: bool,
+    /// `max_payload`, which also limits restored messages.
+    pub payload_max: usize,
+    /// `max_working_memory`.
+    pub working_memory: u64,
+    /// The server's placement tags.
+    pub tags: Vec<String>,
+    /// Tag prefix whose values must differ between the replicas of a stream.
+    pub unique_tag: Option<String>,
+    /// Replicated streams that placement gives to one server.
+    pub ha_assets_max: Option<u32>,
+    /// Unacknowledged snapshot bytes that this server sends.
+    pub catchup_bytes_max: u64,
+    /// The only cluster that this server may belong to. It then never founds one.
+    pub cluster_id: Option<u64>,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self {
+            limits: ServerLimits::default(),
+            accounts: Vec::new(),
+            strict: true,
+            payload_max: 1 << 20,
+            working_memory: 256 << 20,
+            tags: Vec::new(),
+            unique_tag: None,
+            ha_assets_max: None,
+            catchup_bytes_max: 64 << 20,
+            cluster_id: None,
+        }
+    }
+}
+
+/// JetStream settings of one account.
+#[derive(Debug, Clone)]
+pub struct AccountSettings {
+    /// The account's name.
+    pub name: String,
+    /// Its limits, or `None` if JetStream is disabled for it.
+    pub limits: Option<AccountLimits>,
+    /// Whether it imports the API from another account, which then answers.
+    pub imports_api: bool,
+}

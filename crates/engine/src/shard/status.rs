@@ -1,0 +1,182 @@
+//! Describes replicas for API responses, advisories and monitoring.
+
+use std::sync::Arc;
+
+use api::jetstream::advisory::{
+    ConsumerLeaderElected, ConsumerQuorumLost, StreamLeaderElected, StreamQuorumLost,
+};
+use api::jetstream::cluster::{
+    ClusterInfo, DesiredClusterInfo, DesiredOrigin, DesiredPeerInfo, DesiredStatus, MigrationStep,
+};
+use api::jetstream::consumer::ConsumerInfo;
+use jetstream::{Response, Stream};
+use store::Timestamp;
+
+use super::Shard;
+use super::replica::{Replica, Role};
+use crate::advisory;
+use crate::catalogue::Assignment;
+use crate::clock::api_time;
+use crate::cluster::{ClusterView, GroupStatus, GroupView, consumer_replicas, peer_id};
+use crate::directory::AccountEntry;
+use crate::input::ShardView;
+
+impl Shard {
+    fn group_view(&self, replica: &Replica) -> GroupView<'_> {
+        GroupView::new(&self.raft, replica.entry.group, replica.commit_marks[0])
+    }
+
+    fn cluster_info(&self, replica: &Replica) -> ClusterInfo {
+        let view = self.shared.cluster.load();
+        let (asset, assignment) = (&replica.asset, &replica.asset.assignment);
+        if assignment.is_sole() {
+            let leader = self.shared.config.server_name.clone();
+            return ClusterInfo { name: view.name.clone(), leader, ..ClusterInfo::default() };
+        }
+        let storage = if replica.is_durable() { 'F' } else { 'M' };
+        let name = format!("S-R{}{storage}-{:08x}", asset.config.num_replicas, asset.group);
+        let info = view.describe(name, &self.group_view(replica), &assignment.replicas, &assignment.target);
+        ClusterInfo {
+            leader_since: replica.role.is_leader().then(|| api_time(replica.leader_since)),
+            desired: desired(&view, assignment),
+            ..info
+        }
+    }
+
+    /// Adds the group's state to stream and consumer information.
+    pub(super) fn with_cluster_info(&self, group: u64, mut response: Response) -> Response {
+        let Some(replica) = self.replicas.get(&group).filter(|_| self.shared.config.clustered) else {
+            return response;
+        };
+        let consumers: &mut [ConsumerInfo] = match &mut response {
+            Response::Stream(info) | Response::StreamPage { info, .. } => {
+                info.cluster = Some(self.cluster_info(replica));
+                return response;
+            }
+            Response::Consumer(info) | Response::Reset { info, .. } => std::slice::from_mut(info),
+            Response::Consumers { infos, .. } => infos,
+            _ => return response,
+        };
+        let mut cluster = self.cluster_info(replica);
+        cluster.raft_group = cluster.raft_group.replacen('S', "C", 1);
+        for consumer in consumers {
+            let mut cluster = cluster.clone();
+            if let Some(config) = consumer.config.as_ref().filter(|_| cluster.desired.is_none()) {
+                cluster.replicas.truncate(consumer_replicas(config, &replica.asset.config) - 1);
+            }
+            consumer.cluster = Some(cluster);
+        }
+        response
+    }
+
+    fn problem(&self, replica: &Replica) -> Option<&'static str> {
+        let group = self.group_view(replica);
+        let id = replica.descriptor.replica;
+        if replica.role == Role::Abstaining {
+            Some("group node missing")
+        } else if group.leader().is_none() {
+            Some("group node unhealthy")
+        } else {
+            let is_behind = replica.role == Role::Installing || replica.applied.index < group.recent_commit;
+            let is_learner = replica.asset.assignment.target.contains(&id) && !group.is_voter(id);
+            (is_behind || is_learner).then_some("stream catching up")
+        }
+    }
+
+    pub(super) fn announce_leader(&mut self, group: u64) {
+        let Some(replica) = self.replicas.get(&group) else { return };
+        tracing::debug!("{replica} is now led by this server");
+        let ClusterInfo { leader, replicas, .. } = self.cluster_info(replica);
+        let (shared, outgoing, name) = (&self.shared, &mut *self.outgoing, &replica.entry.name);
+        let subject = format!("ADVISORY.STREAM.LEADER_ELECTED.{name}");
+        let body = |account| StreamLeaderElected {
+            account,
+            stream: name.to_string(),
+            leader: leader.clone(),
+            replicas: replicas.clone(),
+            domain: shared.domain(),
+        };
+        advisory::publish_twice(shared, outgoing, &replica.account.name, &subject, body);
+        for consumer in replica.stream.consumers() {
+            let subject = format!("ADVISORY.CONSUMER.LEADER_ELECTED.{name}.{}", consumer.name());
+            advisory::publish_twice(shared, outgoing, &replica.account.name, &subject, |account| {
+                let StreamLeaderElected { account, stream, leader, replicas, domain } = body(account);
+                ConsumerLeaderElected {
+                    account,
+                    stream,
+                    consumer: consumer.name().to_owned(),
+                    leader,
+                    replicas,
+                    domain,
+                }
+            });
+        }
+    }
+
+    pub(super) fn announce_quorum_lost(&mut self, group: u64) {
+        let Some(replica) = self.replicas.get(&group) else { return };
+        tracing::warn!("{replica} has no quorum: a majority of its replicas must be reachable");
+        let replicas = self.cluster_info(replica).replicas;
+        let (shared, outgoing, name) = (&self.shared, &mut *self.outgoing, &replica.entry.name);
+        let subject = format!("ADVISORY.STREAM.QUORUM_LOST.{name}");
+        let body = |account| StreamQuorumLost {
+            account,
+            stream: name.to_string(),
+            replicas: replicas.clone(),
+            domain: shared.domain(),
+        };
+        advisory::publish_twice(shared, outgoing, &replica.account.name, &subject, body);
+        for consumer in replica.stream.consumers() {
+            let subject = format!("ADVISORY.CONSUMER.QUORUM_LOST.{name}.{}", consumer.name());
+            advisory::publish_twice(shared, outgoing, &replica.account.name, &subject, |account| {
+                let StreamQuorumLost { account, stream, replicas, domain } = body(account);
+                ConsumerQuorumLost { account, stream, consumer: consumer.name().to_owned(), replicas, domain }
+            });
+        }
+    }
+}
+
+/// Describes a move or scale in progress.
+fn desired(view: &ClusterView, assignment: &Assignment) -> Option<DesiredClusterInfo> {
+    let origin = assignment.origin.as_deref()?;
+    let describe = |node| {
+        let name = view.server_name(node);
+        DesiredPeerInfo { name: name.to_owned(), offline: !view.is_online(node), peer: peer_id(name) }
+    };
+    let replicas: Vec<_> = assignment.target_nodes().into_iter().map(describe).collect();
+    let (step, description) = match replicas.iter().find(|replica| replica.offline) {
+        Some(replica) => (MigrationStep::Unavailable, format!("server {:?} is offline", replica.name)),
+        None => (MigrationStep::Catchup, "waiting for the replicas to catch up".to_owned()),
+    };
+    Some(DesiredClusterInfo {
+        created: api_time(Timestamp(origin.since)),
+        name: view.name.clone(),
+        replicas,
+        origin: Some(DesiredOrigin {
+            replicas: origin.num_replicas,
+            placement: origin.placement.clone(),
+            retention: None,
+        }),
+        status: Some(DesiredStatus { description, step, error: String::new() }),
+    })
+}
+
+impl ShardView for Shard {
+    fn streams(&self) -> Vec<(&AccountEntry, &Stream)> {
+        self.replicas.values().map(|replica| (&*replica.account, &replica.stream)).collect()
+    }
+
+    fn groups(&self) -> Vec<GroupStatus> {
+        let describe = |group| {
+            let replica = &self.replicas[&group];
+            GroupStatus {
+                account: Arc::clone(&replica.account.name),
+                stream: replica.entry.name.to_string(),
+                raft: self.raft.status(multiraft::GroupId(group)),
+                cluster: self.cluster_info(replica),
+                problem: self.problem(replica),
+            }
+        };
+        self.groups_where(|replica| replica.entry.is_local()).into_iter().map(describe).collect()
+    }
+}

@@ -1,0 +1,271 @@
+//! The state that all machines share, and the delivery of input to them.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU64};
+
+use arc_swap::ArcSwap;
+use bytes::Bytes;
+use jetstream::limits::ServerUsage;
+use store::Timestamp;
+
+use crate::catalogue::{META_GROUP, Node};
+use crate::clock::SteadyClock;
+use crate::cluster::ClusterView;
+use crate::directory::Directory;
+use crate::frame::{self, ApiFrame, Body, Header};
+use crate::health::Health;
+use crate::host::{Host, Lane, Now, Outgoing};
+use crate::input::{ApiInput, MetaInput, ShardInput, StreamInput, WalEvent};
+use crate::mailbox::Mailbox;
+use crate::memory::WorkingMemory;
+use crate::message::Inbound;
+use crate::request::{ApiRequest, Quota, Stage};
+use crate::settings::{Config, Settings};
+use crate::slow::SlowWatch;
+use crate::storage::Storage;
+use crate::wal_batch::{Owner, WalStats};
+
+/// Counters for monitoring.
+#[derive(Debug, Default)]
+pub struct Counters {
+    /// API requests dropped because too many were waiting.
+    pub dropped_requests: AtomicU64,
+    /// Checkpoints written.
+    pub checkpoints: AtomicU64,
+    /// Slow checkpoints.
+    pub slow_checkpoints: SlowWatch,
+    /// Replicated streams that this server leads now.
+    pub leaders: AtomicU64,
+    /// Elections that this server has won in replicated groups.
+    pub elections: AtomicU64,
+    /// Stream snapshots installed.
+    pub snapshots: AtomicU64,
+    /// Damaged replicas repaired from peers.
+    pub repairs: AtomicU64,
+    /// Times that a replica's state differed from its leader's at the same log index.
+    pub digest_mismatches: AtomicU64,
+    pub(crate) stopped_leaders: AtomicU64,
+}
+
+pub(crate) struct Shared {
+    pub(crate) host: Arc<dyn Host>,
+    pub(crate) config: Config,
+    pub(crate) settings: ArcSwap<Settings>,
+    pub(crate) storage: Arc<Storage>,
+    pub(crate) directory: Directory,
+    pub(crate) cluster: ArcSwap<ClusterView>,
+    pub(crate) health: Arc<Health>,
+    pub(crate) usage: Arc<ServerUsage>,
+    pub(crate) memory: WorkingMemory,
+    pub(crate) wal: WalStats,
+    pub(crate) counters: Counters,
+    pub(crate) shards: Vec<Arc<Mailbox<ShardInput>>>,
+    pub(crate) meta: Mailbox<MetaInput>,
+    pub(crate) api: Mailbox<ApiInput>,
+    pub(crate) started: Timestamp,
+    /// The catalogue index that the directory reflects.
+    pub(crate) meta_index: AtomicU64,
+    /// False while a restarted server gives its peers a chance to show that its store is outdated.
+    pub(crate) is_serving: AtomicBool,
+    pub(crate) is_leaving: AtomicBool,
+    /// The API machine has requests that wait for a leader or for the catalogue.
+    pub(crate) is_api_waiting: AtomicBool,
+    request_memory: Quota,
+    clock: SteadyClock,
+}
+
+impl Shared {
+    pub(crate) fn new(host: Arc<dyn Host>, config: Config, settings: Settings, health: Arc<Health>) -> Self {
+        let memory = WorkingMemory::new(settings.working_memory);
+        let mailbox = |_| Arc::new(Mailbox::new(config.buffered_messages_max, config.buffered_bytes_max));
+        let now = host.now();
+        Self {
+            storage: Arc::new(Storage::new(&config, memory.cache_max(0))),
+            shards: (0..config.shards).map(mailbox).collect(),
+            meta: Mailbox::new(0, 0),
+            api: Mailbox::new(config.requests_max, 0),
+            settings: ArcSwap::from_pointee(settings),
+            directory: Directory::default(),
+            cluster: ArcSwap::default(),
+            usage: Arc::default(),
+            wal: WalStats::default(),
+            counters: Counters::default(),
+            started: now.wall,
+            meta_index: 0.into(),
+            is_serving: false.into(),
+            is_leaving: false.into(),
+            is_api_waiting: false.into(),
+            request_memory: Quota::default(),
+            clock: SteadyClock::new(now),
+            host,
+            config,
+            health,
+            memory,
+        }
+    }
+
+    /// The time, with a steady wall clock.
+    pub(crate) fn now(&self) -> Now {
+        self.clock.advance(self.host.now())
+    }
+
+    pub(crate) fn domain(&self) -> String {
+        self.config.domain.clone().unwrap_or_default()
+    }
+
+    /// A random token of 22 letters and digits.
+    pub(crate) fn unique_id(&self) -> String {
+        const DIGITS: &[u8; 62] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
+        let number = u128::from(self.host.random()) << 64 | u128::from(self.host.random());
+        (0..22).map(|place| char::from(DIGITS[(number / 62u128.pow(place) % 62) as usize])).collect()
+    }
+
+    fn shard_number(&self, group: u64) -> usize {
+        (group % self.shards.len() as u64) as usize
+    }
+
+    pub(crate) fn shard(&self, group: u64) -> &Arc<Mailbox<ShardInput>> {
+        &self.shards[self.shard_number(group)]
+    }
+
+    pub(crate) fn owner(&self, group: u64) -> Owner {
+        if group == META_GROUP { Owner::Meta } else { Owner::Shard(self.shard_number(group)) }
+    }
+
+    /// Queues control input for a stream.
+    pub(crate) fn post(&self, group: u64, input: StreamInput) {
+        self.shard(group).push(ShardInput::Stream(group, input));
+    }
+
+    pub(crate) fn post_to_shards(&self, input: impl Fn() -> ShardInput) {
+        self.shards.iter().for_each(|shard| shard.push(input()));
+    }
+
+    pub(crate) fn post_wal_event(&self, owner: Owner, event: WalEvent) {
+        match owner {
+            Owner::Meta => self.meta.push(MetaInput::Wal(event)),
+            Owner::Shard(number) => self.shards[number].push(ShardInput::Wal(event)),
+        }
+    }
+
+    /// Queues an API request, or drops it if too many are unanswered.
+    pub(crate) fn submit(&self, mut request: ApiRequest) {
+        request.permit = self.request_memory.admit_request(request.message.size());
+        let is_queued = match request.itinerary.stage {
+            _ if request.permit.is_none() => false,
+            Stage::New => self.api.push_message(0, || ApiInput::Request(Box::new(request))),
+            _ => {
+                self.api.push_in_order(ApiInput::Request(Box::new(request)));
+                true
+            }
+        };
+        if !is_queued {
+            self.counters.dropped_requests.fetch_add(1, Relaxed);
+            self.api.push_optional(ApiInput::Wake);
+        }
+    }
+
+    /// Lets waiting API requests retry after a change of a leader or of the catalogue.
+    pub(crate) fn wake_api(&self) {
+        if self.is_api_waiting.swap(false, SeqCst) {
+            self.api.push(ApiInput::Wake);
+        }
+    }
+
+    pub(crate) fn header(&self, view: &ClusterView) -> Header {
+        let position = if view.is_recorded { self.wal.position.load(Relaxed) } else { 0 };
+        Header { cluster: view.id, from: view.node, position }
+    }
+
+    /// Sends a frame to a server of the cluster, which may be this one. Returns false if it was not sent.
+    pub(crate) fn send(
+        &self,
+        outgoing: &mut Outgoing,
+        to: Node,
+        lane: Lane<'_>,
+        body: Body,
+        data: &[u8],
+    ) -> bool {
+        let view = self.cluster.load();
+        if to == view.node {
+            self.dispatch(to, body, Bytes::copy_from_slice(data));
+            return true;
+        }
+        let Some(contact) = view.servers.get(&to).and_then(|server| server.contact.as_ref()) else {
+            return false;
+        };
+        let body = body.encode();
+        outgoing.send_frame(&contact.server_id, lane, &[&self.header(&view).encode(body.len()), &body, data])
+    }
+
+    pub(crate) fn send_raft(&self, outgoing: &mut Outgoing, to: Node, lane: Lane<'_>, batch: &[u8]) {
+        let view = self.cluster.load();
+        let contact = view.servers.get(&to).and_then(|server| server.contact.as_ref());
+        if let Some(contact) = contact.filter(|_| !view.is_stalled) {
+            outgoing.send_frame(&contact.server_id, lane, &[&self.header(&view).encode(0), batch]);
+        }
+    }
+
+    /// Passes a frame from another server to the machines that it concerns.
+    pub(crate) fn receive(&self, server_id: &str, frame: Bytes) {
+        let Some((Header { cluster, from, position }, body, data)) = frame::decode(frame) else {
+            return tracing::debug!("JetStream ignores an unreadable frame from server {server_id}");
+        };
+        if let Some(Body::Hello(hello)) = body {
+            return self.meta.push(MetaInput::Hello { server_id: server_id.into(), position, hello });
+        }
+        let view = self.cluster.load();
+        let contact = view.servers.get(&from).and_then(|server| server.contact.as_ref());
+        let Some(contact) = contact.filter(|contact| cluster == view.id && *contact.server_id == *server_id)
+        else {
+            return;
+        };
+        contact.is_heard.store(true, Relaxed);
+        contact.position.fetch_max(position, Relaxed);
+        match body {
+            Some(body) => self.dispatch(from, body, data),
+            None if view.is_stalled => {}
+            None => self.dispatch_raft(from, data),
+        }
+    }
+
+    fn dispatch_raft(&self, from: Node, batch: Bytes) {
+        let machine = |group: multiraft::GroupId| match self.owner(group.0) {
+            Owner::Meta => self.shards.len(),
+            Owner::Shard(number) => number,
+        };
+        let parts = multiraft::split_batch(batch, machine)
+            .inspect_err(|error| tracing::debug!("JetStream ignores a Raft batch from node {from}: {error}"));
+        for (machine, part) in parts.into_iter().flatten() {
+            match self.shards.get(machine) {
+                Some(shard) => shard.push(ShardInput::Raft(from, part)),
+                None => self.meta.push(MetaInput::Raft(from, part)),
+            }
+        }
+    }
+
+    fn dispatch(&self, from: Node, body: Body, mut data: Bytes) {
+        match body {
+            Body::Hello(_) => {}
+            Body::Meta(frame) => self.meta.push(MetaInput::Frame(frame, data)),
+            Body::Stream(group, frame) => self.post(group, StreamInput::Frame(from, Box::new(frame), data)),
+            Body::Api(frame) => match *frame {
+                ApiFrame::ListItem { list, name, info } => {
+                    self.api.push(ApiInput::ListItem { list, name, info })
+                }
+                ApiFrame::Forward { account, itinerary, lengths } => {
+                    let Some(account) = self.directory.entry(&account) else {
+                        return tracing::warn!(
+                            "JetStream request for account {account:?}, which is not configured on this server"
+                        );
+                    };
+                    let [subject, reply, headers] =
+                        lengths.map(|length| data.split_to(length.min(data.len())));
+                    let message = Inbound { subject, reply: Some(reply), headers, payload: data };
+                    self.submit(ApiRequest::new(account, itinerary, message));
+                }
+            },
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! The layout of the store directory.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use api::jetstream::stream::Storage as StorageType;
+use jetstream::stream::facts::Identity;
+use jetstream::stream::{OpenError, Stream};
+use store::crypt::Keyring;
+use store::disk::{self, Disk};
+use store::state_file::{self, Kind};
+use store::stream::{Above, Cache, Damage, FileOptions, FileStore, MemoryStore, Recovered, StreamStore};
+
+use crate::catalogue::Asset;
+use crate::settings::Config;
+
+/// The catalogue snapshot. Its content has its own version.
+pub(crate) const CATALOGUE: Kind<'static> = Kind { magic: *b"MYELNCAT", version: 1, name: "catalogue" };
+/// Holds one directory per stream, named by its group.
+pub(crate) const STREAMS: &str = "streams";
+
+/// What the WAL knows about a stream that is being opened.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct OpenHints {
+    /// The checkpoint that is known to be durable.
+    pub(crate) confirmed: u64,
+    /// The WAL holds the stream's whole history.
+    pub(crate) is_replayed: bool,
+    pub(crate) is_replicated: bool,
+}
+
+impl OpenHints {
+    pub(crate) fn empty(is_replicated: bool) -> Self {
+        Self { confirmed: 0, is_replayed: true, is_replicated }
+    }
+}
+
+pub(crate) struct Storage {
+    pub(crate) disk: Arc<dyn Disk>,
+    pub(crate) dir: PathBuf,
+    pub(crate) cache: Arc<Cache>,
+    keyring: Option<Arc<Keyring>>,
+    domain: Option<Arc<str>>,
+    /// Lets streams share the syncs of their parent directory.
+    parent_syncs: Arc<Above>,
+}
+
+impl Storage {
+    pub(crate) fn new(config: &Config, cache_bytes: usize) -> Self {
+        Self {
+            disk: Arc::clone(&config.disk),
+            dir: config.dir.clone(),
+            cache: Arc::new(Cache::new(cache_bytes)),
+            keyring: config.wal.crypt.clone(),
+            domain: config.domain.as_deref().map(Arc::from),
+            parent_syncs: Arc::default(),
+        }
+    }
+
+    pub(crate) fn stream_dir(&self, group: u64) -> PathBuf {
+        self.dir.join(STREAMS).join(format!("{group:016x}"))
+    }
+
+    /// The groups named in a subdirectory.
+    pub(crate) fn list_groups(&self, directory: &str) -> disk::Result<BTreeSet<u64>> {
+        match self.disk.list(&self.dir.join(directory)) {
+            Ok(names) => Ok(names.iter().filter_map(|name| u64::from_str_radix(name, 16).ok()).collect()),
+            Err(error) if error.is_not_found() => Ok(BTreeSet::new()),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Opens a stream at its last checkpoint, and returns the damage found on the way.
+    pub(crate) fn open_stream(
+        &self,
+        asset: &Asset,
+        hints: OpenHints,
+    ) -> Result<(Stream, Vec<Damage>), OpenError> {
+        let (store, recovered): (Box<dyn StreamStore>, _) = match asset.config.storage {
+            StorageType::Memory => (Box::new(MemoryStore::new()), Recovered::default()),
+            StorageType::File => {
+                let options = FileOptions {
+                    keyring: self.keyring.clone(),
+                    confirmed: hints.confirmed,
+                    is_replayed: hints.is_replayed,
+                    is_replicated: hints.is_replicated,
+                    above: Arc::clone(&self.parent_syncs),
+                    ..FileOptions::new(asset.group, Arc::clone(&self.cache))
+                };
+                let dir = self.stream_dir(asset.group);
+                let (store, recovered) = FileStore::open(Arc::clone(&self.disk), &dir, options)?;
+                (Box::new(store), recovered)
+            }
+        };
+        let damage = recovered.damage.clone();
+        let mut stream = Stream::new(self.identity(asset), Arc::clone(&asset.config), store, recovered)?;
+        stream.set_replicated(hints.is_replicated);
+        Ok((stream, damage))
+    }
+
+    /// An empty stream without files, which stands in for one whose files cannot be used.
+    pub(crate) fn placeholder(&self, asset: &Asset) -> Result<Stream, OpenError> {
+        let store = Box::new(MemoryStore::new());
+        Stream::new(self.identity(asset), Arc::clone(&asset.config), store, Recovered::default())
+    }
+
+    fn identity(&self, asset: &Asset) -> Identity {
+        Identity {
+            account: Arc::clone(&asset.account),
+            name: asset.config.name.as_str().into(),
+            group: asset.group,
+            domain: self.domain.clone(),
+            created: store::Timestamp(asset.created),
+        }
+    }
+
+    /// Deletes a stream's files. The next start retries after a failure.
+    pub(crate) fn remove_stream(&self, group: u64) {
+        if let Err(error) = self.disk.remove_dir_all(&self.stream_dir(group)) {
+            tracing::error!("JetStream: {error}");
+        }
+    }
+
+    /// Deletes a stream's files durably, so that the group can start again from nothing.
+    pub(crate) fn wipe_stream(&self, group: u64) -> disk::Result<()> {
+        self.disk.remove_dir_all(&self.stream_dir(group))?;
+        self.disk.sync_dir(&self.dir.join(STREAMS))
+    }
+
+    /// Replaces a state file atomically.
+    pub(crate) fn write_state(&self, kind: &Kind<'_>, bytes: &[u8]) -> Result<(), state_file::Error> {
+        state_file::write(&*self.disk, &self.dir.join(kind.name), kind, bytes, self.keyring.as_deref())
+    }
+
+    /// Reads a state file, and rewrites it if it is not encrypted with the current key.
+    pub(crate) fn read_state(&self, kind: &Kind<'_>) -> Result<Option<Vec<u8>>, state_file::Error> {
+        let content =
+            state_file::read(&*self.disk, &self.dir.join(kind.name), kind, self.keyring.as_deref())?;
+        let Some(content) = content else { return Ok(None) };
+        if content.is_stale {
+            self.write_state(kind, &content.bytes)?;
+        }
+        Ok(Some(content.bytes))
+    }
+}

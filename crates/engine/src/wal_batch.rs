@@ -1,0 +1,111 @@
+//! What machines hand to the WAL writer, and the writer's counters.
+
+use std::ops::Range;
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+
+use bytes::Bytes;
+use multiraft::{Entry, GroupId, HardState, Position, Ticket};
+
+use crate::slow::SlowWatch;
+
+/// Upper bounds of the sync latency histogram, in microseconds. The last bucket is unbounded.
+pub const SYNC_BUCKETS: [u64; 10] = [100, 250, 500, 1_000, 2_500, 5_000, 10_000, 50_000, 250_000, 1_000_000];
+
+/// An operation on one group's part of the WAL.
+#[derive(Debug)]
+pub(crate) enum Record {
+    Entry(Entry),
+    HardState(HardState),
+    /// An encoded `raft_log::Descriptor`.
+    Descriptor(Bytes),
+    /// The named checkpoint covers the entries up to this position.
+    Released(Position, u64),
+    /// The named checkpoint replaces all entries; the log continues after this position.
+    Reset(Position, u64),
+    Removed,
+    /// The group cannot checkpoint before the next start: move its entries out of the WAL.
+    SetAside,
+    /// The group cannot commit its entries yet: copy them to the newest segment.
+    Relocate,
+    /// A message was erased, so the WAL's copy must be destroyed.
+    Erased,
+    /// Read entries back, up to this many bytes.
+    Read(Range<u64>, usize),
+}
+
+/// The machine that wrote a batch.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Owner {
+    #[default]
+    Meta,
+    Shard(usize),
+}
+
+/// Returned to the owner once its batch is durable.
+#[derive(Debug, Default)]
+pub(crate) struct Receipt {
+    pub(crate) tickets: Vec<(GroupId, Ticket)>,
+    /// Groups and catch-up sessions that wait for their descriptor.
+    pub(crate) sessions: Vec<(u64, u64)>,
+    /// Payload bytes of the batch.
+    pub(crate) bytes: u64,
+}
+
+/// The WAL operations of one machine's turn.
+#[derive(Debug, Default)]
+pub struct Batch {
+    pub(crate) owner: Owner,
+    pub(crate) records: Vec<(u64, Record)>,
+    /// A replicated group wrote to it, so it is synced under every policy.
+    pub(crate) must_sync: bool,
+    pub(crate) receipt: Receipt,
+}
+
+impl Batch {
+    pub(crate) fn push(&mut self, group: u64, record: Record) {
+        if let Record::Entry(entry) = &record {
+            self.receipt.bytes += entry.payload.len() as u64;
+        }
+        self.records.push((group, record));
+    }
+
+    /// Takes the contents and leaves an empty batch of the same owner.
+    pub(crate) fn take(&mut self) -> Self {
+        std::mem::replace(self, Self { owner: self.owner, ..Self::default() })
+    }
+}
+
+/// WAL counters.
+#[derive(Debug, Default)]
+pub struct WalStats {
+    /// Number of syncs.
+    pub syncs: AtomicU64,
+    /// Their total duration, in microseconds.
+    pub sync_micros: AtomicU64,
+    /// Syncs by latency.
+    pub histogram: [AtomicU64; SYNC_BUCKETS.len() + 1],
+    /// Payload bytes written.
+    pub bytes: AtomicU64,
+    /// Current size of the WAL.
+    pub held: AtomicU64,
+    /// Slow syncs.
+    pub slow: SlowWatch,
+    /// Why the WAL accepts no more writes.
+    pub failure: OnceLock<String>,
+    /// The synced position, which peers remember to detect a rollback.
+    pub(crate) position: AtomicU64,
+    /// Incremented before and after each write, so it is odd during one.
+    pub(crate) activity: AtomicU64,
+}
+
+impl WalStats {
+    pub(crate) fn record_sync(&self, began: Duration, ended: Duration) {
+        let micros = u64::try_from(ended.saturating_sub(began).as_micros()).unwrap_or(u64::MAX);
+        self.syncs.fetch_add(1, Relaxed);
+        self.sync_micros.fetch_add(micros, Relaxed);
+        self.histogram[SYNC_BUCKETS.partition_point(|bound| *bound < micros)].fetch_add(1, Relaxed);
+        self.slow.record("a WAL sync", began, ended);
+    }
+}
