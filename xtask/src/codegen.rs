@@ -1,9 +1,11 @@
-//! Writes what is derived from Rust types and from tables: resource definitions, chart copies, access rules, errors.
+//! Generates CRDs, their chart copies, RBAC rules, JetStream errors and reference pages from types and tables.
 //!
-//! The output is checked in, so that nobody needs Rust to install the product. `--check` and a test fail when it
-//! differs from what the types say.
+//! The output is checked in, so installing needs no Rust toolchain. `--check` and a test fail when it is stale.
 
+mod chart_readme;
+mod crd_reference;
 mod errors;
+mod markdown;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -72,8 +74,11 @@ fn generate(root: &Path) -> Result<Vec<Generated>> {
     let mut files = vec![
         Generated { path: "charts/operator/templates/_rules.tpl".into(), text: rules()? },
         errors::jetstream(root)?,
+        chart_readme::page(root, "charts/operator")?,
+        chart_readme::page(root, CRD_CHART)?,
     ];
     for Definition { value: definition, switch } in definitions() {
+        files.push(crd_reference::page(&definition)?);
         let (plural, group) = (definition.spec.names.plural.clone(), definition.spec.group.clone());
         let definition =
             serde_yaml::to_value(definition).with_context(|| format!("definition of {plural}"))?;
