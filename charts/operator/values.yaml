@@ -106,6 +106,21 @@ externalMetrics:
   # Container port of the external metrics API.
   port: 6443
 
+monitoring:
+  # Extra labels on the monitoring objects, to match the selectors of your Prometheus and Grafana.
+  labels: {}
+  podMonitor:
+    # Create PodMonitors for the servers and the operator. Requires the Prometheus Operator.
+    enabled: false
+    # Scrape interval.
+    interval: 30s
+  alerts:
+    # Create a PrometheusRule with Myelin's alerts. Requires the Prometheus Operator.
+    enabled: false
+  dashboard:
+    # Create a ConfigMap for Grafana's dashboard sidecar.
+    enabled: false
+
 autoscaler:
   # Kinds that a NatsAutoscaler may scale besides Deployments, ReplicaSets and StatefulSets, for example
   # `[{group: argoproj.io, resource: rollouts}]`.

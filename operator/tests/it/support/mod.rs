@@ -4,6 +4,7 @@ pub(crate) mod apiserver;
 pub(crate) mod broker;
 pub(crate) mod gate;
 pub(crate) mod kubelet;
+pub(crate) mod manual;
 pub(crate) mod objects;
 pub(crate) mod tools;
 pub(crate) mod world;

@@ -1,0 +1,83 @@
+# Prometheus alert rules. Server targets need the labels namespace, pod and nats_cluster.
+# Each expression ends in one comparison: the tests remove it and check that the rest returns data.
+groups:
+  - name: myelin-servers
+    rules:
+      - alert: MyelinServerDown
+        expr: up{nats_cluster!=""} == 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.pod }} cannot be scraped. Check the pod's events and log."
+      - alert: MyelinServerUnhealthy
+        expr: gnatsd_healthz_status{nats_cluster!=""} > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.pod }} is unhealthy. See /healthz?details=1."
+      - alert: MyelinNoMetaLeader
+        expr: myelin_jetstream_has_meta_leader == 0
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.pod }} sees no JetStream meta leader. Check quorum."
+      - alert: MyelinLeaderlessStreams
+        expr: myelin_jetstream_leaderless_groups > 0
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.pod }} holds streams that have no leader."
+      - alert: MyelinReplicasLagging
+        expr: myelin_jetstream_lagging_replicas > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.pod }} leads streams whose replicas are behind."
+      - alert: MyelinReplicaDiverged
+        expr: increase(myelin_jetstream_digest_mismatches_total[1h]) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.pod }} found a replica that differs from its leader."
+      - alert: MyelinWalFailed
+        expr: myelin_jetstream_log_failed > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.pod }} cannot write its WAL. Check the volume."
+      - alert: MyelinStreamFault
+        expr: myelin_jetstream_failed_streams + myelin_jetstream_damaged_streams > 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.pod }} has failed or damaged streams. See /healthz?details=1."
+      - alert: MyelinStorageAlmostFull
+        expr: gnatsd_varz_jetstream_stats_storage{nats_cluster!=""} / gnatsd_varz_jetstream_config_max_storage > 0.85
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.pod }} uses over 85% of its file storage. Grow the volume."
+      - alert: MyelinSlowDisk
+        expr: increase(myelin_jetstream_slow_syncs_total[10m]) > 5
+        labels: { severity: warning }
+        annotations:
+          summary: "WAL syncs on {{ $labels.namespace }}/{{ $labels.pod }} repeatedly take over a second."
+      - alert: MyelinSlowConsumers
+        expr: increase(myelin_slow_consumers_total[10m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.pod }} disconnected a slow {{ $labels.kind }}."
+  - name: myelin-operator
+    rules:
+      - alert: MyelinResourceNotReady
+        expr: natsop_object_ready == 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} is not ready. See its conditions."
+      - alert: MyelinCertificateExpiring
+        expr: natsop_certificate_expiry_seconds / 86400 < 14
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: "The {{ $labels.listener }} certificate of {{ $labels.namespace }}/{{ $labels.name }} expires within 14 days."

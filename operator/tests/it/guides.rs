@@ -1,0 +1,72 @@
+//! The YAML examples of the README and the guides, applied to a real API server.
+
+use k8s_openapi::jiff::Timestamp;
+use operator::cluster::tls;
+use serde_json::Value;
+
+use crate::chart::rendered;
+use crate::support::manual::{Example, INSTALL_GUIDE, examples, follow, repository};
+use crate::support::world::World;
+
+/// Every guide that has examples, preceded by those of the install guide.
+fn guides() -> Vec<(String, Vec<Example>)> {
+    let files = std::fs::read_dir(repository("docs/guides")).unwrap();
+    let mut pages: Vec<_> =
+        files.map(|file| format!("docs/guides/{}", file.unwrap().file_name().display())).collect();
+    pages.retain(|page| page != INSTALL_GUIDE && !examples(page).is_empty());
+    pages.sort();
+    assert!(!pages.is_empty());
+    let steps = |page: &str| [INSTALL_GUIDE, page].into_iter().flat_map(examples).collect();
+    pages.iter().map(|page| (page.clone(), steps(page))).collect()
+}
+
+async fn apply(world: &World, page: &str, example: &Example) {
+    match example {
+        Example::ChartValues(values) => {
+            rendered("deployment", values.clone()).unwrap_or_else(|error| panic!("{page}: {error}"));
+        }
+        Example::Manifest(object) if object["kind"] == "Certificate" => issue(world, &object["spec"]).await,
+        _ => example.apply(world).await.unwrap_or_else(|error| panic!("{page}: {error}")),
+    }
+}
+
+/// Stands in for cert-manager: writes the Secret that a Certificate asks for.
+async fn issue(world: &World, spec: &Value) {
+    let names = spec["dnsNames"].as_array().unwrap().iter();
+    let names: Vec<_> =
+        names.map(|name| name.as_str().unwrap().replace("default", &world.namespace)).collect();
+    let ca = tls::new_authority("internal-ca", Timestamp::now()).unwrap();
+    let leaf = tls::issue(&ca, &names, Timestamp::now()).unwrap();
+    let entries = [("ca.crt", &*ca.certificate), ("tls.crt", &*leaf.certificate), ("tls.key", &*leaf.key)];
+    world.secret(spec["secretName"].as_str().unwrap(), &entries).await;
+}
+
+#[tokio::test]
+async fn the_readme_creates_a_replicated_stream() {
+    let world = World::with_servers().await;
+    follow(&world, "README.md").await;
+    assert_eq!(world.pods().await.len(), 3);
+}
+
+#[tokio::test]
+async fn kubernetes_and_helm_accept_every_example() {
+    for (page, examples) in guides() {
+        let world = World::empty().await;
+        for example in &examples {
+            apply(&world, &page, example).await;
+        }
+    }
+}
+
+#[tokio::test]
+#[ignore = "long"]
+async fn long_every_step_of_every_guide_becomes_ready() {
+    for (page, examples) in guides() {
+        eprintln!("following {page}");
+        let world = World::with_servers().await;
+        for example in &examples {
+            apply(&world, &page, example).await;
+            example.until_ready(&world).await;
+        }
+    }
+}

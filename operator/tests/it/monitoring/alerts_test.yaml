@@ -1,0 +1,40 @@
+# For `promtool test rules`. Every series is healthy for 30 minutes and faulty afterwards.
+rule_files: [../../../../charts/operator/files/alerts.yaml]
+tests:
+  - interval: 1m
+    input_series:
+      - { series: 'up{nats_cluster="demo"}', values: 1x30 0x90 }
+      - { series: 'gnatsd_healthz_status{nats_cluster="demo"}', values: 0x30 1x90 }
+      - { series: 'myelin_jetstream_log_failed{nats_cluster="demo"}', values: 0x30 1x90 }
+      - { series: 'myelin_jetstream_failed_streams{nats_cluster="demo"}', values: 0x121 }
+      - { series: 'myelin_jetstream_damaged_streams{nats_cluster="demo"}', values: 0x30 1x90 }
+      - { series: 'gnatsd_varz_jetstream_stats_storage{nats_cluster="demo"}', values: 80x30 90x90 }
+      - { series: 'gnatsd_varz_jetstream_config_max_storage{nats_cluster="demo"}', values: 100x121 }
+      - { series: 'myelin_jetstream_slow_syncs_total{nats_cluster="demo"}', values: 3x30 4+1x90 }
+      - { series: 'myelin_slow_consumers_total{nats_cluster="demo"}', values: 3x30 4+1x90 }
+      - { series: 'natsop_object_ready{nats_cluster="demo"}', values: 1x30 0x90 }
+      - { series: 'natsop_certificate_expiry_seconds{nats_cluster="demo"}', values: 2592000x30 86400x90 }
+      - { series: 'myelin_jetstream_has_meta_leader{nats_cluster="demo"}', values: 1x30 0x90 }
+      - { series: 'myelin_jetstream_leaderless_groups{nats_cluster="demo"}', values: 0x30 1x90 }
+      - { series: 'myelin_jetstream_lagging_replicas{nats_cluster="demo"}', values: 0x30 1x90 }
+      - { series: 'myelin_jetstream_digest_mismatches_total{nats_cluster="demo"}', values: 0x30 1+1x90 }
+    promql_expr_test:
+      - expr: ALERTS
+        eval_time: 30m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 2h
+        exp_samples:
+          - { labels: '{alertname="MyelinServerDown"}', value: 1 }
+          - { labels: '{alertname="MyelinServerUnhealthy"}', value: 1 }
+          - { labels: '{alertname="MyelinWalFailed"}', value: 1 }
+          - { labels: '{alertname="MyelinStreamFault"}', value: 1 }
+          - { labels: '{alertname="MyelinStorageAlmostFull"}', value: 1 }
+          - { labels: '{alertname="MyelinSlowDisk"}', value: 1 }
+          - { labels: '{alertname="MyelinSlowConsumers"}', value: 1 }
+          - { labels: '{alertname="MyelinResourceNotReady"}', value: 1 }
+          - { labels: '{alertname="MyelinCertificateExpiring"}', value: 1 }
+          - { labels: '{alertname="MyelinNoMetaLeader"}', value: 1 }
+          - { labels: '{alertname="MyelinLeaderlessStreams"}', value: 1 }
+          - { labels: '{alertname="MyelinReplicasLagging"}', value: 1 }
+          - { labels: '{alertname="MyelinReplicaDiverged"}', value: 1 }
