@@ -2,6 +2,7 @@
 
 pub mod clock;
 pub mod convert;
+pub mod descriptors;
 mod identity;
 mod life;
 pub mod logging;

@@ -116,7 +116,11 @@ impl Deliver<Sink> for Dispatch<'_> {
                 }
                 self.write_to(client, &subscription.sid)
             }
-            Sink::Handler(handler) => self.offer(&**handler, false),
+            Sink::Handler(handler) => {
+                let is_accepted = self.offer(&**handler, false);
+                *self.stall |= !self.drop_for_slow && handler.is_congested();
+                is_accepted
+            }
             Sink::Import(taken) => import(self, taken),
             Sink::Link(_) => false,
         }

@@ -84,6 +84,11 @@ pub trait Handler: std::fmt::Debug + Send + Sync {
     /// request that no receiver accepts gets a "no responders" status.
     fn deliver(&self, delivery: &Delivery<'_>) -> bool;
 
+    /// Whether a client that has just published to this handler should pause.
+    fn is_congested(&self) -> bool {
+        false
+    }
+
     /// Whether [`super::Publisher::has_interest`] counts this handler's subscriptions.
     fn counts_as_interest(&self) -> bool {
         true

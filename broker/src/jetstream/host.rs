@@ -128,6 +128,10 @@ impl bus::Handler for EngineHandler {
         self.inner.deliver(&message, delivery.origin.client_id())
     }
 
+    fn is_congested(&self) -> bool {
+        self.inner.is_congested()
+    }
+
     fn counts_as_interest(&self) -> bool {
         !self.inner.is_catch_all()
     }

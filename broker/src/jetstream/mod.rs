@@ -1,11 +1,12 @@
 //! Runs the JetStream engine: its threads, its disk, and its connection to the message bus.
 
-mod calls;
+mod capacity;
 mod entropy;
 mod host;
 mod linger;
 mod settings;
 mod start;
+mod store_dir;
 mod threads;
 mod wal_thread;
 mod workers;
@@ -19,8 +20,8 @@ use engine::Engine;
 use parking_lot::Mutex;
 
 use crate::base::clock;
+use capacity::Capacity;
 use host::BrokerHost;
-use settings::Capacity;
 pub use start::{StartError, start};
 
 /// Time for the shards to tell clients that the server is shutting down.
@@ -33,7 +34,8 @@ const HAND_OVER_POLL: Duration = Duration::from_millis(5);
 pub struct JetStream {
     engine: Arc<Engine>,
     host: Arc<BrokerHost>,
-    capacity: Mutex<Capacity>,
+    capacity: Capacity,
+    _store_dir: store_dir::StoreDir,
     machines: Mutex<Vec<JoinHandle<()>>>,
 }
 
@@ -45,9 +47,7 @@ impl JetStream {
 
     /// Applies reloaded limits, tags and accounts.
     pub fn reload(&self, options: &Options) {
-        let mut capacity = self.capacity.lock();
-        *capacity = capacity.reloaded(options);
-        self.engine.reload(settings::from_options(&self.host.bus, options, *capacity));
+        self.engine.reload(settings::from_options(&self.host.bus, options, self.capacity));
     }
 
     /// Transfers this server's leaderships to other servers. Blocks.

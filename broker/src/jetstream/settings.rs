@@ -1,55 +1,12 @@
 //! Derives the engine's settings from the options, with defaults from the machine.
 
-use std::path::Path;
-
 use api::jetstream::feature::Features;
 use config::options::{GLOBAL_ACCOUNT, ImportKind, JetStreamAccountLimits, Options};
 use engine::{AccountSettings, Settings};
 use jetstream::limits::{AccountLimits, BatchLimits, ServerLimits, TierLimits};
-use store::disk::Disk;
 
+use super::capacity::Capacity;
 use crate::bus::Bus;
-
-/// Share of the memory, and of the free space of the disk, that JetStream takes unless told otherwise.
-const SHARE_PERCENT: u64 = 75;
-/// Memory if the system does not say how much there is.
-const MEMORY_FALLBACK: u64 = 256 << 20;
-/// Space if the file system does not say how much there is.
-const STORAGE_FALLBACK: u64 = 1 << 40;
-
-/// Bytes that all streams of the server may hold.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Capacity {
-    /// In memory.
-    pub(super) memory: u64,
-    /// In files.
-    pub(super) storage: u64,
-}
-
-impl Capacity {
-    /// As configured, or a share of what there is. The directory exists.
-    pub(super) fn find(options: &Options, disk: &dyn Disk, dir: &Path) -> Self {
-        let jetstream = &options.jetstream;
-        let share = |bytes: u64| bytes / 100 * SHARE_PERCENT;
-        let memory = || total_memory().map_or(MEMORY_FALLBACK, share);
-        let storage = || match disk.free_space(dir) {
-            Ok(Some(free)) => share(free),
-            Ok(None) | Err(_) => STORAGE_FALLBACK,
-        };
-        Self {
-            memory: jetstream.max_memory_store.unwrap_or_else(memory),
-            storage: jetstream.max_file_store.unwrap_or_else(storage),
-        }
-    }
-
-    /// As reloaded options have it: what was found out at the start stays.
-    pub(super) fn reloaded(self, options: &Options) -> Self {
-        Self {
-            memory: options.jetstream.max_memory_store.unwrap_or(self.memory),
-            storage: options.jetstream.max_file_store.unwrap_or(self.storage),
-        }
-    }
-}
 
 /// Options of the block that a server without a cluster has no use for, and that are set all the same.
 pub(super) fn without_effect(options: &Options) -> Vec<&'static str> {
@@ -63,13 +20,6 @@ pub(super) fn without_effect(options: &Options) -> Vec<&'static str> {
     all.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| name).collect()
 }
 
-/// Memory of the machine, in bytes.
-fn total_memory() -> Option<u64> {
-    let info = rustix::system::sysinfo();
-    let unit = u64::from(info.mem_unit);
-    Some(info.totalram as u64).filter(|total| *total > 0).map(|total| total * unit)
-}
-
 pub(super) fn from_options(bus: &Bus, options: &Options, capacity: Capacity) -> Settings {
     let jetstream = &options.jetstream;
     Settings {
@@ -77,11 +27,11 @@ pub(super) fn from_options(bus: &Bus, options: &Options, capacity: Capacity) -> 
         accounts: bus.accounts.all().iter().map(|account| of_account(options, account.name())).collect(),
         strict: jetstream.strict,
         payload_max: options.limits.max_payload as usize,
-        working_memory: jetstream.max_working_memory,
+        working_memory: capacity.working_memory(jetstream),
         tags: options.server_tags.clone(),
         unique_tag: jetstream.unique_tag.clone(),
         ha_assets_max: jetstream.limits.max_ha_assets,
-        catchup_bytes_max: jetstream.max_outstanding_catchup,
+        catchup_bytes_max: capacity.catchup_bytes(jetstream),
         cluster_id: jetstream.cluster_id,
     }
 }
@@ -115,12 +65,12 @@ fn of_server(options: &Options, capacity: Capacity) -> ServerLimits {
     let batch = &configured.batch;
     let default = BatchLimits::default();
     ServerLimits {
-        memory_bytes_max: capacity.memory,
-        storage_bytes_max: capacity.storage,
+        memory_bytes_max: capacity.memory_store(&options.jetstream),
+        storage_bytes_max: capacity.file_store(&options.jetstream),
         duplicate_window_max: configured.duplicate_window,
         ack_pending_max: configured.max_ack_pending.map(i64::from),
         request_batch_max: configured.max_request_batch.map(i64::from),
-        waiting_bytes_max: engine::waiting_max(options.jetstream.max_working_memory),
+        waiting_bytes_max: engine::waiting_max(capacity.working_memory(&options.jetstream)),
         consumers_default: configured.default_max_consumers.map(i64::from),
         batch: BatchLimits {
             atomic_per_stream: batch
@@ -158,14 +108,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reload_keeps_what_was_found_out() {
-        let mut options = Options::default();
-        options.jetstream.max_file_store = Some(30);
-        let capacity = Capacity { memory: 10, storage: 20 }.reloaded(&options);
-        assert_eq!(capacity, Capacity { memory: 10, storage: 30 });
-    }
-
-    #[test]
     fn options_that_do_nothing_here_are_named_if_they_are_set() {
         let mut options = Options::default();
         assert!(without_effect(&options).is_empty());
@@ -177,9 +119,6 @@ mod tests {
     #[test]
     fn an_account_without_limits_is_bounded_by_the_server_alone() {
         let options = Options::default();
-        let capacity = Capacity { memory: 10, storage: 20 };
-        let limits = of_server(&options, capacity);
-        assert_eq!((limits.memory_bytes_max, limits.storage_bytes_max), (10, 20));
         assert_eq!(
             of_account(&options, GLOBAL_ACCOUNT).limits,
             Some(AccountLimits::Flat(TierLimits::default()))

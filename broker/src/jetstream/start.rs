@@ -1,22 +1,23 @@
 //! Starts JetStream. Recovery is local and never waits for other servers.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use config::options::{Cipher, Options, SyncMode};
 use engine::{Config, Engine, Health, Opened, SyncPolicy};
 use store::crypt::{self, Keyring, MasterKey};
-use store::disk::Disk;
-use store::disk::os::OsDisk;
+use store::disk::reserve::ReserveDisk;
+use store::stream::BLOCK_BYTES_DEFAULT;
 use store::wal;
 
+use super::capacity::Capacity;
 use super::entropy::SystemEntropy;
 use super::host::{BrokerHost, Frames};
-use super::settings::{self, Capacity};
+use super::store_dir::{StoreDir, StoreDirError, WAL_DIR, os_disk};
 use super::workers::Workers;
-use super::{JetStream, calls, threads};
-use crate::base::{COMPATIBLE_VERSION, clock};
+use super::{JetStream, settings, threads};
+use crate::base::{COMPATIBLE_VERSION, clock, descriptors};
 use crate::bus::Bus;
 
 /// There is one shard per core, up to this number.
@@ -28,8 +29,8 @@ const PROGRESS_LOG: Duration = Duration::from_secs(2);
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The store directory cannot be prepared.
-    #[error("JetStream storage: {0}")]
-    Disk(#[from] store::disk::Error),
+    #[error(transparent)]
+    StoreDir(#[from] StoreDirError),
     /// The store cannot be recovered.
     #[error(transparent)]
     Engine(#[from] engine::StartError),
@@ -45,15 +46,13 @@ pub async fn start(bus: &Arc<Bus>, health: Arc<Health>) -> Result<Option<JetStre
         return Ok(None);
     }
     let began = clock::now();
-    let dir = options
-        .store_dir
-        .as_ref()
-        .map_or_else(|| std::env::temp_dir().join("myelin"), PathBuf::from)
-        .join("jetstream");
-    let disk = make_directories(&dir)?;
-    let capacity = Capacity::find(&options, &*disk, &dir);
-    let (config, settings) =
-        (engine_config(bus, &options, disk, dir), settings::from_options(bus, &options, capacity));
+    let store_dir = StoreDir::open(options.store_dir.as_deref().map(Path::new))?;
+    let dir = store_dir.path.clone();
+    let capacity =
+        tokio::task::spawn_blocking(move || Capacity::measure(&dir)).await.map_err(std::io::Error::from)?;
+    descriptors::reserve();
+    let config = engine_config(bus, &options, &store_dir.path, capacity)?;
+    let settings = settings::from_options(bus, &options, capacity);
     announce(&config, &options, capacity);
     let host = Arc::new(BrokerHost { bus: Arc::clone(bus), wal: Arc::default(), workers: Workers::start()? });
     let for_engine = Arc::clone(&host);
@@ -83,28 +82,38 @@ pub async fn start(bus: &Arc<Bus>, health: Arc<Health>) -> Result<Option<JetStre
     }
     engine.serve();
     tracing::info!("  JetStream recovered {} streams in {:?}", engine.health().streams(), began.elapsed());
-    Ok(Some(JetStream { engine, host, capacity: capacity.into(), machines: machines.into() }))
+    Ok(Some(JetStream { engine, host, capacity, _store_dir: store_dir, machines: machines.into() }))
 }
 
-fn make_directories(dir: &Path) -> Result<Arc<dyn Disk>, StartError> {
-    let disk: Arc<dyn Disk> = Arc::new(OsDisk::with_calls(calls::calls()));
-    disk.create_dir_all(dir)?;
-    // The WAL syncs its own directory. The names above it must be durable too.
-    for parent in dir.ancestors().skip(1).take(2).filter(|parent| !parent.as_os_str().is_empty()) {
-        disk.sync_dir(parent)?;
-    }
-    Ok(disk)
-}
-
-fn engine_config(bus: &Bus, options: &Options, disk: Arc<dyn Disk>, dir: PathBuf) -> Config {
+fn engine_config(
+    bus: &Bus,
+    options: &Options,
+    dir: &Path,
+    capacity: Capacity,
+) -> Result<Config, StoreDirError> {
     let jetstream = &options.jetstream;
-    let wal =
-        wal::Options { crypt: keyring(options).map(Arc::new), ..wal::Options::new(Arc::new(SystemEntropy)) };
+    let disk = ReserveDisk::new(
+        Arc::new(os_disk()),
+        dir.join("reserve"),
+        dir.join(WAL_DIR),
+        capacity.reserve_bytes(),
+    )?;
+    let segment_bytes = capacity.segment_bytes(jetstream);
+    let wal = wal::Options {
+        segment_bytes,
+        crypt: keyring(options).map(Arc::new),
+        entropy: Arc::new(SystemEntropy),
+    };
+    let shards = std::thread::available_parallelism()
+        .map_or(1, usize::from)
+        .min(SHARDS_MAX)
+        .min(capacity.shards_max());
+    let buffered_bytes = capacity.buffered_bytes(jetstream, shards, options.limits.max_payload.into());
     let interval = match jetstream.sync {
         SyncMode::Always => None,
         SyncMode::Interval(interval) => Some(interval),
     };
-    Config {
+    Ok(Config {
         server_id: bus.identity.id.clone(),
         version: COMPATIBLE_VERSION,
         domain: jetstream.domain.clone(),
@@ -112,19 +121,23 @@ fn engine_config(bus: &Bus, options: &Options, disk: Arc<dyn Disk>, dir: PathBuf
         system_account: bus.accounts.system().map(|account| account.name().to_owned()),
         sync: interval.map_or(SyncPolicy::BeforeAck, SyncPolicy::Every),
         sync_interval_text: interval.map(config::format_duration),
-        shards: std::thread::available_parallelism().map_or(1, usize::from).min(SHARDS_MAX),
+        shards,
         buffered_messages_max: jetstream.max_buffered_messages as usize,
-        buffered_bytes_max: usize::try_from(jetstream.max_buffered_bytes).unwrap_or(usize::MAX),
+        buffered_bytes_max: usize::try_from(buffered_bytes).unwrap_or(usize::MAX),
         requests_max: jetstream.request_queue_limit.max(1) as usize,
-        ..Config::new(&bus.identity.name, disk, dir, wal)
-    }
+        inflight_bytes_max: capacity.inflight_bytes(jetstream, shards),
+        checkpoint_bytes: segment_bytes / 2,
+        block_bytes: (segment_bytes as u32).min(BLOCK_BYTES_DEFAULT),
+        reserve: Some(disk.clone()),
+        ..Config::new(&bus.identity.name, Arc::new(disk), dir.to_owned(), wal)
+    })
 }
 
 /// Logs the limits and the durability mode.
 fn announce(config: &Config, options: &Options, capacity: Capacity) {
     tracing::info!("Starting JetStream");
-    tracing::info!("  Max Memory:      {} bytes", capacity.memory);
-    tracing::info!("  Max Storage:     {} bytes", capacity.storage);
+    tracing::info!("  Max Memory:      {} bytes", capacity.memory_store(&options.jetstream));
+    tracing::info!("  Max Storage:     {} bytes", capacity.file_store(&options.jetstream));
     tracing::info!("  Store Directory: {:?}", config.dir.display().to_string());
     if let Some(domain) = &config.domain {
         tracing::info!("  Domain:          {domain}");

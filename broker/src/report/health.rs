@@ -24,6 +24,13 @@ pub fn healthz(reporter: &Reporter, options: &HealthzOptions) -> HealthStatus {
     if let Some(status) = basics(reporter.bus.life(), reporter.recovery(), options) {
         return status;
     }
+    // Liveness probes use the shallow checks.
+    let is_shallow = options.js_server_only || options.js_enabled_only || options.js_enabled;
+    if is_shallow && let Some(reason) = reporter.engine().and_then(|engine| engine.health().restart_reason())
+    {
+        let text = format!("JetStream needs a restart: {reason}");
+        return HealthStatus::failed(503, HealthErrorKind::JetStream, text, options.details);
+    }
     if options.js_server_only || !reporter.bus.options().jetstream.enabled {
         return HealthStatus::ok();
     }
@@ -56,7 +63,8 @@ fn basics(life: Life, recovery: Option<Progress>, options: &HealthzOptions) -> O
 
 fn streams(engine: &Engine, options: &HealthzOptions) -> HealthStatus {
     let mut faults = Vec::new();
-    if let Some(reason) = engine.wal_stats().failure.get() {
+    let stall = engine.wal_stats().stall.lock().clone();
+    if let Some(reason) = engine.wal_stats().failure.get().or(stall.as_ref()) {
         faults.push(JetStreamFault::MetaUnwritable { reason });
     }
     let (view, clustered) = (engine.cluster(), engine.config().clustered);

@@ -76,6 +76,13 @@ pub async fn bind(address: &Address) -> Result<(TcpListener, SocketAddr), BindEr
 pub async fn accept(listener: &TcpListener, kind: &str) -> (TcpStream, SocketAddr) {
     loop {
         match listener.accept().await {
+            Ok((stream, peer)) if crate::base::descriptors::is_reserved(&stream) => {
+                drop(stream);
+                tracing::error!(
+                    "{kind} connection from {peer} refused: too many open files; raise the limit"
+                );
+                tokio::time::sleep(ACCEPT_PAUSE).await;
+            }
             Ok((stream, peer)) => return (stream, canonical(peer)),
             Err(e) => {
                 tracing::error!(

@@ -136,11 +136,18 @@ pub(crate) fn fault(shared: &Shared, outgoing: &mut Outgoing, report: Report) {
         publish(shared, outgoing, &report.account, &subject, body.clone());
     }
     publish_system(shared, outgoing, &subject, body);
-    if is_full && shared.health.note_full() {
+    if is_full {
+        out_of_space(shared, outgoing, &report.stream);
+    }
+}
+
+/// Announces that the volume is full, once per run. `stream` is empty if no stream has failed.
+pub(crate) fn out_of_space(shared: &Shared, outgoing: &mut Outgoing, stream: &str) {
+    if shared.health.note_full() {
         let body = advisory::ServerOutOfSpace {
             server: shared.config.server_name.clone(),
             server_id: shared.config.server_id.clone(),
-            stream: report.stream.into(),
+            stream: stream.to_owned(),
             cluster: shared.cluster.load().name.clone(),
             domain: shared.domain(),
         };

@@ -131,6 +131,7 @@ impl Engine {
 
     /// Makes the machines checkpoint and finish. Afterwards, write their last batches and close the WAL.
     pub fn stop(&self) {
+        self.shared.wal.is_stopping.store(true, Relaxed);
         self.shared.api.push(ApiInput::Stop);
         self.shared.meta.push(MetaInput::Stop);
         self.shared.post_to_shards(|| ShardInput::Stop);

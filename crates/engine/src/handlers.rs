@@ -88,6 +88,10 @@ pub(crate) struct PublishHandler {
 }
 
 impl Handler for PublishHandler {
+    fn is_congested(&self) -> bool {
+        self.mailbox.is_congested()
+    }
+
     fn deliver(&self, message: &Message<'_>, _client: Option<u64>) -> bool {
         if !enqueue(&self.mailbox, self.group, message, StreamInput::Publish)
             && let Some(reply) = message.reply

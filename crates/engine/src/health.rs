@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering::Relaxed};
 
 use parking_lot::Mutex;
@@ -28,6 +29,7 @@ pub struct Health {
     faults: Mutex<Faults>,
     unpublished: Mutex<Vec<Report>>,
     was_full: AtomicBool,
+    restart_reason: OnceLock<String>,
     phase: AtomicU8,
     to_recover: AtomicU64,
     recovered: AtomicU64,
@@ -139,6 +141,26 @@ impl Health {
     /// Clears the faults of a deleted or repaired stream.
     pub fn forget(&self, account: &str, stream: &str) {
         self.faults.lock().remove(&(account.into(), stream.into()));
+    }
+
+    /// Clears the failures of a stream that is reopened. Its damage stays on record.
+    pub(crate) fn forget_failures(&self, account: &str, stream: &str) {
+        if let Some(faults) = self.faults.lock().get_mut(&(account.into(), stream.into())) {
+            faults.retain(|fault| matches!(fault, Fault::Damaged(_)));
+        }
+    }
+
+    /// Records a failure that only a restart can repair.
+    pub(crate) fn require_restart(&self, reason: String) {
+        self.restart_reason.get_or_init(|| {
+            tracing::error!("JetStream needs a restart, and liveness checks fail from now on: {reason}");
+            reason
+        });
+    }
+
+    /// Why the server has to be restarted, if it has to.
+    pub fn restart_reason(&self) -> Option<&str> {
+        self.restart_reason.get().map(String::as_str)
     }
 
     /// All faults, by account and stream.

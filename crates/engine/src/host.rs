@@ -90,6 +90,11 @@ pub trait Handler: Send + Sync {
     /// the local connection that published it.
     fn deliver(&self, message: &Message<'_>, client: Option<u64>) -> bool;
 
+    /// Whether publishers should pause, because the handler will soon refuse messages.
+    fn is_congested(&self) -> bool {
+        false
+    }
+
     /// Whether the handler subscribes to more subjects than it serves.
     fn is_catch_all(&self) -> bool {
         false

@@ -103,6 +103,8 @@ pub(crate) enum StreamInput {
     /// The catalogue has a new configuration.
     Reconfigure,
     Assign(Box<Assign>),
+    /// The answer to a `Record::Reload`.
+    Reopen(Box<GroupLog>),
     /// Delete the local replica. `is_deleted` is false if the stream lives on elsewhere.
     Destroy {
         is_deleted: bool,
@@ -133,6 +135,8 @@ pub(crate) enum ShardInput {
     Peer(Node, PeerEvent),
     /// An account, or the whole server, has started or stopped serving.
     ServingChanged,
+    /// The volume has become full.
+    OutOfSpace,
     /// Responds once earlier input is handled, and the account's commands in flight are applied.
     Settle(Option<Arc<AccountEntry>>, Respond<()>),
     Inspect(Inspect),

@@ -5,6 +5,7 @@
 
 use std::collections::VecDeque;
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
@@ -26,8 +27,10 @@ pub(crate) trait Weighted {
 pub(crate) struct Mailbox<T> {
     messages_max: usize,
     bytes_max: usize,
+    turn_bytes: usize,
     queue: Mutex<Queue<T>>,
     waker: OnceLock<Waker>,
+    is_congested: AtomicBool,
 }
 
 struct Queue<T> {
@@ -56,7 +59,19 @@ impl<T: Weighted> Mailbox<T> {
             is_waiting: false,
             control_only: false,
         };
-        Self { messages_max, bytes_max, queue: Mutex::new(queue), waker: OnceLock::new() }
+        Self {
+            messages_max,
+            bytes_max,
+            turn_bytes: usize::MAX,
+            queue: Mutex::new(queue),
+            waker: OnceLock::new(),
+            is_congested: false.into(),
+        }
+    }
+
+    /// Ends a turn's client input with the message that exceeds this many bytes.
+    pub(crate) fn with_turn_bytes(self, turn_bytes: usize) -> Self {
+        Self { turn_bytes, ..self }
     }
 
     pub(crate) fn set_waker(&self, waker: Waker) {
@@ -94,6 +109,7 @@ impl<T: Weighted> Mailbox<T> {
         let fits = queue.clients.len() < self.messages_max && queue.bytes + size <= self.bytes_max;
         if fits {
             queue.bytes += size;
+            self.is_congested.store(queue.bytes > self.bytes_max / 4, Relaxed);
             queue.clients.push_back(input());
             self.wake(queue);
         }
@@ -108,6 +124,11 @@ impl<T: Weighted> Mailbox<T> {
             queue.control.push_back(input);
             self.wake(queue);
         }
+    }
+
+    /// Whether the last accepted client message found a quarter of the lane's bytes taken.
+    pub(crate) fn is_congested(&self) -> bool {
+        self.is_congested.load(Relaxed)
     }
 
     fn wake(&self, mut queue: MutexGuard<'_, Queue<T>>) {
@@ -131,14 +152,20 @@ impl<T: Weighted> Mailbox<T> {
         if control_only {
             return;
         }
-        if queue.clients.len() <= TURN_MESSAGES {
+        if queue.clients.len() <= TURN_MESSAGES && queue.bytes <= self.turn_bytes {
             inputs.append(&mut queue.clients);
             queue.bytes = 0;
             return;
         }
-        let before = inputs.len();
-        inputs.extend(queue.clients.drain(..TURN_MESSAGES));
-        queue.bytes -= inputs.range(before..).map(T::size).sum::<usize>();
+        let (end, mut bytes) = (inputs.len() + TURN_MESSAGES, 0);
+        while inputs.len() < end
+            && bytes <= self.turn_bytes
+            && let Some(input) = queue.clients.pop_front()
+        {
+            bytes += input.size();
+            inputs.push_back(input);
+        }
+        queue.bytes -= bytes;
     }
 
     /// Arms the waker unless input is queued.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use jetstream::limits::{AccountLimits, ServerLimits};
 use store::disk::Disk;
+use store::disk::reserve::ReserveDisk;
 use store::wal;
 
 /// When the WAL is synced. Replicated groups always sync before they acknowledge.
@@ -34,6 +35,8 @@ pub struct Config {
     pub system_account: Option<String>,
     /// The file system.
     pub disk: Arc<dyn Disk>,
+    /// The space reserve that `disk` draws on. Without one, the free space is not watched.
+    pub reserve: Option<ReserveDisk>,
     /// The store directory.
     pub dir: PathBuf,
     /// WAL options. Their keyring encrypts all other files too.
@@ -52,6 +55,8 @@ pub struct Config {
     pub inflight_bytes_max: u64,
     /// WAL bytes of one stream after which it takes a checkpoint.
     pub checkpoint_bytes: u64,
+    /// Size at which a stream's block file is closed.
+    pub block_bytes: u32,
     /// API requests that may wait.
     pub requests_max: usize,
 }
@@ -67,6 +72,7 @@ impl Config {
             clustered: false,
             system_account: None,
             disk,
+            reserve: None,
             dir,
             wal,
             sync: SyncPolicy::BeforeAck,
@@ -76,6 +82,7 @@ impl Config {
             buffered_bytes_max: 128 << 20,
             inflight_bytes_max: 64 << 20,
             checkpoint_bytes: 32 << 20,
+            block_bytes: store::stream::BLOCK_BYTES_DEFAULT,
             requests_max: 10_000,
         }
     }

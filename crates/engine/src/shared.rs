@@ -78,7 +78,13 @@ pub(crate) struct Shared {
 impl Shared {
     pub(crate) fn new(host: Arc<dyn Host>, config: Config, settings: Settings, health: Arc<Health>) -> Self {
         let memory = WorkingMemory::new(settings.working_memory);
-        let mailbox = |_| Arc::new(Mailbox::new(config.buffered_messages_max, config.buffered_bytes_max));
+        let turn_bytes = (config.inflight_bytes_max / 4) as usize;
+        let mailbox = |_| {
+            Arc::new(
+                Mailbox::new(config.buffered_messages_max, config.buffered_bytes_max)
+                    .with_turn_bytes(turn_bytes),
+            )
+        };
         let now = host.now();
         Self {
             storage: Arc::new(Storage::new(&config, memory.cache_max(0))),

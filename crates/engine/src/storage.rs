@@ -41,6 +41,7 @@ pub(crate) struct Storage {
     pub(crate) dir: PathBuf,
     pub(crate) cache: Arc<Cache>,
     keyring: Option<Arc<Keyring>>,
+    block_bytes: u32,
     domain: Option<Arc<str>>,
     /// Lets streams share the syncs of their parent directory.
     parent_syncs: Arc<Above>,
@@ -53,6 +54,7 @@ impl Storage {
             dir: config.dir.clone(),
             cache: Arc::new(Cache::new(cache_bytes)),
             keyring: config.wal.crypt.clone(),
+            block_bytes: config.block_bytes,
             domain: config.domain.as_deref().map(Arc::from),
             parent_syncs: Arc::default(),
         }
@@ -82,6 +84,7 @@ impl Storage {
             StorageType::File => {
                 let options = FileOptions {
                     keyring: self.keyring.clone(),
+                    block_bytes: self.block_bytes,
                     confirmed: hints.confirmed,
                     is_replayed: hints.is_replayed,
                     is_replicated: hints.is_replicated,

@@ -2,11 +2,12 @@
 
 use std::ops::Range;
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
 use multiraft::{Entry, GroupId, HardState, Position, Ticket};
+use parking_lot::Mutex;
 
 use crate::slow::SlowWatch;
 
@@ -14,7 +15,7 @@ use crate::slow::SlowWatch;
 pub const SYNC_BUCKETS: [u64; 10] = [100, 250, 500, 1_000, 2_500, 5_000, 10_000, 50_000, 250_000, 1_000_000];
 
 /// An operation on one group's part of the WAL.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) enum Record {
     Entry(Entry),
     HardState(HardState),
@@ -29,6 +30,8 @@ pub(crate) enum Record {
     SetAside,
     /// The group cannot commit its entries yet: copy them to the newest segment.
     Relocate,
+    /// Read the whole log back, for a stream that reopens.
+    Reload,
     /// A message was erased, so the WAL's copy must be destroyed.
     Erased,
     /// Read entries back, up to this many bytes.
@@ -44,7 +47,7 @@ pub(crate) enum Owner {
 }
 
 /// Returned to the owner once its batch is durable.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Receipt {
     pub(crate) tickets: Vec<(GroupId, Ticket)>,
     /// Groups and catch-up sessions that wait for their descriptor.
@@ -54,7 +57,7 @@ pub(crate) struct Receipt {
 }
 
 /// The WAL operations of one machine's turn.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct Batch {
     pub(crate) owner: Owner,
     pub(crate) records: Vec<(u64, Record)>,
@@ -94,6 +97,12 @@ pub struct WalStats {
     pub slow: SlowWatch,
     /// Why the WAL accepts no more writes.
     pub failure: OnceLock<String>,
+    /// Why writes are waiting to be retried.
+    pub stall: Mutex<Option<String>>,
+    /// The engine is stopping, and must not wait for a stalled WAL.
+    pub(crate) is_stopping: AtomicBool,
+    /// Checkpoints are not keeping up with the writes.
+    pub(crate) is_overfull: AtomicBool,
     /// The synced position, which peers remember to detect a rollback.
     pub(crate) position: AtomicU64,
     /// Incremented before and after each write, so it is odd during one.

@@ -5,7 +5,7 @@
 //! message for each thread.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use api::jetstream::feature::Features;
@@ -255,6 +255,8 @@ pub struct ServerUsage {
     pub fast_batches: AtomicI64,
     /// Memory for what waits for clients.
     pub waiting: Waiting,
+    /// The volume is nearly full, whatever the limits allow.
+    pub is_disk_full: AtomicBool,
 }
 
 /// What the streams of one account with the same number of replicas use.
@@ -347,6 +349,7 @@ impl Limits {
     pub fn server_exceeded(&self, storage: Storage, size: u64) -> bool {
         let max = self.server.bytes_max(storage);
         max != u64::MAX && self.server_usage.used.get(storage).saturating_add(size) > max
+            || storage == Storage::File && self.server_usage.is_disk_full.load(Relaxed)
     }
 }
 

@@ -20,6 +20,7 @@ mod server;
 mod target;
 pub mod tools;
 pub mod transcript;
+pub mod volume;
 mod wait;
 mod wire;
 pub mod workload;

@@ -121,18 +121,18 @@ fn queues(
             if bytes < 0 {
                 report.error(&field.value.position, "jetstream max catchup cannot be negative");
             }
-            options.max_outstanding_catchup = positive(bytes).unwrap_or(default.max_outstanding_catchup);
+            options.max_outstanding_catchup = positive(bytes);
         }
         "max_buffered_size" => {
             let bytes = size(field, "max_buffered_size", report).and_then(positive);
-            options.max_buffered_bytes = bytes.unwrap_or(default.max_buffered_bytes);
+            options.max_buffered_bytes = bytes;
         }
         "max_buffered_msgs" => {
             options.max_buffered_messages = count(field, report).unwrap_or(default.max_buffered_messages);
         }
         "max_working_memory" => {
             let bytes = size(field, "max_working_memory", report).and_then(positive);
-            options.max_working_memory = bytes.unwrap_or(default.max_working_memory);
+            options.max_working_memory = bytes;
         }
         "request_queue_limit" => {
             options.request_queue_limit = count(field, report).unwrap_or(default.request_queue_limit);

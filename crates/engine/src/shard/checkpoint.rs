@@ -102,6 +102,8 @@ impl Shard {
     /// The WAL needs its oldest segment back. It asks again if that takes too long.
     pub(super) fn reclaim(&mut self, group: u64) {
         match self.replicas.get(&group) {
+            // Setting entries aside needs a new file, which is what the stream could not get.
+            _ if self.reopens.contains(group) => self.wal.batch.push(group, Record::Relocate),
             Some(replica) if replica.failure.is_some() => self.wal.batch.push(group, Record::SetAside),
             Some(replica) if replica.is_readable() && replica.released < replica.applied.index => {
                 let is_running = replica.checkpoint.is_some();

@@ -9,7 +9,7 @@ use store::disk::Failure;
 use super::Shard;
 use crate::advisory;
 use crate::catalogue::Asset;
-use crate::health::{Fault, Report};
+use crate::health::{Fault, Progress, Report};
 use crate::input::StreamInput;
 
 impl Shard {
@@ -50,6 +50,12 @@ impl Shard {
             self.publish_leader(group);
         }
         self.report(&asset, Fault::Failed(failure.clone()));
+        if failure.is_shortage && self.wal_failure.is_none() {
+            self.reopen_later(group);
+        } else if failure.is_io && self.shared.health.progress() == Progress::Done {
+            // A failure during recovery would only repeat, and keep the other streams down too.
+            self.shared.health.require_restart(failure.reason.to_string());
+        }
         self.refuse_early(group, &ErrorCode::STREAM_OFFLINE_REASON.because(&failure.reason));
         self.recovered(group);
         self.touch(group);

@@ -60,6 +60,7 @@ impl Shard {
                 }
             }
             ShardInput::Settle(account, respond) => self.settle_account(account.as_deref(), respond),
+            ShardInput::OutOfSpace => crate::advisory::out_of_space(&self.shared, &mut *self.outgoing, ""),
             ShardInput::Inspect(inspect) => inspect(self),
             ShardInput::Wake => self.tasks.iter_mut().for_each(|(_, due, _)| *due = Duration::ZERO),
             ShardInput::HandOver => self.hand_over_all(),
@@ -116,6 +117,7 @@ impl Shard {
             }
             StreamInput::Task(task) => self.tasks.push((group, Duration::ZERO, task)),
             StreamInput::Reconfigure => self.reconfigure(group),
+            StreamInput::Reopen(log) => self.reopen(group, *log),
             StreamInput::Assign(assign) => self.assign(assign),
             StreamInput::Destroy { is_deleted } => self.destroy(group, is_deleted),
             StreamInput::CheckpointDone(result) => self.checkpoint_done(group, *result),

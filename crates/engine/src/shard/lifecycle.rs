@@ -36,6 +36,7 @@ fn initial_descriptor(assignment: &Assignment, own: Option<ReplicaId>) -> Descri
 impl Shard {
     pub(super) fn assign(&mut self, assign: Box<Assign>) {
         let group = assign.asset.group;
+        self.reopens.update(&assign);
         if let Some(successor) = self.dying.get_mut(&group) {
             *successor = Some(assign);
         } else if let Some(replica) = self.replicas.get_mut(&group) {
@@ -64,9 +65,10 @@ impl Shard {
             None => self.shared.storage.open_stream(&asset, hints),
         };
         let is_placeholder = opened.is_err();
+        let is_shortage = opened.as_ref().is_err_and(|error| Failure::of(error).is_shortage);
         if let Err(error) = &opened {
             self.report(&asset, Fault::Lost(Failure::of(error)));
-            if asset.assignment.replicas.len() > 1 && !is_alone {
+            if asset.assignment.replicas.len() > 1 && !is_alone && !is_shortage {
                 opened = self.shared.storage.placeholder(&asset).map(|stream| (stream, Vec::new()));
             }
         }
@@ -74,9 +76,14 @@ impl Shard {
             Ok(opened) => opened,
             Err(error) => {
                 self.unopened.insert(group, ErrorCode::STREAM_OFFLINE_REASON.because(error));
-                assign.entry.leader.store(node, SeqCst);
+                if is_alone || asset.assignment.replicas.len() == 1 {
+                    assign.entry.leader.store(node, SeqCst);
+                }
                 if assign.is_recovering {
                     self.shared.health.recovered();
+                }
+                if is_shortage {
+                    self.reopens.add(assign, self.now.monotonic);
                 }
                 return self.shared.wake_api();
             }
@@ -361,39 +368,48 @@ impl Shard {
     }
 
     pub(super) fn destroy(&mut self, group: u64, is_deleted: bool) {
-        self.unopened.remove(&group);
         self.dying.entry(group).and_modify(|successor| *successor = None);
         if is_deleted {
             self.drive(group, |stream, outside, effects| stream.delete(outside, effects));
         }
-        self.raft.remove_group(GroupId(group));
-        self.cancel_snapshots(group);
-        self.set_role(group, Role::Abstaining);
-        self.drive(group, |stream, outside, effects| stream.close(outside, effects));
-        self.run_effects(group);
-        self.barrier_passed(group, u64::MAX);
+        let replica = self.replicas.get(&group);
         // A stream that never opened has a log and files too.
-        let mut has_files = true;
-        if let Some(replica) = self.replicas.remove(&group) {
-            has_files = replica.is_durable();
-            self.shared.health.forget(&replica.account.name, &replica.entry.name);
-            replica.entry.clear_consumers();
-            self.deadlines.remove(&(replica.deadline.unwrap_or_default(), group));
-            for subscription in replica.interest.sources.into_values() {
-                self.outgoing.unsubscribe(&replica.account.name, subscription);
-            }
-            for respond in replica.responders.into_values() {
-                respond(&mut *self.outgoing, Err(ErrorCode::STREAM_NOT_FOUND.into()));
-            }
-            if replica.checkpoint.is_some() {
-                self.dying.insert(group, None);
-            }
+        let has_files = replica.is_none_or(|replica| replica.is_durable());
+        let asset = replica.map(|replica| Arc::clone(&replica.asset));
+        self.close_replica(group, ErrorCode::STREAM_NOT_FOUND);
+        if let Some(asset) = asset {
+            self.shared.health.forget(&asset.account, &asset.config.name);
         }
         if has_files {
             self.wal.batch.push(group, Record::Removed);
             // An empty server may join a cluster that uses the same group numbers.
             self.wal.lazy += usize::from(!self.shared.config.clustered);
             self.shared.storage.remove_stream(group);
+        }
+    }
+
+    /// Drops a replica and answers its open requests with `error`. Its log and files stay.
+    pub(super) fn close_replica(&mut self, group: u64, error: ErrorCode) {
+        self.unopened.remove(&group);
+        self.reopens.remove(group);
+        self.raft.remove_group(GroupId(group));
+        self.cancel_snapshots(group);
+        self.set_role(group, Role::Abstaining);
+        self.drive(group, |stream, outside, effects| stream.close(outside, effects));
+        self.run_effects(group);
+        self.barrier_passed(group, u64::MAX);
+        if let Some(replica) = self.replicas.remove(&group) {
+            replica.entry.clear_consumers();
+            self.deadlines.remove(&(replica.deadline.unwrap_or_default(), group));
+            for subscription in replica.interest.sources.into_values() {
+                self.outgoing.unsubscribe(&replica.account.name, subscription);
+            }
+            for respond in replica.responders.into_values() {
+                respond(&mut *self.outgoing, Err(error.into()));
+            }
+            if replica.checkpoint.is_some() {
+                self.dying.insert(group, None);
+            }
         }
     }
 }

@@ -14,6 +14,7 @@ mod leadership;
 mod lifecycle;
 mod maintenance;
 mod raft;
+mod reopen;
 mod repair;
 mod replica;
 mod snapshot_source;
@@ -21,6 +22,7 @@ mod status;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use api::ApiError;
@@ -82,6 +84,7 @@ pub(crate) struct Shard {
     catch_ups: catch_up::CatchUps,
     exports: snapshot_source::Exports,
     scrub: repair::Scrub,
+    reopens: reopen::Reopens,
     maintenance: maintenance::Maintenance,
     is_small_turn: bool,
     now: Now,
@@ -115,6 +118,7 @@ impl Shard {
             catch_ups: catch_up::CatchUps::default(),
             exports: snapshot_source::Exports::default(),
             scrub: repair::Scrub::default(),
+            reopens: reopen::Reopens::default(),
             maintenance: maintenance::Maintenance::default(),
             is_small_turn: false,
             now: shared.now(),
@@ -185,6 +189,7 @@ impl Shard {
         }
         self.advance_transfers();
         self.maintain();
+        self.advance_reopens();
         self.tasks.retain_mut(|(group, due, task)| {
             if *due > self.now.monotonic {
                 return true;
@@ -211,7 +216,10 @@ impl Shard {
 
     fn holds_clients_back(&self) -> bool {
         let limit = self.shared.config.inflight_bytes_max;
-        self.phase != Phase::Running || self.wal.unsynced_bytes > limit || self.uncommitted_bytes > limit / 2
+        self.phase != Phase::Running
+            || self.jobs > 0 && self.shared.wal.is_overfull.load(Relaxed)
+            || self.wal.unsynced_bytes > limit
+            || self.uncommitted_bytes > limit / 2
     }
 
     fn deadline(&self) -> Option<Duration> {
@@ -221,6 +229,7 @@ impl Shard {
         let needs_tick = !self.raft.is_idle() || !self.exports.is_empty() || self.maintenance.has_usage();
         let others = [
             self.wal.due,
+            self.reopens.due,
             needs_tick.then_some(self.next_tick),
             (!self.transferring.is_empty()).then(|| monotonic + leadership::TRANSFER_POLL),
             self.shared.config.clustered.then_some(self.maintenance.due),

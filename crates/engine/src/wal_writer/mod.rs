@@ -2,7 +2,13 @@
 //!
 //! Machines keep working during a sync, and their next batches share the next one. The slower the disk, the
 //! larger the batches.
+//!
+//! When disk space or file descriptors run out, the WAL stalls: batches wait, and the write is retried. Any
+//! other error, and every failed sync, ends it until the server restarts.
 
+mod space;
+
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -12,14 +18,20 @@ use multiraft::{Entry, Position};
 use store::disk::Failure;
 use store::wal::{self, GroupId, Wal};
 
-use crate::input::WalEvent;
+use crate::input::{StreamInput, WalEvent};
+use crate::raft_log::GroupLog;
 use crate::settings::SyncPolicy;
 use crate::shared::Shared;
 use crate::wal_batch::{Batch, Owner, Record};
+use space::SpaceWatch;
 
 /// Above this many segments, the groups in the oldest one are asked to release it.
 const SEGMENTS_MAX: usize = 4;
-/// Pause before they are asked again.
+/// Above the size of this many segments, clients wait for running checkpoints.
+const OVERFULL_SEGMENTS: u64 = 5;
+/// Pause between attempts while the WAL is stalled.
+const RETRY_AFTER: Duration = Duration::from_millis(100);
+/// Pause before groups are asked again, unless the WAL grows.
 const ASK_AGAIN: Duration = Duration::from_secs(1);
 /// Idle time after which a mark is written to prove the last sync.
 const MARK_AFTER: Duration = Duration::from_millis(200);
@@ -34,39 +46,87 @@ pub struct WalWriter {
     sync_due: Option<Duration>,
     mark_due: Option<Duration>,
     renewal_due: Option<Duration>,
-    /// The segment that groups were last asked to release, and when.
-    asked: Option<(u64, Duration)>,
+    /// The oldest segment and the number of segments when groups were last asked to release, and the time.
+    asked: Option<((u64, usize), Duration)>,
+    /// Groups that were relocated, with the count of bytes written before which they are not relocated again.
+    relocated: BTreeMap<GroupId, u64>,
+    /// Unconfirmed batches. The machines limit what they have in flight.
+    backlog: VecDeque<Batch>,
+    /// How many records of the backlog the WAL has taken.
+    appended: usize,
+    /// Logs for streams that reopen. They are sent after the confirmations of earlier batches.
+    reloaded: Vec<(u64, GroupLog)>,
+    /// Set while the WAL is stalled.
+    retry_due: Option<Duration>,
+    space: SpaceWatch,
 }
 
 impl WalWriter {
     pub(crate) fn new(wal: Wal, shared: Arc<Shared>) -> Self {
         // The previous process may have died between an erasure and the renewal.
         let renewal_due = (wal.segments() > 1).then(|| shared.host.now().monotonic + RENEW_WITHIN);
-        Self { wal, shared, sync_due: None, mark_due: None, renewal_due, asked: None }
+        let mut space = SpaceWatch::default();
+        space.check(&shared, shared.host.now().monotonic);
+        Self {
+            wal,
+            shared,
+            sync_due: None,
+            mark_due: None,
+            renewal_due,
+            asked: None,
+            relocated: BTreeMap::new(),
+            backlog: VecDeque::new(),
+            appended: 0,
+            reloaded: Vec::new(),
+            retry_due: None,
+            space,
+        }
     }
 
     /// Writes and syncs the batches, then confirms them to their machines.
     pub fn write(&mut self, batches: Vec<Batch>) {
-        if self.attempt(|writer| writer.commit(&batches)) {
-            for batch in batches {
+        self.backlog.extend(batches);
+        let mut backlog = std::mem::take(&mut self.backlog);
+        if self.attempt(|writer| writer.commit(backlog.make_contiguous())) {
+            for batch in backlog {
                 self.shared.post_wal_event(batch.owner, WalEvent::Persisted(batch.receipt));
             }
+            self.after_commit();
+        } else if self.retry_due.is_some() {
+            self.backlog = backlog;
         }
     }
 
-    /// Writes and syncs a batch for a machine that waits for the result. Returns false if the WAL has failed.
+    /// Writes and syncs a batch for a machine that waits for the result. After false, the machine gets the
+    /// confirmation or the failure as input.
     pub fn write_in_place(&mut self, batch: &Batch) -> bool {
-        self.attempt(|writer| writer.commit(std::slice::from_ref(batch)))
+        let is_written =
+            self.retry_due.is_none() && self.attempt(|writer| writer.commit(std::slice::from_ref(batch)));
+        if is_written {
+            self.after_commit();
+        } else if self.retry_due.is_some() {
+            self.backlog.push_back(batch.clone());
+        }
+        is_written
     }
 
     /// When [`Self::handle_timeout`] is due.
     pub fn deadline(&self) -> Option<Duration> {
+        if self.retry_due.is_some() || self.shared.wal.failure.get().is_some() {
+            return self.retry_due;
+        }
         let ask_due = self.asked.filter(|_| self.wal.is_renewing()).map(|(_, at)| at + ASK_AGAIN);
-        [self.sync_due.or(self.mark_due), self.renewal_due, ask_due].into_iter().flatten().min()
+        [self.sync_due.or(self.mark_due), self.renewal_due, ask_due, self.space.deadline()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
-    /// Performs a due sync, mark or renewal.
+    /// Performs a due retry, sync, mark, renewal or check of the free space.
     pub fn handle_timeout(&mut self) {
+        if self.retry_due.is_some() {
+            return self.write(Vec::new());
+        }
         self.attempt(|writer| {
             let now = writer.now();
             if writer.sync_due.is_some_and(|due| due <= now) {
@@ -74,12 +134,16 @@ impl WalWriter {
             } else if writer.mark_due.take_if(|due| *due <= now).is_some() {
                 writer.wal.mark()?;
             }
+            writer.space.check(&writer.shared, now);
             writer.reclaim()
         });
     }
 
     /// Syncs and closes the WAL, after all machines have finished.
     pub fn close(&mut self) {
+        if self.retry_due.is_some() {
+            self.write(Vec::new());
+        }
         self.attempt(|writer| {
             writer.sync()?;
             if writer.renewal_due.take().is_some() {
@@ -98,18 +162,44 @@ impl WalWriter {
         if self.shared.wal.failure.get().is_some() {
             return false;
         }
+        // A stall counts as one long write, so that this server's leaders step down.
+        let was_stalled = self.retry_due.take().is_some();
+        self.shared.wal.activity.fetch_add(u64::from(!was_stalled), Relaxed);
+        let result = self.wal.resume().and_then(|()| work(self));
+        match &result {
+            Err(error) if error.is_transient() && !self.shared.wal.is_stopping.load(Relaxed) => {
+                self.stall(error);
+                return false;
+            }
+            Err(error) => self.fail(error),
+            Ok(()) => {}
+        }
         self.shared.wal.activity.fetch_add(1, Relaxed);
-        let result = work(self);
-        self.shared.wal.activity.fetch_add(1, Relaxed);
-        result.inspect_err(|error| self.fail(error)).is_ok()
+        result.is_ok()
+    }
+
+    fn stall(&mut self, error: &wal::Error) {
+        let now = self.now();
+        self.retry_due = Some(now + RETRY_AFTER);
+        self.space.check(&self.shared, now);
+        if self.shared.wal.stall.lock().replace(error.to_string()).is_none() {
+            tracing::error!("JetStream log cannot be written and is retrying: {error}");
+        }
+    }
+
+    fn after_commit(&mut self) {
+        for (group, log) in self.reloaded.drain(..) {
+            self.shared.post(group, StreamInput::Reopen(Box::new(log)));
+        }
+        if self.attempt(Self::reclaim) && self.shared.wal.stall.lock().take().is_some() {
+            tracing::info!("JetStream log can be written again");
+        }
     }
 
     fn commit(&mut self, batches: &[Batch]) -> Result<(), wal::Error> {
-        for batch in batches {
-            for (group, record) in &batch.records {
-                self.append(GroupId(*group), record)?;
-            }
-            self.shared.wal.bytes.fetch_add(batch.receipt.bytes, Relaxed);
+        for (group, record) in batches.iter().flat_map(|batch| &batch.records).skip(self.appended) {
+            self.append(GroupId(*group), record)?;
+            self.appended += 1;
         }
         let must_sync = batches.iter().any(|batch| batch.must_sync);
         match self.shared.config.sync {
@@ -120,10 +210,10 @@ impl WalWriter {
             }
             SyncPolicy::BeforeAck | SyncPolicy::Every(_) => self.sync()?,
         }
-        // The batches are durable even if this fails.
-        if let Err(error) = self.reclaim() {
-            self.fail(&error);
-        }
+        self.appended = 0;
+        self.shared.wal.bytes.fetch_add(batches.iter().map(|batch| batch.receipt.bytes).sum(), Relaxed);
+        // Publishers that are about to be answered must find the volume's current state.
+        self.space.check(&self.shared, self.shared.host.now().monotonic);
         Ok(())
     }
 
@@ -143,9 +233,13 @@ impl WalWriter {
             Record::Reset(Position { index, term }, checkpoint) => {
                 wal::Record::Reset { group, index, term, checkpoint }
             }
-            Record::Removed => wal::Record::Removed { group },
+            Record::Removed => {
+                self.relocated.remove(&group);
+                wal::Record::Removed { group }
+            }
             Record::SetAside => return self.wal.set_aside(group).map(drop),
-            Record::Relocate => return self.wal.relocate(group),
+            Record::Relocate => return self.relocate(group),
+            Record::Reload => return self.reload(group),
             Record::Erased => {
                 self.renewal_due = self.renewal_due.or_else(|| Some(self.now() + RENEW_WITHIN));
                 return Ok(());
@@ -156,6 +250,32 @@ impl WalWriter {
             }
         };
         self.wal.append(record)
+    }
+
+    /// Relocates a group at most once per segment of new data. Otherwise a group with several segments of
+    /// entries would be copied without end.
+    fn relocate(&mut self, group: GroupId) -> Result<(), wal::Error> {
+        let written = self.shared.wal.bytes.load(Relaxed);
+        if self.relocated.get(&group).is_some_and(|until| written < *until) && !self.wal.is_renewing() {
+            return Ok(());
+        }
+        self.relocated.insert(group, written + self.shared.config.wal.segment_bytes);
+        self.wal.relocate(group).or_else(|error| self.unreadable(group, error))
+    }
+
+    fn reload(&mut self, group: GroupId) -> Result<(), wal::Error> {
+        let mut log = GroupLog::default();
+        let replayed = self.wal.replay(group, &mut |record| log.replay(record));
+        replayed.map(|()| self.reloaded.push((group.0, log))).or_else(|error| self.unreadable(group, error))
+    }
+
+    /// A read error leaves the WAL writable, but only recovery can deal with the damage.
+    fn unreadable(&self, group: GroupId, error: wal::Error) -> Result<(), wal::Error> {
+        if self.wal.failure().is_some() {
+            return Err(error);
+        }
+        self.shared.health.require_restart(format!("group {:016x} is unreadable: {error}", group.0));
+        Ok(())
     }
 
     /// Reads entries for a lagging follower. If they are unreadable, the follower gets a snapshot instead.
@@ -192,19 +312,22 @@ impl WalWriter {
     /// Recycles segments. If the WAL is large or being renewed, asks groups to release the oldest one.
     fn reclaim(&mut self) -> Result<(), wal::Error> {
         let now = self.now();
-        if self.renewal_due.take_if(|due| *due <= now).is_some() {
+        if self.renewal_due.is_some_and(|due| due <= now) {
             self.wal.renew()?;
+            self.renewal_due = None;
         }
         self.wal.recycle()?;
         self.shared.wal.held.store(self.wal.bytes(), Relaxed);
+        let is_overfull = self.wal.bytes_in_use() > OVERFULL_SEGMENTS * self.shared.config.wal.segment_bytes;
+        self.shared.wal.is_overfull.store(is_overfull, Relaxed);
         if self.wal.segments() <= SEGMENTS_MAX && !self.wal.is_renewing() {
             return Ok(());
         }
-        let oldest = self.wal.oldest_segment();
-        if self.asked.is_some_and(|(segment, at)| segment == oldest && now < at + ASK_AGAIN) {
+        let extent = (self.wal.oldest_segment(), self.wal.segments());
+        if self.asked.is_some_and(|(asked, at)| asked == extent && now < at + ASK_AGAIN) {
             return Ok(());
         }
-        self.asked = Some((oldest, now));
+        self.asked = Some((extent, now));
         for GroupId(group) in self.wal.oldest_segment_groups() {
             self.shared.post_wal_event(self.shared.owner(group), WalEvent::Reclaim { group });
         }
@@ -213,11 +336,11 @@ impl WalWriter {
 
     /// After a failed write or sync the WAL's contents are unknown, so it accepts nothing more.
     fn fail(&mut self, error: &wal::Error) {
-        (self.sync_due, self.mark_due, self.renewal_due, self.asked) = (None, None, None, None);
         if self.shared.wal.failure.set(error.to_string()).is_err() {
             return;
         }
         tracing::error!("JetStream log failed; this server stores nothing until it is restarted: {error}");
+        self.shared.health.require_restart(error.to_string());
         let failure = Failure::of(error);
         for owner in (0..self.shared.shards.len()).map(Owner::Shard).chain([Owner::Meta]) {
             self.shared.post_wal_event(owner, WalEvent::Failed(failure.clone()));

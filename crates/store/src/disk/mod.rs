@@ -115,6 +115,8 @@ pub struct Failure {
     pub is_full: bool,
     /// Space or file descriptors ran out, so reopening may succeed later.
     pub is_shortage: bool,
+    /// The cause is an error of the operating system.
+    pub is_io: bool,
 }
 
 impl Failure {
@@ -126,6 +128,7 @@ impl Failure {
             reason: error.to_string().into(),
             is_full: cause.is_some_and(is_full),
             is_shortage: cause.is_some_and(is_shortage),
+            is_io: cause.is_some(),
         }
     }
 }

@@ -1,14 +1,14 @@
 //! A disk without space: the server refuses and says so, and has everything when there is space again.
+//!
+//! This file system cannot preallocate, so the server has no reserve to draw on.
 
 use std::fs;
 use std::io::Write;
-use std::time::Duration;
 
 use lossyfs::Mounted;
 use serde_json::{Value, json};
 use testkit::jetstream::JetStream;
-use testkit::{Builder, Client};
-use tokio::time::timeout;
+use testkit::{Builder, Client, eventually};
 
 use crate::files::sync_directory;
 use crate::server::target;
@@ -19,8 +19,6 @@ const BALLAST: usize = 72 << 20;
 /// Bytes of a message, and how many there may be.
 const BODY: usize = 200_000;
 const MESSAGES: u64 = 400;
-/// Whoever gets no answer meanwhile published when the log failed.
-const ANSWER: Duration = Duration::from_secs(5);
 
 /// A user who hears what the server tells of itself; everybody else is in the global account.
 const SYSTEM: &str = "accounts { $SYS { users: [{user: s, password: s}] } }\n";
@@ -33,32 +31,12 @@ async fn get(js: &mut JetStream, sequence: u64) -> String {
     js.request("$JS.API.DIRECT.GET.S", "", &json!({"seq": sequence}).to_string()).await.payload
 }
 
-/// Changes are refused with the reason, but for those of streams in memory.
-async fn changes_are_refused(js: &mut JetStream) {
-    for subject in ["S", "OTHER"] {
-        let refused = js.publish_with(subject, &[], "x").await["error"].clone();
-        assert_eq!(refused["err_code"], 10077, "{refused}");
-        assert!(refused["description"].as_str().unwrap().contains("No space left"), "{refused}");
-    }
-    assert_eq!(js.publish("M", "x").await, 1);
-    for (request, config) in [
-        ("STREAM.CREATE.N", json!({"name": "N"})),
-        ("STREAM.UPDATE.S", json!({"name": "S", "subjects": ["S"], "max_msgs": 5})),
-        ("STREAM.PURGE.S", Value::Null),
-        ("STREAM.MSG.DELETE.S", json!({"seq": 1})),
-        ("CONSUMER.DURABLE.CREATE.S.c", json!({"stream_name": "S", "config": {"durable_name": "c"}})),
-    ] {
-        let refused = js.api(request, &config).await;
-        assert!(refused["error"]["code"].as_u64().unwrap() >= 500, "{request}: {refused}");
-    }
-}
-
-async fn each_is_told_once(system: &mut Client) {
-    let mut told = [system.message().await.payload, system.message().await.payload];
-    told.sort();
-    assert!(told[0].contains("v1.storage_fault") && told[0].contains("No space left"), "{told:?}");
-    assert!(told[1].contains("v1.server_out_of_space") && told[1].contains(r#""server":"js""#), "{told:?}");
-    system.expect_silence().await;
+/// Takes the rest of the disk, and returns the file that holds it.
+fn fill(disk: &Mounted) -> std::path::PathBuf {
+    let path = disk.path().join("rest");
+    let mut file = fs::File::create(&path).unwrap();
+    while file.write_all(&[1; 4096]).is_ok() {}
+    path
 }
 
 async fn fill_and_end(kills: bool) {
@@ -81,37 +59,29 @@ async fn fill_and_end(kills: bool) {
     system.subscribe("$JS.EVENT.ADVISORY.STREAM.FAILED.S", "failed").await;
     system.flush().await;
     let mut stored = 0;
-    while let Ok(answer) = timeout(ANSWER, js.publish_with("S", &[], &body(stored + 1))).await
-        && answer.get("error").is_none()
-    {
+    while js.publish_with("S", &[], &body(stored + 1)).await.get("error").is_none() {
         stored += 1;
         assert!(stored < MESSAGES, "the disk takes everything");
     }
-    let mut js = JetStream::connect(&server).await;
-    changes_are_refused(&mut js).await;
-    each_is_told_once(&mut system).await;
+    assert_eq!(js.publish("M", "x").await, 1);
+    let advisory = system.message().await.payload;
+    assert!(
+        advisory.contains("v1.server_out_of_space") && advisory.contains(r#""server":"js""#),
+        "{advisory}"
+    );
+    system.expect_silence().await;
     assert_eq!(get(&mut js, stored).await, body(stored));
     let read = js.ok("STREAM.MSG.GET.S", json!({"last_by_subj": "S"})).await;
     assert_eq!(read["message"]["seq"], stored, "{read}");
-    let health = server.get("/healthz?details=1").await;
-    assert!(health.status == 503 && health.body.contains("$G \\u003e S' write error"), "{health:?}");
-    assert!(health.body.contains("No space left"), "{health:?}");
+    assert_eq!(server.get("/healthz").await.status, 200);
     if kills {
         server.kill().await;
         disk.crash(1);
     } else {
         server.stop().await;
     }
-    // It does not begin on a full disk, and loses nothing by trying.
-    let rest = disk.path().join("rest");
-    let mut file = fs::File::create(&rest).unwrap();
-    while file.write_all(&[1; 4096]).is_ok() {}
-    drop(file);
-    let refused = server.restart_in_vain().await;
-    let told = refused.stdout + &refused.stderr;
-    assert!(refused.code.is_some_and(|code| code != 0) && told.contains("No space left"), "{told}");
     fs::remove_file(&ballast).unwrap();
-    fs::remove_file(&rest).unwrap();
+
     // What a crash could bring back still takes space.
     sync_directory(disk.path());
     server.restart().await;
@@ -125,27 +95,51 @@ async fn fill_and_end(kills: bool) {
     assert_eq!(server.get("/healthz").await.status, 200);
 }
 
-/// Nobody knows what became of the creation that the log failed on; who asks again hears that nothing can be done.
-async fn fill_with_streams() {
-    let disk = Mounted::new(2 << 20).unwrap();
+/// The WAL resumes once there is space again. A stop does not wait for that.
+async fn stall_and_resume(stops: bool) {
+    let disk = Mounted::new(8 << 20).unwrap();
     let config = format!("jetstream {{ store_dir: \"{}/js\" }}", disk.path().display());
-    let server = Builder::new(&target()).config(config).start().await;
+    let mut server = Builder::new(&target()).config(config).monitoring().start().await;
     let mut js = JetStream::connect(&server).await;
-    for number in 0..MESSAGES {
-        let config = json!({"name": format!("S{number}"), "storage": "memory", "metadata": {"a": body(0)}});
-        if timeout(ANSWER, js.stream(config.clone())).await.is_err() {
-            let refused = js.api(&format!("STREAM.CREATE.S{number}"), &config).await;
-            return assert_eq!(refused["error"]["err_code"], 10023);
-        }
+    js.stream(json!({"name": "S", "allow_direct": true})).await;
+    js.publish("S", "first").await;
+    let (rest, inbox) = (fill(&disk), js.new_inbox());
+    // Unlike messages, these are not refused on a full disk. Together they exceed the WAL's current segment.
+    for name in ["a", "b", "c"] {
+        let request =
+            json!({"stream_name": "S", "config": {"durable_name": name, "metadata": {"a": body(0)}}});
+        js.send(&format!("$JS.API.CONSUMER.CREATE.S.{name}"), &inbox, "", &request.to_string()).await;
     }
-    panic!("the disk takes everything");
+    server.await_log("cannot be written and is retrying").await;
+    let health = server.get("/healthz").await;
+    assert!(health.status == 503 && health.body.contains("No space left"), "{health:?}");
+    assert_eq!(server.get("/healthz?js-enabled-only=true").await.status, 200);
+    if stops {
+        server.stop().await;
+    }
+    fs::remove_file(rest).unwrap();
+    sync_directory(disk.path());
+    if stops {
+        server.restart().await;
+    }
+    eventually("it is healthy", async || (server.get("/healthz").await.status == 200).then_some(())).await;
+    let mut js = JetStream::connect(&server).await;
+    eventually("it accepts messages", async || {
+        (js.publish_with("S", &[], "second").await["seq"] == 2).then_some(())
+    })
+    .await;
+    server.kill().await;
+    disk.crash(1);
+    server.restart().await;
+    let mut js = JetStream::connect(&server).await;
+    assert_eq!([get(&mut js, 1).await, get(&mut js, 2).await], ["first", "second"]);
 }
 
-/// O17: in the middle of a load, then killed with the power lost, or stopped.
+/// The disk fills up under load; then the power is lost, or the server stops.
 pub(crate) fn a_full_disk_refuses_and_loses_nothing() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     for kills in [true, false] {
         runtime.block_on(fill_and_end(kills));
+        runtime.block_on(stall_and_resume(!kills));
     }
-    runtime.block_on(fill_with_streams());
 }

@@ -25,9 +25,9 @@ fn short_forms_switch_it_on_and_off() {
     assert_eq!(block, JetStream { enabled: true, ..JetStream::default() });
     assert!(block.strict);
     assert_eq!((block.max_memory_store, block.max_file_store, block.sync), (None, None, SyncMode::Always));
-    assert_eq!((block.max_buffered_messages, block.max_buffered_bytes), (100_000, 128 << 20));
+    assert_eq!((block.max_buffered_messages, block.max_buffered_bytes), (100_000, None));
     assert_eq!((block.request_queue_limit, block.info_queue_limit), (10_000, 10_000));
-    assert_eq!((block.max_outstanding_catchup, block.max_working_memory), (64 << 20, 1 << 30));
+    assert_eq!((block.max_outstanding_catchup, block.max_working_memory), (None, None));
 }
 
 #[test]
@@ -52,10 +52,10 @@ fn every_key_of_the_block_is_decoded() {
         cipher: Cipher::Aes,
         cluster_id: Some(0xab),
         unique_tag: Some("az:".into()),
-        max_outstanding_catchup: 32 << 20,
-        max_buffered_bytes: 1 << 20,
+        max_outstanding_catchup: Some(32 << 20),
+        max_buffered_bytes: Some(1 << 20),
         max_buffered_messages: 7,
-        max_working_memory: 9_000_000,
+        max_working_memory: Some(9_000_000),
         request_queue_limit: 8,
         info_queue_limit: 8,
         limits: JetStreamLimits {

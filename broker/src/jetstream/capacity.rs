@@ -1,0 +1,168 @@
+//! Default limits and buffer sizes, derived from the volume and the memory limit.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use config::options::JetStream as Options;
+use store::disk::Disk;
+use store::state_file::{self, Kind};
+use store::wal::SEGMENT_BYTES_DEFAULT;
+
+use super::store_dir::{entries, os_disk};
+use crate::base::memory_limit;
+
+const KIB: u64 = 1 << 10;
+const MIB: u64 = 1 << 20;
+/// Assumed if the file system reports no size.
+const SPACE_FALLBACK: u64 = 1 << 40;
+/// Memory that the default `max_memory_store` leaves to the rest of the server.
+const SERVER_MEMORY: u64 = 64 * MIB;
+/// The volume's size and the space that the store had on it: two little-endian u64.
+const SPACE_FILE: Kind<'static> = Kind { magic: *b"MYELNSPC", version: 1, name: "space" };
+
+/// The resources of this server. They are measured once, so a reload changes no default.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Capacity {
+    /// The memory limit, or the machine's memory.
+    memory: u64,
+    /// Free space plus the store's own files.
+    space: u64,
+}
+
+impl Capacity {
+    /// Measures the machine and the locked store directory.
+    pub(super) fn measure(dir: &Path) -> Self {
+        let system = rustix::system::sysinfo();
+        let machine = system.totalram as u64 * u64::from(system.mem_unit);
+        let memory = memory_limit::detect().map_or(machine, |limit| limit.min(machine));
+        Self { memory, space: stable_space(dir).unwrap_or(SPACE_FALLBACK) }
+    }
+
+    /// `max_memory_store`.
+    pub(super) fn memory_store(self, options: &Options) -> u64 {
+        let quarter = self.memory / 4;
+        options
+            .max_memory_store
+            .unwrap_or_else(|| self.memory.saturating_sub(SERVER_MEMORY).clamp(quarter, 3 * quarter))
+    }
+
+    /// `max_file_store`.
+    pub(super) fn file_store(self, options: &Options) -> u64 {
+        options.max_file_store.unwrap_or(self.space / 4 * 3)
+    }
+
+    /// `max_working_memory`.
+    pub(super) fn working_memory(self, options: &Options) -> u64 {
+        options.max_working_memory.unwrap_or_else(|| (self.memory / 8).min(1024 * MIB))
+    }
+
+    /// Shards that the memory allows. More would leave each too small a queue for a burst of one stream.
+    pub(super) fn shards_max(self) -> usize {
+        (self.memory / (128 * MIB)).max(1) as usize
+    }
+
+    /// `max_buffered_size`, which applies to each shard.
+    pub(super) fn buffered_bytes(self, options: &Options, shards: usize, payload_max: u64) -> u64 {
+        options
+            .max_buffered_bytes
+            .unwrap_or_else(|| (self.memory / 8 / shards as u64).max(2 * payload_max).min(128 * MIB))
+    }
+
+    /// `max_outstanding_catchup`.
+    pub(super) fn catchup_bytes(self, options: &Options) -> u64 {
+        options.max_outstanding_catchup.unwrap_or_else(|| (self.memory / 32).min(64 * MIB))
+    }
+
+    /// Bytes that one shard may have unsynced or uncommitted.
+    pub(super) fn inflight_bytes(self, options: &Options, shards: usize) -> u64 {
+        (self.memory / 16 / shards as u64).min(self.segment_bytes(options))
+    }
+
+    /// The size of a WAL segment. The space above `max_file_store` has to hold about seven segments, as much
+    /// again in deleted messages that wait for a checkpoint, and the reserve. Recovery loads the WAL into
+    /// memory.
+    pub(super) fn segment_bytes(self, options: &Options) -> u64 {
+        let limit = self.file_store(options);
+        let headroom = self.space.saturating_sub(limit).max(self.space / 8);
+        let bytes = (headroom / 16).min((limit / 4).max(4 * MIB)).min(self.memory / 32);
+        (bytes - bytes % (64 * KIB)).clamp(64 * KIB, SEGMENT_BYTES_DEFAULT)
+    }
+
+    /// The space that is set aside for a full disk.
+    pub(super) fn reserve_bytes(self) -> u64 {
+        (self.space / 32).min(8 * MIB)
+    }
+}
+
+/// The space available to the store. An earlier start's value is kept unless the volume was resized or has
+/// much more room now, so that other users of the volume do not change the limits at every restart.
+fn stable_space(dir: &Path) -> Option<u64> {
+    let (disk, path) = (os_disk(), dir.join(SPACE_FILE.name));
+    let volume = rustix::fs::statvfs(dir).ok().map(|stat| stat.f_blocks.saturating_mul(stat.f_frsize))?;
+    let space = disk.free_space(dir).ok()??.saturating_add(allocated_bytes(dir));
+    // A missing or damaged file only means that the new measurement counts.
+    if let Ok(Some(content)) = state_file::read(&disk, &path, &SPACE_FILE, None)
+        && let (&[saved_volume, saved_space], []) = content.bytes.as_chunks()
+        && volume.abs_diff(u64::from_le_bytes(saved_volume)) <= volume / 100
+        && space - space / 8 <= u64::from_le_bytes(saved_space)
+    {
+        return Some(u64::from_le_bytes(saved_space));
+    }
+    let content = [volume, space].map(u64::to_le_bytes);
+    if let Err(error) = state_file::write(&disk, &path, &SPACE_FILE, content.as_flattened(), None) {
+        tracing::warn!("JetStream's default storage limit may differ after a restart: {error}");
+    }
+    Some(space)
+}
+
+fn allocated_bytes(path: &Path) -> u64 {
+    let of_entry = |path: &Path| match path.symlink_metadata() {
+        Ok(metadata) if metadata.is_dir() => allocated_bytes(path),
+        Ok(metadata) => metadata.blocks() * 512,
+        Err(_) => 0,
+    };
+    entries(path).map(|entry| of_entry(&entry)).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LARGE: Capacity = Capacity { memory: 64 << 30, space: 1 << 40 };
+
+    #[test]
+    fn memory_defaults_follow_the_limit() {
+        let options = Options::default();
+        for (memory, expected) in
+            [(128, [64, 16, 16, 4]), (256, [192, 32, 16, 8]), (65536, [49152, 1024, 128, 64])]
+        {
+            let capacity = Capacity { memory: memory * MIB, ..LARGE };
+            let shards = capacity.shards_max().min(16);
+            let sizes = [
+                capacity.memory_store(&options),
+                capacity.working_memory(&options),
+                capacity.buffered_bytes(&options, shards, MIB),
+                capacity.inflight_bytes(&options, shards),
+            ];
+            assert_eq!(sizes.map(|bytes| bytes / MIB), expected, "{memory} MiB");
+        }
+    }
+
+    #[test]
+    fn segments_follow_the_volume_and_the_limit() {
+        for (space, limit, expected) in [
+            (32, 24, 512 * KIB),
+            (32, 1024, 256 * KIB),
+            (1024, 896, 8 * MIB),
+            (65536, 20, 5 * MIB),
+            (65536, 32768, 64 * MIB),
+        ] {
+            let options = Options { max_file_store: Some(limit * MIB), ..Options::default() };
+            assert_eq!(
+                Capacity { space: space * MIB, ..LARGE }.segment_bytes(&options),
+                expected,
+                "{limit} of {space} MiB"
+            );
+        }
+    }
+}

@@ -1,0 +1,152 @@
+//! Chooses, checks and locks the store directory, before anything is written to it.
+
+use std::fs::{self, File, TryLockError};
+use std::io::{self, ErrorKind};
+use std::os::fd::BorrowedFd;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use store::disk::os::{Calls, FILE_MODE, OsDisk};
+use store::disk::{self, Disk};
+
+/// The store's directory inside `store_dir`.
+const DIRECTORY: &str = "jetstream";
+/// The engine's WAL directory inside it.
+pub(super) const WAL_DIR: &str = "log";
+const LOCK: &str = "lock";
+/// Servers without a `store_dir` that can run at the same time.
+const DEFAULT_DIRS_MAX: u32 = 1024;
+const MIGRATION: &str = "run `nats account backup` against nats-server for each account, start Myelin with an \
+                         empty store_dir, then run `nats account restore`";
+
+/// Why the store directory cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum StoreDirError {
+    /// A file operation failed.
+    #[error("JetStream storage: {0}")]
+    Disk(#[from] disk::Error),
+    /// Another process holds the lock.
+    #[error("JetStream store {} is in use by another process; stop it or choose another store_dir", .0.display())]
+    Locked(PathBuf),
+    /// It holds a stream of nats-server, at this path, and no Myelin data.
+    #[error("{} is a stream of nats-server, whose files Myelin cannot read; nothing was changed. To migrate, {MIGRATION}", .0.display())]
+    Foreign(PathBuf),
+}
+
+/// The store directory, locked until this value is dropped or the process ends.
+#[derive(Debug)]
+pub(super) struct StoreDir {
+    pub(super) path: PathBuf,
+    _lock: File,
+}
+
+impl StoreDir {
+    /// Opens the configured directory, or the first default directory that is not in use.
+    pub(super) fn open(configured: Option<&Path>) -> Result<Self, StoreDirError> {
+        configured.map_or_else(Self::open_default, Self::open_in)
+    }
+
+    /// Test suites run several servers without a `store_dir` at once, which nats-server allows.
+    fn open_default() -> Result<Self, StoreDirError> {
+        tracing::warn!(
+            "Temporary storage directory used, data could be lost on system reboot; set store_dir"
+        );
+        let is_taken = |error: &StoreDirError| match error {
+            StoreDirError::Locked(_) => true,
+            StoreDirError::Disk(error) => error.source.kind() == ErrorKind::PermissionDenied,
+            StoreDirError::Foreign(_) => false,
+        };
+        let temporary = std::env::temp_dir();
+        let refusal = match Self::open_in(&temporary.join("myelin")) {
+            Err(error) if is_taken(&error) => error,
+            result => return result,
+        };
+        let mut others =
+            (2..=DEFAULT_DIRS_MAX).map(|number| Self::open_in(&temporary.join(format!("myelin-{number}"))));
+        let Some(other) = others.find(|other| !other.as_ref().is_err_and(is_taken)) else {
+            return Err(refusal);
+        };
+        other.inspect(|other| {
+            tracing::warn!("Using {} instead of the default store: {refusal}", other.path.display())
+        })
+    }
+
+    fn open_in(store_dir: &Path) -> Result<Self, StoreDirError> {
+        let path = store_dir.join(DIRECTORY);
+        // nats-server also accepts account directories directly in `store_dir`.
+        if let Some(stream) = nats_server_stream(&path).or_else(|| nats_server_stream(store_dir)) {
+            if !entries(&path.join(WAL_DIR)).any(|file| file.extension().is_some_and(|end| end == "wal")) {
+                return Err(StoreDirError::Foreign(stream));
+            }
+            tracing::warn!(
+                "{} is a stream of nats-server and is not served. To migrate, {MIGRATION}",
+                stream.display()
+            );
+        }
+        create(&path)?;
+        Ok(Self { _lock: lock(&path)?, path })
+    }
+}
+
+/// The entries of a directory; none if it cannot be listed.
+pub(super) fn entries(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path())
+}
+
+/// Finds `<account>/streams/<stream>`, or a cluster's `<account>/_js_/<group>`, as nats-server writes them.
+fn nats_server_stream(dir: &Path) -> Option<PathBuf> {
+    let of_kind = |kind| entries(dir).flat_map(move |account| entries(&account.join(kind)));
+    of_kind("streams").chain(of_kind("_js_")).find(|stream| stream.join("meta.inf").exists())
+}
+
+/// Creates the directory and makes the names that lead to it durable.
+fn create(path: &Path) -> disk::Result<()> {
+    let absolute = std::path::absolute(path).map_err(|error| disk::Error::new("resolve", path, error))?;
+    let missing = absolute.ancestors().take_while(|dir| !dir.exists()).count();
+    let disk = os_disk();
+    disk.create_dir_all(path)?;
+    // An earlier start may have created `store_dir` and died before this sync.
+    for (level, parent) in absolute.ancestors().skip(1).take(missing.max(2)).enumerate() {
+        match disk.sync_dir(parent) {
+            // A parent that was not changed may be unreadable, or on a read-only file system.
+            Err(error) if level < missing && error.source.kind() != ErrorKind::PermissionDenied => {
+                return Err(error);
+            }
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+fn lock(dir: &Path) -> Result<File, StoreDirError> {
+    let path = dir.join(LOCK);
+    let opened = File::options().write(true).create(true).truncate(false).mode(FILE_MODE).open(&path);
+    let file = opened.map_err(|error| disk::Error::new("open", &path, error))?;
+    match file.try_lock() {
+        Ok(()) => {}
+        Err(TryLockError::WouldBlock) => return Err(StoreDirError::Locked(dir.to_owned())),
+        // Some network file systems have no locks.
+        Err(TryLockError::Error(error)) => {
+            tracing::warn!("Cannot lock {}: {error}; make sure that no other server uses it", path.display());
+        }
+    }
+    Ok(file)
+}
+
+/// The file system, with the platform calls that the standard library lacks.
+pub(super) fn os_disk() -> OsDisk {
+    OsDisk::with_calls(Calls { reserve: Some(preallocate), free_space: Some(free_space) })
+}
+
+fn preallocate(file: BorrowedFd<'_>, bytes: u64) -> io::Result<()> {
+    Ok(rustix::fs::fallocate(file, rustix::fs::FallocateFlags::KEEP_SIZE, 0, bytes)?)
+}
+
+fn free_space(path: &Path) -> io::Result<u64> {
+    let stat = rustix::fs::statvfs(path)?;
+    if stat.f_blocks == 0 {
+        // ramfs and some FUSE file systems report no size at all.
+        return Err(ErrorKind::Unsupported.into());
+    }
+    Ok(stat.f_bavail.saturating_mul(stat.f_frsize))
+}

@@ -1,0 +1,237 @@
+//! JetStream with little disk space, memory or file descriptors.
+
+use std::fs::{Permissions, set_permissions};
+use std::os::unix::fs::PermissionsExt;
+use std::process::Command;
+
+use serde_json::{Value, json};
+use testkit::jetstream::{CONFIG, JetStream};
+use testkit::jetstream_cluster::JetStreamCluster;
+use testkit::volume::Volume;
+use testkit::{Builder, Server, eventually};
+use tokio::io::AsyncReadExt;
+use tokio::net::TcpStream;
+
+use crate::target;
+
+const MIB: u64 = 1 << 20;
+/// Larger than a stream's write buffer, so that every message reaches a file.
+const BODY_BYTES: u64 = MIB / 4;
+
+fn body() -> String {
+    "x".repeat(BODY_BYTES as usize)
+}
+
+/// A server with a stream `S` on a volume of 32 MiB.
+async fn on_small_volume(options: &str) -> Option<(Volume, Server, JetStream)> {
+    let volume = target().is_myelin().then(|| Volume::mount(32))??;
+    let config = format!("jetstream {{ store_dir: \"{}\"\n{options} }}", volume.path().display());
+    let server = Builder::new(&target()).config(config).monitoring().start().await;
+    let mut js = JetStream::connect(&server).await;
+    js.stream(json!({"name": "S", "allow_direct": true})).await;
+    Some((volume, server, js))
+}
+
+async fn publish(js: &mut JetStream, stream: &str, bytes: u64) {
+    for _ in 0..bytes / BODY_BYTES {
+        js.publish(stream, &body()).await;
+    }
+}
+
+/// Returns the number of messages stored before "insufficient resources".
+async fn publish_until_refused(js: &mut JetStream) -> u64 {
+    for stored in 0..32 * MIB / BODY_BYTES {
+        if let Some(error) = js.publish_with("S", &[], &body()).await.get("error") {
+            assert_eq!(error["err_code"], 10023, "{error}");
+            return stored;
+        }
+    }
+    panic!("the volume holds more than its size");
+}
+
+async fn publish_when_accepted(js: &mut JetStream) -> u64 {
+    eventually("a publish is accepted", async || {
+        js.publish_with("S", &[], "x").await["seq"].as_u64().filter(|seq| *seq > 0)
+    })
+    .await
+}
+
+async fn assert_readable(js: &mut JetStream, last: u64) {
+    for seq in 1..=last {
+        let message = js.request("$JS.API.DIRECT.GET.S", "", &json!({"seq": seq}).to_string()).await;
+        assert!(message.payload == body(), "message {seq}: {}", message.headers);
+    }
+}
+
+#[tokio::test]
+async fn a_bounded_stream_takes_several_times_its_volume_also_in_bursts() {
+    let Some((_volume, _server, mut js)) = on_small_volume("").await else { return };
+    js.ok("STREAM.UPDATE.S", json!({"name": "S", "max_bytes": 10 * MIB})).await;
+    publish(&mut js, "S", 40 * MIB).await;
+    let (inbox, burst) = (js.new_inbox(), 40 * MIB / BODY_BYTES);
+    for _ in 0..burst {
+        js.send("S", &inbox, "", &body()).await;
+    }
+    for _ in 0..burst {
+        let ack = js.client.message().await.payload;
+        assert!(!ack.contains("error"), "{ack}");
+    }
+}
+
+#[tokio::test]
+async fn the_default_limit_is_reached_before_the_disk_is_full_and_survives_a_restart() {
+    let Some((volume, mut server, mut js)) = on_small_volume("").await else { return };
+    let limit = async |server: &Server| server.get_json("/jsz").await["config"]["max_storage"].clone();
+    assert_eq!(limit(&server).await, 24 * MIB);
+    assert_eq!(publish_until_refused(&mut js).await, 24 * MIB / BODY_BYTES - 1);
+    server.stop().await;
+    volume.fill();
+    server.restart().await;
+    assert_eq!(limit(&server).await, 24 * MIB);
+}
+
+#[tokio::test]
+async fn with_a_limit_above_the_volume_publishes_are_refused_until_a_purge() {
+    let Some((_volume, server, mut js)) = on_small_volume("max_file_store: 1GB").await else { return };
+    let stored = publish_until_refused(&mut js).await;
+    assert!(stored * BODY_BYTES > 24 * MIB, "{stored} messages");
+    assert_eq!(server.get("/healthz").await.status, 200, "clients must reach the server to purge");
+    assert_eq!(js.ok("STREAM.PURGE.S", Value::Null).await["purged"], stored);
+    assert_eq!(publish_when_accepted(&mut js).await, stored + 1);
+}
+
+#[tokio::test]
+async fn a_server_starts_on_a_full_disk_and_can_read_purge_and_delete() {
+    for request in ["STREAM.PURGE.OTHER", "STREAM.DELETE.OTHER"] {
+        let Some((volume, mut server, mut js)) = on_small_volume("").await else { return };
+        js.stream(json!({"name": "OTHER"})).await;
+        publish(&mut js, "OTHER", 8 * MIB).await;
+        publish(&mut js, "S", 5 * BODY_BYTES).await;
+        server.kill().await;
+        volume.fill();
+        server.restart().await;
+        let mut js = JetStream::connect(&server).await;
+        assert_readable(&mut js, 5).await;
+        js.ok(request, Value::Null).await;
+        assert_eq!(publish_when_accepted(&mut js).await, 6);
+    }
+}
+
+#[tokio::test]
+async fn publishing_resumes_when_another_program_frees_the_disk() {
+    let Some((volume, _server, mut js)) = on_small_volume("").await else { return };
+    volume.fill();
+    let stored = publish_until_refused(&mut js).await;
+    volume.unfill();
+    assert_eq!(publish_when_accepted(&mut js).await, stored + 1);
+    assert_readable(&mut js, stored).await;
+}
+
+async fn await_health(server: &Server, path: &str, status: u16) {
+    eventually(&format!("{path} is {status}"), async || {
+        (server.get(path).await.status == status).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_failure_that_needs_a_restart_fails_the_liveness_probe() {
+    if !target().is_myelin() {
+        return;
+    }
+    for directory in ["log", "streams"] {
+        // The limit makes WAL segments small, so that a new one is needed soon.
+        let builder = Builder::new(&target()).config(CONFIG).env("GOMEMLIMIT", "64MiB");
+        let mut server = builder.monitoring().obeys_modes().start().await;
+        let mut js = JetStream::connect(&server).await;
+        js.stream(json!({"name": "S", "allow_direct": true})).await;
+        js.publish("S", &body()).await;
+        let path = super::storage::store(&server).join(directory);
+        set_permissions(&path, Permissions::from_mode(0o500)).unwrap();
+        for _ in 0..3 * MIB / BODY_BYTES {
+            js.send("S", "unanswered", "", &body()).await;
+        }
+        await_health(&server, "/healthz?js-enabled-only=true", 503).await;
+        await_health(&server, "/healthz?js-server-only=true", 503).await;
+        set_permissions(&path, Permissions::from_mode(0o700)).unwrap();
+        server.kill().await;
+        server.restart().await;
+        assert_eq!(server.get("/healthz").await.status, 200);
+        assert_readable(&mut JetStream::connect(&server).await, 1).await;
+    }
+}
+
+fn limit_open_files(server: &Server, soft: u32) {
+    let arguments = [format!("--pid={}", server.pid()), format!("--nofile={soft}:")];
+    assert!(Command::new("prlimit").args(arguments).status().unwrap().success());
+}
+
+#[tokio::test]
+async fn a_stream_reopens_after_file_descriptors_ran_out() {
+    if !target().is_myelin() {
+        return;
+    }
+    let mut server = Builder::new(&target()).config(CONFIG).monitoring().start().await;
+    let mut js = JetStream::connect(&server).await;
+    js.stream(json!({"name": "S", "allow_direct": true})).await;
+    js.consumer("S", json!({"durable_name": "c", "ack_policy": "explicit"})).await;
+    js.publish("S", &body()).await;
+    limit_open_files(&server, 0);
+    js.send("S", "unanswered", "", &body()).await;
+    server.await_log("Too many open files").await;
+    limit_open_files(&server, 256);
+    await_health(&server, "/healthz", 200).await;
+    assert_eq!(js.publish("S", &body()).await, 3);
+    assert_eq!(js.fetch_wait("S", "c", 3).await.len(), 3);
+    let bytes = js.ok("STREAM.INFO.S", Value::Null).await["state"]["bytes"].clone();
+    assert_eq!(js.ok("INFO", Value::Null).await["storage"], bytes);
+    server.kill().await;
+    server.restart().await;
+    assert_readable(&mut JetStream::connect(&server).await, 3).await;
+}
+
+#[tokio::test]
+async fn a_follower_catches_up_after_file_descriptors_ran_out() {
+    if !target().is_myelin() {
+        return;
+    }
+    let cluster = JetStreamCluster::start(&target(), 3).await;
+    cluster.api(0, "STREAM.CREATE.S", &json!({"name": "S", "num_replicas": 3})).await;
+    let replicas = cluster.await_replicas(0, "S").await;
+    let leader = cluster.stream_leader(0, "S").await;
+    let follower = &cluster.servers()[(leader + 1) % 3];
+    limit_open_files(follower, 0);
+    publish(&mut JetStream::connect(&cluster.servers()[leader]).await, "S", MIB).await;
+    follower.await_log("is being reopened").await;
+    limit_open_files(follower, 256);
+    cluster.await_healthy().await;
+    cluster.assert_same_digest("S", &replicas).await;
+}
+
+#[tokio::test]
+async fn connections_leave_file_descriptors_to_the_store() {
+    if !target().is_myelin() {
+        return;
+    }
+    let server = Builder::new(&target()).config(CONFIG).open_files(128, 128).start().await;
+    let mut js = JetStream::connect(&server).await;
+    js.stream(json!({"name": "S"})).await;
+    let mut leaked = Vec::new();
+    loop {
+        let mut connection = TcpStream::connect(server.client_addr()).await.unwrap();
+        if connection.read_u8().await.is_err() {
+            break;
+        }
+        leaked.push(connection);
+    }
+    publish(&mut js, "S", MIB).await;
+    assert!(leaked.len() > 64, "{} connections", leaked.len());
+}
+
+#[tokio::test]
+async fn the_default_memory_store_follows_gomemlimit() {
+    let config = "jetstream { store_dir: \"%DIR%/js\" }";
+    let server =
+        Builder::new(&target()).config(config).env("GOMEMLIMIT", "256MiB").monitoring().start().await;
+    assert_eq!(server.get_json("/jsz").await["config"]["max_memory"], 192 * MIB);
+}

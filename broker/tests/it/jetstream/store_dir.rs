@@ -1,0 +1,114 @@
+//! The store directory: its lock, its default, its permissions, and files of nats-server in it.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+
+use serde_json::{Value, json};
+use testkit::jetstream::JetStream;
+use testkit::{Builder, Server};
+
+use super::files;
+use crate::target;
+
+fn on(store_dir: &Path) -> Builder {
+    Builder::new(&target()).config(format!("jetstream {{ store_dir: \"{}\" }}", store_dir.display()))
+}
+
+async fn refusal(store_dir: &Path) -> String {
+    let finished = on(store_dir).run().await;
+    assert_eq!(finished.code, Some(1), "{}", finished.stderr);
+    finished.stdout + &finished.stderr
+}
+
+async fn after_crash(server: &mut Server) -> JetStream {
+    server.kill().await;
+    server.restart().await;
+    JetStream::connect(server).await
+}
+
+#[tokio::test]
+async fn a_second_server_on_a_store_is_refused_before_it_writes() {
+    if !target().is_myelin() {
+        return;
+    }
+    let store = tempfile::tempdir().unwrap();
+    let mut first = on(store.path()).start().await;
+    let mut js = JetStream::connect(&first).await;
+    js.stream(json!({"name": "S"})).await;
+    js.publish("S", "before").await;
+    let before = files(store.path());
+    let message = refusal(store.path()).await;
+    assert!(message.contains("jetstream is in use by another process"), "{message}");
+    assert_eq!(files(store.path()), before);
+    js.publish("S", "after").await;
+    assert_eq!(after_crash(&mut first).await.publish("S", "next").await, 3);
+}
+
+#[tokio::test]
+async fn servers_without_a_store_dir_get_separate_stores_and_a_warning() {
+    if !target().is_myelin() {
+        return;
+    }
+    let temporary = tempfile::tempdir().unwrap();
+    let mut servers = Vec::new();
+    for (name, dir) in [("A", "myelin"), ("B", "myelin-2")] {
+        let builder = Builder::new(&target()).args(["-js"]).env("TMPDIR", temporary.path().to_str().unwrap());
+        let server = builder.start().await;
+        JetStream::connect(&server).await.stream(json!({"name": name})).await;
+        let log = server.log();
+        assert!(
+            log.contains("could be lost on system reboot") && log.contains(&format!("/{dir}/jetstream")),
+            "{log}"
+        );
+        assert_eq!(log.contains("instead of the default store"), name == "B", "{log}");
+        servers.push((name, server));
+    }
+    for (name, server) in &mut servers {
+        assert_eq!(after_crash(server).await.ok("STREAM.NAMES", Value::Null).await["streams"], json!([name]));
+    }
+}
+
+#[tokio::test]
+async fn a_store_of_nats_server_is_refused_unless_myelin_data_is_beside_it() {
+    if !target().is_myelin() {
+        return;
+    }
+    let add = |stream: &Path| {
+        fs::create_dir_all(stream).unwrap();
+        fs::write(stream.join("meta.inf"), "{}").unwrap();
+    };
+    for stream in
+        ["jetstream/$G/streams/S", "jetstream/log/streams/S", "jetstream/$SYS/_js_/_meta_", "A/streams/S"]
+    {
+        let store = tempfile::tempdir().unwrap();
+        add(&store.path().join(stream));
+        let message = refusal(store.path()).await;
+        assert!(message.contains(stream) && message.contains("nats account backup"), "{message}");
+        assert_eq!(files(store.path()).len(), 1);
+    }
+    let store = tempfile::tempdir().unwrap();
+    let mut server = on(store.path()).start().await;
+    JetStream::connect(&server).await.stream(json!({"name": "OWN"})).await;
+    add(&store.path().join("jetstream/$G/streams/S"));
+    assert_eq!(after_crash(&mut server).await.publish("OWN", "x").await, 1);
+    server.await_log("is a stream of nats-server and is not served").await;
+}
+
+#[tokio::test]
+async fn the_parent_need_not_be_listable_and_files_are_private() {
+    let parent = tempfile::tempdir().unwrap();
+    let store = parent.path().join("data");
+    fs::create_dir(&store).unwrap();
+    fs::set_permissions(&parent, fs::Permissions::from_mode(0o311)).unwrap();
+    let mut server = on(&store).obeys_modes().start().await;
+    let mut js = JetStream::connect(&server).await;
+    js.stream(json!({"name": "S"})).await;
+    assert_eq!(js.publish("S", "private").await, 1);
+    server.stop().await;
+    fs::set_permissions(&parent, fs::Permissions::from_mode(0o700)).unwrap();
+    let mode = |path: &Path| path.metadata().unwrap().permissions().mode() & 0o777;
+    for file in files(&store) {
+        assert_eq!((mode(&file), mode(file.parent().unwrap())), (0o600, 0o700), "{}", file.display());
+    }
+}

@@ -1,0 +1,65 @@
+//! A small volume for tests of a full disk: a tmpfs in a private mount namespace.
+
+use std::fs::{self, File};
+use std::io::{ErrorKind, Read, Write};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+
+use tempfile::TempDir;
+
+/// The volume. It lives as long as a helper process, which ends when its standard input closes.
+pub struct Volume {
+    holder: Child,
+    path: PathBuf,
+    _mount_point: TempDir,
+}
+
+impl Volume {
+    /// Mounts a volume. Where that is not permitted, reports the test as skipped and returns `None`.
+    pub fn mount(mebibytes: u64) -> Option<Self> {
+        let mount_point = tempfile::tempdir().unwrap();
+        let mut holder = Command::new("unshare")
+            .arg(if rustix::process::geteuid().is_root() { "-m" } else { "-rm" })
+            .args([
+                "sh",
+                "-c",
+                &format!("mount -t tmpfs -o size={mebibytes}m tmpfs \"$0\" && echo && exec cat"),
+            ])
+            .arg(mount_point.path())
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .expect("unshare from util-linux is installed");
+        let is_mounted = holder.stdout.as_mut().unwrap().read_exact(&mut [0]).is_ok();
+        let path = format!("/proc/{}/root{}", holder.id(), mount_point.path().display()).into();
+        if !is_mounted {
+            let test = std::thread::current().name().unwrap_or_default().to_owned();
+            writeln!(std::io::stdout(), "\ntest {test} ... ignored, skipped: cannot mount a tmpfs").unwrap();
+        }
+        Some(Self { holder, path, _mount_point: mount_point }).filter(|_| is_mounted)
+    }
+
+    /// Its root directory.
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Takes all free space, as another program on the volume might.
+    pub fn fill(&self) {
+        let mut file = File::options().append(true).create(true).open(self.path.join("filler")).unwrap();
+        let error = std::io::copy(&mut std::io::repeat(1), &mut file).unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::StorageFull);
+    }
+
+    /// Frees the space that [`Self::fill`] took.
+    pub fn unfill(&self) {
+        fs::remove_file(self.path.join("filler")).unwrap();
+    }
+}
+
+impl Drop for Volume {
+    fn drop(&mut self) {
+        // Waiting closes its standard input first.
+        let _ = self.holder.wait();
+    }
+}
