@@ -111,9 +111,16 @@ impl Task for Backup {
         now: Now,
     ) -> Option<Duration> {
         match (self.request.take(), stream.as_deref_mut()) {
-            (Some((ctx, request)), Some(stream)) => {
-                self.sender = Some(Sender::new(ctx, request, stream, outgoing, now))
-            }
+            (Some((ctx, request)), Some(stream)) => match Image::new(stream, !request.no_consumers) {
+                Ok(image) => {
+                    let group = stream.facts().identity.group;
+                    self.sender = Some(Sender::new(ctx, request, (group, image), outgoing, now));
+                }
+                Err(error) => ctx.answer::<response::StreamSnapshot>(
+                    outgoing,
+                    Err(ErrorCode::STREAM_SNAPSHOT.because(error)),
+                ),
+            },
             (Some((ctx, _)), None) => ctx.retry(),
             (None, _) => {}
         }
@@ -130,7 +137,9 @@ impl Task for Backup {
 enum Part {
     State,
     Consumer(usize),
+    /// The messages after this sequence.
     Messages(u64),
+    End,
     Done,
 }
 
@@ -156,16 +165,18 @@ struct Sender {
 }
 
 impl Sender {
-    fn new(ctx: Ctx, request: Snapshot, stream: &mut Stream, outgoing: &mut Outgoing, now: Now) -> Self {
+    fn new(
+        ctx: Ctx,
+        request: Snapshot,
+        (group, image): (u64, Image),
+        outgoing: &mut Outgoing,
+        now: Now,
+    ) -> Self {
         let (shared, account, client) =
             (Arc::clone(&ctx.shared), Arc::clone(&ctx.request.account.name), ctx.client());
-        let image = Image::new(stream, !request.no_consumers);
         let (name, domain) = (image.config.name.clone(), shared.domain());
         let ack_prefix = format!("$JS.SNAPSHOT.ACK.{name}.{}", shared.unique_id());
-        let acks = Arc::new(Acks {
-            count: 0.into(),
-            shard: Arc::clone(shared.shard(stream.facts().identity.group)),
-        });
+        let acks = Arc::new(Acks { count: 0.into(), shard: Arc::clone(shared.shard(group)) });
         let subscription =
             outgoing.subscribe(&account, format!("{ack_prefix}.>").as_bytes(), None, acks.clone());
         ctx.answer(
@@ -266,19 +277,18 @@ impl Sender {
                 self.put(&self.image.consumer_entry(number, now.wall.0)?);
                 Part::Consumer(number + 1)
             }
-            Part::Consumer(_) => Part::Messages(self.image.first),
-            Part::Messages(from) if from <= self.image.last => {
-                let failed = |cause: String| {
-                    format!("couldn't load next message after seq {}: {cause}", from.saturating_sub(1))
-                };
+            Part::Consumer(_) => Part::Messages(0),
+            Part::Messages(after) => {
+                let failed = |cause: String| format!("couldn't load next message after seq {after}: {cause}");
                 let stream = stream.ok_or_else(|| failed("store is closed".to_owned()))?;
-                let batch = Image::messages(stream, (from, self.image.last), BATCH_BYTES);
-                let batch = batch.map_err(|error| failed(error.to_string()))?;
-                let last = batch.last().map_or(self.image.last, |message| message.sequence);
-                batch.into_iter().for_each(|message| self.put(&message.into()));
-                Part::Messages(last + 1)
+                let batch = self
+                    .image
+                    .next_messages(stream, BATCH_BYTES)
+                    .map_err(|error| failed(error.to_string()))?;
+                batch.iter().for_each(|entry| self.put(entry));
+                batch.last().map_or(Part::End, |entry| Part::Messages(entry.sequence))
             }
-            Part::Messages(_) => {
+            Part::End => {
                 self.put(&Entry::default());
                 self.packer.flush(&mut self.packed);
                 Part::Done

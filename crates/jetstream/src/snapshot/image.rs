@@ -1,12 +1,13 @@
-//! What is fixed when a copy of a stream begins: how far it goes, and where its consumers are. Messages are read while it is sent.
+//! The state of a stream at the start of a backup. Messages stay pinned in the store until they are read.
 
 use api::jetstream::stream::{StreamConfig, StreamState};
 use bytes::Bytes;
-use store::stream::{Error as StoreError, Filter, Message};
+use store::stream::{Error as StoreError, Snapshot};
 
 use super::archive::{CONSUMER, Entry, STATE};
 use crate::consumer::{Consumer, Position, StateError};
 use crate::stream::Stream;
+use crate::stream::transfer::ExportError;
 
 /// A stream at the beginning of its copy.
 #[derive(Debug)]
@@ -15,10 +16,11 @@ pub struct Image {
     pub config: StreamConfig,
     /// Its state.
     pub state: StreamState,
-    /// Where messages begin.
-    pub first: u64,
+    snapshot: Box<dyn Snapshot>,
+    /// The next sequence to read.
+    next: u64,
     /// The last message that belongs to the copy.
-    pub last: u64,
+    last: u64,
     /// Consumers in the compact form of checkpoints, with their floors.
     consumers: Vec<(Vec<u8>, Position)>,
 }
@@ -35,21 +37,23 @@ pub enum WriteError {
 }
 
 impl Image {
-    /// Takes it of a stream.
-    pub fn new(stream: &Stream, with_consumers: bool) -> Self {
+    /// Pins the current state of a stream.
+    pub fn new(stream: &mut Stream, with_consumers: bool) -> Result<Self, ExportError> {
+        let snapshot = stream.pin_messages()?;
         let state = stream.state();
         let consumers = stream.consumers().filter(|_| with_consumers).map(|consumer| {
             let mut bytes = Vec::new();
             consumer.encode_working_state(&mut bytes);
             (bytes, consumer.ack_floor())
         });
-        Self {
+        Ok(Self {
             config: (**stream.config()).clone(),
             state: stream.api_state(),
-            first: state.first_sequence,
+            snapshot,
+            next: 0,
             last: state.last_sequence,
             consumers: consumers.collect(),
-        }
+        })
     }
 
     /// How many consumers it has.
@@ -73,36 +77,52 @@ impl Image {
         Ok(Entry { name, timestamp, payload, ..Entry::default() })
     }
 
-    /// Messages of the copy from a sequence on, as many as fit into `bytes`, but one at least. Those that were removed since are left out.
-    pub fn messages(stream: &Stream, range: (u64, u64), bytes: usize) -> Result<Vec<Message>, StoreError> {
-        let (mut next, last) = range;
-        let mut left = bytes;
-        let mut messages = Vec::new();
-        while next <= last
-            && left > 0
-            && let Some(message) = stream.store().next(&Filter::All, next)?
-            && message.sequence <= last
-        {
-            let size = message.subject.len() + message.headers.len() + message.payload.len();
-            left = left.saturating_sub(size + MESSAGE_BYTES_MIN);
-            next = message.sequence + 1;
-            messages.push(message);
-        }
-        Ok(messages)
-    }
-}
-
-/// What a message counts beside its bytes, so that empty ones are bounded too.
-const MESSAGE_BYTES_MIN: usize = 64;
-
-impl From<Message> for Entry {
-    fn from(message: Message) -> Self {
-        Self {
-            name: message.subject,
-            timestamp: message.timestamp.0,
-            sequence: message.sequence,
-            headers: message.headers,
-            payload: message.payload,
+    /// The next messages, about `bytes_max` of them. Empty after the last.
+    ///
+    /// An erased message must not reach a backup. After an erasure, the rest of the backup therefore holds the
+    /// messages up to the original last sequence that are still there at that time.
+    pub fn next_messages(
+        &mut self,
+        stream: &mut Stream,
+        bytes_max: usize,
+    ) -> Result<Vec<Entry>, ExportError> {
+        let (mut entries, mut bytes) = (Vec::new(), 0);
+        loop {
+            let read = self.snapshot.read(self.next, &mut |message| {
+                if message.sequence > self.last {
+                    return false;
+                }
+                let [name, headers, payload] =
+                    [message.subject, message.headers, message.payload].map(Bytes::copy_from_slice);
+                bytes += size_of::<Entry>() + name.len() + headers.len() + payload.len();
+                self.next = message.sequence + 1;
+                entries.push(Entry {
+                    name,
+                    timestamp: message.timestamp.0,
+                    sequence: message.sequence,
+                    headers,
+                    payload,
+                });
+                bytes < bytes_max
+            });
+            match read {
+                Ok(()) => return Ok(entries),
+                // A replica that was wiped meanwhile cannot continue.
+                Err(StoreError::Cancelled) if stream.state().last_sequence >= self.last => {
+                    self.snapshot = stream.pin_messages()?
+                }
+                Err(StoreError::Damaged(damage)) => {
+                    stream.report_damage(damage.clone());
+                    // A sole copy has lost these messages. A replica will get them back, so a retry is complete.
+                    match &damage.sequences {
+                        Some(lost) if !stream.facts().replicated => {
+                            self.next = self.next.max(*lost.end()) + 1
+                        }
+                        _ => return Err(StoreError::Damaged(damage).into()),
+                    }
+                }
+                Err(error) => return Err(error.into()),
+            }
         }
     }
 }

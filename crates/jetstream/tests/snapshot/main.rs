@@ -92,16 +92,11 @@ fn make(world: &mut World, config: StreamConfig, archive: &[u8], cut: usize) -> 
     made.map(|()| restore.into_stream())
 }
 
-fn entries(image: &Image, stream: &Stream) -> Vec<Entry> {
+fn entries(image: &mut Image, stream: &mut Stream) -> Vec<Entry> {
     let mut entries = vec![image.state_entry(1).unwrap()];
     entries.extend((0..image.consumers()).map(|number| image.consumer_entry(number, 1).unwrap()));
-    let mut next = image.first;
-    loop {
-        let messages = Image::messages(stream, (next, image.last), 500).unwrap();
-        let Some(last) = messages.last() else { break };
-        next = last.sequence + 1;
-        entries.extend(messages.into_iter().map(Entry::from));
-    }
+    let batch = || Some(image.next_messages(stream, 500).unwrap()).filter(|batch| !batch.is_empty());
+    entries.extend(std::iter::from_fn(batch).flatten());
     entries.push(Entry::default());
     entries
 }
@@ -160,26 +155,32 @@ fn the_reference_is_understood_whatever_the_cuts() {
 #[test]
 fn what_we_write_comes_back() {
     let mut world = world();
-    let stream = make(&mut world, config(), REFERENCE, 1000).unwrap();
-    let image = Image::new(&stream, true);
-    let written = entries(&image, &stream);
+    let mut stream = make(&mut world, config(), REFERENCE, 1000).unwrap();
+    let mut image = Image::new(&mut stream, true).unwrap();
+    let written = entries(&mut image, &mut stream);
     assert_eq!((image.consumers(), written.len()), (1, 1 + 1 + 11 + 1));
-    let again = make(&mut world, config(), &pack(&written), 333).unwrap();
-    assert_eq!(entries(&Image::new(&again, true), &again), written);
-    assert_eq!(Image::new(&again, false).state_entry(1).unwrap().payload, {
+    let mut again = make(&mut world, config(), &pack(&written), 333).unwrap();
+    assert_eq!(entries(&mut Image::new(&mut again, true).unwrap(), &mut again), written);
+    assert_eq!(Image::new(&mut again, false).unwrap().state_entry(1).unwrap().payload, {
         let json = String::from_utf8(written[0].payload.to_vec()).unwrap();
         Bytes::from(json.replace(r#""consumer_count":1"#, r#""consumer_count":0"#))
     });
 }
 
 #[test]
-fn messages_removed_while_it_is_written_are_gaps() {
+fn a_backup_keeps_messages_deleted_meanwhile_unless_they_are_erased() {
+    assert_eq!(backup_during_delete(false), (11, 12));
+    assert_eq!(backup_during_delete(true), (10, 12));
+}
+
+/// Returns the number of messages in the backup and its last sequence.
+fn backup_during_delete(erase: bool) -> (u64, u64) {
     let mut world = world();
     let mut stream = make(&mut world, config(), REFERENCE, 1000).unwrap();
-    let image = Image::new(&stream, true);
+    let mut image = Image::new(&mut stream, true).unwrap();
     let mut effects = Effects::default();
     stream.lead(&mut world, &mut effects);
-    let request = jetstream::Request::DeleteMessage { sequence: 7, erase: false };
+    let request = jetstream::Request::DeleteMessage { sequence: 7, erase };
     stream.handle_request(&mut world, &mut effects, jetstream::Token(1), request);
     let publish = Publish {
         subject: Bytes::from_static(b"r.9"),
@@ -191,9 +192,9 @@ fn messages_removed_while_it_is_written_are_gaps() {
     let proposal = effects.proposal.split().freeze();
     stream.apply(&mut world, &mut effects, 1, &proposal);
     assert_eq!(stream.state().last_sequence, 13);
-    let again = make(&mut world, config(), &pack(&entries(&image, &stream)), 1000).unwrap();
+    let again = make(&mut world, config(), &pack(&entries(&mut image, &mut stream)), 1000).unwrap();
     let state = again.state();
-    assert_eq!((state.messages, state.last_sequence, state.deleted), (10, 12, 2));
+    (state.messages, state.last_sequence)
 }
 
 #[test]
@@ -336,8 +337,8 @@ fn another_format_is_refused_by_name() {
 #[test]
 fn damaged_archives_are_refused_or_whole() {
     let mut world = world();
-    let stream = make(&mut world, config(), REFERENCE, 1000).unwrap();
-    let written = entries(&Image::new(&stream, true), &stream);
+    let mut stream = make(&mut world, config(), REFERENCE, 1000).unwrap();
+    let written = entries(&mut Image::new(&mut stream, true).unwrap(), &mut stream);
     let before = world.limits.account_usage.used(Storage::Memory);
     let mut content = MAGIC.to_vec();
     for entry in &written {

@@ -163,11 +163,11 @@ impl Net {
 
     /// Takes a stream with its messages away; they come back with `restore`.
     pub(crate) fn archive(&mut self, name: &str) -> Vec<u8> {
-        let stream = self.stream(name);
-        let image = Image::new(stream, false);
+        let stream = &mut self.nodes.get_mut(name).expect("stream").stream;
+        let mut image = Image::new(stream, false).expect("image");
         let mut entries = vec![image.state_entry(1).expect("state")];
-        let messages = Image::messages(stream, (image.first, image.last), usize::MAX).expect("messages");
-        entries.extend(messages.into_iter().map(Entry::from));
+        let messages = image.next_messages(stream, usize::MAX).expect("messages");
+        entries.extend(messages);
         entries.push(Entry::default());
         let mut content = MAGIC.to_vec();
         for entry in &entries {

@@ -42,6 +42,9 @@ impl Stream {
     pub fn pin(&mut self, basis: &[u8]) -> Result<Export, ExportError> {
         let mut body = Chunk::parse(self.facts.identity.group, basis)?.body_of(Kind::Basis)?;
         let after = wire::get_sequence(&mut body)?;
+        if self.failed.is_some() {
+            return Err(ExportError::NotIntact);
+        }
         let snapshot = self.pin_messages()?;
         let state = self.store.state();
         let header = Header {
@@ -56,9 +59,9 @@ impl Stream {
         Ok(Export { header, snapshot, items: self.items(), stage: Stage::Header, previous: 0 })
     }
 
-    /// Pins all messages of a replica that holds the committed state.
+    /// Pins all messages of a replica that has lost none.
     pub(crate) fn pin_messages(&mut self) -> Result<Box<dyn Snapshot>, ExportError> {
-        if self.failed.is_some() || self.is_installing() || self.needs_rebuild() {
+        if self.is_installing() || self.needs_rebuild() {
             return Err(ExportError::NotIntact);
         }
         Ok(self.store.pin(0..=u64::MAX)?)

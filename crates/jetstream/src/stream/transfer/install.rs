@@ -222,6 +222,9 @@ impl Stream {
         self.facts.replicated = old.facts.replicated;
         self.stopped = old.stopped;
         self.sources = old.sources;
+        if self.needs_rebuild() {
+            return Err(InstallError::Diverged("a message that its consumers hold is damaged".to_owned()));
+        }
         self.transfer = Transfer { erasures: header.erasures, is_dirty: true, ..Transfer::default() };
         self.changed = true;
         for (id, consumer) in self.consumers.iter_with_ids() {

@@ -6,7 +6,7 @@
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use store::stream::Error as StoreError;
+use store::stream::{Damage, Error as StoreError};
 
 use super::wire::{self, Chunk, Kind};
 use super::{ExportError, InstallError};
@@ -85,6 +85,11 @@ impl Stream {
         self.consumers.wake_waiting();
     }
 
+    /// Records damage that a snapshot ran into.
+    pub(crate) fn report_damage(&mut self, damage: Damage) {
+        self.store.report_damage(damage);
+    }
+
     /// Turns an unreadable message met while opening into [`needs_rebuild`](Self::needs_rebuild).
     pub(in crate::stream) fn tolerate_damage(
         &mut self,
@@ -99,6 +104,9 @@ impl Stream {
 
     /// Fails unless the store holds the state of the applied index.
     pub(in crate::stream) fn check_complete(&self) -> Result<(), StoreError> {
+        if let Some(failure) = &self.failed {
+            return Err(StoreError::Failed { reason: failure.reason.to_string() });
+        }
         if self.needs_rebuild() {
             return Err(StoreError::Failed {
                 reason: "this replica lost data and must be rebuilt".to_owned(),
