@@ -35,6 +35,7 @@ mod jetstream;
 mod keda;
 mod monitor;
 mod reload;
+mod replication;
 mod system;
 mod tls;
 

@@ -17,13 +17,13 @@ use crate::loads::{Big, Window};
 
 /// How often the server is killed in the ordinary run, and the variable that says otherwise.
 const ROUNDS: u32 = 20;
-const ROUNDS_VARIABLE: &str = "MYELIN_LOSSY_ROUNDS";
+pub(crate) const ROUNDS_VARIABLE: &str = "MYELIN_LOSSY_ROUNDS";
 /// Repeats the choices of an earlier run.
-const SEED_VARIABLE: &str = "MYELIN_LOSSY_SEED";
+pub(crate) const SEED_VARIABLE: &str = "MYELIN_LOSSY_SEED";
 /// Rounds within which a planted fault must be found.
 const ROUNDS_FAULTY: u32 = 20;
 /// Bytes that the file system holds: all segments that the log may have, and the streams.
-const CAPACITY: u64 = 1 << 30;
+pub(crate) const CAPACITY: u64 = 1 << 30;
 /// Publishes that are acknowledged in a round before the kill, at least and at most.
 const LOAD: (usize, usize) = (10, 300);
 /// Longest time after which a stop is broken off, in milliseconds.
@@ -187,7 +187,7 @@ async fn rounds(plan: &Plan, seed: u64) {
     assert!(log > plan.rounds as usize && work > 0 && window > 0 && big > 0, "there was no load");
 }
 
-fn number(variable: &str) -> Option<u64> {
+pub(crate) fn number(variable: &str) -> Option<u64> {
     let text = std::env::var(variable).ok()?;
     match text.parse() {
         Ok(number) => Some(number),

@@ -16,7 +16,7 @@ use crate::wire::Wire;
 const BATCH: usize = 8;
 /// Pauses that keep the history small enough to read back from every replica.
 const ROUND_PAUSE: Duration = Duration::from_millis(10);
-const RECONNECT_PAUSE: Duration = Duration::from_millis(100);
+const SLOW_PAUSE: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Role {
@@ -46,7 +46,7 @@ impl Client {
             if error.kind() != io::ErrorKind::ConnectionRefused {
                 self.shared.lock().last_errors.insert(role, error.to_string());
             }
-            sleep(RECONNECT_PAUSE).await;
+            sleep(SLOW_PAUSE).await;
         }
     }
 
@@ -59,7 +59,8 @@ impl Client {
                 Role::Swapper => self.swap(&mut wire).await?,
             };
             *self.shared.lock().rounds.entry(role).or_default() += u64::from(succeeded);
-            sleep(ROUND_PAUSE).await;
+            let is_awaited = self.shared.lock().is_awaited;
+            sleep(if is_awaited { ROUND_PAUSE } else { SLOW_PAUSE }).await;
         }
     }
 

@@ -42,6 +42,8 @@ const SECOND: u64 = 1_000_000_000;
 struct Record {
     ledgers: BTreeMap<&'static str, Ledger>,
     rounds: BTreeMap<Role, u64>,
+    /// Clients run at full rate only while a test waits for them, which is right before each fault.
+    is_awaited: bool,
     last_errors: BTreeMap<Role, String>,
 }
 
@@ -107,6 +109,7 @@ impl Workload {
     /// Waits until every kind of client has had several more successes.
     pub async fn await_progress(&self) {
         let rounds = |role| self.shared.lock().rounds.get(&role).copied().unwrap_or(0);
+        self.shared.lock().is_awaited = true;
         for (role, before) in Role::ALL.map(|role| (role, rounds(role))) {
             recovers(&format!("{role:?} clients make progress"), async || {
                 let last_error = self.shared.lock().last_errors.get(&role).cloned().unwrap_or_default();
@@ -114,6 +117,7 @@ impl Workload {
             })
             .await;
         }
+        self.shared.lock().is_awaited = false;
     }
 
     /// Adds this many MiB of large messages to [`LOG`]. Unless `keep` is set, each MiB is purged again.

@@ -1,0 +1,88 @@
+//! Killed, paused, partitioned and restarted servers whose stores stay intact.
+
+use testkit::Signal;
+use testkit::jetstream_cluster::{ACCOUNTS, JetStreamCluster};
+use testkit::workload::{STREAMS, Workload};
+
+use super::{common_leader, loaded};
+use crate::target;
+
+#[tokio::test]
+async fn the_leader_is_killed() {
+    let (mut cluster, load) = loaded("file").await;
+    let leader = common_leader(&cluster, &load).await;
+    cluster[leader].kill().await;
+    load.await_progress().await;
+    cluster[leader].restart().await;
+    load.verify(&cluster).await;
+}
+
+#[tokio::test]
+async fn all_servers_are_killed_and_the_leader_returns_last() {
+    let (mut cluster, load) = loaded("file").await;
+    let leader = common_leader(&cluster, &load).await;
+    cluster.kill_all().await;
+    cluster[(leader + 1) % 3].restart().await;
+    cluster[(leader + 2) % 3].restart().await;
+    load.await_progress().await;
+    cluster[leader].restart().await;
+    load.verify(&cluster).await;
+}
+
+#[tokio::test]
+async fn the_leader_is_paused() {
+    let (cluster, load) = loaded("file").await;
+    let leader = common_leader(&cluster, &load).await;
+    cluster[leader].signal(Signal::STOP);
+    load.await_progress().await;
+    cluster[leader].signal(Signal::CONT);
+    load.verify(&cluster).await;
+}
+
+#[tokio::test]
+async fn the_leader_is_partitioned_with_its_clients() {
+    let (cluster, load) = loaded("file").await;
+    let leader = common_leader(&cluster, &load).await;
+    cluster.isolate(leader);
+    load.await_progress().await;
+    assert_eq!(cluster[leader].get_json("/routez").await["num_routes"], 0);
+    cluster.heal();
+    load.verify(&cluster).await;
+}
+
+#[tokio::test]
+async fn servers_are_restarted_in_turn() {
+    restart_in_turn("file", Signal::TERM).await;
+}
+
+#[tokio::test]
+async fn servers_with_memory_streams_are_killed_in_turn() {
+    restart_in_turn("memory", Signal::KILL).await;
+}
+
+async fn restart_in_turn(storage: &'static str, signal: Signal) {
+    let (mut cluster, load) = loaded(storage).await;
+    for at in 0..3 {
+        cluster[at].signal(signal);
+        cluster[at].await_exit().await;
+        load.await_progress().await;
+        cluster[at].restart().await;
+        cluster.await_healthy().await;
+        for stream in STREAMS {
+            cluster.await_replicas(at, stream).await;
+        }
+    }
+    load.verify(&cluster).await;
+}
+
+#[tokio::test]
+async fn a_follower_misses_more_than_the_wal_holds() {
+    let config = format!("jetstream {{ store_dir: \"%DIR%/js\", max_file_store: 32MB }}\n{ACCOUNTS}");
+    let mut cluster = JetStreamCluster::start_with(&target(), 3, |_| config.clone()).await;
+    let load = Workload::start(&cluster, "file", 3).await;
+    cluster[2].kill().await;
+    load.fill(&cluster[0], 2, true).await;
+    load.fill(&cluster[0], 48, false).await;
+    cluster[2].restart().await;
+    load.verify(&cluster).await;
+}

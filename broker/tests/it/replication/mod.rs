@@ -1,0 +1,3 @@
+//! Replicated JetStream on clusters of real processes.
+
+mod faults;
