@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Removes what the demonstration made: the whole one-node Kubernetes, or its objects in the context that CONTEXT names.
+# Removes the demo: the whole one-node Kubernetes, or the demo's resources in the context CONTEXT.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 . testing/demo/common.sh
@@ -11,22 +11,21 @@ if [ -z "$context" ]; then
 fi
 step "Removing clusters, streams and workers"
 "${kubectl[@]}" delete pod --selector app=myelin-demo --ignore-not-found
-# With the definitions gone there is nothing to delete.
+# Without the CRDs there is nothing to delete.
 if "${kubectl[@]}" get crd natsclusters.myelin.dev > /dev/null 2>&1; then
   "${kubectl[@]}" delete -f "$manifests" --ignore-not-found --wait
 fi
-# Volumes stay when their cluster goes; here they are not wanted.
-"${kubectl[@]}" delete persistentvolumeclaim --selector app.kubernetes.io/instance=store --ignore-not-found
+# PVCs outlive their NatsCluster.
+"${kubectl[@]}" delete persistentvolumeclaim --selector app.kubernetes.io/instance=demo --ignore-not-found
 step "Removing the operator"
 for release in myelin myelin-crds; do
   "${helm[@]}" uninstall "$release" --namespace "$operator_namespace" --ignore-not-found --wait
 done
-# The chart keeps the definitions, because with them go all objects. Those of the demonstration are gone; if there are others,
-# the definitions stay.
+# Helm keeps the CRDs. Deleting a CRD deletes its resources, so only unused ones are deleted here.
 for kind in natsclusters.myelin.dev natsautoscalers.myelin.dev {streams,consumers,keyvalues,objectstores,accounts}.jetstream.nats.io; do
   others=$("${kubectl[@]}" get "$kind" --all-namespaces --output=name --ignore-not-found 2> /dev/null || true)
   if [ -n "$others" ]; then
-    echo "$kind stays: there are objects of it that the demonstration did not make"
+    echo "Keeping the CRD $kind: it has resources that the demo did not create"
   else
     "${kubectl[@]}" delete crd "$kind" --ignore-not-found
   fi

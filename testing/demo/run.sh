@@ -1,26 +1,42 @@
 #!/usr/bin/env bash
-# From nothing to a message that is published through one pod of a NATS cluster and received from another; then a message that
-# outlives the pod that stored it, and workers that come and go with the work.
+# Installs the operator and a three-server JetStream cluster, deletes a stream leader's pod while publishing,
+# checks that every message is stored, and scales workers by their backlog.
 #
-# CONTEXT=name            use that Kubernetes context instead of the one-node Kubernetes. Its nodes have to find the images:
-# IMAGE_BROKER=name:tag   the broker, IMAGE_OPERATOR=name:tag the operator,
-# IMAGE_NATS=name:tag     anything with the `nats` command, for the clients; workers have the image of their manifest.
+# CONTEXT=name             use this kubectl context instead of the one-node Kubernetes, with these images:
+# IMAGE_BROKER=name:tag    the broker
+# IMAGE_OPERATOR=name:tag  the operator
+# IMAGE_NATS=name:tag      optional: an image with the nats CLI, for the client pod
+# PROFILE=release          build optimised binaries (default: dev)
+# BINARIES=directory       use these binaries instead of building
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 . testing/demo/common.sh
 
-# The image of the workers, which has the `nats` command.
 worker_image=$(sed -n 's/^ *image: //p' "$manifests/autoscaler.yaml")
-# Orders at once, and the most seconds until they are done and the workers are gone.
 orders=200
-scaling_seconds_max=180
-# How often a publish is repeated until the receiver has seen it; interest needs a moment to travel between servers.
-publishes_max=10
+batch_size=25
+wait_seconds_max=240
+
+announce() {
+  [ "$(id -u)" = 0 ] ||
+    fail "The one-node Kubernetes needs root. Without root, try make run, or make demo CONTEXT=<kubectl context>."
+  testing/kubernetes/build.sh --check
+  cat << TEXT
+The demo runs a one-node Kubernetes in private namespaces. It first installs what is missing of:
+  - Kubernetes, etcd and CoreDNS from conda-forge, into ${XDG_CACHE_HOME:-$HOME/.cache}/myelin
+  - helm, nats and nats-server, built with Go, into the same directory
+  - containerd, runc, iptables, conntrack and containernetworking-plugins, with apt-get
+TEXT
+}
 
 start_one_node_kubernetes() {
   step "Building the images"
-  make --no-print-directory image
   images=${CARGO_TARGET_DIR:-target}/images
+  if [ -n "${BINARIES:-}" ]; then
+    testing/packaging/images.sh "$BINARIES" "$images" dev
+  else
+    make --no-print-directory image PROFILE="${PROFILE:-dev}"
+  fi
   step "Starting a one-node Kubernetes"
   "$kubenode" up -dir "$state"
   step "Loading the images"
@@ -40,8 +56,8 @@ tag_by_content() {
 }
 
 use_context() {
-  : "${IMAGE_BROKER:?push the images of \`docker build\` to a registry of yours and name them}"
-  : "${IMAGE_OPERATOR:?push the images of \`docker build\` to a registry of yours and name them}"
+  : "${IMAGE_BROKER:?set it to an image that your cluster can pull; see docs/testing.md}"
+  : "${IMAGE_OPERATOR:?set it to an image that your cluster can pull; see docs/testing.md}"
   image_broker=$IMAGE_BROKER
   image_operator=$IMAGE_OPERATOR
   image_nats=${IMAGE_NATS:-$worker_image}
@@ -56,103 +72,83 @@ install_operator() {
   "${kubectl[@]}" --namespace "$operator_namespace" get deployments
 }
 
-# Runs `nats` with the arguments in a pod of the name, as the example's user, connected to one address.
-run_nats() {
-  local pod=$1 address=$2 arguments
-  shift 2
-  arguments=$(printf ', "%s"' "$@")
-  "${kubectl[@]}" delete pod "$pod" --ignore-not-found --wait > /dev/null
+# Starts a pod to run the nats CLI in. An idle subscription keeps it alive.
+start_client() {
+  "${kubectl[@]}" delete pod demo-client --ignore-not-found --wait > /dev/null
   "${kubectl[@]}" create -f - > /dev/null << POD
 apiVersion: v1
 kind: Pod
-metadata: {name: $pod, labels: {app: myelin-demo}}
+metadata: {name: demo-client, labels: {app: myelin-demo}}
 spec:
-  restartPolicy: Never
   terminationGracePeriodSeconds: 0
   containers:
   - name: nats
     image: $image_nats
     imagePullPolicy: IfNotPresent
-    command: ["nats"$arguments]
+    command: [nats, subscribe, demo.idle]
     env:
-    - {name: NATS_URL, value: "nats://$address:4222"}
+    - {name: NATS_URL, value: "nats://demo:4222"}
     - {name: NATS_USER, value: app}
-    - {name: NATS_PASSWORD, valueFrom: {secretKeyRef: {name: "${address%%[-.]*}-users", key: app}}}
+    - {name: NATS_PASSWORD, valueFrom: {secretKeyRef: {name: demo-users, key: app}}}
 POD
+  "${kubectl[@]}" wait pod/demo-client --for=condition=Ready --timeout=3m > /dev/null
 }
 
-# Runs `nats` in a pod against the server with streams, to its end, and shows what it printed.
-run_store() {
-  run_nats demo-client store "$@"
-  "${kubectl[@]}" wait pod/demo-client --for=jsonpath='{.status.phase}'=Succeeded --timeout=30s > /dev/null || {
-    "${kubectl[@]}" logs demo-client >&2
-    return 1
-  }
-  "${kubectl[@]}" logs demo-client | sed '/^$/d; s/^/  /'
-  "${kubectl[@]}" delete pod demo-client --wait=false > /dev/null
-}
-
-# Waits until the log of the pod has the text.
-await_log() {
-  local pod=$1 text=$2
-  for _ in $(seq 60); do
-    # Not a pipe into grep: a log that is still growing would end with a broken one.
-    [[ $("${kubectl[@]}" logs "$pod" 2> /dev/null) == *"$text"* ]] && return
+# Runs the nats CLI. Like an application, it repeats a request that fails during a failover.
+nats() {
+  local output deadline=$((SECONDS + 60))
+  until output=$("${kubectl[@]}" exec demo-client -- nats "$@" 2>&1); do
+    [ $SECONDS -lt $deadline ] || fail "nats $1 keeps failing: $output"
     sleep 0.5
   done
-  echo "pod $pod did not say \"$text\" within 30 s:" >&2
-  "${kubectl[@]}" describe pod "$pod" >&2
-  "${kubectl[@]}" logs "$pod" >&2
-  return 1
+  echo "$output"
 }
 
-send_message() {
-  local text
-  text="hello across pods, $(date +%T)"
-  run_nats demo-receiver demo-1.demo-headless sub demo.greeting --count=1
-  await_log demo-receiver Subscribing
-  for _ in $(seq "$publishes_max"); do
-    run_nats demo-publisher demo-0.demo-headless pub demo.greeting "$text"
-    await_log demo-publisher Published
-    if "${kubectl[@]}" wait pod/demo-receiver --for=jsonpath='{.status.phase}'=Succeeded --timeout=3s > /dev/null 2>&1; then
-      await_log demo-receiver "$text"
-      echo "through pod demo-0:"
-      "${kubectl[@]}" logs demo-publisher | sed '/^$/d; s/^/  /'
-      echo "from pod demo-1:"
-      "${kubectl[@]}" logs demo-receiver | sed '/^$/d; s/^/  /'
-      "${kubectl[@]}" delete pod demo-receiver demo-publisher --wait=false > /dev/null
-      return
+# publish SUBJECT COUNT: waits for each ack. Message ids keep a repeated publish from being stored twice.
+publish() {
+  nats publish --jetstream "$1" "message {{Count}}" --count "$2" \
+    --header "Nats-Msg-Id:$(date +%s)-$RANDOM-{{Count}}" > /dev/null
+}
+
+# Prints one field of the info of the stream "events".
+stream_field() {
+  nats stream info events --json | sed -n "s/^ *\"$1\": \"\{0,1\}\([^\",]*\).*/\1/p"
+}
+
+# Prints the UID of a pod and whether it is ready.
+pod_state() {
+  "${kubectl[@]}" get pod "$1" --ignore-not-found \
+    --output=jsonpath='{.metadata.uid} {.status.containerStatuses[0].ready}'
+}
+
+delete_leader_while_publishing() {
+  local leader old new before stored acknowledged=$batch_size deadline=$((SECONDS + wait_seconds_max))
+  before=$(stream_field messages)
+  publish events.demo $batch_size
+  leader=$(stream_field leader)
+  echo "The stream \"events\" has three replicas. Its leader is $leader."
+  old=$(pod_state "$leader")
+  "${kubectl[@]}" delete pod "$leader" --wait=false
+  until new=$(pod_state "$leader") && [[ $new == *true && ${new% *} != "${old% *}" ]]; do
+    [ $SECONDS -lt $deadline ] || fail "The pod $leader was not replaced within $wait_seconds_max s."
+    publish events.demo $batch_size
+    acknowledged=$((acknowledged + batch_size))
+    if [ $((acknowledged % 250)) = 0 ]; then
+      echo "  $acknowledged messages acknowledged; leader: $(stream_field leader)"
     fi
   done
-  echo "the message did not arrive after $publishes_max attempts" >&2
-  return 1
+  stored=$(($(stream_field messages) - before))
+  echo "$leader is back. Messages acknowledged: $acknowledged. Messages stored: $stored."
+  [ $stored = $acknowledged ] || fail "The stream does not match the acknowledgements."
+  nats stream report
 }
 
-store_message() {
-  local text before shown
-  text="stored before the pod was deleted, $(date +%T)"
-  run_store request events.demo "$text" --raw
-  before=$("${kubectl[@]}" get pod store-0 --output=jsonpath='{.metadata.uid}')
-  "${kubectl[@]}" delete pod store-0
-  for _ in $(seq 60); do
-    [ "$("${kubectl[@]}" get pod store-0 --ignore-not-found --output=jsonpath='{.metadata.uid}')" != "$before" ] &&
-      "${kubectl[@]}" wait pod/store-0 --for=condition=Ready --timeout=60s 2> /dev/null && break
-    sleep 0.5
-  done
-  shown=$(run_store stream get events --last-for events.demo)
-  echo "$shown"
-  [[ $shown == *"$text"* ]] || {
-    echo "that is not what was stored" >&2
-    return 1
-  }
-}
-
-# Prints the autoscaler whenever its numbers change, from work for all workers to none of them.
+# Prints the autoscaler whenever its numbers change, until it has scaled up and back to zero.
 scale_workers() {
   local started=$SECONDS line numbers previous="" most=0 replicas
-  run_store publish orders.new "order {{Count}}" "--count=$orders" --quiet
+  publish orders.new $orders
   "${kubectl[@]}" get natsautoscaler orders-worker | sed -n 1p
-  while [ $((SECONDS - started)) -lt "$scaling_seconds_max" ]; do
+  while [ $((SECONDS - started)) -lt "$wait_seconds_max" ]; do
     line=$("${kubectl[@]}" get natsautoscaler orders-worker --no-headers)
     # Replicas, desired replicas, whether there is work; not the age.
     numbers=$(awk '{ print $5, $6, $7 }' <<< "$line")
@@ -161,18 +157,18 @@ scale_workers() {
     replicas=${numbers%% *}
     if [ "$replicas" -gt "$most" ]; then most=$replicas; fi
     if [ "$most" -gt 1 ] && [ "$replicas" = 0 ]; then
-      echo "$orders orders were done by up to $most workers; none is left after $((SECONDS - started)) s"
+      echo "Up to $most workers processed $orders orders, and scaled to zero after $((SECONDS - started)) s"
       return
     fi
     sleep 1
   done
-  echo "the workers did not come and go within $scaling_seconds_max s" >&2
+  echo "The workers did not scale up and down within $wait_seconds_max s" >&2
   "${kubectl[@]}" describe natsautoscaler orders-worker >&2
   return 1
 }
 
 explain() {
-  step "Done: a Kubernetes, the operator, a NATS cluster of three servers, a server with streams, and workers as needed"
+  step "Done. The cluster keeps running."
   if [ -n "$context" ]; then
     echo "Look around:   kubectl --context $context get nats,pods"
     echo "Remove it:     make demo-down CONTEXT=$context"
@@ -185,21 +181,21 @@ explain() {
   echo "Remove it:     make demo-down"
 }
 
-if [ -n "$context" ]; then use_context; fi
-step "Building the programs that this needs, unless they are there already"
+if [ -n "$context" ]; then use_context; else announce; fi
+step "Preparing the tools"
 prepare_programs
 if [ -z "$context" ]; then start_one_node_kubernetes; fi
 step "Installing the operator"
 install_operator
-step "Applying $manifests: two clusters, streams, buckets, workers"
+step "Applying $manifests: three servers, streams, buckets and workers"
 "${kubectl[@]}" apply -f "$manifests"
-"${kubectl[@]}" wait natscluster --all --for=condition=Ready --timeout=5m
+"${kubectl[@]}" wait natscluster/demo --for=condition=Ready --timeout=5m
 "${kubectl[@]}" wait streams,consumers,keyvalues,objectstores,natsautoscalers --all --for=condition=Ready --timeout=2m
 "${kubectl[@]}" get natsclusters,streams,consumers,keyvalues,objectstores,pods
-step "Publishing through one pod, receiving from another"
-send_message
-step "Storing a message, deleting the pod, reading the message back"
-store_message
-step "Publishing $orders orders: workers come, and go when the orders are done"
+step "Deleting the stream leader's pod while publishing"
+start_client
+delete_leader_while_publishing
+step "Publishing $orders orders; the autoscaler starts workers for the backlog"
 scale_workers
+"${kubectl[@]}" delete pod demo-client --wait=false > /dev/null
 explain

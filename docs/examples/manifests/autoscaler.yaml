@@ -1,10 +1,10 @@
-# Workers for the consumer of streams.yaml: as many as there is work, none while there is none.
+# Workers for the consumer in streams.yaml, scaled from zero to four by its backlog.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: orders-worker
 spec:
-  # No number of replicas: it is the autoscaler's, and applying this file again must not undo it.
+  # replicas is omitted, so that applying this file again does not override the autoscaler.
   selector:
     matchLabels:
       app: orders-worker
@@ -21,20 +21,19 @@ spec:
           type: RuntimeDefault
       containers:
         - name: worker
-          # Stands for your own program: it takes a quarter of a second for each message. Like every program with a client library it asks for
-          # messages again and again and notices when no answer comes, so it goes on when the server is replaced.
+          # A stand-in for your application. It takes 250 ms per message.
           image: natsio/nats-box:0.19.2
           imagePullPolicy: IfNotPresent
           command: [nats, bench, js, consume, --stream=orders, --consumer=worker, --batch=1, --sleep=250ms, --msgs=1000000, --no-progress]
           env:
             - name: NATS_URL
-              value: nats://store:4222
+              value: nats://demo:4222
             - name: NATS_USER
               value: app
             - name: NATS_PASSWORD
               valueFrom:
                 secretKeyRef:
-                  name: store-users
+                  name: demo-users
                   key: app
             - name: USER
               value: worker
@@ -59,13 +58,12 @@ spec:
     name: orders-worker
   minReplicas: 1
   maxReplicas: 4
-  # No replica at all when there was no work for the time of cooldown. It is short, so that there is something to see; the
-  # default is five minutes.
+  # Scale to zero after 10 seconds without messages. The default cooldown is five minutes.
   idleReplicas: 0
   cooldown: 10s
   sources:
     - clusterRef:
-        name: store
+        name: demo
       consumer:
         stream: orders
         consumer: worker

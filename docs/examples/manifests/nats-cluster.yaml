@@ -1,4 +1,4 @@
-# Three servers, one account, one user whose password lives in a Secret.
+# Three JetStream servers, with one account and one user whose password is in a Secret.
 apiVersion: v1
 kind: Secret
 metadata:
@@ -13,6 +13,10 @@ metadata:
   name: demo
 spec:
   replicas: 3
+  jetstream: {}
+  storage:
+    volume:
+      size: 10Gi
   auth:
     accounts:
       - name: APP

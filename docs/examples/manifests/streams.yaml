@@ -1,53 +1,21 @@
-# One server that keeps streams, and what is kept in it: a stream of work with a consumer, a stream of events, a
-# bucket of keys, a bucket of objects.
-apiVersion: v1
-kind: Secret
-metadata:
-  name: store-users
-stringData:
-  # Change this before you use it. A change is picked up without a restart.
-  app: change-me-please
----
-apiVersion: myelin.dev/v1alpha1
-kind: NatsCluster
-metadata:
-  name: store
-spec:
-  replicas: 1
-  jetstream: {}
-  storage:
-    volume:
-      size: 10Gi
-  auth:
-    accounts:
-      - name: APP
-        users:
-          - name: app
-            passwordSecretRef:
-              name: store-users
-              key: app
-  resources:
-    requests:
-      cpu: 50m
-      memory: 64Mi
-    limits:
-      memory: 256Mi
----
+# A work queue with its consumer, an event stream, a key-value bucket and an object store. Each has three
+# replicas on the cluster in nats-cluster.yaml.
 apiVersion: jetstream.nats.io/v1beta2
 kind: Stream
 metadata:
   name: orders
 spec:
-  # The operator has a user of its own in each account of its clusters; no password has to be named.
+  # No credentials are needed: the operator has its own user in each account.
   clusterRef:
-    name: store
+    name: demo
   name: orders
   subjects: ["orders.>"]
   retention: workqueue
   storage: file
+  replicas: 3
   maxAge: 7d
   maxBytes: 1Gi
-  # Somebody who deletes this object by mistake does not lose what is still to be done.
+  # Deleting this resource waits until the stream is empty.
   deletionProtection: NonEmpty
 ---
 apiVersion: jetstream.nats.io/v1beta2
@@ -56,7 +24,7 @@ metadata:
   name: orders-worker
 spec:
   clusterRef:
-    name: store
+    name: demo
   streamName: orders
   durableName: worker
   ackPolicy: explicit
@@ -69,10 +37,11 @@ metadata:
   name: events
 spec:
   clusterRef:
-    name: store
+    name: demo
   name: events
   subjects: ["events.>"]
   storage: file
+  replicas: 3
   maxAge: 1d
   maxBytes: 1Gi
 ---
@@ -82,10 +51,11 @@ metadata:
   name: settings
 spec:
   clusterRef:
-    name: store
+    name: demo
   bucket: settings
   history: 5
   storage: file
+  replicas: 3
 ---
 apiVersion: jetstream.nats.io/v1beta2
 kind: ObjectStore
@@ -93,7 +63,8 @@ metadata:
   name: reports
 spec:
   clusterRef:
-    name: store
+    name: demo
   bucket: reports
   storage: file
+  replicas: 3
   maxBytes: 1Gi

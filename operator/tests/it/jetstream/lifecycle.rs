@@ -179,7 +179,11 @@ async fn a_cluster_of_ours_is_managed_by_its_name() {
 #[tokio::test]
 async fn the_example_manifests_make_what_they_name() {
     let world = World::with_servers().await;
-    let manifest = include_str!("../../../../docs/examples/manifests/streams.yaml");
+    let manifest = concat!(
+        include_str!("../../../../docs/examples/manifests/nats-cluster.yaml"),
+        "---\n",
+        include_str!("../../../../docs/examples/manifests/streams.yaml")
+    );
     for document in serde_yaml::Deserializer::from_str(manifest) {
         let object: serde_json::Value = serde::Deserialize::deserialize(document).unwrap();
         let name = object.pointer("/metadata/name").and_then(serde_json::Value::as_str).unwrap().to_owned();

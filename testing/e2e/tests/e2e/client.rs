@@ -4,15 +4,18 @@
 use std::collections::VecDeque;
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::{Value, json};
 
 /// How long a connection may take to come about. A name may still lead to a pod that is gone.
-const CONNECT_LIMIT: Duration = Duration::from_secs(2);
+const CONNECT_LIMIT: Duration = Duration::from_secs(5);
 /// How long an answer of a server may take.
 const ANSWER_LIMIT: Duration = Duration::from_secs(10);
+/// A JetStream request can be dropped during an election, so callers repeat it after this time.
+const REQUEST_LIMIT: Duration = Duration::from_secs(3);
 
 /// What a server sends.
 #[derive(Clone, Debug, PartialEq)]
@@ -35,6 +38,8 @@ pub(crate) struct Client {
     received: Vec<u8>,
     /// Events that were passed over while an answer was awaited.
     skipped: VecDeque<Event>,
+    /// Prefix of reply subjects, subscribed to by the first request.
+    inbox: Option<String>,
 }
 
 impl Client {
@@ -42,7 +47,7 @@ impl Client {
     pub(crate) fn connect(address: &str, user: &str, password: &str) -> Result<Self> {
         let stream = TcpStream::connect(address)?;
         stream.set_nodelay(true)?;
-        let mut client = Self { stream, received: Vec::new(), skipped: VecDeque::new() };
+        let mut client = Self { stream, received: Vec::new(), skipped: VecDeque::new(), inbox: None };
         match client.next(CONNECT_LIMIT)? {
             Some(Event::Info(_)) => {}
             other => bail!("instead of information about the server came {other:?}"),
@@ -73,6 +78,30 @@ impl Client {
             |(subject, payload): (&str, String)| format!("PUB {subject} {}\r\n{payload}\r\n", payload.len());
         let lines: String = messages.into_iter().map(line).collect();
         self.write(&lines)
+    }
+
+    /// Publishes with a new reply subject, which it returns.
+    pub(crate) fn send_request(&mut self, subject: &str, payload: &str) -> Result<String> {
+        static REQUESTS: AtomicU64 = AtomicU64::new(0);
+        let number = REQUESTS.fetch_add(1, Ordering::Relaxed);
+        if self.inbox.is_none() {
+            self.write(&format!("SUB _INBOX.{number}.* 2\r\n"))?;
+        }
+        let reply = format!("{}.{number}", self.inbox.get_or_insert_with(|| format!("_INBOX.{number}")));
+        self.write(&format!("PUB {subject} {reply} {}\r\n{payload}\r\n", payload.len()))?;
+        Ok(reply)
+    }
+
+    /// Sends a JetStream request and returns the response. An error response is an error.
+    pub(crate) fn request(&mut self, subject: &str, payload: &str) -> Result<Value> {
+        let reply = self.send_request(subject, payload)?;
+        let is_reply = |event: &Event| matches!(event, Event::Message(subject, _) if *subject == reply);
+        let event =
+            self.await_event(REQUEST_LIMIT, is_reply).with_context(|| format!("request to {subject}"))?;
+        let Event::Message(_, text) = event else { bail!("{subject}: unexpected {event:?}") };
+        let response: Value = serde_json::from_str(&text)?;
+        ensure!(response["error"].is_null(), "{subject}: {text}");
+        Ok(response)
     }
 
     /// Returns when the server has worked through everything that was sent. An error of the server is an error here.

@@ -12,7 +12,9 @@ use crate::kubernetes::Kubernetes;
 use crate::wait;
 
 /// A bound for one call of the `nats` program.
-const NATS_LIMIT: Duration = Duration::from_secs(30);
+const NATS_LIMIT: Duration = Duration::from_secs(60);
+/// Limit for a pod to stop and its replacement to become ready.
+const REPLACE_LIMIT: Duration = Duration::from_secs(240);
 
 /// A cluster and who connects to it.
 pub(crate) struct NatsCluster<'a> {
@@ -83,6 +85,26 @@ impl NatsCluster<'_> {
             self.kubernetes.json(&["get", "pods", "--namespace", self.namespace, "--selector", &selector])?;
         let pods = list["items"].as_array().context("kubectl listed no pods")?;
         Ok(pods.iter().map(pod).collect())
+    }
+
+    /// Deletes a pod, with these kubectl options, and waits until its replacement is ready.
+    pub(crate) fn replace_pod(&self, name: &str, options: &[&str]) -> Result<()> {
+        let find = || self.pods()?.into_iter().find(|pod| pod.name == name).context("the pod does not exist");
+        let before = find()?;
+        self.kubectl(&[&["delete", "pod", name, "--wait=false"], options].concat())?;
+        wait::until(&format!("{name} is replaced"), REPLACE_LIMIT, || {
+            let now = find()?;
+            ensure!(now.ready && now.uid != before.uid, "{now:?}");
+            Ok(())
+        })
+    }
+
+    /// Fails if a container of the current pods has crashed or was OOM-killed.
+    pub(crate) fn check_no_restarts(&self) -> Result<()> {
+        let template = "--output=jsonpath={.items[*].status.containerStatuses[*]..terminated}";
+        let exits = self.kubectl(&["get", "pods", template])?;
+        ensure!(exits.trim().is_empty(), "a server exited: {exits}");
+        Ok(())
     }
 
     /// Complete name of a server in the DNS of the cluster.

@@ -145,7 +145,7 @@ impl Step {
     }
 
     fn only_reads(&self) -> bool {
-        ["kubectl get ", "kubectl describe ", "kubectl wait ", "nats stream info ", "nats stream get "]
+        ["kubectl get ", "kubectl describe ", "kubectl wait ", "nats stream ls ", "nats stream get "]
             .iter()
             .any(|start| self.command.starts_with(start))
     }

@@ -15,7 +15,7 @@ use serde_json::Value;
 use crate::command::{self, Background, Finished};
 
 /// A bound for every single call of kubectl.
-pub(crate) const CALL_LIMIT: Duration = Duration::from_secs(150);
+pub(crate) const CALL_LIMIT: Duration = Duration::from_secs(330);
 /// A bound for the start of the cluster.
 const START_LIMIT: Duration = Duration::from_secs(300);
 /// Where the container runtime listens, as seen inside.
@@ -123,8 +123,13 @@ impl Kubernetes {
     /// The official command line client, inside the cluster's network.
     pub(crate) fn nats(&self) -> Command {
         let mut command = self.inside(&self.programs.nats);
-        command.arg("--no-context");
+        command.arg("--no-context").env("NATS_TIMEOUT", "20s");
         command
+    }
+
+    /// A path that is removed with the cluster.
+    pub(crate) fn scratch_file(&self, name: &str) -> PathBuf {
+        self.directory.join(name)
     }
 
     /// Gives an image of the cluster another name.
@@ -158,6 +163,7 @@ impl Kubernetes {
     pub(crate) fn kubectl_command(&self) -> Command {
         let mut command = Command::new(&self.programs.kubectl);
         command.current_dir(ROOT).env("KUBECONFIG", self.directory.join("cluster/kubeconfig"));
+        command.env("KUBECACHEDIR", self.scratch_file("kubectl-cache"));
         command
     }
 
@@ -218,16 +224,15 @@ impl Kubernetes {
             &["get", &everything, "--all-namespaces", "--output=wide"][..],
             &["describe", ours, "--all-namespaces"],
             &["get", "events", "--all-namespaces", "--sort-by=.metadata.creationTimestamp"],
-            &[
-                "logs",
-                "--namespace=myelin-system",
-                "--selector=app.kubernetes.io/name=myelin-operator",
-                "--tail=80",
-            ],
         ] {
             let output = self.try_kubectl(arguments, "");
             let text = output.and_then(Finished::success).unwrap_or_else(|error| format!("{error:#}"));
             eprintln!("--- kubectl {}\n{}", arguments.join(" "), text.trim_end());
         }
+        // The kubelet's files include the logs of crashed containers.
+        let mut tail = Command::new("sh");
+        tail.args(["-c", "tail -n 40 */*/*.log"]).current_dir(self.directory.join("cluster/data/pod-logs"));
+        let logs = command::run(&mut tail, "", CALL_LIMIT).and_then(Finished::success);
+        eprintln!("--- pod logs\n{}", logs.unwrap_or_else(|error| format!("{error:#}")));
     }
 }

@@ -1,8 +1,7 @@
-//! The whole chain in a real Kubernetes: Helm installs the operator, kubectl creates a cluster, the official client
-//! sends messages through it, and everything is changed, broken and removed in between.
+//! End-to-end tests in a real Kubernetes, driven by Helm, kubectl and the nats CLI.
 //!
-//! All scenarios share one cluster, which is started here and ended here, so this binary is its own harness. It takes
-//! parts of names as arguments and then runs only those; the programs come by environment variables (`make e2e`).
+//! All scenarios share one Kubernetes, which must be stopped after the last, so this binary is its own
+//! harness. Arguments select scenarios by part of their name; `--ignored` selects the long ones.
 
 mod client;
 mod cluster;
@@ -11,18 +10,20 @@ mod document;
 mod kubernetes;
 mod load;
 mod scenarios;
+mod stream_load;
 mod wait;
 
-use std::cell::OnceCell;
 use std::io::{Write, stdout};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::process::ExitCode;
+use std::sync::OnceLock;
+use std::thread;
 use std::time::Instant;
 
-use anyhow::{Result, anyhow, ensure};
+use anyhow::{Result, anyhow};
 
 use kubernetes::{Kubernetes, Programs};
-use scenarios::{INSTALL, SCENARIOS, Scenario, World};
+use scenarios::{INSTALL, LANES, SERIAL, Scenario, World};
 
 fn main() -> ExitCode {
     match run() {
@@ -39,35 +40,45 @@ fn main() -> ExitCode {
 fn run() -> Result<bool> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let parts: Vec<&String> = arguments.iter().filter(|argument| !argument.starts_with('-')).collect();
-    let chosen: Vec<&Scenario> = SCENARIOS
-        .iter()
-        .filter(|scenario| parts.is_empty() || parts.iter().any(|part| scenario.name.contains(part.as_str())))
-        .collect();
+    let long = arguments.iter().any(|argument| argument == "--ignored");
+    let is_chosen = |scenario: &&Scenario| {
+        scenario.name.starts_with("long_") == long
+            && (parts.is_empty() || parts.iter().any(|part| scenario.name.contains(part.as_str())))
+    };
+    let all = || LANES.iter().copied().flatten().chain(SERIAL);
+    let chosen: Vec<&Scenario> = all().filter(is_chosen).collect();
     if arguments.iter().any(|argument| argument == "--list") {
         for scenario in chosen {
             writeln!(stdout(), "{}: test", scenario.name)?;
         }
         return Ok(true);
     }
-    ensure!(!chosen.is_empty(), "no scenario has a name with any of {parts:?}");
+    if chosen.is_empty() {
+        writeln!(stdout(), "no scenario matches {parts:?}")?;
+        return Ok(true);
+    }
 
     let started = Instant::now();
     let programs = Programs::find()?;
     writeln!(stdout(), "\nstarting a one-node Kubernetes")?;
-    let world = World { kubernetes: Kubernetes::start(programs)?, before: OnceCell::new() };
-    let mut failed = usize::from(!passes(&INSTALL, &world)?);
-    let mut passed = 1 - failed;
-    if failed == 0 {
-        for scenario in &chosen {
-            match passes(scenario, &world)? {
-                true => passed += 1,
-                false => failed += 1,
-            }
+    let world = World { kubernetes: Kubernetes::start(programs)?, before: OnceLock::new() };
+    let run_lane = |lane: &[Scenario]| -> Result<Vec<bool>> {
+        lane.iter().filter(is_chosen).map(|scenario| passes(scenario, &world)).collect()
+    };
+    let mut results = vec![passes(&INSTALL, &world)?];
+    if results[0] {
+        let lanes =
+            thread::scope(|scope| LANES.map(|lane| scope.spawn(|| run_lane(lane))).map(|lane| lane.join()));
+        for lane in lanes {
+            results.extend(lane.map_err(|_| anyhow!("a lane panicked"))??);
         }
+        results.extend(run_lane(SERIAL)?);
     }
+    let passed = results.iter().filter(|passed| **passed).count();
+    let failed = results.len() - passed;
     world.kubernetes.stop()?;
     let verdict = if failed == 0 { "ok" } else { "FAILED" };
-    let left_out = SCENARIOS.len() + 1 - passed - failed;
+    let left_out = all().count() + 1 - passed - failed;
     writeln!(
         stdout(),
         "\ntest result: {verdict}. {passed} passed; {failed} failed; 0 ignored; 0 measured; {left_out} filtered out; \
@@ -80,16 +91,14 @@ fn run() -> Result<bool> {
 /// Runs one scenario and prints how it went.
 fn passes(scenario: &Scenario, world: &World) -> Result<bool> {
     let started = Instant::now();
-    write!(stdout(), "test {} ... ", scenario.name)?;
-    stdout().flush()?;
     let result = catch_unwind(AssertUnwindSafe(|| (scenario.run)(world)))
         .unwrap_or_else(|_| Err(anyhow!("it panicked")));
     let seconds = started.elapsed().as_secs_f64();
     let Err(error) = result else {
-        writeln!(stdout(), "ok ({seconds:.1} s)")?;
+        writeln!(stdout(), "test {} ... ok ({seconds:.1} s)", scenario.name)?;
         return Ok(true);
     };
-    writeln!(stdout(), "FAILED ({seconds:.1} s)")?;
+    writeln!(stdout(), "test {} ... FAILED ({seconds:.1} s)", scenario.name)?;
     eprintln!("--- {} failed: {error:#}", scenario.name);
     world.kubernetes.explain();
     Ok(false)

@@ -7,29 +7,21 @@ const DATE: &str = "dddd-dd-dd";
 const CLOCK: &str = "dd:dd:dd*";
 const TIME: &str = "dddd-dd-ddTdd:dd:dd*";
 const UID: &str = "xxxxxxxx-xxxx-xxxx-xxxx-xxxxxxxxxxxx";
-/// What a line begins with whose rest is measured or made up.
-const MEASURED: [&str; 6] =
-    ["Resource Version:", "Last Applied Hash:", "Rate:", "Service Rate:", "myelin.dev/owner:", "done!"];
+/// Prefixes of lines whose rest is a measurement.
+const MEASURED: [&str; 1] = ["done!"];
 /// What a program sends a terminal to write over the line before, as one with a bar of progress does when it takes long.
 const OVER: &str = "\u{1b}[A\u{1b}[K";
 /// Lengths of the two parts with which a Deployment makes the names of its pods.
 const SET_LEN: std::ops::RangeInclusive<usize> = 8..=10;
 const POD_LEN: usize = 5;
 
-/// Lines with everything replaced that differs from run to run; events last, each once.
+/// Lines with everything replaced that differs from run to run.
 pub(super) fn all(lines: &[String]) -> Vec<String> {
     let mut plain = Vec::with_capacity(lines.len());
-    let mut events = Vec::new();
     for line in lines {
         let line = line.strip_prefix(OVER).inspect(|_| drop(plain.pop())).unwrap_or(line);
-        match event(line) {
-            Some(told) => events.extend(told),
-            None => plain.push(normal(line)),
-        }
+        plain.push(normal(line));
     }
-    events.sort();
-    events.dedup();
-    plain.append(&mut events);
     plain
 }
 
@@ -39,22 +31,6 @@ pub(super) fn normal(line: &str) -> String {
     let line = words.join(" ");
     let measured = MEASURED.iter().find(|start| line.starts_with(**start));
     measured.map_or_else(|| line.clone(), |start| format!("{start} <n>"))
-}
-
-/// An event in a list of events or a description: `Some` of nothing if it is one that only some runs have, because they were slow.
-fn event(line: &str) -> Option<Option<String>> {
-    let mut words = line.split_whitespace().skip_while(|word| is_duration(word)).peekable();
-    let kind = words.next().filter(|word| ["Normal", "Warning"].contains(word))?;
-    let reason = words.next()?;
-    if kind == "Warning" || reason == "MetricsAvailable" {
-        return Some(None);
-    }
-    // How often and when it came stands in front of where it came from.
-    let told = words.skip_while(|word| !word.contains('/')).map(|word| match word.parse::<f64>() {
-        Ok(_) => "<n>",
-        Err(_) => word,
-    });
-    Some(Some(format!("{kind} {reason} {}", told.collect::<Vec<_>>().join(" "))))
 }
 
 fn word(word: &str) -> String {

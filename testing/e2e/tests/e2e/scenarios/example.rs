@@ -11,7 +11,7 @@ use crate::wait;
 pub(super) fn becomes_ready(world: &World) -> Result<()> {
     let cluster = example(world)?;
     cluster.check_mesh(3)?;
-    check_columns(&cluster)?;
+    wait::until("the columns match the servers", super::READY_LIMIT, || check_columns(&cluster))?;
     for name in ["nc", "nats"] {
         let list = cluster.kubectl(&["get", name, "--output=name"])?;
         ensure!(list.trim() == "natscluster.myelin.dev/demo", "kubectl get {name} lists {list:?}");
@@ -35,10 +35,9 @@ fn check_columns(cluster: &NatsCluster<'_>) -> Result<()> {
     let varz = cluster.monitoring(0, "varz")?;
     let version = varz["version"].as_str().context("varz without a version")?;
     let config = varz["metadata"]["k8s-config-hash"].as_str().context("varz without the hash")?;
-    ensure!(row.len() >= 9, "{table}");
+    ensure!(row.len() == expected.len(), "{table}");
     ensure!(row[..6] == ["demo", "True", "3", "3", version, "Idle"], "{table}");
-    // The last column is empty: the example keeps no streams.
-    ensure!(row[7..] == [config, super::BROKER_IMAGE], "{table} does not have {config}");
+    ensure!(row[7..9] == [config, super::BROKER_IMAGE], "{table} does not have {config}");
     Ok(())
 }
 

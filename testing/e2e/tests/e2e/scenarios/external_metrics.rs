@@ -47,7 +47,7 @@ pub(super) fn are_served(world: &World) -> Result<()> {
 
 /// Asks as somebody else.
 fn ask(cluster: &NatsCluster<'_>, metric: &str, who: &str) -> Result<String> {
-    let (namespace, selector) = (cluster.namespace, "cluster%3Dstore%2Cstream%3Devents");
+    let (namespace, selector) = (cluster.namespace, "cluster%3Ddemo%2Cstream%3Devents");
     let path = format!(
         "/apis/external.metrics.k8s.io/v1beta1/namespaces/{namespace}/{metric}?labelSelector={selector}"
     );

@@ -1,19 +1,21 @@
-//! What is tested, in this order. Scenarios of one cluster build on each other; each also runs alone, then it makes its
-//! cluster itself.
+//! The list of scenarios and the NatsClusters they use. Each scenario can also run alone.
 
 mod example;
 mod external_metrics;
+mod image;
 mod install;
+mod memory;
 mod refuse;
 mod reload;
 mod remove;
+mod replicated;
 mod roll;
 mod scale;
 mod stored;
 mod walkthrough;
 
-use std::cell::OnceCell;
 use std::collections::BTreeSet;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use anyhow::Result;
@@ -37,13 +39,13 @@ pub(crate) const DEFINITIONS: [&str; 7] = [
 /// The image of the broker, and another name for it.
 pub(crate) const BROKER_IMAGE: &str = "myelin/broker:dev";
 /// A cluster that starts or changes must be ready within this time.
-pub(crate) const READY_LIMIT: Duration = Duration::from_secs(120);
+pub(crate) const READY_LIMIT: Duration = Duration::from_secs(240);
 
 /// What scenarios share.
 pub(crate) struct World {
     pub(crate) kubernetes: Kubernetes,
     /// Every object that there was before the operator was installed.
-    pub(crate) before: OnceCell<BTreeSet<String>>,
+    pub(crate) before: OnceLock<BTreeSet<String>>,
 }
 
 /// One test.
@@ -55,22 +57,59 @@ pub(crate) struct Scenario {
 /// The first: everything else needs the operator.
 pub(crate) const INSTALL: Scenario = Scenario { name: "helm_installs_the_operator", run: install::install };
 
-/// All others, in order.
-pub(crate) const SCENARIOS: &[Scenario] = &[
-    Scenario { name: "a_wrong_spec_is_refused_with_a_sentence", run: refuse::by_the_api_server },
-    Scenario { name: "the_example_becomes_ready_and_shows_true_columns", run: example::becomes_ready },
-    Scenario { name: "a_message_crosses_pods", run: example::message_crosses },
-    Scenario { name: "a_request_is_answered_across_pods", run: example::request_is_answered },
-    Scenario { name: "a_stored_message_outlives_its_pod", run: stored::outlives_its_pod },
-    Scenario { name: "a_stream_deleted_by_hand_is_back_within_seconds", run: stored::is_put_back },
+/// Lanes run at the same time, each with its own NatsClusters. The scenarios of a lane run in order.
+pub(crate) const LANES: [&[Scenario]; 4] = [
+    &[
+        Scenario { name: "a_wrong_spec_is_refused_with_a_sentence", run: refuse::by_the_api_server },
+        Scenario { name: "the_example_becomes_ready_and_shows_true_columns", run: example::becomes_ready },
+        Scenario { name: "a_message_crosses_pods", run: example::message_crosses },
+        Scenario { name: "a_request_is_answered_across_pods", run: example::request_is_answered },
+        Scenario { name: "a_bad_value_stalls_and_touches_nothing", run: refuse::by_the_operator },
+        Scenario { name: "a_new_password_is_reloaded_without_a_restart", run: reload::password },
+        Scenario { name: "new_permissions_are_reloaded_without_a_restart", run: reload::permissions },
+        Scenario { name: "the_image_replaces_the_official_one", run: image::replaces_the_official_one },
+        Scenario { name: "long_a_rollout_loses_no_acknowledged_message", run: replicated::rollout },
+    ],
+    &[
+        Scenario { name: "a_stored_message_outlives_its_pod", run: stored::outlives_its_pod },
+        Scenario { name: "a_stream_deleted_by_hand_is_back_within_seconds", run: stored::is_put_back },
+        Scenario {
+            name: "deleting_the_leader_loses_no_acknowledged_message",
+            run: replicated::leader_deleted,
+        },
+        Scenario {
+            name: "long_a_deleted_pvc_loses_no_acknowledged_message",
+            run: replicated::volume_deleted,
+        },
+    ],
+    &[
+        Scenario { name: "scales_from_three_to_five_to_three", run: scale::up_and_down },
+        Scenario { name: "a_new_image_rolls_without_losing_a_message", run: roll::new_image },
+        Scenario { name: "a_broken_image_stops_the_rollout_at_one_server", run: roll::broken_image },
+        Scenario { name: "long_resizing_1_3_5_3_loses_no_acknowledged_message", run: replicated::resize },
+    ],
+    &[Scenario { name: "the_walkthrough_prints_what_is_documented", run: walkthrough::as_documented }],
+];
+
+/// These run alone, after the lanes: they use all CPU time, or restart or remove the operator.
+pub(crate) const SERIAL: &[Scenario] = &[
+    Scenario {
+        name: "long_memory_loads_on_one_pod_of_128mi",
+        run: |world| memory::survives(world, "e2e-memory-1x128", 1, "128Mi"),
+    },
+    Scenario {
+        name: "long_memory_loads_on_one_pod_of_256mi",
+        run: |world| memory::survives(world, "e2e-memory-1x256", 1, "256Mi"),
+    },
+    Scenario {
+        name: "long_memory_loads_on_three_pods_of_128mi",
+        run: |world| memory::survives(world, "e2e-memory-3x128", 3, "128Mi"),
+    },
+    Scenario {
+        name: "long_memory_loads_on_three_pods_of_256mi",
+        run: |world| memory::survives(world, "e2e-memory-3x256", 3, "256Mi"),
+    },
     Scenario { name: "a_controller_may_ask_for_external_metrics", run: external_metrics::are_served },
-    Scenario { name: "the_walkthrough_prints_what_is_documented", run: walkthrough::as_documented },
-    Scenario { name: "a_bad_value_stalls_and_touches_nothing", run: refuse::by_the_operator },
-    Scenario { name: "a_new_password_is_reloaded_without_a_restart", run: reload::password },
-    Scenario { name: "new_permissions_are_reloaded_without_a_restart", run: reload::permissions },
-    Scenario { name: "scales_from_three_to_five_to_three", run: scale::up_and_down },
-    Scenario { name: "a_new_image_rolls_without_losing_a_message", run: roll::new_image },
-    Scenario { name: "a_broken_image_stops_the_rollout_at_one_server", run: roll::broken_image },
     Scenario { name: "uninstalling_stops_while_clusters_exist", run: remove::uninstall_is_refused },
     Scenario { name: "deleting_a_cluster_removes_its_objects", run: remove::delete },
     Scenario { name: "uninstalling_leaves_nothing", run: remove::uninstall },
@@ -91,7 +130,7 @@ pub(crate) fn example(world: &World) -> Result<NatsCluster<'_>> {
         world.kubernetes.kubectl(&["get", "secret", "demo-users", "--namespace", namespace, template])?;
     let cluster =
         NatsCluster { kubernetes: &world.kubernetes, namespace, name, user: "app".to_owned(), password };
-    let condition = ["wait", "natscluster/demo", "--for=condition=Ready", "--timeout=120s"];
+    let condition = ["wait", "natscluster/demo", "--for=condition=Ready", "--timeout=240s"];
     cluster.kubectl(&condition)?;
     Ok(cluster)
 }
@@ -114,6 +153,32 @@ pub(crate) fn changing(world: &World) -> Result<NatsCluster<'_>> {
         cluster.await_ready(3, READY_LIMIT)?;
     }
     Ok(cluster)
+}
+
+/// Runs a test on a new JetStream cluster and checks that no server crashed. The cluster is removed unless the
+/// test fails.
+fn with_jetstream_cluster(
+    world: &World,
+    namespace: &'static str,
+    servers: i64,
+    memory: &str,
+    test: impl FnOnce(&NatsCluster<'_>) -> Result<()>,
+) -> Result<()> {
+    let kubernetes = &world.kubernetes;
+    let (user, password) = ("load".to_owned(), "load-password".to_owned());
+    let cluster = NatsCluster { kubernetes, namespace, name: "nats", user, password };
+    let mut object = changing_object();
+    object["spec"]["replicas"] = json!(servers);
+    object["spec"]["jetstream"] = json!({});
+    object["spec"]["storage"] = json!({"volume": {"size": "2Gi"}});
+    object["spec"]["resources"]["limits"]["memory"] = json!(memory);
+    kubernetes.create_namespace(namespace)?;
+    kubernetes.apply(namespace, &users(&[(&cluster.user, &cluster.password)]))?;
+    kubernetes.apply(namespace, &object)?;
+    cluster.await_ready(servers, READY_LIMIT)?;
+    test(&cluster)?;
+    cluster.check_no_restarts()?;
+    kubernetes.kubectl(&["delete", "namespace", namespace, "--timeout=240s"]).map(drop)
 }
 
 fn changing_object() -> Value {

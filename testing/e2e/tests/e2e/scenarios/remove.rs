@@ -12,7 +12,7 @@ use crate::cluster::NatsCluster;
 use crate::wait;
 
 /// Servers without clients leave at once; their objects follow within seconds.
-const REMOVE_LIMIT: Duration = Duration::from_secs(90);
+const REMOVE_LIMIT: Duration = Duration::from_secs(180);
 
 /// Nobody would be left to answer the finalizers of clusters, so Helm is stopped before it removes anything.
 pub(super) fn uninstall_is_refused(world: &World) -> Result<()> {
@@ -28,16 +28,24 @@ pub(super) fn uninstall_is_refused(world: &World) -> Result<()> {
 }
 
 pub(super) fn delete(world: &World) -> Result<()> {
-    let clusters = [
-        (example(world)?, &["secret/demo-users"][..]),
-        (changing(world)?, &["secret/users"]),
-        // What is stored stays on its volume, unless the cluster says otherwise.
-        (store(world)?, &["secret/store-users", "persistentvolumeclaim/js-store-0"]),
+    // PVCs outlive their cluster by default.
+    let with_volumes = [
+        "secret/demo-users",
+        "persistentvolumeclaim/js-demo-0",
+        "persistentvolumeclaim/js-demo-1",
+        "persistentvolumeclaim/js-demo-2",
     ];
-    for (cluster, kept) in clusters {
+    let clusters = [
+        (example(world)?, &with_volumes[..]),
+        (changing(world)?, &["secret/users"]),
+        (store(world)?, &with_volumes),
+    ];
+    for (cluster, _) in &clusters {
         // In any order: streams do not wait for servers that are gone.
         let kinds = "natsclusters,streams,consumers,keyvalues,objectstores";
-        cluster.kubectl(&["delete", kinds, "--all", "--timeout=60s"])?;
+        cluster.kubectl(&["delete", kinds, "--all", "--wait=false"])?;
+    }
+    for (cluster, kept) in clusters {
         let always = ["configmap/kube-root-ca.crt", "serviceaccount/default"];
         let kept: BTreeSet<String> = always.iter().chain(kept).map(|&name| name.to_owned()).collect();
         wait::until("all objects of the cluster are gone", REMOVE_LIMIT, || {

@@ -12,9 +12,9 @@ use crate::command::Background;
 use crate::load::{Load, Login};
 use crate::wait;
 
-const NEW_IMAGE: &str = "myelin/broker:dev2";
+pub(super) const NEW_IMAGE: &str = "myelin/broker:dev2";
 /// Three servers, each with the time its clients get, its start and its time to settle.
-const ROLL_LIMIT: Duration = Duration::from_secs(180);
+const ROLL_LIMIT: Duration = Duration::from_secs(360);
 
 pub(super) fn new_image(world: &World) -> Result<()> {
     let cluster = changing(world)?;
@@ -68,7 +68,7 @@ fn await_progress(load: &Load, messages: u64) -> Result<()> {
 }
 
 /// Waits for the new image on every server and sees to it that at most one is away at any look.
-fn await_roll(cluster: &NatsCluster<'_>) -> Result<()> {
+pub(super) fn await_roll(cluster: &NatsCluster<'_>) -> Result<()> {
     let mut fewest = usize::MAX;
     wait::until("every server has the new image", ROLL_LIMIT, || {
         let pods = cluster.pods()?;

@@ -10,27 +10,27 @@ use super::{READY_LIMIT, World};
 use crate::cluster::NatsCluster;
 use crate::wait;
 
-/// The server of streams with what it keeps.
-const MANIFEST: &str = "docs/examples/manifests/streams.yaml";
-/// What was deleted on the server is there again within this time. A look around comes only once a minute.
-const BACK_LIMIT: Duration = Duration::from_secs(10);
+const CLUSTER: &str = "docs/examples/manifests/nats-cluster.yaml";
+const STREAMS: &str = "docs/examples/manifests/streams.yaml";
+/// Shorter than the operator's resync interval of one minute: it has to react to the server's advisory.
+const BACK_LIMIT: Duration = Duration::from_secs(30);
 
 /// The cluster of the example with streams.
 pub(super) fn store(world: &World) -> Result<NatsCluster<'_>> {
     let cluster = NatsCluster {
         kubernetes: &world.kubernetes,
         namespace: "e2e-stored",
-        name: "store",
+        name: "demo",
         user: "app".to_owned(),
         password: "change-me-please".to_owned(),
     };
     world.kubernetes.create_namespace(cluster.namespace)?;
     if cluster.kubectl(&["get", "natscluster", "--output=name"])?.is_empty() {
-        cluster.kubectl(&["apply", "--filename", MANIFEST])?;
+        cluster.kubectl(&["apply", "--filename", CLUSTER, "--filename", STREAMS])?;
     }
-    cluster.await_ready(1, READY_LIMIT)?;
+    cluster.await_ready(3, READY_LIMIT)?;
     let kinds = "streams,consumers,keyvalues,objectstores";
-    cluster.kubectl(&["wait", kinds, "--all", "--for=condition=Ready", "--timeout=60s"])?;
+    cluster.kubectl(&["wait", kinds, "--all", "--for=condition=Ready", "--timeout=120s"])?;
     Ok(cluster)
 }
 
@@ -39,16 +39,18 @@ pub(super) fn outlives_its_pod(world: &World) -> Result<()> {
     let answer = json(&cluster, &["request", "events.kept", "still there", "--raw"])?;
     let sequence = answer["seq"].as_u64().with_context(|| format!("no acknowledgement: {answer}"))?;
     cluster.nats(0, &["kv", "put", "settings", "colour", "green"])?;
-    let before = cluster.pods()?;
     let deleted = Instant::now();
-    cluster.kubectl(&["delete", "pod", "store-0"])?;
-    wait::until("the server is back", READY_LIMIT, || {
+    // All pods at once, so that the data can only come from the volumes.
+    let before = cluster.pods()?;
+    cluster.kubectl(&["delete", "pods", "--all", "--wait=false"])?;
+    wait::until("the servers are back", READY_LIMIT, || {
         let now = cluster.pods()?;
-        ensure!(now.len() == 1 && now[0].ready && now[0].uid != before[0].uid, "there is {now:?}");
-        Ok(())
+        let replaced = now.iter().zip(&before).filter(|(new, old)| new.ready && new.uid != old.uid);
+        ensure!(replaced.count() == 3, "the pods are {now:?}");
+        (0..3).try_for_each(|ordinal| cluster.monitoring(ordinal, "healthz").map(drop))
     })?;
     let number = sequence.to_string();
-    let message = wait::until("the message is there", Duration::from_secs(20), || {
+    let message = wait::until("the message is there", READY_LIMIT, || {
         cluster.nats(0, &["stream", "get", "events", &number])
     })?;
     ensure!(message.contains("events.kept") && message.contains("still there"), "{message}");
@@ -56,7 +58,7 @@ pub(super) fn outlives_its_pod(world: &World) -> Result<()> {
     ensure!(value.trim() == "green", "{value}");
     let state = json(&cluster, &["stream", "info", "events", "--json"])?["state"].clone();
     ensure!(state["last_seq"] == sequence, "{state}");
-    writeln!(stdout(), "read back {:.1} s after the pod was deleted", deleted.elapsed().as_secs_f64())?;
+    writeln!(stdout(), "read back {:.1} s after the pods were deleted", deleted.elapsed().as_secs_f64())?;
     Ok(())
 }
 

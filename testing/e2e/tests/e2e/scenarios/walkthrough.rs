@@ -14,7 +14,7 @@ pub(super) fn as_documented(world: &World) -> Result<()> {
     let cluster = NatsCluster {
         kubernetes: &world.kubernetes,
         namespace: NAMESPACE,
-        name: "store",
+        name: "demo",
         user: "app".to_owned(),
         password: "change-me-please".to_owned(),
     };
