@@ -191,7 +191,7 @@ step "Applying $manifests: three servers, streams, buckets and workers"
 "${kubectl[@]}" apply -f "$manifests"
 "${kubectl[@]}" wait natscluster/demo --for=condition=Ready --timeout=5m
 "${kubectl[@]}" wait streams,consumers,keyvalues,objectstores,natsautoscalers --all --for=condition=Ready --timeout=2m
-"${kubectl[@]}" get natsclusters,streams,consumers,keyvalues,objectstores,pods
+"${kubectl[@]}" get natsclusters,streams,consumers,keyvalues,objectstores
 step "Deleting the stream leader's pod while publishing"
 start_client
 delete_leader_while_publishing

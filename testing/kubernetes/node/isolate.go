@@ -160,8 +160,19 @@ func makeCgroups(name string) error {
 				return err
 			}
 		}
-		if err := delegate(hierarchy, group); err != nil {
+		if err := errors.Join(delegate(hierarchy, group), setCPUWeight(group)); err != nil {
 			return err
+		}
+	}
+	return nil
+}
+
+// setCPUWeight gives the pods four times the default weight. With the default, all of them together get as
+// much CPU time as one compiler thread next to them.
+func setCPUWeight(group string) error {
+	for file, weight := range map[string]string{"cpu.shares": "4096", "cpu.weight": "400"} {
+		if _, err := os.Stat(filepath.Join(group, file)); err == nil {
+			return os.WriteFile(filepath.Join(group, file), []byte(weight), 0o644)
 		}
 	}
 	return nil
