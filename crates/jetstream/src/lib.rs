@@ -1,4 +1,4 @@
-//! Streams, consumers and the catalogue of both as state machines without clocks, sockets and files.
+//! Streams and consumers as state machines without clocks, sockets and files.
 //!
 //! A leader decides: it checks what comes in against its view, writes time, sequence and verdict into a command and proposes it. `apply` obeys
 //! and gives the same result on every replica.
@@ -8,7 +8,6 @@ pub mod consumer;
 mod duration;
 pub mod effect;
 pub mod limits;
-pub mod meta;
 pub mod outside;
 pub mod request;
 pub mod snapshot;

@@ -1,18 +1,24 @@
-//! A deterministic simulation of one server's JetStream: the real cores on a disk that fails, under random work, with a checker.
+//! Deterministic simulation of JetStream. One, three or five servers run the production engine in one thread, on
+//! simulated disks, clocks and routes. A seed decides every delay, request and fault.
 //!
-//! A seed decides everything: what clients do, when the log is written, when checkpoints run, when the power goes and what that does to the disk.
-//! `shell` is the server without threads: it drives the cores as the broker does. `witness` applies the same log to streams in memory that never
-//! crash, and compares. `history` knows only what clients were told, and holds the server to it. `plant` breaks the server on purpose, one rule at a
-//! time, to prove that the checker can fail.
+//! | Module | Job |
+//! |---|---|
+//! | `cluster` | implements the engine's `Host` and schedules its machines |
+//! | `workload` | sends client requests, as subjects and JSON |
+//! | `history` | records the answers and checks them against each other and against the replicas |
+//! | `run` | alternates between rounds of faults and audits of the healed cluster |
+//! | `plant` | breaks the host or the disk on purpose, to show that each [`Rule`] can fail |
 
+mod cluster;
 mod history;
+mod message;
 mod plant;
 mod random;
+mod rule;
 mod run;
-mod shell;
-mod witness;
-mod world;
+mod time;
+mod workload;
 
-pub use history::{Rule, Violation};
 pub use plant::Plant;
-pub use run::{Outcome, Work, run, run_planted};
+pub use rule::{Rule, Violation};
+pub use run::{Outcome, Scenario};

@@ -1,78 +1,73 @@
-//! Runs seeds and prints what went wrong: `cargo run -p sim -- --seeds 0..10000`. A kept seed also needs the number of its work, `--work 1`.
+//! Runs a range of seeds and prints the failures.
 
-#![allow(clippy::print_stdout, reason = "it is what this program is for")]
+#![allow(clippy::print_stdout, reason = "the program's output")]
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::process::ExitCode;
 
-use sim::Work;
+use sim::Scenario;
+use tracing::Level;
 
-/// Seeds unless told otherwise.
-const SEEDS: Range<u64> = 0..1000;
-/// Seeds after which progress is told.
-const PROGRESS: u64 = 1000;
+const USAGE: &str = "usage: sim [--seeds FROM..TO | --seed SEED] [--servers 1|3|5] [--log info|debug|trace]";
+/// Seeds between progress lines.
+const PROGRESS_INTERVAL: u64 = 1000;
 
-fn wanted() -> Result<(Range<u64>, Work), String> {
-    let (mut seeds, mut work) = (SEEDS, Work::ALL);
-    let mut arguments = std::env::args().skip(1);
-    while let Some(argument) = arguments.next() {
-        let value = arguments.next().ok_or_else(|| format!("{argument} needs a value"))?;
-        let number = |text: &str| text.parse::<u64>().map_err(|error| format!("{text:?}: {error}"));
-        match argument.as_str() {
+struct Arguments {
+    seeds: Range<u64>,
+    servers: Option<usize>,
+    log: Option<Level>,
+}
+
+impl Arguments {
+    fn set(&mut self, flag: &str, value: &str) -> Option<()> {
+        match flag {
             "--seed" => {
-                let seed = number(&value)?;
-                seeds = seed..seed + 1;
+                let seed: u64 = value.parse().ok()?;
+                self.seeds = seed..seed.checked_add(1)?;
+                self.log.get_or_insert(Level::INFO);
             }
             "--seeds" => {
-                let (from, to) = value.split_once("..").ok_or_else(|| format!("{value:?} is no range"))?;
-                seeds = number(from)?..number(to)?;
+                let (from, to) = value.split_once("..")?;
+                self.seeds = Some(from.parse().ok()?..to.parse().ok()?).filter(|seeds| !seeds.is_empty())?;
             }
-            "--work" => {
-                work = Work::numbered(number(&value)?).ok_or_else(|| format!("there is no work {value}"))?
-            }
-            _ => {
-                return Err(format!(
-                    "{argument:?} is unknown; --seeds FROM..TO or --seed SEED, and --work NUMBER"
-                ));
-            }
+            "--servers" => self.servers = Some(value.parse().ok().filter(|count| [1, 3, 5].contains(count))?),
+            "--log" => self.log = Some(value.parse().ok()?),
+            _ => return None,
         }
+        Some(())
     }
-    Ok((seeds, work))
 }
 
 fn main() -> ExitCode {
-    let (seeds, work) = match wanted() {
-        Ok(wanted) => wanted,
-        Err(error) => {
-            println!("{error}");
+    let mut arguments = Arguments { seeds: 0..1000, servers: None, log: None };
+    let mut words = std::env::args().skip(1);
+    while let Some(flag) = words.next() {
+        let value = words.next().unwrap_or_default();
+        if arguments.set(&flag, &value).is_none() {
+            eprintln!("invalid argument: {flag} {value}\n{USAGE}");
             return ExitCode::FAILURE;
         }
-    };
-    // What a core asserts is a violation like others, and told with its seed.
-    std::panic::set_hook(Box::new(|_| ()));
-    let total = seeds.end - seeds.start;
-    let (mut failed, mut acknowledged, mut lives, mut damages) = (0u64, 0, 0, 0);
-    for (number, seed) in seeds.enumerate() {
-        let outcome = sim::run(seed, work);
-        acknowledged += outcome.acknowledged;
-        lives += outcome.lives;
-        damages += outcome.damages;
-        if !outcome.violations.is_empty() {
+    }
+    if let Some(level) = arguments.log {
+        tracing_subscriber::fmt().with_max_level(level).without_time().with_target(false).init();
+    }
+    let (mut done, mut failed, mut totals) = (0_u64, 0, BTreeMap::<_, u64>::new());
+    for seed in arguments.seeds {
+        let mut scenario = Scenario::new(seed);
+        scenario.servers = arguments.servers.unwrap_or(scenario.servers);
+        let outcome = scenario.run();
+        outcome.counts.into_iter().for_each(|(what, count)| *totals.entry(what).or_default() += count);
+        if let Some(violation) = outcome.violation {
             failed += 1;
-            println!("seed {seed}");
-            if total == 1 {
-                outcome.trace.iter().for_each(|line| println!("  {line}"));
-            }
-            if let Some(violation) = outcome.violations.first() {
-                println!("  {violation}");
-            }
+            println!("--seed {seed} --servers {}: {violation}", scenario.servers);
         }
-        if (number as u64 + 1).is_multiple_of(PROGRESS) {
-            println!("{} of {total} seeds, {failed} failed", number + 1);
+        done += 1;
+        if done.is_multiple_of(PROGRESS_INTERVAL) {
+            println!("{done} seeds so far, {failed} failed");
         }
     }
-    println!(
-        "{total} seeds: {failed} failed; {acknowledged} publishes acknowledged, {lives} lives, {damages} files damaged"
-    );
+    let totals = Vec::from_iter(totals.iter().map(|(what, count)| format!("{count} {what}")));
+    println!("{done} seeds, {failed} failed: {}", totals.join(", "));
     if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

@@ -30,8 +30,19 @@ impl Random {
         self.below(times) == 0
     }
 
-    /// One of these; `None` if there is none.
-    pub(crate) fn pick<'a, T>(&mut self, from: &'a [T]) -> Option<&'a T> {
-        (!from.is_empty()).then(|| &from[self.below(from.len() as u64) as usize])
+    /// An index into a collection of this length.
+    pub(crate) fn index(&mut self, len: usize) -> usize {
+        self.below(len as u64) as usize
+    }
+
+    /// One of the items, if there are any.
+    pub(crate) fn pick<T>(&mut self, items: impl IntoIterator<Item = T>) -> Option<T> {
+        let mut items = Vec::from_iter(items);
+        (!items.is_empty()).then(|| items.swap_remove(self.index(items.len())))
+    }
+
+    /// One of a fixed set of choices.
+    pub(crate) fn choose<T: Copy, const N: usize>(&mut self, choices: [T; N]) -> T {
+        choices[self.index(N)]
     }
 }

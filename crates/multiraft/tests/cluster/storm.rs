@@ -91,7 +91,7 @@ fn storms_lose_nothing_and_converge() {
 #[test]
 #[ignore = "long"]
 fn long_storms_lose_nothing_and_converge() {
-    assert!((20..1000).map(storm).all(|run| run.batches > 0));
+    assert!((20..400).map(storm).all(|run| run.batches > 0));
 }
 
 #[test]

@@ -1,108 +1,94 @@
-//! What clients know of one consumer.
+//! What the clients know about one consumer. Consumer names are never reused.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-/// Whether a filter, subjects with commas between them or nothing for all, lets a subject through.
-pub(crate) fn lets_through(filter: &str, subject: &[u8]) -> bool {
-    filter.is_empty() || filter.split(',').any(|filter| subject::matches(subject, filter.as_bytes()))
+use serde_json::Value;
+
+/// Whether a stream or consumer exists.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Existence {
+    /// Its creation or deletion is unconfirmed.
+    #[default]
+    Unknown,
+    Present,
+    Absent,
 }
 
-/// One name of a consumer; each deletion begins another epoch.
-#[derive(Debug, Clone, Default)]
+impl Existence {
+    /// Adopts the result of an audit. Returns false if that contradicts an earlier answer.
+    pub(crate) fn resolve(&mut self, is_present: bool) -> bool {
+        let found = if is_present { Self::Present } else { Self::Absent };
+        [Self::Unknown, found].contains(&std::mem::replace(self, found))
+    }
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum ConsumerKind {
+    #[default]
+    Explicit,
+    /// Explicit acknowledgements, with `mem_storage`.
+    InMemory,
+    /// Explicit acknowledgements, with dead letters and a limit per subject.
+    DeadLetters,
+    AckAll,
+    AckNone,
+}
+
+#[derive(Debug, Default)]
 pub(crate) struct ConsumerHistory {
-    /// What it may filter: one, and those that were asked for and not answered.
-    filters: Vec<String>,
-    pub(crate) epoch: u64,
-    /// It may begin behind messages that are still to come.
-    begins_late: bool,
-    /// It ends with the process.
-    pub(crate) is_volatile: bool,
-    /// It exists for certain.
-    pub(crate) is_sure: bool,
-    /// It does not exist for certain.
-    pub(crate) is_gone: bool,
-    /// Everything that this consumer was given is in `delivered`.
-    pub(crate) is_whole: bool,
+    pub(crate) kind: ConsumerKind,
+    pub(crate) config: Value,
+    /// Literal subjects; empty for all.
+    pub(crate) filters: Vec<String>,
+    pub(crate) existence: Existence,
+    /// A different filter was requested.
+    pub(crate) is_refiltered: bool,
+    /// A reset or the deletion was requested, so its acknowledgements may be void.
+    pub(crate) is_reset: bool,
     pub(crate) delivered: BTreeSet<u64>,
-    /// Sequences whose acknowledgement was confirmed.
-    pub(crate) confirmed: BTreeSet<u64>,
+    /// Sequences for which `+ACK` was sent.
+    pub(crate) acked: BTreeSet<u64>,
+    /// Sequences for which `+TERM` was sent, and whether that was confirmed.
+    pub(crate) terminated: BTreeMap<u64, bool>,
+    /// Sequences with a confirmed `+ACK`, each with the last operation begun by then.
+    pub(crate) confirmed: BTreeMap<u64, u64>,
+    /// Publishes whose dead letter arrived, and whether it was stored.
+    pub(crate) letters: BTreeMap<u64, bool>,
 }
 
 impl ConsumerHistory {
-    /// One that was never there.
-    pub(crate) fn never() -> Self {
-        Self { is_gone: true, is_whole: true, ..Self::default() }
+    pub(super) fn matches(&self, subject: &str) -> bool {
+        self.filters.is_empty() || self.filters.iter().any(|filter| filter == subject)
     }
 
-    /// Its creation or another configuration is asked for. Whether it may want less than before.
-    pub(crate) fn configuring(&mut self, filter: &str, begins_late: bool) -> bool {
-        if self.is_gone {
-            self.filters.clear();
-            self.begins_late = false;
+    /// Whether it has existed with the same filter and progress since its creation.
+    pub(super) fn is_stable(&self) -> bool {
+        self.existence == Existence::Present
+            && !self.is_refiltered
+            && !self.is_reset
+            && self.kind != ConsumerKind::InMemory
+    }
+
+    /// Whether it will certainly need a message that is published now.
+    pub(crate) fn will_need(&self, subject: &str) -> bool {
+        let may_start_later =
+            self.config.get("opt_start_seq").is_some() || self.config.get("opt_start_time").is_some();
+        self.is_stable() && self.matches(subject) && !may_start_later
+    }
+
+    /// Whether it may have finished with the message of publish `operation`.
+    pub(super) fn may_be_done(&self, operation: u64, sequence: u64) -> bool {
+        let last = if self.kind == ConsumerKind::AckAll { u64::MAX } else { sequence };
+        self.kind == ConsumerKind::AckNone
+            || self.acked.range(sequence..=last).next().is_some()
+            || self.terminated.range(sequence..=last).next().is_some()
+            || self.letters.get(&operation) == Some(&true)
+    }
+
+    pub(crate) fn confirm(&mut self, sequence: u64, last_operation: u64) {
+        let first = if self.kind == ConsumerKind::AckAll { 0 } else { sequence };
+        for sequence in self.delivered.range(first..=sequence) {
+            self.confirmed.entry(*sequence).or_insert(last_operation);
         }
-        self.begins_late |= begins_late;
-        self.is_gone = false;
-        let narrows = !filter.is_empty() && self.filters.iter().any(|known| known != filter);
-        if !self.filters.iter().any(|known| known == filter) {
-            self.filters.push(filter.to_owned());
-        }
-        narrows
-    }
-
-    /// That was answered: it is so.
-    pub(crate) fn configured(&mut self, filter: String) {
-        self.filters = vec![filter];
-        self.is_sure = true;
-    }
-
-    /// That was refused.
-    pub(crate) fn refused(&mut self, filter: &str) {
-        if self.filters.len() > 1 {
-            self.filters.retain(|known| known != filter);
-        }
-    }
-
-    /// Its deletion is asked for.
-    pub(crate) fn deleting(&mut self) {
-        self.epoch += 1;
-        self.is_sure = false;
-        self.is_whole = false;
-        self.confirmed.clear();
-    }
-
-    /// Its deletion was answered.
-    pub(crate) fn deleted(&mut self) {
-        self.is_gone = true;
-        self.is_sure = false;
-        self.is_whole = true;
-        self.delivered.clear();
-        self.confirmed.clear();
-    }
-
-    /// Does it want messages of this subject for certain?
-    pub(crate) fn wants(&self, subject: &str) -> bool {
-        !self.begins_late && self.filters.iter().all(|filter| lets_through(filter, subject.as_bytes()))
-    }
-
-    /// Is it done with a message for certain? `passed` is the last one of those that were done with their delivery.
-    pub(super) fn is_done_with(&self, sequence: u64, subject: &str, passed: u64) -> bool {
-        let may_want = self.filters.iter().any(|filter| lets_through(filter, subject.as_bytes()));
-        sequence <= passed && !self.begins_late
-            || self.confirmed.contains(&sequence)
-            || !may_want && !self.delivered.contains(&sequence)
-    }
-
-    /// Is everything known of it? One in memory leaves what it needed behind.
-    pub(super) fn is_known(&self) -> bool {
-        !self.is_volatile && (self.is_gone || self.is_sure && self.is_whole)
-    }
-
-    /// The floor is not below this: the last confirmed sequence below everything that was given out and not confirmed.
-    pub(crate) fn floor_min(&self) -> u64 {
-        if !self.is_whole || !self.is_sure {
-            return 0;
-        }
-        let open = self.delivered.difference(&self.confirmed).next().copied().unwrap_or(u64::MAX);
-        self.confirmed.range(..open).next_back().copied().unwrap_or(0)
     }
 }

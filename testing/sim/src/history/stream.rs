@@ -1,218 +1,216 @@
-//! What clients know of one stream.
+//! What the clients know about one stream, and the checks of single answers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::jetstream::stream::{Retention, Storage, StreamConfig};
-use bytes::Bytes;
+use api::jetstream::stream::StreamConfig;
 
-use super::letters::LetterHistory;
-use super::{Batch, ConsumerHistory};
+use super::consumer::{ConsumerHistory, Existence};
+use super::digests::Digests;
+use super::register::Register;
+use crate::rule::{Checked, ensure, violation};
+use crate::time::Clock;
 
-/// A message as it was published.
-#[derive(Debug, Clone)]
+/// Suffix of the subject that schedules publish to.
+pub(crate) const FIRED: &str = ".fired";
+
+/// Every payload starts with the number of its publish.
+pub(crate) fn operation_of(payload: &str) -> Option<u64> {
+    payload.split_once(':')?.0.parse().ok()
+}
+
+#[derive(Debug, Default)]
 pub(crate) struct Published {
     pub(crate) subject: String,
-    pub(crate) payload: Bytes,
-    pub(crate) id: Option<String>,
-    /// When it was sent.
-    pub(crate) at: i64,
-    /// Earliest time at which its own time to live may end.
-    pub(crate) ends: Option<i64>,
-    /// It removes what its subject held before.
+    pub(crate) payload: String,
+    pub(crate) sent_at: u64,
+    /// The highest sequence that was known when it was sent.
+    pub(crate) floor: u64,
+    pub(crate) id: Option<u64>,
+    /// The earliest end of its TTL, or the time of its schedule.
+    pub(crate) expires: Option<u64>,
+    pub(crate) is_schedule: bool,
     pub(crate) rolls_up: bool,
-    /// A consumer wanted it for certain.
-    pub(crate) wanted: bool,
-    /// Where it is stored, once that was seen.
+    /// For a compare-and-set, the expected revision.
+    pub(crate) expected: Option<u64>,
+    /// The consumers that certainly need it.
+    pub(crate) needed_by: Vec<String>,
     pub(crate) sequence: Option<u64>,
 }
 
-/// A purge that was asked for; whether it happened may be unknown.
-#[derive(Debug, Clone)]
-pub(crate) struct PurgeAsked {
-    pub(crate) operation: u64,
-    pub(crate) filter: String,
-    pub(crate) below: u64,
-}
-
-/// The tightest limits that were ever asked for.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Tightest {
-    pub(crate) messages: u64,
-    pub(crate) bytes: u64,
-    pub(crate) per_subject: u64,
-    pub(crate) age: i64,
-}
-
-/// One life of a stream.
 #[derive(Debug)]
+pub(crate) struct Purge {
+    pub(crate) subject: Option<String>,
+    /// It spares this sequence and later ones.
+    pub(crate) below: u64,
+    /// The last operation begun before it was known to be over.
+    pub(crate) last_operation: u64,
+}
+
+impl Purge {
+    pub(crate) fn covers(&self, operation: u64, sequence: u64, subject: &str) -> bool {
+        operation <= self.last_operation
+            && sequence < self.below
+            && self.subject.as_ref().is_none_or(|own| own == subject)
+    }
+}
+
+/// An atomic batch of consecutive operations.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Batch {
+    pub(crate) first: u64,
+    pub(crate) count: u64,
+    pub(crate) has_commit: bool,
+}
+
+#[derive(Debug, Default)]
 pub(crate) struct StreamHistory {
     pub(crate) name: String,
-    pub(crate) retention: Retention,
-    pub(crate) storage: Storage,
-    pub(crate) window: i64,
-    pub(crate) tightest: Tightest,
+    pub(crate) existence: Existence,
+    /// The last confirmed configuration.
+    pub(crate) config: StreamConfig,
+    /// An unconfirmed update.
+    pub(crate) update: Option<StreamConfig>,
+    /// Every configuration that may have been in effect since the last audit.
+    pub(crate) recent_configs: Vec<StreamConfig>,
+    /// Faults have exceeded what its storage and replicas are meant to survive. Until the next audit, only the
+    /// content of messages is checked.
+    pub(crate) may_lose_data: bool,
+    /// The only copy may be damaged. Any loss must be reported.
+    pub(crate) is_damaged: bool,
+    /// It copies a stream that may have lost data or been deleted.
+    pub(crate) is_orphaned: bool,
     /// By operation.
     pub(crate) published: BTreeMap<u64, Published>,
-    /// Operation by sequence.
-    pub(crate) bound: BTreeMap<u64, u64>,
-    /// Operations that were acknowledged and not seen gone.
-    pub(crate) held: BTreeSet<u64>,
-    /// Sequences seen at the last observation.
-    pub(crate) present: BTreeSet<u64>,
-    /// Highest sequence seen.
-    pub(crate) last: u64,
-    /// Sequences whose removal was answered.
+    /// The operation stored at each sequence.
+    pub(crate) stored: BTreeMap<u64, u64>,
+    /// Sequences whose removal was confirmed or observed.
     pub(crate) removed: BTreeSet<u64>,
-    pub(crate) purges: Vec<PurgeAsked>,
+    /// Sequences whose deletion was requested.
     pub(crate) deletes: BTreeSet<u64>,
-    /// Sequences that a client said to be done with.
-    pub(crate) done: BTreeSet<u64>,
-    /// Operation of the last deletion of a consumer.
-    pub(crate) consumer_gone: u64,
-    pub(crate) consumers: BTreeMap<String, ConsumerHistory>,
-    pub(crate) letters: LetterHistory,
+    pub(crate) purges: BTreeMap<u64, Purge>,
     pub(crate) batches: Vec<Batch>,
-    /// Sequence of the message that each schedule made, by its operation.
-    pub(crate) fired: BTreeMap<u64, u64>,
-    /// Does it leave delete markers?
-    pub(crate) has_markers: bool,
-    /// A fault may have damaged it.
-    pub(crate) is_injected: bool,
-    /// Damage or failure of it was reported.
-    pub(crate) is_reported: bool,
-    /// Damage was reported since the last look: what is seen next counts.
-    pub(crate) must_adopt: bool,
-    /// Something was lost to damage: only what is read is checked from then on.
-    pub(crate) is_tainted: bool,
-}
-
-fn limit(value: i64) -> u64 {
-    if value > 0 { value as u64 } else { u64::MAX }
-}
-
-impl Tightest {
-    fn of(config: &StreamConfig) -> Self {
-        Self {
-            messages: limit(config.max_msgs),
-            bytes: limit(config.max_bytes),
-            per_subject: limit(config.max_msgs_per_subject),
-            age: if config.max_age.0 > 0 { config.max_age.0 } else { i64::MAX },
-        }
-    }
-
-    /// Another configuration was asked for.
-    pub(crate) fn tighten(&mut self, config: &StreamConfig) {
-        let other = Self::of(config);
-        self.messages = self.messages.min(other.messages);
-        self.bytes = self.bytes.min(other.bytes);
-        self.per_subject = self.per_subject.min(other.per_subject);
-        self.age = self.age.min(other.age);
-    }
+    pub(crate) consumers: BTreeMap<String, ConsumerHistory>,
+    pub(crate) registers: BTreeMap<String, Register>,
+    pub(crate) digests: Digests,
+    pub(crate) last_sequence: u64,
+    /// The sequence that each schedule produced.
+    pub(super) fired: BTreeMap<u64, u64>,
 }
 
 impl StreamHistory {
-    pub(crate) fn new(config: &StreamConfig) -> Self {
-        Self {
-            name: config.name.clone(),
-            retention: config.retention,
-            storage: config.storage,
-            window: config.duplicate_window.0,
-            tightest: Tightest::of(config),
-            published: BTreeMap::new(),
-            bound: BTreeMap::new(),
-            held: BTreeSet::new(),
-            present: BTreeSet::new(),
-            last: 0,
-            removed: BTreeSet::new(),
-            purges: Vec::new(),
-            deletes: BTreeSet::new(),
-            done: BTreeSet::new(),
-            consumer_gone: 0,
-            consumers: BTreeMap::new(),
-            letters: LetterHistory::default(),
-            batches: Vec::new(),
-            fired: BTreeMap::new(),
-            has_markers: config.subject_delete_marker_ttl.0 > 0,
-            is_injected: false,
-            is_reported: false,
-            must_adopt: false,
-            is_tainted: false,
-        }
+    pub(crate) fn new(config: StreamConfig) -> Self {
+        Self { name: config.name.clone(), recent_configs: vec![config.clone()], config, ..Self::default() }
     }
 
-    /// What a consumer did before this operation may count no more.
-    pub(crate) fn starts_over(&mut self, consumer: &str, operation: u64) {
-        if let Some(known) = self.consumers.get_mut(consumer) {
-            known.deleting();
-            self.consumer_gone = operation;
-        }
+    pub(crate) fn fewest_replicas(&self) -> usize {
+        self.recent_configs.iter().map(|config| config.num_replicas as usize).min().unwrap_or(1)
     }
 
-    /// `next` is the number of the next operation.
-    pub(super) fn server_died(&mut self, next: u64) {
-        for known in self.consumers.values_mut().filter(|known| known.is_volatile) {
-            known.deleting();
-            self.consumer_gone = next;
-        }
-        if self.storage == Storage::File {
-            return;
-        }
-        self.published.clear();
-        self.bound.clear();
-        self.held.clear();
-        self.present.clear();
-        self.last = 0;
-        self.removed.clear();
-        self.purges.clear();
-        self.deletes.clear();
-        self.done.clear();
-        self.consumer_gone = 0;
-        self.consumers.clear();
-        self.letters = LetterHistory::default();
-        self.batches.clear();
-    }
-
-    /// Something may have been lost to damage: what is seen next counts, and content is still checked.
-    pub(crate) fn taint(&mut self, last: u64) {
-        self.is_tainted = true;
-        self.must_adopt = false;
-        self.held.clear();
-        self.present.clear();
-        self.last = 0;
-        self.removed.clear();
-        self.consumers.clear();
-        self.letters = LetterHistory::default();
-        self.batches.clear();
-        self.bound.retain(|sequence, _| *sequence <= last);
-    }
-
-    /// Damage of it was reported.
-    pub(crate) fn reported(&mut self) {
-        self.is_reported = true;
-        if self.is_injected {
-            self.taint(u64::MAX);
-            self.must_adopt = true;
-        }
-    }
-
-    /// The message of an operation is stored at this sequence. What is wrong with that, if something is.
-    pub(crate) fn bind(&mut self, operation: u64, sequence: u64) -> Option<String> {
-        let name = &self.name;
-        let Some(published) = self.published.get_mut(&operation) else {
-            return Some(format!("{name} has message {operation} at {sequence}, which it was never sent"));
+    /// Records that publish `operation` is stored at `sequence`.
+    fn bind(&mut self, operation: u64, sequence: u64) -> Checked {
+        let Some(message) = self.published.get_mut(&operation).filter(|_| !self.may_lose_data) else {
+            return Ok(());
         };
-        let before = *published.sequence.get_or_insert(sequence);
-        if before != sequence && !self.is_tainted {
-            return Some(format!("{name}: message {operation} was at {before} and is at {sequence}"));
+        let (name, floor) = (&self.name, message.floor);
+        let earlier = *message.sequence.get_or_insert(sequence);
+        ensure!(
+            earlier == sequence,
+            SequenceReused,
+            "{name}: publish {operation} is at {earlier} and {sequence}"
+        );
+        let holder = *self.stored.entry(sequence).or_insert(operation);
+        ensure!(
+            holder == operation,
+            SequenceReused,
+            "{name}: {sequence} holds publishes {holder} and {operation}"
+        );
+        ensure!(sequence > floor, SequenceReused, "{name}: publish {operation} got {sequence} after {floor}");
+        self.last_sequence = self.last_sequence.max(sequence);
+        match message.expected {
+            Some(expected) => self.registers.entry(message.subject.clone()).or_default().written(
+                &message.subject,
+                expected,
+                sequence,
+            ),
+            None => Ok(()),
         }
-        let holder = *self.bound.entry(sequence).or_insert(operation);
-        (holder != operation)
-            .then(|| format!("{name}: sequence {sequence} was message {holder} and is {operation}"))
     }
 
-    /// Whether a consumer that certainly exists wants this subject.
-    pub(crate) fn is_wanted(&self, subject: &str) -> bool {
-        let mut consumers = self.consumers.values();
-        consumers.any(|consumer| consumer.is_sure && consumer.wants(subject))
+    /// Checks a message that was read or delivered.
+    pub(crate) fn check_message(&mut self, sequence: u64, subject: &str, payload: &str) -> Checked {
+        if payload.is_empty() && self.config.subject_delete_marker_ttl.0 > 0 {
+            return Ok(());
+        }
+        let name = &self.name;
+        let known = operation_of(payload).and_then(|operation| self.published.get_key_value(&operation));
+        let Some((&operation, message)) = known.filter(|(_, message)| message.payload == payload) else {
+            return Err(violation!(
+                Content,
+                "{name}: {sequence} holds {payload:.40}, which was never published"
+            ));
+        };
+        if message.is_schedule && subject.ends_with(FIRED) {
+            let first = *self.fired.entry(operation).or_insert(sequence);
+            ensure!(
+                first == sequence || self.may_lose_data,
+                Schedule,
+                "{name}: schedule {operation} fired as {first} and {sequence}"
+            );
+            return Ok(());
+        }
+        ensure!(
+            message.subject == subject,
+            Content,
+            "{name}: {sequence} has subject {subject}, not {}",
+            message.subject
+        );
+        self.bind(operation, sequence)
+    }
+
+    /// The other publishes with the same message id.
+    fn namesakes(&self, operation: u64) -> impl Iterator<Item = (&u64, &Published)> {
+        let id = self.published[&operation].id;
+        self.published
+            .iter()
+            .filter(move |(other, message)| **other != operation && id.is_some() && message.id == id)
+    }
+
+    pub(crate) fn acknowledged(&mut self, operation: u64, sequence: u64, clock: Clock) -> Checked {
+        let batch = self.batches.iter().find(|batch| batch.first + batch.count - 1 == operation);
+        for offset in 0..batch.map_or(1, |batch| batch.count) {
+            self.bind(operation - offset, sequence.saturating_sub(offset))?;
+        }
+        let (sent_at, window) = (self.published[&operation].sent_at, self.config.duplicate_window.0 as u64);
+        for (other, message) in self.namesakes(operation).filter(|(_, message)| message.sequence.is_some()) {
+            let may_have_expired = clock.may_have_reached(sent_at.min(message.sent_at) + window);
+            ensure!(
+                may_have_expired || self.may_lose_data || self.is_damaged,
+                Dedupe,
+                "{}: publishes {other} and {operation} share an id",
+                self.name
+            );
+        }
+        Ok(())
+    }
+
+    pub(crate) fn reported_duplicate(&self, operation: u64, sequence: u64) -> Checked {
+        let has_original =
+            self.namesakes(operation).any(|(_, message)| message.sequence.is_none_or(|own| own == sequence));
+        ensure!(
+            has_original || self.may_lose_data,
+            Dedupe,
+            "{}: publish {operation} does not duplicate {sequence}",
+            self.name
+        );
+        Ok(())
+    }
+
+    /// Checks a revision that a read or a refused write reported. `floor` was known when the request was sent.
+    pub(crate) fn observed_revision(&mut self, key: &str, floor: u64, revision: u64) -> Checked {
+        if self.may_lose_data {
+            Ok(())
+        } else {
+            self.registers.entry(key.to_owned()).or_default().observed(key, floor, revision)
+        }
     }
 }

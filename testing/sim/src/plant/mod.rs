@@ -1,100 +1,108 @@
-//! Faults that are planted on purpose, one for each rule: what the checker does not find here it would not find elsewhere.
+//! Bugs that are planted in the host or the disk, to show that the checks can fail. The engine is unchanged.
 
 mod disk;
-mod store;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-use ::store::stream::{Items, Recovered};
+use store::disk::Disk;
+use store::disk::fault::FaultDisk;
 
-pub(crate) use disk::{BrokenDisk, CHECKPOINT, Lie};
-pub(crate) use store::BrokenStore;
+use crate::message::{DEAD_LETTERS, Message};
+use disk::{BrokenDisk, Defect};
 
-/// A server that is broken in one way.
+/// A planted bug.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Plant {
-    /// The disk says that it synced and did not.
-    SyncIgnored,
-    /// A sync that failed is tried again, and believed.
+    /// The disk skips syncs of files whose path contains this text.
+    SyncIgnored(&'static str),
+    /// The disk repeats a failed sync and reports the second result.
     SyncRetried,
-    /// A start takes the files of a stream for synced, whatever the log knows of them.
-    FilesBelieved,
-    /// What is on its way to the log counts as written.
-    AckBeforePersisted,
-    /// The log is released when a checkpoint begins, not when it is on disk.
-    ReleasedEarly,
-    /// A checkpoint counts as written that never was.
-    JobSkipped,
-    /// The last entry of the log is not replayed.
-    TailForgotten,
-    /// Deletions and purges are not replayed.
-    RemovalsForgotten,
-    /// Messages that nobody needs any more stay.
-    DoneKept,
-    /// A stream that was deleted comes back with the next start.
-    StreamDeleteForgotten,
-    /// Message ids are forgotten by a restart.
-    IdsForgotten,
-    /// Schedules are forgotten by a restart.
-    SchedulesForgotten,
-    /// Acknowledgements are confirmed when they arrive.
-    ConfirmEarly,
-    /// Consumers come back as their first checkpoint knew them.
-    ConsumersForgotten,
-    /// Damage is found and nobody is told.
-    DamageUntold,
-    /// Damage of one stream stops the others.
-    DamageStopsAll,
-    /// `num_pending` is one too high.
-    PendingWrong,
-    /// Messages of a batch are taken one by one.
-    BatchesUnknown,
-    /// Keys of streams stay wrapped as they were when another key is configured.
+    /// The disk does not replace a stream's key file when the master key changes.
     KeysKept,
+    /// The host hides the engine's damage reports.
+    DamageUnreported,
+    /// The host never runs background jobs.
+    JobsDropped,
+    /// The host drops snapshot and repair frames.
+    BulkLaneDropped,
+    /// The host changes message subjects inside Raft appends, and corrects the checksum.
+    AppendsAltered,
+    /// The host disables the headers whose name starts with this text.
+    HeaderIgnored(&'static str),
+    /// The host confirms requests whose subject starts with this text, and drops them.
+    RequestFaked(&'static str),
+    /// The host empties some of the deliveries to mirrors and sources.
+    CopiesEmptied,
+    /// The host answers key-value reads from a cache that it never invalidates.
+    ReadsCached,
+    /// The host replaces the first text by the second in all message bodies.
+    BodyAltered(&'static str, &'static str),
 }
 
-/// What a planted fault remembers over the lives of a server.
+/// The planted bug of a run, if any, with its state.
 #[derive(Debug, Default)]
-pub(crate) struct Memory {
-    items: BTreeMap<u64, Items>,
-    replaying: BTreeMap<u64, Arc<AtomicBool>>,
-    /// The files of a stream are being opened that was there before.
-    pub(crate) opening: Arc<AtomicBool>,
+pub(crate) struct Planted {
+    plant: Option<Plant>,
+    /// Read requests by reply subject.
+    reads: BTreeMap<String, String>,
+    /// The first answer to each read request.
+    cache: BTreeMap<String, String>,
 }
 
-impl Memory {
-    /// Items without message ids or schedules, or with consumers as they were when the group was opened for the first time with any.
-    pub(crate) fn age_items(&mut self, plant: Plant, group: u64, recovered: &mut Recovered) {
-        if plant == Plant::IdsForgotten {
-            recovered.items.retain(|name, _| !name.starts_with("ids/"));
-        }
-        if plant == Plant::SchedulesForgotten {
-            recovered.items.remove("schedules");
-        }
-        if plant != Plant::ConsumersForgotten {
-            return;
-        }
-        let first = self.items.entry(group).or_default();
-        for (name, item) in &mut recovered.items {
-            if name.starts_with("consumer/") {
-                item.clone_from(first.entry(name.clone()).or_insert_with(|| item.clone()));
+impl Planted {
+    pub(crate) fn new(plant: Option<Plant>) -> Self {
+        Self { plant, ..Self::default() }
+    }
+
+    pub(crate) fn is(&self, plant: Plant) -> bool {
+        self.plant == Some(plant)
+    }
+
+    pub(crate) fn wrap_disk(&self, inner: FaultDisk) -> Arc<dyn Disk> {
+        let defect = match self.plant {
+            Some(Plant::SyncIgnored(path)) => Defect::SyncIgnored(path),
+            Some(Plant::SyncRetried) => Defect::SyncRetried,
+            Some(Plant::KeysKept) => Defect::KeysKept,
+            _ => return Arc::new(inner),
+        };
+        Arc::new(BrokenDisk { inner, defect })
+    }
+
+    pub(crate) fn alter_message(&mut self, message: &mut Message) {
+        match (self.plant, &message.reply) {
+            (Some(Plant::HeaderIgnored(name)), _) => {
+                message.headers = message.headers.replace(name, "Ignored")
             }
+            (Some(Plant::BodyAltered(from, to)), _) => message.body = message.body.replace(from, to),
+            (Some(Plant::RequestFaked(prefix)), Some(reply)) if message.to.starts_with(prefix) => {
+                let body = if prefix == DEAD_LETTERS { r#"{"stream":"DEAD","seq":1}"# } else { "{}" };
+                *message = Message::new(reply, body);
+            }
+            (Some(Plant::ReadsCached), Some(reply)) if message.to.contains(".MSG.GET.") => {
+                self.reads.insert(reply.clone(), message.body.clone());
+            }
+            (Some(Plant::CopiesEmptied), _)
+                if message.to != message.subject && message.subject == "KV.k0" =>
+            {
+                message.body.clear()
+            }
+            (Some(Plant::ReadsCached), None) => {
+                if let Some(request) = self.reads.remove(&message.to) {
+                    message.body = self.cache.entry(request).or_insert_with(|| message.body.clone()).clone();
+                }
+            }
+            _ => {}
         }
     }
+}
 
-    /// The group is opened: a flag that is up while its log is replayed.
-    pub(crate) fn opens(&mut self, group: u64) -> Arc<AtomicBool> {
-        let flag = Arc::new(AtomicBool::new(true));
-        self.replaying.insert(group, Arc::clone(&flag));
-        flag
-    }
-
-    /// The log of the group is replayed.
-    pub(crate) fn led(&mut self, group: u64) {
-        if let Some(flag) = self.replaying.get(&group) {
-            flag.store(false, Relaxed);
-        }
-    }
+/// Changes a subject in the first message of a Raft batch: version byte, length, checksum, body.
+pub(crate) fn alter_append(batch: &mut [u8]) -> Option<()> {
+    let (header, rest) = batch.split_at_mut_checked(9)?;
+    let body = rest.get_mut(..u32::from_le_bytes(*header[1..].first_chunk()?) as usize)?;
+    let subject = body.windows(3).position(|window| window == b".k4")?;
+    body[subject + 2] = b'3';
+    header[5..].copy_from_slice(&crc32fast::hash(body).to_le_bytes());
+    Some(())
 }

@@ -1,248 +1,204 @@
-//! Crashes, errors of the disk, and damage behind the server's back.
+//! Faults that destroy no synced data, in any number and combination, and administrative changes.
 
-use std::path::{Path, PathBuf};
+use serde_json::json;
+use store::disk::fault::{EIO, ENOSPC, Effect, Operation, Rule as DiskFault};
 
-use store::disk::fault::{EIO, ENOSPC, Effect, Loss, Operation, Rule as Fault};
-
-use super::Run;
-use crate::history::Rule;
-use crate::shell::{DIRECTORY, stream_dir_name};
-
-/// What a file on the disk belongs to.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Owner {
-    /// The log or the catalogue.
-    All,
-    /// One stream.
-    Stream(u64),
-}
+use super::state::Run;
+use crate::cluster::{Conditions, Link, server_name};
+use crate::message::{ACCOUNT, SYSTEM_ACCOUNT};
+use crate::rule::{Checked, violation};
+use crate::time::{MILLISECOND, SECOND};
 
 impl Run {
-    pub(super) fn make_trouble(&mut self) {
-        match self.random.below(12) {
-            0..=2 => self.crash(),
-            3 | 4 => self.disk.crash_at(1 + self.random.below(25)),
-            5 => self.kill(),
-            6 => self.stop(),
-            7 | 8 => self.break_disk(),
-            9 => self.fill_disk(),
-            _ => self.damage(),
-        }
-    }
-
-    fn loss(&mut self) -> Loss {
-        if !self.settings.sync {
-            // Without syncs only the process may die.
-            return Loss::Nothing;
-        }
-        match self.random.below(6) {
-            0 => Loss::Nothing,
-            1 => Loss::Everything,
-            _ => Loss::Random,
-        }
-    }
-
-    fn forget_server(&mut self, how: &str) {
-        self.trace(|| how.to_owned());
-        self.server = None;
-        self.history.server_died();
-        for history in self.history.streams.values_mut() {
-            history.is_reported &= history.is_injected;
-        }
-    }
-
-    /// The disk works again.
-    pub(super) fn power_back(&mut self) {
-        self.disk.clear_rules();
-        self.disk.set_capacity(None);
-        self.has_faults = false;
-        if self.disk.is_down() {
-            let loss = self.loss();
-            self.disk.crash(loss);
-        }
-    }
-
-    /// The power goes and comes back, sometimes more than once.
-    pub(super) fn crash(&mut self) {
-        self.forget_server("the power goes");
-        self.power_back();
-        let loss = self.loss();
-        self.disk.crash(loss);
-        self.trace(|| format!("{loss:?} is lost"));
-        if self.random.one_in(5) {
-            self.disk.crash_at(1 + self.random.below(40));
-        }
-        self.boot();
-    }
-
-    /// The process dies, and the disk knows nothing of it.
-    pub(super) fn kill(&mut self) {
-        self.forget_server("killed");
-        self.power_back();
-        self.boot();
-    }
-
-    /// The server ends in good order.
-    fn stop(&mut self) {
-        if let Some(server) = &mut self.server {
-            // What cannot be written at the end is in the log, or was never acknowledged.
-            let _ = server.stop();
-        }
-        self.take_out();
-        self.forget_server("stopped");
-        self.power_back();
-        self.boot();
-    }
-
-    pub(super) fn recover_if_down(&mut self) {
-        if self.disk.is_down() || self.server.as_ref().is_none_or(|server| server.has_failed()) {
-            self.kill();
-        }
-        // A start may have been hit by a crash that was planned before.
-        if self.disk.is_down() {
-            self.crash();
-        }
-    }
-
-    fn break_disk(&mut self) {
-        let operations = [Operation::Write, Operation::Sync, Operation::Create, Operation::Rename];
-        let operations = [&operations[..], &[Operation::Remove, Operation::SyncDirectory]].concat();
-        let Some(operation) = self.random.pick(&operations).copied() else { return };
-        if operation == Operation::Sync && !self.settings.sync {
-            // Who acknowledges before the sync may lose what it acknowledged.
-            return;
-        }
-        let number = if self.random.one_in(3) { ENOSPC } else { EIO };
-        let effect = match operation {
-            Operation::Write if self.random.one_in(3) => Effect::Partial,
-            _ => Effect::Fail(number),
+    pub(super) fn inject_fault(&mut self) -> Checked {
+        let index = self.random.index(self.size());
+        let choice = self.random.below(if self.size() == 1 { 12 } else { 24 });
+        let what = match choice {
+            0..=5 => self.stop_server(index),
+            6 | 7 => self.break_disk(index),
+            8 => self.pause(index),
+            9 => {
+                let step = self.random.choose([50, -50, 1500, -1500, 20_000, -20_000]) * MILLISECOND as i64;
+                self.cluster.world.lock().step_clock(index, step);
+                "clock steps"
+            }
+            10 | 11 => self.change_conditions(),
+            12 => self.pause(index),
+            13..=16 => self.partition(index),
+            17..=19 => {
+                self.cluster.world.lock().repair_links();
+                "network repairs"
+            }
+            _ => self.reconfigure(index),
         };
-        let place = ["", "/log/", "/streams/"][self.random.below(3) as usize];
-        let fault = Fault::new(operation, effect).at(place).after(self.random.below(12));
-        self.trace(|| format!("{fault:?}"));
-        self.disk.inject(if self.random.one_in(2) { fault.once() } else { fault });
-        self.has_faults = true;
+        self.note(what, index);
+        if self.random.one_in(3) { self.start_all() } else { Ok(()) }
     }
 
-    fn fill_disk(&mut self) {
-        let used = self.disk.used();
-        let room = self.random.below(20_000);
-        self.trace(|| format!("room for {room} bytes"));
-        self.disk.set_capacity(Some(used + room));
-        self.has_faults = true;
-    }
-
-    /// Between two lives a file loses a bit, its end, or its name.
-    fn damage(&mut self) {
-        if !self.settings.sync || self.has_faults || self.disk.is_down() {
-            return;
-        }
-        self.quiesce();
-        // What the log holds is proved, so that what is lost of it can be told from what was never synced.
-        let Some(server) = &mut self.server else { return };
-        server.mark_log();
-        server.turn();
-        self.take_out();
-        if self.disk.is_down() || self.is_over() {
-            return;
-        }
-        self.forget_server("killed to be damaged");
-        // A crash that was planned would be taken for a consequence.
-        self.disk.crash(Loss::Nothing);
-        let whole = self.disk.fork(self.random.next_u64());
-        let Some((path, owner)) = self.hit_a_file() else { return self.boot() };
-        self.trace(|| format!("{} is damaged", path.display()));
-        self.outcome.damages += 1;
-        self.expect(owner);
-        let was_damaged = self.log_is_damaged;
-        self.log_is_damaged |= owner == Owner::All;
-        self.has_faults = owner == Owner::All;
-        self.boot_damaged(&path, owner);
-        self.has_faults = false;
-        if self.server.is_none() {
-            // It said what is wrong, and somebody mends it.
-            self.disk = whole;
-            self.log_is_damaged = was_damaged;
-            self.boot();
-        }
-        self.quiesce();
-    }
-
-    /// One start. A server that refuses says why; only the log and the catalogue are reasons.
-    fn boot_damaged(&mut self, path: &Path, owner: Owner) {
-        let (settings, witness) = (self.settings.clone(), std::rc::Rc::clone(&self.witness));
-        self.outcome.lives += 1;
-        let life = self.outcome.lives;
-        match crate::shell::Server::boot(self.server_disk(), settings, witness, self.now, life) {
-            Ok(server) => {
-                self.server = Some(server);
-                self.rest();
-            }
-            Err(_) if owner == Owner::All => {}
-            Err(error) => {
-                let text = format!("damage of {} stops the server: {error}", path.display());
-                self.history.violate(Rule::OthersStopped, text);
-            }
-        }
-    }
-
-    fn expect(&mut self, owner: Owner) {
-        let mut witness = self.witness.borrow_mut();
-        for (group, history) in &mut self.history.streams {
-            if owner == Owner::All || owner == Owner::Stream(*group) {
-                history.is_injected = true;
-                witness.expect_damage(*group);
-            }
-        }
-    }
-
-    /// Damages one file. `None` if there is none worth it.
-    fn hit_a_file(&mut self) -> Option<(PathBuf, Owner)> {
-        let files: Vec<PathBuf> =
-            self.disk.files().into_iter().filter(|path| !path.to_string_lossy().contains("spare-")).collect();
-        // Files of streams more often: each of the others concerns everything.
-        let streams = Path::new(DIRECTORY).join("streams");
-        let of_streams: Vec<PathBuf> =
-            files.iter().filter(|path| path.starts_with(&streams)).cloned().collect();
-        let from = if self.random.one_in(3) { &files } else { &of_streams };
-        let path = self.random.pick(from)?.clone();
-        let len = self.disk.read(&path)?.len() as u64;
-        // Nothing behind it proves what the end of the newest segment held.
-        let newest = files.iter().rfind(|file| file.extension().is_some_and(|ending| ending == "wal"));
-        let kinds = if newest == Some(&path) { 2 } else { 0 };
-        match kinds + self.random.below(4 - kinds) {
-            0 if len > 0 => {
-                let cut = self.random.below(len);
-                self.trace(|| format!("{cut} of its {len} bytes are left"));
-                self.disk.truncate(&path, cut);
-            }
-            1 => {
-                self.disk.vanish(&path);
-            }
-            _ if len > 0 => {
-                let mut bit = self.random.below(len * 8);
-                // Flipped once more it would be whole, and what was reported as lost would be back.
-                if !self.flipped.insert((path.clone(), bit)) {
-                    bit = (bit + 1) % (len * 8);
+    fn stop_server(&mut self, index: usize) -> &'static str {
+        let server = &mut self.cluster.servers[index];
+        match self.random.below(9) {
+            0 | 1 => {
+                server.cut_power();
+                if self.random.one_in(3) {
+                    server.disk.crash_at(1 + self.random.below(40));
                 }
-                self.trace(|| format!("bit {bit} of {len} bytes is flipped"));
-                self.disk.flip_bit(&path, bit);
+                "power losses"
             }
-            _ => return None,
+            2..=4 => {
+                server.disk.crash_at(1 + self.random.below(25));
+                "power losses during a write"
+            }
+            5 => {
+                self.cluster.servers.iter_mut().for_each(|server| server.cut_power());
+                "power losses on all servers"
+            }
+            6 => {
+                server.kill();
+                "kills"
+            }
+            _ => {
+                server.process.iter_mut().for_each(|process| process.shut_down());
+                "shutdowns"
+            }
         }
-        let owner = self.owner(&path);
-        Some((path, owner))
     }
 
-    fn owner(&self, path: &Path) -> Owner {
-        let text = path.to_string_lossy();
-        let groups = self.history.streams.keys();
-        let mut of = groups.filter(|group| text.contains(&format!("/streams/{}/", stream_dir_name(**group))));
-        match of.next() {
-            Some(group) => Owner::Stream(*group),
-            // What a deleted stream left behind concerns nobody.
-            None if text.contains("/streams/") => Owner::Stream(0),
-            None => Owner::All,
+    fn pause(&mut self, index: usize) -> &'static str {
+        let until = self.cluster.clock().now + self.random.below(4 * SECOND);
+        self.cluster.servers[index].process.iter_mut().for_each(|process| process.paused_until = until);
+        "pauses"
+    }
+
+    fn break_disk(&mut self, index: usize) -> &'static str {
+        use Operation::{Create, Remove, Rename, Sync, SyncDirectory, Write};
+        let operation = self.random.choose([Write, Write, Sync, Sync, Create, Rename, Remove, SyncDirectory]);
+        // With `sync_interval`, a failed sync may lose acknowledged messages.
+        let is_unsafe = operation == Sync && self.syncs_lazily && self.size() == 1;
+        let server = &mut self.cluster.servers[index];
+        server.has_disk_errors = true;
+        if is_unsafe || self.random.one_in(4) {
+            server.disk.set_capacity(Some(server.disk.used() + self.random.below(20_000)));
+            return "full disks";
         }
+        let is_partial = operation == Write && self.random.one_in(3);
+        let effect =
+            if is_partial { Effect::Partial } else { Effect::Fail(self.random.choose([EIO, EIO, ENOSPC])) };
+        let fault = DiskFault::new(operation, effect)
+            .at(self.random.choose(["", "/log/", "/streams/"]))
+            .after(self.random.below(12));
+        tracing::info!("{fault:?}");
+        server.disk.inject(if self.random.one_in(2) { fault.once() } else { fault });
+        "disk errors"
+    }
+
+    pub(super) fn change_conditions(&mut self) -> &'static str {
+        let random = &mut self.random;
+        self.cluster.world.lock().conditions = Conditions {
+            network_delay: random.choose([1, 1, 5, 40]) * MILLISECOND,
+            wal_delay: random.choose([1, 5, 20, 150]) * MILLISECOND,
+            job_delay: random.choose([2, 50, 800]) * MILLISECOND,
+            thread_delay: random.choose([1, 1, 10, 100]) * MILLISECOND / 10,
+            loss: random.choose([0, 0, 1, 10]),
+            reordering: random.choose([0, 2, 20]),
+        };
+        "changes of delay and loss"
+    }
+
+    /// Separates one or two servers from some or all of the others.
+    fn partition(&mut self, index: usize) -> &'static str {
+        let side = [index, if self.size() > 3 { self.random.index(self.size()) } else { index }];
+        let (outbound, inbound) =
+            self.random.choose([(true, true), (true, true), (true, false), (false, true)]);
+        let link =
+            if outbound && inbound { self.random.choose([Link::Silent, Link::Closed]) } else { Link::Silent };
+        let spared = self.random.index(2 * self.size());
+        let mut world = self.cluster.world.lock();
+        for other in (0..self.size()).filter(|other| !side.contains(other) && *other != spared) {
+            for own in side {
+                if outbound {
+                    world.break_link(own, other, link);
+                }
+                if inbound {
+                    world.break_link(other, own, link);
+                }
+            }
+        }
+        if outbound && inbound { "partitions" } else { "one-way partitions" }
+    }
+
+    fn reconfigure(&mut self, index: usize) -> &'static str {
+        let Some(stream) = self.clients.some_stream().filter(|_| !self.random.one_in(6)) else {
+            self.clients.administer(SYSTEM_ACCOUNT, "META.LEADER.STEPDOWN", "");
+            return "stepdowns";
+        };
+        let name = server_name(index);
+        match self.random.below(8) {
+            0 | 1 => {
+                self.clients.administer(ACCOUNT, &format!("STREAM.LEADER.STEPDOWN.{stream}"), "");
+                return "stepdowns";
+            }
+            2 => self.clients.administer(
+                ACCOUNT,
+                &format!("STREAM.PEER.REMOVE.{stream}"),
+                json!({"peer": name}),
+            ),
+            3 => self.clients.administer(
+                SYSTEM_ACCOUNT,
+                &format!("ACCOUNT.STREAM.MOVE.{ACCOUNT}.{stream}"),
+                json!({"server": name}),
+            ),
+            4 => self.clients.administer(SYSTEM_ACCOUNT, "SERVER.EVACUATE", json!({"peer": name})),
+            _ => {
+                self.clients.update_stream(&stream);
+                return "scale requests";
+            }
+        };
+        "move requests"
+    }
+
+    /// Starts the stopped servers, and sometimes restarts one whose disk has failed.
+    pub(super) fn start_all(&mut self) -> Checked {
+        for index in 0..self.size() {
+            if self.cluster.servers[index].has_disk_errors && self.random.one_in(8) {
+                self.cluster.servers[index].kill();
+            }
+            self.start(index)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn start(&mut self, index: usize) -> Checked {
+        while self.cluster.servers[index].process.is_none() {
+            self.note("starts", index);
+            self.round.restarted.insert(index);
+            self.last_excused = self.clients.last_operation;
+            let server = &mut self.cluster.servers[index];
+            match server.start() {
+                Err(_) if server.has_disk_errors => server.kill(),
+                result => {
+                    result.map_err(|error| violation!(UncausedDamage, "n{index} does not start: {error}"))?
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Ends all faults.
+    pub(super) fn heal(&mut self) -> Checked {
+        tracing::info!("at {} us: the faults end", self.cluster.clock().now / 1000);
+        let mut world = self.cluster.world.lock();
+        world.repair_links();
+        world.conditions = Conditions::CALM;
+        drop(world);
+        for server in &mut self.cluster.servers {
+            // This postpones a planned power loss beyond the run.
+            server.disk.crash_at(u64::from(u32::MAX));
+            server.process.iter_mut().for_each(|process| process.paused_until = 0);
+            if server.has_disk_errors {
+                server.kill();
+            }
+        }
+        self.start_all()
     }
 }

@@ -1,4 +1,4 @@
-//! Encryption keys of a run. A start may bring another one, beside the one before until a start has wrapped everything anew.
+//! A server's encryption keys, which may be rotated at a restart.
 
 use std::sync::Arc;
 
@@ -7,13 +7,13 @@ use store::crypt::{Cipher, Keyring, MasterKey, SeededEntropy};
 use crate::random::Random;
 
 /// The configured keys, by number.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Keys {
     cipher: Cipher,
     entropy: Arc<SeededEntropy>,
     current: u64,
     previous: Option<u64>,
-    /// Everything was there under these keys, so nothing needs the previous one any more.
+    /// Every stream has been opened under these keys, so the previous key is no longer needed.
     is_settled: bool,
 }
 
@@ -29,8 +29,8 @@ impl Keys {
         Arc::new(Keyring::new(self.cipher, key(self.current), previous, Arc::clone(&self.entropy) as _))
     }
 
-    /// Somebody may change the configuration before a start. A key that may still be needed stays.
-    pub(crate) fn change(&mut self, random: &mut Random) {
+    /// Drops the previous key once it is unused, and sometimes adds a new one.
+    pub(crate) fn rotate(&mut self, random: &mut Random) {
         if !self.is_settled {
             return;
         }
@@ -42,7 +42,7 @@ impl Keys {
         }
     }
 
-    /// The server has everything, and says nothing against it.
+    /// Records that the server has opened all its streams.
     pub(crate) fn settle(&mut self) {
         self.is_settled = true;
     }

@@ -1,0 +1,99 @@
+//! A copy of one replica's state, taken on its shard.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::mpsc::Sender;
+
+use api::jetstream::stream::StreamConfig;
+use engine::{Engine, GroupStatus};
+use jetstream::Stream;
+use store::stream::{Filter, Message};
+
+#[derive(Debug)]
+pub(crate) struct Image {
+    pub(crate) server: usize,
+    pub(crate) group: u64,
+    pub(crate) status: GroupStatus,
+    pub(crate) config: Arc<StreamConfig>,
+    pub(crate) applied: u64,
+    pub(crate) is_leading: bool,
+    /// `None` unless the state is the intact result of the log up to `applied`.
+    pub(crate) digest: Option<u64>,
+    /// `None` if it was not asked for or is unreadable.
+    pub(crate) contents: Option<Contents>,
+}
+
+#[derive(Debug, PartialEq)]
+pub(crate) struct Contents {
+    pub(crate) last_sequence: u64,
+    pub(crate) messages: BTreeMap<u64, Message>,
+    /// The ack floor of each consumer.
+    pub(crate) consumers: BTreeMap<String, u64>,
+}
+
+impl Image {
+    /// Asks every shard of a server for images of its replicas.
+    pub(crate) fn request(engine: &Engine, server: usize, with_contents: bool, results: Sender<Self>) {
+        engine.inspect(move |shard| {
+            let streams = shard.streams();
+            for status in shard.groups() {
+                let named = streams
+                    .iter()
+                    .map(|(_, stream)| *stream)
+                    .filter(|stream| stream.config().name == status.stream);
+                if let Some(stream) = named.max_by_key(|stream| stream.facts().identity.group) {
+                    // The receiver may have stopped waiting.
+                    let _ = results.send(Self::of(server, stream, status, with_contents));
+                }
+            }
+        });
+    }
+
+    fn of(server: usize, stream: &Stream, status: GroupStatus, with_contents: bool) -> Self {
+        let contents = with_contents.then(|| Contents::of(stream)).flatten();
+        let is_intact = stream.failure().is_none()
+            && !stream.is_installing()
+            && !stream.needs_rebuild()
+            && stream.damaged().is_none();
+        let is_in_step = status.raft.is_some_and(|raft| raft.applied == stream.applied());
+        tracing::trace!(
+            "image of {} at {}: {:?} {:?}",
+            status.stream,
+            stream.applied(),
+            stream.state(),
+            status.raft
+        );
+        Self {
+            server,
+            group: stream.facts().identity.group,
+            config: Arc::clone(stream.config()),
+            applied: stream.applied(),
+            is_leading: stream.is_leading(),
+            digest: (is_intact && is_in_step).then(|| stream.digest()),
+            status,
+            contents,
+        }
+    }
+}
+
+impl std::fmt::Display for Image {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let raft = self.status.raft.map(|raft| (raft.role, raft.term, raft.commit, raft.last));
+        let state = if self.digest.is_some() { "ok" } else { "not intact" };
+        let problem = self.status.problem.unwrap_or(state);
+        write!(f, "n{} applied {} {raft:?} {problem}", self.server, self.applied)
+    }
+}
+
+impl Contents {
+    fn of(stream: &Stream) -> Option<Self> {
+        let (mut messages, mut next) = (BTreeMap::new(), 0);
+        while let Some(message) = stream.store().next(&Filter::All, next).ok()? {
+            next = message.sequence + 1;
+            messages.insert(message.sequence, message);
+        }
+        let consumers =
+            stream.consumers().map(|consumer| (consumer.name().to_owned(), consumer.ack_floor().stream));
+        Some(Self { last_sequence: stream.state().last_sequence, messages, consumers: consumers.collect() })
+    }
+}

@@ -1,0 +1,70 @@
+//! Simulated servers that run the production engine, and the event loop that drives them.
+
+mod host;
+mod image;
+mod keys;
+mod process;
+mod server;
+mod world;
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use crate::plant::Planted;
+use crate::random::Random;
+use crate::rule::{Checked, ensure};
+use crate::time::Clock;
+pub(crate) use image::{Contents, Image};
+pub(crate) use server::{SEGMENT_BYTES, Server};
+pub(crate) use world::{Conditions, Link, World, server_name};
+
+/// A run with more events than this is in a busy loop.
+const EVENTS_MAX: u64 = 2_000_000;
+
+pub(crate) struct Cluster {
+    pub(crate) world: Arc<Mutex<World>>,
+    pub(crate) servers: Vec<Server>,
+    pub(crate) events: u64,
+}
+
+impl Cluster {
+    pub(crate) fn new(random: Random, planted: Planted) -> Self {
+        Self { world: Arc::new(Mutex::new(World::new(random, planted))), servers: Vec::new(), events: 0 }
+    }
+
+    /// Adds a stopped server with an empty disk.
+    pub(crate) fn add_server(&mut self, syncs_lazily: bool) {
+        self.servers.push(Server::new(Arc::clone(&self.world), syncs_lazily));
+    }
+
+    pub(crate) fn clock(&self) -> Clock {
+        self.world.lock().clock
+    }
+
+    /// Runs until `deadline`. Returns true if it stopped early because the clients have received a message.
+    pub(crate) fn run_until(&mut self, deadline: u64) -> Checked<bool> {
+        loop {
+            let mut world = self.world.lock();
+            if !world.client_inbox.is_empty() {
+                return Ok(true);
+            }
+            let due = self
+                .servers
+                .iter_mut()
+                .filter_map(|server| Some((server.process.as_mut()?.next_due(&mut world), server)));
+            let Some(((time, task), server)) =
+                due.min_by_key(|((time, _), _)| *time).filter(|((time, _), _)| *time <= deadline)
+            else {
+                world.clock.now = world.clock.now.max(deadline);
+                return Ok(false);
+            };
+            world.clock.now = world.clock.now.max(time);
+            let _span = tracing::info_span!("at", us = world.clock.now / 1000, n = server.index).entered();
+            drop(world);
+            self.events += 1;
+            ensure!(self.events < EVENTS_MAX, Stuck, "n{} never rests: {task:?}", server.index);
+            server.run(task);
+        }
+    }
+}

@@ -1,0 +1,190 @@
+//! One run of a server's engine. Machines take turns only when their waker or deadline says so, as in the broker.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+use engine::{Config, Engine, Machine, Opened, Settings, StartError, Wait, WalWriter};
+use parking_lot::Mutex;
+
+use super::host::SimHost;
+use super::world::{Event, World};
+use crate::message::Message;
+use crate::time::{NEVER, SECOND};
+
+/// How long a stopping server tries to hand over its leaderships.
+const HAND_OVER_TIME: u64 = SECOND;
+
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Task {
+    Event,
+    WalTimeout,
+    Machine(usize),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    Recovering,
+    Serving,
+    HandingOver { deadline: u64 },
+    Stopping,
+}
+
+struct Thread {
+    machine: Box<dyn Machine>,
+    is_woken: Arc<AtomicBool>,
+    due: u64,
+}
+
+pub(crate) struct Process {
+    pub(crate) engine: Engine,
+    pub(crate) paused_until: u64,
+    host: SimHost,
+    wal: Arc<Mutex<Option<WalWriter>>>,
+    wal_due: u64,
+    threads: Vec<Thread>,
+    phase: Phase,
+}
+
+impl Process {
+    pub(super) fn start(mut host: SimHost, config: Config, settings: Settings) -> Result<Self, StartError> {
+        let wal = Arc::default();
+        host.wal = Arc::downgrade(&wal);
+        let Opened { engine, wal: writer, machines } =
+            Engine::open(Arc::new(host.clone()), config, settings, Arc::default())?;
+        *wal.lock() = Some(writer);
+        let mut threads = Vec::new();
+        for (_, build) in machines {
+            let (machine, is_woken) = (build(), Arc::new(AtomicBool::new(true)));
+            let flag = Arc::clone(&is_woken);
+            machine.set_waker(Box::new(move || flag.store(true, Relaxed)));
+            threads.push(Thread { machine, is_woken, due: NEVER });
+        }
+        Ok(Self { engine, paused_until: 0, host, wal, wal_due: NEVER, threads, phase: Phase::Recovering })
+    }
+
+    pub(crate) fn is_serving(&self) -> bool {
+        self.phase == Phase::Serving
+    }
+
+    /// Begins an orderly shutdown.
+    pub(crate) fn shut_down(&mut self) {
+        if self.is_serving() {
+            self.engine.hand_over();
+            self.phase = Phase::HandingOver { deadline: self.host.world.lock().clock.now + HAND_OVER_TIME };
+        }
+    }
+
+    pub(super) fn next_due(&mut self, world: &mut World) -> (u64, Task) {
+        let event_due =
+            world.endpoints[self.host.server].events.first_key_value().map_or(NEVER, |((time, _), _)| *time);
+        let mut next = if event_due <= self.wal_due {
+            (event_due, Task::Event)
+        } else {
+            (self.wal_due, Task::WalTimeout)
+        };
+        for (number, thread) in self.threads.iter_mut().enumerate() {
+            if thread.is_woken.load(Relaxed) {
+                thread.is_woken.store(false, Relaxed);
+                thread.due = thread.due.min(world.soon(world.conditions.thread_delay));
+            }
+            if thread.due < next.0 {
+                next = (thread.due, Task::Machine(number));
+            }
+        }
+        (next.0.max(self.paused_until), next.1)
+    }
+
+    /// Returns false once the process has exited.
+    pub(super) fn run(&mut self, task: Task) -> bool {
+        match task {
+            Task::Event => self.handle_event(),
+            Task::WalTimeout => self.wal.lock().iter_mut().for_each(WalWriter::handle_timeout),
+            Task::Machine(number) => self.turn(number),
+        }
+        let now = self.host.world.lock().clock.now;
+        self.wal_due =
+            self.wal.lock().as_ref().and_then(WalWriter::deadline).map_or(NEVER, |due| due.as_nanos() as u64);
+        match self.phase {
+            Phase::Recovering if self.engine.is_recovered() => {
+                self.engine.serve();
+                self.phase = Phase::Serving;
+                let mut world = self.host.world.lock();
+                world.endpoints[self.host.server].id = Some(self.engine.config().server_id.as_str().into());
+                world.announce_routes();
+            }
+            Phase::HandingOver { deadline } if now >= deadline || self.engine.is_handed_over() => {
+                self.engine.take_leave(|| ());
+                self.engine.stop();
+                self.phase = Phase::Stopping;
+            }
+            Phase::Stopping if self.threads.is_empty() => {
+                self.write_wal();
+                self.wal.lock().iter_mut().for_each(WalWriter::close);
+                return false;
+            }
+            _ => {}
+        }
+        true
+    }
+
+    fn turn(&mut self, number: usize) {
+        let thread = &mut self.threads[number];
+        thread.machine.turn();
+        thread.due = NEVER;
+        let now = u128::from(self.host.world.lock().clock.now);
+        match thread.machine.wait() {
+            Wait::Until(due) if due.as_nanos() > now => {
+                thread.due = due.as_nanos().try_into().unwrap_or(NEVER)
+            }
+            Wait::Ready | Wait::Until(_) => thread.is_woken.store(true, Relaxed),
+            Wait::Input => {}
+            Wait::Finished => drop(self.threads.remove(number)),
+        }
+    }
+
+    fn write_wal(&self) {
+        let batches = std::mem::take(&mut self.host.world.lock().endpoints[self.host.server].wal_queue);
+        if let Some(writer) = &mut *self.wal.lock() {
+            writer.write(batches);
+        }
+    }
+
+    fn handle_event(&self) {
+        let Some((_, event)) = self.host.world.lock().endpoints[self.host.server].events.pop_first() else {
+            return;
+        };
+        match event {
+            Event::Frame { from, bytes } => self.engine.receive_frame(&from, bytes),
+            Event::Message { subscription, message, is_local } => {
+                self.deliver(subscription, &message, is_local)
+            }
+            Event::Interest { account, subject } => {
+                let observers = self.host.world.lock().endpoints[self.host.server].observers.clone();
+                observers
+                    .iter()
+                    .filter(|(own, _)| *own == account)
+                    .for_each(|(_, observer)| observer(&subject));
+            }
+            Event::RoutesChanged => self.engine.routes_changed(),
+            Event::WriteWal => self.write_wal(),
+            Event::Job(job) => job(),
+        }
+    }
+
+    fn deliver(&self, subscription: u64, message: &Message, is_local: bool) {
+        let world = self.host.world.lock();
+        let Some(subscriber) = world.endpoints[self.host.server].subscribers.get(&subscription) else {
+            return;
+        };
+        let handler = Arc::clone(&subscriber.handler);
+        drop(world);
+        let borrowed = engine::Message {
+            to: message.to.as_bytes(),
+            subject: message.subject.as_bytes(),
+            reply: message.reply.as_deref().map(str::as_bytes),
+            header_len: message.headers.len(),
+            payload: &[message.headers.as_bytes(), message.body.as_bytes()].concat(),
+        };
+        handler.deliver(&borrowed, is_local.then_some(1));
+    }
+}

@@ -1,0 +1,180 @@
+//! A simulated machine: its disk, its configuration, and the process that may be running on it.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use engine::{AccountSettings, Config, Engine, Report, Settings, StartError, SyncPolicy};
+use jetstream::limits::{AccountLimits, ServerLimits};
+use parking_lot::Mutex;
+use store::crypt::{Cipher, SeededEntropy};
+use store::disk::fault::{FaultDisk, Loss};
+use store::wal;
+
+use super::host::SimHost;
+use super::keys::Keys;
+use super::process::{Process, Task};
+use super::world::{Endpoint, World, server_name};
+use crate::message::{ACCOUNT, SYSTEM_ACCOUNT};
+use crate::plant::Plant;
+
+/// Small, so that a short run recycles segments.
+pub(crate) const SEGMENT_BYTES: u64 = wal::SEGMENT_BYTES_MIN;
+
+pub(crate) struct Server {
+    pub(crate) index: usize,
+    pub(crate) disk: FaultDisk,
+    pub(crate) keys: Option<Keys>,
+    pub(crate) process: Option<Process>,
+    /// Disk operations may fail until the process ends.
+    pub(crate) has_disk_errors: bool,
+    /// The reports of ended processes, for [`Self::take_reports`].
+    reports: Vec<(Report, bool)>,
+    syncs_lazily: bool,
+    world: Arc<Mutex<World>>,
+}
+
+impl Server {
+    pub(super) fn new(world: Arc<Mutex<World>>, syncs_lazily: bool) -> Self {
+        let mut state = world.lock();
+        let index = state.endpoints.len();
+        state.endpoints.push(Endpoint::default());
+        state.clock_offsets.push(0);
+        let random = &mut state.random;
+        let cipher = random.choose([Cipher::ChaCha20Poly1305, Cipher::Aes256Gcm]);
+        let keys = (index == 0 && random.one_in(6)).then(|| Keys::new(cipher, random.next_u64()));
+        let disk = FaultDisk::new(random.next_u64());
+        drop(state);
+        Self {
+            index,
+            disk,
+            keys,
+            process: None,
+            has_disk_errors: false,
+            reports: Vec::new(),
+            syncs_lazily,
+            world,
+        }
+    }
+
+    /// The engine, if it serves clients.
+    pub(crate) fn engine(&self) -> Option<&Engine> {
+        self.process.as_ref().filter(|process| process.is_serving()).map(|process| &process.engine)
+    }
+
+    /// Each start has its own number of shards and checkpoint interval.
+    fn config(&mut self) -> Config {
+        let world = &mut *self.world.lock();
+        let (name, boot) = (server_name(self.index), world.next_id());
+        let random = &mut world.random;
+        self.keys.iter_mut().for_each(|keys| keys.rotate(random));
+        let wal = wal::Options {
+            segment_bytes: SEGMENT_BYTES,
+            crypt: self.keys.as_ref().map(Keys::ring),
+            ..wal::Options::new(Arc::new(SeededEntropy::new(random.next_u64())))
+        };
+        Config {
+            server_id: format!("{name}-{boot}"),
+            clustered: world.endpoints.len() > 1,
+            system_account: Some(SYSTEM_ACCOUNT.to_owned()),
+            sync: if self.syncs_lazily {
+                SyncPolicy::Every(Duration::from_secs(1))
+            } else {
+                SyncPolicy::BeforeAck
+            },
+            shards: 1 + random.index(3),
+            checkpoint_bytes: 500 << random.below(7),
+            block_bytes: store::stream::BLOCK_BYTES_MIN,
+            ..Config::new(&name, world.planted.wrap_disk(self.disk.clone()), "/store".into(), wal)
+        }
+    }
+
+    /// Starts the process. It stays stopped, without an error, if the power fails meanwhile.
+    pub(crate) fn start(&mut self) -> Result<(), StartError> {
+        let _span = tracing::info_span!("start", n = self.index).entered();
+        let config = self.config();
+        let account =
+            |name: &str, limits| AccountSettings { name: name.to_owned(), limits, imports_api: false };
+        let settings = Settings {
+            accounts: vec![account(ACCOUNT, Some(AccountLimits::default())), account(SYSTEM_ACCOUNT, None)],
+            limits: ServerLimits {
+                clustered: config.clustered,
+                memory_bytes_max: 1 << 30,
+                storage_bytes_max: 1 << 30,
+                ..ServerLimits::default()
+            },
+            ..Settings::default()
+        };
+        let host = SimHost {
+            world: Arc::clone(&self.world),
+            server: self.index,
+            disk: self.disk.clone(),
+            wal: Weak::new(),
+        };
+        let started = Process::start(host, config, settings).map(|process| self.process = Some(process));
+        if self.disk.is_down() {
+            self.cut_power();
+            return Ok(());
+        }
+        started
+    }
+
+    pub(super) fn run(&mut self, task: Task) {
+        let is_running = self.process.as_mut().is_some_and(|process| process.run(task));
+        if self.disk.is_down() {
+            self.cut_power();
+        } else if !is_running {
+            self.kill();
+        }
+    }
+
+    /// Ends the process. Its unsynced writes stay in the page cache, and the disk works again.
+    pub(crate) fn kill(&mut self) {
+        tracing::info!("n{} ends", self.index);
+        self.reports = self.take_reports();
+        // Destructors do not run in a killed process, so they must not reach the disk.
+        self.disk = self.disk.fork(self.world.lock().random.next_u64());
+        self.disk.clear_rules();
+        self.disk.set_capacity(None);
+        self.has_disk_errors = false;
+        self.release_process();
+        self.world.lock().announce_routes();
+    }
+
+    fn release_process(&mut self) {
+        self.process = None;
+        // Its jobs and handlers are dropped after the lock.
+        let _endpoint = std::mem::take(&mut self.world.lock().endpoints[self.index]);
+    }
+
+    pub(crate) fn cut_power(&mut self) {
+        self.kill();
+        let mut world = self.world.lock();
+        // A single server with `sync_interval` promises nothing about a power loss.
+        let loss = if self.syncs_lazily && world.endpoints.len() == 1 {
+            Loss::Nothing
+        } else {
+            world.random.choose([Loss::Nothing, Loss::Everything, Loss::Random, Loss::Random])
+        };
+        tracing::info!("n{} loses power: {loss:?}", self.index);
+        self.disk.crash(loss);
+    }
+
+    /// The current fault reports and those of ended processes, each with whether disk errors can explain it.
+    pub(crate) fn take_reports(&mut self) -> Vec<(Report, bool)> {
+        let mut reports = std::mem::take(&mut self.reports);
+        if let Some(process) =
+            self.process.as_ref().filter(|_| !self.world.lock().planted.is(Plant::DamageUnreported))
+        {
+            let is_explained = self.has_disk_errors || self.disk.is_down();
+            reports.extend(process.engine.health().faults().into_iter().map(|report| (report, is_explained)));
+        }
+        reports
+    }
+}
+
+impl Drop for Server {
+    /// The endpoint and the engine refer to each other.
+    fn drop(&mut self) {
+        self.release_process();
+    }
+}

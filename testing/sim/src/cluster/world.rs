@@ -1,0 +1,258 @@
+//! The state that all simulated servers share: time, randomness, routes, subscriptions and pending events.
+//!
+//! Interest spreads instantly. Messages keep their order on a route and may be lost; frames may also be repeated
+//! and reordered. Clients see a message as soon as it is sent, which is the strictest case for the checks.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use engine::{Batch, Handler, InterestObserver, Job};
+
+use crate::message::{Message, is_for_clients};
+use crate::plant::Planted;
+use crate::random::Random;
+use crate::time::{Clock, MICROSECOND};
+
+pub(crate) fn server_name(index: usize) -> String {
+    format!("n{index}")
+}
+
+/// The state of one direction of a route.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Link {
+    /// Traffic is lost, but the route stays connected.
+    Silent,
+    /// Both ends know that the route is down.
+    Closed,
+}
+
+/// The longest delays, and fault rates in percent.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Conditions {
+    pub(crate) network_delay: u64,
+    pub(crate) wal_delay: u64,
+    pub(crate) job_delay: u64,
+    pub(crate) thread_delay: u64,
+    pub(crate) loss: u64,
+    pub(crate) reordering: u64,
+}
+
+impl Conditions {
+    pub(crate) const CALM: Self = Self {
+        network_delay: 200 * MICROSECOND,
+        wal_delay: 500 * MICROSECOND,
+        job_delay: 2000 * MICROSECOND,
+        thread_delay: 100 * MICROSECOND,
+        loss: 0,
+        reordering: 0,
+    };
+}
+
+pub(super) enum Event {
+    Frame { from: Arc<str>, bytes: Bytes },
+    Message { subscription: u64, message: Box<Message>, is_local: bool },
+    Interest { account: String, subject: Vec<u8> },
+    RoutesChanged,
+    WriteWal,
+    Job(Job),
+}
+
+pub(super) struct Subscriber {
+    pub(super) account: String,
+    pub(super) subject: Vec<u8>,
+    pub(super) queue: Option<Vec<u8>>,
+    pub(super) handler: Arc<dyn Handler>,
+}
+
+/// The part of a process that other servers and its own host can reach. Empty while the server is stopped.
+#[derive(Default)]
+pub(super) struct Endpoint {
+    /// The server id, once the routes are open.
+    pub(super) id: Option<Arc<str>>,
+    /// By due time and order of creation.
+    pub(super) events: BTreeMap<(u64, u64), Event>,
+    pub(super) subscribers: BTreeMap<u64, Subscriber>,
+    pub(super) observers: Vec<(String, Arc<InterestObserver>)>,
+    pub(super) wal_queue: Vec<Batch>,
+    /// The latest arrival time on each ordered connection, by sender and lane.
+    arrivals: BTreeMap<(usize, u8), u64>,
+}
+
+/// The lane of messages, and of the frames that are ordered with them.
+pub(super) const ACCOUNT_LANE: u8 = 0;
+
+pub(crate) struct World {
+    pub(crate) clock: Clock,
+    pub(crate) random: Random,
+    pub(crate) conditions: Conditions,
+    pub(crate) client_inbox: VecDeque<Message>,
+    pub(super) planted: Planted,
+    pub(super) endpoints: Vec<Endpoint>,
+    pub(super) clock_offsets: Vec<i64>,
+    /// Broken links by sender and receiver.
+    broken: BTreeMap<(usize, usize), Link>,
+    last_id: u64,
+}
+
+impl World {
+    pub(super) fn new(random: Random, planted: Planted) -> Self {
+        Self {
+            clock: Clock::default(),
+            random,
+            conditions: Conditions::CALM,
+            client_inbox: VecDeque::new(),
+            planted,
+            endpoints: Vec::new(),
+            clock_offsets: Vec::new(),
+            broken: BTreeMap::new(),
+            last_id: 0,
+        }
+    }
+
+    pub(super) fn next_id(&mut self) -> u64 {
+        self.last_id += 1;
+        self.last_id
+    }
+
+    /// A time within `delay_max` from now.
+    pub(super) fn soon(&mut self, delay_max: u64) -> u64 {
+        self.clock.now + 1 + self.random.below(delay_max)
+    }
+
+    pub(super) fn schedule(&mut self, server: usize, time: u64, event: Event) {
+        let id = self.next_id();
+        self.endpoints[server].events.insert((time, id), event);
+    }
+
+    pub(crate) fn step_clock(&mut self, server: usize, step: i64) {
+        self.clock_offsets[server] += step;
+        self.clock.skew += step.unsigned_abs();
+    }
+
+    pub(crate) fn break_link(&mut self, from: usize, to: usize, link: Link) {
+        self.broken.insert((from, to), link);
+        self.announce_routes();
+    }
+
+    pub(crate) fn repair_links(&mut self) {
+        if !std::mem::take(&mut self.broken).is_empty() {
+            self.announce_routes();
+        }
+    }
+
+    pub(super) fn announce_routes(&mut self) {
+        for server in 0..self.endpoints.len() {
+            if self.endpoints[server].id.is_some() {
+                let time = self.soon(self.conditions.network_delay);
+                self.schedule(server, time, Event::RoutesChanged);
+            }
+        }
+    }
+
+    pub(super) fn announce_interest(&mut self, account: &str, subject: &[u8]) {
+        // Consumers watch only the subjects that they deliver to.
+        if subject.starts_with(b"$JS.A") {
+            return;
+        }
+        for server in 0..self.endpoints.len() {
+            if !self.endpoints[server].observers.is_empty() {
+                self.schedule(
+                    server,
+                    self.clock.now,
+                    Event::Interest { account: account.to_owned(), subject: subject.to_vec() },
+                );
+            }
+        }
+    }
+
+    pub(super) fn is_connected(&self, a: usize, b: usize) -> bool {
+        let is_open = |from: usize, to| {
+            self.endpoints[from].id.is_some() && self.broken.get(&(from, to)) != Some(&Link::Closed)
+        };
+        a == b || (is_open(a, b) && is_open(b, a))
+    }
+
+    /// The subscriptions that server `from` knows for a subject, each with its server and id.
+    pub(super) fn matching<'a>(
+        &'a self,
+        from: usize,
+        account: &'a str,
+        subject: &'a [u8],
+    ) -> impl Iterator<Item = (usize, u64, &'a Subscriber)> {
+        let reachable =
+            self.endpoints.iter().enumerate().filter(move |(server, _)| self.is_connected(from, *server));
+        let all = reachable.flat_map(|(server, endpoint)| {
+            endpoint.subscribers.iter().map(move |(id, own)| (server, *id, own))
+        });
+        all.filter(move |(_, _, own)| {
+            own.account == account
+                && may_match(subject, &own.subject)
+                && subject::matches(subject, &own.subject)
+        })
+    }
+
+    /// Publishes a message on server `from`. Returns whether it has a receiver.
+    pub(crate) fn publish(&mut self, from: usize, account: &str, mut message: Message) -> bool {
+        self.planted.alter_message(&mut message);
+        tracing::trace!(
+            "n{from} > {} {:?} {:?} {:.900}",
+            message.to,
+            message.reply,
+            message.headers,
+            message.body.trim_end_matches('x')
+        );
+        if is_for_clients(message.to.as_bytes()) {
+            self.client_inbox.push_back(message);
+            return true;
+        }
+        let (mut receivers, mut queues) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+        for (server, id, subscriber) in self.matching(from, account, message.to.as_bytes()) {
+            match &subscriber.queue {
+                Some(queue) => queues.entry(queue.clone()).or_default().push((server, id)),
+                None => receivers.push((server, id)),
+            }
+        }
+        for members in queues.into_values() {
+            let local = members.iter().copied().find(|(server, _)| *server == from);
+            receivers.extend(local.or_else(|| self.random.pick(members)));
+        }
+        for &(to, subscription) in &receivers {
+            let event =
+                || Event::Message { subscription, message: Box::new(message.clone()), is_local: from == to };
+            self.transmit(from, to, ACCOUNT_LANE, event);
+        }
+        !receivers.is_empty()
+    }
+
+    pub(super) fn transmit(&mut self, from: usize, to: usize, lane: u8, event: impl Fn() -> Event) {
+        if from == to {
+            return self.schedule(to, self.clock.now, event());
+        }
+        let Conditions { network_delay, loss, reordering, .. } = self.conditions;
+        if self.broken.contains_key(&(from, to)) || self.random.below(100) < loss {
+            return;
+        }
+        if lane != ACCOUNT_LANE && self.random.below(100) < reordering {
+            let late = self.soon(20 * network_delay);
+            self.schedule(to, late, event());
+            if self.random.one_in(2) {
+                return;
+            }
+        }
+        let earliest = self.soon(network_delay);
+        let arrival = self.endpoints[to].arrivals.entry((from, lane)).or_default();
+        *arrival = earliest.max(*arrival);
+        let time = *arrival;
+        self.schedule(to, time, event());
+    }
+}
+
+/// A quick filter: compares the part of the pattern before its first wildcard.
+fn may_match(subject: &[u8], pattern: &[u8]) -> bool {
+    subject
+        .iter()
+        .zip(pattern)
+        .find(|(own, wanted)| own != wanted)
+        .is_none_or(|(_, wanted)| matches!(wanted, b'*' | b'>'))
+}

@@ -1,0 +1,257 @@
+//! Compares the contents of a stream at rest with everything that the clients were told.
+
+use std::collections::BTreeMap;
+
+use api::jetstream::consumer::{ConsumerInfo, DeliverPolicy};
+use api::jetstream::stream::{Retention, StreamConfig};
+
+use super::consumer::{ConsumerHistory, ConsumerKind, Existence};
+use super::stream::{Batch, StreamHistory, operation_of};
+use crate::cluster::Contents;
+use crate::message::text;
+use crate::rule::{Checked, ensure};
+use crate::time::{Clock, SECOND};
+
+impl StreamHistory {
+    /// Checks the catalogue's entry, and resolves unconfirmed changes.
+    pub(crate) fn audit_config(&mut self, found: Option<&StreamConfig>) -> Checked {
+        let (name, expected) = (&self.name, self.existence);
+        ensure!(self.existence.resolve(found.is_some()), Catalogue, "{name} should be {expected:?}");
+        let Some(found) = found else { return Ok(()) };
+        let key = |config: &StreamConfig| (config.description.clone(), config.num_replicas, config.max_msgs);
+        if let Some(update) = self.update.take().filter(|update| key(update) == key(found)) {
+            self.config = update;
+        }
+        ensure!(
+            key(&self.config) == key(found),
+            Catalogue,
+            "{name} has {:?}, not {:?}",
+            key(found),
+            key(&self.config)
+        );
+        Ok(())
+    }
+
+    pub(crate) fn audit(&mut self, contents: &Contents, clock: Clock, last_operation: u64) -> Checked {
+        if self.may_lose_data {
+            self.forget_promises();
+        }
+        let known_last = self.last_sequence;
+        for (sequence, message) in &contents.messages {
+            self.check_message(*sequence, &text(&message.subject), &text(&message.payload))?;
+            ensure!(!self.removed.contains(sequence), Returned, "{}: {sequence} is back", self.name);
+        }
+        self.last_sequence = contents.last_sequence;
+        self.check_losses(contents, clock)?;
+        ensure!(
+            known_last <= contents.last_sequence,
+            SequenceReused,
+            "{} ends before {known_last}",
+            self.name
+        );
+        self.check_batches(contents, clock)?;
+        self.check_consumers(contents, clock)?;
+        if !self.is_damaged {
+            self.check_leftovers(contents, clock)?;
+        }
+        for (key, register) in &self.registers {
+            let newest = contents.messages.values().rfind(|message| message.subject == key.as_bytes());
+            register.check_final(key, newest.map_or(0, |message| message.sequence))?;
+        }
+        self.removed.extend(
+            (1..=contents.last_sequence).filter(|sequence| !contents.messages.contains_key(sequence)),
+        );
+        self.purges
+            .values_mut()
+            .for_each(|purge| purge.last_operation = purge.last_operation.min(last_operation));
+        self.recent_configs = vec![self.config.clone()];
+        Ok(())
+    }
+
+    /// A mirror or source must hold this stream's messages, each once and in order.
+    pub(crate) fn audit_copy(&self, origin: &Contents, copy: &Contents) -> Checked {
+        let sequence_of = |payload: &[u8]| self.published.get(&operation_of(&text(payload))?)?.sequence;
+        let copied =
+            Vec::from_iter(copy.messages.values().filter_map(|message| sequence_of(&message.payload)));
+        let is_complete = origin.messages.keys().all(|sequence| copied.contains(sequence));
+        ensure!(
+            is_complete && copied.is_sorted_by(|a, b| a < b),
+            Copy,
+            "the copy of {} holds {copied:?}",
+            self.name
+        );
+        Ok(())
+    }
+
+    /// After a permitted loss, the history starts again from the stream's present contents.
+    fn forget_promises(&mut self) {
+        let old = std::mem::replace(self, Self::new(self.config.clone()));
+        (self.existence, self.is_damaged, self.published) = (old.existence, old.is_damaged, old.published);
+        for message in self.published.values_mut() {
+            (message.sequence, message.floor, message.expected) = (None, 0, None);
+            message.needed_by.clear();
+        }
+        self.consumers = old.consumers;
+        for consumer in self.consumers.values_mut() {
+            (consumer.existence, consumer.is_reset) = (Existence::Unknown, true);
+        }
+    }
+
+    fn check_losses(&self, contents: &Contents, clock: Clock) -> Checked {
+        for (&sequence, &operation) in &self.stored {
+            let is_explained =
+                contents.messages.contains_key(&sequence) || self.may_be_gone(operation, sequence, clock);
+            ensure!(is_explained || !self.is_damaged, SilentDamage, "{}: {sequence} is gone", self.name);
+            ensure!(
+                is_explained,
+                AckedLost,
+                "{}: publish {operation}, stored as {sequence}, is gone",
+                self.name
+            );
+        }
+        Ok(())
+    }
+
+    fn check_batches(&self, contents: &Contents, clock: Clock) -> Checked {
+        for &Batch { first, count, has_commit } in &self.batches {
+            let start_by = |offset| Some(self.published[&(first + offset)].sequence?.saturating_sub(offset));
+            let Some(start) = (0..count).find_map(start_by) else { continue };
+            ensure!(has_commit, Batch, "{}: the batch at {start} was never committed", self.name);
+            for (operation, sequence) in (first..first + count).zip(start..) {
+                let is_explained = match self.stored.get(&sequence) {
+                    Some(holder) => *holder == operation,
+                    None => {
+                        sequence <= contents.last_sequence && self.may_be_gone(operation, sequence, clock)
+                    }
+                };
+                ensure!(is_explained, Batch, "{}: the batch at {start} lacks {sequence}", self.name);
+            }
+        }
+        Ok(())
+    }
+
+    /// Looks for messages that should not be in the stream.
+    fn check_leftovers(&self, contents: &Contents, clock: Clock) -> Checked {
+        let (name, mut ids) = (&self.name, BTreeMap::new());
+        for (sequence, stored) in &contents.messages {
+            let Some(message) = self.stored.get(sequence).map(|operation| &self.published[operation]) else {
+                continue;
+            };
+            if let Some(earlier) = message.id.and_then(|id| ids.insert(id, stored.timestamp.0)) {
+                let distance = stored.timestamp.0 - earlier + clock.skew as i64;
+                ensure!(
+                    distance >= self.config.duplicate_window.0,
+                    Dedupe,
+                    "{name}: {sequence} repeats an id"
+                );
+            }
+            let is_overdue = message.is_schedule
+                && message.expires.is_some_and(|due| due + clock.skew + SECOND < clock.now);
+            ensure!(!is_overdue, Schedule, "{name}: the schedule at {sequence} has not fired");
+            let has_acked = |consumer: &ConsumerHistory| {
+                consumer.is_stable() && consumer.confirmed.contains_key(sequence)
+            };
+            let is_done = |consumer: &ConsumerHistory| match consumer.existence {
+                Existence::Absent => consumer.kind != ConsumerKind::InMemory,
+                _ => has_acked(consumer) || (consumer.is_stable() && !consumer.matches(&message.subject)),
+            };
+            let is_unneeded = match self.config.retention {
+                Retention::Limits => false,
+                Retention::WorkQueue => self.consumers.values().any(has_acked),
+                Retention::Interest => self.consumers.values().all(is_done),
+            };
+            ensure!(!is_unneeded, Lingers, "{name}: no consumer needs {sequence}");
+        }
+        Ok(())
+    }
+
+    fn check_consumers(&mut self, contents: &Contents, clock: Clock) -> Checked {
+        let may_be_unreplicated = self.fewest_replicas() == 1;
+        for (name, consumer) in &mut self.consumers {
+            let expected = consumer.existence;
+            let may_vanish = consumer.kind == ConsumerKind::InMemory
+                && may_be_unreplicated
+                && expected == Existence::Present;
+            let is_expected = consumer.existence.resolve(contents.consumers.contains_key(name));
+            ensure!(
+                is_expected || may_vanish,
+                Catalogue,
+                "{}: consumer {name} should be {expected:?}",
+                self.name
+            );
+        }
+        for (name, consumer) in self.consumers.iter().filter(|(_, consumer)| consumer.is_stable()) {
+            if consumer.kind == ConsumerKind::DeadLetters {
+                self.check_letters(consumer, contents, clock)?;
+            } else {
+                let (floor, confirmed) = (contents.consumers[name], self.confirmed_floor(consumer));
+                ensure!(
+                    floor >= confirmed,
+                    FloorBack,
+                    "{}: {name} has ack floor {floor}, not {confirmed}",
+                    self.name
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// The last confirmed sequence before the first one that may be pending. Deliveries can be lost unseen.
+    fn confirmed_floor(&self, consumer: &ConsumerHistory) -> u64 {
+        let may_be_pending = |sequence: &u64| {
+            !consumer.confirmed.contains_key(sequence)
+                && consumer.kind != ConsumerKind::AckAll
+                && self
+                    .stored
+                    .get(sequence)
+                    .is_none_or(|operation| consumer.matches(&self.published[operation].subject))
+        };
+        let first_open =
+            (self.config.first_seq.max(1)..=self.last_sequence).find(may_be_pending).unwrap_or(u64::MAX);
+        consumer.confirmed.range(..first_open).next_back().map_or(0, |(sequence, _)| *sequence)
+    }
+
+    fn check_letters(&self, consumer: &ConsumerHistory, contents: &Contents, clock: Clock) -> Checked {
+        for (&sequence, _) in consumer.terminated.iter().filter(|(_, is_confirmed)| **is_confirmed) {
+            let Some(&operation) = self.stored.get(&sequence) else { continue };
+            // Limits spare a message once its dead letter is due.
+            let is_settled = consumer
+                .letters
+                .get(&operation)
+                .copied()
+                .unwrap_or_else(|| self.may_exceed_limits(operation, sequence, clock));
+            let is_explained = is_settled
+                || contents.messages.contains_key(&sequence)
+                || self.removed.contains(&sequence)
+                || self.published[&operation].is_schedule
+                || self.consumers.values().any(|any| any.acked.contains(&sequence))
+                || self.may_be_deleted(operation, sequence);
+            ensure!(is_explained, LetterLost, "{}: {sequence} is gone without a dead letter", self.name);
+        }
+        Ok(())
+    }
+
+    /// Counts the messages that a consumer has yet to deliver.
+    pub(crate) fn check_pending(&self, info: &ConsumerInfo, contents: &Contents) -> Checked {
+        let config = info.config.clone().unwrap_or_default();
+        let filters = config.filters();
+        let undelivered =
+            contents.messages.range(info.delivered.stream_seq + 1..).map(|(_, message)| message);
+        let matching = undelivered.filter(|message| {
+            filters.is_empty() || filters.iter().any(|filter| message.subject == filter.as_bytes())
+        });
+        let count = matching.count() as u64
+            + info.subjects_ack_pending.as_ref().map_or(0, |subjects| subjects.held_back);
+        let may_skip = config.deliver_policy == DeliverPolicy::LastPerSubject;
+        let is_right = info.num_pending == count || (may_skip && info.num_pending < count);
+        ensure!(
+            is_right || self.is_damaged,
+            Pending,
+            "{}: {} reports {} pending, not {count}",
+            self.name,
+            info.name,
+            info.num_pending
+        );
+        Ok(())
+    }
+}

@@ -1,0 +1,40 @@
+//! A NATS message, and the names that servers and clients agree on.
+
+pub(crate) const ACCOUNT: &str = "APP";
+pub(crate) const SYSTEM_ACCOUNT: &str = "SYS";
+/// Prefix of the clients' reply subjects. The number of the request follows.
+pub(crate) const INBOX: &str = "_INBOX.client.";
+/// Prefix of the dead letter subjects, which the clients serve. Stream and consumer follow.
+pub(crate) const DEAD_LETTERS: &str = "dead.";
+
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Message {
+    /// The subject that it is routed by.
+    pub(crate) to: String,
+    /// The subject that receivers see.
+    pub(crate) subject: String,
+    pub(crate) reply: Option<String>,
+    pub(crate) headers: String,
+    pub(crate) body: String,
+}
+
+impl Message {
+    pub(crate) fn new(subject: impl Into<String>, body: impl ToString) -> Self {
+        let subject = subject.into();
+        Self { to: subject.clone(), subject, body: body.to_string(), ..Self::default() }
+    }
+
+    pub(crate) fn add_header(&mut self, name: &str, value: impl std::fmt::Display) {
+        let earlier = self.headers.strip_suffix("\r\n").unwrap_or("NATS/1.0\r\n");
+        self.headers = format!("{earlier}{name}: {value}\r\n\r\n");
+    }
+}
+
+pub(crate) fn is_for_clients(subject: &[u8]) -> bool {
+    [INBOX, DEAD_LETTERS].iter().any(|prefix| subject.starts_with(prefix.as_bytes()))
+}
+
+/// The workload uses only text.
+pub(crate) fn text(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).into_owned()
+}

@@ -1,0 +1,86 @@
+//! The invariants that a run checks.
+
+use std::fmt;
+
+/// A way in which a run can fail.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Rule {
+    /// An acknowledged message is gone, and no limit or request can have removed it.
+    AckedLost,
+    /// A sequence names two messages, a message has two sequences, or sequences went backwards.
+    SequenceReused,
+    /// A message differs from the one that was published.
+    Content,
+    /// A removed message is back.
+    Returned,
+    /// An interest or work queue stream keeps a message that no consumer needs.
+    Lingers,
+    /// A message was delivered again after its acknowledgement was confirmed.
+    AckForgotten,
+    /// A terminated message is gone, and its dead letter was not stored.
+    LetterLost,
+    /// An ack floor is below the confirmed acknowledgements.
+    FloorBack,
+    /// An atomic batch is stored in part, or without a commit.
+    Batch,
+    /// A mirror or source lacks, repeats or reorders messages.
+    Copy,
+    /// A schedule fired twice or is overdue.
+    Schedule,
+    /// A message id was accepted twice within the window, or a new one was taken for a duplicate.
+    Dedupe,
+    /// A confirmed creation, update or deletion of a stream or consumer was undone.
+    Catalogue,
+    /// Key-value reads and compare-and-set writes have no order that agrees with real time.
+    NotLinearizable,
+    /// Two replicas, or one before and after a restart, have different digests at the same log index.
+    Diverged,
+    /// Damage to a single server destroyed data without being reported.
+    SilentDamage,
+    /// A server reported damage, or refused to start, without a fault that explains it.
+    UncausedDamage,
+    /// `num_pending` is wrong.
+    Pending,
+    /// The cluster does not recover or answer after the faults have stopped.
+    Stuck,
+    /// The WAL keeps growing.
+    LogGrows,
+    /// The engine panicked.
+    Panic,
+}
+
+/// A broken invariant.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Violation {
+    /// The invariant.
+    pub rule: Rule,
+    /// The objects and values involved.
+    pub text: String,
+}
+
+impl fmt::Display for Violation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?}: {}", self.rule, self.text)
+    }
+}
+
+/// A run ends at its first violation.
+pub(crate) type Checked<T = ()> = Result<T, Violation>;
+
+/// Builds a [`Violation`] from the name of a rule and format arguments.
+macro_rules! violation {
+    ($rule:ident, $($text:tt)+) => {
+        $crate::rule::Violation { rule: $crate::rule::Rule::$rule, text: format!($($text)+) }
+    };
+}
+
+/// Returns a [`Violation`] unless the condition holds.
+macro_rules! ensure {
+    ($holds:expr, $($violation:tt)+) => {
+        if !$holds {
+            return Err($crate::rule::violation!($($violation)+));
+        }
+    };
+}
+
+pub(crate) use {ensure, violation};

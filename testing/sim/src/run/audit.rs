@@ -1,0 +1,293 @@
+//! The end of a round: the cluster must recover by itself, accept writes, and hold what it promised.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::mpsc::channel;
+
+use api::jetstream::stream::StreamConfig;
+
+use super::state::{Round, Run};
+use crate::cluster::{Contents, Image, SEGMENT_BYTES, Server};
+use crate::history::{Existence, StreamHistory};
+use crate::message::ACCOUNT;
+use crate::rule::{Checked, ensure, violation};
+use crate::time::{MILLISECOND, SECOND};
+use crate::workload::{BUCKET, COPY};
+
+/// The time that a healed cluster has to converge.
+const RECOVERY_TIME: u64 = 40 * SECOND;
+const POLL_INTERVAL: u64 = 250 * MILLISECOND;
+/// Enough for a request in a healthy cluster.
+const ANSWER_TIME: u64 = 20 * MILLISECOND;
+const SEGMENTS_MAX: u64 = 8;
+
+/// A stream of the catalogue, and its replicas with the leader first.
+pub(super) struct Replicas {
+    config: Arc<StreamConfig>,
+    images: Vec<Image>,
+}
+
+impl Replicas {
+    fn contents(&self) -> Option<&Contents> {
+        self.images.first().filter(|image| image.is_leading && image.digest.is_some())?.contents.as_ref()
+    }
+
+    fn has_converged(&self) -> bool {
+        let is_current = |image: &Image| {
+            image.status.problem.is_none()
+                && image.status.cluster.desired.is_none()
+                && image.digest.is_some()
+                && image.contents.is_some()
+                && image.config.description == self.config.description
+                && image
+                    .status
+                    .raft
+                    .is_some_and(|raft| [raft.last, raft.applied] == [self.images[0].applied; 2])
+        };
+        self.contents().is_some()
+            && self.images.len() as i64 == self.config.num_replicas
+            && self.images.iter().all(is_current)
+    }
+}
+
+type Survey = BTreeMap<String, Replicas>;
+
+impl Run {
+    pub(super) fn recover_and_audit(&mut self) -> Checked {
+        self.heal()?;
+        if let Some(server) = self.round.removed {
+            self.advance(10 * SECOND)?;
+            self.wipe(server);
+        }
+        self.await_convergence()?;
+        // Delayed requests take effect or expire.
+        self.advance(SECOND)?;
+        if self.size() == 1
+            && let Some(request) = self.clients.unanswered(self.last_excused)
+        {
+            return Err(violation!(Stuck, "no answer to {request}"));
+        }
+        self.check_progress()?;
+        let before = self.await_convergence()?;
+        let mut infos = Vec::new();
+        for (name, replicas) in &before {
+            for consumer in replicas.contents().iter().flat_map(|contents| contents.consumers.keys()) {
+                infos.push((
+                    name,
+                    self.clients.administer(ACCOUNT, &format!("CONSUMER.INFO.{name}.{consumer}"), ""),
+                ));
+            }
+        }
+        self.advance(ANSWER_TIME)?;
+        let survey = self.await_convergence()?;
+        self.audit_streams(&survey)?;
+        for (name, operation) in infos {
+            let contents = survey
+                .get(name)
+                .and_then(Replicas::contents)
+                .filter(|own| Some(*own) == before[name].contents());
+            let answer =
+                self.clients.answers.remove(&operation).filter(|answer| answer.get("error").is_none());
+            if let (Some(contents), Some(answer)) = (contents, answer) {
+                let info = serde_json::from_value(answer)
+                    .map_err(|error| violation!(Content, "consumer info: {error}"))?;
+                self.clients.streams[name].check_pending(&info, contents)?;
+            }
+        }
+        self.audit_servers()?;
+        self.clients.end_round();
+        self.round = Round::default();
+        self.note("audits", 0);
+        Ok(())
+    }
+
+    /// Waits until all servers agree on the catalogue and every stream has all its replicas up to date.
+    pub(super) fn await_convergence(&mut self) -> Checked<Survey> {
+        let deadline = self.cluster.clock().now + RECOVERY_TIME;
+        loop {
+            self.start_all()?;
+            let problem = match self.meta_problem() {
+                Some(problem) => problem,
+                None => {
+                    let survey = self.survey()?;
+                    let Some(problem) = self.meta_problem().or_else(|| self.stream_problem(&survey)) else {
+                        return Ok(survey);
+                    };
+                    problem
+                }
+            };
+            ensure!(self.cluster.clock().now < deadline, Stuck, "{problem}");
+            self.advance(POLL_INTERVAL)?;
+        }
+    }
+
+    fn meta_problem(&self) -> Option<String> {
+        let mut agreed = None;
+        for server in &self.cluster.servers {
+            let Some(engine) = server.engine() else {
+                return Some(format!("n{} does not serve", server.index));
+            };
+            let view = engine.cluster();
+            let state = (view.id, view.meta_leader, view.meta.raft.map(|raft| (raft.applied, raft.last)));
+            let is_healthy = view.meta_leader.is_some()
+                && view.size == self.size()
+                && view.servers.values().filter(|server| server.is_online).count() == self.size()
+                && view.meta.problem.is_none()
+                && view.problems.is_empty()
+                && state.2.is_some_and(|(applied, last)| applied == last)
+                && state == *agreed.get_or_insert(state);
+            if self.size() > 1 && !is_healthy {
+                return Some(format!(
+                    "meta group on n{}: {state:?}, size {}, {:?} {:?}",
+                    server.index, view.size, view.meta.problem, view.problems
+                ));
+            }
+        }
+        None
+    }
+
+    fn stream_problem(&mut self, survey: &Survey) -> Option<String> {
+        for (name, replicas) in survey {
+            let is_damaged =
+                self.clients.streams.get(name).map_or(self.is_catalogue_damaged, |stream| stream.is_damaged);
+            if is_damaged && self.size() > 1 {
+                // Its only copy may be harmed, so the administrator gives it up.
+                self.clients.delete_stream(name);
+                return Some(format!("{name} cannot be deleted"));
+            }
+            if !is_damaged && !replicas.has_converged() {
+                let images = Vec::from_iter(replicas.images.iter().map(Image::to_string));
+                return Some(format!(
+                    "{name} (R{} {:?}): {}",
+                    replicas.config.num_replicas,
+                    replicas.config.storage,
+                    images.join("; ")
+                ));
+            }
+        }
+        let newest = |contents: &Contents| {
+            contents.messages.values().next_back().map(|message| message.payload.clone())
+        };
+        let (origin, copy) = self.origin_and_copy(survey)?;
+        (newest(origin) != newest(copy)).then(|| format!("{COPY} does not catch up"))
+    }
+
+    /// The contents of the bucket and of its copy, if they must agree.
+    fn origin_and_copy<'a>(&mut self, survey: &'a Survey) -> Option<(&'a Contents, &'a Contents)> {
+        let is_harmed = |stream: &StreamHistory| stream.may_lose_data || stream.is_damaged;
+        let has_lost_origin =
+            !survey.contains_key(BUCKET) || self.clients.streams.get(BUCKET).is_none_or(is_harmed);
+        let copy = self.clients.streams.get_mut(COPY)?;
+        copy.is_orphaned |= has_lost_origin || is_harmed(copy);
+        survey.get(BUCKET)?.contents().zip(survey.get(COPY)?.contents()).filter(|_| !copy.is_orphaned)
+    }
+
+    fn survey(&mut self) -> Checked<Survey> {
+        let (sender, receiver) = channel();
+        self.request_images(true, &sender);
+        self.advance(MILLISECOND)?;
+        let account = self.cluster.servers[0].engine().and_then(|engine| engine.directory().account(ACCOUNT));
+        let entries = account.iter().flat_map(|account| account.sorted());
+        let mut survey: Survey = entries
+            .map(|entry| (entry.name.to_string(), Replicas { config: entry.config(), images: Vec::new() }))
+            .collect();
+        for image in receiver.try_iter() {
+            self.check_digest(&image)?;
+            if let Some(Replicas { images, .. }) = survey.get_mut(&image.config.name) {
+                images.insert(if image.is_leading { 0 } else { images.len() }, image);
+            }
+        }
+        Ok(survey)
+    }
+
+    /// Every stream accepts a message, unless it is full. A leader may be handing over just now.
+    fn check_progress(&mut self) -> Checked {
+        let present = self.clients.streams.values().filter(|stream| stream.existence == Existence::Present);
+        let mut waiting = Vec::from_iter(present.map(|stream| stream.name.clone()));
+        waiting.retain(|name| name != COPY);
+        let account = self.cluster.servers[0].engine().and_then(|engine| engine.directory().account(ACCOUNT));
+        waiting
+            .retain(|name| account.as_ref().is_some_and(|account| account.stream(name.as_bytes()).is_some()));
+        for attempt in 0..8 {
+            let probes = Vec::from_iter(waiting.drain(..).map(|name| (self.clients.probe(&name), name)));
+            self.advance(ANSWER_TIME << attempt)?;
+            for (operation, name) in probes {
+                let error = self
+                    .clients
+                    .answers
+                    .get(&operation)
+                    .map(|answer| answer["error"]["description"].as_str());
+                let works = error.is_some_and(|error| error.is_none_or(|text| text.starts_with("maximum ")));
+                if !works && !self.clients.streams[&name].is_damaged {
+                    waiting.push(name);
+                }
+            }
+            if waiting.is_empty() {
+                return Ok(());
+            }
+        }
+        Err(violation!(Stuck, "{waiting:?} accept no messages"))
+    }
+
+    fn audit_streams(&mut self, survey: &Survey) -> Checked {
+        for (name, replicas) in survey {
+            ensure!(
+                self.clients.streams.contains_key(name) || self.is_catalogue_damaged,
+                Catalogue,
+                "{name} is back"
+            );
+            let stream = self
+                .clients
+                .streams
+                .entry(name.clone())
+                .or_insert_with(|| StreamHistory::new((*replicas.config).clone()));
+            if self.is_catalogue_damaged {
+                stream.update = Some((*replicas.config).clone());
+            }
+            for pair in replicas.images.windows(2) {
+                let is_equal = pair[0].digest == pair[1].digest && pair[0].contents == pair[1].contents;
+                ensure!(is_equal, Diverged, "{name}: {} differs from {}", pair[0], pair[1]);
+            }
+        }
+        for (name, stream) in &mut self.clients.streams {
+            if self.is_catalogue_damaged {
+                stream.existence = Existence::Unknown;
+            }
+            let replicas = survey.get(name);
+            stream.audit_config(replicas.map(|replicas| &*replicas.config))?;
+            match replicas.map(Replicas::contents) {
+                Some(Some(_)) if name == COPY => {}
+                Some(Some(contents)) => {
+                    stream.audit(contents, self.clients.clock, self.clients.last_operation)?
+                }
+                Some(None) => {
+                    ensure!(stream.may_lose_data, SilentDamage, "{name} is unavailable without a report")
+                }
+                None => {}
+            }
+        }
+        self.origin_and_copy(survey)
+            .map_or(Ok(()), |(origin, copy)| self.clients.streams[BUCKET].audit_copy(origin, copy))
+    }
+
+    fn audit_servers(&mut self) -> Checked {
+        for engine in self.cluster.servers.iter().filter_map(Server::engine) {
+            let (name, segments) =
+                (&engine.config().server_name, engine.wal_stats().held.load(Relaxed) / SEGMENT_BYTES);
+            ensure!(segments <= SEGMENTS_MAX, LogGrows, "{name} holds {segments} WAL segments");
+            let counters = engine.counters();
+            for (what, counter) in
+                [("snapshots installed", &counters.snapshots), ("repairs", &counters.repairs)]
+            {
+                *self.counts.entry(what).or_default() += counter.swap(0, Relaxed);
+            }
+        }
+        for server in &mut self.cluster.servers {
+            if server.engine().is_some_and(|engine| engine.health().counts().0 == 0) {
+                server.keys.iter_mut().for_each(|keys| keys.settle());
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,154 @@
+//! Rounds in which one server loses synced data. Replicated streams must survive that without any loss.
+
+use std::path::{Path, PathBuf};
+
+use serde_json::json;
+use store::disk::fault::{FaultDisk, Loss};
+
+use super::state::Run;
+use crate::cluster::server_name;
+use crate::message::{ACCOUNT, SYSTEM_ACCOUNT};
+use crate::rule::Checked;
+use crate::time::SECOND;
+
+impl Run {
+    pub(super) fn play_round(&mut self) -> Checked {
+        let victim = self.random.index(self.size());
+        let (steps, fault_interval) = (20 + self.random.below(40), self.random.choose([5, 10, 20]));
+        let server = &self.cluster.servers[victim];
+        let backup = (server.disk.fork(self.random.next_u64()), server.keys.clone());
+        self.change_conditions();
+        self.work(steps, fault_interval)?;
+        match self.random.below(10) {
+            0..=2 if self.size() == 1 && !self.syncs_lazily => self.corrupt_single_server()?,
+            _ if self.size() == 1 => {}
+            0..=2 => {
+                self.stop_for_data_loss(victim, "corruptions");
+                for _ in 0..=self.random.below(2) {
+                    let file = self
+                        .pick_file(victim)
+                        .filter(|file| Some(file) != self.newest_segment(victim).as_ref());
+                    file.filter(|file| !file.ends_with("identity-copy"))
+                        .inspect(|file| self.corrupt(victim, file, true));
+                }
+            }
+            3 => self.wipe(victim),
+            4 => self.with_witnesses(victim, "rollbacks", |run| {
+                let server = &mut run.cluster.servers[victim];
+                (server.disk, server.keys) = backup;
+            })?,
+            5 => self.with_witnesses(victim, "corruptions of the WAL's end", |run| {
+                run.newest_segment(victim).inspect(|file| run.corrupt(victim, file, true));
+            })?,
+            6 => {
+                self.note("server removals", victim);
+                (self.round.removed, self.round.has_data_loss) = (Some(victim), true);
+                self.round.restarted.insert(victim);
+                self.clients.administer(
+                    SYSTEM_ACCOUNT,
+                    "SERVER.REMOVE",
+                    json!({"peer": server_name(victim)}),
+                );
+            }
+            _ => {}
+        }
+        self.work(steps, fault_interval)
+    }
+
+    fn stop_for_data_loss(&mut self, victim: usize, what: &'static str) {
+        self.note(what, victim);
+        self.cluster.servers[victim].cut_power();
+        self.damaged_servers.insert(victim);
+        self.round.has_data_loss = true;
+    }
+
+    pub(super) fn wipe(&mut self, victim: usize) {
+        self.stop_for_data_loss(victim, "wipes");
+        self.damaged_servers.remove(&victim);
+        self.cluster.servers[victim].disk = FaultDisk::new(self.random.next_u64());
+    }
+
+    /// An old copy of a store, or a WAL without its end, looks intact. Only peers that saw the lost writes can
+    /// expose it, so no other fault happens until they have had the chance.
+    fn with_witnesses(
+        &mut self,
+        victim: usize,
+        what: &'static str,
+        lose_data: impl FnOnce(&mut Self),
+    ) -> Checked {
+        self.heal()?;
+        self.await_convergence()?;
+        self.work(10, 0)?;
+        self.stop_for_data_loss(victim, what);
+        lose_data(self);
+        self.start(victim)?;
+        self.work(10, 0)?;
+        self.advance(SECOND)
+    }
+
+    /// A single server may lose the damaged data, but must report that and keep its other streams.
+    fn corrupt_single_server(&mut self) -> Checked {
+        self.recover_and_audit()?;
+        // An idle WAL writes a mark that tells later damage from a torn write.
+        self.advance(SECOND)?;
+        let Some(file) = self.pick_file(0) else { return Ok(()) };
+        let server = &mut self.cluster.servers[0];
+        let account = server.engine().and_then(|engine| engine.directory().account(ACCOUNT));
+        let is_shared = !is_stream_file(&file);
+        for entry in account.iter().flat_map(|account| account.sorted()) {
+            let is_affected =
+                is_shared || file.to_string_lossy().contains(&format!("/{:016x}/", entry.group));
+            self.clients
+                .streams
+                .entry(entry.name.to_string())
+                .and_modify(|stream| stream.is_damaged |= is_affected);
+        }
+        server.kill();
+        server.disk.crash(Loss::Nothing);
+        let backup = server.disk.fork(self.random.next_u64());
+        self.note("corruptions", 0);
+        self.corrupt(0, &file, self.newest_segment(0).as_ref() != Some(&file));
+        self.damaged_servers.insert(0);
+        self.is_catalogue_damaged |= is_shared;
+        match self.start(0) {
+            // It refuses to run without its catalogue, and the administrator restores a backup.
+            Err(_) if is_shared => self.cluster.servers[0].disk = backup,
+            result => result?,
+        }
+        self.recover_and_audit()
+    }
+
+    fn newest_segment(&self, server: usize) -> Option<PathBuf> {
+        self.files(server).filter(|file| file.extension().is_some_and(|extension| extension == "wal")).max()
+    }
+
+    fn files(&self, server: usize) -> impl Iterator<Item = PathBuf> + use<> {
+        self.cluster.servers[server]
+            .disk
+            .files()
+            .into_iter()
+            .filter(|file| !file.to_string_lossy().contains("spare-"))
+    }
+
+    fn pick_file(&mut self, server: usize) -> Option<PathBuf> {
+        let of_stream = !self.random.one_in(3);
+        self.random.pick(self.files(server).filter(|file| is_stream_file(file) == of_stream))
+    }
+
+    /// Changes a byte or, if `may_shorten` is set, may truncate or delete the file.
+    fn corrupt(&mut self, server: usize, file: &Path, may_shorten: bool) {
+        let disk = &self.cluster.servers[server].disk;
+        let used = disk.read(file).and_then(|bytes| bytes.iter().rposition(|byte| *byte != 0));
+        let offset = self.random.index(used.unwrap_or(0) + 1) as u64;
+        let (how, _) = match self.random.below(4) {
+            0 if may_shorten => ("truncated", disk.truncate(file, offset)),
+            1 if may_shorten => ("deleted", disk.vanish(file)),
+            _ => ("flipped", disk.flip_bit(file, 8 * offset + self.random.below(8))),
+        };
+        tracing::info!("{} is {how} at byte {offset} of {used:?}", file.display());
+    }
+}
+
+fn is_stream_file(file: &Path) -> bool {
+    file.iter().any(|part| part == "streams")
+}

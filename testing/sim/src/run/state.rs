@@ -1,0 +1,198 @@
+//! The course of a run, and the exchange between clients and servers.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::mpsc::{Receiver, Sender, channel};
+
+use api::jetstream::stream::Storage;
+
+use crate::cluster::{Cluster, Image};
+use crate::plant::{Plant, Planted};
+use crate::random::Random;
+use crate::rule::{Checked, ensure};
+use crate::time::MILLISECOND;
+use crate::workload::{Clients, Outgoing};
+
+const ROUNDS: usize = 3;
+
+/// The faults since the last audit.
+#[derive(Default)]
+pub(super) struct Round {
+    /// Servers that have lost their memory.
+    pub(super) restarted: BTreeSet<usize>,
+    /// A server of a cluster has lost data on disk.
+    pub(super) has_data_loss: bool,
+    /// A server whose removal was requested. It is wiped at the end of the round.
+    pub(super) removed: Option<usize>,
+}
+
+pub(super) struct Run {
+    pub(super) random: Random,
+    pub(super) cluster: Cluster,
+    pub(super) clients: Clients,
+    pub(super) round: Round,
+    pub(super) counts: BTreeMap<&'static str, u64>,
+    /// Whether the servers use `sync_interval`.
+    pub(super) syncs_lazily: bool,
+    /// Servers whose files have been tampered with.
+    pub(super) damaged_servers: BTreeSet<usize>,
+    /// A single server's WAL or catalogue has been tampered with.
+    pub(super) is_catalogue_damaged: bool,
+    /// The last operation that a single server may leave unanswered.
+    pub(super) last_excused: u64,
+    samples: (Sender<Image>, Receiver<Image>),
+}
+
+impl Run {
+    pub(super) fn new(seed: u64, plant: Option<Plant>) -> Self {
+        let mut random = Random::new(seed);
+        Self {
+            cluster: Cluster::new(Random::new(random.next_u64()), Planted::new(plant)),
+            clients: Clients::new(Random::new(random.next_u64())),
+            round: Round::default(),
+            counts: BTreeMap::new(),
+            syncs_lazily: random.one_in(8),
+            damaged_servers: BTreeSet::new(),
+            is_catalogue_damaged: false,
+            last_excused: 0,
+            samples: channel(),
+            random,
+        }
+    }
+
+    pub(super) fn execute(&mut self, servers: usize) -> Checked {
+        if servers > 1 && !self.syncs_lazily && self.random.one_in(6) {
+            self.grow_to(1)?;
+            self.work(40, 20)?;
+            self.recover_and_audit()?;
+            self.note("growth from one server", 0);
+        }
+        self.grow_to(servers)?;
+        for _ in 0..ROUNDS {
+            self.clients.create_streams();
+            self.play_round()?;
+            self.recover_and_audit()?;
+        }
+        // Everything that the last audit saw must be durable.
+        self.cluster.servers.iter_mut().for_each(|server| server.cut_power());
+        self.recover_and_audit()
+    }
+
+    fn grow_to(&mut self, servers: usize) -> Checked {
+        self.cluster.servers.iter_mut().for_each(|server| server.kill());
+        (self.size()..servers).for_each(|_| self.cluster.add_server(self.syncs_lazily));
+        // In a cluster with `sync_interval`, only replicated streams survive a power loss.
+        let fewest = if self.syncs_lazily { 3 } else { 1 };
+        self.clients.replica_counts =
+            [fewest, 3, 3, 3, 5, 5].map(|count: i64| count.min(servers as i64)).into();
+        self.start_all()?;
+        if self.random.one_in(4) {
+            self.work(15, 4)?;
+        }
+        self.recover_and_audit()
+    }
+
+    pub(super) fn size(&self) -> usize {
+        self.cluster.servers.len()
+    }
+
+    /// Counts and logs a fault.
+    pub(super) fn note(&mut self, what: &'static str, server: usize) {
+        tracing::info!("at {} us: {what} (n{server})", self.cluster.clock().now / 1000);
+        *self.counts.entry(what).or_default() += 1;
+    }
+
+    /// Runs the workload, with a fault about every `fault_interval` steps, or none if that is 0.
+    pub(super) fn work(&mut self, steps: u64, fault_interval: u64) -> Checked {
+        for _ in 0..steps {
+            if fault_interval > 0 && self.random.one_in(fault_interval) {
+                self.inject_fault()?;
+            }
+            if self.random.one_in(if self.size() == 1 { 2 } else { 12 }) {
+                self.start_all()?;
+            }
+            self.clients.act();
+            if self.random.one_in(if self.size() == 1 { 2 } else { 6 }) {
+                self.request_images(false, &self.samples.0);
+            }
+            let longest = if self.random.one_in(40) { 2500 } else { self.random.choose([1, 1, 5, 30, 150]) };
+            let pause = self.random.below(longest * MILLISECOND);
+            self.advance(pause)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn request_images(&self, with_contents: bool, results: &Sender<Image>) {
+        for server in &self.cluster.servers {
+            if let Some(engine) = server.engine() {
+                Image::request(engine, server.index, with_contents, results.clone());
+            }
+        }
+    }
+
+    /// Lets time pass, while the clients send their queued messages and receive answers.
+    pub(super) fn advance(&mut self, duration: u64) -> Checked {
+        let deadline = self.cluster.clock().now + duration;
+        loop {
+            self.send_queued();
+            let has_messages = self.cluster.run_until(deadline)?;
+            self.clients.clock = self.cluster.clock();
+            self.check_reports()?;
+            self.permit_losses();
+            while let Ok(image) = self.samples.1.try_recv() {
+                self.check_digest(&image)?;
+            }
+            if !has_messages {
+                return Ok(());
+            }
+            let inbox = std::mem::take(&mut self.cluster.world.lock().client_inbox);
+            inbox.into_iter().try_for_each(|message| self.clients.receive(message))?;
+        }
+    }
+
+    fn send_queued(&mut self) {
+        let serving = self.cluster.servers.iter().filter(|server| server.engine().is_some());
+        let server = self.random.pick(serving.map(|server| server.index));
+        for Outgoing { account, message } in self.clients.outbox.drain(..) {
+            if !server.is_some_and(|server| self.cluster.world.lock().publish(server, account, message)) {
+                self.last_excused = self.clients.last_operation;
+            }
+        }
+    }
+
+    pub(super) fn check_digest(&mut self, image: &Image) -> Checked {
+        let stream = self.clients.streams.get_mut(&image.config.name);
+        stream
+            .filter(|stream| !stream.may_lose_data && !stream.is_damaged)
+            .map_or(Ok(()), |stream| stream.digests.check(image))
+    }
+
+    /// Marks the streams that this round's faults may legitimately harm.
+    fn permit_losses(&mut self) {
+        for stream in self.clients.streams.values_mut() {
+            let tolerated = stream.fewest_replicas() / 2;
+            stream.may_lose_data |=
+                stream.config.storage == Storage::Memory && self.round.restarted.len() > tolerated;
+            if self.round.has_data_loss && tolerated == 0 {
+                (stream.may_lose_data, stream.is_damaged) = (true, true);
+            }
+        }
+    }
+
+    fn check_reports(&mut self) -> Checked {
+        let is_single = self.size() == 1;
+        for server in &mut self.cluster.servers {
+            for (report, has_disk_errors) in server.take_reports() {
+                let mut is_explained = has_disk_errors || self.is_catalogue_damaged;
+                is_explained |= self.damaged_servers.contains(&server.index)
+                    && (!is_single || !self.clients.streams.contains_key(&*report.stream));
+                for stream in self.clients.streams.values_mut() {
+                    if stream.is_damaged && (report.stream.is_empty() || *report.stream == stream.name) {
+                        (stream.may_lose_data, is_explained) = (true, true);
+                    }
+                }
+                ensure!(is_explained, UncausedDamage, "n{}: {report}", server.index);
+            }
+        }
+        Ok(())
+    }
+}

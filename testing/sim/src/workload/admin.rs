@@ -1,0 +1,85 @@
+//! Requests that create, change, purge and delete streams.
+
+use api::jetstream::stream::StreamConfig;
+use serde_json::json;
+
+use super::clients::{Clients, Request};
+use super::configs::{self, BUCKET, COPY};
+use crate::history::{Existence, Purge, StreamHistory};
+
+impl Clients {
+    fn some_replica_count(&mut self) -> i64 {
+        self.replica_counts[self.random.index(self.replica_counts.len())]
+    }
+
+    /// Creates most of the streams whose names are free.
+    pub(crate) fn create_streams(&mut self) {
+        for name in configs::STREAMS {
+            if !self.streams.contains_key(name) && !self.random.one_in(3) {
+                let config = configs::stream(name, self.some_replica_count(), &mut self.random);
+                self.create_stream(config);
+            }
+        }
+        if self.streams.contains_key(BUCKET) && !self.streams.contains_key(COPY) && self.random.one_in(6) {
+            let config = configs::copy_of_bucket(self.some_replica_count(), &mut self.random);
+            self.create_stream(config);
+        }
+    }
+
+    fn create_stream(&mut self, config: StreamConfig) {
+        let name = config.name.clone();
+        self.call(
+            &name,
+            &format!("STREAM.CREATE.{name}"),
+            json!(config),
+            Request::Stream(Existence::Present),
+        );
+        self.streams.insert(name, StreamHistory::new(config));
+    }
+
+    pub(crate) fn update_stream(&mut self, name: &str) {
+        if self.stream(name).update.is_some() {
+            return;
+        }
+        let mut config = self.stream(name).config.clone();
+        configs::change_limits(&mut config, &mut self.random);
+        config.num_replicas = self.some_replica_count();
+        config.description = format!("after operation {}", self.last_operation);
+        self.call(name, &format!("STREAM.UPDATE.{name}"), json!(config), Request::UpdateStream);
+        self.stream(name).recent_configs.push(config.clone());
+        self.stream(name).update = Some(config);
+    }
+
+    pub(crate) fn delete_stream(&mut self, name: &str) {
+        self.stream(name).existence = Existence::Unknown;
+        self.call(name, &format!("STREAM.DELETE.{name}"), "", Request::Stream(Existence::Absent));
+    }
+
+    fn recent_sequence(&mut self, name: &str) -> u64 {
+        self.stream(name).last_sequence.saturating_sub(self.random.below(15)).max(1)
+    }
+
+    pub(super) fn delete_message(&mut self, name: &str) {
+        let sequence = self.recent_sequence(name);
+        self.stream(name).deletes.insert(sequence);
+        let body = json!({"seq": sequence, "no_erase": self.random.one_in(2)});
+        self.call(name, &format!("STREAM.MSG.DELETE.{name}"), body, Request::Remove(vec![sequence]));
+    }
+
+    pub(super) fn purge(&mut self, name: &str) {
+        let subject = self.random.one_in(2).then(|| configs::subject(name, &mut self.random));
+        let below = self.random.one_in(2).then(|| self.recent_sequence(name));
+        let keep = if below.is_none() { self.random.choose([0, 0, 1, 4]) } else { 0 };
+        let everything = if self.random.one_in(2) { format!("{name}.*") } else { String::new() };
+        let body =
+            json!({"filter": subject.clone().unwrap_or(everything), "seq": below.unwrap_or(0), "keep": keep});
+        let purge = Purge { subject, below: below.unwrap_or(u64::MAX), last_operation: u64::MAX };
+        let stream = &self.streams[name];
+        let covered = stream.stored.iter().filter(|(sequence, operation)| {
+            keep == 0 && purge.covers(**operation, **sequence, &stream.published[operation].subject)
+        });
+        let request = Request::Remove(covered.map(|(sequence, _)| *sequence).collect());
+        let operation = self.call(name, &format!("STREAM.PURGE.{name}"), body, request);
+        self.stream(name).purges.insert(operation, purge);
+    }
+}

@@ -1,0 +1,170 @@
+//! The state of all clients, and the choice of their next request.
+
+use std::collections::BTreeMap;
+
+use serde_json::Value;
+
+use super::configs::{BUCKET, COPY};
+use crate::history::{Existence, StreamHistory};
+use crate::message::{ACCOUNT, INBOX, Message};
+use crate::random::Random;
+use crate::time::Clock;
+
+/// The meaning of an answer.
+#[derive(Debug, Clone)]
+pub(super) enum Request {
+    Publish,
+    /// `floor` is the key's latest known revision.
+    CompareAndSet {
+        key: String,
+        floor: u64,
+        expected: u64,
+    },
+    Read {
+        key: String,
+        floor: u64,
+    },
+    Pull {
+        consumer: String,
+    },
+    Ack {
+        consumer: String,
+        sequence: u64,
+    },
+    Term {
+        consumer: String,
+        sequence: u64,
+    },
+    /// A purge or delete, with the sequences that it certainly removes.
+    Remove(Vec<u64>),
+    /// A creation or deletion.
+    Consumer(String, Existence),
+    Stream(Existence),
+    UpdateStream,
+    /// Only the fact that it is answered matters.
+    Other,
+}
+
+#[derive(Debug)]
+pub(super) struct Delivery {
+    pub(super) stream: String,
+    pub(super) consumer: String,
+    pub(super) sequence: u64,
+    pub(super) reply: String,
+}
+
+pub(crate) struct Outgoing {
+    pub(crate) account: &'static str,
+    pub(crate) message: Message,
+}
+
+pub(crate) struct Clients {
+    pub(crate) streams: BTreeMap<String, StreamHistory>,
+    pub(crate) outbox: Vec<Outgoing>,
+    /// The JSON answers since the last audit, by operation.
+    pub(crate) answers: BTreeMap<u64, Value>,
+    pub(crate) clock: Clock,
+    /// The replica counts to choose from.
+    pub(crate) replica_counts: Vec<i64>,
+    pub(crate) last_operation: u64,
+    pub(crate) acknowledged: u64,
+    pub(super) random: Random,
+    /// The requests since the last audit, with their streams.
+    pub(super) requests: BTreeMap<u64, (String, Request)>,
+    pub(super) deliveries: Vec<Delivery>,
+}
+
+impl Clients {
+    pub(crate) fn new(random: Random) -> Self {
+        Self {
+            streams: BTreeMap::new(),
+            outbox: Vec::new(),
+            answers: BTreeMap::new(),
+            clock: Clock::default(),
+            replica_counts: vec![1],
+            last_operation: 0,
+            acknowledged: 0,
+            random,
+            requests: BTreeMap::new(),
+            deliveries: Vec::new(),
+        }
+    }
+
+    /// Queues the next few requests.
+    pub(crate) fn act(&mut self) {
+        let Some(stream) = self.some_stream() else { return self.create_streams() };
+        match self.random.below(100) {
+            0 => self.create_streams(),
+            1 if self.random.one_in(2) => self.delete_stream(&stream),
+            1..=3 => self.update_stream(&stream),
+            _ if stream == BUCKET => self.use_bucket(),
+            _ if stream == COPY => {}
+            4..=36 => (0..=self.random.below(4)).for_each(|_| self.publish(&stream)),
+            37..=42 => self.publish_batch(&stream),
+            43..=46 => self.publish_schedule(&stream),
+            47..=49 => self.delete_message(&stream),
+            50 | 51 => self.purge(&stream),
+            52..=58 => self.change_consumer(&stream),
+            59..=79 if !self.deliveries.is_empty() => {
+                (0..=self.random.below(5)).for_each(|_| self.answer_delivery())
+            }
+            _ => self.pull(&stream),
+        }
+    }
+
+    pub(crate) fn some_stream(&mut self) -> Option<String> {
+        let present = self.streams.values().filter(|stream| stream.existence == Existence::Present);
+        self.random.pick(present).map(|stream| stream.name.clone())
+    }
+
+    pub(super) fn stream(&mut self, name: &str) -> &mut StreamHistory {
+        self.streams.get_mut(name).unwrap_or_else(|| panic!("stream {name} has no history"))
+    }
+
+    /// Queues a message as the next operation, and returns its number. It asks for an answer if `request` is set.
+    pub(super) fn send(&mut self, stream: &str, mut message: Message, request: Option<Request>) -> u64 {
+        self.last_operation += 1;
+        if let Some(request) = request {
+            message.reply = Some(format!("{INBOX}{}", self.last_operation));
+            self.requests.insert(self.last_operation, (stream.to_owned(), request));
+        }
+        self.outbox.push(Outgoing { account: ACCOUNT, message });
+        self.last_operation
+    }
+
+    pub(super) fn call(&mut self, stream: &str, path: &str, body: impl ToString, request: Request) -> u64 {
+        self.send(stream, Message::new(format!("$JS.API.{path}"), body), Some(request))
+    }
+
+    /// Sends an API request that does not change any stream's contents.
+    pub(crate) fn administer(&mut self, account: &'static str, path: &str, body: impl ToString) -> u64 {
+        let operation = self.call("", path, body, Request::Other);
+        if let Some(outgoing) = self.outbox.last_mut() {
+            outgoing.account = account;
+        }
+        operation
+    }
+
+    /// A request to an intact stream, later than operation `after`, that has no answer.
+    pub(crate) fn unanswered(&self, after: u64) -> Option<String> {
+        let mut open = self.requests.range(after + 1..).filter(|(operation, (stream, request))| {
+            !self.answers.contains_key(operation)
+                && !matches!(request, Request::Pull { .. } | Request::Ack { .. } | Request::Term { .. })
+                && self
+                    .streams
+                    .get(stream)
+                    .is_some_and(|stream| stream.existence == Existence::Present && !stream.is_damaged)
+        });
+        open.next().map(|request| format!("{request:?}"))
+    }
+
+    /// Forgets finished requests, and frees the names of deleted streams.
+    pub(crate) fn end_round(&mut self) {
+        self.streams.retain(|_, stream| stream.existence != Existence::Absent);
+        self.requests.retain(|_, (stream, request)| {
+            matches!(request, Request::Pull { .. }) && self.streams.contains_key(stream)
+        });
+        self.deliveries.retain(|delivery| self.streams.contains_key(&delivery.stream));
+        self.answers.clear();
+    }
+}

@@ -1,0 +1,102 @@
+//! Consumer management, pulls and acknowledgements.
+
+use serde_json::json;
+
+use super::clients::{Clients, Delivery, Request};
+use super::configs;
+use crate::history::ConsumerKind::{AckAll, AckNone, DeadLetters, Explicit, InMemory};
+use crate::history::{ConsumerHistory, Existence};
+use crate::message::Message;
+use crate::time::SECOND;
+
+impl Clients {
+    pub(super) fn consumer(&mut self, stream: &str, name: &str) -> &mut ConsumerHistory {
+        self.stream(stream).consumers.entry(name.to_owned()).or_default()
+    }
+
+    fn some_consumer(&mut self, stream: &str) -> Option<String> {
+        let present = self.streams[stream]
+            .consumers
+            .iter()
+            .filter(|(_, consumer)| consumer.existence == Existence::Present);
+        self.random.pick(present).map(|(name, _)| name.clone())
+    }
+
+    fn create_consumer(&mut self, stream: &str) {
+        let name = format!("c{}", self.last_operation + 1);
+        let kind =
+            self.random.choose([Explicit, Explicit, InMemory, DeadLetters, DeadLetters, AckAll, AckNone]);
+        let config = configs::consumer(stream, &name, kind, &mut self.random);
+        *self.consumer(stream, &name) = ConsumerHistory { kind, config, ..ConsumerHistory::default() };
+        self.configure_consumer(stream, &name, "create", Request::Consumer(name.clone(), Existence::Present));
+    }
+
+    /// Sends the consumer's configuration with a new filter.
+    fn configure_consumer(&mut self, stream: &str, name: &str, action: &str, request: Request) {
+        let filters = configs::filters(stream, &mut self.random);
+        let consumer = self.consumer(stream, name);
+        consumer.is_refiltered |= action == "update" && filters != consumer.filters;
+        consumer.config["filter_subjects"] = json!(filters);
+        consumer.filters = filters;
+        let body = json!({"stream_name": stream, "config": consumer.config, "action": action});
+        self.call(stream, &format!("CONSUMER.CREATE.{stream}.{name}"), body, request);
+    }
+
+    pub(super) fn change_consumer(&mut self, stream: &str) {
+        let Some(name) = self.some_consumer(stream).filter(|_| self.random.one_in(2)) else {
+            return self.create_consumer(stream);
+        };
+        match self.random.below(3) {
+            0 => self.configure_consumer(stream, &name, "update", Request::Other),
+            1 => {
+                self.consumer(stream, &name).is_reset = true;
+                let sequence =
+                    self.random.below(2) * self.random.below(self.streams[stream].last_sequence + 1);
+                self.call(
+                    stream,
+                    &format!("CONSUMER.RESET.{stream}.{name}"),
+                    json!({"seq": sequence}),
+                    Request::Other,
+                );
+            }
+            _ => {
+                let consumer = self.consumer(stream, &name);
+                (consumer.is_reset, consumer.existence) = (true, Existence::Unknown);
+                self.call(
+                    stream,
+                    &format!("CONSUMER.DELETE.{stream}.{name}"),
+                    "",
+                    Request::Consumer(name, Existence::Absent),
+                );
+            }
+        }
+    }
+
+    pub(super) fn pull(&mut self, stream: &str) {
+        let Some(consumer) = self.some_consumer(stream) else { return self.create_consumer(stream) };
+        let body = json!({"batch": 1 + self.random.below(10), "expires": SECOND});
+        self.call(
+            stream,
+            &format!("CONSUMER.MSG.NEXT.{stream}.{consumer}"),
+            body,
+            Request::Pull { consumer },
+        );
+    }
+
+    pub(super) fn answer_delivery(&mut self) {
+        let Some(index) = self.random.pick(0..self.deliveries.len()) else { return };
+        let Delivery { stream, consumer, sequence, reply } = self.deliveries.swap_remove(index);
+        let (body, request) = match self.random.below(12) {
+            0..=2 => (self.random.choose(["-NAK", "+WPI", r#"-NAK {"delay":500000000}"#]), None),
+            3 | 4 => {
+                self.consumer(&stream, &consumer).terminated.entry(sequence).or_default();
+                ("+TERM", Some(Request::Term { consumer, sequence }))
+            }
+            choice => {
+                self.consumer(&stream, &consumer).acked.insert(sequence);
+                ("+ACK", (choice > 5).then_some(Request::Ack { consumer, sequence }))
+            }
+        };
+        self.send(&stream, Message::new(reply, body), request);
+    }
+}

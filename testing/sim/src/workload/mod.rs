@@ -1,0 +1,11 @@
+//! The clients: random requests, and the interpretation of the answers.
+
+mod admin;
+mod answers;
+mod clients;
+mod configs;
+mod consume;
+mod publish;
+
+pub(crate) use clients::{Clients, Outgoing};
+pub(crate) use configs::{BUCKET, COPY};

@@ -1,0 +1,135 @@
+//! Each rule catches a bug that is planted in the host or the disk.
+
+use sim::{Plant, Rule, Scenario};
+
+const SEEDS_MAX: u64 = 500;
+
+/// Some seed breaks the rule with the bug, and passes without it.
+fn assert_found(servers: usize, plant: Plant, rule: Rule) {
+    let broken_rule =
+        |seed, plant| Scenario { seed, servers, plant }.run().violation.map(|violation| violation.rule);
+    let Some(seed) = (0..SEEDS_MAX).find(|seed| broken_rule(*seed, Some(plant)) == Some(rule)) else {
+        panic!("{plant:?} does not break {rule:?} within {SEEDS_MAX} seeds");
+    };
+    assert_eq!(broken_rule(seed, None), None, "seed {seed} fails without the bug");
+}
+
+#[test]
+fn skipped_wal_syncs_lose_messages() {
+    assert_found(1, Plant::SyncIgnored("/log/"), Rule::AckedLost);
+}
+
+#[test]
+fn skipped_wal_syncs_lose_replicated_messages() {
+    assert_found(3, Plant::SyncIgnored("/log/"), Rule::AckedLost);
+}
+
+#[test]
+fn skipped_wal_syncs_reuse_sequences() {
+    assert_found(1, Plant::SyncIgnored("/log/"), Rule::SequenceReused);
+}
+
+#[test]
+fn skipped_checkpoint_syncs_damage_streams() {
+    assert_found(1, Plant::SyncIgnored("/streams/"), Rule::UncausedDamage);
+}
+
+#[test]
+fn a_retried_sync_damages_the_store() {
+    assert_found(1, Plant::SyncRetried, Rule::UncausedDamage);
+}
+
+#[test]
+fn a_key_that_was_not_rotated_is_missed() {
+    assert_found(1, Plant::KeysKept, Rule::UncausedDamage);
+}
+
+#[test]
+fn unreported_damage_is_noticed() {
+    assert_found(1, Plant::DamageUnreported, Rule::SilentDamage);
+}
+
+#[test]
+fn the_wal_grows_without_checkpoints() {
+    assert_found(1, Plant::JobsDropped, Rule::LogGrows);
+}
+
+#[test]
+fn a_cluster_without_snapshots_is_stuck() {
+    assert_found(3, Plant::BulkLaneDropped, Rule::Stuck);
+}
+
+#[test]
+fn altered_appends_make_replicas_diverge() {
+    assert_found(3, Plant::AppendsAltered, Rule::Diverged);
+}
+
+#[test]
+fn unconditional_writes_are_not_linearizable() {
+    assert_found(3, Plant::HeaderIgnored("Nats-Expected"), Rule::NotLinearizable);
+}
+
+#[test]
+fn cached_reads_are_not_linearizable() {
+    assert_found(3, Plant::ReadsCached, Rule::NotLinearizable);
+}
+
+#[test]
+fn ignored_message_ids_store_duplicates() {
+    assert_found(1, Plant::HeaderIgnored("Nats-Msg-Id"), Rule::Dedupe);
+}
+
+#[test]
+fn ignored_batch_headers_break_atomicity() {
+    assert_found(1, Plant::HeaderIgnored("Nats-Batch"), Rule::Batch);
+}
+
+#[test]
+fn ignored_schedules_never_fire() {
+    assert_found(1, Plant::HeaderIgnored("Nats-Schedule"), Rule::Schedule);
+}
+
+#[test]
+fn dropped_acks_cause_redeliveries() {
+    assert_found(1, Plant::RequestFaked("$JS.ACK."), Rule::AckForgotten);
+}
+
+#[test]
+fn dropped_acks_hold_the_floor_back() {
+    assert_found(1, Plant::RequestFaked("$JS.ACK."), Rule::FloorBack);
+}
+
+#[test]
+fn dropped_acks_leave_messages_behind() {
+    assert_found(1, Plant::RequestFaked("$JS.ACK."), Rule::Lingers);
+}
+
+#[test]
+fn dropped_purges_bring_messages_back() {
+    assert_found(1, Plant::RequestFaked("$JS.API.STREAM.PURGE."), Rule::Returned);
+}
+
+#[test]
+fn dropped_deletions_bring_streams_back() {
+    assert_found(1, Plant::RequestFaked("$JS.API.STREAM.DELETE."), Rule::Catalogue);
+}
+
+#[test]
+fn dropped_dead_letters_are_missed() {
+    assert_found(1, Plant::RequestFaked("dead."), Rule::LetterLost);
+}
+
+#[test]
+fn altered_payloads_are_noticed() {
+    assert_found(1, Plant::BodyAltered(":xx", ":xy"), Rule::Content);
+}
+
+#[test]
+fn a_wrong_pending_count_is_noticed() {
+    assert_found(1, Plant::BodyAltered("num_pending\":", "num_pending\":1"), Rule::Pending);
+}
+
+#[test]
+fn an_incomplete_mirror_is_noticed() {
+    assert_found(1, Plant::CopiesEmptied, Rule::Copy);
+}
