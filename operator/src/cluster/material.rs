@@ -20,6 +20,10 @@ use crate::nats::trust;
 use crate::objects::identity::{Identity, prune_protection};
 use crate::objects::secrets::{self, text};
 
+/// The bcrypt cost for the operator's own users. Their passwords have 190 random bits, so a higher cost adds no
+/// protection, and every reconcile logs in to every server.
+const GENERATED_PASSWORD_COST: u32 = 4;
+
 /// Everything secret that the configuration needs.
 pub struct Material {
     /// The operator's own login.
@@ -236,6 +240,7 @@ async fn hash_all(
         plain
             .into_iter()
             .map(|(user, password)| {
+                let cost = if user.starts_with(OPERATOR_USER) { GENERATED_PASSWORD_COST } else { cost };
                 let hash = hasher.hash(&seed, &user, &password, cost)?;
                 Ok((user, hash))
             })

@@ -116,10 +116,9 @@ pub async fn rescue(pass: &Pass<'_>, observed: &Observed, outcome: &mut Outcome)
     let quorum = health.survivors.len();
     pass.context.writer.checkpoint()?;
     tracing::warn!(cluster = pass.identity.name, quorum, "requesting a meta group rescue");
-    // The request is a broadcast. Empty servers refuse it, so the first reply does not show whether it worked.
     if let Err(error) = system::administer(&target, system::RESCUE, &json!({ "quorum_needed": quorum })).await
     {
-        outcome.request_error = Some(format!("first reply to the rescue request: {error}"));
+        outcome.request_error = Some(format!("the rescue request failed: {error}"));
     }
     let note = format!("requested a meta group quorum of {quorum}, as the annotation authorizes");
     pass.pod_event(EventType::Warning, "MetaRescue", pod_of(pass, survivor), note).await;

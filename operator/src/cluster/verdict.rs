@@ -77,11 +77,11 @@ pub fn phase(observed: &Observed, findings: &[Finding]) -> String {
         failure,
         pending_cause(observed).map(|(word, _)| word),
         reason("Stalled", Status::True),
-        reason("JetStreamHealthy", Status::False)
-            .filter(|reason| matches!(*reason, "QuorumLost" | "Unhealthy")),
+        reason("JetStreamHealthy", Status::False).filter(|reason| *reason == "QuorumLost"),
         reason("ConfigApplied", Status::False)
             .filter(|reason| matches!(*reason, "ReloadRejected" | "ZoneUnknown")),
         reason("Progressing", Status::True),
+        reason("JetStreamHealthy", Status::False),
         reason("Progressing", Status::False),
     ];
     candidates.into_iter().flatten().next().unwrap_or_default().to_owned()

@@ -18,7 +18,7 @@ use crate::support::until;
 use crate::support::world::{World, message};
 
 fn servers(replicas: i32) -> Value {
-    with(spec(replicas), json!({ "jetstream": {} }))
+    with(spec(replicas), json!({ "jetstream": {}, "lameDuck": { "gracePeriod": "100ms" } }))
 }
 
 async fn start(spec: Value) -> (World, MetaGroup) {
@@ -113,11 +113,14 @@ async fn a_rollout_and_the_deletion_of_every_pvc_proceed_one_server_at_a_time() 
     let claims = world.api::<PersistentVolumeClaim>();
     let all = kube::api::ListParams::default();
     claims.delete_collection(&DeleteParams::default(), &all).await.unwrap();
-    until("three new PVCs", async || {
-        let claims = claims.list(&all).await.unwrap();
-        (claims.iter().filter(|claim| claim.metadata.deletion_timestamp.is_none()).count() == 3).then_some(())
-    })
-    .await;
+    for count in 1..=3 {
+        until("another new PVC", async || {
+            let claims = claims.list(&all).await.unwrap();
+            (claims.iter().filter(|claim| claim.metadata.deletion_timestamp.is_none()).count() >= count)
+                .then_some(())
+        })
+        .await;
+    }
     assert_eq!(meta(world.until_ready("demo").await).cluster_id, before.cluster_id);
     assert_message_is_kept(&world).await;
 }

@@ -64,8 +64,8 @@ pub fn sizes(
         (Some(asked), None) => Some(asked),
         (None, _) => derived,
     };
-    // The rest is left for connections, indexes and allocator overhead.
-    let working_memory = limit.map(|limit| (limit / 4).min((limit - memory) / 3));
+    // Matches the server's own default, which older images lack, and shrinks beside a large memory store.
+    let working_memory = limit.map(|limit| (limit / 8).min((limit - memory) / 6).min(1 << 30));
     Ok(Sizes { memory, working_memory, file })
 }
 
@@ -190,9 +190,9 @@ mod tests {
             let sizes = sizes(&spec, spec.jetstream.as_ref().unwrap(), None).unwrap();
             (sizes.memory >> 20, sizes.working_memory.unwrap() >> 20)
         };
-        assert_eq!(budgets("256Mi", json!({})), (64, 64));
-        assert_eq!(budgets("1.5Gi", json!({})), (384, 384));
-        assert_eq!(budgets("256Mi", json!({"memoryStore": {"maxSize": 0}})), (0, 64));
-        assert_eq!(budgets("256Mi", json!({"memoryStore": {"maxSize": "160Mi"}})), (160, 32));
+        assert_eq!(budgets("256Mi", json!({})), (64, 32));
+        assert_eq!(budgets("1.5Gi", json!({})), (384, 192));
+        assert_eq!(budgets("256Mi", json!({"memoryStore": {"maxSize": 0}})), (0, 32));
+        assert_eq!(budgets("256Mi", json!({"memoryStore": {"maxSize": "160Mi"}})), (160, 16));
     }
 }

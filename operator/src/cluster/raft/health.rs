@@ -213,7 +213,7 @@ fn faults(input: &Input<'_>, meta: &MetaGroup, groups: &[&Group]) -> Vec<Fault> 
 /// The next thing that a server must do to count as a healthy member.
 fn unmet(server: Option<&Server>, meta: &MetaGroup) -> Option<String> {
     let Some((server, jetstream)) = server.and_then(|server| Some((server, server.jetstream()?))) else {
-        return Some("start JetStream".to_owned());
+        return Some("be reachable and run JetStream".to_owned());
     };
     let Some(id) = server.cluster_id() else {
         return Some("join the meta group".to_owned());

@@ -1,6 +1,6 @@
 //! A namespace of its own with an operator in it and, if wanted, servers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
@@ -18,6 +18,7 @@ use operator::settings::{self, Command, Settings};
 use serde_json::{Value, json};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
+use tokio::time::{Instant, MissedTickBehavior};
 
 use super::kubelet::Kubelet;
 use super::{apiserver, until};
@@ -197,22 +198,26 @@ impl World {
         status: &str,
         reason: &str,
     ) -> NatsCluster {
-        let mut last = None;
-        let mut looks = tokio::time::interval(super::LOOK);
-        let found = tokio::time::timeout(super::PATIENCE, async {
-            loop {
-                looks.tick().await;
-                let cluster = self.cluster(name).await;
-                if is(&cluster, type_, status, reason) {
-                    return cluster;
-                }
-                last = Some(cluster);
+        // An operation on several servers takes many steps. Each new step restarts the clock.
+        let mut steps = BTreeSet::new();
+        let mut progressed = Instant::now();
+        let mut polls = tokio::time::interval(super::LOOK);
+        polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            polls.tick().await;
+            let cluster = self.cluster(name).await;
+            if is(&cluster, type_, status, reason) {
+                return cluster;
             }
-        })
-        .await;
-        found.unwrap_or_else(|_| {
-            panic!("no {type_}={status} {reason}: {:#?}", last.and_then(|cluster| cluster.status))
-        })
+            if cluster.status.is_some() && steps.insert(message(&cluster, "Progressing")) {
+                progressed = Instant::now();
+            }
+            assert!(
+                progressed.elapsed() < super::PATIENCE,
+                "no {type_}={status} {reason}: {:#?}",
+                cluster.status
+            );
+        }
     }
 
     pub(crate) async fn until_ready(&self, name: &str) -> NatsCluster {
