@@ -1,3 +1,5 @@
 //! Replicated JetStream on clusters of real processes.
 
+mod api;
 mod faults;
+mod formation;

@@ -1,0 +1,191 @@
+//! The cluster API: placement, stepdown, moves, server removal and limits across servers.
+
+use serde_json::{Value, json};
+use testkit::jetstream_cluster::{ACCOUNT, ACCOUNTS, JetStreamCluster, recovers};
+use testkit::{Client, Target};
+
+pub(super) fn myelin() -> Target {
+    Target::myelin(env!("CARGO_BIN_EXE_myelin"))
+}
+
+/// Servers tagged with their name and with the zones 0, 1, 2, 0 and so on.
+async fn tagged(size: usize) -> JetStreamCluster {
+    JetStreamCluster::start_with(&myelin(), size, |at| {
+        let jetstream = "jetstream { store_dir: \"%DIR%/js\", unique_tag: \"az:\" }";
+        format!("{jetstream}\n{ACCOUNTS}server_tags: [\"n{at}\", \"az:{}\"]", at % 3)
+    })
+    .await
+}
+
+fn config(name: &str, replicas: u8, tags: &[&str]) -> Value {
+    let placement = (!tags.is_empty()).then(|| json!({"tags": tags}));
+    json!({"name": name, "storage": "file", "num_replicas": replicas, "placement": placement})
+}
+
+/// Waits for a refusal with this code, and returns its description.
+async fn refusal(code: u64, request: impl AsyncFn() -> Result<Value, String>) -> String {
+    recovers(&format!("error {code}"), async || {
+        let text = request().await.expect_err("the request must be refused");
+        let error = serde_json::from_str::<Value>(&text).map_err(|_| text.clone())?["error"].take();
+        if error["err_code"] == code {
+            Ok(error["description"].as_str().unwrap().to_owned())
+        } else {
+            Err(text)
+        }
+    })
+    .await
+}
+
+/// Stores a stream's first message, exactly once.
+pub(super) async fn publish(cluster: &JetStreamCluster, via: usize, subject: &str) {
+    recovers("the message is stored", async || {
+        let mut wire = testkit::Wire::login(cluster[via].client_addr(), None).await.unwrap();
+        let headers = testkit::jetstream::headers(&[("Nats-Msg-Id", "only")]);
+        let ack = wire.request(subject, &headers, "data").await.map_err(|error| error.to_string())?;
+        if ack["seq"] == 1 { Ok(()) } else { Err(ack.to_string()) }
+    })
+    .await;
+}
+
+/// Waits until exactly these servers hold the stream `S`, each with its one message.
+pub(super) async fn await_holders(cluster: &JetStreamCluster, expected: &[usize]) {
+    recovers(&format!("servers {expected:?} hold the stream"), async || {
+        let mut holders = Vec::new();
+        for (at, server) in cluster.servers().iter().enumerate() {
+            holders.extend((server.get_json("/jsz").await["messages"] == 1).then_some(at));
+        }
+        if holders == expected { Ok(()) } else { Err(format!("{holders:?}")) }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn placement_follows_tags_and_zones() {
+    let cluster = tagged(4).await;
+    cluster.api(0, "STREAM.CREATE.S", &config("S", 3, &["!n0"])).await;
+    publish(&cluster, 0, "S").await;
+    await_holders(&cluster, &[1, 2, 3]).await;
+    for (replicas, tags, reason) in
+        [(4, &[][..], "server tag not unique"), (1, &["gpu"], "tags not matched ['gpu']")]
+    {
+        let text = refusal(10005, async || {
+            cluster.try_api(1, "STREAM.CREATE.T", &config("T", replicas, tags)).await
+        })
+        .await;
+        assert_eq!(text, format!("no suitable peers for placement, {reason}"));
+    }
+    refusal(10123, async || cluster.try_api(0, "STREAM.UPDATE.S", &config("S", 1, &["n0"])).await).await;
+    cluster.api(2, "STREAM.UPDATE.S", &config("S", 3, &["!n3"])).await;
+    await_holders(&cluster, &[0, 1, 2]).await;
+}
+
+#[tokio::test]
+async fn replicas_move_by_peer_removal_evacuation_and_server_removal() {
+    let cluster = tagged(4).await;
+    cluster.api(0, "STREAM.CREATE.S", &config("S", 3, &["!n3"])).await;
+    cluster.api(0, "STREAM.UPDATE.S", &config("S", 3, &[])).await;
+    publish(&cluster, 3, "S").await;
+    let remove = async |peer| cluster.try_api(1, "STREAM.PEER.REMOVE.S", &json!({"peer": peer})).await;
+    refusal(10040, async || remove("n3").await).await;
+    // No other server is in its zone.
+    refusal(10075, async || remove("n1").await).await;
+    cluster.move_leader("S", 0).await;
+    recovers("n0 is removed", async || remove("n0").await).await;
+    await_holders(&cluster, &[1, 2, 3]).await;
+    let system = async |subject: &str, body| {
+        recovers(subject, async || cluster.try_system_api(2, subject, &body).await).await;
+    };
+    system(&format!("ACCOUNT.STREAM.MOVE.{ACCOUNT}.S"), json!({"server": "n3"})).await;
+    await_holders(&cluster, &[0, 1, 2]).await;
+    system("SERVER.EVACUATE", json!({"peer": "n0"})).await;
+    await_holders(&cluster, &[1, 2, 3]).await;
+    refusal(10044, async || cluster.try_system_api(1, "SERVER.REMOVE", &json!({"peer": "n9"})).await).await;
+    system("SERVER.REMOVE", json!({"peer": "n1"})).await;
+    await_holders(&cluster, &[2, 3]).await;
+    cluster[2]
+        .await_json("/jsz", "three servers remain", |jsz| jsz["meta_cluster"]["cluster_size"] == 3)
+        .await;
+}
+
+#[tokio::test]
+async fn a_scale_that_cannot_finish_can_be_cancelled() {
+    let mut cluster = tagged(3).await;
+    cluster.api(0, "STREAM.CREATE.S", &config("S", 1, &["n0"])).await;
+    publish(&cluster, 1, "S").await;
+    refusal(10129, async || cluster.try_api(1, "STREAM.CANCEL_MOVE.S", &Value::Null).await).await;
+    cluster[2].kill().await;
+    let scaling = cluster.api(1, "STREAM.UPDATE.S", &config("S", 3, &[])).await;
+    assert_eq!(scaling["cluster"]["desired"]["origin"]["replicas"], 1, "{scaling}");
+    cluster.api(1, "STREAM.CANCEL_MOVE.S", &Value::Null).await;
+    assert_eq!(cluster.await_replicas(1, "S").await, [0]);
+    cluster[2].restart().await;
+    await_holders(&cluster, &[0]).await;
+}
+
+#[tokio::test]
+async fn a_stream_on_a_stopped_server_is_offline_and_keeps_its_data() {
+    let mut cluster = tagged(3).await;
+    cluster.api(0, "STREAM.CREATE.S", &config("S", 1, &["n2"])).await;
+    cluster.api(0, "STREAM.CREATE.T", &config("T", 1, &["n1"])).await;
+    publish(&cluster, 0, "S").await;
+    recovers("the account's usage includes other servers", async || {
+        let info = cluster.try_api(0, "INFO", &Value::Null).await?;
+        if info["storage"] != 0 && info["streams"] == 2 { Ok(()) } else { Err(info.to_string()) }
+    })
+    .await;
+    cluster[2].kill().await;
+    for via in [0, 1] {
+        refusal(10118, async || cluster.try_api(via, "STREAM.INFO.S", &Value::Null).await).await;
+    }
+    refusal(10118, async || cluster.try_api(0, "STREAM.UPDATE.S", &config("S", 3, &[])).await).await;
+    let list = cluster.api(0, "STREAM.LIST", &Value::Null).await;
+    assert_eq!((&list["missing"], &list["streams"][0]["config"]["name"]), (&json!(["S"]), &json!("T")));
+    cluster[2].restart().await;
+    assert_eq!(cluster.api(0, "STREAM.INFO.S", &Value::Null).await["state"]["messages"], 1);
+}
+
+#[tokio::test]
+async fn leaders_step_down_to_the_preferred_server() {
+    let cluster = tagged(3).await;
+    cluster.api(0, "STREAM.CREATE.S", &config("S", 3, &[])).await;
+    let prefer = |at: usize| json!({"placement": {"preferred": format!("n{at}")}});
+    let text =
+        refusal(10005, async || cluster.try_api(0, "STREAM.LEADER.STEPDOWN.S", &prefer(9)).await).await;
+    assert_eq!(text, "preferred server \"n9\" not known");
+    let next = (cluster.stream_leader(0, "S").await + 1) % 3;
+    let mut listener = Client::ready(&cluster[next]).await;
+    listener.subscribe("$JS.EVENT.ADVISORY.STREAM.LEADER_ELECTED.S", "1").await;
+    listener.flush().await;
+    cluster.move_leader("S", next).await;
+    while !listener.next().await.text().contains(&format!("\"leader\":\"n{next}\"")) {}
+    let next = (cluster.meta_leader(0).await + 1) % 3;
+    recovers("the preferred server is the meta leader", async || {
+        match cluster.try_system_api(0, "META.LEADER.STEPDOWN", &prefer(next)).await {
+            Err(error) if error.contains("is already leader") => Ok(()),
+            other => Err(format!("{other:?}")),
+        }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_restarted_server_gets_its_share_of_the_leaders_back() {
+    let mut cluster = tagged(3).await;
+    let names = ["A", "B", "C", "D", "E", "F"];
+    for name in names {
+        cluster.api(0, &format!("STREAM.CREATE.{name}"), &config(name, 3, &[])).await;
+    }
+    cluster[2].stop().await;
+    for name in names {
+        assert_ne!(cluster.stream_leader(0, name).await, 2);
+    }
+    cluster[2].restart().await;
+    // Requests to the streams would keep them awake, and only idle streams move.
+    recovers("n2 leads two streams", async || {
+        let jsz = cluster[2].get_json("/jsz?streams=true").await;
+        let streams = jsz["account_details"][0]["stream_detail"].as_array().ok_or_else(|| jsz.to_string())?;
+        let led = streams.iter().filter(|stream| stream["cluster"]["leader"] == "n2").count();
+        if led == 2 { Ok(()) } else { Err(led.to_string()) }
+    })
+    .await;
+}

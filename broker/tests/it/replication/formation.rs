@@ -1,0 +1,105 @@
+//! How servers form a cluster, and the setups that must not form one.
+
+use serde_json::{Value, json};
+use testkit::Target;
+use testkit::jetstream_cluster::{ACCOUNTS, CONFIG, JetStreamCluster, recovers};
+
+use super::api::{await_holders, myelin, publish};
+
+async fn await_health_error(cluster: &JetStreamCluster, at: usize, text: &str) {
+    recovers(text, async || {
+        let health = cluster[at].get("/healthz?details=true").await;
+        if health.body.contains(text) { Ok(()) } else { Err(health.body) }
+    })
+    .await;
+}
+
+/// Two servers that ran standalone and are then routed. Those in `populated` have the stream `S`.
+async fn formerly_standalone(populated: &[usize]) -> JetStreamCluster {
+    let mut cluster = JetStreamCluster::plan(2).await;
+    for at in 0..2 {
+        cluster.add(&myelin(), ACCOUNTS).await;
+        cluster[at].stop().await;
+    }
+    for at in 0..2 {
+        // A cluster block without routes makes each found its own cluster.
+        let listen = cluster[at].cluster_addr();
+        cluster[at].write_config(&format!(
+            "server_name: n{at}\n{CONFIG}{ACCOUNTS}cluster {{ name: c1, listen: \"{listen}\" }}"
+        ));
+        cluster[at].restart().await;
+        assert_eq!(cluster.meta_leader(at).await, at);
+        if populated.contains(&at) {
+            cluster.api(at, "STREAM.CREATE.S", &json!({"name": "S"})).await;
+            publish(&cluster, at, "S").await;
+        }
+    }
+    cluster[0].stop().await;
+    let routed = cluster.config(0, &format!("{CONFIG}{ACCOUNTS}"));
+    cluster[0].write_config(&routed);
+    cluster[0].restart().await;
+    cluster
+}
+
+#[tokio::test]
+async fn two_populated_stores_never_merge() {
+    let cluster = formerly_standalone(&[0, 1]).await;
+    for at in 0..2 {
+        await_health_error(&cluster, at, "clusters never merge").await;
+    }
+    await_holders(&cluster, &[0, 1]).await;
+}
+
+#[tokio::test]
+async fn a_cluster_without_streams_gives_way() {
+    let cluster = formerly_standalone(&[1]).await;
+    cluster.await_healthy().await;
+    cluster.api(0, "STREAM.UPDATE.S", &json!({"name": "S", "storage": "file", "num_replicas": 2})).await;
+    await_holders(&cluster, &[0, 1]).await;
+}
+
+#[tokio::test]
+async fn one_jetstream_server_serves_the_clients_of_servers_without_it() {
+    let mut cluster = JetStreamCluster::plan(2).await;
+    cluster.add(&myelin(), ACCOUNTS).await;
+    cluster.add(&myelin(), &format!("{CONFIG}{ACCOUNTS}")).await;
+    cluster.api(0, "STREAM.CREATE.S", &json!({"name": "S"})).await;
+    publish(&cluster, 0, "S").await;
+    await_holders(&cluster, &[1]).await;
+}
+
+#[tokio::test]
+async fn a_pinned_server_founds_no_cluster() {
+    let mut cluster = JetStreamCluster::plan(1).await;
+    cluster.add(&myelin(), "jetstream { store_dir: \"%DIR%/js\", cluster_id: \"00000000000000aa\" }").await;
+    await_health_error(&cluster, 0, "meta leader").await;
+    assert!(cluster.try_api(0, "INFO", &Value::Null).await.is_err());
+    let unpinned = cluster.config(0, CONFIG).replace("%CLUSTER_PORT%", "-1");
+    cluster[0].reload(&unpinned).await.unwrap();
+    cluster.await_healthy().await;
+}
+
+#[tokio::test]
+async fn a_nats_server_with_jetstream_in_the_domain_is_named() {
+    let Some(reference) = Target::reference() else {
+        return println!("test foreign_jetstream ... ignored, skipped: MYELIN_REFERENCE is not set");
+    };
+    let mut cluster = JetStreamCluster::plan(2).await;
+    cluster.add(&reference, CONFIG).await;
+    cluster.add(&myelin(), CONFIG).await;
+    await_health_error(&cluster, 1, "n0\\\" has JetStream enabled in this domain").await;
+    let mut subscriber = testkit::Client::ready(&cluster[0]).await;
+    subscriber.subscribe("core", "1").await;
+    let mut publisher = testkit::Client::ready(&cluster[1]).await;
+    recovers("core messages cross the route", async || {
+        publisher.publish("core", "hello").await;
+        subscriber
+            .drain()
+            .await
+            .iter()
+            .find(|frame| frame.payload() == b"hello")
+            .map(drop)
+            .ok_or_else(String::new)
+    })
+    .await;
+}
