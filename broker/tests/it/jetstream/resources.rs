@@ -181,6 +181,7 @@ async fn a_stream_reopens_after_file_descriptors_ran_out() {
     server.await_log("Too many open files").await;
     limit_open_files(&server, 256);
     await_health(&server, "/healthz", 200).await;
+    js.until("STREAM.INFO.S", "its log is replayed", |info| info["state"]["messages"] == 2).await;
     assert_eq!(js.publish("S", &body()).await, 3);
     assert_eq!(js.fetch_wait("S", "c", 3).await.len(), 3);
     let bytes = js.ok("STREAM.INFO.S", Value::Null).await["state"]["bytes"].clone();

@@ -299,6 +299,53 @@ async fn a_stream_without_files_that_the_catalogue_lost_is_told_and_kept() {
     stays_told(&mut server, &lost).await;
 }
 
+#[tokio::test]
+async fn messages_before_a_hole_in_the_wal_are_kept() {
+    if !target().is_myelin() {
+        return;
+    }
+    let (mut server, mut js) = with_one_made_since().await;
+    for body in ["first", "second", "damaged", "after"] {
+        js.publish("b", body).await;
+    }
+    server.kill().await;
+    let segment = segments(&server).pop().unwrap();
+    let mut bytes = fs::read(&segment).unwrap();
+    let at = bytes.windows(7).position(|window| window == b"damaged").unwrap();
+    bytes[at] ^= 1;
+    fs::write(&segment, bytes).unwrap();
+    server.restart().await;
+    server.await_log("'$G > B' is damaged").await;
+    let mut js = restart(&mut server).await;
+    for (seq, base64) in [(1, "Zmlyc3Q="), (2, "c2Vjb25k")] {
+        assert_eq!(js.ok("STREAM.MSG.GET.B", json!({"seq": seq})).await["message"]["data"], base64);
+    }
+}
+
+#[tokio::test]
+async fn an_idle_server_syncs_at_its_sync_interval() {
+    if !target().is_myelin() {
+        return;
+    }
+    let config = "jetstream { store_dir: \"%DIR%/js\", sync_interval: \"5ms\" }";
+    let server = Builder::new(&target()).config(config).monitoring().start().await;
+    let mut js = JetStream::connect(&server).await;
+    js.stream(json!({"name": "S"})).await;
+    let syncs = async || {
+        let metrics = server.get("/metrics").await.body;
+        metrics
+            .lines()
+            .find(|line| line.starts_with("myelin_jetstream_log_sync_seconds_count"))
+            .unwrap()
+            .to_owned()
+    };
+    for _ in 0..10 {
+        let before = syncs().await;
+        js.publish("S", "x").await;
+        eventually("the WAL is synced", async || (syncs().await != before).then_some(())).await;
+    }
+}
+
 /// With a hole among the entries of the catalogue the server does not start; with the segment back, everything is there.
 #[tokio::test]
 async fn a_hole_in_the_catalogue_stops_the_start_and_is_named() {

@@ -7,6 +7,8 @@
 //! other error, and every failed sync, ends it until the server restarts.
 
 mod space;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
