@@ -1,5 +1,6 @@
 //! A simulated machine: its disk, its configuration, and the process that may be running on it.
 
+use std::path::Path;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -7,6 +8,7 @@ use engine::{AccountSettings, Config, Engine, Report, Settings, StartError, Sync
 use jetstream::limits::{AccountLimits, ServerLimits};
 use parking_lot::Mutex;
 use store::crypt::{Cipher, SeededEntropy};
+use store::disk::Disk;
 use store::disk::fault::{FaultDisk, Loss};
 use store::wal;
 
@@ -110,7 +112,12 @@ impl Server {
             disk: self.disk.clone(),
             wal: Weak::new(),
         };
-        let started = Process::start(host, config, settings).map(|process| self.process = Some(process));
+        // The driver makes the store directory durable.
+        let created = self.disk.create_dir_all(&config.dir).and_then(|()| self.disk.sync_dir(Path::new("/")));
+        let started = created
+            .map_err(StartError::from)
+            .and_then(|()| Process::start(host, config, settings))
+            .map(|process| self.process = Some(process));
         if self.disk.is_down() {
             self.cut_power();
             return Ok(());

@@ -246,8 +246,9 @@ impl Run {
                 stream.update = Some((*replicas.config).clone());
             }
             for pair in replicas.images.windows(2) {
-                let is_equal = pair[0].digest == pair[1].digest && pair[0].contents == pair[1].contents;
-                ensure!(is_equal, Diverged, "{name}: {} differs from {}", pair[0], pair[1]);
+                let [left, right] = [&pair[0], &pair[1]]
+                    .map(|image| (image.digest, image.contents.as_ref().map(|own| &own.messages)));
+                ensure!(left == right, Diverged, "{name}: {} differs from {}", pair[0], pair[1]);
             }
         }
         for (name, stream) in &mut self.clients.streams {
