@@ -43,7 +43,7 @@ use testkit::{Builder, Server, Target};
 
 /// The server that this run is about.
 fn target() -> Target {
-    Target::from_env(env!("CARGO_BIN_EXE_myelin"))
+    Target { topology: jetstream::on_r3::topology(), ..Target::from_env(env!("CARGO_BIN_EXE_myelin")) }
 }
 
 /// A server with this configuration.

@@ -31,6 +31,6 @@ pub use frame::{Frame, Message};
 pub use proxy::Proxy;
 pub use rustix::process::Signal;
 pub use server::{Builder, Finished, Server};
-pub use target::{Kind, Target};
+pub use target::{Kind, Target, Topology};
 pub use wait::{PATIENCE, eventually, eventually_ok, within};
 pub use wire::Wire;

@@ -5,6 +5,8 @@ use std::path::PathBuf;
 
 /// Names the server under test: `myelin` (the default) or `reference`.
 const TARGET_VARIABLE: &str = "MYELIN_TEST_TARGET";
+/// Selects the [`Topology`] of the JetStream suite.
+const TOPOLOGY_VARIABLE: &str = "MYELIN_TEST_TOPOLOGY";
 /// Path of the reference server's binary.
 const REFERENCE_VARIABLE: &str = "MYELIN_REFERENCE";
 
@@ -17,6 +19,29 @@ pub enum Kind {
     Reference,
 }
 
+/// The processes behind one [`Server`](crate::Server) whose configuration enables JetStream.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Topology {
+    /// One server.
+    Single,
+    /// R3 streams on three servers. Clients use a fourth one, which holds no replica and so never leads.
+    R3,
+    /// R3 streams on three servers. Clients use one of them, which follows most streams and leads the rest.
+    R3Member,
+}
+
+impl Topology {
+    /// The topology that `MYELIN_TEST_TOPOLOGY` asks for.
+    pub fn from_env() -> Self {
+        match env::var(TOPOLOGY_VARIABLE).as_deref() {
+            Err(_) | Ok("" | "single") => Self::Single,
+            Ok("r3") => Self::R3,
+            Ok("r3-member") => Self::R3Member,
+            Ok(other) => panic!("{TOPOLOGY_VARIABLE}={other}: expected single, r3 or r3-member"),
+        }
+    }
+}
+
 /// A server binary and what it is.
 #[derive(Clone, Debug)]
 pub struct Target {
@@ -24,6 +49,8 @@ pub struct Target {
     pub kind: Kind,
     /// The program to start.
     pub binary: PathBuf,
+    /// What a server with JetStream is started as.
+    pub topology: Topology,
 }
 
 impl Target {
@@ -41,7 +68,7 @@ impl Target {
 
     /// Our binary at this path.
     pub fn myelin(path: &str) -> Self {
-        Self { kind: Kind::Myelin, binary: PathBuf::from(path) }
+        Self { kind: Kind::Myelin, binary: PathBuf::from(path), topology: Topology::Single }
     }
 
     /// The reference server, if the environment names it.
@@ -49,7 +76,7 @@ impl Target {
         let path = env::var_os(REFERENCE_VARIABLE).filter(|path| !path.is_empty())?;
         let binary = PathBuf::from(path);
         assert!(binary.is_file(), "{REFERENCE_VARIABLE}={}: no such file", binary.display());
-        Some(Self { kind: Kind::Reference, binary })
+        Some(Self { kind: Kind::Reference, binary, topology: Topology::Single })
     }
 
     /// Whether this is our broker.

@@ -43,6 +43,7 @@ mod limits;
 mod messages;
 mod numbers;
 mod old_stores;
+pub(crate) mod on_r3;
 mod order;
 mod per_subject;
 mod publish;

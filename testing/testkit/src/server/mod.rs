@@ -1,5 +1,9 @@
 //! A server process: started with a configuration in its own directory, stopped when dropped.
 
+mod adapter;
+mod replicated;
+mod translate;
+
 use std::fs::{self, File};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -27,9 +31,12 @@ const RELOAD_FAILED: &str = "Failed to reload server configuration: ";
 ///
 /// In the configuration text and the arguments, `%DIR%` stands for the server's directory, `%CLUSTER_PORT%` for its
 /// route port: random at first, the same one again after a restart.
+#[derive(Clone)]
 pub struct Builder {
     target: Target,
     config: Option<String>,
+    /// Appended to the configuration, also when a test replaces it.
+    config_suffix: String,
     args: Vec<String>,
     envs: Vec<(String, String)>,
     files: Vec<(String, String)>,
@@ -57,6 +64,9 @@ pub struct Server {
     dir: TempDir,
     ports: Ports,
     runs: usize,
+    /// With a replicated topology, the other servers. They start, stop and reload together with this one.
+    peers: Vec<Self>,
+    adapter: Option<adapter::Adapter>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -72,6 +82,7 @@ impl Builder {
         Self {
             target: target.clone(),
             config: None,
+            config_suffix: String::new(),
             args: Vec::new(),
             envs: Vec::new(),
             files: Vec::new(),
@@ -140,10 +151,22 @@ impl Builder {
 
     /// Starts it and waits until it takes connections.
     pub async fn start(self) -> Server {
+        if self.is_replicated() { self.start_replicated().await } else { self.start_process().await }
+    }
+
+    async fn start_process(self) -> Server {
         let dir = temp_dir();
         self.write_files(&dir);
         let child = self.spawn(&dir, &Ports::default(), 0);
-        let mut server = Server { start: self, child, dir, ports: Ports::default(), runs: 1 };
+        let mut server = Server {
+            start: self,
+            child,
+            dir,
+            ports: Ports::default(),
+            runs: 1,
+            peers: Vec::new(),
+            adapter: None,
+        };
         server.await_ready().await;
         server
     }
@@ -174,7 +197,8 @@ impl Builder {
             write(&dir.path().join(name), &fill(text, dir, &Ports::default()));
         }
         if let Some(config) = &self.config {
-            write(&dir.path().join(CONFIG_FILE), &fill(config, dir, &Ports::default()));
+            let config = format!("{config}{}", self.config_suffix);
+            write(&dir.path().join(CONFIG_FILE), &fill(&config, dir, &Ports::default()));
         }
     }
 
@@ -230,7 +254,7 @@ impl Server {
 
     /// Where clients connect.
     pub fn client_addr(&self) -> SocketAddr {
-        known(self.ports.client, "client")
+        self.adapter.as_ref().map_or_else(|| known(self.ports.client, "client"), |adapter| adapter.address)
     }
 
     /// Where monitoring answers.
@@ -325,6 +349,7 @@ impl Server {
 
     /// Sends a signal.
     pub fn signal(&self, signal: Signal) {
+        self.peers.iter().for_each(|peer| peer.signal(signal));
         let pid = i32::try_from(self.child.id()).ok().and_then(Pid::from_raw);
         let Some(pid) = pid else { panic!("process id {} is out of range", self.child.id()) };
         if let Err(error) = kill_process(pid, signal) {
@@ -340,7 +365,8 @@ impl Server {
     /// Replaces the configuration without telling the server.
     pub fn write_config(&mut self, text: &str) {
         self.start.config = Some(text.to_owned());
-        self.write_file(CONFIG_FILE, text);
+        self.write_file(CONFIG_FILE, &format!("{text}{}", self.start.config_suffix));
+        self.peers.iter_mut().for_each(|peer| peer.write_config(text));
     }
 
     /// Replaces the configuration, asks for a reload and returns what came of it: `Err` with the reason.
@@ -353,6 +379,10 @@ impl Server {
     pub async fn reload_as_is(&self) -> Result<(), String> {
         let before = outcomes(&self.log()).len();
         self.signal(Signal::HUP);
+        for peer in &self.peers {
+            eventually("a peer reloads", async || outcomes(&peer.log()).into_iter().map(drop).nth(before))
+                .await;
+        }
         eventually("the reload ends", async || outcomes(&self.log()).into_iter().nth(before)).await
     }
 
@@ -363,6 +393,9 @@ impl Server {
 
     /// Waits for the process to end.
     pub async fn await_exit(&mut self) -> ExitStatus {
+        for peer in &mut self.peers {
+            Box::pin(peer.await_exit()).await;
+        }
         eventually("the server exits", async || self.child.try_wait().ok().flatten()).await
     }
 
@@ -382,16 +415,18 @@ impl Server {
     pub async fn restart(&mut self) {
         self.begin_restart();
         self.await_ready().await;
+        self.await_peers().await;
     }
 
     /// Begins to start a stopped server again and does not wait for it.
     pub fn begin_restart(&mut self) {
         assert!(!self.is_running(), "restart of a running server");
         if let Some(config) = &self.start.config {
-            self.write_file(CONFIG_FILE, &config.clone());
+            self.write_config(&config.clone());
         }
         self.child = self.start.spawn(&self.dir, &self.ports, self.runs);
         self.runs += 1;
+        self.peers.iter_mut().for_each(Self::begin_restart);
     }
 
     /// Starts a stopped server again that is to end by itself.
@@ -430,6 +465,7 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
+        self.show_cluster_logs();
         // A process that has ended already is what is wanted.
         let _ = self.child.kill();
         let _ = self.child.wait();
