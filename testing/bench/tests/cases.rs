@@ -160,6 +160,36 @@ fn compare_measures_every_case_with_streams() {
 }
 
 #[test]
+fn compare_measures_a_replicated_stream() {
+    let results = compare("r3-work-queue");
+    assert!(figure(&results, "r3-work-queue", "rate") > 0.0);
+    assert!(figure(&results, "r3-work-queue", "CPU each") > 0.0);
+}
+
+#[test]
+#[ignore = "long"]
+fn long_compare_measures_every_cluster_case() {
+    let results = compare("cluster");
+    for (case, name) in [
+        ("r3-publish-1-synced", "latency p50"),
+        ("r3-publish-256", "rate"),
+        ("r3-publish-4000", "rate"),
+        ("r3-fetch", "rate"),
+        ("r3-work-queue", "rate"),
+        ("r3-kv-put-256", "rate"),
+        ("r3-kv-get-256", "rate"),
+        ("r3-consumers-100", "rate"),
+        ("r3-leader-killed", "elections"),
+        ("r3-leader-paused", "elections"),
+        ("r3-busy-cpu", "longest ack gap"),
+        ("r3-streams", "create rate"),
+        ("r3-catch-up", "catch-up"),
+    ] {
+        assert!(figure(&results, case, name) > 0.0, "{name} of {case}");
+    }
+}
+
+#[test]
 fn sync_measures_the_disk() {
     let directory = tempfile::tempdir().unwrap();
     let output = bench(&["sync", "--directory", directory.path().to_str().unwrap(), "--seconds", "0.2"]);
