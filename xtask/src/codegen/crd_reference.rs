@@ -42,11 +42,9 @@ fn sections(part: &str, schema: &Value) -> String {
     let mut subsections = String::new();
     for (name, field) in properties(schema) {
         let members = nested_rows("", name, field);
-        if members.is_empty() {
-            text += &field_row(&format!("`{name}`"), name, schema);
-        } else {
-            text += &field_row(&format!("[`{name}`](#{part}{})", name.to_lowercase()), name, schema);
-            subsections += &format!("\n### {part}.{name}\n\n{TABLE_HEAD}{members}");
+        text += &field_row(&format!("`{name}`"), name, schema);
+        if !members.is_empty() {
+            subsections += &format!("\n### `{part}.{name}`\n\n{TABLE_HEAD}{members}");
         }
     }
     text + &subsections
@@ -110,9 +108,9 @@ mod tests {
         let expected = format!(
             "\n## spec\n\n{TABLE_HEAD}\
              | `affinity` | Affinity (Kubernetes) |  |  |\n\
-             | [`auth`](#specauth) | object |  |  |\n\
+             | `auth` | object |  |  |\n\
              | `replicas` | integer | `3` | Servers. |\n\
-             \n### spec.auth\n\n{TABLE_HEAD}\
+             \n### `spec.auth`\n\n{TABLE_HEAD}\
              | `users` | list of object |  |  |\n\
              | `users[].name` | string | required |  |\n"
         );
