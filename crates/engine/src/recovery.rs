@@ -96,27 +96,7 @@ pub(crate) fn recover(
         meta.as_ref().is_ok_and(|meta| meta.start.as_ref().is_some_and(|(own, _)| own.is_sole_voter()))
             && catalogue.servers.active().count() == 1;
     let has_peers = identity.has_peers && !is_last_server;
-    let meta = match meta {
-        Ok(meta) => meta,
-        Err(CatalogueError::Damaged(reason)) if has_peers => {
-            tracing::error!("JetStream catalogue is damaged and will be fetched from the cluster: {reason}");
-            amnesia.groups.insert(META_GROUP);
-            MetaLog::default()
-        }
-        Err(error) => {
-            return Err(StartError::Catalogue {
-                path: storage.dir.join(CATALOGUE.name),
-                reason: error.to_string(),
-            });
-        }
-    };
-    check_membership(config, &identity, &catalogue)?;
     let is_wal_intact = damage.is_empty();
-    if has_peers && !amnesia.is_empty() {
-        identity.forget(amnesia, host.random(), &catalogue);
-        identity.save(storage).map_err(|error| identity_error(storage, error.to_string()))?;
-    }
-    let is_recorded = identity.cluster != 0 && identity.save(storage).is_ok();
     if !has_peers && !is_wal_intact {
         let next = meta_end.max(catalogue.applied) + 1;
         let text = format!(
@@ -125,6 +105,28 @@ pub(crate) fn recover(
         );
         damage.insert(0, text);
     }
+    let meta = match meta {
+        Ok(meta) => meta,
+        Err(CatalogueError::Damaged(reason)) if has_peers => {
+            tracing::error!("JetStream catalogue is damaged and will be fetched from the cluster: {reason}");
+            amnesia.groups.insert(META_GROUP);
+            MetaLog::default()
+        }
+        Err(error) => {
+            damage.iter().for_each(|reason| tracing::error!("JetStream log is damaged: {reason}"));
+            return Err(StartError::Catalogue {
+                path: storage.dir.join(CATALOGUE.name),
+                reason: error.to_string(),
+            });
+        }
+    };
+    check_membership(config, &identity, &catalogue)?;
+
+    if has_peers && !amnesia.is_empty() {
+        identity.forget(amnesia, host.random(), &catalogue);
+        identity.save(storage).map_err(|error| identity_error(storage, error.to_string()))?;
+    }
+    let is_recorded = identity.cluster != 0 && identity.save(storage).is_ok();
     // In a cluster, a restore's creation may still commit. Its files go once the catalogue is current.
     draft::clean_up(storage, |group| has_peers || catalogue.group(group).is_some())?;
     let directories = storage.list_groups(STREAMS)?;

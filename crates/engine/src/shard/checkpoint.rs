@@ -22,7 +22,12 @@ impl Shard {
     pub(super) fn begin_checkpoint(&mut self, group: u64) {
         let Some(replica) = self.replicas.get_mut(&group) else { return };
         let is_intact = replica.failure.is_none() && !replica.needs_wipe && !replica.stream.needs_rebuild();
-        if !replica.is_durable() || !is_intact || replica.role == Role::Abstaining {
+        // The stream may have failed earlier in this turn. `check_health` then reports the original cause.
+        if !replica.is_durable()
+            || !is_intact
+            || replica.stream.failure().is_some()
+            || replica.role == Role::Abstaining
+        {
             return;
         }
         if let Some(running) = &mut replica.checkpoint {
