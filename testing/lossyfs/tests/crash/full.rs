@@ -6,7 +6,7 @@ use std::fs;
 use std::io::Write;
 
 use lossyfs::Mounted;
-use serde_json::{Value, json};
+use serde_json::json;
 use testkit::jetstream::JetStream;
 use testkit::{Builder, Client, eventually};
 
@@ -14,8 +14,8 @@ use crate::files::sync_directory;
 use crate::server::target;
 
 /// Bytes that the file system holds, and those of a file that makes space when it goes.
-const CAPACITY: u64 = 112 << 20;
-const BALLAST: usize = 72 << 20;
+const CAPACITY: u64 = 12 << 20;
+const BALLAST: usize = 4 << 20;
 /// Bytes of a message, and how many there may be.
 const BODY: usize = 200_000;
 const MESSAGES: u64 = 400;
