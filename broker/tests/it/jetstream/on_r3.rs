@@ -13,7 +13,13 @@ const SINGLE_SERVER: &[(&str, &[&str])] = &[
         "they read or damage one server's files; `replication::` does that to replicas",
         &["crash::", "damage::", "encryption::", "old_stores::", "recovery::", "space::", "storage::"],
     ),
-    ("they measure the memory or queues of one process", &["budget::"]),
+    ("they measure the memory or queues of one process", &["budget::", "limits::requests_that_find_no_room"]),
+    (
+        "they expect the refusal of clustered requests",
+        &["consumer::replicas", "lifecycle::leader_cannot_step_down", "system::requests_of_clusters"],
+    ),
+    ("replicated streams always sync", &["limits::a_weaker_sync_mode"]),
+    ("account usage on other servers is reported with a delay", &["order::"]),
 ];
 
 /// The topology for the running test, whose name the test harness gives to its thread.

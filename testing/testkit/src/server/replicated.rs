@@ -9,7 +9,7 @@ use crate::wait::poll;
 
 /// Bound for forming the cluster on a loaded machine.
 const READY_WITHIN: Duration = Duration::from_secs(90);
-const POLL_EVERY: Duration = Duration::from_millis(30);
+const POLL_EVERY: Duration = Duration::from_millis(100);
 /// Log lines per server that a failed test prints.
 const LOG_LINES: usize = 10;
 

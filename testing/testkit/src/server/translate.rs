@@ -59,8 +59,11 @@ pub(super) fn response(body: &str) -> Option<String> {
         }
         body = body.replace(&quoted(r#""num_replicas":3"#), &quoted(r#""num_replicas":1"#));
         body = body.replace(&quoted(r#","cluster":"r3""#), "");
-        remove_members(&mut body, &quoted(r#","cluster":{"#));
-        remove_members(&mut body, &quoted(r#","alternates":["#));
+        // A single server names itself as the leader, in stream info only.
+        let is_info = body.contains(&quoted(r#".stream_info_response""#));
+        let cluster = if is_info { r#","cluster":{"leader":"js"}"# } else { "" };
+        replace_members(&mut body, &quoted(r#","cluster":{"name":"r3""#), &quoted(cluster));
+        replace_members(&mut body, &quoted(r#","alternates":["#), "");
     }
     if kind.ends_with("account_info_response") {
         let document: Value = serde_json::from_str(&body).unwrap_or_default();
@@ -72,8 +75,8 @@ pub(super) fn response(body: &str) -> Option<String> {
     Some(body)
 }
 
-/// Removes every member that starts with `opening`, up to its closing bracket.
-fn remove_members(body: &mut String, opening: &str) {
+/// Replaces every member that starts with `opening`, up to its closing bracket.
+fn replace_members(body: &mut String, opening: &str, replacement: &str) {
     while let Some(start) = body.find(opening) {
         let mut depth = 0;
         let length = body[start..].find(|letter| {
@@ -81,6 +84,6 @@ fn remove_members(body: &mut String, opening: &str) {
             depth == 0 && "}]".contains(letter)
         });
         let Some(length) = length else { return };
-        body.replace_range(start..=start + length, "");
+        body.replace_range(start..=start + length, replacement);
     }
 }
