@@ -199,8 +199,8 @@ impl Stream {
         let payload = self.acks.refused(error);
         let notice = Notice::Send(Send { subject, reply: None, headers: Bytes::new(), payload });
         match self.flights.last_message() {
-            // The conflicting message may be in flight, and the next leader may never have it.
-            Some(sequence) if self.facts.replicated && CONFLICTS.iter().any(|code| code.is(error)) => {
+            // The conflicting message may be in flight, and a crash or an election may still lose it.
+            Some(sequence) if CONFLICTS.iter().any(|code| code.is(error)) => {
                 self.tell_after(effects, sequence, notice);
             }
             _ => self.tell(effects, notice),
