@@ -20,6 +20,7 @@
 //! | `jetstream::imports`, `max_msg_size` of a batch through an import | counts what the import adds | does not |
 //! | `jetstream::recovery`, id of a removed message after a restart | forgotten | a duplicate |
 //! | `jetstream::lifecycle`, reset of `last_per_subject` | loses what was pending | delivers it again |
+//! | `replication::faults` | fails some scenarios, see `docs/durability.md` | must pass all |
 //! | `monitor::metrics` | no such path | Prometheus text |
 //! | `system::demand` | no such request | counts of what is published, whether anybody listens or not |
 //! | `cli::config`, features that do not exist yet | accepted | refused by name |

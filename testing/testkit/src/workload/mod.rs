@@ -17,6 +17,7 @@ use tokio::task::JoinSet;
 use crate::history::base64;
 use crate::jetstream_cluster::{JetStreamCluster, recovers};
 use crate::server::Server;
+use crate::wait::PATIENCE;
 use crate::wire::Wire;
 use clients::{Client, Role};
 use ledger::{Contents, Ledger};
@@ -33,7 +34,7 @@ pub const STREAMS: [&str; 3] = [LOG, WORK, REGISTER];
 /// Successful rounds per kind of client that count as progress.
 const PROGRESS: u64 = 5;
 /// Gets in flight while reading a stream.
-const READ_AHEAD: u64 = 32;
+const READ_AHEAD: u64 = 8;
 const NO_MESSAGE: u64 = 10037;
 const SECOND: u64 = 1_000_000_000;
 
@@ -185,7 +186,8 @@ async fn read(server: &Server, stream: &str) -> io::Result<Contents> {
                 .await?;
         }
         for _ in 0..READ_AHEAD {
-            match stored(&wire.response().await?.json()?)? {
+            let response = tokio::time::timeout(PATIENCE, wire.message()).await??;
+            match stored(&response.json()?)? {
                 Some((sequence, body)) => _ = contents.insert(sequence, body),
                 None => is_end = true,
             }

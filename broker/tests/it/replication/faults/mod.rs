@@ -8,16 +8,26 @@ mod membership;
 mod processes;
 mod stores;
 
-use testkit::jetstream_cluster::JetStreamCluster;
+use testkit::jetstream_cluster::{ACCOUNTS, JetStreamCluster};
 use testkit::workload::{LOG, STREAMS, Workload};
 
 use crate::target;
 
-/// A cluster with R3 streams under load.
+/// A cluster with R3 streams under load. The storage limit makes blocks and WAL segments 4 MiB.
 async fn loaded(storage: &'static str) -> (JetStreamCluster, Workload) {
-    let cluster = JetStreamCluster::start(&target(), 3).await;
+    let config = format!("jetstream {{ store_dir: \"%DIR%/js\", max_file_store: 16MB }}\n{ACCOUNTS}");
+    let cluster = JetStreamCluster::start_with(&target(), 3, |_| config.clone()).await;
     let load = Workload::start(&cluster, storage, 3).await;
     (cluster, load)
+}
+
+/// Requires that a Myelin server has counted an event, to show that a scenario took the intended path.
+async fn assert_counted(server: &testkit::Server, event: &str) {
+    if server.target().is_myelin() {
+        let (name, metrics) = (format!("myelin_jetstream_{event}_total"), server.get("/metrics").await.body);
+        let line = metrics.lines().find(|line| line.starts_with(&name)).unwrap();
+        assert!(!line.ends_with(" 0"), "{line}");
+    }
 }
 
 /// Makes one server the leader of all streams, so that a fault there hits each of them.

@@ -1,11 +1,9 @@
 //! Killed, paused, partitioned and restarted servers whose stores stay intact.
 
 use testkit::Signal;
-use testkit::jetstream_cluster::{ACCOUNTS, JetStreamCluster};
-use testkit::workload::{STREAMS, Workload};
+use testkit::workload::STREAMS;
 
-use super::{common_leader, loaded};
-use crate::target;
+use super::{assert_counted, common_leader, loaded};
 
 #[tokio::test]
 async fn the_leader_is_killed() {
@@ -30,7 +28,8 @@ async fn all_servers_are_killed_and_the_leader_returns_last() {
 }
 
 #[tokio::test]
-async fn the_leader_is_paused() {
+#[ignore = "long"]
+async fn long_the_leader_is_paused() {
     let (cluster, load) = loaded("file").await;
     let leader = common_leader(&cluster, &load).await;
     cluster[leader].signal(Signal::STOP);
@@ -51,7 +50,8 @@ async fn the_leader_is_partitioned_with_its_clients() {
 }
 
 #[tokio::test]
-async fn servers_are_restarted_in_turn() {
+#[ignore = "long"]
+async fn long_servers_are_restarted_in_turn() {
     restart_in_turn("file", Signal::TERM).await;
 }
 
@@ -76,13 +76,13 @@ async fn restart_in_turn(storage: &'static str, signal: Signal) {
 }
 
 #[tokio::test]
-async fn a_follower_misses_more_than_the_wal_holds() {
-    let config = format!("jetstream {{ store_dir: \"%DIR%/js\", max_file_store: 32MB }}\n{ACCOUNTS}");
-    let mut cluster = JetStreamCluster::start_with(&target(), 3, |_| config.clone()).await;
-    let load = Workload::start(&cluster, "file", 3).await;
+#[ignore = "long"]
+async fn long_a_follower_misses_more_than_the_wal_holds() {
+    let (mut cluster, load) = loaded("file").await;
     cluster[2].kill().await;
-    load.fill(&cluster[0], 2, true).await;
-    load.fill(&cluster[0], 48, false).await;
+    load.fill(&cluster[0], 1, true).await;
+    load.fill(&cluster[0], 32, false).await;
     cluster[2].restart().await;
     load.verify(&cluster).await;
+    assert_counted(&cluster[2], "snapshots_installed").await;
 }

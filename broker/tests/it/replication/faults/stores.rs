@@ -9,7 +9,7 @@ use serde_json::json;
 use testkit::jetstream_cluster::JetStreamCluster;
 use testkit::workload::{STREAMS, Workload};
 
-use super::{common_leader, loaded};
+use super::{assert_counted, common_leader, loaded};
 
 /// Long enough for several rounds of elections.
 const ELECTIONS: Duration = Duration::from_secs(10);
@@ -36,7 +36,8 @@ async fn the_store_of_the_leader_is_wiped() {
 
 /// Only `n2` has the latest writes. The other two are a majority, and must not continue without it.
 #[tokio::test]
-async fn a_wiped_server_meets_one_that_is_behind() {
+#[ignore = "long"]
+async fn long_a_wiped_server_meets_one_that_is_behind() {
     let (mut cluster, load) = loaded("file").await;
     cluster[0].kill().await;
     load.await_progress().await;
@@ -74,7 +75,8 @@ async fn bits_flip_in_a_closed_block() {
 }
 
 #[tokio::test]
-async fn a_closed_block_is_truncated() {
+#[ignore = "long"]
+async fn long_a_closed_block_is_truncated() {
     corrupt(Files::Largest, truncate).await;
 }
 
@@ -84,7 +86,8 @@ async fn bits_flip_in_every_file_with_messages() {
 }
 
 #[tokio::test]
-async fn every_file_with_messages_is_truncated() {
+#[ignore = "long"]
+async fn long_every_file_with_messages_is_truncated() {
     corrupt(Files::All, truncate).await;
 }
 
@@ -98,7 +101,7 @@ enum Files {
 async fn corrupt(which: Files, damage: fn(&mut Vec<u8>, &[usize])) {
     let (mut cluster, load) = loaded("file").await;
     if matches!(which, Files::Largest) {
-        load.fill(&cluster[0], 9, true).await;
+        load.fill(&cluster[0], 5, true).await;
     }
     let victim = common_leader(&cluster, &load).await;
     cluster[victim].stop().await;
@@ -130,6 +133,8 @@ async fn corrupt(which: Files, damage: fn(&mut Vec<u8>, &[usize])) {
     }
     assert!(damaged > 0, "no file holds messages");
     restart_as_leader(&mut cluster, load, victim).await;
+    let event = if matches!(which, Files::Largest) { "repairs" } else { "snapshots_installed" };
+    assert_counted(&cluster[victim], event).await;
 }
 
 fn message_offsets(bytes: &[u8]) -> Vec<usize> {
