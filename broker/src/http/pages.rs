@@ -66,7 +66,10 @@ const PAGES: [(&str, Handler); 14] = [
     ("/raftz", |reporter, query| document(&raftz::raftz(reporter, &RaftzOptions::from_query(query))?)),
     ("/metrics", |reporter, query| {
         let detail = metrics::Detail::from_query(query)?;
-        Ok(Page::ok(metrics::CONTENT_TYPE, metrics::page(reporter, detail).into_bytes()))
+        Ok(Page::ok(
+            metrics::CONTENT_TYPE,
+            metrics::page(reporter, detail, query.text("prefix"))?.into_bytes(),
+        ))
     }),
 ];
 

@@ -71,6 +71,9 @@ fn of_server(options: &Options, capacity: Capacity) -> ServerLimits {
         ack_pending_max: configured.max_ack_pending.map(i64::from),
         request_batch_max: configured.max_request_batch.map(i64::from),
         waiting_bytes_max: engine::waiting_max(capacity.working_memory(&options.jetstream)),
+        ack_domain: options
+            .js_ack_fc_v2
+            .then(|| options.jetstream.domain.as_deref().unwrap_or("_").to_owned()),
         consumers_default: configured.default_max_consumers.map(i64::from),
         batch: BatchLimits {
             atomic_per_stream: batch

@@ -6,6 +6,7 @@
 mod jetstream;
 mod replication;
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::sync::atomic::Ordering::Relaxed;
@@ -15,7 +16,7 @@ use api::monitor::{AccountStat, AccstatzOptions, HealthzOptions, KindCounts, Sub
 use serde::Serialize;
 use serde_json::Value;
 
-use super::{accounts, health, signed, subsz, varz};
+use super::{PageError, accounts, health, signed, subsz, varz};
 pub(crate) use jetstream::Detail;
 
 use crate::base::{COMPATIBLE_VERSION, Life, VERSION};
@@ -27,18 +28,43 @@ pub(crate) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8"
 /// Texts of `/varz` that the exporter shows as the label `value` of a series that is always 1.
 const TEXTS: [&str; 3] = ["server_id", "server_name", "version"];
 
-/// Renders all metrics.
-pub(crate) fn page(reporter: &Reporter, detail: Detail) -> String {
+const PREFIX_BYTES_MAX: usize = 32;
+
+/// Renders all metrics. A non-empty `prefix` replaces `gnatsd` and `jetstream`, like the exporter's `-prefix`.
+pub(crate) fn page(reporter: &Reporter, detail: Detail, prefix: &str) -> Result<String, PageError> {
+    let is_name = prefix.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
+        && !prefix.starts_with(|c: char| c.is_ascii_digit());
+    if !is_name || prefix.len() > PREFIX_BYTES_MAX {
+        return Err(PageError::MetricsPrefix(prefix.to_owned()));
+    }
     let mut text = Exposition::new(&reporter.bus.identity.id);
+    prefix.clone_into(&mut text.prefix);
     let varz = varz::varz(reporter);
     text.document("varz", &varz);
+    for (name, help, time) in [
+        ("gnatsd_varz_start", "Start time in Unix milliseconds", varz.start),
+        (
+            "gnatsd_varz_config_load_time",
+            "Time of the last configuration load in Unix milliseconds",
+            varz.config_load_time,
+        ),
+    ] {
+        text.gauge(name, help, (time.unix_nanos() / 1_000_000) as f64);
+    }
     connections(&mut text, reporter);
     text.gauge("gnatsd_routez_num_routes", "num_routes", varz.routes as f64);
     if let Ok(subsz) = subsz::subsz(reporter, &SubszOptions::default()) {
         text.document("subsz", &subsz);
     }
-    let healthy = health::healthz(reporter, &HealthzOptions::default()).status_code == 200;
-    text.gauge("gnatsd_healthz_status", "status", if healthy { 0.0 } else { 1.0 });
+    let health = health::healthz(reporter, &HealthzOptions::default());
+    let healthy = health.status_code == 200;
+    text.family("gnatsd_healthz_status_value", "gauge", "1 if /healthz succeeds; the label holds its status");
+    text.sample("gnatsd_healthz_status_value", &[("value", &health.status)], f64::from(u8::from(healthy)));
+    text.gauge(
+        "gnatsd_healthz_status",
+        "0 if /healthz succeeds, otherwise 1",
+        if healthy { 0.0 } else { 1.0 },
+    );
     let options = AccstatzOptions { include_unused: true, ..AccstatzOptions::default() };
     account_counters(&mut text, &accounts::accstatz(reporter, &options).account_statz);
     own(&mut text, reporter);
@@ -56,7 +82,7 @@ pub(crate) fn page(reporter: &Reporter, detail: Detail) -> String {
     );
     peers(&mut text, reporter);
     jetstream::show(&mut text, reporter, detail);
-    text.finish()
+    Ok(text.finish())
 }
 
 /// Sums over all client connections.
@@ -125,11 +151,11 @@ fn own(text: &mut Exposition, reporter: &Reporter) {
     );
     text.gauge(
         "myelin_config_load_time_seconds",
-        "When the options in force were loaded, in seconds since 1970",
+        "When the configuration was last loaded, in seconds since 1970",
         seconds(reporter.config_loaded().0),
     );
     let leaving = reporter.bus.life() >= Life::LameDuck;
-    text.gauge("myelin_lame_duck", "1 if the server takes no more clients", f64::from(u8::from(leaving)));
+    text.gauge("myelin_lame_duck", "1 in lame duck mode and during shutdown", f64::from(u8::from(leaving)));
     text.gauge(
         "myelin_cluster_peers",
         "Servers this one is connected to",
@@ -183,10 +209,10 @@ fn peers(text: &mut Exposition, reporter: &Reporter) {
     type Series = (&'static str, &'static str, fn(&Peer) -> f64);
     let series: [Series; 7] = [
         ("connections", "Connections to the peer", |peer| peer.connections as f64),
-        ("in_messages", "Messages from the peer over its present connections", |peer| peer.in_msgs as f64),
-        ("in_bytes", "Bytes from the peer over its present connections", |peer| peer.in_bytes as f64),
-        ("out_messages", "Messages to the peer over its present connections", |peer| peer.out_msgs as f64),
-        ("out_bytes", "Bytes to the peer over its present connections", |peer| peer.out_bytes as f64),
+        ("in_messages", "Messages from the peer over its current connections", |peer| peer.in_msgs as f64),
+        ("in_bytes", "Bytes from the peer over its current connections", |peer| peer.in_bytes as f64),
+        ("out_messages", "Messages to the peer over its current connections", |peer| peer.out_msgs as f64),
+        ("out_bytes", "Bytes to the peer over its current connections", |peer| peer.out_bytes as f64),
         ("pending_bytes", "Bytes waiting to be written to the peer", |peer| peer.pending as f64),
         ("rtt_seconds", "Longest round trip of the peer's connections", |peer| peer.rtt_max.as_secs_f64()),
     ];
@@ -199,25 +225,37 @@ fn peers(text: &mut Exposition, reporter: &Reporter) {
     }
 }
 
-/// Text in the making. Every sample names the server.
+/// A Prometheus text writer. Every sample names the server.
 #[derive(Debug)]
 struct Exposition {
     server_id: String,
+    prefix: String,
     out: String,
 }
 
 impl Exposition {
     fn new(server_id: &str) -> Self {
-        Self { server_id: server_id.to_owned(), out: String::with_capacity(16 * 1024) }
+        Self { server_id: server_id.to_owned(), prefix: String::new(), out: String::with_capacity(16 * 1024) }
+    }
+
+    fn prefixed<'a>(&self, name: &'a str) -> Cow<'a, str> {
+        match name.split_once('_') {
+            Some(("gnatsd" | "jetstream", rest)) if !self.prefix.is_empty() => {
+                format!("{}_{rest}", self.prefix).into()
+            }
+            _ => name.into(),
+        }
     }
 
     /// Begins the samples of one name.
     fn family(&mut self, name: &str, kind: &str, help: &str) {
+        let name = self.prefixed(name);
         // Writing into a string cannot fail, here and below.
         let _ = writeln!(self.out, "# HELP {name} {help}\n# TYPE {name} {kind}");
     }
 
     fn sample(&mut self, name: &str, labels: &[(&str, &str)], value: f64) {
+        let name = self.prefixed(name);
         let _ = write!(self.out, "{name}{{server_id=\"{}\"", escape(&self.server_id));
         for (label, text) in labels {
             let _ = write!(self.out, ",{label}=\"{}\"", escape(text));
@@ -261,7 +299,12 @@ impl Exposition {
         for (key, value) in members {
             let name = format!("gnatsd_{endpoint}_{key}");
             match value {
-                Value::Object(inner) if key == "jetstream" || endpoint.starts_with("varz_jetstream") => {
+                Value::Object(inner)
+                    if matches!(
+                        key.as_str(),
+                        "jetstream" | "slow_consumer_stats" | "stale_connection_stats"
+                    ) || endpoint.starts_with("varz_jetstream") =>
+                {
                     self.members(&format!("{endpoint}_{key}"), inner);
                 }
                 Value::Number(number) => self.gauge(&name, key, number.as_f64().unwrap_or_default()),

@@ -54,6 +54,11 @@ pub enum PageError {
     /// `/metrics` knows no such detail.
     #[error("invalid value for 'jetstream': {0:?} is none of accounts, streams and consumers")]
     MetricsDetail(String),
+    /// The prefix would not give valid metric names.
+    #[error(
+        "invalid value for 'prefix': {0:?}; use up to 32 letters, digits and '_', not starting with a digit"
+    )]
+    MetricsPrefix(String),
     /// A thread of JetStream does not answer.
     #[error("JetStream did not answer in time")]
     Busy,

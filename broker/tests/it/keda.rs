@@ -153,3 +153,27 @@ async fn a_server_alone_is_asked_once() {
     assert_eq!(cluster_size(&answer), 0, "{answer:#}");
     assert_eq!(leader(consumer(&answer, "APP", "work", "worker").unwrap()), "");
 }
+
+#[tokio::test]
+async fn every_server_of_a_cluster_names_the_leader_that_knows_the_lag() {
+    let cluster = testkit::jetstream_cluster::JetStreamCluster::start(&crate::target(), 3).await;
+    work(&mut JetStream::connect(&cluster[0]).await, 5, 3).await;
+    for server in cluster.servers() {
+        testkit::eventually("the leader reports the lag", async || {
+            let answer = server.get_json(&page("%24G")).await;
+            assert_eq!(cluster_size(&answer), 3);
+            let name = leader(consumer(&answer, "$G", "work", "worker")?);
+            // The scaler visits `connect_urls` until `/varz` shows the leader's name.
+            let varz = server.get_json("/varz").await;
+            for other in cluster.servers() {
+                let is_listed = list(&varz, "connect_urls").contains(&json!(other.client_addr()));
+                if is_listed && other.get_json("/varz").await["server_name"] == name {
+                    let answer = other.get_json(&page("%24G")).await;
+                    return consumer(&answer, "$G", "work", "worker").map(lag).filter(|lag| *lag == 5);
+                }
+            }
+            None
+        })
+        .await;
+    }
+}

@@ -65,6 +65,8 @@ pub struct ServerLimits {
     pub features: Features,
     /// The server is part of a JetStream cluster, so consumers may have several replicas.
     pub clustered: bool,
+    /// If set, ack and flow control subjects have the long form, with this domain token and an account hash.
+    pub ack_domain: Option<String>,
 }
 
 impl Default for ServerLimits {
@@ -80,6 +82,7 @@ impl Default for ServerLimits {
             batch: BatchLimits::default(),
             features: Features::OWN,
             clustered: false,
+            ack_domain: None,
         }
     }
 }

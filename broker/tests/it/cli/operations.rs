@@ -1,5 +1,7 @@
-//! The health check command, syslog, and certificate checks in `-t`.
+//! The health check command, syslog, feature flags, and certificate checks in `-t`.
 
+use serde_json::json;
+use testkit::jetstream::{JetStream, ack_subject};
 use testkit::{Builder, PATIENCE, within};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::net::{TcpListener, UdpSocket, UnixListener};
@@ -70,4 +72,19 @@ async fn syslog_works_over_udp_tcp_and_unix_sockets() {
             "{line}"
         );
     }
+}
+
+#[tokio::test]
+async fn the_v2_feature_flag_adds_domain_and_account_to_ack_subjects() {
+    let server =
+        monitored("feature_flags { js_ack_fc_v2: true }\njetstream { store_dir: '%DIR%/js', domain: hub }")
+            .await;
+    let mut js = JetStream::connect(&server).await;
+    js.stream(json!({"name": "S"})).await;
+    js.consumer("S", json!({"durable_name": "C", "ack_policy": "explicit"})).await;
+    js.publish("S", "x").await;
+    let message = js.fetch("S", "C", 1).await.remove(0);
+    assert!(ack_subject(&message).starts_with("$JS.ACK.hub.szMpdrwD.S.C.1.1.1."), "{message:?}");
+    js.ack(&message).await;
+    js.until("CONSUMER.INFO.S.C", "the ack counts", |info| info["ack_floor"]["stream_seq"] == 1).await;
 }

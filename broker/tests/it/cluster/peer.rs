@@ -217,3 +217,14 @@ async fn an_account_added_by_reload_announces_its_interest() {
     client.flush().await;
     assert!(peer.lines_of("B").await.contains(&"RS+ B news".to_owned()));
 }
+
+#[tokio::test]
+async fn a_restarted_peer_replaces_its_silent_predecessor() {
+    let myelin = testkit::Target::myelin(env!("CARGO_BIN_EXE_myelin"));
+    let server = Server::start(&myelin, "cluster { name: c1, listen: '127.0.0.1:-1' }").await;
+    let _silent = Peer::connected(&server).await;
+    let mut refused = Peer::dial(server.cluster_addr()).await;
+    refused.wire.send(connect_line(json!({})) + &info_line(json!({"server_id": "NNEW"}))).await;
+    server.await_log("Router connection closed: Stale Connection").await;
+    Peer::connected_with(&server, json!({}), json!({"server_id": "NNEW"})).await;
+}

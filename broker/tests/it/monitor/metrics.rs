@@ -66,3 +66,21 @@ async fn every_series_has_a_help_and_a_type_line_and_names_the_server() {
         assert!(line.contains(&format!("server_id=\"{id}\"")), "{line}");
     }
 }
+
+#[tokio::test]
+async fn a_prefix_renames_the_metrics_of_the_exporter() {
+    let myelin = testkit::Target::myelin(env!("CARGO_BIN_EXE_myelin"));
+    let server = testkit::Builder::new(&myelin).monitoring().start().await;
+    let body = server.get("/metrics?prefix=nats").await.body;
+    for name in [
+        "nats_varz_start",
+        "nats_varz_slow_consumer_stats_clients",
+        "nats_healthz_status_value",
+        "nats_server_total_streams",
+        "myelin_build_info",
+    ] {
+        assert!(body.contains(&format!("\n{name}{{")) && body.contains(&format!("# TYPE {name} ")), "{name}");
+    }
+    assert!(!body.contains("gnatsd_"));
+    assert_eq!(server.get("/metrics?prefix=a%0Ab").await.status, 400);
+}

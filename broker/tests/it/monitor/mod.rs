@@ -1,6 +1,7 @@
 //! Monitoring over HTTP.
 
 mod accountz;
+mod cluster;
 mod connz;
 mod documents;
 mod http;

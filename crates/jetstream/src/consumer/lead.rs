@@ -144,7 +144,7 @@ impl Consumer {
     /// Takes the lead: watches for clients, sets timers, proposes again what was acknowledged but may be lost.
     pub fn lead(&mut self, ctx: &mut Context<'_>) {
         let now = ctx.now();
-        let ack_prefix = format!("$JS.ACK.{}.{}.", ctx.facts.name(), self.name).into_bytes().into();
+        let ack_prefix = format!("$JS.ACK.{}.{}.", ctx.stream_tokens(), self.name).into_bytes().into();
         let mut lead = Lead {
             committed: self.state.clone(),
             next: self.state.delivered.stream.saturating_add(1),

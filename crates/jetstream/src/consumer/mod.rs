@@ -65,6 +65,15 @@ pub struct Context<'a> {
 }
 
 impl Context<'_> {
+    /// The tokens that identify the stream in ack and flow control subjects (ADR-15).
+    fn stream_tokens(&self) -> String {
+        let stream = self.facts.name();
+        match &self.outside.limits().server.ack_domain {
+            Some(domain) => format!("{domain}.{}.{stream}", crate::source::short_hash(self.facts.account())),
+            None => stream.to_owned(),
+        }
+    }
+
     /// The stream's current time.
     pub fn now(&self) -> Timestamp {
         self.facts.now(self.outside)

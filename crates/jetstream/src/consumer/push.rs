@@ -168,7 +168,7 @@ impl Consumer {
     /// Asks the receiver to tell that it got what was sent.
     fn ask_flow(&mut self, ctx: &mut Context<'_>) {
         let id = random_text(ctx, FLOW_ID_LENGTH);
-        let subject = Bytes::from(format!("$JS.FC.{}.{}.{id}", ctx.facts.name(), self.name));
+        let subject = Bytes::from(format!("$JS.FC.{}.{}.{id}", ctx.stream_tokens(), self.name));
         let Some(push) = self.lead.as_mut().and_then(|lead| lead.push.as_mut()) else { return };
         let Some(flow) = &mut push.flow else { return };
         flow.covered = flow.outstanding;
