@@ -12,6 +12,7 @@ use super::sink::{Account, Sink, Subscription};
 use super::{Bus, Delivery, Handler, Message, Origin, trace};
 use crate::base::Tally;
 use crate::bus::accounts::deliver::import;
+use crate::bus::accounts::request_info;
 use crate::transport::flush::DirtySet;
 use crate::transport::outbound::Appended;
 
@@ -45,6 +46,14 @@ pub(super) struct Dispatch<'a> {
 }
 
 impl Dispatch<'_> {
+    /// Whether this is a stored message that crossed a service import on another server. Imports always add
+    /// the request info header, and streams remove it before they store a message.
+    fn was_imported_by_peer(&self) -> bool {
+        matches!(self.origin, Origin::Route(_))
+            && self.routed_by != self.message.subject
+            && request_info::is_present(&self.message)
+    }
+
     /// Offers the message to a handler.
     pub(super) fn offer(&self, handler: &dyn Handler, imported: bool) -> bool {
         handler.deliver(&Delivery {
@@ -117,7 +126,7 @@ impl Deliver<Sink> for Dispatch<'_> {
                 self.write_to(client, &subscription.sid)
             }
             Sink::Handler(handler) => {
-                let is_accepted = self.offer(&**handler, false);
+                let is_accepted = self.offer(&**handler, self.was_imported_by_peer());
                 *self.stall |= !self.drop_for_slow && handler.is_congested();
                 is_accepted
             }

@@ -53,7 +53,7 @@ pub struct Delivery<'a> {
     pub routed_by: &'a [u8],
     /// Where the message entered this server.
     pub origin: Origin<'a>,
-    /// Whether the message crossed a service import on this server.
+    /// Whether the message crossed a service import on this server or, for a stored message, on a peer.
     pub imported: bool,
 }
 

@@ -123,7 +123,11 @@ impl bus::Handler for EngineHandler {
     fn deliver(&self, delivery: &Delivery<'_>) -> bool {
         // Another account must not choose the subject that a stream stores.
         let bus::Message { subject, reply, header_len, payload } =
-            if delivery.imported { delivery.as_routed() } else { delivery.message };
+            if delivery.imported && !self.inner.copies_stream() {
+                delivery.as_routed()
+            } else {
+                delivery.message
+            };
         let message = engine::Message { to: delivery.routed_by, subject, reply, header_len, payload };
         self.inner.deliver(&message, delivery.origin.client_id())
     }

@@ -111,6 +111,10 @@ pub(crate) struct SourceHandler {
 }
 
 impl Handler for SourceHandler {
+    fn copies_stream(&self) -> bool {
+        true
+    }
+
     fn deliver(&self, message: &Message<'_>, _client: Option<u64>) -> bool {
         enqueue(&self.mailbox, self.group, message, |message| StreamInput::Sourced(self.number, message))
     }

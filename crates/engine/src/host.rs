@@ -95,6 +95,11 @@ pub trait Handler: Send + Sync {
         false
     }
 
+    /// Whether it needs the stored subject even of a message that came through a service import.
+    fn copies_stream(&self) -> bool {
+        false
+    }
+
     /// Whether the handler subscribes to more subjects than it serves.
     fn is_catch_all(&self) -> bool {
         false

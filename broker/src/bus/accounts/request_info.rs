@@ -119,6 +119,11 @@ pub(in crate::bus) fn get(message: &Message<'_>) -> Option<ClientInfo> {
     serde_json::from_slice(lines.find_map(|line| line.strip_prefix(NAME)?.strip_prefix(b":"))?).ok()
 }
 
+/// Whether the header's name occurs anywhere in the header block, even a malformed one.
+pub(in crate::bus) fn is_present(message: &Message<'_>) -> bool {
+    message.payload[..message.header_len].windows(NAME.len()).any(|window| window == NAME)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,6 +1,8 @@
 //! Consumers whose subscribers are connected to another server of the cluster.
 
 use serde_json::{Value, json};
+use testkit::jetstream::JetStream;
+use testkit::jetstream_cluster::JetStreamCluster;
 use testkit::{Client, Cluster, Member};
 
 use crate::{reference, target};
@@ -55,4 +57,26 @@ async fn a_push_consumer_starts_when_its_subscriber_appears_on_another_server() 
             assert!(ack.contains(&format!(".S@1.{name}.1.1.1.")) && ack.ends_with(".0"), "{ack}");
         }
     }
+}
+
+#[tokio::test]
+async fn a_mirror_on_another_server_keeps_subjects_through_an_import() {
+    let config = "jetstream { store_dir: '%DIR%/js' }
+    accounts {
+        A { jetstream: on, users: [{user: a, password: p}]
+            exports: [{service: '$JS.API.CONSUMER.>', response_type: stream}, {stream: 'stream.>'}] }
+        B { jetstream: on, users: [{user: b, password: p}]
+            imports: [{service: {account: A, subject: '$JS.API.CONSUMER.>'}, to: 'a.CONSUMER.>'}
+                      {stream: {account: A, subject: 'stream.>'}}] }
+    }";
+    let cluster =
+        JetStreamCluster::start_with(&target(), 2, |at| format!("server_tags: n{at}\n{config}")).await;
+    let mut a = JetStream::user(&cluster[0], "a", "p").await;
+    let mut b = JetStream::user(&cluster[1], "b", "p").await;
+    a.stream(json!({"name": "O@1", "subjects": ["mail.>"], "placement": {"tags": ["n0"]}})).await;
+    a.publish_with("mail.a@b", &[("Note", "Nats-Request-Info")], "x").await;
+    let mirror = json!({"name": "O@1", "external": {"api": "a", "deliver": "stream"}});
+    b.stream(json!({"name": "M", "mirror": mirror, "placement": {"tags": ["n1"]}})).await;
+    b.until("STREAM.INFO.M", "it is mirrored", |info| info["state"]["messages"] == 1).await;
+    assert_eq!(b.ok("STREAM.MSG.GET.M", json!({"seq": 1})).await["message"]["subject"], "mail.a@b");
 }

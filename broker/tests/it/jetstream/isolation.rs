@@ -61,3 +61,21 @@ async fn it_is_stored_under_the_exported_subject() {
     smuggle(&server, "s.closed", "x", "s.open").await;
     assert_eq!(a.ok("STREAM.MSG.GET.S", json!({"seq": 1})).await["message"]["subject"], "s.open");
 }
+
+#[tokio::test]
+async fn a_stream_on_another_server_also_stores_the_exported_subject() {
+    let myelin = testkit::Target::myelin(env!("CARGO_BIN_EXE_myelin"));
+    let cluster = testkit::jetstream_cluster::JetStreamCluster::start_with(&myelin, 2, |at| {
+        format!("{ACCOUNTS}server_tags: n{at}")
+    })
+    .await;
+    let mut a = JetStream::user(&cluster[1], "a", "a").await;
+    a.stream(json!({"name": "S", "subjects": ["s.*"], "placement": {"tags": ["n0"]}})).await;
+    let mut b = JetStream::user(&cluster[1], "b", "b").await;
+    b.stream(json!({"name": "X", "subjects": ["s.closed"], "placement": {"tags": ["n1"]}})).await;
+    b.publish("s.closed", "x").await;
+    b.consumer("X", json!({"durable_name": "c", "ack_policy": "none"})).await;
+    b.send("$JS.API.CONSUMER.MSG.NEXT.X.c", "s.open", "", "1").await;
+    a.until("STREAM.INFO.S", "it is stored", |info| info["state"]["messages"] == 1).await;
+    assert_eq!(a.ok("STREAM.MSG.GET.S", json!({"seq": 1})).await["message"]["subject"], "s.open");
+}
