@@ -33,7 +33,7 @@ pub(super) async fn serve(service: Arc<ClientService>, client: Arc<Client>, mut 
                 Err(_) => break session.end(CloseReason::ReadError),
             },
             () = &mut timer => {
-                session.on_timer();
+                session.on_timer(); if client.out.is_closing() { break session.end(CloseReason::ClientClosed); }
                 timer.as_mut().reset(Instant::from_std(session.deadline()));
                 continue;
             }

@@ -158,7 +158,8 @@ async fn a_denied_publish_goes_to_no_other_server() {
     let cluster = Cluster::start(members).await;
     let mut limited = Client::user(&cluster[0], "u", "u").await;
     let mut root = Client::user(&cluster[1], "root", "root").await;
-    root.subscribe(">", "1").await;
+    // Not `>`, which would also receive the probes of `settle`.
+    root.subscribe("*", "1").await;
     settle(&mut limited, &mut root).await;
     limited.publish("secret", "x").await;
     limited.expect_error("Permissions Violation for Publish to \"secret\"").await;
@@ -166,7 +167,7 @@ async fn a_denied_publish_goes_to_no_other_server() {
     root.expect("MSG open 1 1\r\nx\r\n").await;
     // The other way, the filter of a wider subscription holds for messages from routes.
     root.op("UNSUB 1").await;
-    limited.subscribe(">", "2").await;
+    limited.subscribe("*", "2").await;
     settle(&mut root, &mut limited).await;
     root.publish("secret", "x").await;
     root.publish("open", "y").await;
