@@ -191,12 +191,8 @@ fn progressing(pass: &Pass<'_>, observed: &Observed, outcome: &Outcome) -> Findi
     let there = count(&observed.servers, |_| true);
     let ready = count(&observed.servers, Server::is_ready);
     if let Some(leaving) = outcome.scale.as_ref().and_then(|scale| scale.leaving.as_ref()) {
-        return finding(
-            "Progressing",
-            true,
-            "ScalingDown",
-            format!("stopping {leaving}; {there} servers exist, {wanted} desired"),
-        );
+        let message = format!("stopping {leaving}; {there} servers exist, {wanted} desired");
+        return finding("Progressing", true, "ScalingDown", message);
     }
     if outcome.recreating {
         return finding(

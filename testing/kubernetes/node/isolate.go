@@ -160,20 +160,27 @@ func makeCgroups(name string) error {
 				return err
 			}
 		}
-		if err := errors.Join(delegate(hierarchy, group), setCPUWeight(group)); err != nil {
+		if err := errors.Join(delegate(hierarchy, group), reserveCPU(group)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// setCPUWeight gives the pods four times the default weight. With the default, all of them together get as
-// much CPU time as one compiler thread next to them.
-func setCPUWeight(group string) error {
+// reserveCPU gives the node four times the default CPU weight, and moves this process, and so all components,
+// into it. Otherwise a compiler next to the node starves the API server, and Leases expire.
+func reserveCPU(group string) error {
+	system := filepath.Join(group, "system")
 	for file, weight := range map[string]string{"cpu.shares": "4096", "cpu.weight": "400"} {
-		if _, err := os.Stat(filepath.Join(group, file)); err == nil {
-			return os.WriteFile(filepath.Join(group, file), []byte(weight), 0o644)
+		if _, err := os.Stat(filepath.Join(group, file)); err != nil {
+			continue // another cgroup version or controller
 		}
+		return errors.Join(
+			os.MkdirAll(system, 0o755),
+			os.WriteFile(filepath.Join(group, file), []byte(weight), 0o644),
+			os.WriteFile(filepath.Join(system, file), []byte(weight), 0o644),
+			os.WriteFile(filepath.Join(system, "cgroup.procs"), []byte("0"), 0o644),
+		)
 	}
 	return nil
 }

@@ -123,10 +123,8 @@ impl Shard {
             Effect::Unwatch(subject) => unwatch(replica, &subject),
             Effect::Subscribe { inbox: number, subject } => {
                 let handler = Arc::new(SourceHandler { mailbox: Arc::clone(&self.mailbox), group, number });
-                replica
-                    .interest
-                    .sources
-                    .insert(number, self.outgoing.subscribe(account, &subject, None, handler));
+                let subscription = self.outgoing.subscribe(account, &subject, None, handler);
+                replica.interest.sources.insert(number, subscription);
             }
             Effect::Unsubscribe(number) => {
                 if let Some(subscription) = replica.interest.sources.remove(&number) {
