@@ -1,4 +1,4 @@
-//! The rules of the house, checked: import walls, sizes, words, module docs, links in the docs.
+//! Repository checks: dependency rules, sizes, words, module docs, links in the docs.
 //!
 //! Each rule is a function from facts (the manifests, or a path and its text) to findings, and has a failing example
 //! among its tests. This file gathers the facts and prints.

@@ -1,4 +1,4 @@
-//! Import walls: which of our packages, and which kinds of foreign ones, a package may depend on.
+//! Dependency rules: which of our packages, and which kinds of foreign ones, a package may depend on.
 
 use std::path::Path;
 use std::process::Command;
@@ -140,7 +140,7 @@ pub(crate) fn check(packages: &[Package]) -> Vec<Finding> {
 
 fn check_package(package: &Package) -> Vec<Finding> {
     let Some(room) = ROOMS.iter().find(|room| room.name == package.name) else {
-        let text = format!("package {} has no row in the table of import walls", package.name);
+        let text = format!("package {} has no row in the dependency table", package.name);
         return vec![Finding::error(&package.manifest, text)];
     };
     let broken = package.dependencies.iter().filter_map(|dependency| {
@@ -156,13 +156,13 @@ fn broken_wall(room: &Room, package: &Package, dependency: &Dependency) -> Optio
     if dependency.ours {
         let in_tests = dependency.for_tests && room.tests_use.contains(&name);
         let allowed = room.uses.contains(&name) || in_tests;
-        return (!allowed).then_some("the table of import walls does not allow it");
+        return (!allowed).then_some("the dependency table does not allow it");
     }
     if KUBERNETES.contains(&name) && !KUBERNETES_ROOMS.contains(&room.name) {
         return Some("Kubernetes belongs to crd and operator");
     }
     let is_core = package.manifest.starts_with("crates/");
-    (is_core && RUNTIMES.contains(&name)).then_some("a core brings no runtime, socket or clock")
+    (is_core && RUNTIMES.contains(&name)).then_some("a sans-IO crate may not use a runtime, socket or clock")
 }
 
 #[cfg(test)]
@@ -192,7 +192,7 @@ mod tests {
             found,
             [Finding::error(
                 "crates/routing/Cargo.toml",
-                "routing may not depend on config: the table of import walls does not allow it"
+                "routing may not depend on config: the dependency table does not allow it"
             )]
         );
     }
@@ -237,7 +237,7 @@ mod tests {
     /// Rows of the table in the document: name, and what is marked for it with its mark.
     fn documented() -> Vec<(String, Vec<(String, String)>)> {
         let page = include_str!("../../../docs/architecture.md");
-        let table = page.split("## Import walls").nth(1).unwrap();
+        let table = page.split("## Dependency rules").nth(1).unwrap();
         let cells = |line: &str| -> Vec<String> {
             line.trim_matches('|').split('|').map(|cell| cell.trim().to_owned()).collect()
         };

@@ -29,7 +29,7 @@ pub(crate) fn check_place_words(path: &str, text: &str) -> Vec<Finding> {
         let lower = line.to_ascii_lowercase();
         for word in PLACE_WORDS {
             if lower.match_indices(word).any(|(at, _)| !is_inside_path(&lower, at, word)) {
-                let text = format!("`{word}` means nothing outside of one machine");
+                let text = format!("`{word}` is specific to a developer's machine");
                 findings.push(Finding::error(format!("{path}:{}", index + 1), text));
             }
         }
