@@ -1,6 +1,6 @@
 apiVersion: v2
 name: operator
-description: Runs NATS clusters from NatsCluster resources
+description: Manages NATS clusters, JetStream resources and worker autoscaling
 type: application
 version: 0.1.0
 appVersion: 0.1.0

@@ -1418,7 +1418,7 @@ spec:
                         nullable: true
                         type: integer
                       maxHaAssets:
-                        description: Maximum number of replicated streams and consumers per server.
+                        description: Maximum number of replicated streams per server.
                         format: int32
                         maximum: 1000000.0
                         minimum: 1.0

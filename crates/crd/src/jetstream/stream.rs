@@ -150,7 +150,7 @@ pub struct StreamSpec {
     /// Republishes stored messages to another subject.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub republish: Option<Republish>,
-    /// Enables direct get requests, which any replica can answer.
+    /// Enables direct get requests, which can return stale data.
     #[serde(default)]
     pub allow_direct: bool,
     /// Lets this mirror answer direct get requests for its origin.

@@ -224,7 +224,7 @@ pub struct Limits {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1_000_000_000))]
     pub max_ack_pending: Option<i32>,
-    /// Maximum number of replicated streams and consumers per server.
+    /// Maximum number of replicated streams per server.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1_000_000))]
     pub max_ha_assets: Option<i32>,

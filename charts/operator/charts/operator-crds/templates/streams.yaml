@@ -116,7 +116,7 @@ spec:
                 type: boolean
               allowDirect:
                 default: false
-                description: Enables direct get requests, which any replica can answer.
+                description: Enables direct get requests, which can return stale data.
                 type: boolean
               allowMsgCounter:
                 default: false
