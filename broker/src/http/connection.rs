@@ -97,7 +97,7 @@ async fn answer(
     // Large documents are slow to build, so they use a blocking thread.
     let _permit = makers.acquire().await;
     let page = tokio::task::spawn_blocking(move || pages::make(&service.reporter, name, &query)).await;
-    respond(page.unwrap_or_else(|_| Page::text(500, "the page could not be made\n")))
+    respond(page.unwrap_or_else(|_| Page::text(500, "internal server error\n")))
 }
 
 fn respond(page: Page) -> Response<Full<Bytes>> {

@@ -7,16 +7,16 @@ use crate::report::Reporter;
 
 /// Endpoints and their descriptions.
 const LINKS: [(&str, &str); 12] = [
-    ("varz", "the server: identity, options in effect, counters"),
+    ("varz", "server identity, configuration and totals"),
     ("connz", "client connections, open and closed"),
     ("routez", "connections to other servers of the cluster"),
     ("subsz", "subscriptions"),
     ("accountz", "accounts"),
-    ("accstatz", "counters of accounts"),
+    ("accstatz", "account statistics"),
     ("healthz", "health, for probes"),
-    ("metrics", "the numbers of these pages for Prometheus"),
-    ("gatewayz", "gateways (not served by this version)"),
-    ("leafz", "leaf nodes (not served by this version)"),
+    ("metrics", "Prometheus metrics"),
+    ("gatewayz", "gateways (not supported)"),
+    ("leafz", "leaf nodes (not supported)"),
     ("raftz", "Raft groups of a JetStream cluster"),
     ("jsz", "JetStream: accounts, streams, consumers"),
 ];

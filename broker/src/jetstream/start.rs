@@ -151,9 +151,9 @@ fn announce(config: &Config, options: &Options, capacity: Capacity) {
         }
     }
     match config.sync {
-        SyncPolicy::BeforeAck => tracing::info!("  Acknowledged:    on stable storage"),
+        SyncPolicy::BeforeAck => tracing::info!("  Publish Acks:    after the disk sync"),
         SyncPolicy::Every(interval) => tracing::warn!(
-            "  Acknowledged:    before stable storage, which follows within {interval:?}: a crash of the machine may lose what was acknowledged by R1 streams"
+            "  Publish Acks:    before the disk sync (every {interval:?}); R1 streams can lose acknowledged messages on power loss"
         ),
     }
     for name in settings::without_effect(options).into_iter().filter(|_| !config.clustered) {

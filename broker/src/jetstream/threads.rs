@@ -24,7 +24,7 @@ pub(super) fn spawn_vital(
 ) -> std::io::Result<JoinHandle<()>> {
     std::thread::Builder::new().name(name).spawn(move || {
         if catch_unwind(AssertUnwindSafe(work)).is_err() {
-            tracing::error!("a JetStream thread panicked; the server exits");
+            tracing::error!("a JetStream thread panicked; exiting");
             std::process::abort();
         }
     })

@@ -45,7 +45,7 @@ impl Workers {
     /// Adds threads for the last checkpoints.
     pub(super) fn hurry(&self) {
         if let Err(error) = self.add(SHUTDOWN_THREADS) {
-            tracing::debug!("the last checkpoints use fewer threads: {error}");
+            tracing::debug!("cannot start a thread for the shutdown checkpoints: {error}");
         }
     }
 

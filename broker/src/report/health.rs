@@ -228,7 +228,7 @@ mod tests {
         assert!(concerns(&report("", ""), &options));
         let options = HealthzOptions { stream: "S".to_owned(), ..options };
         assert!(concerns(&report("A", "S"), &options) && !concerns(&report("A", "T"), &options));
-        assert_eq!(damaged(&report("", "")).error, "JetStream log is damaged: x");
+        assert_eq!(damaged(&report("", "")).error, "JetStream WAL is damaged: x");
         assert_eq!(damaged(&report("A", "S")).error, "JetStream stream 'A > S' is damaged: x");
     }
 }

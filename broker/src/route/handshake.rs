@@ -32,7 +32,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 #[derive(Debug, thiserror::Error)]
 pub(super) enum HandshakeError {
     /// The other end is this server.
-    #[error("the address leads to this server itself")]
+    #[error("route to self")]
     Itself,
     /// The slot already has a connection.
     #[error("duplicate route to {0}")]
@@ -50,7 +50,7 @@ pub(super) enum HandshakeError {
     #[error(transparent)]
     Unreachable(std::io::Error),
     /// The peer was silent.
-    #[error("no answer within the time for authentication")]
+    #[error("authentication timeout")]
     Timeout,
     /// The peer sent an error or an unexpected operation, or was rejected.
     #[error("{0}")]
@@ -67,7 +67,7 @@ pub(super) async fn accept(service: Arc<RouteService>, listener: TcpListener) {
                 Ok(_) => {}
                 Err(e @ HandshakeError::Tls(_)) => tracing::error!("{peer} - {e}"),
                 // Rejections are already logged.
-                Err(e) => tracing::debug!("{peer} - Route connection not taken: {e}"),
+                Err(e) => tracing::debug!("{peer} - Route connection rejected: {e}"),
             }
         });
     }

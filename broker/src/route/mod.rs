@@ -132,7 +132,7 @@ impl RouteService {
         let hosts =
             options.cluster.iter().flat_map(|cluster| cluster.routes.iter().map(|url| url.host.clone()));
         if check && !session.matches_known_hosts(&hosts.collect::<Vec<_>>()) {
-            return Err("the certificate names none of the configured routes".to_owned());
+            return Err("the certificate does not match any configured route".to_owned());
         }
         Ok(())
     }

@@ -68,7 +68,7 @@ fn number(text: &str) -> Result<i32, SendError> {
     }
     let content = fs::read_to_string(text).map_err(|e| SendError::Target(format!("{text:?}: {e}")))?;
     let parsed = content.trim().parse();
-    parsed.map_err(|_| SendError::Target(format!("{text:?} holds no process id")))
+    parsed.map_err(|_| SendError::Target(format!("{text:?} does not contain a process id")))
 }
 
 /// Other processes of that name.
@@ -102,7 +102,9 @@ mod tests {
         assert_eq!(number("12").unwrap(), 12);
         assert_eq!(number(path.to_str().unwrap()).unwrap(), 4711);
         fs::write(&path, "none").unwrap();
-        assert!(number(path.to_str().unwrap()).unwrap_err().to_string().contains("holds no process id"));
+        assert!(
+            number(path.to_str().unwrap()).unwrap_err().to_string().contains("does not contain a process id")
+        );
     }
 
     #[test]

@@ -53,7 +53,8 @@ impl Counts {
         let count = match self.subjects.entry(subject.to_owned()) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(_) if is_full => {
-                answer.error = format!("{SUBJECTS_MAX} subjects of the account are counted already");
+                answer.error =
+                    format!("the account has reached the limit of {SUBJECTS_MAX} counted subjects");
                 return answer;
             }
             Entry::Vacant(vacant) => match self.account.interest.count(subject.as_bytes()) {
@@ -157,6 +158,6 @@ mod tests {
             assert!(demand.ask(&account, &subjects, now).iter().all(|count| count.error.is_empty()));
         }
         let refused = demand.ask(&account, &["one.more".to_owned()], now).remove(0);
-        assert_eq!(refused.error, "1024 subjects of the account are counted already");
+        assert_eq!(refused.error, "the account has reached the limit of 1024 counted subjects");
     }
 }

@@ -61,9 +61,7 @@ const PAGES: [(&str, Handler); 14] = [
             result => result,
         })
     }),
-    ("PROFILEZ", |service, body| {
-        refuse(service, body, "profiles of this server are not taken through requests")
-    }),
+    ("PROFILEZ", |service, body| refuse(service, body, "profiling is not supported")),
 ];
 
 /// Requests to one server that make it do something.

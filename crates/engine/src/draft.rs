@@ -166,7 +166,7 @@ fn unmark(storage: &Storage, group: u64) -> disk::Result<()> {
 pub(crate) fn clean_up(storage: &Storage, keep: impl Fn(u64) -> bool) -> disk::Result<()> {
     for group in storage.list_groups(MARKERS)? {
         if !keep(group) {
-            tracing::info!("JetStream removes the files of an interrupted restore: {group:016x}");
+            tracing::info!("JetStream is removing the files of an interrupted restore: {group:016x}");
             storage.wipe_stream(group)?;
         }
         unmark(storage, group)?;

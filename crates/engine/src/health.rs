@@ -51,7 +51,7 @@ pub enum Progress {
 impl fmt::Display for Progress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Log => f.write_str("JetStream is still recovering: reading the log"),
+            Self::Log => f.write_str("JetStream is still recovering: reading the WAL"),
             Self::Catalogue => f.write_str("JetStream is still recovering: reading the catalogue"),
             Self::Streams(recovered, all) => {
                 write!(f, "JetStream is still recovering: {recovered} of {all} streams")
@@ -98,11 +98,11 @@ impl Report {
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &*self.stream {
-            "" => f.write_str("JetStream log")?,
+            "" => f.write_str("JetStream WAL")?,
             stream => write!(f, "JetStream stream '{} > {stream}'", self.account)?,
         }
         match &self.fault {
-            Fault::Lost(failure) => write!(f, " does not open: {}", failure.reason),
+            Fault::Lost(failure) => write!(f, " cannot be opened: {}", failure.reason),
             Fault::Failed(failure) => write!(f, " failed: {}", failure.reason),
             Fault::Damaged(damage) => write!(f, " is damaged: {damage}"),
         }

@@ -87,7 +87,7 @@ impl WorkingMemory {
         }
         match self.note(bytes) {
             None => {}
-            Some(false) => tracing::info!("JetStream has working memory again"),
+            Some(false) => tracing::info!("JetStream is below max_working_memory again"),
             Some(true) => tracing::warn!(
                 "JetStream: {} pull requests, {} unacknowledged messages and open batches use {bytes} bytes \
                  of max_working_memory ({}); consumers now wait for acks, and new pull requests and large \

@@ -28,7 +28,7 @@ pub enum StartError {
     #[error("JetStream storage: {0}")]
     Disk(#[from] store::disk::Error),
     /// The WAL cannot be opened.
-    #[error("JetStream log in {}: {source}", path.display())]
+    #[error("JetStream WAL in {}: {source}", path.display())]
     Log {
         /// Its directory.
         path: PathBuf,
@@ -113,7 +113,7 @@ pub(crate) fn recover(
             MetaLog::default()
         }
         Err(error) => {
-            damage.iter().for_each(|reason| tracing::error!("JetStream log is damaged: {reason}"));
+            damage.iter().for_each(|reason| tracing::error!("JetStream WAL is damaged: {reason}"));
             return Err(StartError::Catalogue {
                 path: storage.dir.join(CATALOGUE.name),
                 reason: error.to_string(),
@@ -166,7 +166,7 @@ fn open_wal(config: &Config, storage: &Storage) -> Result<OpenedWal, StartError>
     }
     if report.torn_bytes > 0 {
         tracing::info!(
-            "JetStream log: discarded {} bytes at its end that were never synced",
+            "JetStream WAL: discarded {} bytes at its end that were never synced",
             report.torn_bytes
         );
     }
@@ -179,7 +179,7 @@ fn open_wal(config: &Config, storage: &Storage) -> Result<OpenedWal, StartError>
         Amnesia { all: report.suspects.is_none(), groups: suspects.map(|group| group.0).collect() };
     amnesia.all |= groups.is_empty();
     if groups.is_empty() && !storage.list_groups(STREAMS)?.is_empty() {
-        damage.push("there are streams and no log".to_owned());
+        damage.push("stream directories exist, but the WAL is missing".to_owned());
     }
     Ok(OpenedWal { wal, groups, damage, amnesia, end: report.end })
 }
@@ -280,7 +280,7 @@ fn read_catalogue(
         catalogue.applied = entry.index;
     }
     if let Some(first) = tail.hole {
-        return Err(damaged(&format!("log entries from {first} on are missing")));
+        return Err(damaged(&format!("WAL entries from index {first} are missing")));
     }
     let start = tail.start(&descriptor, log.hard_state);
     Ok(MetaLog { start: Some((descriptor, start)), batch, ..MetaLog::default() })

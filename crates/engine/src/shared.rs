@@ -216,7 +216,7 @@ impl Shared {
     /// Passes a frame from another server to the machines that it concerns.
     pub(crate) fn receive(&self, server_id: &str, frame: Bytes) {
         let Some((Header { cluster, from, position }, body, data)) = frame::decode(frame) else {
-            return tracing::debug!("JetStream ignores an unreadable frame from server {server_id}");
+            return tracing::debug!("JetStream ignored an unreadable frame from server {server_id}");
         };
         if let Some(Body::Hello(hello)) = body {
             return self.meta.push(MetaInput::Hello { server_id: server_id.into(), position, hello });
@@ -242,7 +242,7 @@ impl Shared {
             Owner::Shard(number) => number,
         };
         let parts = multiraft::split_batch(batch, machine)
-            .inspect_err(|error| tracing::debug!("JetStream ignores a Raft batch from node {from}: {error}"));
+            .inspect_err(|error| tracing::debug!("JetStream ignored a Raft batch from node {from}: {error}"));
         for (machine, part) in parts.into_iter().flatten() {
             match self.shards.get(machine) {
                 Some(shard) => shard.push(ShardInput::Raft(from, part)),

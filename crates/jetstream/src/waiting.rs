@@ -28,7 +28,7 @@ pub struct Waiting {
     pub(crate) id_bytes: AtomicU64,
     /// Requests refused because it was used up.
     pub refused: AtomicU64,
-    /// Times that a consumer stopped to deliver because it was used up.
+    /// Times that a consumer paused delivery because it was used up.
     pub held: AtomicU64,
 }
 

@@ -148,13 +148,13 @@ pub enum Error {
         reason: String,
     },
     /// A frame does not authenticate.
-    #[error("{length} sealed bytes do not open with the key of the file")]
+    #[error("{length} bytes cannot be decrypted with the file's key")]
     Sealed {
         /// Length of the frame.
         length: usize,
     },
     /// The counter is used up: the file must be opened anew.
-    #[error("{SEALS_MAX} frames were sealed since the file was opened")]
+    #[error("{SEALS_MAX} frames were encrypted since the file was opened")]
     Exhausted,
 }
 

@@ -51,7 +51,7 @@ fn mix(value: u64) -> u64 {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Fault {
     /// The bytes end before the header does.
-    #[error("{have} bytes are no frame")]
+    #[error("truncated frame header of {have} bytes")]
     Short {
         /// Bytes there are.
         have: usize,
@@ -60,10 +60,10 @@ pub enum Fault {
     #[error("nothing was written")]
     Empty,
     /// Not the header of a frame of this file at this position.
-    #[error("no frame of this file begins here")]
+    #[error("invalid frame header")]
     Guard,
     /// The header is good and the bytes end before the body does.
-    #[error("{have} of {need} bytes of a frame")]
+    #[error("truncated frame: {have} of {need} bytes")]
     Cut {
         /// Length of header and body.
         need: usize,

@@ -63,7 +63,7 @@ pub enum Error {
         reason: String,
     },
     /// It was written by a later version.
-    #[error("{} has version {found}, this server knows {known}", path.display())]
+    #[error("{} has version {found}, this server supports {known}", path.display())]
     Version {
         /// The file.
         path: PathBuf,
@@ -177,7 +177,7 @@ fn decode(path: &Path, kind: &Kind<'_>, bytes: &[u8], keyring: Option<&Keyring>)
     let damaged = |reason: String| Error::Damaged { path: path.to_owned(), reason };
     let Some((covered, sum)) = bytes.split_last_chunk::<CHECKSUM>().filter(|(rest, _)| rest.len() >= FIXED)
     else {
-        return Err(damaged(format!("{} bytes are too few", bytes.len())));
+        return Err(damaged(format!("truncated to {} bytes", bytes.len())));
     };
     if !covered.starts_with(&kind.magic) {
         return Err(damaged(format!("it begins with {:02x?} instead of {:02x?}", &covered[..8], kind.magic)));

@@ -128,9 +128,10 @@ fn source(metric: Metric, labels: &BTreeMap<String, String>) -> Result<Source, S
         }
         (None, Some(account)) => source.account = Some(account.clone()),
         (None, None) => {
-            return Err("give a label account, with the name of an Account, or cluster, with that of a \
-                        NatsCluster"
-                .to_owned());
+            return Err(
+                "set the label account to an Account's name, or the label cluster to a NatsCluster's name"
+                    .to_owned(),
+            );
         }
     }
     match metric {
@@ -246,7 +247,7 @@ mod tests {
     fn what_is_missing_or_wrong_is_named() {
         for (query, part) in [
             ("", "needs labels for stream, consumer"),
-            ("labelSelector=stream=S,consumer=w", "give a label account"),
+            ("labelSelector=stream=S,consumer=w", "set the label account"),
             ("labelSelector=stream=S,consumer=w,account=a,colour=red", "has no label colour"),
             ("labelSelector=stream=S,consumer=w,account=a,stream=T", "two values for stream"),
             ("labelSelector=stream=A.B,consumer=w,account=a", "is not a name"),

@@ -121,7 +121,7 @@ async fn accept(listener: TcpListener, state: Arc<State>, door: Arc<Mutex<Option
         let socket = match listener.accept().await {
             Ok((socket, _)) => socket,
             Err(error) => {
-                tracing::warn!(%error, "a connection for external metrics could not be accepted");
+                tracing::warn!(%error, "external metrics: failed to accept a connection");
                 continue;
             }
         };
@@ -139,7 +139,7 @@ async fn serve(socket: TcpStream, state: Arc<State>, door: Door) {
     let stream = match tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(socket)).await {
         Ok(Ok(stream)) => stream,
         Ok(Err(error)) => {
-            tracing::debug!(%error, "a connection for external metrics was refused");
+            tracing::debug!(%error, "external metrics: rejected a connection");
             return;
         }
         Err(_) => return,
@@ -160,7 +160,7 @@ async fn serve(socket: TcpStream, state: Arc<State>, door: Door) {
         async move { Ok::<_, Infallible>(respond(&request, &state, &door.1).await) }
     });
     if let Err(error) = http1::Builder::new().serve_connection(TokioIo::new(stream), service).await {
-        tracing::debug!(%error, "a connection for external metrics ended early");
+        tracing::debug!(%error, "external metrics: connection closed early");
     }
 }
 

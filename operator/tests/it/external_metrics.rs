@@ -226,7 +226,7 @@ async fn what_is_not_known_is_no_number(client: &Client, own: &str) {
     for (metric, labels, refusal) in [
         ("nats_colour", CONSUMER, (404, "unknown metric nats_colour")),
         ("nats_consumer_pending", "cluster=demo,stream=ORDERS", (400, "needs labels for consumer")),
-        ("nats_consumer_pending", "stream=ORDERS,consumer=workers", (400, "give a label account")),
+        ("nats_consumer_pending", "stream=ORDERS,consumer=workers", (400, "set the label account")),
         ("nats_consumer_pending", "cluster=demo,stream=ORDERS,consumer=x", (404, "no consumer x")),
         ("nats_stream_messages", "cluster=demo,stream=NONE", (404, "stream NONE not found")),
         ("nats_stream_messages", "cluster=none,stream=ORDERS", (404, "NatsCluster `none` not found")),

@@ -328,7 +328,7 @@ fn memory(text: &mut Exposition, engine: &Engine) {
     );
     text.counter(
         "myelin_jetstream_deliveries_held_total",
-        "Times that a consumer stopped to deliver because working memory was used up",
+        "Times that a consumer paused delivery because working memory was used up",
         memory.held as f64,
     );
 }

@@ -89,8 +89,10 @@ pub(super) fn roots(
         let system = rustls_native_certs::load_native_certs();
         store.add_parsable_certificates(system.certs);
         if store.is_empty() {
-            let problem =
-                system.errors.first().map_or_else(|| "the system has none".to_owned(), ToString::to_string);
+            let problem = system
+                .errors
+                .first()
+                .map_or_else(|| "no system CA certificates found".to_owned(), ToString::to_string);
             return Err(TlsError::NoAuthorities(format!(
                 "set ca_file or install the system's CA bundle: {problem}"
             )));
@@ -107,7 +109,7 @@ pub(super) fn roots(
         });
     }
     if ignored > 0 {
-        tracing::warn!("{ignored} certificates of {file:?} cannot be used as authorities");
+        tracing::warn!("{ignored} certificates of {file:?} are not usable CA certificates");
     }
     Ok((store, certificates))
 }

@@ -65,7 +65,7 @@ pub enum TlsError {
     #[error("no trusted certificate authorities: {0}")]
     NoAuthorities(String),
     /// Versions, cipher suites and curves that do not go together.
-    #[error("tls settings do not work together: {0}")]
+    #[error("incompatible TLS settings: {0}")]
     Settings(rustls::Error),
     /// The name of the peer is no name.
     #[error("invalid server name {0:?}")]

@@ -176,7 +176,7 @@ async fn a_server_whose_log_is_gone_takes_changes_again() {
     assert!(server.stop().await.success());
     std::fs::remove_dir_all(server.dir().join("js/jetstream/log")).unwrap();
     server.restart().await;
-    assert!(server.log().contains("there are streams and no log"), "{}", server.log());
+    assert!(server.log().contains("stream directories exist, but the WAL is missing"), "{}", server.log());
     let mut js = JetStream::connect(&server).await;
     assert_eq!(js.publish("s", "2").await, 2);
     js.stream(json!({"name": "T", "subjects": ["t"]})).await;

@@ -103,7 +103,7 @@ async fn a_stream_whose_only_block_was_cut_goes_on_and_tells() {
         js = restart(&mut server).await;
         assert_eq!(js.publish("s", "2").await, 2);
         let health = server.get_json("/healthz?details=1").await;
-        let lost = format!("1.blk: {length} of 64 bytes are there, lost sequence 1");
+        let lost = format!("1.blk: truncated to {length} of 64 bytes, lost sequence 1");
         let told = format!("JetStream stream '$G > S' is damaged: {lost}");
         assert_eq!(health["errors"][0]["error"], told.as_str(), "{health}");
         assert_eq!(state(&mut js, "S").await["messages"], 1);

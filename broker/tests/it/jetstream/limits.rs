@@ -37,7 +37,7 @@ async fn a_weaker_sync_mode_is_told_wherever_somebody_may_look() {
     assert_eq!(shown(&mut client, "M").await[KEY], Value::Null);
     let updated = client.ok("STREAM.UPDATE.F", created["config"].clone()).await;
     assert_eq!(updated["config"]["metadata"][KEY], "2m0s");
-    assert!(server.log().contains("before stable storage"), "{}", server.log());
+    assert!(server.log().contains("before the disk sync (every"), "{}", server.log());
     let varz = server.get_json("/varz").await;
     assert_eq!(varz["jetstream"]["config"]["sync_interval"], 120_000_000_000_u64);
     server.stop().await;

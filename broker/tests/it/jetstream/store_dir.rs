@@ -84,7 +84,7 @@ async fn a_store_of_nats_server_is_refused_unless_myelin_data_is_beside_it() {
         let store = tempfile::tempdir().unwrap();
         add(&store.path().join(stream));
         let message = refusal(store.path()).await;
-        assert!(message.contains(stream) && message.contains("nats account backup"), "{message}");
+        assert!(message.contains(stream) && message.contains("nats backup account"), "{message}");
         assert_eq!(files(store.path()).len(), 1);
     }
     let store = tempfile::tempdir().unwrap();

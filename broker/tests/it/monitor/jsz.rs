@@ -285,11 +285,7 @@ async fn the_weaker_sync_mode_is_shown_and_warned_of() {
     assert_eq!(shown["sync_interval"], 30_000_000_000_u64);
     assert!(shown.get("sync_always").is_none(), "{shown:#}");
     if target().is_myelin() {
-        assert!(
-            server.log().contains("a crash of the machine may lose what was acknowledged"),
-            "{}",
-            server.log()
-        );
+        assert!(server.log().contains("can lose acknowledged messages on power loss"), "{}", server.log());
     }
 }
 

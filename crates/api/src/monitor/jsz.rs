@@ -76,7 +76,7 @@ pub struct WorkingMemory {
     pub ack_pending: u64,
     /// Pull requests that were refused because there was no memory.
     pub refused: u64,
-    /// Times that a consumer stopped to deliver because there was no memory.
+    /// Times that a consumer paused delivery because there was no memory.
     pub held: u64,
 }
 

@@ -46,7 +46,7 @@ pub(super) fn decode(field: &Field<'_>, report: &mut Report) -> Option<Authoriza
         report.error(position, "Can not have a token and a users array");
     }
     if !has_user && !password.is_empty() {
-        report.warn(position, "a password without a user asks nothing of clients");
+        report.warn(position, "a password without a user does not enable authentication");
     }
     if (has_user || has_token) && authorization.default_permissions.is_some() {
         report.warn(

@@ -344,8 +344,8 @@ fn sync_mode(field: &Field<'_>, report: &mut Report) -> Option<SyncMode> {
         return Some(SyncMode::Always);
     }
     let message = format!(
-        "{} of {}: messages are acknowledged before they are on stable storage, and a crash of the machine may lose \
-         them; without this option, or with always, they are there first",
+        "{} of {}: messages are acknowledged before they are synced, so a power loss can lose them; \
+         remove the option to sync before every ack",
         field.written,
         duration::format_duration(interval)
     );

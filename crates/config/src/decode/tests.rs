@@ -332,7 +332,7 @@ fn warnings_have_their_texts() {
             "cluster { routes: [\"nats://a:1\"] }",
             ":1:11: routes have no effect without a port or listen address in the cluster",
         ),
-        ("authorization { password: x }", ":1:1: a password without a user asks nothing of clients"),
+        ("authorization { password: x }", ":1:1: a password without a user does not enable authentication"),
     ] {
         assert_eq!(warnings(text), [expected], "{text}");
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::diagnostic::{Diagnostic, Position};
 
-const UNCLOSED_STRING: &str = "the string that begins here has no end";
+const UNCLOSED_STRING: &str = "unterminated string";
 
 /// A cursor over the text of one file.
 pub(super) struct Lexer<'a> {

@@ -218,10 +218,7 @@ impl Parser<'_, '_, '_> {
         read: impl FnOnce(&mut Self) -> Result<Kind, Diagnostic>,
     ) -> Result<Kind, Diagnostic> {
         if self.context.depth >= DEPTH_MAX {
-            return Err(Diagnostic::at(
-                position,
-                format!("more than {DEPTH_MAX} maps and arrays inside each other"),
-            ));
+            return Err(Diagnostic::at(position, format!("more than {DEPTH_MAX} nested maps and arrays")));
         }
         self.lexer.bump();
         self.context.depth += 1;
@@ -276,9 +273,8 @@ impl Parser<'_, '_, '_> {
             entry.is_referenced = true;
             let (values, depth) = entry.value.size();
             if self.context.depth + depth > DEPTH_MAX {
-                let message = format!(
-                    "variable '{name}' brings more than {DEPTH_MAX} maps and arrays inside each other"
-                );
+                let message =
+                    format!("variable '{name}' brings more than {DEPTH_MAX} nested maps and arrays");
                 return Err(Diagnostic::at(position, message));
             }
             // Counted before the copy is made.
@@ -366,10 +362,7 @@ impl Parser<'_, '_, '_> {
             return Err(Diagnostic::at(position, format!("include file '{written}' includes itself")));
         }
         if context.including.len() >= INCLUDE_DEPTH_MAX {
-            return Err(Diagnostic::at(
-                position,
-                format!("more than {INCLUDE_DEPTH_MAX} files inside each other"),
-            ));
+            return Err(Diagnostic::at(position, format!("more than {INCLUDE_DEPTH_MAX} nested includes")));
         }
         context.included_files += 1;
         if context.included_files > INCLUDED_FILES_MAX {

@@ -102,8 +102,8 @@ fn errors_name_their_place() {
         ("a: [1", ":1:4: the array that begins here is not closed"),
         ("a: [1 2]", ":1:7: expected a new line, ',' or ']' but found '2'"),
         ("a: [1,,2]", ":1:7: expected a value but found ','"),
-        ("a: \"x", ":1:4: the string that begins here has no end"),
-        ("a: 'x", ":1:4: the string that begins here has no end"),
+        ("a: \"x", ":1:4: unterminated string"),
+        ("a: 'x", ":1:4: unterminated string"),
         ("a: (x)", ":1:4: the block that begins here has no line with only ')'"),
         (r#"é: "\q""#, r#":1:5: invalid escape character 'q'; allowed are \xXX, \t, \n, \r, \", \\"#),
         (r#"a: "\x4""#, r":1:5: expected two hexadecimal digits after \x"),
@@ -225,7 +225,7 @@ impl Source for Endless {
 #[test]
 fn includes_are_bounded_in_depth_and_number() {
     let deep = parse("include a", &Endless { fan_out: 1 }).unwrap_err();
-    assert_eq!(deep.message, "more than 16 files inside each other");
+    assert_eq!(deep.message, "more than 16 nested includes");
     let wide: String = (0..257).map(|index| format!("include a{index}\n")).collect();
     let error = parse(&wide, &Endless { fan_out: 0 }).unwrap_err();
     assert_eq!(error.to_string(), ":257:1: more than 256 included files");

@@ -48,7 +48,7 @@ pub(super) fn begin(ctx: Ctx, outgoing: &mut Outgoing, name: &str, transfers: &m
         Ok((
             stream,
             request,
-            slot.ok_or_else(|| ErrorCode::STREAM_SNAPSHOT.because("too many snapshots are under way"))?,
+            slot.ok_or_else(|| ErrorCode::STREAM_SNAPSHOT.because("too many concurrent snapshots"))?,
         ))
     };
     let (stream, request, slot) = match check() {

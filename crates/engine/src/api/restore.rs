@@ -44,7 +44,7 @@ pub(super) fn begin(ctx: Ctx, outgoing: &mut Outgoing, name: &str, transfers: &m
         name.clone_into(&mut config.name);
     }
     let Some(slot) = transfers.begin(Transfer::Restore, &ctx.request.account.name) else {
-        let error = ErrorCode::STREAM_RESTORE.because("too many restores are under way");
+        let error = ErrorCode::STREAM_RESTORE.because("too many concurrent restores");
         return ctx.answer::<response::StreamRestore>(outgoing, Err(error));
     };
     let request = Box::new(StreamRequest { config, pedantic: false, storage_given: true });
@@ -156,7 +156,7 @@ impl Restore {
         self.inbox.shared.host.spawn(Box::new(move || {
             let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(step));
             inbox.complete(
-                result.unwrap_or_else(|_| Err(ErrorCode::STREAM_RESTORE.because("the server failed"))),
+                result.unwrap_or_else(|_| Err(ErrorCode::STREAM_RESTORE.because("internal server error"))),
             );
         }));
     }
@@ -186,7 +186,7 @@ impl Restore {
         let Inbound { reply, headers, payload, .. } = queue.chunks.pop_front().unwrap_or_default();
         queue.bytes -= headers.len() + payload.len();
         let refusal = if queue.has_overflowed {
-            Some("too many chunks wait".to_owned())
+            Some("too many unacknowledged chunks".to_owned())
         } else {
             self.reply = reply;
             let (account, name) = (&self.account.name, &self.advisory.stream);

@@ -90,7 +90,7 @@ impl Meta {
         if !self.change_identity(next) {
             return;
         }
-        tracing::info!("JetStream founds cluster {:016x}", self.identity.cluster);
+        tracing::info!("JetStream is creating cluster {:016x}", self.identity.cluster);
         if self.unstarted.is_some() {
             self.resume();
         } else {
@@ -104,7 +104,7 @@ impl Meta {
             return;
         }
         tracing::info!(
-            "JetStream leaves cluster {:016x}, which has no streams, for another one",
+            "JetStream is leaving cluster {:016x}, which has no streams, for another one",
             self.identity.cluster
         );
         self.identity = Identity::standalone(self.shared.host.random(), self.identity.boot);
@@ -144,7 +144,7 @@ impl Meta {
         (next.is_meta_retired, next.has_peers) = (false, true);
         if is_prepared && self.change_identity(next) {
             tracing::info!(
-                "JetStream joins cluster {:016x} through server {:?}",
+                "JetStream is joining cluster {:016x} through server {:?}",
                 leader.cluster,
                 leader.profile.name
             );

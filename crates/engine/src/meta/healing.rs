@@ -62,7 +62,7 @@ impl Meta {
             next.emptied = self.now.wall.0;
             "restarts empty".to_owned()
         };
-        let damage = Damage::somewhere(format!("it has lost its quorum for good, and {outcome}"));
+        let damage = Damage::somewhere(format!("it has permanently lost its quorum, and {outcome}"));
         let report = Report::new(&asset.account, &asset.config.name, Fault::Damaged(damage));
         tracing::warn!("{report}");
         advisory::fault(&self.shared, &mut *self.outgoing, report);

@@ -250,7 +250,7 @@ impl Meta {
             && self.shared.is_leaving.load(SeqCst)
             && let Err(error) = self.step_down(None)
         {
-            tracing::debug!("JetStream keeps the meta leadership: {error}");
+            tracing::debug!("JetStream cannot transfer the meta leadership: {error}");
         }
     }
 }

@@ -126,7 +126,7 @@ impl Meta {
             MetaInput::Frame(MetaFrame::Usage(usage), _) => self.receive_usage(usage),
             MetaInput::Raft(from, batch) => {
                 if let Err(error) = self.raft.step(NodeId(from), batch) {
-                    tracing::debug!("JetStream ignores a Raft batch from node {from}: {error}");
+                    tracing::debug!("JetStream ignored a Raft batch from node {from}: {error}");
                 }
             }
             MetaInput::Wal(event) => self.handle_wal_event(event),

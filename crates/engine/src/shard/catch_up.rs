@@ -176,7 +176,7 @@ impl Shard {
     fn install_failed(&mut self, group: u64, error: &InstallError) {
         self.catch_ups.sessions.remove(&group);
         let Some(replica) = self.replicas.get_mut(&group) else { return };
-        tracing::info!("{replica} restarts its catch-up: {error}");
+        tracing::info!("{replica} is restarting its catch-up: {error}");
         match error {
             InstallError::Diverged(_) => replica.needs_wipe = true,
             // The entry that added a new replica is later than anything it can have applied.

@@ -41,7 +41,7 @@ impl Shard {
             ShardInput::Stream(group, input) => self.handle_stream(group, input),
             ShardInput::Raft(from, batch) => {
                 if let Err(error) = self.raft.step(NodeId(from), batch) {
-                    tracing::debug!("JetStream ignores a Raft batch from node {from}: {error}");
+                    tracing::debug!("JetStream ignored a Raft batch from node {from}: {error}");
                 }
             }
             ShardInput::Wal(WalEvent::Persisted(receipt)) => self.wal_confirmed(receipt),

@@ -93,7 +93,7 @@ impl Shard {
         (replica.needs_wipe, replica.is_placeholder, replica.is_replicated) =
             (is_placeholder, is_placeholder, !is_alone);
         if asset.config.persist_mode == PersistMode::Async {
-            tracing::warn!("{replica} has persist_mode async: a crash may lose what it has acknowledged");
+            tracing::warn!("{replica} has persist_mode async: a crash can lose acknowledged messages");
         }
         replica.list_consumers();
         replica.with(&mut *self.outgoing, self.now, |stream, outside, _| stream.settle(outside));
@@ -127,7 +127,7 @@ impl Shard {
             // The log continues after everything that it ever held, because the WAL refuses a reused index.
             (replica.salvage, tail.base) = (std::mem::take(&mut tail.entries), log.end());
             let asset = Arc::clone(&replica.asset);
-            let damage = Damage::somewhere(format!("log entries from {first} on are missing"));
+            let damage = Damage::somewhere(format!("WAL entries from index {first} are missing"));
             self.report(&asset, Fault::Damaged(damage));
             if !self.apply_salvage(group, tail.base) {
                 return;

@@ -84,7 +84,7 @@ impl Shard {
                 let frame = Body::Stream(group, StreamFrame::Repair { epoch });
                 self.shared.send(&mut *self.outgoing, to, Lane::Bulk, frame, &data);
             }
-            Err(error) => tracing::debug!("{replica} cannot help with a repair: {error}"),
+            Err(error) => tracing::debug!("{replica} cannot serve a repair request: {error}"),
         }
         self.touch(group);
     }
@@ -148,7 +148,7 @@ impl Shard {
             self.shared.counters.digest_mismatches.fetch_add(1, Relaxed);
             tracing::error!(
                 "{replica} differs from its leader at log index {index}; compare the replicas with \
-                 $JS.API.SERVER.DIGEST and remove the odd one with `nats stream cluster peer-remove`"
+                 $JS.API.SERVER.DIGEST and remove the diverged one with `nats stream cluster peer-remove`"
             );
         }
     }

@@ -101,7 +101,7 @@ impl Shard {
         };
         while session.sent - session.acknowledged < window {
             let chunk = replica.stream.export(&mut session.export, CHUNK_BYTES);
-            let chunk = chunk.inspect_err(|error| tracing::info!("{replica} cancels a snapshot: {error}"));
+            let chunk = chunk.inspect_err(|error| tracing::info!("{replica} cancelled a snapshot: {error}"));
             let frame =
                 StreamFrame::Chunk { session: session.id, number: session.sent, point: session.point.take() };
             let is_sent = chunk.ok().flatten().is_some_and(|chunk| {

@@ -185,7 +185,7 @@ impl WalWriter {
         self.retry_due = Some(now + RETRY_AFTER);
         self.space.check(&self.shared, now);
         if self.shared.wal.stall.lock().replace(error.to_string()).is_none() {
-            tracing::error!("JetStream log cannot be written and is retrying: {error}");
+            tracing::error!("JetStream WAL cannot be written and is retrying: {error}");
         }
     }
 
@@ -194,7 +194,7 @@ impl WalWriter {
             self.shared.post(group, StreamInput::Reopen(Box::new(log)));
         }
         if self.attempt(Self::reclaim) && self.shared.wal.stall.lock().take().is_some() {
-            tracing::info!("JetStream log can be written again");
+            tracing::info!("JetStream WAL can be written again");
         }
     }
 
@@ -341,7 +341,7 @@ impl WalWriter {
         if self.shared.wal.failure.set(error.to_string()).is_err() {
             return;
         }
-        tracing::error!("JetStream log failed; this server stores nothing until it is restarted: {error}");
+        tracing::error!("JetStream WAL failed; this server stores nothing until it is restarted: {error}");
         self.shared.health.require_restart(error.to_string());
         let failure = Failure::of(error);
         for owner in (0..self.shared.shards.len()).map(Owner::Shard).chain([Owner::Meta]) {

@@ -32,7 +32,7 @@ impl Source<'_> {
     /// A number of `count` bytes, at most four, lowest first.
     fn number(&mut self, count: usize) -> Result<usize, Error> {
         let Some((bytes, rest)) = self.bytes.split_at_checked(count) else {
-            return Err(self.error("it ends within a number"));
+            return Err(self.error("truncated integer"));
         };
         self.bytes = rest;
         Ok(bytes.iter().rev().fold(0, |value, byte| value << 8 | usize::from(*byte)))
@@ -84,10 +84,10 @@ pub(super) fn decode(block: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
             0 => {
                 let length = source.literal_length(tag >> 2)?;
                 let Some((literal, rest)) = source.bytes.split_at_checked(length) else {
-                    return Err(source.error("it ends within a literal"));
+                    return Err(source.error("truncated literal"));
                 };
                 if literal.len() > end - out.len() {
-                    return Err(source.error("it holds more than it says"));
+                    return Err(source.error("longer than its declared length"));
                 }
                 out.extend_from_slice(literal);
                 source.bytes = rest;
@@ -109,15 +109,15 @@ pub(super) fn decode(block: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
             }
         };
         if distance == 0 || distance > out.len() - start {
-            return Err(source.error("a copy reaches before its start"));
+            return Err(source.error("copy offset out of range"));
         }
         if copied > end - out.len() {
-            return Err(source.error("it holds more than it says"));
+            return Err(source.error("longer than its declared length"));
         }
         copy(out, distance, copied);
     }
     if out.len() < end {
-        return Err(source.error("it holds less than it says"));
+        return Err(source.error("shorter than its declared length"));
     }
     Ok(())
 }
@@ -173,17 +173,17 @@ mod tests {
     #[test]
     fn nonsense_is_refused() {
         for (block, reason) in [
-            (&[][..], "it ends within a number"),
+            (&[][..], "truncated integer"),
             (&[0xff, 0xff, 0xff, 0xff, 0x01], "its content is too long"),
             (&[0x81, 0x80, 0x80, 0x02], "its content is too long"),
-            (&[5, 4, b'a'], "it ends within a literal"),
-            (&[1, 4, b'a', b'b'], "it holds more than it says"),
-            (&[2, 0, b'a'], "it holds less than it says"),
-            (&[9, 0, b'a', 1, 2], "a copy reaches before its start"),
-            (&[9, 1, 0], "a copy reaches before its start"),
-            (&[4, 0, b'a', 1, 1], "it holds more than it says"),
-            (&[4, 0, b'a', 2, 1], "it ends within a number"),
-            (&[4, 0xf0], "it ends within a number"),
+            (&[5, 4, b'a'], "truncated literal"),
+            (&[1, 4, b'a', b'b'], "longer than its declared length"),
+            (&[2, 0, b'a'], "shorter than its declared length"),
+            (&[9, 0, b'a', 1, 2], "copy offset out of range"),
+            (&[9, 1, 0], "copy offset out of range"),
+            (&[4, 0, b'a', 1, 1], "longer than its declared length"),
+            (&[4, 0, b'a', 2, 1], "truncated integer"),
+            (&[4, 0xf0], "truncated integer"),
         ] {
             assert_eq!(unpack(block).unwrap_err(), Error::Block { size: block.len(), reason }, "{block:?}");
         }

@@ -60,7 +60,8 @@ where
 {
     let members = Option::<BTreeMap<String, T>>::deserialize(deserializer)?.unwrap_or_default();
     let numbered = members.into_iter().map(|(name, member)| {
-        let sequence = name.parse().map_err(|_| D::Error::custom(format!("{name:?} is no sequence")))?;
+        let sequence =
+            name.parse().map_err(|_| D::Error::custom(format!("{name:?} is not a sequence number")))?;
         Ok((sequence, member))
     });
     numbered.collect()

@@ -163,7 +163,7 @@ fn content(kind: u8, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
         out.extend_from_slice(stored);
     }
     if crc::masked(&out[start..]) != u32::from_le_bytes(*sum) {
-        return Err(Error::Block { size: stored.len(), reason: "its checksum is another one" });
+        return Err(Error::Block { size: stored.len(), reason: "checksum mismatch" });
     }
     Ok(())
 }
@@ -250,7 +250,7 @@ mod tests {
         );
         let mut bytes = pack(b"content that is long enough to be a literal");
         *bytes.last_mut().unwrap() ^= 1;
-        assert!(said(&bytes).ends_with("its checksum is another one"));
+        assert!(said(&bytes).ends_with("checksum mismatch"));
     }
 
     /// Every single bit of an archive turned: it is read as before, or refused, and never takes more memory than a block.

@@ -52,7 +52,7 @@ pub enum RestoreError {
     #[error("error in state.json: {0}")]
     State(DecodeError),
     /// The state names sequences that no stream reaches.
-    #[error("error in state.json: sequences {} to {} are no range", .0.start, .0.end)]
+    #[error("error in state.json: sequences {} to {} are not a valid range", .0.start, .0.end)]
     Range(Range<u64>),
     /// A document that nothing needs to be so large for.
     #[error("entry of {size} bytes exceeds {DOCUMENT_BYTES_MAX} bytes")]
@@ -310,7 +310,7 @@ impl Restore {
             name.clone_into(&mut config.name);
         }
         if !name::is_valid(name) || config.effective_name() != name {
-            return Err(failed("failed to add", &"its name is another one or not valid"));
+            return Err(failed("failed to add", &"its name is invalid or does not match its entry"));
         }
         let admitted = self.stream.admit_consumer(outside, (&config, ConsumerAction::Create, false));
         let refused = |error: ApiError| {
@@ -318,7 +318,7 @@ impl Restore {
         };
         let mut config = match admitted.map_err(refused)? {
             Admission::Create(config) => config,
-            Admission::Update(_) => return Err(failed("failed to add", &"it is there twice")),
+            Admission::Update(_) => return Err(failed("failed to add", &"duplicate consumer name")),
         };
         name.clone_into(&mut config.name);
         let range = (self.stream.store.state().first_sequence, self.state.last_seq);
@@ -348,7 +348,7 @@ impl Restore {
             return refuse("out of order");
         }
         if sequence > SEQUENCE_MAX {
-            return refuse("is higher than any stream gets");
+            return refuse("exceeds the maximum sequence");
         }
         Ok(())
     }

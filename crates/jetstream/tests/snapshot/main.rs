@@ -268,8 +268,8 @@ fn refusals_name_the_reason() {
     assert_eq!(said(&[message(1, "a", "", "")]), "expected state.json first");
     assert_eq!(said(&[document("../state.json", "{}")]), "expected state.json first");
     assert!(said(&[document("state.json", "{")]).starts_with("error in state.json: "));
-    assert_eq!(said(&[state(1, 9, 7, 0)]), "error in state.json: sequences 9 to 7 are no range");
-    assert!(said(&[state(1, 1, u64::MAX, 0)]).ends_with("are no range"));
+    assert_eq!(said(&[state(1, 9, 7, 0)]), "error in state.json: sequences 9 to 7 are not a valid range");
+    assert!(said(&[state(1, 1, u64::MAX, 0)]).ends_with("are not a valid range"));
     assert_eq!(said(&[one()]), "EOF");
     assert_eq!(said(&[one(), document("a", "")]), "expected message sequence");
     assert_eq!(
@@ -284,7 +284,7 @@ fn refusals_name_the_reason() {
     );
     assert_eq!(
         said(&[one(), message(u64::MAX, "a", "", "")]),
-        format!("message sequence {} is higher than any stream gets", u64::MAX)
+        format!("message sequence {} exceeds the maximum sequence", u64::MAX)
     );
     let ttl = "NATS/1.0\r\nNats-TTL: soon\r\n\r\n";
     assert_eq!(

@@ -111,7 +111,7 @@ impl Disk for OsDisk {
 
     fn free_space(&self, path: &Path) -> Result<Option<u64>> {
         let Some(call) = self.calls.free_space else { return Ok(None) };
-        call(path).map(Some).at("ask for free space", path)
+        call(path).map(Some).at("get free space of", path)
     }
 }
 

@@ -312,7 +312,7 @@ pub enum Error {
     #[error(transparent)]
     Aside(#[from] crate::state_file::Error),
     /// An earlier failure ended the log: what is on disk is unknown until it is opened again.
-    #[error("the log takes nothing after an earlier failure: {reason}")]
+    #[error("the WAL rejects writes after an earlier failure: {reason}")]
     Failed {
         /// That failure.
         reason: String,
@@ -330,7 +330,7 @@ pub enum Error {
         last: u64,
     },
     /// The payload is too long. Nothing was appended.
-    #[error("a payload of {length} bytes, the log takes {limit}")]
+    #[error("payload of {length} bytes exceeds the WAL limit of {limit}")]
     TooLarge {
         /// Its length.
         length: usize,
@@ -352,7 +352,7 @@ pub enum Error {
         segment: u64,
     },
     /// A segment was written by a later version.
-    #[error("segment {segment:016x}.wal has version {found}, this server knows {known}")]
+    #[error("segment {segment:016x}.wal has version {found}, this server supports {known}")]
     Version {
         /// Its sequence.
         segment: u64,
@@ -362,10 +362,10 @@ pub enum Error {
         known: u16,
     },
     /// What is read is not what was written.
-    #[error("damaged log: {0}")]
+    #[error("damaged WAL: {0}")]
     Damaged(Damage),
     /// The entry is not in the log: released, never appended, or lost.
-    #[error("group {} has no entry {index} in the log", group.0)]
+    #[error("group {} has no entry {index} in the WAL", group.0)]
     Missing {
         /// Whose.
         group: GroupId,

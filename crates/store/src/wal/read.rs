@@ -65,7 +65,7 @@ impl Wal {
             let body = unseal(segment.key.as_ref(), segment.sequence, offset, bytes);
             let body = body.map_err(|reason| damaged(segment, offset..next, reason))?;
             let Some(decoded) = Body::decode(&body) else {
-                return Err(damaged(segment, offset..next, "a body of no kind".to_owned()));
+                return Err(damaged(segment, offset..next, "undecodable frame".to_owned()));
             };
             match decoded {
                 Body::Record(Record::Entry { group: found, index, term, is_membership, payload })

@@ -235,7 +235,7 @@ impl Recovery<'_> {
             let link = found.header.as_ref().map(|header| (header.previous, header.previous_end));
             let outcome = self.take(found, end);
             if at + 1 < count && end == End::Open && outcome.next.is_none() {
-                let reason = "others follow and it has no end".to_owned();
+                let reason = "the end marker is missing".to_owned();
                 self.report_damage(sequence, None, reason);
             }
             last = Some(Last { sequence, link, outcome });
@@ -334,7 +334,7 @@ impl Recovery<'_> {
                     self.track(scan, &body, offset..next);
                     self.replay(body, offset);
                 }
-                None => self.skip_damage(offset..next, "a body of no kind".to_owned()),
+                None => self.skip_damage(offset..next, "undecodable frame".to_owned()),
             }
             offset = next;
         }
@@ -469,7 +469,7 @@ impl Recovery<'_> {
     fn report_missing(&mut self, first: u64, last: u64) {
         let reason = match first == last {
             true => "the file is missing".to_owned(),
-            false => format!("it is missing, and so are all to {}", segment_name(last)),
+            false => format!("it is missing, as are all segments up to {}", segment_name(last)),
         };
         self.report_damage(first, None, reason);
     }

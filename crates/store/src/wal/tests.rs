@@ -281,7 +281,7 @@ fn a_failure_is_the_end_and_what_is_on_disk_is_found_by_opening() {
         let first = wal.sync().unwrap_err();
         assert!(matches!(&first, Error::Disk(_)), "{first}");
         let again = wal.sync().unwrap_err();
-        assert_eq!(again.to_string(), format!("the log takes nothing after an earlier failure: {first}"));
+        assert_eq!(again.to_string(), format!("the WAL rejects writes after an earlier failure: {first}"));
         assert!(matches!(wal.remove(ONE), Err(Error::Failed { .. })));
         drop(wal);
         disk.crash(Loss::Random);

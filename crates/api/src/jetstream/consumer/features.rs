@@ -40,7 +40,7 @@ fn check_dead_letter(config: &ConsumerConfig, stream: &StreamConfig) -> Result<(
     }
     // What is published there has the rights of the server: it must not become a request to it.
     if subject.starts_with("$JS.") || subject.starts_with("$SYS.") {
-        return refused("must not be one of the server's own");
+        return refused("must not start with $JS. or $SYS.");
     }
     if config.ack_policy != AckPolicy::Explicit {
         return Err(ErrorCode::CONSUMER_DEAD_LETTER_REQUIRES_EXPLICIT_ACK.into());

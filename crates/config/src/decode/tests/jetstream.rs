@@ -116,8 +116,8 @@ fn a_weaker_mode_is_asked_for_by_name_and_warned_of() {
     assert_eq!(
         warnings("jetstream { sync_interval: 10s }"),
         [
-            ":1:13: sync_interval of 10s: messages are acknowledged before they are on stable storage, and a crash of \
-          the machine may lose them; without this option, or with always, they are there first"
+            ":1:13: sync_interval of 10s: messages are acknowledged before they are synced, so a power loss can lose them; \
+             remove the option to sync before every ack"
         ]
     );
     assert!(warnings("jetstream { sync_interval: always }").is_empty());

@@ -58,7 +58,7 @@ impl Restore {
     /// Raises the stream's last sequence.
     fn extend_to(&mut self, sequence: u64, timestamp: i64) -> Result<(), RestoreError> {
         if sequence > SEQUENCE_MAX {
-            return Err(RestoreError::Message { sequence, problem: "is higher than any stream gets" });
+            return Err(RestoreError::Message { sequence, problem: "exceeds the maximum sequence" });
         }
         if sequence > self.state.last_seq {
             (self.state.last_seq, self.state.last_ts) = (sequence, api_time(Timestamp(timestamp)));

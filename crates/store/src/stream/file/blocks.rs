@@ -314,7 +314,7 @@ impl Blocks {
         if bytes.len() == place.end - place.start {
             Ok(Bytes::from(bytes))
         } else {
-            Err(Unreadable::Damaged("chunk cut short".to_owned()))
+            Err(Unreadable::Damaged("truncated chunk".to_owned()))
         }
     }
 
@@ -335,7 +335,7 @@ impl Blocks {
         let bytes = Bytes::from(read(&*file, u64::from(first.at), length as usize)?);
         let packer = self.shared.packer(block.facts.number);
         let chunks = (number..number + count).rev();
-        let mut result = Err(Unreadable::Damaged("chunk cut short".to_owned()));
+        let mut result = Err(Unreadable::Damaged("truncated chunk".to_owned()));
         for chunk in chunks {
             let reference = &index.chunks[chunk as usize];
             let start = ((reference.at - first.at) as usize).min(bytes.len());
@@ -444,7 +444,7 @@ pub(super) fn unpack(
     reference: &ChunkRef,
 ) -> Result<Bytes, &'static str> {
     if chunk.len() != reference.stored as usize + HEADER {
-        return Err("chunk cut short");
+        return Err("truncated chunk");
     }
     let stored = chunk.slice(HEADER..);
     let raw = match packer.header(reference.at, chunk) {
@@ -452,5 +452,5 @@ pub(super) fn unpack(
         _ if packer.is_plain(reference.stored, length) => stored,
         _ => return Err("chunk header is damaged"),
     };
-    if raw.len() == length as usize { Ok(raw) } else { Err("length of a chunk differs") }
+    if raw.len() == length as usize { Ok(raw) } else { Err("chunk length mismatch") }
 }

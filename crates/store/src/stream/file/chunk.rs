@@ -121,12 +121,12 @@ impl Packer {
             let key = self.key.as_ref().ok_or("encrypted chunk in a stream without a key")?;
             let mut place = [0; COVERED];
             put_header(header, &mut place);
-            raw = key.open(&place, &raw).map(Bytes::from).map_err(|_| "encrypted chunk does not open")?;
+            raw = key.open(&place, &raw).map(Bytes::from).map_err(|_| "chunk cannot be decrypted")?;
         }
         if header.form & COMPRESSED != 0 {
             raw = decompress(&raw, header.raw as usize)?;
         }
-        if raw.len() == header.raw as usize { Ok(raw) } else { Err("length of a chunk differs") }
+        if raw.len() == header.raw as usize { Ok(raw) } else { Err("chunk length mismatch") }
     }
 }
 

@@ -190,7 +190,7 @@ fn copy_source(shared: &Shared, source: &Source, out: &mut Out) -> Result<(), St
             let parts =
                 record::parse(shared.identity, bytes).map_err(|reason| lost(sequence..=sequence, reason))?;
             if parts.sequence != sequence || parts.erased {
-                return Err(lost(sequence..=sequence, "another record in its place"));
+                return Err(lost(sequence..=sequence, "unexpected record at this offset"));
             }
             out.push(bytes, &parts)?;
             slot = source.dead.next_clear(slot + 1);

@@ -89,9 +89,9 @@ pub(super) fn decode(
     expected: u64,
     bytes: &[u8],
 ) -> Result<Index, &'static str> {
-    let (body, sum) = stored_checksum(bytes).ok_or("index cut short")?;
+    let (body, sum) = stored_checksum(bytes).ok_or("truncated index")?;
     if sum != expected {
-        return Err("index is not the one of the checkpoint");
+        return Err("index does not match the checkpoint");
     }
     if sum != checksum(identity, block, body) {
         return Err("index checksum differs");
@@ -113,7 +113,7 @@ pub(super) fn open(shared: &Shared, facts: &Facts, stored: Vec<u8>) -> Result<In
     if index.slots() == facts.slots {
         Ok(index)
     } else {
-        Err("index has another number of slots than the checkpoint")
+        Err("index slot count does not match the checkpoint")
     }
 }
 

@@ -57,7 +57,7 @@ impl BlockReader {
         let damage = |reason| self.damage(slot..slot + 1, reason);
         let parts = record::parse(self.identity, bytes).map_err(damage)?;
         if parts.sequence != self.index.sequence(slot) || parts.erased {
-            return Err(damage("another record in its place"));
+            return Err(damage("unexpected record at this offset"));
         }
         Ok(Append {
             sequence: parts.sequence,

@@ -119,7 +119,7 @@ pub(super) fn claim(bytes: &[u8]) -> Option<(u32, u64)> {
 
 /// Reads and checks the record at the start of `bytes`; why it cannot be one, if it is not.
 pub(super) fn parse(identity: Identity, bytes: &[u8]) -> Result<Parts, &'static str> {
-    let length = u32_at(bytes, 0).ok_or("record cut short")? as usize;
+    let length = u32_at(bytes, 0).ok_or("truncated record")? as usize;
     if length < FIXED || length > bytes.len() {
         return Err("impossible record length");
     }

@@ -132,7 +132,7 @@ impl History {
         if history.has_base {
             history.journal = Journal { len: found.len, base: found.first, ..history.journal };
         } else if !history.is_new {
-            history.report(if missing { "file is missing" } else { "no base can be read" });
+            history.report(if missing { "file is missing" } else { "no readable base record" });
         }
         Ok(history)
     }
@@ -144,7 +144,7 @@ impl History {
 
     fn replay(&mut self, shared: &Shared, frame: &Frame) -> Result<(), Error> {
         let Some(record) = unseal(shared, frame)? else {
-            self.report(&format!("record {} cannot be understood", frame.number));
+            self.report(&format!("record {} cannot be decoded", frame.number));
             return Ok(());
         };
         if record.base {
@@ -482,7 +482,7 @@ fn cut_off(index: &Index, len: u32, expected: u32) -> Vec<Lost> {
             let reason = if len == 0 {
                 "file is missing or empty".to_owned()
             } else {
-                format!("{len} of {expected} bytes are there")
+                format!("truncated to {len} of {expected} bytes")
             };
             let sequences = index.sequence(slots.start)..=index.sequence(slots.end - 1);
             lost.push(Lost { sequences, reason, is_exact: true });

@@ -71,7 +71,7 @@ pub(super) fn block(shared: &Shared, facts: &Facts) -> disk::Result<Scanned> {
         scan.piece(piece, limit);
     }
     if facts.slots > 0 && scan.next <= facts.last {
-        let reason = format!("{} of {} bytes are there", bytes.len(), facts.len);
+        let reason = format!("truncated to {} of {} bytes", bytes.len(), facts.len);
         scan.missing(bytes.len() as u32, facts.last + 1, &reason);
     }
     Ok(Scanned { index: scan.index, lost: scan.lost, len: bytes.len() as u32 })
@@ -89,7 +89,7 @@ fn pieces(packer: &Packer, bytes: &Bytes, may_be_plain: bool) -> Vec<Piece> {
         };
         let stored = bytes.slice((at + HEADER).min(end).min(bytes.len())..end.min(bytes.len()));
         let raw = match &header {
-            Some(_) if end > bytes.len() => Err("chunk cut short"),
+            Some(_) if end > bytes.len() => Err("truncated chunk"),
             Some(header) => packer.unpack(header, stored.clone()),
             None if may_be_plain => Ok(stored.clone()),
             None => Err("chunk header is damaged"),
@@ -150,7 +150,9 @@ impl Scan {
                     at += parts.end;
                     continue;
                 }
-                Ok(parts) => format!("record of {} where {} to {limit} belong", parts.sequence, self.next),
+                Ok(parts) => {
+                    format!("record has sequence {}, expected {} to {limit}", parts.sequence, self.next)
+                }
                 Err(reason) => reason.to_owned(),
             };
             let (behind, sequence) = self.resume(raw, at, limit);
