@@ -54,6 +54,7 @@ pub(super) fn meta(engine: &Engine) -> Option<MetaClusterInfo> {
         },
         cluster_size: signed(view.size as u64),
         quorum_needed: signed(view.quorum as u64),
+        non_voter: !view.is_meta_voter,
         pending,
         pending_requests: pending,
         snapshot: Some(MetaSnapshotStats { pending_entries, ..MetaSnapshotStats::default() }),

@@ -77,6 +77,8 @@ pub struct ClusterView {
     pub meta_leader: Option<u32>,
     /// This server's replica of the meta group.
     pub meta: GroupStatus,
+    /// Whether that replica is a voter. Learners and retired replicas are not.
+    pub is_meta_voter: bool,
     /// Conflicts that an administrator has to resolve, each with its remedy.
     pub problems: Vec<String>,
     /// This server's disk is stalled, so it takes no part in Raft.

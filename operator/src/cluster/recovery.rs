@@ -41,15 +41,17 @@ pub fn next<'a>(
 }
 
 fn bound<'a>(server: &'a Server, claim: &'a Claim, health: &Health) -> Option<Recovery<'a>> {
+    let is_gone = claim.phase == "Lost" && !server.is_ready();
     let reason = if claim.deleting {
         "it was deleted"
-    } else if claim.phase == "Lost" && !server.is_ready() {
+    } else if is_gone {
         "its PersistentVolume is gone"
     } else {
         return None;
     };
     let wait = |text: String| Some(Recovery::Wait(format!("{text} before PVC {} is replaced", claim.name)));
-    if let Some(obstacle) = health.obstacle(Some(&server.name)) {
+    // A volume that is gone needs only a meta leader: other servers may be unhealthy until it is replaced.
+    if let Some(obstacle) = health.obstacle_among(|name| !is_gone && name != server.name) {
         return wait(obstacle);
     }
     // A deleted PVC keeps its data until the pod is gone, so unreplicated streams can still be saved.

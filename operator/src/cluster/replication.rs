@@ -113,7 +113,7 @@ pub async fn rescue(pass: &Pass<'_>, observed: &Observed, outcome: &mut Outcome)
         return Ok(());
     };
     let Some(target) = target(pass, observed, survivor) else { return Ok(()) };
-    let quorum = health.survivors.len();
+    let quorum = health.rescue_quorum();
     pass.context.writer.checkpoint()?;
     tracing::warn!(cluster = pass.identity.name, quorum, "requesting a meta group rescue");
     if let Err(error) = system::administer(&target, system::RESCUE, &json!({ "quorum_needed": quorum })).await

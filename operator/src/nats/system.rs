@@ -67,6 +67,8 @@ pub struct JetStreamReport {
     pub reserved_storage: i64,
     /// Bytes reserved by the `max_bytes` of memory streams.
     pub reserved_memory: i64,
+    /// How many more replicated streams `max_ha_assets` allows; `None` without a limit.
+    pub free_ha_assets: Option<i64>,
     /// The server's view of the meta group; `None` if its version does not support replication.
     pub meta: Option<MetaClusterInfo>,
     /// The stream groups that this server leads; `None` if the request failed.
@@ -202,7 +204,11 @@ async fn jetstream(connection: &mut Connection) -> Result<Option<JetStreamReport
     } else {
         Some(Vec::new())
     };
+    let max_ha_assets = jsz.limits.map(|limits| limits.max_ha_assets).filter(|max| *max > 0);
+    // `ha_assets` includes the meta group, which does not count towards the limit.
+    let replicated = jsz.stats.ha_assets.saturating_sub(1);
     Ok(Some(JetStreamReport {
+        free_ha_assets: max_ha_assets.map(|max| max.saturating_sub(replicated)),
         groups,
         meta: jsz.meta,
         reserved_storage: signed(jsz.stats.reserved_storage),

@@ -74,6 +74,7 @@ async fn a_pinned_server_founds_no_cluster() {
     cluster.add(&myelin(), "jetstream { store_dir: \"%DIR%/js\", cluster_id: \"00000000000000aa\" }").await;
     await_health_error(&cluster, 0, "meta leader").await;
     assert!(cluster.try_api(0, "INFO", &Value::Null).await.is_err());
+    assert_eq!(cluster[0].get_json("/jsz").await["meta_cluster"]["non_voter"], true);
     let unpinned = cluster.config(0, CONFIG).replace("%CLUSTER_PORT%", "-1");
     cluster[0].reload(&unpinned).await.unwrap();
     cluster.await_healthy().await;

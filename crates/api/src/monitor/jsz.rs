@@ -190,6 +190,9 @@ pub struct MetaClusterInfo {
     pub cluster_size: i64,
     /// How many are needed to decide.
     pub quorum_needed: i64,
+    /// This server has no vote: it is a learner, or its store was rolled back or damaged. A Myelin extension.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub non_voter: bool,
     /// Fewer than that decide now.
     #[serde(skip_serializing_if = "is_zero")]
     pub rescue: bool,

@@ -128,6 +128,7 @@ impl Meta {
             quorum: voting.unwrap_or(voters.len()) / 2 + 1,
             meta_leader: if is_following { group.leader() } else { claimed },
             meta: GroupStatus::default(),
+            is_meta_voter: group.status.is_some() && group.is_voter(self.identity.meta_replica),
             problems: self.problems(),
             is_stalled: self.peers.is_wal_stalled(),
             is_recorded: self.is_recorded,

@@ -8,12 +8,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::cluster::facts::Server;
 use crate::nats::system::Replica;
 
+/// A server with this tag gets no new replicas.
+const EXCLUDE_TAG: &str = "!jetstream";
+
 /// A remaining server and its unused capacity.
 struct Host<'a> {
     name: &'a str,
     tags: &'a [String],
     free_file: i64,
     free_memory: i64,
+    free_ha_assets: Option<i64>,
 }
 
 impl<'a> Host<'a> {
@@ -25,6 +29,7 @@ impl<'a> Host<'a> {
             tags: &server.report.as_ref()?.tags,
             free_file: free(jetstream.storage, jetstream.reserved_storage),
             free_memory: free(jetstream.memory, jetstream.reserved_memory),
+            free_ha_assets: jetstream.free_ha_assets,
         })
     }
 
@@ -74,6 +79,16 @@ fn place(stream: &Replica, hosts: &mut [Host<'_>], unique: Option<&str>) -> Resu
     if stream.replicas > eligible.len() {
         return Err(format!("placement tags {}", stream.tags.join(", ")));
     }
+    let holds = |host: &Host<'_>| stream.group.members.contains(host.name);
+    eligible.retain(|host| holds(host) || !host.tags.iter().any(|tag| tag == EXCLUDE_TAG));
+    if stream.replicas > eligible.len() {
+        return Err(format!("servers are tagged {EXCLUDE_TAG}"));
+    }
+    let is_replicated = stream.replicas > 1;
+    eligible.retain(|host| holds(host) || !is_replicated || host.free_ha_assets.is_none_or(|free| free > 0));
+    if stream.replicas > eligible.len() {
+        return Err("servers have reached max_ha_assets".to_owned());
+    }
     // A placement tag with the unique prefix switches the uniqueness rule off for that stream.
     let unique =
         unique.filter(|prefix| !stream.tags.iter().any(|tag| tag.to_lowercase().starts_with(prefix)));
@@ -81,8 +96,9 @@ fn place(stream: &Replica, hosts: &mut [Host<'_>], unique: Option<&str>) -> Resu
     if stream.replicas > unused.len() {
         return Err(format!("needs {} distinct {} tags", stream.replicas, unique.unwrap_or_default()));
     }
-    let holds = |host: &Host<'_>| stream.group.members.contains(host.name);
-    eligible.sort_by_key(|host| Reverse((holds(host), host.free(stream))));
+    eligible.sort_by_key(|host| {
+        Reverse((holds(host), host.free(stream) >= stream.bytes, host.free_ha_assets, host.free(stream)))
+    });
     let chosen =
         eligible.into_iter().filter(|host| host.domain(unique).is_some_and(|domain| unused.remove(&domain)));
     let new: Vec<_> = chosen.take(stream.replicas).filter(|host| !holds(host)).collect();
@@ -91,6 +107,7 @@ fn place(stream: &Replica, hosts: &mut [Host<'_>], unique: Option<&str>) -> Resu
     }
     for host in new {
         *(if stream.in_memory { &mut host.free_memory } else { &mut host.free_file }) -= stream.bytes;
+        host.free_ha_assets = host.free_ha_assets.map(|free| free - i64::from(is_replicated));
     }
     Ok(())
 }

@@ -36,9 +36,9 @@ pub enum State {
     Unknown,
     /// The cluster id is pinned and every server is empty.
     DataLost,
-    /// Too few members with data answer to elect a meta leader.
+    /// Too few voters answer to elect a meta leader.
     QuorumLost,
-    /// Enough members answer, but none is the meta leader.
+    /// Enough voters answer, but none is the meta leader.
     MetaLeaderMissing,
     /// The meta group has an offline member that is not a pod of this cluster.
     MetaGroupDrift,
@@ -67,6 +67,8 @@ pub struct Health {
     pub state: State,
     /// Servers that answer and hold this cluster's data.
     pub survivors: Vec<String>,
+    /// The survivors that can vote in the meta group.
+    pub voters: Vec<String>,
     /// Offline members that are not pods of this cluster.
     pub strangers: Vec<String>,
     /// The smallest StatefulSet size that includes every member.
@@ -132,10 +134,12 @@ impl Health {
             .collect();
         let quorum = views().map(|(_, view)| view.quorum_needed).max().filter(|needed| *needed > 0);
         let quorum = usize::try_from(quorum.unwrap_or(meta.size / 2 + 1)).unwrap_or(usize::MAX);
+        let voters: Vec<String> =
+            views().filter(|(_, view)| !view.non_voter).map(|(name, _)| name.clone()).collect();
         let state = match leader {
             None if all_empty && meta.cluster_id.is_some() => State::DataLost,
             None if survivors.is_empty() => State::Unknown,
-            None if survivors.len() < quorum && views().all(|(_, view)| view.leader.is_empty()) => {
+            None if voters.len() < quorum && views().all(|(_, view)| view.leader.is_empty()) => {
                 State::QuorumLost
             }
             None => State::MetaLeaderMissing,
@@ -145,7 +149,7 @@ impl Health {
             Some(_) => State::AllCurrent,
         };
         let survivors = survivors.iter().map(|server| server.name.clone()).collect();
-        Self { span: span(input.prefix, &meta.members), meta, state, survivors, strangers, faults }
+        Self { span: span(input.prefix, &meta.members), meta, state, survivors, voters, strangers, faults }
     }
 
     /// Why the cluster cannot do without the server `except`, or, given `None`, why it is not fully healthy.
@@ -170,12 +174,18 @@ impl Health {
         self.faults.iter().any(|fault| fault.server == server)
     }
 
+    /// The quorum that a rescue asks for. With no voter left, it continues from one survivor's catalogue.
+    #[must_use]
+    pub fn rescue_quorum(&self) -> usize {
+        self.voters.len().max(1)
+    }
+
     /// The annotation value that authorizes a rescue. It names the new quorum and the start of this outage,
     /// so an annotation left over from an earlier outage has no effect.
     #[must_use]
     pub fn rescue_token(&self) -> Option<String> {
         let since = self.meta.leaderless_since.as_ref().filter(|_| self.state == State::QuorumLost)?;
-        Some(format!("{}@{}", self.survivors.len(), since.0.as_second()))
+        Some(format!("{}@{}", self.rescue_quorum(), since.0.as_second()))
     }
 }
 

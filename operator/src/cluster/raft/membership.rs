@@ -55,6 +55,10 @@ pub fn next(input: &Input<'_>) -> (i32, Option<Change>) {
         return (0, None);
     }
     if health.meta.cluster_id.is_none() {
+        if (wanted..current).any(|ordinal| may_be_member(input, ordinal)) {
+            let waiting_for = "the servers to report one JetStream cluster id, so that streams can be moved";
+            return (current, Some(Change::Wait(waiting_for.to_owned())));
+        }
         // Retained volumes may hold a cluster, so all their servers start together.
         let size = if current == 0 { input.volumes.max(1) } else { current }.min(wanted);
         return (size, (size < wanted).then_some(Change::Bootstrap));
@@ -65,9 +69,36 @@ pub fn next(input: &Input<'_>) -> (i32, Option<Change>) {
         return (wanted, None);
     }
     if health.meta.leader.is_some() && health.span < size {
+        let leaving = input.servers.iter().find(|server| server.ordinal == size - 1);
+        if let Some(server) = leaving.filter(|server| may_hold_streams(server)) {
+            let waiting_for = format!(
+                "{} to report that it holds no streams (it is not in the meta group; to discard them, delete \
+                 its PVC and pod)",
+                server.name
+            );
+            return (size, Some(Change::Wait(waiting_for)));
+        }
         return (size - 1, None);
     }
     (size, Some(shrink(input, size)))
+}
+
+/// Whether a server reports streams, or is ready but did not answer. A pod that cannot start does not count,
+/// so that a failed scale-up can be undone.
+fn may_hold_streams(server: &Server) -> bool {
+    match &server.replicas {
+        Some(replicas) => !replicas.is_empty(),
+        None if server.report.is_none() => server.is_ready(),
+        None => server.jetstream().is_some_and(|jetstream| jetstream.streams > 0),
+    }
+}
+
+/// Whether this ordinal may have data of a cluster whose members are not known yet.
+fn may_be_member(input: &Input<'_>, ordinal: i32) -> bool {
+    match input.servers.iter().find(|server| server.ordinal == ordinal && server.report.is_some()) {
+        Some(server) => server.cluster_id().is_some() || may_hold_streams(server),
+        None => ordinal < input.volumes,
+    }
 }
 
 /// The next step in removing the member with the highest ordinal.

@@ -206,6 +206,20 @@ fn a_rescue_token_is_valid_for_one_outage() {
 }
 
 #[test]
+fn servers_that_cannot_vote_do_not_count_towards_the_quorum() {
+    let mut cluster = Cluster::new(3, 0);
+    cluster.meta(2).non_voter = true;
+    assert_eq!(cluster.health().state, State::AllCurrent, "a learner is healthy");
+    (0..3).for_each(|at| cluster.meta(at).leader.clear());
+    assert_eq!(cluster.health().state, State::MetaLeaderMissing);
+    for at in [1, 0] {
+        cluster.meta(at).non_voter = true;
+        assert_eq!(cluster.health().state, State::QuorumLost);
+        assert_eq!(cluster.health().rescue_token().as_deref(), Some("1@1000"));
+    }
+}
+
+#[test]
 fn the_meta_leader_restarts_last() {
     assert_eq!(Cluster::new(3, 2).roll(), (vec![1, 0, 2], Step::Done));
     assert_eq!(Cluster::new(5, 1).roll(), (vec![4, 3, 2, 0, 1], Step::Done));
@@ -262,6 +276,32 @@ fn a_pod_stops_only_after_evacuation_and_removal() {
 }
 
 #[test]
+fn a_removed_server_keeps_its_pod_while_it_may_hold_streams() {
+    let mut cluster = Cluster::new(3, 0);
+    cluster.stream("A/s", &[2], |_| ());
+    cluster.meta(0).replicas.pop();
+    assert!(matches!(cluster.scale(2), (3, Some(Change::Wait(_)))));
+    cluster.servers[2].replicas = None;
+    cluster.servers[2].report = None;
+    assert!(matches!(cluster.scale(2), (3, Some(Change::Wait(_)))));
+    cluster.servers[2].ready_since = None;
+    assert_eq!(cluster.scale(2), (2, None), "the pod cannot start");
+}
+
+#[test]
+fn without_a_cluster_id_only_empty_servers_are_scaled_away() {
+    let mut cluster = Cluster::new(3, 0);
+    cluster.recorded = MetaGroup::default();
+    cluster.meta(0).cluster_id = "00000000000000b2".to_owned();
+    assert!(matches!(cluster.scale(1), (3, Some(Change::Wait(_)))));
+    (0..3).for_each(|at| cluster.wipe(at));
+    assert_eq!(cluster.scale_with(1, 3), (1, None));
+    cluster.servers[1].report = None;
+    assert!(matches!(cluster.scale_with(1, 3), (3, Some(Change::Wait(_)))));
+    assert_eq!(cluster.scale_with(1, 1), (1, None), "the silent server has no volume");
+}
+
+#[test]
 fn a_cluster_wakes_with_all_members_even_if_replicas_was_lowered() {
     let mut cluster = Cluster::new(5, 0);
     assert_eq!(cluster.scale(0), (0, None));
@@ -283,6 +323,22 @@ fn streams_that_would_not_fit_are_named() {
 }
 
 #[test]
+fn excluded_and_full_servers_keep_their_replicas_but_take_no_more() {
+    let blocked = |text: &str| (3, Some(Change::Blocked(vec![text.to_owned()])));
+    let mut cluster = Cluster::new(3, 0);
+    cluster.report(0).tags = vec!["!jetstream".to_owned()];
+    cluster.jetstream(0).free_ha_assets = Some(0);
+    cluster.jetstream(1).free_ha_assets = Some(1);
+    cluster.stream("A/first", &[0, 2], |_| ());
+    cluster.report(1).tags = vec!["!jetstream".to_owned()];
+    assert_eq!(cluster.scale(2), blocked("A/first (servers are tagged !jetstream)"));
+    cluster.report(1).tags.clear();
+    cluster.stream("A/second", &[0, 2], |_| ());
+    cluster.stream("A/single", &[2], |_| ());
+    assert_eq!(cluster.scale(2), blocked("A/second (servers have reached max_ha_assets)"));
+}
+
+#[test]
 fn replicas_need_distinct_zones() {
     let mut cluster = Cluster::new(3, 0);
     cluster.stream("A/s", &[0, 2], |_| ());
@@ -290,6 +346,19 @@ fn replicas_need_distinct_zones() {
     assert_eq!(misfits(&cluster.servers, 2, Some("az:")), ["A/s (needs 2 distinct az: tags)"]);
     cluster.report(1).tags = vec!["AZ:b".to_owned()];
     assert!(misfits(&cluster.servers, 2, Some("az:")).is_empty());
+}
+
+#[test]
+fn a_lost_pvc_needs_only_a_meta_leader() {
+    let lost = Claim { name: "js-c-0".to_owned(), phase: "Lost".to_owned(), ..Claim::default() };
+    let mut cluster = Cluster::new(5, 2);
+    for server in &mut cluster.servers[..2] {
+        (server.report, server.ready_since) = (None, None);
+    }
+    cluster.jetstream(3).trouble = Some("an R2 stream has no leader".to_owned());
+    assert_eq!(cluster.recover(&lost, None), Some(Ok(())));
+    cluster.meta(2).leader.clear();
+    assert!(cluster.recover(&lost, None).unwrap().unwrap_err().starts_with("a meta leader"));
 }
 
 #[test]
@@ -307,7 +376,7 @@ fn a_pvc_is_replaced_only_if_no_readable_data_is_lost() {
     cluster.servers[0].ready_since = None;
     assert_eq!(cluster.recover(&lost, None), Some(Ok(())));
     cluster.wipe(2);
-    assert!(cluster.recover(&lost, None).unwrap().is_err());
+    assert!(cluster.recover(&deleted, None).unwrap().unwrap_err().starts_with("c-2 to"));
 
     let mut pending = Claim { phase: "Pending".to_owned(), class: Some("a".to_owned()), ..bound };
     assert_eq!(cluster.recover(&pending, Some("a")), None);

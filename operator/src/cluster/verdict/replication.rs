@@ -46,12 +46,12 @@ fn annotate_command(pass: &Pass<'_>, key: &str, value: &str) -> String {
 
 fn quorum_lost(pass: &Pass<'_>, health: &Health) -> String {
     format!(
-        "only {} of {} meta group members are running with their data ({}). The cluster recovers when the \
-         others return. If their volumes are lost for good, continue from the survivors, which can lose \
-         acknowledged messages: {}",
-        health.survivors.len(),
+        "only {} of {} meta group members are running and can vote ({}). The cluster recovers when the others \
+         return with their latest data. If their volumes are lost for good or were restored from snapshots, \
+         continue from the survivors, which can lose acknowledged messages: {}",
+        health.voters.len(),
         health.meta.size,
-        health.survivors.join(", "),
+        if health.voters.is_empty() { "none".to_owned() } else { health.voters.join(", ") },
         annotate_command(pass, annotation::UNSAFE_META_RESCUE, &health.rescue_token().unwrap_or_default()),
     )
 }
