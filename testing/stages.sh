@@ -122,6 +122,13 @@ stage_seeds() {
   return $status
 }
 
+# Repeats the JetStream black-box suite on R3 streams, through a server that holds no replica.
+stage_r3() {
+  local selection=()
+  read -ra selection <<< "${FILTER:-jetstream::}"
+  MYELIN_TEST_TOPOLOGY=r3 run_tests broker
+}
+
 stage_demo() {
   local status=0
   skipped "make demo" "$no_node" && return

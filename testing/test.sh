@@ -18,7 +18,7 @@ long=
 if [ "${1:-}" = --long ]; then
   shift
   long=1
-  stages=(unit seeds broker operator e2e demo dist)
+  stages=(unit seeds broker r3 operator e2e demo dist)
   read -ra selection <<< "--ignored ${FILTER:-long_}"
   hang_limit=6h
 fi

@@ -52,7 +52,7 @@ mod push;
 mod recovery;
 mod redelivery;
 mod resources;
-mod snapshot;
+pub(crate) mod snapshot;
 mod snapshot_cli;
 mod snapshot_refused;
 mod sources;

@@ -9,25 +9,25 @@ use testkit::{Client, Server, Target};
 use crate::{reference, target};
 
 /// A copy as a client keeps it.
-pub(super) struct Copy {
-    pub(super) config: Value,
-    pub(super) state: Value,
-    pub(super) archive: Vec<u8>,
+pub(crate) struct Copy {
+    pub(crate) config: Value,
+    pub(crate) state: Value,
+    pub(crate) archive: Vec<u8>,
     /// Header block of the message that ended it.
-    pub(super) end: String,
-    pub(super) chunks: usize,
+    pub(crate) end: String,
+    pub(crate) chunks: usize,
 }
 
 /// A message as a client sees it in a store.
 pub(super) type Stored = (u64, String, String, String, String);
 
 /// A second connection, with inboxes of its own.
-pub(super) async fn second(server: &Server) -> JetStream {
+pub(crate) async fn second(server: &Server) -> JetStream {
     JetStream::over(Client::ready(server).await, "second").await
 }
 
 /// Asks for a copy, and returns the answer and the inbox that it goes to.
-pub(super) async fn begin(js: &mut JetStream, stream: &str, mut request: Value) -> (Value, String) {
+pub(crate) async fn begin(js: &mut JetStream, stream: &str, mut request: Value) -> (Value, String) {
     let inbox = js.new_inbox().replace("_INBOX", "COPY");
     js.client.subscribe(&inbox, &inbox).await;
     request["deliver_subject"] = json!(inbox);
@@ -82,7 +82,7 @@ pub(super) async fn send(js: &mut JetStream, subject: &str, piece: &[u8]) -> Str
 }
 
 /// Sends a copy in pieces and returns the last answer.
-pub(super) async fn put(js: &mut JetStream, stream: &str, copy: &Copy, piece: usize) -> Value {
+pub(crate) async fn put(js: &mut JetStream, stream: &str, copy: &Copy, piece: usize) -> Value {
     let subject = offer(js, stream, copy).await;
     for piece in copy.archive.chunks(piece) {
         let answer = send(js, &subject, piece).await;

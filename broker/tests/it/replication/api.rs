@@ -23,7 +23,7 @@ fn config(name: &str, replicas: u8, tags: &[&str]) -> Value {
 }
 
 /// Waits for a refusal with this code, and returns its description.
-async fn refusal(code: u64, request: impl AsyncFn() -> Result<Value, String>) -> String {
+pub(super) async fn refusal(code: u64, request: impl AsyncFn() -> Result<Value, String>) -> String {
     recovers(&format!("error {code}"), async || {
         let text = request().await.expect_err("the request must be refused");
         let error = serde_json::from_str::<Value>(&text).map_err(|_| text.clone())?["error"].take();
