@@ -71,7 +71,7 @@ fn compare(options: &Options, programs: &[PathBuf; 2], rounds: usize) -> Result<
     }
     let table = report::markdown(&rows);
     let [ours, reference] = versions;
-    Ok(format!("Ours: {ours}. Reference: {reference}.\n{setup}, {rounds} rounds.\n\n{table}"))
+    Ok(format!("Myelin: {ours}. nats-server: {reference}.\n{setup}, {rounds} rounds.\n\n{table}"))
 }
 
 /// Both servers once. Who is first changes from round to round, so that a drift of the machine favours neither.

@@ -47,8 +47,9 @@ impl Comparison {
 
 /// The rows of a comparison as a Markdown table.
 pub(crate) fn markdown(rows: &[Row]) -> String {
-    let mut text =
-        String::from("| Case | Figure | Ours | Reference | Ratio | Spread |\n|---|---|--:|--:|--:|--:|\n");
+    let mut text = String::from(
+        "| Case | Figure | Myelin | nats-server | Ratio | Spread |\n|---|---|--:|--:|--:|--:|\n",
+    );
     for row in rows {
         let (ratio, spread) = row.ratio.map_or_else(
             || ("-".to_owned(), "-".to_owned()),
