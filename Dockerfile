@@ -26,6 +26,7 @@ COPY --from=build /out/myelin /myelin
 USER 65532:65532
 EXPOSE 4222 6222 8222
 ENTRYPOINT ["/myelin"]
+CMD ["-m", "8222"]
 
 FROM base AS operator
 COPY --from=build /out/myelin-operator /myelin-operator

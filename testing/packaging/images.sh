@@ -44,7 +44,7 @@ write_image() {
 
 mkdir -p "$output"
 ca_roots > "$scratch/roots"
-write_image broker myelin -writable /tmp -writable /data \
+write_image broker myelin -writable /tmp -writable /data -arg=-m -arg=8222 \
   -link /myelin=/usr/local/bin/nats-server -link /myelin=/nats-server
 write_image operator myelin-operator
 # The one-node Kubernetes has no registry, so it gets a stand-in for the CLI image that the examples use.

@@ -8,6 +8,7 @@ use routing::deliver::Deliver;
 use routing::interest::Count;
 
 use super::client::Client;
+use super::congestion::{Congestion, Stall, paces_consumer};
 use super::sink::{Account, Sink, Subscription};
 use super::{Bus, Delivery, Handler, Message, Origin, trace};
 use crate::base::Tally;
@@ -42,7 +43,7 @@ pub(super) struct Dispatch<'a> {
     /// Subscriptions at their end.
     pub(super) finished: &'a mut Finished,
     /// Set when a receiver is slow.
-    pub(super) stall: &'a mut bool,
+    pub(super) stall: &'a mut Stall,
 }
 
 impl Dispatch<'_> {
@@ -52,6 +53,16 @@ impl Dispatch<'_> {
         matches!(self.origin, Origin::Route(_))
             && self.routed_by != self.message.subject
             && request_info::is_present(&self.message)
+    }
+
+    /// Asks the publisher to wait for a receiver. Services inside the server check before they send instead.
+    #[cold]
+    fn wait_for(&mut self, sink: Sink, subject: &[u8]) {
+        if self.drop_for_slow || matches!(self.origin, Origin::Internal) || self.stall.congestion.is_some() {
+            return;
+        }
+        let congestion = Congestion { account: self.account.name().into(), subject: subject.into(), sink };
+        *self.stall = Stall { is_set: true, congestion: Some(Box::new(congestion)) };
     }
 
     /// Offers the message to a handler.
@@ -90,7 +101,7 @@ impl Dispatch<'_> {
             Appended::Stall if self.drop_for_slow || self.origin.client().is_none() => {}
             Appended::Stall => {
                 client.stalls.fetch_add(1, Relaxed);
-                *self.stall = true;
+                self.stall.is_set = true;
             }
             Appended::Closed => return false,
             Appended::Overflow => {
@@ -123,11 +134,21 @@ impl Deliver<Sink> for Dispatch<'_> {
                     Count::Last => self.finished.push(Arc::clone(subscription)),
                     Count::Over => return false,
                 }
+                // Only stored messages wait for a client of another server.
+                if matches!(self.origin, Origin::Route(_))
+                    && client.out.is_backlogged()
+                    && self.routed_by != self.message.subject
+                    && paces_consumer(subscription)
+                {
+                    self.wait_for(Sink::Client(Arc::clone(client)), self.routed_by);
+                }
                 self.write_to(client, &subscription.sid)
             }
             Sink::Handler(handler) => {
                 let is_accepted = self.offer(&**handler, self.was_imported_by_peer());
-                *self.stall |= !self.drop_for_slow && handler.is_congested();
+                if handler.is_congested() {
+                    self.wait_for(Sink::Handler(Arc::clone(handler)), &subscription.subject);
+                }
                 is_accepted
             }
             Sink::Import(taken) => import(self, taken),
@@ -137,7 +158,11 @@ impl Deliver<Sink> for Dispatch<'_> {
 
     fn route(&mut self, route: &Sink, queues: &[&[u8]]) -> bool {
         let Sink::Link(route) = route else { return false };
-        let sent = route.send(self.account.name(), &self.message, self.routed_by, queues);
+        let appended = route.send(self.account.name(), &self.message, self.routed_by, queues);
+        if appended == Appended::Stall || route.is_paused(self.account.name(), self.routed_by) {
+            self.wait_for(Sink::Link(Arc::clone(route)), self.routed_by);
+        }
+        let sent = matches!(appended, Appended::Ok | Appended::Stall);
         if sent {
             self.dirty.mark(&route.out);
             self.tally.routed.add(self.message.payload.len());

@@ -7,8 +7,8 @@
 use bytes::Bytes;
 use protocol::info::VersionRange;
 
-/// Frame versions that this server advertises in route INFO.
-pub const FRAME_VERSIONS: VersionRange = VersionRange { min: 1, max: 1 };
+/// Frame versions that this server advertises in route INFO. Version 2 adds the `FLOW` operation.
+pub const FRAME_VERSIONS: VersionRange = VersionRange { min: 1, max: 2 };
 
 /// Selects the connection that carries a frame, so that small frames do not wait behind large ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -12,6 +12,7 @@ use protocol::peer::{FRAME_BYTES_MAX, Link as LinkKind, ack_reply};
 use routing::interest::Announce;
 use routing::permission::Permissions;
 
+use super::congestion::PAUSED_MAX;
 use super::frames::Lane;
 use super::layout::{Layout, Slot};
 use crate::base::clock;
@@ -33,6 +34,9 @@ pub struct InterestKey {
 
 /// Interest of the peer, with the account it was entered in.
 pub type RemoteInterest = HashMap<InterestKey, (Arc<Account>, Arc<Subscription>)>;
+
+/// An account and a subject, which may have wildcards.
+type Paused = (Box<[u8]>, Box<[u8]>);
 
 /// Parameters negotiated in the handshake.
 #[derive(Debug, Clone)]
@@ -80,6 +84,9 @@ pub struct Link {
     pub interest: Mutex<RemoteInterest>,
     /// Import (`publish`) and export (`subscribe`) permissions.
     permissions: RwLock<Option<Arc<Permissions>>>,
+    /// Subjects whose receivers on the peer are congested.
+    paused: RwLock<Vec<Paused>>,
+    has_paused: AtomicBool,
     announced: AtomicBool,
     ready: AtomicBool,
     rtt_nanos: AtomicU64,
@@ -103,6 +110,8 @@ impl Link {
             received: Received::default(),
             interest: Mutex::default(),
             permissions: RwLock::default(),
+            paused: RwLock::default(),
+            has_paused: AtomicBool::new(false),
             announced: AtomicBool::new(false),
             ready: AtomicBool::new(false),
             rtt_nanos: AtomicU64::new(0),
@@ -145,13 +154,12 @@ impl Link {
         self.announced.load(Relaxed) && self.announced.swap(false, Ordering::AcqRel)
     }
 
-    /// Buffers a message for the peer. False if the link is closing. Stored messages use the encoding of
-    /// [`ack_reply`].
-    pub fn send(&self, account: &str, message: &Message<'_>, routed_by: &[u8], queues: &[&[u8]]) -> bool {
+    /// Buffers a message for the peer. Stored messages use the encoding of [`ack_reply`].
+    pub fn send(&self, account: &str, message: &Message<'_>, routed_by: &[u8], queues: &[&[u8]]) -> Appended {
         let header_len = if self.agreement.headers { message.header_len } else { 0 };
         let payload =
             if self.agreement.headers { message.payload } else { &message.payload[message.header_len..] };
-        let appended = self.out.append_message(payload, |buffer| {
+        self.out.append_message(payload, |buffer| {
             let is_stored = message.reply.is_some_and(|reply| reply.starts_with(ack_reply::PREFIX))
                 && routed_by != message.subject;
             let envelope = encode::Envelope {
@@ -162,8 +170,31 @@ impl Link {
                 total_len: payload.len(),
             };
             encode::message(buffer, self.line(account), &envelope, queues.iter().copied());
-        });
-        matches!(appended, Appended::Ok | Appended::Stall)
+        })
+    }
+
+    /// Whether the peer understands `FLOW`.
+    pub fn has_flow_control(&self) -> bool {
+        self.agreement.frame_version.is_some_and(|version| version >= 2)
+    }
+
+    /// Records the peer's request to pause or resume a subject.
+    pub fn set_paused(&self, account: &[u8], subject: &[u8], is_paused: bool) {
+        let entry: Paused = (account.into(), subject.into());
+        let mut paused = self.paused.write();
+        paused.retain(|known| *known != entry);
+        if is_paused && paused.len() < PAUSED_MAX {
+            paused.push(entry);
+        }
+        self.has_paused.store(!paused.is_empty(), Relaxed);
+    }
+
+    /// Whether the peer has paused this literal subject.
+    #[inline]
+    pub(super) fn is_paused(&self, account: &str, literal: &[u8]) -> bool {
+        let covers =
+            |(name, pattern): &Paused| **name == *account.as_bytes() && subject::matches(literal, pattern);
+        self.has_paused.load(Relaxed) && self.paused.read().iter().any(covers)
     }
 
     /// Marks the initial interest as sent. Frames are held back until then, so that they cannot overtake it.

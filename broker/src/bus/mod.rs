@@ -8,6 +8,7 @@ mod client;
 pub mod client_snapshot;
 mod clients;
 mod closed;
+mod congestion;
 mod credentials;
 mod dispatch;
 mod frames;
@@ -33,6 +34,7 @@ use subject::InvalidSubject;
 pub use client::{Binding, Client, Received};
 pub use clients::{Clients, NotAdmitted};
 pub use closed::ClosedClients;
+pub use congestion::{Congestion, PAUSED_MAX};
 pub use credentials::Presented;
 pub use frames::{FRAME_VERSIONS, FrameHandler, Lane, PeerInfo};
 pub use handler::{Delivery, Handler, Message, Origin};
@@ -47,6 +49,9 @@ pub use sink::{Account, Sink, Subscription};
 use crate::base::{Identity, Life, Lifecycle, Stats, memory_limit};
 use crate::transport::chunks::ChunkPool;
 use crate::transport::flush::DirtySet;
+
+/// The default `max_pending_total` is one part in this many of the memory limit.
+pub const OUTBOUND_PART: u64 = 4;
 
 /// Routing state shared by all connections and services.
 #[derive(Debug)]
@@ -204,6 +209,6 @@ impl Bus {
 }
 
 fn outbound_budget(options: &Options) -> usize {
-    let bytes = options.limits.max_pending_total.or_else(|| Some(memory_limit::detect()? / 4));
+    let bytes = options.limits.max_pending_total.or_else(|| Some(memory_limit::detect()? / OUTBOUND_PART));
     bytes.and_then(|bytes| usize::try_from(bytes).ok()).unwrap_or(usize::MAX)
 }

@@ -12,6 +12,7 @@ use routing::deliver::{self, Plan, PlanCache};
 use routing::random::Random;
 use subject::InvalidSubject;
 
+use super::congestion::{Congestion, Stall, is_congested, paces_consumer};
 use super::dispatch::{Dispatch, Finished, remove_finished};
 use super::{Account, Bus, Client, Handler, Lane, Link, Message, Origin, Sink, Subscription, sink};
 use crate::base::Tally;
@@ -51,7 +52,7 @@ pub struct Publisher {
     dirty: DirtySet,
     finished: Finished,
     interest_changed: bool,
-    stalled: bool,
+    stall: Stall,
     drop_for_slow: bool,
     /// Joins the headers and body of an [`Envelope`].
     scratch: Vec<u8>,
@@ -71,7 +72,7 @@ impl Publisher {
             dirty: DirtySet::default(),
             finished: Finished::new(),
             interest_changed: false,
-            stalled: false,
+            stall: Stall::default(),
             drop_for_slow: false,
             scratch: Vec::new(),
         }
@@ -143,7 +144,7 @@ impl Publisher {
             dirty: &mut self.dirty,
             tally: &mut self.tally,
             finished: &mut self.finished,
-            stall: &mut self.stalled,
+            stall: &mut self.stall,
         };
         let receivers = match origin {
             Origin::Route(_) => deliver::from_route(plan, queues, &mut self.random, &mut dispatch),
@@ -247,7 +248,20 @@ impl Publisher {
 
     /// Whether a receiver was slow since the last call.
     pub fn take_stalled(&mut self) -> bool {
-        std::mem::take(&mut self.stalled)
+        std::mem::take(&mut self.stall.is_set)
+    }
+
+    /// The first congested receiver since the last call.
+    pub fn take_congestion(&mut self) -> Option<Box<Congestion>> {
+        self.stall.congestion.take()
+    }
+
+    /// Whether a consumer should wait before it delivers more to this literal subject.
+    pub fn is_congested(&mut self, account: &Arc<Account>, subject: &[u8]) -> bool {
+        let plan = self.plan(account, subject);
+        let is_full = |sink: &Sink| is_congested(sink, account.name(), subject);
+        plan.plain.iter().any(|subscription| is_full(&subscription.sink) && paces_consumer(subscription))
+            || plan.routes.iter().any(|route| route.plain && is_full(&route.sink))
     }
 
     /// Writes everything that was buffered and updates the shared counters. Needs a tokio runtime context.

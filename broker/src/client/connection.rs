@@ -9,7 +9,7 @@ use tokio::io::AsyncReadExt;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::session::Session;
-use crate::bus::{Client, trace};
+use crate::bus::{Client, Congestion, trace};
 use crate::client::ClientService;
 use crate::transport::Flow;
 use crate::transport::buffer::ReadBuffer;
@@ -17,6 +17,12 @@ use crate::transport::stream::ReadHalf;
 
 /// Pause per read for a publisher whose receivers are slow.
 const STALL: Duration = Duration::from_millis(5);
+/// While a stream or route stays congested, the pause is repeated for each this many bytes read.
+const STALL_BYTES: usize = 16 * 1024;
+/// Pauses per read, so that the client's PINGs and other messages still get through.
+const STALLS_MAX: usize = 40;
+/// Time for which a read buffer keeps the size of a large message.
+const SHRINK_AFTER: Duration = Duration::from_secs(1);
 
 /// Serves a client until the connection ends.
 pub(super) async fn serve(service: Arc<ClientService>, client: Arc<Client>, mut read: ReadHalf) {
@@ -24,6 +30,7 @@ pub(super) async fn serve(service: Arc<ClientService>, client: Arc<Client>, mut 
     let mut buffer = ReadBuffer::default();
     let timer = sleep_until(Instant::from_std(session.deadline()));
     tokio::pin!(timer);
+    let mut is_shrink_scheduled = false;
     loop {
         tokio::select! {
             biased;
@@ -33,11 +40,19 @@ pub(super) async fn serve(service: Arc<ClientService>, client: Arc<Client>, mut 
                 Err(_) => break session.end(CloseReason::ReadError),
             },
             () = &mut timer => {
-                session.on_timer(); if client.out.is_closing() { break session.end(CloseReason::ClientClosed); }
+                buffer.shrink();
+                is_shrink_scheduled = false;
+                if timer.deadline() >= Instant::from_std(session.deadline()) {
+                    session.on_timer();
+                }
+                if client.out.is_closing() {
+                    break session.end(CloseReason::ClientClosed);
+                }
                 timer.as_mut().reset(Instant::from_std(session.deadline()));
                 continue;
             }
         }
+        let bytes = buffer.filled().len();
         let flow = work(&mut session, &mut buffer).await;
         let stall = session.end_read();
         if flow == Flow::Close || client.out.is_closing() {
@@ -45,9 +60,24 @@ pub(super) async fn serve(service: Arc<ClientService>, client: Arc<Client>, mut 
         }
         if session.deadline_changed() {
             timer.as_mut().reset(Instant::from_std(session.deadline()));
+            is_shrink_scheduled = false;
+        }
+        if buffer.is_oversized() && !is_shrink_scheduled {
+            is_shrink_scheduled = true;
+            timer.as_mut().reset(Instant::from_std(session.deadline()).min(Instant::now() + SHRINK_AFTER));
         }
         if stall {
-            sleep(STALL).await;
+            pause(session.take_congestion(), bytes).await;
+        }
+    }
+}
+
+/// Slows down a publisher after a read of `bytes`.
+async fn pause(congestion: Option<Box<Congestion>>, bytes: usize) {
+    for _ in 0..(bytes / STALL_BYTES).clamp(1, STALLS_MAX) {
+        sleep(STALL).await;
+        if !congestion.as_deref().is_some_and(Congestion::persists) {
+            break;
         }
     }
 }

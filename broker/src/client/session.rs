@@ -14,7 +14,7 @@ use routing::session::client::{ConnectError, Denied, PublishGuard, Settings, Sub
 
 use crate::auth::Refusal;
 use crate::base::{Volume, clock};
-use crate::bus::{Binding, Client, Message, Presented, Publisher, Sink, Subscription};
+use crate::bus::{Binding, Client, Congestion, Message, Presented, Publisher, Sink, Subscription};
 use crate::client::ClientService;
 use crate::transport::Flow;
 
@@ -156,6 +156,11 @@ impl Session {
             self.service.bus.stats.stalled_clients.fetch_add(1, Relaxed);
         }
         stall
+    }
+
+    /// The congested receiver that stalled the last read, if any.
+    pub(super) fn take_congestion(&mut self) -> Option<Box<Congestion>> {
+        self.publisher.take_congestion()
     }
 
     /// Checks the first byte. If authentication is required and there is no `no_auth_user`, CONNECT must come

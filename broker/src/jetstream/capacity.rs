@@ -25,8 +25,10 @@ const SPACE_FILE: Kind<'static> = Kind { magic: *b"MYELNSPC", version: 1, name: 
 pub(super) struct Capacity {
     /// The memory limit, or the machine's memory.
     memory: u64,
-    /// Free space plus the store's own files.
+    /// Free space plus the store's own files, possibly as saved by an earlier start.
     space: u64,
+    /// The same as measured at this start, if that is less.
+    usable: u64,
 }
 
 impl Capacity {
@@ -35,7 +37,10 @@ impl Capacity {
         let system = rustix::system::sysinfo();
         let machine = system.totalram as u64 * u64::from(system.mem_unit);
         let memory = memory_limit::detect().map_or(machine, |limit| limit.min(machine));
-        Self { memory, space: stable_space(dir).unwrap_or(SPACE_FALLBACK) }
+        let free = os_disk().free_space(dir).ok().flatten();
+        let measured = free.map(|free| free.saturating_add(allocated_bytes(dir)));
+        let space = measured.and_then(|space| stable_space(dir, space)).unwrap_or(SPACE_FALLBACK);
+        Self { memory, space, usable: space.min(measured.unwrap_or(space)) }
     }
 
     /// `max_memory_store`.
@@ -54,6 +59,16 @@ impl Capacity {
     /// `max_working_memory`.
     pub(super) fn working_memory(self, options: &Options) -> u64 {
         options.max_working_memory.unwrap_or_else(|| (self.memory / 8).min(1024 * MIB))
+    }
+
+    /// Bytes of the memory store that message ids may borrow.
+    pub(super) fn id_allowance(self, options: &Options) -> u64 {
+        self.memory_store(options).min(self.memory / 4)
+    }
+
+    /// The limit of each queue that is usually empty, such as API requests or the chunks of a restore.
+    pub(super) fn queue_bytes(self, payload_max: u64) -> usize {
+        usize::try_from((self.memory / 8).max(2 * payload_max)).unwrap_or(usize::MAX)
     }
 
     /// Shards that the memory allows. More would leave each too small a queue for a burst of one stream.
@@ -83,7 +98,7 @@ impl Capacity {
     /// memory.
     pub(super) fn segment_bytes(self, options: &Options) -> u64 {
         let limit = self.file_store(options);
-        let headroom = self.space.saturating_sub(limit).max(self.space / 8);
+        let headroom = self.usable.saturating_sub(limit).max(self.usable / 8);
         let bytes = (headroom / 16).min((limit / 4).max(4 * MIB)).min(self.memory / 32);
         (bytes - bytes % (64 * KIB)).clamp(64 * KIB, SEGMENT_BYTES_DEFAULT)
     }
@@ -96,10 +111,9 @@ impl Capacity {
 
 /// The space available to the store. An earlier start's value is kept unless the volume was resized or has
 /// much more room now, so that other users of the volume do not change the limits at every restart.
-fn stable_space(dir: &Path) -> Option<u64> {
+fn stable_space(dir: &Path, space: u64) -> Option<u64> {
     let (disk, path) = (os_disk(), dir.join(SPACE_FILE.name));
     let volume = rustix::fs::statvfs(dir).ok().map(|stat| stat.f_blocks.saturating_mul(stat.f_frsize))?;
-    let space = disk.free_space(dir).ok()??.saturating_add(allocated_bytes(dir));
     // A missing or damaged file only means that the new measurement counts.
     if let Ok(Some(content)) = state_file::read(&disk, &path, &SPACE_FILE, None)
         && let (&[saved_volume, saved_space], []) = content.bytes.as_chunks()
@@ -128,7 +142,7 @@ fn allocated_bytes(path: &Path) -> u64 {
 mod tests {
     use super::*;
 
-    const LARGE: Capacity = Capacity { memory: 64 << 30, space: 1 << 40 };
+    const LARGE: Capacity = Capacity { memory: 64 << 30, space: 1 << 40, usable: 1 << 40 };
 
     #[test]
     fn memory_defaults_follow_the_limit() {
@@ -159,10 +173,32 @@ mod tests {
         ] {
             let options = Options { max_file_store: Some(limit * MIB), ..Options::default() };
             assert_eq!(
-                Capacity { space: space * MIB, ..LARGE }.segment_bytes(&options),
+                Capacity { space: space * MIB, usable: space * MIB, ..LARGE }.segment_bytes(&options),
                 expected,
                 "{limit} of {space} MiB"
             );
+        }
+    }
+
+    #[test]
+    fn segments_shrink_when_other_files_have_filled_the_volume() {
+        assert_eq!(Capacity { usable: 32 * MIB, ..LARGE }.segment_bytes(&Options::default()), 256 * KIB);
+    }
+
+    #[test]
+    fn default_shares_fit_beside_a_memory_store_of_a_quarter() {
+        let options = Options::default();
+        for memory in [64, 128, 256, 1024, 65536].map(|size| size * MIB) {
+            let capacity = Capacity { memory, ..LARGE };
+            let shards = capacity.shards_max().min(16);
+            let per_shard =
+                capacity.buffered_bytes(&options, shards, MIB) + capacity.inflight_bytes(&options, shards);
+            let sum = capacity.id_allowance(&options).max(memory / 4)
+                + memory / crate::bus::OUTBOUND_PART
+                + capacity.working_memory(&options)
+                + capacity.catchup_bytes(&options)
+                + per_shard * shards as u64;
+            assert!(sum <= memory / 100 * 85, "{sum} of {memory}");
         }
     }
 }

@@ -71,6 +71,9 @@ fn of_server(options: &Options, capacity: Capacity) -> ServerLimits {
         ack_pending_max: configured.max_ack_pending.map(i64::from),
         request_batch_max: configured.max_request_batch.map(i64::from),
         waiting_bytes_max: engine::waiting_max(capacity.working_memory(&options.jetstream)),
+        id_allowance: capacity.id_allowance(&options.jetstream),
+        queue_bytes_max: capacity.queue_bytes(options.limits.max_payload.into()),
+        is_shared: options.accounts.iter().filter(|account| account.jetstream.is_some()).count() > 1,
         ack_domain: options
             .js_ack_fc_v2
             .then(|| options.jetstream.domain.as_deref().unwrap_or("_").to_owned()),

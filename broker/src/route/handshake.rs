@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use config::options::RouteUrl;
+use config::options::{Options, RouteUrl};
 use protocol::error::{self, CloseReason};
 use protocol::info::{ConnectOptions, Info};
 use protocol::peer::{Link as LinkKind, PeerLimits, PeerOp as Op, Step, encode, parse};
@@ -14,6 +14,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::info::{connect, for_route, route_address};
 use super::session;
+use crate::base::memory_limit;
 use crate::bus::{Agreement, ClusterName, Conflict, FRAME_VERSIONS, Link, Slot};
 use crate::route::RouteService;
 use crate::transport::address::{self, canonical};
@@ -97,8 +98,9 @@ impl Handshake {
     fn new(service: &Arc<RouteService>, peer: SocketAddr, (read, write): (ReadHalf, WriteHalf)) -> Self {
         let options = service.bus.options();
         let cluster = options.cluster.clone().unwrap_or_default();
+        let [stall_bytes, pending_max] = backlog_limits(&options, memory_limit::detect());
         let outbound = OutboundLimits {
-            pending_max: usize::try_from(options.limits.max_pending).unwrap_or(usize::MAX),
+            pending_max,
             write_deadline: cluster.write_deadline.unwrap_or(options.limits.write_deadline),
             write_timeout: match cluster.write_timeout {
                 config::options::WriteTimeout::Close => WriteTimeout::Close,
@@ -117,7 +119,9 @@ impl Handshake {
             service: Arc::clone(service),
             id: service.bus.next_id(),
             peer,
-            out: Arc::new(Outbound::new(write, outbound, Lease::exempt(&service.bus.chunks))),
+            out: Arc::new(
+                Outbound::new(write, outbound, Lease::exempt(&service.bus.chunks)).stalling_from(stall_bytes),
+            ),
             read,
             buffer: ReadBuffer::default(),
             limits,
@@ -277,6 +281,14 @@ impl Handshake {
         session::start(&self.service, route, input, is_new.then_some(info));
         Ok(peer_id)
     }
+}
+
+/// The backlogs at which a route slows down publishers and at which it closes. They are far apart, because
+/// closing loses messages.
+pub(super) fn backlog_limits(options: &Options, memory: Option<u64>) -> [usize; 2] {
+    let memory = memory.unwrap_or(u64::MAX);
+    let close = (memory / 4).max(4 * u64::from(options.limits.max_payload)).min(options.limits.max_pending);
+    [memory / 64, close].map(|bytes| usize::try_from(bytes).unwrap_or(usize::MAX))
 }
 
 /// Closes a connection unless the peer shows that it is alive. A peer that lost power or was partitioned

@@ -8,14 +8,14 @@ use hashbrown::HashMap;
 use protocol::client::encode as text;
 use protocol::error::{self, CloseReason};
 use protocol::info::Info;
-use protocol::peer::{Message as PeerMessage, PeerLimits, PeerOp as Op, Step, parse};
+use protocol::peer::{Message as PeerMessage, PeerLimits, PeerOp as Op, Step, encode, parse};
 use routing::permission::Permissions;
 use tokio::io::AsyncReadExt;
-use tokio::time::sleep_until;
+use tokio::time::{sleep, sleep_until};
 
 use super::dial;
 use crate::base::{Volume, clock};
-use crate::bus::{Account, Bus, InterestKey, Link, Publisher, Sink, Subscription};
+use crate::bus::{Account, Bus, Congestion, InterestKey, Link, PAUSED_MAX, Publisher, Sink, Subscription};
 use crate::route::RouteService;
 use crate::transport::Flow;
 use crate::transport::buffer::ReadBuffer;
@@ -23,6 +23,8 @@ use crate::transport::stream::ReadHalf;
 
 /// Delay of the first PING, which measures the RTT.
 const FIRST_PING: Duration = Duration::from_secs(1);
+/// Interval at which an idle connection checks whether paused subjects can resume.
+const RESUME_POLL: Duration = Duration::from_millis(1);
 
 /// The read side of a connection, with what was read beyond the handshake.
 pub(super) struct Input {
@@ -81,6 +83,11 @@ fn gossip(service: &RouteService, route: &Link, info: &Info) {
     }
 }
 
+/// Unlike a bare `sleep`, this reads no clock in a disabled `select!` branch.
+async fn resume_poll() {
+    sleep(RESUME_POLL).await;
+}
+
 /// Arguments of RS+ and RS-.
 struct Line<'a> {
     origin: Option<&'a [u8]>,
@@ -109,6 +116,8 @@ struct Session {
     route: Arc<Link>,
     accounts: AccountCache,
     publisher: Publisher,
+    /// Receivers for which the peer was asked to pause.
+    paused: Vec<Congestion>,
     /// The frame being received, and its full size.
     frame: Option<(Vec<u8>, usize)>,
     deadline: Instant,
@@ -124,6 +133,7 @@ impl Session {
             service,
             route,
             accounts: AccountCache::default(),
+            paused: Vec::new(),
             frame: None,
             deadline: now + FIRST_PING,
 
@@ -139,6 +149,7 @@ impl Session {
                 break;
             }
             self.publisher.flush();
+            self.update_flow();
             tokio::select! {
                 biased;
                 result = input.read.read(input.buffer.space()) => match result {
@@ -158,11 +169,34 @@ impl Session {
                 },
                 () = &mut timer => {
                     self.on_timer();
+                    input.buffer.shrink();
                     timer.as_mut().reset(self.deadline.into());
                 }
+                () = resume_poll(), if !self.paused.is_empty() => {}
             }
         }
         self.end();
+    }
+
+    /// Asks the peer to resume the subjects of receivers that have caught up, and to pause a congested one.
+    fn update_flow(&mut self) {
+        let mut lines = Vec::new();
+        for over in self.paused.extract_if(.., |congestion| !congestion.persists()) {
+            encode::flow(&mut lines, over.account.as_bytes(), &over.subject, false);
+        }
+        if let Some(new) = self.publisher.take_congestion()
+            && self.route.has_flow_control()
+            && self.paused.len() < PAUSED_MAX
+            && new.is_local()
+            && !self.paused.iter().any(|known| known.account == new.account && known.subject == new.subject)
+        {
+            encode::flow(&mut lines, new.account.as_bytes(), &new.subject, true);
+            self.paused.push(*new);
+        }
+        if !lines.is_empty() {
+            self.route.out.append(&lines);
+            self.route.out.flush();
+        }
     }
 
     /// Handles every whole operation in the buffer.
@@ -249,7 +283,10 @@ impl Session {
             Op::Frame { size } if self.route.agreement.frame_version.is_some() => {
                 self.frame = Some((Vec::with_capacity(*size), *size))
             }
-            Op::Frame { .. } => {
+            Op::Flow { account, subject, is_paused } if self.route.has_flow_control() => {
+                self.route.set_paused(account, subject, *is_paused);
+            }
+            Op::Frame { .. } | Op::Flow { .. } => {
                 self.route.out.finish(&text::err(error::UNKNOWN_OPERATION), CloseReason::ProtocolViolation);
                 return Flow::Close;
             }

@@ -64,6 +64,20 @@ impl ReadBuffer {
         }
     }
 
+    /// Whether a large message has grown the buffer.
+    #[inline]
+    pub fn is_oversized(&self) -> bool {
+        self.bytes.len() > SIZE_MAX
+    }
+
+    /// Frees memory without waiting for a read: first the room for a large message, and the rest at the next
+    /// call. Unparsed bytes are kept.
+    pub fn shrink(&mut self) {
+        let size = if self.is_oversized() { SIZE_MAX } else { SIZE_MIN };
+        self.bytes.truncate(size.max((self.end + 1).next_power_of_two()));
+        self.bytes.shrink_to_fit();
+    }
+
     /// All that could be parsed is parsed: give memory back if the load is gone.
     pub fn settle(&mut self) {
         if self.start < self.end {
@@ -123,5 +137,18 @@ mod tests {
         buffer.consume(SIZE_MIN - 6);
         feed(&mut buffer, b"abc");
         assert_eq!(buffer.filled(), b"xxxabc");
+    }
+
+    #[test]
+    fn an_idle_buffer_shrinks_and_keeps_unparsed_bytes() {
+        let mut buffer = ReadBuffer::default();
+        feed(&mut buffer, &vec![1; 200_003]);
+        buffer.consume(200_000);
+        buffer.space();
+        for size in [SIZE_MAX, SIZE_MIN] {
+            buffer.shrink();
+            assert_eq!(buffer.bytes.capacity(), size);
+            assert_eq!(buffer.filled(), [1; 3]);
+        }
     }
 }

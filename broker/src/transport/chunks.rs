@@ -108,6 +108,14 @@ impl Lease {
         }
     }
 
+    /// Whether a client holds more than an eighth of its own limit or of the budget, or is under pressure.
+    #[inline]
+    pub(super) fn is_backlogged(&self, pending_max: usize) -> bool {
+        let held = self.held.load(Relaxed);
+        held > CHUNK_BYTES
+            && (held > pending_max.min(self.pool.budget()) / 8 || self.pressure() != Pressure::None)
+    }
+
     fn take(&self) -> Chunk {
         if self.budgeted {
             self.pool.used.fetch_add(CHUNK_BYTES, Relaxed);

@@ -48,6 +48,8 @@ pub struct Outbound {
     state: Mutex<State>,
     stream: WriteHalf,
     limits: Limits,
+    /// Backlog above which publishers are slowed down.
+    stall_bytes: usize,
     lease: Lease,
     /// Unwritten bytes of the current batch.
     in_flight: AtomicUsize,
@@ -104,11 +106,19 @@ impl Outbound {
             state: Mutex::default(),
             stream,
             limits,
+            stall_bytes: limits.pending_max / 100 * STALL_PERCENT,
             lease,
             in_flight: AtomicUsize::new(0),
             dirty: AtomicBool::new(false),
             closing: AtomicBool::new(false),
         }
+    }
+
+    /// Lowers the backlog above which publishers are slowed down.
+    #[must_use]
+    pub fn stalling_from(mut self, bytes: usize) -> Self {
+        self.stall_bytes = self.stall_bytes.min(bytes);
+        self
     }
 
     /// Appends a message: the control line that `line` writes, the payload and CR LF.
@@ -135,8 +145,7 @@ impl Outbound {
             return Appended::Closed;
         }
         write(&mut state);
-        let pending = (self.in_flight.load(Ordering::Relaxed) + state.queue.len())
-            .saturating_sub(state.queued_frames + state.batch_frames);
+        let pending = self.pending_messages(&state);
         let pressure = self.lease.pressure();
         if pending > self.limits.pending_max || pressure == Pressure::Exceeded {
             state.over_budget = pressure == Pressure::Exceeded;
@@ -144,11 +153,7 @@ impl Outbound {
             self.abort(CloseReason::SlowConsumerPendingBytes);
             return Appended::Overflow;
         }
-        if pending > self.stall_bytes() || pressure == Pressure::High {
-            Appended::Stall
-        } else {
-            Appended::Ok
-        }
+        if pending > self.stall_bytes || pressure == Pressure::High { Appended::Stall } else { Appended::Ok }
     }
 
     /// Appends a peer frame, unless more than `backlog_max` bytes are pending. Never closes the connection.
@@ -249,7 +254,18 @@ impl Outbound {
 
     /// Whether the backlog is long enough to slow down publishers.
     pub fn is_slow(&self) -> bool {
-        self.pending() > self.stall_bytes() || self.lease.pressure() != Pressure::None
+        self.pending() > self.stall_bytes || self.lease.pressure() != Pressure::None
+    }
+
+    /// Whether a route has enough messages queued to slow down publishers.
+    pub fn is_stalled(&self) -> bool {
+        self.pending_messages(&self.state.lock()) > self.stall_bytes
+    }
+
+    /// Whether consumers should wait for a client. They stop early, because more deliveries are under way.
+    #[inline]
+    pub fn is_backlogged(&self) -> bool {
+        self.lease.is_backlogged(self.limits.pending_max) && !self.is_closing()
     }
 
     /// The backlog in bytes.
@@ -262,9 +278,11 @@ impl Outbound {
         self.state.lock().sent
     }
 
+    /// The backlog without peer frames.
     #[inline]
-    fn stall_bytes(&self) -> usize {
-        self.limits.pending_max / 100 * STALL_PERCENT
+    fn pending_messages(&self, state: &State) -> usize {
+        (self.in_flight.load(Ordering::Relaxed) + state.queue.len())
+            .saturating_sub(state.queued_frames + state.batch_frames)
     }
 
     fn begin_batch(&self, state: &mut State) -> ChunkQueue {

@@ -121,20 +121,14 @@ fn unescape(text: &str) -> Option<Cow<'_, str>> {
     if !text.contains(['+', '%']) {
         return Some(Cow::Borrowed(text));
     }
-    let mut bytes = text.bytes();
-    let mut out = Vec::with_capacity(text.len());
-    while let Some(byte) = bytes.next() {
-        out.push(match byte {
-            b'+' => b' ',
-            b'%' => hex(bytes.next()?)? * 16 + hex(bytes.next()?)?,
-            other => other,
-        });
-    }
-    Some(Cow::Owned(String::from_utf8_lossy(&out).into_owned()))
+    let bytes = percent_decode(&text.replace('+', " "))?;
+    Some(Cow::Owned(String::from_utf8_lossy(&bytes).into_owned()))
 }
 
-fn hex(digit: u8) -> Option<u8> {
-    char::from(digit).to_digit(16).and_then(|value| u8::try_from(value).ok())
+/// Decodes `%XX` escapes. Returns `None` if one is malformed.
+pub fn percent_decode(text: &str) -> Option<Vec<u8>> {
+    let is_escape = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
+    text.split('%').skip(1).all(is_escape).then(|| percent_encoding::percent_decode_str(text).collect())
 }
 
 #[cfg(test)]

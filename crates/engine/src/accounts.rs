@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use jetstream::limits::{Limits, ServerLimits};
 
@@ -76,6 +77,7 @@ fn by_name(settings: &Settings) -> BTreeMap<&str, &AccountSettings> {
 pub(crate) fn configure(shared: &Arc<Shared>) {
     let settings = shared.settings.load();
     let configured = by_name(&settings);
+    shared.usage.waiting.id_allowance.store(settings.limits.id_allowance, Relaxed);
     for name in configured.keys() {
         entry(shared, name);
     }

@@ -17,6 +17,7 @@ use jetstream::limits::{AccountLimits, AccountUsage, Limits, TierLimits};
 use parking_lot::{Mutex, RwLock};
 
 use crate::catalogue::{Asset, Node};
+use crate::request::AccountRequests;
 
 /// A consumer.
 #[derive(Debug, Clone)]
@@ -140,6 +141,7 @@ pub struct AccountEntry {
     /// Its API requests.
     pub api: ApiCounters,
     pub(crate) is_system: bool,
+    pub(crate) requests: AccountRequests,
     /// Deliver subjects of push consumers, each with the groups to notify when interest changes.
     pub(crate) watched: Mutex<BTreeMap<Bytes, Vec<u64>>>,
     pub(crate) pending: Mutex<PendingChanges>,

@@ -111,6 +111,10 @@ pub(crate) struct SourceHandler {
 }
 
 impl Handler for SourceHandler {
+    fn is_congested(&self) -> bool {
+        self.mailbox.is_congested()
+    }
+
     fn copies_stream(&self) -> bool {
         true
     }
@@ -153,7 +157,7 @@ impl ApiHandler {
             // The long form starts with the domain and an account hash.
             let skip = if subject::tokens(rest).count() > 3 { 2 } else { 0 };
             let stream = self.account.stream(subject::tokens(rest).nth(skip)?)?;
-            return self.pass(&stream, message, StreamInput::FlowControl);
+            return self.pass_reserved(&stream, message, StreamInput::FlowControl);
         }
         let in_domain =
             self.domain_prefix.as_ref().and_then(|prefix| subject.strip_prefix(prefix.as_bytes()));
@@ -205,7 +209,7 @@ impl ApiHandler {
             let (group, ack) = (stream.group, Ack::copy(consumer, tokens, message));
             self.shared
                 .shard(group)
-                .push_message(ack.size(), || ShardInput::Stream(group, StreamInput::Ack(ack)));
+                .push_reserved(ack.size(), || ShardInput::Stream(group, StreamInput::Ack(ack)));
         }
         Some(())
     }
@@ -214,7 +218,7 @@ impl ApiHandler {
         let (stream, consumer) = std::str::from_utf8(names).ok()?.split_once('.')?;
         let stream = self.account.stream(stream.as_bytes())?;
         stream.consumers.read().get(consumer)?;
-        self.pass(&stream, message, StreamInput::Pull)
+        self.pass_reserved(&stream, message, StreamInput::Pull)
     }
 
     fn direct_get(&self, rest: &[u8], message: &Message<'_>) -> Option<()> {
@@ -222,6 +226,19 @@ impl ApiHandler {
         let own = self.account.stream(name).filter(|stream| stream.asset.load().config.allow_direct);
         let stream = own.or_else(|| self.account.mirror_of(name))?;
         self.pass(&stream, message, StreamInput::DirectGet)
+    }
+
+    /// Like `pass`, but may use the room that is reserved for consumers.
+    fn pass_reserved(
+        &self,
+        stream: &StreamEntry,
+        message: &Message<'_>,
+        input: fn(Inbound) -> StreamInput,
+    ) -> Option<()> {
+        self.account.is_enabled().then(|| {
+            let copy = || ShardInput::Stream(stream.group, input(Inbound::copy(message)));
+            self.shared.shard(stream.group).push_reserved(message.size(), copy);
+        })
     }
 
     /// A full mailbox drops the message, and the client times out.

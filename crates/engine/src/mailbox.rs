@@ -105,8 +105,24 @@ impl<T: Weighted> Mailbox<T> {
 
     /// Queues a client message of `size` bytes. Returns false if the lane is full.
     pub(crate) fn push_message(&self, size: usize, input: impl FnOnce() -> T) -> bool {
+        self.push_within([self.messages_max, self.bytes_max], size, input)
+    }
+
+    /// Queues an ack, pull or flow control reply. They have an eighth more room, so that publishers cannot
+    /// stop consumers.
+    pub(crate) fn push_reserved(&self, size: usize, input: impl FnOnce() -> T) -> bool {
+        let limits = [self.messages_max, self.bytes_max].map(|max| max.saturating_add(max.div_ceil(8)));
+        self.push_within(limits, size, input)
+    }
+
+    fn push_within(
+        &self,
+        [messages_max, bytes_max]: [usize; 2],
+        size: usize,
+        input: impl FnOnce() -> T,
+    ) -> bool {
         let mut queue = self.queue.lock();
-        let fits = queue.clients.len() < self.messages_max && queue.bytes + size <= self.bytes_max;
+        let fits = queue.clients.len() < messages_max && queue.bytes + size <= bytes_max;
         if fits {
             queue.bytes += size;
             self.is_congested.store(queue.bytes > self.bytes_max / 4, Relaxed);
@@ -126,7 +142,7 @@ impl<T: Weighted> Mailbox<T> {
         }
     }
 
-    /// Whether the last accepted client message found a quarter of the lane's bytes taken.
+    /// Whether more than a quarter of the client lane's bytes are taken.
     pub(crate) fn is_congested(&self) -> bool {
         self.is_congested.load(Relaxed)
     }
@@ -155,6 +171,7 @@ impl<T: Weighted> Mailbox<T> {
         if queue.clients.len() <= TURN_MESSAGES && queue.bytes <= self.turn_bytes {
             inputs.append(&mut queue.clients);
             queue.bytes = 0;
+            self.is_congested.store(false, Relaxed);
             return;
         }
         let (end, mut bytes) = (inputs.len() + TURN_MESSAGES, 0);
@@ -166,6 +183,7 @@ impl<T: Weighted> Mailbox<T> {
             inputs.push_back(input);
         }
         queue.bytes -= bytes;
+        self.is_congested.store(queue.bytes > self.bytes_max / 4, Relaxed);
     }
 
     /// Arms the waker unless input is queued.
@@ -190,6 +208,7 @@ impl<T: Weighted> Mailbox<T> {
     pub(crate) fn clear(&self) {
         let mut queue = self.queue.lock();
         queue.bytes = 0;
+        self.is_congested.store(false, Relaxed);
         let inputs = (std::mem::take(&mut queue.control), std::mem::take(&mut queue.clients));
         drop(queue);
         drop(inputs);
@@ -249,5 +268,16 @@ mod tests {
         mailbox.push_request("first");
         mailbox.push_request("second");
         assert_eq!(take(&mailbox, false), ["second", "m", "first"]);
+    }
+
+    #[test]
+    fn a_full_mailbox_takes_acks_and_is_congested_until_it_drains() {
+        let mailbox = Mailbox::new(1, 4);
+        assert!(mailbox.push_message(4, || "full"));
+        assert!(!mailbox.push_message(1, || "m"));
+        assert_eq!(["a", "b"].map(|ack| mailbox.push_reserved(1, || ack)), [true, false]);
+        assert!(mailbox.is_congested());
+        assert_eq!(take(&mailbox, false), ["full", "a"]);
+        assert!(!mailbox.is_congested());
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use api::event::ClientInfo;
 use api::jetstream::consumer::ConsumerConfig;
+use jetstream::limits::ServerLimits;
 use serde::{Deserialize, Serialize};
 
 use crate::catalogue::Node;
@@ -34,6 +35,8 @@ pub(crate) enum Stage {
     Restored { name: String },
     /// The catalogue has deleted the stream. These servers must drop it before the client hears so.
     Deleted { name: String, group: u64, remaining: Vec<Node> },
+    /// The catalogue has removed this server. The client hears so once its vote no longer counts.
+    ServerRemoved(Node),
     /// One stream's part of a `STREAM.LIST` that runs on `node`.
     ListItem { name: String, node: Node, list: u64 },
 }
@@ -61,7 +64,7 @@ pub(crate) struct ApiRequest {
     pub(crate) connection: Option<u64>,
     /// Monotonic time at which it began to wait for a leader on this server.
     pub(crate) waiting_since: Option<Duration>,
-    pub(crate) permit: Option<Permit>,
+    pub(crate) permit: Option<[Permit; 3]>,
 }
 
 impl ApiRequest {
@@ -86,10 +89,32 @@ impl Quota {
         self.0.fetch_update(Relaxed, Relaxed, |used| Some(used + amount).filter(|used| *used <= max)).ok()?;
         Some(Permit { used: Arc::clone(&self.0), amount })
     }
+}
 
-    /// Takes the memory for a request whose message has this size.
-    pub(crate) fn admit_request(&self, bytes: usize) -> Option<Permit> {
-        self.take(bytes + OVERHEAD_BYTES, UNANSWERED_BYTES_MAX)
+/// An account's unanswered requests.
+#[derive(Debug, Default)]
+pub(crate) struct AccountRequests {
+    count: Quota,
+    memory: Quota,
+}
+
+impl AccountRequests {
+    /// Admits a request whose message has this size, unless the account has `count_max` requests, or the
+    /// server's memory for requests or the account's share of it is used up.
+    pub(crate) fn admit(
+        &self,
+        server: &Quota,
+        limits: &ServerLimits,
+        size: usize,
+        count_max: usize,
+    ) -> Option<[Permit; 3]> {
+        let (bytes, bytes_max) = (size + OVERHEAD_BYTES, UNANSWERED_BYTES_MAX.min(limits.queue_bytes_max));
+        let share = limits.account_share(bytes_max as u64) as usize;
+        Some([
+            self.count.take(1, count_max)?,
+            self.memory.take(bytes, share)?,
+            server.take(bytes, bytes_max)?,
+        ])
     }
 }
 
@@ -105,10 +130,24 @@ mod tests {
 
     #[test]
     fn a_request_holds_its_memory_until_it_is_dropped() {
-        let quota = Quota::default();
-        let mut admitted: Vec<_> = (0..300).filter_map(|_| quota.admit_request(1 << 20)).collect();
+        let (server, account) = (Quota::default(), AccountRequests::default());
+        let admit = || account.admit(&server, &ServerLimits::default(), 1 << 20, usize::MAX);
+        let mut admitted: Vec<_> = (0..300).filter_map(|_| admit()).collect();
         assert_eq!(admitted.len(), 255);
         admitted.pop();
-        assert!(quota.admit_request(1 << 20).is_some());
+        assert!(admit().is_some());
+    }
+
+    #[test]
+    fn requests_follow_the_memory_limit_and_the_account_share() {
+        for (is_shared, count_max, expected) in [(false, 99, [8, 0]), (true, 99, [6, 2]), (true, 3, [3, 3])] {
+            let limits =
+                ServerLimits { queue_bytes_max: 8 * OVERHEAD_BYTES, is_shared, ..ServerLimits::default() };
+            let server = Quota::default();
+            let admitted = [AccountRequests::default(), AccountRequests::default()].map(|account| {
+                (0..10).filter_map(|_| account.admit(&server, &limits, 0, count_max)).collect::<Vec<_>>()
+            });
+            assert_eq!(admitted.each_ref().map(Vec::len), expected);
+        }
     }
 }

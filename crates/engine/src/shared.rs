@@ -157,7 +157,14 @@ impl Shared {
 
     /// Queues an API request, or drops it if too many are unanswered.
     pub(crate) fn submit(&self, mut request: ApiRequest) {
-        request.permit = self.request_memory.admit_request(request.message.size());
+        let settings = self.settings.load();
+        let share = settings.limits.account_share(self.config.requests_max as u64) as usize;
+        // The end of the queue is kept for the accounts that did not fill it.
+        let is_crowded = matches!(request.itinerary.stage, Stage::New) && self.api.backlog().0 >= share;
+        let count_max = if is_crowded { share } else { usize::MAX };
+        let size = request.message.size();
+        request.permit =
+            request.account.requests.admit(&self.request_memory, &settings.limits, size, count_max);
         let is_queued = match request.itinerary.stage {
             _ if request.permit.is_none() => false,
             Stage::New => self.api.push_message(0, || ApiInput::Request(Box::new(request))),

@@ -59,6 +59,12 @@ pub struct ServerLimits {
     pub consumers_default: Option<i64>,
     /// Memory for what waits for clients, in bytes.
     pub waiting_bytes_max: u64,
+    /// Bytes of the unused memory store that message ids may take before they count as working memory.
+    pub id_allowance: u64,
+    /// Bytes of any one queue of messages or requests, where that is less than the queue's own limit.
+    pub queue_bytes_max: usize,
+    /// Several accounts have JetStream, so none of them may use up a server-wide limit.
+    pub is_shared: bool,
     /// Batches.
     pub batch: BatchLimits,
     /// Options beyond the reference that all servers know which may hold a replica of a stream.
@@ -79,6 +85,9 @@ impl Default for ServerLimits {
             request_batch_max: None,
             consumers_default: None,
             waiting_bytes_max: u64::MAX,
+            id_allowance: 0,
+            queue_bytes_max: usize::MAX,
+            is_shared: false,
             batch: BatchLimits::default(),
             features: Features::OWN,
             clustered: false,
@@ -88,6 +97,11 @@ impl Default for ServerLimits {
 }
 
 impl ServerLimits {
+    /// The part of a server-wide limit that one account may use.
+    pub fn account_share(&self, limit: u64) -> u64 {
+        if self.is_shared { limit - limit / 4 } else { limit }
+    }
+
     /// Bytes of streams of this storage.
     pub fn bytes_max(&self, storage: Storage) -> u64 {
         match storage {
@@ -284,6 +298,8 @@ pub struct AccountUsage {
     remote_consumers: AtomicI64,
     /// Bytes of the account's deduplication windows on this server.
     pub(crate) id_bytes: AtomicU64,
+    /// Bytes of the account's waiting pulls, pending acks and open batches on this server.
+    pub(crate) waiting_bytes: AtomicU64,
 }
 
 impl AccountUsage {
@@ -339,13 +355,17 @@ impl Limits {
     /// and for the ids of other accounts.
     pub(crate) fn ids_exceeded(&self) -> bool {
         let eighth = self.server.waiting_bytes_max / 8;
-        self.server_usage.waiting.id_bytes.load(Relaxed) >= 7 * eighth
-            || self.account_usage.id_bytes.load(Relaxed) >= 6 * eighth
+        let unused = self.server.memory_bytes_max.saturating_sub(self.server_usage.used.get(Storage::Memory));
+        let allowance = self.server.id_allowance.min(unused);
+        self.server_usage.waiting.id_bytes.load(Relaxed).saturating_sub(allowance) >= 7 * eighth
+            || self.account_usage.id_bytes.load(Relaxed).saturating_sub(allowance) >= 6 * eighth
     }
 
-    /// Is the memory for what waits used up?
+    /// Whether the working memory, or the account's share of it, is used up.
     pub fn waiting_exceeded(&self) -> bool {
-        self.server_usage.waiting.bytes() >= self.server.waiting_bytes_max
+        let max = self.server.waiting_bytes_max;
+        self.server_usage.waiting.bytes() >= max
+            || self.account_usage.waiting_bytes.load(Relaxed) >= self.server.account_share(max)
     }
 
     /// Would `size` more bytes exceed what the server may hold?
@@ -382,5 +402,22 @@ mod tests {
         assert!(!limits.account_exceeded(Storage::Memory, 1, 5));
         assert!(limits.account_exceeded(Storage::Memory, 1, 6));
         assert!(limits.account_exceeded(Storage::Memory, 3, 0));
+    }
+
+    #[test]
+    fn message_ids_borrow_the_unused_memory_store() {
+        let server = ServerLimits {
+            waiting_bytes_max: 800,
+            memory_bytes_max: 2000,
+            id_allowance: 2000,
+            ..ServerLimits::default()
+        };
+        let limits = Limits { server, ..Limits::default() };
+        limits.server_usage.waiting.id_allowance.store(2000, Relaxed);
+        limits.server_usage.waiting.id_bytes.store(2500, Relaxed);
+        assert!(!limits.ids_exceeded());
+        limits.server_usage.used.replace(Storage::Memory, 0, 200);
+        assert!(limits.ids_exceeded());
+        assert!(!limits.waiting_exceeded());
     }
 }

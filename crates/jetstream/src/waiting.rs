@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use crate::limits::ServerUsage;
+use crate::limits::{AccountUsage, Limits, ServerUsage};
 
 /// Requests that a consumer may always have.
 pub(crate) const PULLS_FREE: usize = 16;
@@ -26,6 +26,8 @@ pub struct Waiting {
     acks: AtomicU64,
     /// Bytes of deduplication windows.
     pub(crate) id_bytes: AtomicU64,
+    /// Bytes of deduplication windows that do not count as working memory.
+    pub id_allowance: AtomicU64,
     /// Requests refused because it was used up.
     pub refused: AtomicU64,
     /// Times that a consumer paused delivery because it was used up.
@@ -35,7 +37,7 @@ pub struct Waiting {
 impl Waiting {
     /// Bytes, roughly.
     pub fn bytes(&self) -> u64 {
-        self.bytes.load(Relaxed) + self.id_bytes.load(Relaxed)
+        self.bytes.load(Relaxed) + self.id_bytes.load(Relaxed).saturating_sub(self.id_allowance.load(Relaxed))
     }
 
     /// Requests that wait.
@@ -59,6 +61,7 @@ const PULL_BYTES: u64 = 256;
 #[derive(Debug)]
 pub(crate) struct Charge {
     usage: Arc<ServerUsage>,
+    account: Arc<AccountUsage>,
     bytes: u64,
     pulls: u32,
     acks: u32,
@@ -66,13 +69,20 @@ pub(crate) struct Charge {
 
 impl Charge {
     /// Nothing yet.
-    pub(crate) fn new(usage: &Arc<ServerUsage>) -> Self {
-        Self { usage: Arc::clone(usage), bytes: 0, pulls: 0, acks: 0 }
+    pub(crate) fn new(limits: &Limits) -> Self {
+        Self {
+            usage: Arc::clone(&limits.server_usage),
+            account: Arc::clone(&limits.account_usage),
+            bytes: 0,
+            pulls: 0,
+            acks: 0,
+        }
     }
 
     /// The batch has so many bytes more. Returns how many it has.
     pub(crate) fn add(&mut self, bytes: usize) -> u64 {
         self.usage.waiting.bytes.fetch_add(bytes as u64, Relaxed);
+        self.account.waiting_bytes.fetch_add(bytes as u64, Relaxed);
         self.bytes += bytes as u64;
         self.bytes
     }
@@ -86,6 +96,7 @@ impl Charge {
         }
         let waiting = &self.usage.waiting;
         replace(&waiting.bytes, self.bytes, bytes);
+        replace(&self.account.waiting_bytes, self.bytes, bytes);
         replace(&waiting.pulls, u64::from(self.pulls), u64::from(pulls));
         replace(&waiting.acks, u64::from(self.acks), u64::from(acks));
         (self.bytes, self.pulls, self.acks) = (bytes, pulls, acks);
@@ -109,7 +120,7 @@ pub(crate) fn replace(sum: &AtomicU64, before: u64, after: u64) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::limits::{Limits, ServerLimits};
+    use crate::limits::ServerLimits;
 
     #[test]
     fn what_a_consumer_has_is_counted_while_it_has_it() {
@@ -118,7 +129,7 @@ mod tests {
             ..Limits::default()
         };
         let waiting = &limits.server_usage.waiting;
-        let (mut one, mut other) = (Charge::new(&limits.server_usage), Charge::new(&limits.server_usage));
+        let (mut one, mut other) = (Charge::new(&limits), Charge::new(&limits));
         one.set(2, 30, 0);
         other.set(0, 0, 3);
         assert_eq!((waiting.pulls(), waiting.acks()), (2, 3));
@@ -132,5 +143,20 @@ mod tests {
         assert_eq!((waiting.pulls(), waiting.acks(), waiting.bytes()), (1, 0, PULL_BYTES + 10));
         drop(one);
         assert_eq!((waiting.pulls(), waiting.bytes()), (0, 0));
+    }
+
+    #[test]
+    fn one_account_leaves_working_memory_for_the_others() {
+        for is_shared in [false, true] {
+            let server =
+                ServerLimits { waiting_bytes_max: 100 * ACK_BYTES, is_shared, ..ServerLimits::default() };
+            let busy = Limits { server, ..Limits::default() };
+            let other = Limits { account_usage: Arc::default(), ..busy.clone() };
+            let mut charge = Charge::new(&busy);
+            charge.set(0, 0, 75);
+            assert_eq!((busy.waiting_exceeded(), other.waiting_exceeded()), (is_shared, false));
+            drop(charge);
+            assert!(!busy.waiting_exceeded());
+        }
     }
 }

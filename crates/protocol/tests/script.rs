@@ -95,6 +95,9 @@ fn peer_op(op: &PeerOp<'_>) -> String {
         PeerOp::Info(json) => fields("info", &[("json", Some(json))]),
         PeerOp::Err(text) => fields("err", &[("text", Some(text))]),
         PeerOp::Frame { size } => format!("frame size={size}"),
+        PeerOp::Flow { account, subject, is_paused } => {
+            format!("flow {} {} paused={is_paused}", account.escape_ascii(), subject.escape_ascii())
+        }
         PeerOp::Ping => "ping".to_owned(),
         PeerOp::Pong => "pong".to_owned(),
         PeerOp::Ok => "ok".to_owned(),

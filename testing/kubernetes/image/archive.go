@@ -23,6 +23,7 @@ import (
 type Image struct {
 	Name       string   // with tag, such as myelin/broker:dev
 	Entrypoint []string // what the container runs
+	Cmd        []string // default arguments
 	Env        []string // NAME=VALUE
 	User       string   // numeric uid:gid; empty for root
 	Files      []File
@@ -46,6 +47,10 @@ func Command(args []string) error {
 	var image Image
 	flags.Func("writable", "add a world-writable `/DIRECTORY` (repeatable)", func(path string) error {
 		image.Writable = append(image.Writable, path)
+		return nil
+	})
+	flags.Func("arg", "add a default `ARGUMENT` of the entry point (repeatable)", func(argument string) error {
+		image.Cmd = append(image.Cmd, argument)
 		return nil
 	})
 	flags.Func("link", "add a symbolic link, as `TARGET=/PATH` (repeatable)", func(argument string) error {
@@ -106,7 +111,7 @@ func (i *Image) Write(w io.Writer) error {
 	config, err := json.Marshal(map[string]any{
 		"architecture": runtime.GOARCH,
 		"os":           "linux",
-		"config":       map[string]any{"Entrypoint": i.Entrypoint, "Env": i.Env, "User": i.User},
+		"config":       map[string]any{"Entrypoint": i.Entrypoint, "Cmd": i.Cmd, "Env": i.Env, "User": i.User},
 		"rootfs":       map[string]any{"type": "layers", "diff_ids": []string{"sha256:" + layerSum}},
 	})
 	if err != nil {

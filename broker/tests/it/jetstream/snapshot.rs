@@ -391,7 +391,7 @@ async fn a_copy_ends_where_the_stream_ended_when_it_began() {
     for number in 0..10 {
         other.publish(&format!("n.{number}"), "later").await;
     }
-    other.ok("STREAM.MSG.DELETE.N", json!({"seq": 19})).await;
+    other.ok("STREAM.MSG.DELETE.N", json!({"seq": 19, "no_erase": true})).await;
     while !frame.payload().is_empty() && frame.verb() == "MSG" {
         archive.extend_from_slice(frame.payload());
         if let [_, _, _, reply, _] = frame.line().split(' ').collect::<Vec<_>>()[..] {
@@ -411,5 +411,7 @@ async fn a_copy_ends_where_the_stream_ended_when_it_began() {
     let restored = put(&mut js, "N", &copy, 4000).await;
     assert_eq!(restored["state"]["last_seq"], 20);
     let held = messages(&mut js, "N").await;
-    assert!(held.iter().all(|(_, _, _, data, _)| data.len() > 1000) && held.len() >= 19, "{}", held.len());
+    assert!(held.iter().all(|(_, _, _, data, _)| data.len() > 1000));
+    // nats-server may leave out a message that is deleted during the backup.
+    assert!(held.len() == 20 || (held.len() == 19 && !target().is_myelin()), "{}", held.len());
 }

@@ -95,7 +95,8 @@ impl Handler for Inbox {
             return false;
         }
         queue.bytes += message.payload.len();
-        queue.has_overflowed = queue.bytes > QUEUED_BYTES_MAX || queue.chunks.len() >= QUEUED_CHUNKS_MAX;
+        let bytes_max = QUEUED_BYTES_MAX.min(self.shared.settings.load().limits.queue_bytes_max);
+        queue.has_overflowed = queue.bytes > bytes_max || queue.chunks.len() >= QUEUED_CHUNKS_MAX;
         queue.is_closed = queue.has_overflowed || message.reply.is_none() || message.payload.is_empty();
         if !queue.has_overflowed {
             queue.chunks.push_back(Inbound::copy(message));

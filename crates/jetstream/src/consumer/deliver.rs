@@ -1,6 +1,7 @@
 //! Which message goes next, and sending it.
 
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use api::jetstream::consumer::PriorityPolicy;
 use bytes::{Bytes, BytesMut};
@@ -20,6 +21,8 @@ use crate::waiting::{ACKS_FREE, PAUSE};
 
 /// Most digits and dots behind the prefix of an acknowledgement subject.
 const ACK_TOKENS_BYTES_MAX: usize = 5 * 21;
+/// Pause before a consumer checks a congested receiver again.
+const CONGESTION_PAUSE: Duration = Duration::from_millis(2);
 
 /// A message that may go, and the number of its delivery.
 struct Candidate {
@@ -94,6 +97,9 @@ impl Consumer {
         }
         self.settle_pulls(ctx, idle);
         if let Some(lead) = &mut self.lead {
+            if idle == Idle::Congested {
+                lead.pace.not_before = Some(now.saturating_add(CONGESTION_PAUSE));
+            }
             lead.rest();
         }
         false
@@ -149,7 +155,12 @@ impl Consumer {
         let overflow = self.settings.priority == PriorityPolicy::Overflow;
         let pending = if overflow { self.num_pending(ctx) } else { 0 };
         let Some(lead) = &mut self.lead else { return Err(Idle::NoReceiver) };
-        if let Some(push) = &lead.push {
+        if let Some(push) = &mut lead.push {
+            if std::mem::replace(&mut push.seen, lead.turn) != lead.turn
+                && ctx.outside.is_congested(&push.subject)
+            {
+                return Err(Idle::Congested);
+            }
             return Ok(Receiver { to: push.subject.clone(), after: None });
         }
         let choice = Choice {
@@ -161,7 +172,7 @@ impl Consumer {
             policy: self.settings.priority,
         };
         let pinned = lead.pin.as_ref().map(|pin| pin.id.clone());
-        let index = lead.pulls.choose(ctx, &choice, pinned.as_deref()).ok_or(Idle::Empty)?;
+        let index = lead.pulls.choose(ctx, &choice, pinned.as_deref())?;
         if choice.policy == PriorityPolicy::PinnedClient {
             let id = match pinned {
                 Some(id) => id.into_string(),

@@ -44,6 +44,8 @@ pub(super) enum Idle {
     NoReceiver,
     /// It is not time for the next message.
     Later,
+    /// The receivers have not read earlier deliveries yet.
+    Congested,
 }
 
 #[derive(Debug)]
@@ -174,7 +176,7 @@ impl Consumer {
             paused_until: None,
             ack_prefix,
             scratch: BytesMut::new(),
-            charge: Charge::new(&ctx.outside.limits().server_usage),
+            charge: Charge::new(ctx.outside.limits()),
         };
         lead.deadlines.rebuild(&self.state, &self.settings);
         for sequence in std::mem::take(&mut self.state.unapplied) {
@@ -342,6 +344,6 @@ mod tests {
     fn what_an_idle_consumer_holds_is_small() {
         let config = size_of::<api::jetstream::consumer::ConsumerConfig>();
         let sizes = [size_of::<Consumer>(), size_of::<Lead>(), config];
-        assert!(sizes.iter().sum::<usize>() <= 1_600, "{sizes:?}");
+        assert!(sizes.iter().sum::<usize>() <= 1_608, "{sizes:?}");
     }
 }

@@ -268,17 +268,21 @@ impl Pulls {
         ctx: &mut Context<'_>,
         choice: &Choice,
         pinned: Option<&str>,
-    ) -> Option<usize> {
-        let mut index = 0;
+    ) -> Result<usize, Idle> {
+        let (mut index, mut idle) = (0, Idle::Empty);
         while let Some(pull) = self.waiting.get_mut(index) {
             let status = if pull.expires.is_some_and(|expires| choice.now >= expires) {
                 Some("408 Request Timeout")
             } else if pull.seen != choice.turn && !ctx.outside.has_interest(&pull.reply) {
                 None
+            } else if pull.seen != choice.turn && ctx.outside.is_congested(&pull.reply) {
+                idle = Idle::Congested;
+                index += 1;
+                continue;
             } else {
                 pull.seen = choice.turn;
                 match pull.standing(choice, pinned) {
-                    Standing::Served => return Some(index),
+                    Standing::Served => return Ok(index),
                     Standing::Waits => {
                         index += 1;
                         continue;
@@ -286,12 +290,12 @@ impl Pulls {
                     Standing::Ends(line) => Some(line),
                 }
             };
-            let pull = self.take(index)?;
+            let pull = self.take(index).ok_or(idle)?;
             if let Some(line) = status {
                 send_status(ctx, pull.reply.clone(), ended(line, &pull));
             }
         }
-        None
+        Err(idle)
     }
 
     /// Names the client that asks at `index`, when it becomes the pinned one.

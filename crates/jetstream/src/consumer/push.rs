@@ -30,6 +30,8 @@ pub(super) struct Push {
     pub(super) subject: Bytes,
     /// Somebody listens to the deliver subject.
     pub(super) active: bool,
+    /// The last turn in which the receiver was checked for congestion.
+    pub(super) seen: u64,
     heartbeat_at: Option<Timestamp>,
     flow: Option<Flow>,
 }
@@ -114,6 +116,7 @@ impl Consumer {
         lead.push = Some(Box::new(Push {
             subject: subject.clone(),
             active: is_heard,
+            seen: 0,
             heartbeat_at: (silence > 0).then(|| Timestamp(now.0.saturating_add(silence))),
             flow: self.config.flow_control.then_some(flow),
         }));
@@ -198,7 +201,9 @@ impl Consumer {
         if flow.open.as_deref() != Some(subject) {
             return;
         }
-        flow.window = (flow.window * 2).min(WINDOW_MAX);
+        let window_max =
+            (ctx.outside.limits().server.queue_bytes_max as u64 / 4).clamp(WINDOW_START, WINDOW_MAX);
+        flow.window = (flow.window * 2).min(window_max);
         flow.outstanding = flow.outstanding.saturating_sub(flow.covered);
         (flow.open, flow.covered) = (None, 0);
         lead.ready = true;

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use super::Publish;
+use crate::limits::Limits;
 use crate::request::{Request, Token};
 
 /// Messages and requests that wait. More are refused with 429.
@@ -39,8 +40,8 @@ impl Backlog {
         self.queue.is_empty()
     }
 
-    pub(super) fn is_full(&self) -> bool {
-        self.queue.len() >= WAITING_MAX || self.bytes >= BYTES_MAX
+    pub(super) fn is_full(&self, limits: &Limits) -> bool {
+        self.queue.len() >= WAITING_MAX || self.bytes >= BYTES_MAX.min(limits.server.queue_bytes_max)
     }
 
     pub(super) fn push_back(&mut self, deferred: Deferred) {

@@ -93,7 +93,7 @@ impl Stream {
         let rest =
             if self.deferred.is_empty() { self.ingest(outside, effects, publish) } else { Some(publish) };
         let Some(publish) = rest else { return };
-        if !self.deferred.is_full() {
+        if !self.deferred.is_full(outside.limits()) {
             self.deferred.push_back(Deferred::Publish(publish));
         } else if let Some(reply) = publish.reply {
             let payload = self.acks.refused(&ErrorCode::STREAM_TOO_MANY_REQUESTS.into());

@@ -42,7 +42,7 @@ impl Stream {
             return self.order_request(outside, effects, (token, request));
         }
         // The catalogue has an update already.
-        if self.deferred.is_full() && !matches!(request, Request::UpdateStream { .. }) {
+        if self.deferred.is_full(outside.limits()) && !matches!(request, Request::UpdateStream { .. }) {
             return refuse(effects, token, request);
         }
         self.deferred.push_back(Deferred::Request(token, Box::new(request)));

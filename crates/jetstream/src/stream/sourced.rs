@@ -229,7 +229,7 @@ impl Stream {
         };
         let Err(taken) = taken else { return };
         let bytes = size(&taken);
-        if self.sources.held_bytes + bytes > HELD_BYTES_MAX {
+        if self.sources.held_bytes + bytes > HELD_BYTES_MAX.min(outside.limits().server.queue_bytes_max) {
             return self.refuse_sourced(outside, effects, (taken.source, taken.sequence));
         }
         self.sources.held_bytes += bytes;

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use jetstream::Request;
 use jetstream::effect::Effect;
+use jetstream::stream::Incoming;
 
 use crate::consumers::create;
 use crate::harness::{Bench, block};
@@ -158,4 +159,58 @@ fn a_configuration_has_a_size_limit() {
             (!fits).then_some(true)
         );
     }
+}
+
+fn deliveries(effects: &[Effect]) -> usize {
+    effects.iter().filter(|effect| matches!(effect, Effect::Deliver(_))).count()
+}
+
+#[test]
+fn deliveries_wait_for_a_congested_receiver() {
+    for subject in ["", "p"] {
+        let mut bench = Bench::with(r#""retention":"limits""#);
+        create(
+            &mut bench,
+            &format!(r#"{{"durable_name":"c","ack_policy":"explicit","deliver_subject":"{subject}"}}"#),
+        );
+        bench.world.is_congested = true;
+        bench.publish("s.a", Bytes::new(), Bytes::new(), None);
+        assert_eq!(deliveries(&bench.settle()), 0);
+        bench.pull(r#"{"batch":1,"no_wait":true}"#);
+        assert_eq!(deliveries(&bench.pass(SECOND / 100)), 0);
+        bench.world.is_congested = false;
+        assert_eq!(deliveries(&bench.pass(SECOND / 100)), 1);
+    }
+}
+
+#[test]
+fn the_flow_control_window_follows_the_memory_limit() {
+    let mut bench = Bench::with(r#""retention":"limits""#);
+    bench.world.limits.server.queue_bytes_max = 8 * MEBIBYTE;
+    let config = r#"{"durable_name":"c","ack_policy":"none","deliver_subject":"p",
+        "flow_control":true,"idle_heartbeat":1000000000}"#;
+    create(&mut bench, config);
+    for _ in 0..5 {
+        bench.publish("s.a", Bytes::new(), large(), None);
+    }
+    let request = bench.settle().into_iter().find_map(|effect| match effect {
+        Effect::Send(send) => send.reply,
+        _ => None,
+    });
+    let subject = request.unwrap();
+    let answer = Incoming { subject: &subject, reply: None, headers: b"", payload: b"" };
+    bench.stream.handle_flow_control(&mut bench.world, &mut bench.effects, answer);
+    assert_eq!(deliveries(&bench.settle()), 1);
+}
+
+#[test]
+fn messages_behind_a_removal_follow_the_memory_limit() {
+    let mut bench = Bench::with(r#""retention":"interest""#);
+    bench.world.limits.server.queue_bytes_max = 3000;
+    bench.request(Request::DeleteMessage { sequence: 1, erase: false });
+    bench.publish("s.a", block(&["Nats-Expected-Last-Subject-Sequence: 0"]), Bytes::new(), None);
+    for _ in 0..5 {
+        bench.publish("s.a", Bytes::new(), vec![0; 1000].into(), Some("r"));
+    }
+    assert_eq!(answers_with(&bench.settle(), "too many requests"), 2);
 }

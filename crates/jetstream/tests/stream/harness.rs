@@ -24,6 +24,7 @@ pub(crate) const START: i64 = 1_767_225_600_000_000_000;
 pub(crate) struct World {
     pub(crate) now: i64,
     pub(crate) interest: BTreeSet<Vec<u8>>,
+    pub(crate) is_congested: bool,
     pub(crate) random: u64,
     pub(crate) limits: Limits,
 }
@@ -31,7 +32,7 @@ pub(crate) struct World {
 impl World {
     pub(crate) fn new() -> Self {
         let interest = BTreeSet::from([b"p".to_vec()]);
-        Self { now: START, interest, random: 1, limits: Limits::default() }
+        Self { now: START, interest, is_congested: false, random: 1, limits: Limits::default() }
     }
 }
 
@@ -46,6 +47,10 @@ impl Outside for World {
 
     fn has_interest(&self, subject: &[u8]) -> bool {
         self.interest.contains(subject)
+    }
+
+    fn is_congested(&self, _subject: &[u8]) -> bool {
+        self.is_congested
     }
 
     fn random(&mut self) -> u64 {

@@ -122,6 +122,14 @@ pub fn frame(out: &mut Vec<u8>, size: usize) {
     out.extend_from_slice(b"\r\n");
 }
 
+/// Appends a request to pause or resume the publishers of a subject.
+pub fn flow(out: &mut Vec<u8>, account: &[u8], subject: &[u8], is_paused: bool) {
+    let end: &[u8] = if is_paused { b" PAUSE\r\n" } else { b" RESUME\r\n" };
+    for part in [b"FLOW ".as_slice(), account, b" ", subject, end] {
+        out.extend_from_slice(part);
+    }
+}
+
 /// A CONNECT line.
 pub fn connect(options: &ConnectOptions) -> Vec<u8> {
     let mut line = b"CONNECT ".to_vec();

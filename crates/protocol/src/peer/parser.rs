@@ -71,6 +71,15 @@ pub enum PeerOp<'a> {
         /// Length of the payload, at most [`FRAME_BYTES_MAX`].
         size: usize,
     },
+    /// `FLOW <account> <subject> <PAUSE|RESUME>`, a Myelin extension for routes.
+    Flow {
+        /// The account.
+        account: &'a [u8],
+        /// The subject, which may have wildcards.
+        subject: &'a [u8],
+        /// Whether publishers to the subject should wait.
+        is_paused: bool,
+    },
 }
 
 /// A message from another server.
@@ -119,6 +128,7 @@ pub type Step<'a> = scan::Step<PeerOp<'a>>;
 enum Name {
     Message(Form),
     Frame,
+    Flow,
     Subscribe { leaf: bool },
     Unsubscribe { leaf: bool },
     Account { interest: bool },
@@ -155,6 +165,7 @@ const NAMES: &[Row<Name>] = &[
     (b"CONNECT", After::Anything, Name::Connect),
     (b"+OK", After::Anything, Name::Ok),
     (b"-ERR", After::Blank, Name::Err),
+    (b"FLOW", After::Blank, Name::Flow),
 ];
 
 const WRONG_COUNT: ParseError = ParseError::BadArguments("wrong number of arguments");
@@ -176,6 +187,7 @@ pub fn parse<'a>(buf: &'a [u8], limits: &PeerLimits) -> Result<Step<'a>, ParseEr
             PeerOp::Account { account: Args::new(line).only().ok_or(WRONG_COUNT)?, interest }
         }
         Name::Frame => frame(line)?,
+        Name::Flow => flow(line)?,
         Name::Ping => PeerOp::Ping,
         Name::Pong => PeerOp::Pong,
         Name::Connect => PeerOp::Connect(line),
@@ -195,7 +207,7 @@ fn check_link(name: Name, link: Link) -> Result<(), ParseError> {
         Name::Message(Form::Plain) | Name::Subscribe { leaf: false } | Name::Unsubscribe { leaf: false } => {
             link != Link::Leaf
         }
-        Name::Frame => link == Link::Route,
+        Name::Frame | Name::Flow => link == Link::Route,
         Name::Account { .. } => link == Link::Gateway,
         _ => true,
     };
@@ -212,6 +224,17 @@ fn frame(line: &[u8]) -> Result<PeerOp<'_>, ParseError> {
         return Err(ParseError::PayloadViolation { size });
     }
     Ok(PeerOp::Frame { size })
+}
+
+fn flow(line: &[u8]) -> Result<PeerOp<'_>, ParseError> {
+    let mut args = Args::new(line);
+    let (account, subject) = (args.next().ok_or(WRONG_COUNT)?, args.next().ok_or(WRONG_COUNT)?);
+    let is_paused = match args.only().ok_or(WRONG_COUNT)? {
+        b"PAUSE" => true,
+        b"RESUME" => false,
+        _ => return Err(ParseError::BadArguments("expected PAUSE or RESUME")),
+    };
+    Ok(PeerOp::Flow { account, subject, is_paused })
 }
 
 /// The arguments that come first: origin, account, subject.

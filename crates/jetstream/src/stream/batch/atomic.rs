@@ -37,7 +37,7 @@ pub(super) struct Atomic {
 
 impl Atomic {
     fn new(outside: &dyn Outside) -> Self {
-        let charge = Charge::new(&outside.limits().server_usage);
+        let charge = Charge::new(outside.limits());
         Self { messages: Vec::new(), charge, deadline: Timestamp::default() }
     }
 }

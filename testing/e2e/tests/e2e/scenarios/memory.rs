@@ -18,11 +18,11 @@ use crate::wait;
 const LOAD_LIMIT: Duration = Duration::from_secs(900);
 const OBJECT_BYTES: u64 = 400 << 20;
 const SLOW_SUBSCRIBERS: usize = 200;
-/// Name and `nats bench js pub` options of each publish load.
-const PUBLISH_LOADS: [(&str, &str); 3] = [
-    ("16 KB messages", "--size=16KB --msgs=32000"),
-    ("128 KB messages", "--size=128KB --msgs=4000"),
-    ("message ids", "--size=16 --msgs=1000000 --dedup --dedupwindow=1h"),
+/// Name, `nats bench js pub` options and the messages that must be stored. Only message ids may be refused.
+const PUBLISH_LOADS: [(&str, &str, u64); 3] = [
+    ("16 KB messages", "--size=16KB --msgs=32000", 32_000),
+    ("128 KB messages", "--size=128KB --msgs=4000", 4000),
+    ("message ids", "--size=16 --msgs=1000000 --dedup --dedupwindow=1h", 400_000),
 ];
 
 pub(super) fn survives(world: &World, namespace: &'static str, servers: u8, memory: &str) -> Result<()> {
@@ -30,8 +30,8 @@ pub(super) fn survives(world: &World, namespace: &'static str, servers: u8, memo
         let check = |name: &str, result: Result<()>| {
             cluster.check_no_restarts().and(result).with_context(|| format!("under the load of {name}"))
         };
-        for (name, options) in PUBLISH_LOADS {
-            check(name, publish(cluster, servers, options))?;
+        for (name, options, stored_min) in PUBLISH_LOADS {
+            check(name, publish(cluster, servers, options, stored_min))?;
         }
         check("an object upload", upload(cluster, servers))?;
         check("slow subscribers", slow_subscribers(cluster))?;
@@ -44,7 +44,7 @@ fn nats(cluster: &NatsCluster<'_>, line: &str, more: &[&str]) -> Result<String> 
     command::run(cluster.nats_at(&cluster.host(0), &arguments).args(more), "", LOAD_LIMIT)?.success()
 }
 
-fn publish(cluster: &NatsCluster<'_>, replicas: u8, options: &str) -> Result<()> {
+fn publish(cluster: &NatsCluster<'_>, replicas: u8, options: &str, stored_min: u64) -> Result<()> {
     let bench = "bench js pub async bench --create --storage=file --maxbytes=600MB --no-progress";
     let refusal = nats(cluster, &format!("{bench} --replicas={replicas} {options}"), &[]).err();
     let info = wait::until("the stream answers", READY_LIMIT, || {
@@ -52,7 +52,7 @@ fn publish(cluster: &NatsCluster<'_>, replicas: u8, options: &str) -> Result<()>
     })?;
     let stored = serde_json::from_str::<Value>(&info)?["state"]["last_seq"].as_u64().unwrap_or(0);
     let outcome = refusal.map_or_else(|| "completed".to_owned(), |error| format!("{error:#}"));
-    ensure!(stored > 0, "no message was stored: {outcome}");
+    ensure!(stored >= stored_min, "{stored} messages were stored, expected at least {stored_min}: {outcome}");
     writeln!(stdout(), "{}: {options}: {stored} stored; {outcome}", cluster.namespace)?;
     nats(cluster, "stream rm benchstream --force", &[]).map(drop)
 }
