@@ -283,11 +283,12 @@ impl Links {
         self.peers.read().iter().map(describe).collect()
     }
 
-    /// The number of configured routes that are connected or lead to this server, and the number configured.
-    pub fn configured_routes(&self) -> (usize, usize) {
+    /// The number of configured routes that are connected, the number that lead to this server, and the total.
+    pub fn configured_routes(&self) -> (usize, usize, usize) {
         let configured = self.configured.lock();
-        let reached = configured.values().flatten().filter(|id| **id == self.own_id || self.is_connected(id));
-        (reached.count(), configured.len())
+        let ids = || configured.values().flatten();
+        let connected = ids().filter(|id| self.is_connected(id)).count();
+        (connected, ids().filter(|id| **id == self.own_id).count(), configured.len())
     }
 
     /// Replaces the set of configured routes after a reload.

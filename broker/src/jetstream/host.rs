@@ -47,7 +47,7 @@ impl Host for BrokerHost {
     fn routes(&self) -> Routes {
         let options = self.bus.options();
         // Counted first, so that every reached server is among the peers.
-        let (reached, configured) = self.bus.links.configured_routes();
+        let (reached, own, configured) = self.bus.links.configured_routes();
         let peers = self.bus.links.peers().into_iter();
         let peers =
             peers.filter(|peer| peer.jetstream && peer.domain == options.jetstream.domain).map(|peer| {
@@ -60,7 +60,7 @@ impl Host for BrokerHost {
         // The engine starts before the routes are dialled.
         let is_dialling =
             configured > 0 || options.cluster.as_ref().is_none_or(|cluster| cluster.routes.is_empty());
-        let configured = if is_dialling { configured } else { 1 };
+        let configured = if is_dialling { configured - own } else { 1 };
         Routes {
             cluster_name: self.bus.cluster_name().unwrap_or_default(),
             peers: peers.collect(),
@@ -176,6 +176,10 @@ impl engine::Publisher for BusPublisher {
 
     fn has_receiver(&mut self, account: &str, subject: &[u8], queue: &[u8]) -> bool {
         self.in_account(account, |inner, account| inner.has_receiver(account, subject, queue))
+    }
+
+    fn is_congested(&mut self, account: &str, subject: &[u8]) -> bool {
+        self.in_account(account, |inner, account| inner.is_congested(account, subject))
     }
 
     fn has_literal_interest(&mut self, account: &str, subject: &[u8]) -> bool {

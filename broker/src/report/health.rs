@@ -68,7 +68,7 @@ fn streams(engine: &Engine, options: &HealthzOptions) -> HealthStatus {
         faults.push(JetStreamFault::MetaUnwritable { reason });
     }
     let (view, clustered) = (engine.cluster(), engine.config().clustered);
-    if clustered && view.meta_leader.is_none() {
+    if clustered && (view.meta_leader.is_none() || view.is_fenced) {
         faults.push(JetStreamFault::MetaLeaderless);
     } else if clustered && view.meta.problem.is_some() {
         faults.push(JetStreamFault::MetaBehind);

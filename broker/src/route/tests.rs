@@ -1,10 +1,10 @@
-//! Peer frames between two buses over loopback routes.
+//! Peer frames and flow control between two buses over loopback routes.
 
 use bytes::Bytes;
 use testkit::eventually;
 
 use super::*;
-use crate::bus::{FRAME_BYTES_MAX, FrameHandler, Lane, Publisher};
+use crate::bus::{Delivery, Envelope, FRAME_BYTES_MAX, FrameHandler, Handler, Lane, Publisher};
 use crate::server::Loaded;
 
 #[derive(Debug, Default)]
@@ -40,14 +40,14 @@ async fn start(top: &str, route: Option<SocketAddr>) -> (Arc<RouteService>, Arc<
 async fn frames_ignore_message_limits_and_are_dropped_under_backlog() {
     let (a, received) = start("server_name: a, jetstream { domain: hub }", None).await;
     let (b, events) = start("server_name: b", a.address()).await;
-    assert_eq!(b.bus.links.configured_routes(), (0, 1));
+    assert_eq!(b.bus.links.configured_routes(), (0, 0, 1));
     eventually("the pool is complete", async || (b.bus.links.all().len() == 4).then_some(())).await;
-    assert_eq!(b.bus.links.configured_routes(), (1, 1));
+    assert_eq!(b.bus.links.configured_routes(), (1, 0, 1));
     assert!(events.connected.load(Ordering::SeqCst));
     let peer = b.bus.links.peers().remove(0);
     assert_eq!(
         (peer.jetstream, peer.domain.as_deref(), peer.frame_version, peer.tls),
-        (true, Some("hub"), Some(1), false)
+        (true, Some("hub"), Some(2), false)
     );
 
     let mut publisher = Publisher::new(Arc::clone(&b.bus));
@@ -79,5 +79,52 @@ async fn frames_ignore_message_limits_and_are_dropped_under_backlog() {
     a.shut_down();
     eventually("the peer is down", async || (!events.connected.load(Ordering::SeqCst)).then_some(())).await;
     assert!(!publisher.send_frame(&peer.server_id, Lane::Control, &[]));
-    assert_eq!(b.bus.links.configured_routes(), (0, 1));
+    assert_eq!(b.bus.links.configured_routes(), (0, 0, 1));
+}
+
+#[derive(Debug)]
+struct Congested(AtomicBool);
+
+impl Handler for Congested {
+    fn id(&self) -> u64 {
+        u64::MAX
+    }
+
+    fn deliver(&self, _: &Delivery<'_>) -> bool {
+        true
+    }
+
+    fn is_congested(&self) -> bool {
+        self.0.load(Ordering::SeqCst)
+    }
+}
+
+#[tokio::test]
+async fn a_congested_receiver_pauses_only_its_subjects_on_the_peer() {
+    let (a, received) = start("server_name: a", None).await;
+    let (b, _) = start("server_name: b", a.address()).await;
+    let [on_a, on_b] = [&a, &b].map(|service| service.bus.accounts.for_peer("$G").unwrap());
+    let stream = Arc::new(Congested(true.into()));
+    a.bus.subscribe(&on_a, b"other", None, Arc::new(Congested(false.into()))).unwrap();
+    a.bus.subscribe(&on_a, b"orders.>", None, Arc::clone(&stream) as _).unwrap();
+    let publisher = || Publisher::new(Arc::clone(&b.bus));
+    eventually("the subjects are paused", async || {
+        let to = b"orders.1";
+        publisher().send(&on_b, &Envelope { to, subject: to, reply: None, headers: b"", payload: b"" });
+        publisher().is_congested(&on_b, b"orders.2").then_some(())
+    })
+    .await;
+    assert!(!publisher().is_congested(&on_b, b"other"));
+    assert!(publisher().send_frame(&a.bus.identity.id, Lane::Account("$G"), &[b"frame"]));
+    eventually("a frame passes", async || received.frames.lock().pop()).await;
+    stream.0.store(false, Ordering::SeqCst);
+    eventually("the subjects resume", async || (!publisher().is_congested(&on_b, b"orders.2")).then_some(()))
+        .await;
+}
+
+#[test]
+fn route_backlogs_follow_the_memory_limit() {
+    let limits = |memory| handshake::backlog_limits(&Default::default(), memory);
+    assert_eq!(limits(Some(128 << 20)), [2 << 20, 32 << 20]);
+    assert_eq!(limits(None)[1], 64 << 20);
 }

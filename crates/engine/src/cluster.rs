@@ -81,6 +81,10 @@ pub struct ClusterView {
     pub is_meta_voter: bool,
     /// Conflicts that an administrator has to resolve, each with its remedy.
     pub problems: Vec<String>,
+    /// Another cluster on the same routes takes precedence, so this server serves no streams.
+    pub is_fenced: bool,
+    /// The servers whose votes count in the meta group.
+    pub(crate) meta_voters: Vec<Node>,
     /// This server's disk is stalled, so it takes no part in Raft.
     pub(crate) is_stalled: bool,
     /// Whether this run is recorded on disk, so that peers may witness it.

@@ -61,6 +61,10 @@ pub trait Publisher {
     fn has_receiver(&mut self, account: &str, subject: &[u8], queue: &[u8]) -> bool;
     /// Whether a subscription names exactly this subject, in any queue group or none.
     fn has_literal_interest(&mut self, account: &str, subject: &[u8]) -> bool;
+    /// Whether a receiver of the subject has so much queued that deliveries should wait.
+    fn is_congested(&mut self, _account: &str, _subject: &[u8]) -> bool {
+        false
+    }
     /// Subscribes a handler. In a queue group, a handler on the publisher's own server is preferred.
     fn subscribe(
         &mut self,
@@ -126,9 +130,9 @@ pub struct Routes {
     pub cluster_name: String,
     /// Connected servers that have JetStream enabled in this server's domain.
     pub peers: Vec<RoutedPeer>,
-    /// Number of configured routes.
+    /// Number of configured routes, without those that lead to this server.
     pub configured: usize,
-    /// How many of them are connected or lead to this server itself.
+    /// How many of them are connected.
     pub reached: usize,
 }
 

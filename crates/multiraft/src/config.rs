@@ -45,6 +45,8 @@ pub struct NodeConfig {
     pub election_ticks: u32,
     /// Ticks between a leader's heartbeats. Below `election_ticks`.
     pub heartbeat_ticks: u32,
+    /// Ticks that the owner has to hand over a leader that is being removed. Then Raft chooses a successor.
+    pub handover_ticks: u32,
     /// Seeds the election timeouts. Servers may share a seed.
     pub seed: u64,
     /// Limits.
@@ -55,7 +57,7 @@ impl NodeConfig {
     /// The defaults: an election after 10 to 20 ticks and a heartbeat every 2.
     #[must_use]
     pub fn new(seed: u64) -> Self {
-        Self { election_ticks: 10, heartbeat_ticks: 2, seed, limits: Limits::default() }
+        Self { election_ticks: 10, heartbeat_ticks: 2, handover_ticks: 0, seed, limits: Limits::default() }
     }
 }
 

@@ -136,7 +136,8 @@ impl Membership {
         self.is_sole_voter(peer) && self.learners.is_empty()
     }
 
-    pub(crate) fn has_quorum(&self, counts: impl Fn(PeerId) -> bool) -> bool {
+    /// Whether the voters for which `counts` holds can decide.
+    pub fn has_quorum(&self, counts: impl Fn(PeerId) -> bool) -> bool {
         let majority =
             |voters: &[PeerId]| voters.iter().filter(|peer| counts(**peer)).count() > voters.len() / 2;
         majority(&self.voters) && (!self.is_joint() || majority(&self.outgoing))

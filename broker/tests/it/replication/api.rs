@@ -108,18 +108,25 @@ async fn replicas_move_by_peer_removal_evacuation_and_server_removal() {
 }
 
 #[tokio::test]
-async fn a_scale_that_cannot_finish_can_be_cancelled() {
+async fn membership_changes_with_one_server_down() {
     let mut cluster = tagged(3).await;
-    cluster.api(0, "STREAM.CREATE.S", &config("S", 1, &["n0"])).await;
+    cluster.api(0, "STREAM.CREATE.S", &config("S", 2, &["!n2"])).await;
+    cluster.api(0, "STREAM.CREATE.T", &config("T", 1, &["n0"])).await;
     publish(&cluster, 1, "S").await;
     refusal(10129, async || cluster.try_api(1, "STREAM.CANCEL_MOVE.S", &Value::Null).await).await;
     cluster[2].kill().await;
     let scaling = cluster.api(1, "STREAM.UPDATE.S", &config("S", 3, &[])).await;
-    assert_eq!(scaling["cluster"]["desired"]["origin"]["replicas"], 1, "{scaling}");
+    assert_eq!(scaling["cluster"]["desired"]["origin"]["replicas"], 2, "{scaling}");
     cluster.api(1, "STREAM.CANCEL_MOVE.S", &Value::Null).await;
-    assert_eq!(cluster.await_replicas(1, "S").await, [0]);
+    assert_eq!(cluster.await_replicas(1, "S").await.len(), 2);
+    // The second replica votes, and so can lead, without waiting for the third.
+    cluster.api(1, "STREAM.UPDATE.T", &config("T", 3, &[])).await;
+    cluster.move_leader("T", 1).await;
+    let remove = async || cluster.try_system_api(0, "SERVER.REMOVE", &json!({"peer": "n1"})).await;
+    assert!(refusal(10005, remove).await.contains("1 of 2 servers are online"));
     cluster[2].restart().await;
-    await_holders(&cluster, &[0]).await;
+    await_holders(&cluster, &[0, 1]).await;
+    assert_eq!(cluster.await_replicas(1, "T").await.len(), 3);
 }
 
 #[tokio::test]

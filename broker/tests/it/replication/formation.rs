@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 use testkit::Target;
+use testkit::jetstream::JetStream;
 use testkit::jetstream_cluster::{ACCOUNTS, CONFIG, JetStreamCluster, recovers};
 
 use super::api::{await_holders, myelin, publish};
@@ -48,6 +49,40 @@ async fn two_populated_stores_never_merge() {
         await_health_error(&cluster, at, "clusters never merge").await;
     }
     await_holders(&cluster, &[0, 1]).await;
+    let statuses = [cluster[0].get("/healthz").await.status, cluster[1].get("/healthz").await.status];
+    let fenced = usize::from(statuses[0] == 200);
+    assert_eq!((statuses[fenced], statuses[1 - fenced]), (503, 200));
+    let error = cluster.try_api(fenced, "STREAM.INFO.S", &Value::Null).await.unwrap_err();
+    assert!(error.contains("clusters never merge"), "{error}");
+    assert_eq!(JetStream::connect(&cluster[fenced]).await.publish_with("S", &[], "").await["seq"], 2);
+    await_holders(&cluster, &[fenced]).await;
+}
+
+#[tokio::test]
+async fn a_replaced_store_serves_nothing() {
+    let mut cluster = JetStreamCluster::start(&myelin(), 3).await;
+    cluster.api(0, "STREAM.CREATE.S", &json!({"name": "S"})).await;
+    publish(&cluster, 0, "S").await;
+    let at = cluster.stream_leader(0, "S").await;
+    let (store, aside) = (cluster.store_dir(at), cluster[at].dir().join("aside"));
+    cluster[at].stop().await;
+    std::fs::rename(&store, &aside).unwrap();
+    cluster[at].restart().await;
+    cluster.await_healthy().await;
+    cluster[at].stop().await;
+    std::fs::remove_dir_all(&store).unwrap();
+    std::fs::rename(&aside, &store).unwrap();
+    cluster[at].restart().await;
+    await_health_error(&cluster, at, "replaced or forgotten this store").await;
+    // Together, these requests wait longer than R1 streams do after a start.
+    for _ in 0..2 {
+        assert!(cluster.try_api(at, "STREAM.INFO.S", &Value::Null).await.is_err());
+    }
+    // Apart from its cluster, it can be backed up.
+    cluster.isolate(at);
+    cluster[at].stop().await;
+    cluster[at].restart().await;
+    assert_eq!(cluster.api(at, "STREAM.INFO.S", &Value::Null).await["state"]["messages"], 1);
 }
 
 #[tokio::test]

@@ -18,6 +18,7 @@ use crate::clock::api_time;
 use crate::cluster::{consumer_replicas, peer_id};
 use crate::host::{Now, Outgoing};
 use crate::input::{Change, Join, MetaInput, ShardInput, StreamChange, StreamInput, Task};
+use crate::request::Stage;
 
 /// Sends a change to the meta leader, and answers with `done` once it has committed.
 fn submit<T: Body + Send + 'static>(
@@ -165,6 +166,7 @@ fn remove_server(ctx: Ctx, name: String) {
                 domain: ctx.shared.domain(),
             };
             advisory::publish_system(&ctx.shared, outgoing, "ADVISORY.SERVER.REMOVED", body);
+            return ctx.advance(Stage::ServerRemoved(*node));
         }
         ctx.answer(outgoing, result.map(|_| response::MetaServerRemove::done()));
     });

@@ -22,6 +22,7 @@ use std::time::Duration;
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
 use api::jetstream::advisory::ApiLimitReached;
+use api::jetstream::response::MetaServerRemove;
 
 use crate::advisory;
 use crate::host::{Machine, Now, Outgoing, Wait, Waker};
@@ -139,6 +140,7 @@ impl Api {
             Stage::Deleted { name, group, remaining } => {
                 return stream::finish_delete(ctx, name, group, remaining);
             }
+            Stage::ServerRemoved(_) => return ctx.answer(outgoing, Ok(MetaServerRemove::done())),
             Stage::ListItem { name, .. } => return list::item(ctx, outgoing, &name),
             _ => {}
         }

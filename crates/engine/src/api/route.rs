@@ -48,6 +48,9 @@ pub(super) fn route(shared: &Shared, request: &mut ApiRequest) -> Route {
         return UNAVAILABLE;
     }
     let view = shared.cluster.load();
+    if view.is_fenced && !account.is_system {
+        return UNAVAILABLE;
+    }
     let to_meta = |here| match view.meta_leader {
         Some(node) if node == view.node => here,
         Some(node) if view.is_online(node) => Route::To(node),
@@ -78,7 +81,10 @@ pub(super) fn route(shared: &Shared, request: &mut ApiRequest) -> Route {
                 .find(|node| view.is_online(**node))
                 .map_or(Route::Here, |node| Route::To(*node));
         }
-        Stage::Deleted { .. } => return Route::Here,
+        Stage::ServerRemoved(node) if view.meta_voters.contains(node) => {
+            return Route::Wait(ErrorCode::CLUSTER_SERVER_MEMBER_CHANGE_INFLIGHT);
+        }
+        Stage::Deleted { .. } | Stage::ServerRemoved(_) => return Route::Here,
         _ => {}
     }
     match *itinerary.path.split('.').collect::<Vec<_>>() {

@@ -73,22 +73,7 @@ impl Planner<'_> {
                     .collect(),
                 ..Decision::default()
             }),
-            Change::RemoveServer(name) => {
-                let node = self.active_server(&name)?;
-                if !self
-                    .catalogue
-                    .servers
-                    .active()
-                    .any(|server| server.node != node && self.view.is_online(server.node))
-                {
-                    return Err(ErrorCode::CLUSTER_NO_PEERS
-                        .because(format!("server {name:?} is the last one online")));
-                }
-                Ok(Decision {
-                    commands: vec![Command::RemoveServer { node, at: self.now }],
-                    ..Decision::default()
-                })
-            }
+            Change::RemoveServer(name) => self.remove_server(&name),
             Change::EvacuateServer(name) => {
                 let node = self.active_server(&name)?;
                 self.avoided.push(node);
@@ -112,6 +97,20 @@ impl Planner<'_> {
                 Ok(Decision { commands, evacuated: Some(node), ..Decision::default() })
             }
         }
+    }
+
+    fn remove_server(&self, name: &str) -> Result<Decision, ApiError> {
+        let node = self.active_server(name)?;
+        let others = || self.catalogue.servers.active().filter(|server| server.node != node);
+        let (online, all) =
+            (others().filter(|server| self.view.is_online(server.node)).count(), others().count());
+        if self.view.is_online(node) && 2 * online <= all {
+            return Err(ErrorCode::CLUSTER_NO_PEERS.because(format!(
+                "without server {name:?}, {online} of {all} servers are online, which is no quorum; start or \
+                 remove the offline servers first"
+            )));
+        }
+        Ok(Decision { commands: vec![Command::RemoveServer { node, at: self.now }], ..Decision::default() })
     }
 
     fn change_stream(
@@ -375,7 +374,9 @@ impl Planner<'_> {
     fn rescue_stream(&self, asset: &Arc<Asset>) -> Result<Decision, ApiError> {
         let replicas = asset.assignment.replicas.iter().map(|id| id.node());
         let online: Vec<Node> = replicas.filter(|node| self.view.is_online(*node)).collect();
-        if online.is_empty() {
+        // The new replicas of an unfinished move may be empty, and must not replace the only copies.
+        let origin = asset.assignment.origin.as_deref();
+        if !online.iter().any(|node| origin.is_none_or(|origin| origin.nodes.contains(node))) {
             return Err(ErrorCode::STREAM_OFFLINE.into());
         }
         let next = asset.assignment.retarget(&online);

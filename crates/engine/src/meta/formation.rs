@@ -4,6 +4,8 @@
 //! a standalone server grows into a cluster with its data. Clusters never merge, but one without streams gives
 //! way to another.
 
+use std::cmp::Reverse;
+
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
 use multiraft::HardState;
@@ -14,8 +16,9 @@ use crate::frame::{Admission, Hello};
 use crate::identity::Identity;
 use crate::raft_log::is_command;
 
-/// Ticks after which half of the configured routes are enough to found a cluster.
-const FOUNDING_TICKS: u64 = 20;
+/// Ticks after which a majority of the configured servers is enough to found a cluster. Longer than the
+/// interval at which the members of an existing cluster redial a lost server.
+const FOUNDING_TICKS: u64 = 15;
 
 impl Meta {
     pub(super) fn is_populated(&self) -> bool {
@@ -57,10 +60,33 @@ impl Meta {
         }
     }
 
+    /// Whether another cluster with streams shares the routes and takes precedence. If both served, a publish
+    /// could get two acknowledgements. A pinned cluster wins, then the larger one, then the lower id.
+    pub(super) fn is_outranked(&self) -> bool {
+        let own = self.hello();
+        let rank = |cluster| {
+            let all = self.peers.heard().map(|peer| &peer.hello).chain([&own]);
+            let members = Vec::from_iter(all.filter(|hello| hello.cluster == cluster));
+            (
+                members.iter().any(|hello| hello.pinned_cluster == Some(cluster)),
+                members.len(),
+                Reverse(cluster),
+            )
+        };
+        let is_rival = |other: &Hello| other.is_populated && ![0, own.cluster].contains(&other.cluster);
+        own.is_populated
+            && self
+                .peers
+                .heard()
+                .any(|peer| is_rival(&peer.hello) && rank(peer.hello.cluster) > rank(own.cluster))
+    }
+
     fn may_found(&self) -> bool {
         let routes = &self.peers.routes;
-        let has_routes = routes.reached >= routes.configured
-            || self.ticks >= FOUNDING_TICKS && 2 * routes.reached >= routes.configured;
+        let is_complete =
+            routes.reached >= routes.configured && (routes.configured > 0 || !routes.peers.is_empty());
+        let is_majority = 2 * (routes.reached + 1) > routes.configured + 1;
+        let has_routes = is_complete || is_majority && self.ticks >= FOUNDING_TICKS;
         let agrees = |hello: &Hello| {
             hello.cluster == 0
                 && hello.pinned_cluster.is_none()

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::SeqCst;
 
 use super::Meta;
 use super::peers::Peer;
-use crate::catalogue::{META_GROUP, Node, ServerState};
+use crate::catalogue::{META_GROUP, Node, Server, ServerState};
 use crate::clock::TICK;
 use crate::cluster::{ClusterView, GroupStatus, GroupView, ServerView};
 use crate::frame::{Hello, VERSION};
@@ -67,7 +67,11 @@ impl Meta {
             || view.size == 1
             || self.is_current() && view.is_registered
             || self.ticks >= GRACE_TICKS;
-        if may_serve && !self.shared.is_serving.swap(true, SeqCst) {
+        let was_serving = self.shared.is_serving.load(SeqCst);
+        // A replaced or copied store must not acknowledge messages that its cluster will never see.
+        let is_serving = (was_serving || may_serve) && self.peers.refusal.is_none();
+        self.shared.is_serving.store(is_serving, SeqCst);
+        if (is_serving, view.is_fenced) != (was_serving, before.is_fenced) {
             self.shared.post_to_shards(|| ShardInput::ServingChanged);
         }
         if view.size > 1 && view.meta.problem.is_none() && before.meta.problem.is_some() {
@@ -130,6 +134,13 @@ impl Meta {
             meta: GroupStatus::default(),
             is_meta_voter: group.status.is_some() && group.is_voter(self.identity.meta_replica),
             problems: self.problems(),
+            is_fenced: self.is_outranked(),
+            meta_voters: group
+                .membership
+                .iter()
+                .flat_map(|members| members.voters.iter().chain(&members.outgoing))
+                .map(|peer| peer.node().0)
+                .collect(),
             is_stalled: self.peers.is_wal_stalled(),
             is_recorded: self.is_recorded,
             is_registered: self.is_registered(),
@@ -144,7 +155,13 @@ impl Meta {
         } else {
             (!self.is_current() || !is_member).then_some("JetStream is not current with the meta leader")
         };
-        let replicas: Vec<_> = self.catalogue.servers.active().map(|server| server.meta_replica).collect();
+        // A removed server is listed for as long as its vote is needed.
+        let is_listed = |server: &&Server| match server.state {
+            ServerState::Removed(_) => view.meta_voters.contains(&server.node),
+            state => state == ServerState::Active,
+        };
+        let replicas: Vec<_> =
+            self.catalogue.servers.iter().filter(is_listed).map(|server| server.meta_replica).collect();
         let cluster = view.describe("_meta_".to_owned(), &group, &replicas, &voters);
         view.meta = GroupStatus { raft: group.status, cluster, problem, ..GroupStatus::default() };
         view
@@ -179,7 +196,8 @@ impl Meta {
             } else if is_populated && expected != 0 && cluster != 0 && cluster != expected {
                 problems.push(format!(
                     "server {name:?} has streams of cluster {cluster:016x}, and this server belongs to cluster \
-                     {expected:016x}; clusters never merge, so back up the streams of one and empty its stores"
+                     {expected:016x}; clusters never merge, and only one serves. Start the other with its own \
+                     JetStream domain, back up its streams and empty its stores"
                 ));
             }
         }

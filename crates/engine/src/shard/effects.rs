@@ -18,6 +18,8 @@ use crate::wal_batch::Record;
 
 /// What one stream may deliver per turn, so that other streams of the shard are not starved.
 const BUDGET: Budget = Budget { messages: 2048, bytes: 4 << 20 };
+/// Deliveries pause while this much output waits for a read barrier.
+const HELD_BYTES_MAX: usize = 1 << 20;
 
 impl Shard {
     pub(super) fn finish_group(&mut self, group: u64) {
@@ -29,7 +31,9 @@ impl Shard {
         let Some(replica) = self.replicas.get_mut(&group) else { return };
         replica.is_touched = false;
         if replica.is_readable() {
-            let may_deliver = self.phase == Phase::Running && !matches!(replica.role, Role::Draining { .. });
+            let may_deliver = self.phase == Phase::Running
+                && !matches!(replica.role, Role::Draining { .. })
+                && replica.held_bytes < HELD_BYTES_MAX;
             // A memory stream commits at once, and returns here within the same turn.
             let has_budget = may_deliver && !self.unfinished.contains(&group);
             let mut budget = if has_budget { BUDGET } else { Budget { messages: 0, bytes: 0 } };
@@ -69,21 +73,33 @@ impl Shard {
             self.raft.read_barrier(GroupId(group), token);
             barrier = Some(token);
         }
+        self.run_effects_behind(group, barrier);
+    }
+
+    /// Carries out the queued effects, except that output waits for `barrier`.
+    pub(super) fn run_effects_behind(&mut self, group: u64, barrier: Option<u64>) {
         while let Some(replica) = self.replicas.get_mut(&group)
             && let Some(effect) = replica.effects.queue.pop_front()
         {
             match barrier {
-                Some(token) if is_output(&effect) => replica.held.push_back((token, effect)),
+                Some(token) if is_output(&effect) => {
+                    replica.held_bytes += message_bytes(&effect);
+                    replica.held.push_back((token, effect));
+                }
                 _ => self.run_effect(group, effect),
             }
         }
     }
 
     pub(super) fn barrier_passed(&mut self, group: u64, token: u64) {
+        if self.replicas.get(&group).is_some_and(|replica| replica.held_bytes >= HELD_BYTES_MAX) {
+            self.touch(group);
+        }
         while let Some(replica) = self.replicas.get_mut(&group) {
             let Some((_, effect)) = replica.held.pop_front_if(|(own, _)| *own <= token) else {
                 return replica.held.shrink_to(2 * replica.held.len());
             };
+            replica.held_bytes -= message_bytes(&effect);
             self.run_effect(group, effect);
         }
     }
@@ -161,6 +177,15 @@ impl Shard {
 
 pub(super) fn is_output(effect: &Effect) -> bool {
     matches!(effect, Effect::Send(_) | Effect::Deliver(_) | Effect::Reply(..) | Effect::Advise(_))
+}
+
+fn message_bytes(effect: &Effect) -> usize {
+    size_of::<Effect>()
+        + match effect {
+            Effect::Send(send) => send.headers.len() + send.payload.len(),
+            Effect::Deliver(deliver) => deliver.headers.len() + deliver.payload.len(),
+            _ => 0,
+        }
 }
 
 fn has_reply(replica: &Replica) -> bool {

@@ -77,6 +77,11 @@ impl Shard {
 
     pub(super) fn handle_stream(&mut self, group: u64, input: StreamInput) {
         match input {
+            StreamInput::Publish(message) if self.blocked.contains(&group) => {
+                message.reply.iter().for_each(|reply| self.refuse_publish(group, reply));
+            }
+            // The stream sees the gap and asks again.
+            StreamInput::Sourced(..) if self.blocked.contains(&group) => {}
             StreamInput::Publish(Inbound { subject, reply, headers, payload }) => {
                 self.drive_leader(group, |stream, outside, effects| {
                     stream.handle_publish(outside, effects, Publish { subject, reply, headers, payload });
@@ -221,11 +226,15 @@ impl Shard {
         match direct_get::read(&message) {
             Ok(request) => {
                 let request = Request::DirectGet { reply: reply.clone(), request: Box::new(request) };
+                if !replica.effects.queue.is_empty() {
+                    self.run_effects(group);
+                }
                 self.drive(group, |stream, outside, effects| {
                     stream.handle_request(outside, effects, NO_REPLY, request)
                 });
-                // Small requests have large answers, which only the receivers' buffers bound.
-                self.run_effects(group);
+                // Small requests have large answers, which only the receivers' buffers bound. They may be
+                // stale, so they need not wait for a barrier.
+                self.run_effects_behind(group, None);
             }
             Err(status) => {
                 let headers = format!("NATS/1.0 {status}\r\n\r\n");

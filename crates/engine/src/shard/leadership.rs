@@ -22,6 +22,8 @@ pub(super) const TRANSFER_POLL: Duration = Duration::from_millis(5);
 const DRAIN_MIN: Duration = Duration::from_millis(20);
 /// It hands over after this time even with work in flight.
 const DRAIN_MAX: Duration = Duration::from_millis(500);
+/// Raft leaves the handover of a removed leader to the shard for this many ticks, longer than `DRAIN_MAX`.
+pub(super) const HANDOVER_TICKS: u32 = 7;
 
 impl Shard {
     pub(super) fn role_changed(&mut self, group: u64, role: multiraft::Role) {
@@ -97,7 +99,8 @@ impl Shard {
         let Some(replica) = self.replicas.get_mut(&group) else { return };
         let is_enabled = replica.account.is_enabled();
         // An election already proves that a replicated stream is not outdated.
-        if !is_enabled || !replica.is_replicated && !self.shared.is_serving.load(SeqCst) {
+        let may_be_outdated = !replica.is_replicated && !self.shared.is_serving.load(SeqCst);
+        if !is_enabled || may_be_outdated || self.shared.cluster.load().is_fenced {
             let code =
                 if is_enabled { ErrorCode::CLUSTER_NOT_LEADER } else { ErrorCode::NOT_ENABLED_FOR_ACCOUNT };
             self.stop_serving(group, &code.into());
@@ -132,7 +135,7 @@ impl Shard {
         for respond in std::mem::take(&mut replica.responders).into_values() {
             respond(&mut *self.outgoing, Err(error.clone()));
         }
-        replica.held = Default::default();
+        (replica.held, replica.held_bytes) = Default::default();
         if replica.is_replicated && replica.effects.needs_barrier {
             replica.effects.queue.retain(|effect| !is_output(effect));
         }

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 
 use api::error::jetstream::ErrorCode;
 use api::jetstream::stream::PersistMode;
+use jetstream::Stream;
 use jetstream::stream::BARE;
 use multiraft::{GroupId, HardState, Membership, Position, Start};
 use store::disk::Failure;
@@ -278,7 +279,11 @@ impl Shard {
     /// Restarts the group from this replica's data alone. The other replicas then join as learners.
     fn found_epoch(&mut self, group: u64, id: ReplicaId, epoch: u32) {
         let Some(replica) = self.replicas.get(&group) else { return };
-        if (replica.is_placeholder || replica.stream.is_installing()) && !self.wipe(group) {
+        if replica.stream.failure().is_some() && replica.is_durable() {
+            // An entry was applied in part. The reopened replica returns here with its log.
+            return self.reopen_later(group);
+        }
+        if !replica.has_usable_store() && !self.wipe(group) {
             return;
         }
         let Some(replica) = self.replicas.get_mut(&group) else { return };
@@ -287,6 +292,13 @@ impl Shard {
         (replica.needs_wipe, replica.is_replicated, replica.repair_attempts) = (false, false, 0);
         replica.stream.write_off_damage();
         replica.stream.set_replicated(false);
+        if replica.stream.is_installing() {
+            // The received messages are newer than these entries.
+            replica.salvage.clear();
+            if let Err(error) = replica.with(&mut *self.outgoing, self.now, Stream::abandon_install) {
+                return self.fail(group, &Failure::of(&error));
+            }
+        }
         if !self.apply_salvage(group, end) {
             return;
         }
@@ -353,7 +365,7 @@ impl Shard {
             return;
         };
         let own = replica.descriptor.replica.peer();
-
+        let is_outgoing = !members.voters.contains(&own);
         let is_replicated = members.members().any(|peer| peer != own);
         if std::mem::replace(&mut replica.is_replicated, is_replicated) != is_replicated {
             replica.stream.set_replicated(is_replicated);
@@ -363,6 +375,9 @@ impl Shard {
             }
             self.publish_leader(group);
             self.touch(group);
+        }
+        if is_outgoing {
+            self.try_step_down(group);
         }
         self.maintenance.report_soon(group);
     }

@@ -20,6 +20,8 @@ use crate::raft_log::position;
 const ROUND: Duration = Duration::from_secs(1);
 /// Rounds between advisories about a stream without a quorum.
 const QUORUM_LOST_ROUNDS: u32 = 10;
+/// Rounds without a leader after which elections count as blocked.
+const STUCK_ROUNDS: u32 = 6;
 /// Rounds between complete usage reports, which make up for lost ones.
 const USAGE_ROUNDS: u32 = 30;
 /// Leaders are balanced during these rounds after a server has come online. At other times they stay where
@@ -89,15 +91,34 @@ impl Shard {
         let rounds = replica.leaderless_rounds;
         let has_lost_quorum =
             replica.role == Role::Following && rounds > 0 && rounds % QUORUM_LOST_ROUNDS == 0;
+        let is_stuck = replica.role == Role::Installing && rounds >= STUCK_ROUNDS;
         if replica.repair_attempts > 0 {
             self.advance_repair(group);
         }
         if has_lost_quorum {
             self.announce_quorum_lost(group);
         }
+        if is_stuck {
+            self.unblock_election(group);
+        }
         self.trim_retained(group);
         self.update_fallback_interest(group);
         self.maintenance.report_soon(group);
+    }
+
+    /// A replica that waits for a snapshot cannot campaign, yet refuses its vote to a shorter log. With two
+    /// voters that blocks every election. The other one has all committed entries, so this one gives up its id.
+    fn unblock_election(&mut self, group: u64) {
+        let view = self.shared.cluster.load();
+        let is_blocking = self.raft.membership(GroupId(group)).is_some_and(|members| {
+            members.voters.len() == 2
+                && !members.is_joint()
+                && members.voters.iter().all(|peer| view.is_online(peer.node().0))
+        });
+        // The other server may only just have returned.
+        if is_blocking && self.maintenance.rounds >= STUCK_ROUNDS {
+            self.retire(group);
+        }
     }
 
     pub(super) fn send_reports(&mut self) {
@@ -123,7 +144,8 @@ impl Shard {
         let replica = self.replicas.get(&group).filter(|own| !own.is_suspended && own.failure.is_none())?;
         let assignment = &replica.asset.assignment;
         let id = assignment.replica_on(node).filter(|id| *id == replica.descriptor.replica)?;
-        let is_beyond_repair = assignment.rescue == Rescue::Forced && replica.repair_attempts > 0;
+        let is_beyond_repair =
+            assignment.rescue == Rescue::Forced && (replica.repair_attempts > 0 || !replica.is_readable());
         let condition = if replica.descriptor.is_retired {
             Condition::Retired
         } else if assignment.is_settled {
@@ -141,13 +163,13 @@ impl Shard {
     fn survivor(&self, replica: &Replica) -> Survivor {
         let status = self.raft.status(GroupId(replica.entry.group)).filter(|_| replica.is_readable());
         let salvaged = replica.salvage.last().map_or(replica.applied, position);
+        let is_partial = replica.needs_wipe || replica.stream.is_installing();
         let (term, index) = match status {
             Some(status) => (status.last_term, status.last),
-            None if replica.needs_wipe => (0, 0),
+            None if is_partial => (0, 0),
             None => (salvaged.term, salvaged.index),
         };
-        let has_data =
-            !replica.is_placeholder && !replica.stream.is_installing() && (index > 0 || replica.needs_wipe);
+        let has_data = replica.has_usable_store() && (index > 0 || is_partial);
         let members = &replica.descriptor.membership;
         let voters = [&members.voters, &members.outgoing].into_iter().filter(|ids| !ids.is_empty());
         Survivor {

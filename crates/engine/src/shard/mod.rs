@@ -79,6 +79,8 @@ pub(crate) struct Shard {
     wal_failure: Option<Failure>,
     /// Bytes proposed to replicated groups and not yet committed.
     uncommitted_bytes: u64,
+    /// Leaders without a quorum that can append. They refuse messages, and do not count as uncommitted.
+    blocked: BTreeSet<u64>,
     /// Running checkpoint jobs.
     jobs: usize,
     catch_ups: catch_up::CatchUps,
@@ -97,6 +99,7 @@ impl Shard {
         let mut config = NodeConfig::new(shared.host.random());
         // The shard holds clients back instead: a refused proposal would lose assigned sequences.
         config.limits.inflight_bytes_max = u64::MAX;
+        config.handover_ticks = leadership::HANDOVER_TICKS;
         Self {
             number,
             mailbox: Arc::clone(&shared.shards[number]),
@@ -114,6 +117,7 @@ impl Shard {
             wal: raft::WalQueue::new(Batch { owner: Owner::Shard(number), ..Batch::default() }),
             wal_failure: None,
             uncommitted_bytes: 0,
+            blocked: BTreeSet::new(),
             jobs: 0,
             catch_ups: catch_up::CatchUps::default(),
             exports: snapshot_source::Exports::default(),
@@ -183,6 +187,7 @@ impl Shard {
             // Missed ticks are not made up for: a paused server must not take its peers for silent.
             self.next_tick = self.now.monotonic + TICK;
             self.raft.tick();
+            self.update_blocked();
             self.tick_catch_ups();
             self.tick_exports();
             self.send_usage();
@@ -219,7 +224,7 @@ impl Shard {
         self.phase != Phase::Running
             || self.jobs > 0 && self.shared.wal.is_overfull.load(Relaxed)
             || self.wal.unsynced_bytes > limit
-            || self.uncommitted_bytes > limit / 2
+            || self.has_commit_backlog()
     }
 
     fn deadline(&self) -> Option<Duration> {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use multiraft::{Entry, GroupId, Output, Position, ProposeError, Ticket};
+use multiraft::{Entry, GroupId, Output, PeerId, Position, ProposeError, Ticket};
 use store::disk::Failure;
 use store::wal::{Error as WalError, PAYLOAD_BYTES_MAX};
 
@@ -20,8 +20,6 @@ const DELAYED_BYTES_MAX: u64 = 1 << 20;
 const LAZY_MAX: usize = 10_000;
 /// A new stream's log begins with Raft's empty entry and the configuration.
 const INITIAL_ENTRIES: u64 = 2;
-/// Log bytes that a memory stream's leader keeps for lagging followers.
-const RETAINED_BYTES_MAX: usize = 16 << 20;
 
 /// The shard's next WAL batch, and those in flight.
 #[derive(Default)]
@@ -80,11 +78,39 @@ impl Shard {
 
     pub(super) fn count_uncommitted(&mut self, group: u64) {
         let Some(replica) = self.replicas.get_mut(&group) else { return };
-        let status =
-            self.raft.status(GroupId(group)).filter(|_| replica.is_replicated && replica.role.is_leader());
+        let counts = replica.is_replicated && replica.role.is_leader() && !self.blocked.contains(&group);
+        let status = self.raft.status(GroupId(group)).filter(|_| counts);
         let bytes = status.map_or(0, |status| status.inflight_bytes);
         self.uncommitted_bytes += bytes;
         self.uncommitted_bytes -= std::mem::replace(&mut replica.uncommitted_bytes, bytes);
+    }
+
+    pub(super) fn has_commit_backlog(&self) -> bool {
+        self.uncommitted_bytes > self.shared.config.inflight_bytes_max / 2
+    }
+
+    /// Keeps groups that cannot commit from holding back the clients of the shard's other streams.
+    pub(super) fn update_blocked(&mut self) {
+        let mut groups = std::mem::take(&mut self.blocked);
+        if self.has_commit_backlog() {
+            groups.extend(self.groups_where(|replica| replica.uncommitted_bytes > 0));
+        }
+        for group in groups {
+            if self.lacks_appending_quorum(GroupId(group)) {
+                self.blocked.insert(group);
+            }
+            self.count_uncommitted(group);
+        }
+    }
+
+    /// A follower that installs a snapshot keeps its leader in office, but appends nothing.
+    fn lacks_appending_quorum(&self, id: GroupId) -> bool {
+        let (view, progress) = (self.shared.cluster.load(), self.raft.progress(id));
+        let appends = |peer: PeerId| {
+            view.is_online(peer.node().0)
+                && progress.iter().any(|own| own.peer == peer && !own.needs_snapshot)
+        };
+        !progress.is_empty() && self.raft.membership(id).is_some_and(|members| !members.has_quorum(appends))
     }
 
     /// Handles all of Raft's output. Returns false if there was none.
@@ -187,12 +213,13 @@ impl Shard {
         self.touch(group);
     }
 
+    /// Drops the entries of a memory stream's log that no follower needs, or that exceed its limit.
     pub(super) fn trim_retained(&mut self, group: u64) {
         let floor = self.retention_floor(group);
+        let bytes_max = (self.shared.config.inflight_bytes_max / 2) as usize;
         let Some(replica) = self.replicas.get_mut(&group) else { return };
-        while let Some(entry) = replica
-            .retained
-            .pop_front_if(|entry| entry.index <= floor || replica.retained_bytes > RETAINED_BYTES_MAX)
+        while let Some(entry) =
+            replica.retained.pop_front_if(|entry| entry.index <= floor || replica.retained_bytes > bytes_max)
         {
             replica.retained_bytes -= entry.payload.len();
         }

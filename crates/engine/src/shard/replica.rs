@@ -96,6 +96,8 @@ pub(super) struct Replica {
     pub(super) effects: Effects,
     /// Output that waits for the read barrier with this token.
     pub(super) held: VecDeque<(u64, Effect)>,
+    /// Message bytes in `held`.
+    pub(super) held_bytes: usize,
     pub(super) responders: BTreeMap<u64, Respond>,
     /// Requests that arrived while it was starting.
     pub(super) early: Vec<StreamInput>,
@@ -148,6 +150,10 @@ impl Outside for Surroundings<'_> {
         self.outgoing.borrow_mut().has_receiver(self.account, subject, group)
     }
 
+    fn is_congested(&self, subject: &[u8]) -> bool {
+        self.outgoing.borrow_mut().is_congested(self.account, subject)
+    }
+
     fn random(&mut self) -> u64 {
         self.outgoing.get_mut().random()
     }
@@ -176,6 +182,7 @@ impl Replica {
             failure: None,
             effects: Effects::default(),
             held: VecDeque::new(),
+            held_bytes: 0,
             responders: BTreeMap::new(),
             early: Vec::new(),
             interest: Interest::default(),
@@ -231,6 +238,12 @@ impl Replica {
     /// Whether its state is the result of a prefix of the log.
     pub(super) fn is_readable(&self) -> bool {
         !self.needs_wipe && !matches!(self.role, Role::Installing | Role::Abstaining)
+    }
+
+    /// Whether a rescue can continue from its store. A partly installed file stream is better than nothing.
+    pub(super) fn has_usable_store(&self) -> bool {
+        let has_messages = self.is_durable() && self.stream.state().messages > 0;
+        !self.is_placeholder && (!self.stream.is_installing() || has_messages)
     }
 
     /// Copies its consumers into the directory.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use jetstream::stream::transfer::Export;
 use multiraft::GroupId;
 
@@ -29,6 +30,8 @@ struct Session {
     export: Export,
     /// Sent with the first chunk.
     point: Option<SnapshotPoint>,
+    /// A chunk that the route had no room for.
+    refused: Option<Bytes>,
     sent: u64,
     acknowledged: u64,
 }
@@ -70,7 +73,9 @@ impl Shard {
                     "{replica} and its Raft group disagree on the applied index"
                 );
                 let point = Some(SnapshotPoint { index, term, membership: members.encode().into() });
-                self.exports.sending.insert(key, Session { id, export, point, sent: 0, acknowledged: 0 });
+                self.exports
+                    .sending
+                    .insert(key, Session { id, export, point, refused: None, sent: 0, acknowledged: 0 });
                 self.exports.pins.insert(key, (index, 0));
                 self.send_chunks(key);
             }
@@ -100,18 +105,24 @@ impl Shard {
             return;
         };
         while session.sent - session.acknowledged < window {
-            let chunk = replica.stream.export(&mut session.export, CHUNK_BYTES);
-            let chunk = chunk.inspect_err(|error| tracing::info!("{replica} cancelled a snapshot: {error}"));
-            let frame =
-                StreamFrame::Chunk { session: session.id, number: session.sent, point: session.point.take() };
-            let is_sent = chunk.ok().flatten().is_some_and(|chunk| {
-                self.shared.send(&mut *self.outgoing, to, Lane::Bulk, Body::Stream(group, frame), &chunk)
+            let chunk = session.refused.take().or_else(|| {
+                let chunk = replica.stream.export(&mut session.export, CHUNK_BYTES);
+                chunk.inspect_err(|error| tracing::info!("{replica} cancels a snapshot: {error}")).ok()?
             });
-            if !is_sent {
+            let Some(chunk) = chunk else {
                 self.exports.sending.remove(&key);
                 return self.touch(group);
+            };
+            let frame = StreamFrame::Chunk {
+                session: session.id,
+                number: session.sent,
+                point: session.point.clone(),
+            };
+            if !self.shared.send(&mut *self.outgoing, to, Lane::Bulk, Body::Stream(group, frame), &chunk) {
+                session.refused = Some(chunk);
+                return;
             }
-            session.sent += 1;
+            (session.sent, session.point) = (session.sent + 1, None);
         }
     }
 
@@ -122,5 +133,9 @@ impl Shard {
             *idle_ticks < IDLE_TICKS
         });
         sending.retain(|key, _| pins.contains_key(key));
+        let waiting = sending.iter().filter(|(_, session)| session.refused.is_some());
+        for key in Vec::from_iter(waiting.map(|(key, _)| *key)) {
+            self.send_chunks(key);
+        }
     }
 }

@@ -57,7 +57,9 @@ impl Stream {
             self.handle_ordered_requests(outside, effects);
         }
         if let Err(error) = self.check_lookups(failed_lookups) {
-            return self.fail(effects, &error);
+            self.fail(effects, &error);
+            // The usual cause is a lack of file descriptors, so the owner should reopen the stream.
+            return self.failed.iter_mut().for_each(|failure| failure.is_shortage = true);
         }
         self.applied = index;
         self.changed = true;

@@ -191,6 +191,20 @@ fn an_interrupted_install_survives_a_restart_and_resumes() {
 }
 
 #[test]
+fn an_abandoned_install_keeps_its_messages() {
+    let mut bench = populated();
+    let mut replica = Replica::copy_of(&mut bench.stream);
+    let before = replica.stream.state();
+    delete(&mut bench, 2, false);
+    let header = chunks(&mut bench.stream, &replica.stream.basis()).remove(0);
+    assert!(!replica.install(&header).unwrap() && replica.stream.is_installing());
+    replica.stream.abandon_install(&mut replica.world, &mut replica.effects).unwrap();
+    replica.checkpoint();
+    replica.crash();
+    assert_eq!((replica.stream.is_installing(), replica.stream.state()), (false, before));
+}
+
+#[test]
 fn corrupt_misordered_and_old_chunks_are_refused() {
     let mut bench = populated();
     let mut replica = Replica::empty(bench.stream.facts());

@@ -94,12 +94,9 @@ impl Replica {
     /// Sends a heartbeat response. It promises nothing about the log, so it does not wait for a sync.
     fn send_status(&mut self, to: PeerId, round: u64) {
         let response = self.message(to, Kind::HeartbeatResponse);
-        self.effects.messages.push(Message {
-            flags: self.status_flags(),
-            commit: self.commit(),
-            round,
-            ..response
-        });
+        // A new leader needs to know how far it may apply before it sends a snapshot.
+        let commit = self.commit().max(if self.awaits_snapshot() { self.leader_commit } else { 0 });
+        self.effects.messages.push(Message { flags: self.status_flags(), commit, round, ..response });
     }
 
     /// Queues an append response. Consecutive acknowledgements in one turn are merged.

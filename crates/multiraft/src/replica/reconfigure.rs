@@ -54,18 +54,33 @@ impl Replica {
         let Some(mut next) = self.membership.next_step(target) else { return };
         if !next.is_voter(self.id()) {
             // The successor ends the joint phase.
-            self.transfer(shared, None);
+            if self.is_handover_due(shared) {
+                self.transfer(shared, None);
+            }
             return;
         }
-        if next.is_joint() {
-            let is_ready = |peer| peer == self.id() || self.is_caught_up(shared, peer);
-            let mut promoted = next.voters.iter().filter(|peer| !next.outgoing.contains(peer));
-            if !promoted.all(|peer| is_ready(*peer)) || !next.has_quorum(is_ready) {
-                return;
-            }
+        if next.is_joint() && !self.may_enter(shared, &next) {
+            return;
         }
         next.index = self.log().last() + 1;
         self.append(next.encode(), true);
+    }
+
+    /// Whether the owner has had its time to hand over, since this leader was voted out of the membership.
+    fn is_handover_due(&mut self, shared: &Shared) -> bool {
+        self.leadership.as_mut().is_some_and(|leadership| {
+            let since = *leadership.outgoing_since.get_or_insert(leadership.ticks);
+            leadership.ticks.wrapping_sub(since) >= shared.config.handover_ticks
+        })
+    }
+
+    /// New voters have to be caught up. A group that only grows does not wait for servers that are down: it
+    /// would keep committing on fewer disks than it could.
+    fn may_enter(&self, shared: &Shared, joint: &Membership) -> bool {
+        let is_ready = |peer| peer == self.id() || self.is_caught_up(shared, peer);
+        let promoted = || joint.voters.iter().copied().filter(|peer| !joint.outgoing.contains(peer));
+        let grows = joint.outgoing.iter().all(|peer| joint.voters.contains(peer)) && promoted().any(is_ready);
+        promoted().all(|peer| is_ready(peer) || grows && shared.is_down(peer)) && joint.has_quorum(is_ready)
     }
 
     fn is_responsive(&self, shared: &Shared, peer: PeerId) -> bool {

@@ -166,12 +166,20 @@ impl Replica {
             return true;
         }
         follower.silent_ticks = 0;
-        follower.reported_commit = follower.reported_commit.max(message.commit);
+        let is_held = message.has(flag::HELD);
+        if !is_held {
+            follower.reported_commit = follower.reported_commit.max(message.commit);
+        }
         if message.kind == Kind::AppendResponse {
             self.on_append_response(message);
         } else {
             follower.round = follower.round.max(message.round);
             follower.needs_probe |= std::mem::take(&mut follower.is_stalled);
+            // A held voter appends nothing, so a new leader may be unable to commit by itself, and its snapshot
+            // would be too old. Every leader has all entries that earlier ones committed.
+            if is_held && self.log().term_at(message.commit).is_some_and(|term| term < self.raft.term) {
+                self.raft.raft_log.commit_to(message.commit);
+            }
         }
         true
     }

@@ -70,6 +70,8 @@ pub(super) struct Leadership {
     /// The commit index at the last two ticks, older first. A follower that has the older one is caught up.
     pub(super) recent_commits: [u64; 2],
     pub(super) transfer: Option<Transfer>,
+    /// The tick at which this leader found that it is not among the new voters.
+    pub(super) outgoing_since: Option<u32>,
     /// Counts the heartbeat rounds started for read barriers.
     pub(super) round: u64,
     /// The barrier that `round` confirms.

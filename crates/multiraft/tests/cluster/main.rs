@@ -148,6 +148,18 @@ fn a_held_replica_votes_but_stores_nothing() {
 }
 
 #[test]
+fn a_held_voter_gets_its_snapshot_from_a_leader_that_restarted_behind_it() {
+    let mut net = cluster(2, 1);
+    commit(&mut net, 3);
+    net.advance_until(Net::is_idle);
+    net.crash(A);
+    net.node(B).hold(GROUP);
+    net.start_all();
+    net.advance_until(Net::has_converged);
+    commit(&mut net, 1);
+}
+
+#[test]
 fn a_rolled_back_replica_is_reported_and_replaced_on_the_same_server() {
     let mut net = cluster(3, 1);
     let old = net.server(C).disks.clone();

@@ -63,7 +63,7 @@ impl Host for SimHost {
             })
         };
         let peers: Vec<_> = connected.filter_map(describe).collect();
-        Routes { cluster_name: "sim".to_owned(), configured, reached: peers.len() + 1, peers }
+        Routes { cluster_name: "sim".to_owned(), configured: configured - 1, reached: peers.len(), peers }
     }
 
     fn write_wal(&self, batch: Batch) {

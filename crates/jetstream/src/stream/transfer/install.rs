@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes};
-use store::stream::{Error as StoreError, Filter, Items, MemoryStore, Recovered};
+use store::stream::{Damage, Error as StoreError, Filter, Items, MemoryStore, Recovered};
 
 use super::wire::{self, Chunk, Header, Kind};
 use super::{InstallError, Malformed, Transfer};
@@ -190,7 +190,6 @@ impl Stream {
         Ok(())
     }
 
-    /// Reopens the stream on its store as if the snapshot's items were its checkpoint.
     fn complete_install(
         &mut self,
         outside: &mut dyn Outside,
@@ -206,13 +205,36 @@ impl Stream {
         }
         let items: Items = receiving.items.into_iter().map(|(name, value)| (name, value.into())).collect();
         self.store.set_last(header.last_sequence, header.last_timestamp)?;
-        self.store.replace_items(items.clone());
+        let recovered = Recovered { applied: header.index, items, damage: Vec::new() };
+        self.reopen(outside, effects, recovered, header.erasures)
+    }
+
+    /// Ends an install that can never complete, in a rescue. The stream keeps the messages that it has, with
+    /// the configuration and consumers from before the install.
+    pub fn abandon_install(
+        &mut self,
+        outside: &mut dyn Outside,
+        effects: &mut Effects,
+    ) -> Result<(), InstallError> {
+        let damage = vec![Damage::somewhere("its catch-up was interrupted".to_owned())];
+        let recovered = Recovered { applied: self.applied, items: self.items(), damage };
+        self.reopen(outside, effects, recovered, self.transfer.erasures)
+    }
+
+    /// Reopens the stream on its store as if `recovered` were its checkpoint.
+    fn reopen(
+        &mut self,
+        outside: &mut dyn Outside,
+        effects: &mut Effects,
+        recovered: Recovered,
+        erasures: u64,
+    ) -> Result<(), InstallError> {
+        self.store.replace_items(recovered.items.clone());
         let (consumers, mut ctx) = self.split(outside, effects);
         for id in Vec::from_iter(consumers.iter_with_ids().map(|(id, _)| id)) {
             consumers.remove(&mut ctx, id, false);
         }
         let store = std::mem::replace(&mut self.store, Box::new(MemoryStore::new()));
-        let recovered = Recovered { applied: header.index, items, damage: Vec::new() };
         let opened = Self::new(self.facts.identity.clone(), Arc::clone(self.config()), store, recovered);
         let new = opened.map_err(|error| {
             self.transfer.needs_rebuild = true;
@@ -225,7 +247,7 @@ impl Stream {
         if self.needs_rebuild() {
             return Err(InstallError::Diverged("a message that its consumers hold is damaged".to_owned()));
         }
-        self.transfer = Transfer { erasures: header.erasures, is_dirty: true, ..Transfer::default() };
+        self.transfer = Transfer { erasures, is_dirty: true, ..Transfer::default() };
         self.changed = true;
         for (id, consumer) in self.consumers.iter_with_ids() {
             effects.push(Effect::ConsumerAdded(consumer.name().into(), id, Arc::clone(consumer.config())));
