@@ -76,9 +76,15 @@ pub(super) fn set_permissions(service: &RouteService, route: &Link) {
 
 /// Gossips a new peer to the others.
 fn gossip(service: &RouteService, route: &Link, info: &Info) {
-    let line = text::info(info);
+    let line = |account: &str| text::info(&Info { route_account: account.to_owned(), ..info.clone() });
     for other in service.bus.links.one_per_peer(&route.agreement.peer_id) {
-        other.out.append(&line);
+        other.out.append(&line(""));
+        // nats-server dials the route of a pinned account only after an INFO that names the account.
+        if other.agreement.frame_version.is_none() {
+            for account in route.agreement.layout.pinned.intersection(&other.agreement.layout.pinned) {
+                other.out.append(&line(account));
+            }
+        }
         other.out.flush();
     }
 }

@@ -68,7 +68,9 @@ async fn everything_works_between_every_two_servers() {
 
 #[tokio::test]
 async fn accounts_and_pinned_accounts_work_between_every_two_servers() {
-    for targets in line_ups() {
+    // In the middle, nats-server learns of the last server by gossip.
+    let gossiped = reference().map(|reference| vec![target(), reference, target()]);
+    for targets in line_ups().into_iter().chain(gossiped) {
         let cluster = start(&targets, "accounts: [\"A\"]", ACCOUNTS).await;
         assert_everything_works(&cluster, "a").await;
         assert_everything_works(&cluster, "b").await;
