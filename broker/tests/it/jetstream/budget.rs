@@ -89,9 +89,11 @@ async fn messages_beyond_the_bound_are_not_delivered_before_acks_come() {
     hog.consumer("S", config).await;
     let body = json!({"batch": MANY, "expires": 600_000_000_000_u64}).to_string();
     hog.send("$JS.API.CONSUMER.MSG.NEXT.S.HOG", "_INBOX.hog.x", "", &body).await;
-    let mut got = 0;
+    let (mut got, mut last) = (0, None);
     let used = eventually_ok("the consumer to be held", async || {
-        got += hog.client.drain().await.len();
+        let mut frames = hog.client.drain().await;
+        got += frames.len();
+        last = frames.pop().or(last.take());
         let used = memory(&server).await;
         if number(&used, "held") > 0 { Ok(used) } else { Err(used) }
     })
@@ -103,6 +105,10 @@ async fn messages_beyond_the_bound_are_not_delivered_before_acks_come() {
     assert_eq!(client.fetch("S", "C", 100).await.len(), 100);
     let metrics = server.get("/metrics").await.body;
     assert!(metrics.contains("\nmyelin_jetstream_waiting_acks"), "{metrics}");
+    // Everything that was delivered may have been read already.
+    if let Some(frame) = last {
+        hog.client.publish(ack_subject(&frame.message()), "").await;
+    }
     while got < MANY / 2 {
         let message = hog.client.message().await;
         assert!(!is_status(&message), "{message:?}");

@@ -236,9 +236,9 @@ fn depth_is_bounded() {
     let nested = |levels: usize| format!("a: {}1{}", "[".repeat(levels), "]".repeat(levels));
     read(&nested(63));
     read(&nested(64));
-    assert!(error(&nested(65)).contains("more than 64 maps and arrays"));
+    assert!(error(&nested(65)).contains("more than 64 nested maps and arrays"));
     let grown: String = (1..80).map(|level| format!("x{level} {{ y: $x{} }}\n", level - 1)).collect();
-    assert!(error(&format!("x0: 1\n{grown}")).contains("brings more than 64 maps and arrays"));
+    assert!(error(&format!("x0: 1\n{grown}")).contains("brings more than 64 nested maps and arrays"));
 }
 
 #[test]

@@ -213,7 +213,9 @@ impl WalWriter {
             SyncPolicy::BeforeAck | SyncPolicy::Every(_) => self.sync()?,
         }
         self.appended = 0;
-        self.shared.wal.bytes.fetch_add(batches.iter().map(|batch| batch.receipt.bytes).sum(), Relaxed);
+        let bytes = batches.iter().map(|batch| batch.receipt.bytes).sum();
+        self.shared.wal.bytes.fetch_add(bytes, Relaxed);
+        self.space.largest_commit = self.space.largest_commit.max(bytes);
         // Publishers that are about to be answered must find the volume's current state.
         self.space.check(&self.shared, self.shared.host.now().monotonic);
         Ok(())

@@ -17,6 +17,8 @@ pub(super) struct SpaceWatch {
     next_time: Duration,
     /// The count of bytes written at which the next check is due.
     next_bytes: u64,
+    /// Bytes of the largest commit so far.
+    pub(super) largest_commit: u64,
 }
 
 impl SpaceWatch {
@@ -30,8 +32,10 @@ impl SpaceWatch {
         if now < self.next_time && written < self.next_bytes && (self.is_full || !reserve.is_in_use()) {
             return;
         }
-        // Messages in flight have yet to be written to the WAL and to their blocks.
-        let margin = 2 * shared.config.wal.segment_bytes;
+        // Messages in flight have yet to be written to the WAL and to their blocks. On a small volume, one
+        // message can be larger than a segment.
+        let message = self.largest_commit.min(shared.settings.load().payload_max as u64);
+        let margin = (2 * shared.config.wal.segment_bytes).max(3 * message);
         (self.next_time, self.next_bytes) = (now + CHECK_EVERY, written + margin / CHECKS_PER_MARGIN);
         let is_full = !reserve.refill(margin);
         if std::mem::replace(&mut self.is_full, is_full) == is_full {
