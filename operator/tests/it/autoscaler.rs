@@ -72,7 +72,7 @@ async fn never(what: &str, look: impl AsyncFnMut() -> Option<()>) {
 }
 
 async fn never_within(limit: Duration, what: &str, mut look: impl AsyncFnMut() -> Option<()>) {
-    let mut looks = tokio::time::interval(crate::support::LOOK);
+    let mut looks = crate::support::polls();
     let found = tokio::time::timeout(limit, async {
         loop {
             looks.tick().await;
@@ -123,7 +123,7 @@ pub(super) async fn until_condition(
     reason: &str,
 ) -> NatsAutoscaler {
     let mut last = None;
-    let mut looks = tokio::time::interval(crate::support::LOOK);
+    let mut looks = crate::support::polls();
     let found = tokio::time::timeout(crate::support::PATIENCE, async {
         loop {
             looks.tick().await;

@@ -8,16 +8,18 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use futures::{StreamExt, stream};
 use k8s_openapi::api::core::v1::{Binding, ObjectReference, PersistentVolumeClaim, Pod, Secret};
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{DeleteParams, ListParams, ObjectMeta, Patch, PatchParams, PostParams};
+use kube::runtime::{WatchStreamExt, watcher};
 use kube::{Api, Client, ResourceExt};
 use serde_json::json;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::{Child, Command};
 
-use super::LOOK;
+use super::polls;
 
 /// Last parts of loopback addresses given out.
 static ADDRESSES: AtomicU32 = AtomicU32::new(1);
@@ -74,10 +76,16 @@ impl Kubelet {
             broker: broker(),
         };
         tokio::spawn(async move {
-            let mut turns = tokio::time::interval(LOOK);
+            // Listing at every tick would keep the API server busy, so an idle node waits for a change.
+            let pods = watcher(kubelet.pods(), watcher::Config::default()).default_backoff();
+            let claims = watcher(kubelet.claims(), watcher::Config::default()).default_backoff();
+            let mut changes = stream::select(pods.map(drop), claims.map(drop)).ready_chunks(1000).boxed();
+            let mut ticks = polls();
             loop {
-                turns.tick().await;
-                kubelet.sync().await;
+                ticks.tick().await;
+                if kubelet.sync().await && kubelet.running.values().all(|running| running.ready) {
+                    changes.next().await;
+                }
             }
         })
     }
@@ -86,12 +94,16 @@ impl Kubelet {
         Api::namespaced(self.client.clone(), &self.namespace)
     }
 
-    async fn sync(&mut self) {
-        if let Err(error) = self.sync_claims().await {
-            tracing::debug!(%error, "the stand-in for volumes goes on");
-        }
+    fn claims(&self) -> Api<PersistentVolumeClaim> {
+        Api::namespaced(self.client.clone(), &self.namespace)
+    }
+
+    /// Returns false if a request failed.
+    async fn sync(&mut self) -> bool {
+        let claims = self.sync_claims().await;
+        let mut is_done = claims.inspect_err(|error| tracing::debug!(%error, "cannot sync PVCs")).is_ok();
         let Ok(list) = self.pods().list(&ListParams::default()).await else {
-            return;
+            return false;
         };
         let uids: BTreeSet<String> = list.items.iter().filter_map(ResourceExt::uid).collect();
         self.running.retain(|_, running| uids.contains(&running.uid));
@@ -100,13 +112,15 @@ impl Kubelet {
             // A test that removes the namespace at its end makes requests fail; the next turn looks again.
             if let Err(error) = self.sync_pod(&name, &pod).await {
                 tracing::debug!(name, %error, "the stand-in kubelet goes on");
+                is_done = false;
             }
         }
+        is_done
     }
 
     /// Gives each claim a folder and lets volumes grow, as a provisioner does.
     async fn sync_claims(&mut self) -> kube::Result<()> {
-        let claims: Api<PersistentVolumeClaim> = Api::namespaced(self.client.clone(), &self.namespace);
+        let claims = self.claims();
         let list = claims.list(&ListParams::default()).await?.items;
         self.volumes.retain(|_, (uid, _)| list.iter().any(|claim| claim.uid() == *uid));
         for claim in list {
@@ -149,7 +163,7 @@ impl Kubelet {
 
     /// The scheduler waits until every PVC of a pod is bound and not terminating.
     async fn has_volumes(&self, pod: &Pod) -> kube::Result<bool> {
-        let claims: Api<PersistentVolumeClaim> = Api::namespaced(self.client.clone(), &self.namespace);
+        let claims = self.claims();
         for volume in pod.spec.as_ref().and_then(|spec| spec.volumes.as_deref()).unwrap_or_default() {
             let Some(source) = &volume.persistent_volume_claim else { continue };
             let claim = claims.get(&source.claim_name).await?;

@@ -201,7 +201,7 @@ impl World {
         // An operation on several servers takes many steps. Each new step restarts the clock.
         let mut steps = BTreeSet::new();
         let mut progressed = Instant::now();
-        let mut polls = tokio::time::interval(super::LOOK);
+        let mut polls = super::polls();
         polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             polls.tick().await;

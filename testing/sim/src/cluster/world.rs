@@ -87,7 +87,7 @@ pub(crate) struct World {
     pub(crate) random: Random,
     pub(crate) conditions: Conditions,
     pub(crate) client_inbox: VecDeque<Message>,
-    pub(super) planted: Planted,
+    pub(crate) planted: Planted,
     pub(super) endpoints: Vec<Endpoint>,
     pub(super) clock_offsets: Vec<i64>,
     /// Broken links by sender and receiver.

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use store::disk::fault::FaultDisk;
 use store::disk::{Disk, File, Open, Result};
@@ -17,6 +18,8 @@ pub(super) enum Defect {
 pub(super) struct BrokenDisk {
     pub(super) inner: FaultDisk,
     pub(super) defect: Defect,
+    /// Syncs are correct while this is false.
+    pub(super) is_active: Arc<AtomicBool>,
 }
 
 /// A file whose syncs are skipped or retried.
@@ -24,6 +27,7 @@ pub(super) struct BrokenDisk {
 struct BrokenFile {
     inner: Arc<dyn File>,
     skips_syncs: bool,
+    is_active: Arc<AtomicBool>,
 }
 
 impl File for BrokenFile {
@@ -36,6 +40,9 @@ impl File for BrokenFile {
     }
 
     fn sync(&self) -> Result<()> {
+        if !self.is_active.load(Relaxed) {
+            return self.inner.sync();
+        }
         if self.skips_syncs { Ok(()) } else { self.inner.sync().or_else(|_| self.inner.sync()) }
     }
 
@@ -54,12 +61,12 @@ impl File for BrokenFile {
 
 impl Disk for BrokenDisk {
     fn open(&self, path: &Path, how: Open) -> Result<Arc<dyn File>> {
-        let inner = self.inner.open(path, how)?;
+        let (inner, is_active) = (self.inner.open(path, how)?, Arc::clone(&self.is_active));
         Ok(match self.defect {
             Defect::SyncIgnored(part) if path.to_string_lossy().contains(part) => {
-                Arc::new(BrokenFile { inner, skips_syncs: true })
+                Arc::new(BrokenFile { inner, skips_syncs: true, is_active })
             }
-            Defect::SyncRetried => Arc::new(BrokenFile { inner, skips_syncs: false }),
+            Defect::SyncRetried => Arc::new(BrokenFile { inner, skips_syncs: false, is_active }),
             _ => inner,
         })
     }

@@ -4,6 +4,7 @@ mod disk;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use store::disk::Disk;
 use store::disk::fault::FaultDisk;
@@ -16,6 +17,8 @@ use disk::{BrokenDisk, Defect};
 pub enum Plant {
     /// The disk skips syncs of files whose path contains this text.
     SyncIgnored(&'static str),
+    /// The disk skips the syncs of the WAL shortly before the last power loss. No later write exposes the loss.
+    LastSyncsIgnored,
     /// The disk repeats a failed sync and reports the second result.
     SyncRetried,
     /// The disk does not replace a stream's key file when the master key changes.
@@ -44,6 +47,8 @@ pub enum Plant {
 #[derive(Debug, Default)]
 pub(crate) struct Planted {
     plant: Option<Plant>,
+    /// The run is in its last phase.
+    pub(crate) is_ending: Arc<AtomicBool>,
     /// Read requests by reply subject.
     reads: BTreeMap<String, String>,
     /// The first answer to each read request.
@@ -62,11 +67,15 @@ impl Planted {
     pub(crate) fn wrap_disk(&self, inner: FaultDisk) -> Arc<dyn Disk> {
         let defect = match self.plant {
             Some(Plant::SyncIgnored(path)) => Defect::SyncIgnored(path),
+            Some(Plant::LastSyncsIgnored) => {
+                let is_active = Arc::clone(&self.is_ending);
+                return Arc::new(BrokenDisk { inner, defect: Defect::SyncIgnored("/log/"), is_active });
+            }
             Some(Plant::SyncRetried) => Defect::SyncRetried,
             Some(Plant::KeysKept) => Defect::KeysKept,
             _ => return Arc::new(inner),
         };
-        Arc::new(BrokenDisk { inner, defect })
+        Arc::new(BrokenDisk { inner, defect, is_active: Arc::new(true.into()) })
     }
 
     pub(crate) fn alter_message(&mut self, message: &mut Message) {

@@ -1,6 +1,7 @@
 //! The course of a run, and the exchange between clients and servers.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
 use api::jetstream::stream::Storage;
@@ -72,7 +73,9 @@ impl Run {
             self.play_round()?;
             self.recover_and_audit()?;
         }
-        // Everything that the last audit saw must be durable.
+        // Everything that the last audit saw must be durable, and so must the writes after it.
+        self.cluster.world.lock().planted.is_ending.store(true, Relaxed);
+        self.work(4, 0)?;
         self.cluster.servers.iter_mut().for_each(|server| server.cut_power());
         self.recover_and_audit()
     }

@@ -16,12 +16,12 @@ fn assert_found(servers: usize, plant: Plant, rule: Rule) {
 
 #[test]
 fn skipped_wal_syncs_lose_messages() {
-    assert_found(1, Plant::SyncIgnored("/log/"), Rule::AckedLost);
+    assert_found(1, Plant::LastSyncsIgnored, Rule::AckedLost);
 }
 
 #[test]
 fn skipped_wal_syncs_lose_replicated_messages() {
-    assert_found(3, Plant::SyncIgnored("/log/"), Rule::AckedLost);
+    assert_found(3, Plant::LastSyncsIgnored, Rule::AckedLost);
 }
 
 #[test]

@@ -31,11 +31,11 @@ fn check_columns(cluster: &NatsCluster<'_>) -> Result<()> {
     let row = lines.next().context("a table without a row")?;
     let expected =
         ["NAME", "READY", "RUNNING", "DESIRED", "VERSION", "STATUS", "AGE", "CONFIG", "IMAGE", "JETSTREAM"];
-    ensure!(header == expected, "{table}");
+    ensure!(header == [&expected[..], &["META", "LEADER"]].concat(), "{table}");
     let varz = cluster.monitoring(0, "varz")?;
     let version = varz["version"].as_str().context("varz without a version")?;
     let config = varz["metadata"]["k8s-config-hash"].as_str().context("varz without the hash")?;
-    ensure!(row.len() == expected.len(), "{table}");
+    ensure!(row.len() == expected.len() + 1 && row[10].starts_with("demo-"), "{table}");
     ensure!(row[..6] == ["demo", "True", "3", "3", version, "Idle"], "{table}");
     ensure!(row[7..9] == [config, super::BROKER_IMAGE], "{table} does not have {config}");
     Ok(())
