@@ -75,6 +75,6 @@ mod tests {
         let new = load("debug: true\nmax_pending: 2000000\nmax_payload: 1000\n").unwrap();
         assert_eq!(restart_fields("max_pending: 2000000\nmax_payload: 1000\n", &new), Vec::<String>::new());
         assert_eq!(restart_fields("max_pending: 1000000\nmax_payload: 1000\n", &new), ["max_pending"]);
-        assert_eq!(restart_fields("}", &new), [UNREADABLE]);
+        assert_eq!(restart_fields("colour: red", &new), [UNREADABLE]);
     }
 }

@@ -1,5 +1,7 @@
 //! A small volume for tests of a full disk: a tmpfs in a private mount namespace.
 
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failure here fails the test")]
+
 use std::fs::{self, File};
 use std::io::{ErrorKind, Read, Write};
 use std::path::{Path, PathBuf};
@@ -34,7 +36,8 @@ impl Volume {
         let path = format!("/proc/{}/root{}", holder.id(), mount_point.path().display()).into();
         if !is_mounted {
             let test = std::thread::current().name().unwrap_or_default().to_owned();
-            writeln!(std::io::stdout(), "\ntest {test} ... ignored, skipped: cannot mount a tmpfs").unwrap();
+            writeln!(std::io::stdout().lock(), "\ntest {test} ... ignored, skipped: cannot mount a tmpfs")
+                .unwrap();
         }
         Some(Self { holder, path, _mount_point: mount_point }).filter(|_| is_mounted)
     }

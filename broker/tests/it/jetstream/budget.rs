@@ -93,7 +93,7 @@ async fn messages_beyond_the_bound_are_not_delivered_before_acks_come() {
     let used = eventually_ok("the consumer to be held", async || {
         let mut frames = hog.client.drain().await;
         got += frames.len();
-        last = frames.pop().or(last.take());
+        last = frames.pop().or_else(|| last.take());
         let used = memory(&server).await;
         if number(&used, "held") > 0 { Ok(used) } else { Err(used) }
     })
