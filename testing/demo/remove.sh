@@ -16,7 +16,8 @@ if "${kubectl[@]}" get crd natsclusters.myelin.dev > /dev/null 2>&1; then
   "${kubectl[@]}" delete -f "$manifests" --ignore-not-found --wait
 fi
 # PVCs outlive their NatsCluster.
-"${kubectl[@]}" delete persistentvolumeclaim --selector app.kubernetes.io/instance=demo --ignore-not-found
+"${kubectl[@]}" delete persistentvolumeclaim --ignore-not-found \
+  --selector app.kubernetes.io/managed-by=myelin-operator,app.kubernetes.io/instance=demo
 step "Removing the operator"
 for release in myelin myelin-crds; do
   "${helm[@]}" uninstall "$release" --namespace "$operator_namespace" --ignore-not-found --wait
