@@ -8,9 +8,9 @@ mod renew;
 
 use std::sync::Arc;
 
-use config::Secret;
 use config::options::{Credentials, Options, User};
 use hashbrown::HashMap;
+use password::Password;
 pub use renew::Renewal;
 use routing::permission::{Pattern, Permissions, ResponseLimit, Responses, Rules};
 
@@ -52,7 +52,7 @@ impl Grant {
 
 #[derive(Debug)]
 struct UserEntry {
-    password: Secret,
+    password: Password,
     account: Arc<Account>,
     permissions: Option<Arc<Permissions>>,
     standard_allowed: bool,
@@ -63,7 +63,7 @@ struct UserEntry {
 pub struct Authenticator {
     users: HashMap<String, UserEntry>,
     /// The token and the account of those who know it.
-    token: Option<(Secret, Arc<Account>)>,
+    token: Option<(Password, Arc<Account>)>,
     /// Account of those who need no credentials at all.
     open: Option<Arc<Account>>,
     no_auth_user: Option<String>,
@@ -86,11 +86,11 @@ impl Authenticator {
         let mut token = None;
         match &authorization.credentials {
             Credentials::Open | Credentials::Users(_) => {}
-            Credentials::Token(secret) => token = Some((secret.clone(), accounts.global())),
+            Credentials::Token(secret) => token = Some((Password::new(secret), accounts.global())),
             Credentials::Single { username, password } => {
                 let account = accounts.global();
                 let entry = UserEntry {
-                    password: password.clone(),
+                    password: Password::new(password),
                     account,
                     permissions: None,
                     standard_allowed: true,
@@ -133,13 +133,13 @@ impl Authenticator {
             && let Some(user) = self.users.get(name)
         {
             let candidate = presented.password.clone().unwrap_or_default();
-            if password::matches(&user.password, candidate).await {
+            if user.password.matches(candidate).await {
                 return self.grant(name);
             }
             return Err(Refusal::Violation);
         }
         if let (Some((token, account)), Some(candidate)) = (&self.token, &presented.token)
-            && password::matches(token, candidate.clone()).await
+            && token.matches(candidate.clone()).await
         {
             return Ok(Grant { account: Arc::clone(account), user: None, permissions: None });
         }
@@ -169,7 +169,7 @@ fn entry(
 ) -> UserEntry {
     let allowed = &user.allowed_connection_types;
     UserEntry {
-        password: user.password.clone(),
+        password: Password::new(&user.password),
         account,
         permissions: permissions.map(|permissions| Arc::new(lower(permissions))),
         standard_allowed: allowed.is_empty() || allowed.contains(&config::options::ConnectionType::Standard),

@@ -1,19 +1,98 @@
-//! Comparing a secret with what a client presents.
+//! Checks passwords and tokens against their configured value, which may be a bcrypt hash.
+//!
+//! One bcrypt check costs about 100 ms of CPU time. The last accepted password of each hash is therefore
+//! remembered as a keyed digest, so that clients that reconnect together pay for one check.
+
+use std::num::NonZero;
+use std::sync::{Arc, LazyLock};
 
 use config::Secret;
+use parking_lot::Mutex;
+use sha2::{Digest, Sha256};
+use tokio::sync::Semaphore;
 
 /// Longest password that is hashed; bcrypt itself looks at 72 bytes.
 const PASSWORD_MAX: usize = 1024;
 
-/// Compares `candidate` with a plain or bcrypt secret. Hashing runs on a blocking thread.
-pub(super) async fn matches(secret: &Secret, candidate: Secret) -> bool {
-    if !secret.is_bcrypt() {
-        return secret.matches(candidate.expose().as_bytes());
+/// Runs one bcrypt check per core, so that failed logins cannot take the CPU from connected clients.
+static HASHING: LazyLock<Semaphore> =
+    LazyLock::new(|| Semaphore::new(std::thread::available_parallelism().map_or(1, NonZero::get)));
+
+/// A configured password or token.
+pub(super) struct Password {
+    pub(super) secret: Secret,
+    /// Present if the secret is a bcrypt hash.
+    accepted: Option<Arc<Mutex<Option<[u8; 32]>>>>,
+}
+
+impl std::fmt::Debug for Password {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.secret.fmt(f)
     }
-    if candidate.expose().len() > PASSWORD_MAX {
-        return false;
+}
+
+impl Password {
+    pub(super) fn new(secret: &Secret) -> Self {
+        Self { secret: secret.clone(), accepted: secret.is_bcrypt().then(Arc::default) }
     }
-    let hash = secret.clone();
-    let verified = tokio::task::spawn_blocking(move || bcrypt::verify(candidate.expose(), hash.expose()));
-    matches!(verified.await, Ok(Ok(true)))
+
+    /// Whether `candidate` is the password. Hashing runs on a blocking thread.
+    pub(super) async fn matches(&self, candidate: Secret) -> bool {
+        let Some(accepted) = &self.accepted else {
+            return self.secret.matches(candidate.expose().as_bytes());
+        };
+        if candidate.expose().len() > PASSWORD_MAX {
+            return false;
+        }
+        let digest = keyed_digest(&candidate);
+        let is_remembered = || *accepted.lock() == Some(digest);
+        if is_remembered() {
+            return true;
+        }
+        let Ok(permit) = HASHING.acquire().await else { return false };
+        if is_remembered() {
+            return true;
+        }
+        let (hash, accepted) = (self.secret.clone(), Arc::clone(accepted));
+        // The result is remembered even if the client has given up, so that its next attempt succeeds.
+        let check = tokio::task::spawn_blocking(move || {
+            let is_right = matches!(bcrypt::verify(candidate.expose(), hash.expose()), Ok(true));
+            if is_right {
+                *accepted.lock() = Some(digest);
+            }
+            drop(permit);
+            is_right
+        });
+        check.await.unwrap_or(false)
+    }
+}
+
+/// The key is random for each process, so the time to compare two digests reveals nothing.
+fn keyed_digest(password: &Secret) -> [u8; 32] {
+    static KEY: LazyLock<[u8; 32]> = LazyLock::new(rand::random);
+    Sha256::new().chain_update(*KEY).chain_update(password.expose()).finalize().into()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::task::{Context, Poll, Waker};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn only_the_accepted_password_skips_hashing() {
+        let password = Password::new(&Secret::new(bcrypt::hash("right", 4).unwrap()));
+        for (candidate, expected) in [("wrong", false), ("right", true), ("wrong", false)] {
+            assert_eq!(password.matches(Secret::new(candidate)).await, expected, "{candidate}");
+        }
+
+        let cores = std::thread::available_parallelism().unwrap().get();
+        let _busy = HASHING.acquire_many(cores.try_into().unwrap()).await.unwrap();
+        let poll = |candidate: &str| {
+            let check = std::pin::pin!(password.matches(Secret::new(candidate)));
+            check.poll(&mut Context::from_waker(Waker::noop()))
+        };
+        assert_eq!(poll("right"), Poll::Ready(true));
+        assert_eq!(poll("wrong"), Poll::Pending);
+    }
 }

@@ -62,12 +62,12 @@ impl Authenticator {
         match (&binding.user, &presented.user) {
             (Some(bound), Some(claimed)) if bound == claimed => {
                 let (before, now) = (old.users.get(bound)?, self.users.get(bound)?);
-                (before.password == now.password).then(|| self.grant(bound))
+                (before.password.secret == now.password.secret).then(|| self.grant(bound))
             }
             (None, None) if presented.token.is_some() => {
                 let ((before, _), (now, account)) = (old.token.as_ref()?, self.token.as_ref()?);
                 let grant = || Ok(Grant { account: Arc::clone(account), user: None, permissions: None });
-                (before == now).then(grant)
+                (before.secret == now.secret).then(grant)
             }
             _ => None,
         }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use config::Secret;
 use config::lang::Source;
 
 use super::*;
