@@ -66,8 +66,10 @@ pub struct Settings {
     /// Log level (error, warn, info, debug or trace), or a tracing filter.
     #[arg(long, value_name = "LEVEL", default_value = "info")]
     pub log_level: String,
-    /// The bcrypt cost of passwords in server configurations.
-    #[arg(skip = PASSWORD_COST_DEFAULT)]
+    /// The bcrypt cost of user passwords in server configurations, from 4 to 31. Each step doubles the CPU time
+    /// of a login.
+    #[arg(long = "bcrypt-cost", value_name = "COST", default_value_t = PASSWORD_COST_DEFAULT)]
+    #[arg(value_parser = clap::value_parser!(u32).range(4..=31))]
     pub password_cost: u32,
     /// Reconcile Stream, Consumer, KeyValue, ObjectStore and Account resources.
     #[arg(long, default_value_t = true)]
@@ -224,6 +226,16 @@ mod tests {
         ] {
             assert_eq!(read(wrong).unwrap_err().kind(), clap::error::ErrorKind::ValueValidation, "{wrong}");
         }
+    }
+
+    #[test]
+    fn the_bcrypt_cost_has_a_default_and_bounds() {
+        let cost = |line| match read(line) {
+            Ok(Command::Run(settings)) => Some(settings.password_cost),
+            _ => None,
+        };
+        let lines = ["", "--bcrypt-cost=4", "--bcrypt-cost=3", "--bcrypt-cost=32"];
+        assert_eq!(lines.map(cost), [Some(11), Some(4), None, None]);
     }
 
     #[test]

@@ -86,7 +86,7 @@ fn answer(request: &Request<Incoming>, metrics: &Metrics, ready: bool) -> Respon
         "/healthz" => page(StatusCode::OK, Bytes::from_static(b"ok\n")),
         "/readyz" if ready => page(StatusCode::OK, Bytes::from_static(b"ok\n")),
         "/readyz" => {
-            page(StatusCode::SERVICE_UNAVAILABLE, Bytes::from_static(b"not connected to kubernetes yet\n"))
+            page(StatusCode::SERVICE_UNAVAILABLE, Bytes::from_static(b"not connected to Kubernetes yet\n"))
         }
         "/metrics" => match metrics.text() {
             Ok(text) => page(StatusCode::OK, text.into()),

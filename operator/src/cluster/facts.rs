@@ -4,10 +4,13 @@ use std::collections::BTreeSet;
 
 use api::monitor::MetaClusterInfo;
 use crd::annotation;
-use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
+use crd::common::quantity_bytes;
+use k8s_openapi::api::core::v1::{Container, ContainerStatus, Pod, PodSpec, ResourceRequirements};
 use k8s_openapi::jiff::Timestamp;
 
+use super::files::{self, TlsFiles};
 use crate::nats::system::{JetStreamReport, Replica, Report};
+use crate::objects::services::CLIENT_PORT;
 use crate::objects::stateful_set::CONTAINER;
 
 /// Waiting reasons of a container that do not pass by waiting.
@@ -73,6 +76,14 @@ pub struct Server {
     pub own_config: Option<String>,
     /// The tags that the server should have, if zone tags are enabled.
     pub wanted_tags: Option<Vec<String>>,
+    /// The client port of this pod, which differs from the spec's until a rollout has replaced the pod.
+    pub client_port: Option<u16>,
+    /// The client listener's certificate that this pod mounts.
+    pub client_tls: Option<TlsFiles>,
+    /// The container's memory limit in bytes.
+    pub memory_limit: Option<i64>,
+    /// Whether its PVC is terminating, so that deleting the pod destroys the volume.
+    pub volume_deleted: bool,
 }
 
 impl Server {
@@ -135,9 +146,8 @@ impl Server {
             .and_then(|status| status.container_statuses.as_ref())
             .and_then(|statuses| statuses.iter().find(|status| status.name == CONTAINER));
         let spec = pod.spec.as_ref();
-        let image = spec
-            .and_then(|spec| spec.containers.iter().find(|container| container.name == CONTAINER))
-            .and_then(|container| container.image.clone());
+        let declared = spec.and_then(server_container);
+        let image = declared.and_then(|container| container.image.clone());
         Some(Self {
             ordinal,
             uid: pod.metadata.uid.clone().unwrap_or_default(),
@@ -161,6 +171,9 @@ impl Server {
             unschedulable: unschedulable(pod),
             oom_killed: container.and_then(oom_killed),
             own_config: annotation(annotation::SERVER_CONFIG),
+            client_port: declared.and_then(client_port),
+            client_tls: spec.and_then(|spec| files::mounted(spec, files::CLIENTS)),
+            memory_limit: declared.and_then(|container| memory_limit(container.resources.as_ref()?)),
             name: name.clone(),
             pod: name,
             ..Self::default()
@@ -172,6 +185,23 @@ impl Server {
 #[must_use]
 pub fn count(servers: &[Server], wanted: impl Fn(&Server) -> bool) -> i32 {
     i32::try_from(servers.iter().filter(|server| wanted(server)).count()).unwrap_or(i32::MAX)
+}
+
+/// The container that runs the server.
+#[must_use]
+pub fn server_container(pod: &PodSpec) -> Option<&Container> {
+    pod.containers.iter().find(|container| container.name == CONTAINER)
+}
+
+/// The memory limit in bytes, if there is one.
+#[must_use]
+pub fn memory_limit(resources: &ResourceRequirements) -> Option<i64> {
+    quantity_bytes(&resources.limits.as_ref()?.get("memory")?.0)
+}
+
+fn client_port(container: &Container) -> Option<u16> {
+    let port = container.ports.iter().flatten().find(|port| port.name.as_deref() == Some(CLIENT_PORT))?;
+    u16::try_from(port.container_port).ok()
 }
 
 fn ready_since(pod: &Pod) -> Option<Timestamp> {

@@ -2,6 +2,7 @@
 
 use crd::NatsCluster;
 use crd::nats_cluster::listeners::TlsSecret;
+use k8s_openapi::api::core::v1::PodSpec;
 
 use crate::objects::identity::Identity;
 
@@ -52,7 +53,7 @@ impl TlsFiles {
     }
 
     fn file(&self, name: &str) -> String {
-        format!("tls/{}/{name}", self.listener)
+        file(self.listener, name)
     }
 }
 
@@ -69,6 +70,31 @@ pub fn tls(identity: &Identity, cluster: &NatsCluster) -> Vec<TlsFiles> {
         files.push(listener(identity, ROUTES, routes.and_then(|tls| tls.secret.as_ref()), true));
     }
     files
+}
+
+/// The certificate and key that a pod mounts for a listener. The CA is omitted.
+#[must_use]
+pub fn mounted(pod: &PodSpec, listener: &'static str) -> Option<TlsFiles> {
+    let projections = pod.volumes.iter().flatten().filter_map(|volume| volume.projected.as_ref());
+    projections.flat_map(|projection| projection.sources.iter().flatten()).find_map(|source| {
+        let secret = source.secret.as_ref()?;
+        let key = |name: &str| {
+            let item = secret.items.iter().flatten().find(|item| item.path == file(listener, name))?;
+            Some(item.key.clone())
+        };
+        Some(TlsFiles {
+            listener,
+            secret: secret.name.clone(),
+            builtin: false,
+            cert_key: key("tls.crt")?,
+            key_key: key("tls.key")?,
+            ca_key: None,
+        })
+    })
+}
+
+fn file(listener: &str, name: &str) -> String {
+    format!("tls/{listener}/{name}")
 }
 
 fn listener(

@@ -8,6 +8,7 @@ pub mod deletion;
 pub mod facts;
 pub mod files;
 pub mod jetstream;
+pub mod limits;
 pub mod material;
 pub mod observe;
 pub mod pass;

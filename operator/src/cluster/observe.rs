@@ -58,6 +58,8 @@ pub struct Observed {
     pub authority: Option<Secret>,
     /// Each listener's certificate.
     pub certificates: Vec<(TlsFiles, Option<Secret>)>,
+    /// Client listener certificates that outdated pods mount and the spec no longer names.
+    pub retired_certificates: Vec<(TlsFiles, Secret)>,
     /// The client Service.
     pub service: Option<Service>,
     /// Claims of the servers' volumes.
@@ -82,12 +84,35 @@ impl Observed {
         self.stateful_set.as_ref()?.spec.as_ref()?.replicas
     }
 
+    /// The revision of new pods; `None` until the StatefulSet controller has seen the last change.
+    #[must_use]
+    pub fn revision(&self) -> Option<String> {
+        self.stateful_set.as_ref().and_then(current_revision)
+    }
+
+    /// The PVCs of the servers that exist or are wanted. PVCs retained after a scale-down are left out.
+    #[must_use]
+    pub fn claims_in_use(&self, wanted: i32) -> Vec<Claim> {
+        let is_used = |claim: &&Claim| claim.ordinal().is_some_and(|at| at < wanted.max(self.size()));
+        self.claims.iter().filter(is_used).cloned().collect()
+    }
+
     /// The certificate chain of the client listener, when it is encrypted.
     #[must_use]
     pub fn client_certificate(&self) -> Option<String> {
         let (files, secret) = self.certificates.iter().find(|(files, _)| files.listener == files::CLIENTS)?;
         text(secret.as_ref()?, &files.cert_key)
     }
+}
+
+/// The revision of new pods; `None` until the StatefulSet controller has seen the last change.
+#[must_use]
+pub fn current_revision(set: &StatefulSet) -> Option<String> {
+    let status = set.status.as_ref()?;
+    if status.observed_generation != set.metadata.generation {
+        return None;
+    }
+    status.update_revision.clone()
 }
 
 /// Reads all objects of a cluster.
@@ -119,9 +144,7 @@ pub async fn objects(client: &Client, identity: &Identity, cluster: &NatsCluster
     let mut servers: Vec<Server> =
         pods.items.iter().filter_map(|pod| Server::of(pod, &identity.name)).collect();
     servers.sort_by_key(|server| server.ordinal);
-    for server in &mut servers {
-        server.name.insert_str(0, &cluster.spec.server_name_prefix);
-    }
+    let retired_certificates = retired_certificates(&secrets, &servers, &certificates).await?;
     let operator_certificate = match cluster.operator_certificate() {
         Some(name) => secrets.get_opt(name).await?,
         None => None,
@@ -131,6 +154,12 @@ pub async fn objects(client: &Client, identity: &Identity, cluster: &NatsCluster
     let mut claims: Vec<Claim> =
         claims.items.iter().map(Claim::of).filter(|claim| claim.name.starts_with(&prefix)).collect();
     claims.sort_by(|one, other| one.name.cmp(&other.name));
+    for server in &mut servers {
+        server.name.insert_str(0, &cluster.spec.server_name_prefix);
+        // A pod that was never scheduled does not hold its PVC back.
+        server.volume_deleted = server.node.is_some()
+            && claims.iter().any(|claim| claim.ordinal() == Some(server.ordinal) && claim.deleting);
+    }
     Ok(Observed {
         servers,
         stateful_set,
@@ -138,11 +167,32 @@ pub async fn objects(client: &Client, identity: &Identity, cluster: &NatsCluster
         operator,
         authority,
         certificates,
+        retired_certificates,
         service,
         claims,
         operator_certificate,
         raft: None,
     })
+}
+
+async fn retired_certificates(
+    secrets: &Api<Secret>,
+    servers: &[Server],
+    current: &[(TlsFiles, Option<Secret>)],
+) -> Result<Vec<(TlsFiles, Secret)>, Error> {
+    let mut retired: Vec<(TlsFiles, Secret)> = Vec::new();
+    for mounted in servers.iter().filter_map(|server| server.client_tls.as_ref()) {
+        let is_same = |files: &TlsFiles| {
+            (files.listener, &files.secret, &files.cert_key)
+                == (mounted.listener, &mounted.secret, &mounted.cert_key)
+        };
+        if current.iter().any(|(files, _)| is_same(files)) || retired.iter().any(|(files, _)| is_same(files))
+        {
+            continue;
+        }
+        retired.extend(secrets.get_opt(&mounted.secret).await?.map(|secret| (mounted.clone(), secret)));
+    }
+    Ok(retired)
 }
 
 fn stored(secret: &Secret) -> Option<Stored> {
@@ -163,6 +213,8 @@ pub struct Access {
     user: String,
     password: String,
     tls: Option<Arc<ClientConfig>>,
+    /// For the pods that mount a retired certificate. The rollout cannot replace them without their reports.
+    retired: Vec<(TlsFiles, Arc<ClientConfig>)>,
     restart_hash: String,
 }
 
@@ -182,6 +234,18 @@ impl Access {
         let (Some(user), Some(password)) = (text(operator, "username"), text(operator, "password")) else {
             return Ok(None);
         };
+        let own = observed.operator_certificate.as_ref();
+        let own = own.and_then(|own| text(own, "tls.crt").zip(text(own, "tls.key")));
+        let trust = |authority: Option<&str>, chain: String, key: String| {
+            let known = format!("{}\n{chain}", config.known);
+            let (chain, key) = own.clone().unwrap_or((chain, key));
+            trust::client_config(authority, &known, &chain, &key)
+        };
+        // A retired Secret that has become unusable must not cut off the servers that no longer mount it.
+        let retired = observed.retired_certificates.iter().filter_map(|(files, secret)| {
+            let config = trust(None, text(secret, &files.cert_key)?, text(secret, &files.key_key)?);
+            Some((files.clone(), config.ok()?))
+        });
         let tls = match observed.certificates.iter().find(|(files, _)| files.listener == files::CLIENTS) {
             None => None,
             Some((_, None)) => return Ok(None),
@@ -192,12 +256,7 @@ impl Access {
                 };
                 let authority = files.ca_key.as_ref().and_then(|key| text(secret, key));
                 let authority = authority.or_else(|| files.builtin.then(|| text(secret, "ca.crt")).flatten());
-                let known = format!("{}\n{chain}", config.known);
-                let own = observed.operator_certificate.as_ref();
-                let (chain, key) = own
-                    .and_then(|own| text(own, "tls.crt").zip(text(own, "tls.key")))
-                    .unwrap_or((chain, key));
-                Some(trust::client_config(authority.as_deref(), &known, &chain, &key)?)
+                Some(trust(authority.as_deref(), chain, key)?)
             }
         };
         Ok(Some(Self {
@@ -206,6 +265,7 @@ impl Access {
             user,
             password,
             tls,
+            retired: retired.collect(),
             restart_hash: config.restart_hash.clone(),
         }))
     }
@@ -214,7 +274,8 @@ impl Access {
     #[must_use]
     pub fn target(&self, server: &Server) -> Option<Target> {
         let ip: IpAddr = server.ip.as_deref()?.parse().ok()?;
-        let tls = match &self.tls {
+        let retired = self.retired.iter().find(|(files, _)| server.client_tls.as_ref() == Some(files));
+        let tls = match retired.map(|(_, config)| config).or(self.tls.as_ref()) {
             None => None,
             Some(config) => Some(Tls {
                 config: Arc::clone(config),
@@ -224,7 +285,7 @@ impl Access {
             }),
         };
         Some(Target {
-            address: SocketAddr::new(ip, self.port),
+            address: SocketAddr::new(ip, server.client_port.unwrap_or(self.port)),
             tls,
             login: Login::Password { user: self.user.clone(), password: self.password.clone() },
             timeout: REQUEST_TIMEOUT,

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crd::nats_cluster::sizes;
 use crd::nats_cluster::validate::{self, SpecError};
 use crd::{NatsCluster, annotation};
 use k8s_openapi::api::apps::v1::StatefulSet;
@@ -14,7 +13,7 @@ use kube::runtime::events::EventType;
 use kube::{Api, ResourceExt};
 
 use super::material::{self, Material};
-use super::observe::{self, Access, Observed};
+use super::observe::{self, Access, Observed, current_revision};
 use super::pass::{Outcome, Pass, Wanted};
 use super::raft::health::State;
 use super::raft::membership::Change;
@@ -22,7 +21,7 @@ use super::render::{self, Rendered};
 use super::rollout::plan::{self, Rollout, Step};
 use super::scale::{self, Scale};
 use super::{config_check, deletion, jetstream, reload, replication, status, storage, zones};
-use super::{facts, files};
+use super::{facts, files, limits};
 use crate::context::Context;
 use crate::error::{Error, with_deadline};
 use crate::events;
@@ -99,6 +98,12 @@ async fn run(cached: &NatsCluster, context: &Context) -> Result<Action, Error> {
             return Err(error);
         }
         outcome.error = Some(error);
+        // A broken spec or a missing Secret must not leave evictions allowed while servers are unhealthy.
+        if outcome.config.is_none() && observed.config.is_some() && observed.stateful_set.is_some() {
+            budget(&pass, &observed, observed.size(), false).await.unwrap_or_else(|error| {
+                tracing::warn!(cluster = identity.name, %error, "failed to update the PodDisruptionBudget");
+            });
+        }
     }
     report(&pass, &observed, outcome).await
 }
@@ -208,10 +213,9 @@ fn jetstream_inputs(
     let Some(settings) = pass.cluster.jetstream() else {
         return Ok(None);
     };
-    let capacity = storage::capacity(&observed.claims);
     let (key, previous_key) = material.store_keys.clone();
     Ok(Some(jetstream::Inputs {
-        sizes: sizes::sizes(&pass.cluster.spec, settings, capacity)?,
+        sizes: limits::current(pass.cluster, settings, observed)?,
         key,
         previous_key,
         cluster_id: observed.raft.as_ref().and_then(|health| health.meta.cluster_id.clone()),
@@ -223,18 +227,21 @@ async fn grow(pass: &Pass<'_>, observed: &mut Observed) -> Result<Option<storage
     let Some(volume) = pass.volume() else {
         return Ok(None);
     };
-    let mut refused = None;
+    let wanted = pass.cluster.spec.replicas;
+    let mut refusals = Vec::new();
     for claim in &mut observed.claims {
         let Some(change) = claim.change(&volume) else { continue };
         match pass.context.writer.merge(&pass.identity.namespace, &claim.name, &change).await {
             Ok(changed) => *claim = storage::Claim::of(&changed),
             Err(Error::Kube(kube::Error::Api(status))) if matches!(status.code, 403 | 422) => {
-                refused = Some((claim.name.clone(), status.message.clone()));
+                refusals.push((claim.name.clone(), status.message.clone()));
             }
             Err(error) => return Err(error),
         }
     }
-    Ok(Some(storage::growth(&observed.claims, &volume, refused)))
+    let claims = observed.claims_in_use(wanted);
+    let refused = refusals.into_iter().find(|(name, _)| claims.iter().any(|claim| claim.name == *name));
+    Ok(Some(storage::growth(&claims, &volume, refused)))
 }
 
 /// Writes every object of the cluster. Returns the StatefulSet as the API server has it now; `None` while it is being made anew, because
@@ -263,7 +270,8 @@ async fn apply(
     writer.apply(namespace, &services::headless(identity, cluster)).await?;
     writer.apply(namespace, &services::client(identity, cluster)).await?;
     let image = image(cluster, pass.context);
-    let claim_size = pass.volume().map(|volume| storage::template_size(&observed.claims, &volume));
+    let claims = observed.claims_in_use(cluster.spec.replicas);
+    let claim_size = pass.volume().map(|volume| storage::template_size(&claims, &volume));
     let inputs = stateful_set::Inputs {
         replicas: scale.replicas,
         image: &image,
@@ -294,26 +302,18 @@ pub fn image(cluster: &NatsCluster, context: &Context) -> String {
 /// Writes the PodDisruptionBudget. Evictions are allowed while all `size` servers are up to date and healthy.
 async fn budget(pass: &Pass<'_>, observed: &Observed, size: i32, shrinking: bool) -> Result<(), Error> {
     let (writer, identity) = (&pass.context.writer, pass.identity);
-    let revision = observed.stateful_set.as_ref().and_then(current_revision);
+    let revision = observed.revision();
     let settled = facts::count(&observed.servers, |server| {
         server.is_ready() && revision.as_ref() == Some(&server.revision)
     });
     let healthy = observed.raft.as_ref().is_none_or(|health| health.state == State::AllCurrent);
+    let destroys_volume = observed.servers.iter().any(|server| server.volume_deleted);
     // For a single server, a budget of zero would block node drains forever.
-    let may_evict = size <= 1 || (!shrinking && settled == size && healthy);
+    let may_evict = !destroys_volume && (size <= 1 || (!shrinking && settled == size && healthy));
     match policies::disruption_budget(identity, pass.cluster, may_evict) {
         Some(budget) => writer.apply(&identity.namespace, &budget).await.map(|_| ()),
         None => writer.delete::<PodDisruptionBudget>(identity, &identity.name).await,
     }
-}
-
-/// The revision that new pods are made from; `None` until the StatefulSet's own controller has seen the last change.
-fn current_revision(set: &StatefulSet) -> Option<String> {
-    let status = set.status.as_ref()?;
-    if status.observed_generation != set.metadata.generation {
-        return None;
-    }
-    status.update_revision.clone()
 }
 
 /// Writes the hash on the pods, which makes their kubelets refresh the mounted files.
@@ -344,6 +344,7 @@ async fn roll(pass: &Pass<'_>, observed: &Observed, size: i32, outcome: &mut Out
         servers: &observed.servers,
         jetstream: pass.cluster.jetstream().is_some(),
         raft: observed.raft.as_ref(),
+        ephemeral: pass.cluster.spec.storage.ephemeral.is_some(),
         strategy: update.strategy,
         forced: pass.cluster.annotation(annotation::FORCE_ROLLOUT),
         settle: signed("update.settle", &update.settle)?,

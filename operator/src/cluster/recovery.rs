@@ -35,7 +35,16 @@ pub fn next<'a>(
                 "it never bound and the storage class changed",
             ));
         }
-        bound(server, claim, health.filter(|health| health.span > 1)?)
+        let Some(health) = health.filter(|health| health.span > 1) else {
+            return server.volume_deleted.then(|| {
+                Recovery::Wait(format!(
+                    "pod {} to be deleted: PVC {} is terminating and its data goes with the pod, so back up the \
+                     streams first",
+                    server.pod, claim.name
+                ))
+            });
+        };
+        bound(server, claim, health)
     });
     steps.min_by_key(|step| matches!(step, Recovery::Wait(_)))
 }

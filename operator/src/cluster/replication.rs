@@ -23,7 +23,8 @@ pub fn assess(pass: &Pass<'_>, observed: &Observed) -> Option<Health> {
     let prefix = format!("{}{}-", cluster.spec.server_name_prefix, pass.identity.name);
     let recorded = cluster.status.as_ref().and_then(|status| status.meta_group.clone()).unwrap_or_default();
     let replicas = observed.size();
-    if cluster.spec.replicas.max(replicas).max(health::span(&prefix, &recorded.members)) <= 1 {
+    let has_peers = observed.servers.iter().filter_map(Server::meta).any(|meta| meta.cluster_size > 1);
+    if !has_peers && cluster.spec.replicas.max(replicas).max(health::span(&prefix, &recorded.members)) <= 1 {
         return None;
     }
     // Ephemeral storage has no volume that could be restored, so it needs no confirmation.

@@ -159,7 +159,7 @@ fn endpoints(pass: &Pass<'_>, observed: &Observed) -> report::Endpoints {
         .flatten()
         .filter_map(|entry| entry.hostname.as_ref().or(entry.ip.as_ref()))
         .take(16)
-        .map(|host| format!("{scheme}://{host}:{}", spec.clients.port))
+        .map(|host| url(scheme, host, spec.clients.port))
         .collect();
     report::Endpoints {
         client: format!("{scheme}://{}.{}.svc:{}", identity.name, identity.namespace, spec.clients.port),
@@ -170,6 +170,14 @@ fn endpoints(pass: &Pass<'_>, observed: &Observed) -> report::Endpoints {
             spec.monitoring.port
         ),
         external,
+    }
+}
+
+fn url(scheme: &str, host: &str, port: i32) -> String {
+    if host.contains(':') {
+        format!("{scheme}://[{host}]:{port}")
+    } else {
+        format!("{scheme}://{host}:{port}")
     }
 }
 
@@ -330,4 +338,15 @@ fn certificates(observed: &Observed) -> Vec<report::Certificate> {
             }
         })
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_ipv6_address_is_bracketed_in_a_url() {
+        assert_eq!(url("tls", "2001:db8::1", 4222), "tls://[2001:db8::1]:4222");
+        assert_eq!(url("nats", "192.0.2.1", 4222), "nats://192.0.2.1:4222");
+    }
 }

@@ -89,7 +89,7 @@ impl Mark {
             return Ownership::Elsewhere(cluster.chars().filter(|c| !c.is_control()).take(64).collect());
         }
         if namespace != self.namespace {
-            return Ownership::Other("an object of another namespace".to_owned());
+            return Ownership::Other("a resource in another namespace".to_owned());
         }
         if (kind, name) == (self.kind, self.name.as_str()) {
             return Ownership::Former;

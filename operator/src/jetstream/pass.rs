@@ -10,7 +10,7 @@ use api::jetstream::metadata as level;
 use api::jetstream::stream::{StreamConfig, StreamInfo};
 use crd::annotation;
 use crd::conditions;
-use crd::jetstream::options::{DeletionProtection, DriftPolicy, Mode};
+use crd::jetstream::options::{DeletionProtection, DriftPolicy, Mode, UpdateStrategy};
 use crd::jetstream::{Consumer, FIELD_MANAGER, KeyValue, ObjectStore, Stream};
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{ApiResource, DynamicObject};
@@ -65,7 +65,7 @@ pub struct Pass<'a, K: Asset> {
     pub now: Timestamp,
     /// When the API server last confirmed that the object is as it is here.
     confirmed: Option<Instant>,
-    /// Whether a server told something of the object.
+    /// Whether to query the server instead of using a cached listing.
     told: bool,
 }
 
@@ -118,7 +118,10 @@ async fn run<K: Asset>(object: &K, state: &State) -> Result<Action, Error> {
         return Ok(Action::requeue(CROWDED_PAUSE.mul_f64(rand::random_range(0.5..1.5))));
     };
     let health = conditions::find(&status.report().conditions, "Healthy");
-    pass.told = entered.is_told() || health.is_some_and(|health| is_converging(&health.reason));
+    // Recreating depends on the current message count and ack floor, which a cached listing lacks.
+    let may_recreate = object.options().update_strategy != UpdateStrategy::InPlace;
+    pass.told =
+        entered.is_told() || may_recreate || health.is_some_and(|health| is_converging(&health.reason));
     if !pass.brakes.any() {
         let writer = &state.context.writer;
         match writer.set_finalizer_of(object, K::FINALIZER, FIELD_MANAGER, true).await {

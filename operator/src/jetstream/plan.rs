@@ -475,11 +475,11 @@ pub fn removal(
     match ownership {
         Ownership::Other(other) => return Removal::Foreign(other),
         Ownership::Elsewhere(_) => {
-            return Removal::Foreign("an object of another Kubernetes cluster".to_owned());
+            return Removal::Foreign("a resource in another Kubernetes cluster".to_owned());
         }
-        Ownership::Unmarked if !adopted => return Removal::Foreign("no object".to_owned()),
+        Ownership::Unmarked if !adopted => return Removal::Foreign("no resource".to_owned()),
         Ownership::Former if !wishes.managed => {
-            return Removal::Foreign("an earlier object of this name".to_owned());
+            return Removal::Foreign("an earlier resource of this name".to_owned());
         }
         _ => {}
     }

@@ -175,8 +175,16 @@ impl Pool {
             *shared.used.lock() = now;
             return Ok(Arc::clone(shared));
         }
-        let present = entries.values().filter(|shared| shared.home == connection.home).count();
-        if present >= PER_NAMESPACE_MAX {
+        let is_full = |entries: &HashMap<Key, Arc<Shared>>| {
+            entries.values().filter(|shared| shared.home == connection.home).count() >= PER_NAMESPACE_MAX
+        };
+        // The key covers the ready pods' addresses, so a rollout leaves two unused connections per pod and account.
+        if is_full(&entries) {
+            entries.retain(|key, shared| {
+                Arc::strong_count(shared) > 1 || !self.index.of_session(*key).is_empty()
+            });
+        }
+        if is_full(&entries) {
             let text = format!(
                 "namespace `{}` has reached the limit of {PER_NAMESPACE_MAX} connections: share an Account",
                 connection.home

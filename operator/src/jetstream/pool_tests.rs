@@ -176,3 +176,23 @@ async fn what_is_told_of_waits_for_no_list_and_is_not_forgotten_because_of_one()
     assert_eq!(next().await, info(5));
     assert!(asked.try_recv().is_err(), "more was asked for than had to be");
 }
+
+#[tokio::test]
+async fn connections_that_no_resource_uses_do_not_count_towards_the_limit() {
+    let server = Server::start().await;
+    let index = Arc::new(Index::default());
+    let pool = Pool::new(Arc::clone(&index), mpsc::channel(16).0);
+    let connect = |resource: usize, key: usize| {
+        let key = Key::test(u8::try_from(key).unwrap());
+        let object = ObjectKey { kind: "Stream", namespace: "ns".to_owned(), name: name(resource) };
+        index.record(&object, Entry { session: Some(key), stream: name(resource), ..Entry::default() });
+        pool.get(&Connection { key, ..connection(server.port) }).map(drop).map_err(|problem| problem.reason())
+    };
+    for key in 100..100 + 2 * PER_NAMESPACE_MAX {
+        assert_eq!(connect(0, key), Ok(()), "one resource follows a rollout");
+    }
+    for resource in 1..PER_NAMESPACE_MAX {
+        assert_eq!(connect(resource, resource), Ok(()));
+    }
+    assert_eq!(connect(PER_NAMESPACE_MAX, PER_NAMESPACE_MAX), Err("TooManyConnections"));
+}

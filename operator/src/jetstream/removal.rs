@@ -117,7 +117,7 @@ async fn end<K: Asset>(pass: &Pass<'_, K>) -> Result<End, Problem> {
     match plan::removal(observed, mark.as_ref(), options.adoption_policy, wishes) {
         Removal::Gone => Ok(End::Released(EventType::Normal, "Deleted", format!("{what} no longer exists"))),
         Removal::Foreign(other) => {
-            let text = format!("{what} is managed by {other} and was not deleted");
+            let text = format!("{what} was not deleted, because it belongs to {other}");
             Ok(End::Released(EventType::Warning, "Retained", text))
         }
         Removal::Retain { marked } => {
@@ -130,7 +130,7 @@ async fn end<K: Asset>(pass: &Pass<'_, K>) -> Result<End, Problem> {
         Removal::Protected => Ok(End::Waits(Problem::stalled(
             PROTECTED,
             format!(
-                "{what} is not empty and deletionProtection is NonEmpty: empty it, or annotate the object with {}: {}",
+                "{what} is not empty and deletionProtection is NonEmpty: empty it, or annotate the resource with {}: {}",
                 annotation::DELETION_OVERRIDE,
                 pass.key.name
             ),

@@ -13,6 +13,8 @@ use super::login::Login;
 
 /// Lines between a request and its answer: keep-alive and INFO, never many.
 const LINES_MAX: usize = 64;
+/// The largest reply. A scale-down lists all streams of a server in one, at about 1.5 kB per stream.
+const REPLY_LENGTH_MAX: usize = 32 * 1024 * 1024;
 
 /// Why a request got no answer.
 #[derive(Debug, thiserror::Error)]
@@ -28,6 +30,9 @@ pub enum Error {
         /// The resolver's error.
         source: std::io::Error,
     },
+    /// The server closed the connection without an error message.
+    #[error("the server closed the connection")]
+    Closed,
     /// Nothing came in time.
     #[error("no answer within {0:?}")]
     Timeout(Duration),
@@ -141,7 +146,7 @@ impl Connection {
         self.link.write(&frame).await?;
         for _ in 0..LINES_MAX {
             let line = read_line(&mut self.link.stream).await?;
-            let Some(head) = Head::parse(&line)? else {
+            let Some(head) = Head::parse(&line, REPLY_LENGTH_MAX)? else {
                 self.link.keep(&line).await?;
                 continue;
             };
@@ -225,6 +230,22 @@ mod tests {
     async fn sizes_above_the_bound_are_refused() {
         let answers = &[("PING", "PONG\r\n"), ("PUB", "MSG REPLY 1 999999999\r\n")];
         assert!(matches!(ask(answers).await, Err(Error::Protocol(_))));
+    }
+
+    #[tokio::test]
+    async fn the_listing_of_ten_thousand_streams_fits_in_a_reply() {
+        let size = 10_000 * 1_500;
+        let reply: &str = format!("MSG REPLY 1 {size}\r\n{}\r\n", "x".repeat(size)).leak();
+        let address = serve(vec![("PING", "PONG\r\n"), ("PUB", reply)].leak()).await;
+        let patient = Target { timeout: Duration::from_secs(120), ..target(address) };
+        let mut connection = Connection::open(&patient, "_I").await.unwrap();
+        assert_eq!(connection.request("a.b", b"").await.unwrap().len(), size);
+    }
+
+    #[tokio::test]
+    async fn a_closed_connection_is_not_reported_as_a_foreign_protocol() {
+        let error = read_line(&mut BufReader::new(&b""[..])).await.unwrap_err();
+        assert_eq!(error.public(), "the server closed the connection");
     }
 
     #[test]

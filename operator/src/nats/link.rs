@@ -199,9 +199,8 @@ pub(super) async fn read_line<S: AsyncRead + Unpin>(stream: &mut BufReader<S>) -
     let mut bytes = Vec::new();
     (&mut *stream).take(LINE_LENGTH_MAX).read_until(b'\n', &mut bytes).await?;
     if bytes.last() != Some(&b'\n') {
-        let problem =
-            if bytes.is_empty() { "the server closed the connection" } else { "unterminated protocol line" };
-        return Err(Error::Protocol(problem.to_owned()));
+        let unterminated = || Error::Protocol("unterminated protocol line".to_owned());
+        return Err(if bytes.is_empty() { Error::Closed } else { unterminated() });
     }
     let text = String::from_utf8_lossy(&bytes);
     Ok(text.trim_end_matches(['\r', '\n']).to_owned())
@@ -216,12 +215,11 @@ pub(super) struct Head<'a> {
 }
 
 impl<'a> Head<'a> {
-    /// Reads the line; `None` for any other.
-    pub(super) fn parse(line: &'a str) -> Result<Option<Self>, Error> {
+    /// Reads the line of a message of at most `length_max` bytes; `None` for any other kind of line.
+    pub(super) fn parse(line: &'a str, length_max: usize) -> Result<Option<Self>, Error> {
         let words: Vec<&str> = line.split_ascii_whitespace().take(7).collect();
         let malformed = || unexpected(line);
-        let size =
-            |text: &str| text.parse().ok().filter(|size| *size <= MESSAGE_LENGTH_MAX).ok_or_else(malformed);
+        let size = |text: &str| text.parse().ok().filter(|size| *size <= length_max).ok_or_else(malformed);
         let (subject, sid, headers, total) = match words[..] {
             ["MSG", subject, sid, total] | ["MSG", subject, sid, _, total] => (subject, sid, 0, size(total)?),
             ["HMSG", subject, sid, headers, total] | ["HMSG", subject, sid, _, headers, total] => {

@@ -366,7 +366,7 @@ impl Link {
     async fn request(&self, subject: &str, payload: &[u8]) -> Result<Vec<u8>, Error> {
         let (answer, answered) = oneshot::channel();
         let _forget = self.send(subject, payload, Receiver::One(answer)).await?;
-        answered.await.unwrap_or_else(|_| Err(Error::Protocol("the server closed the connection".to_owned())))
+        answered.await.unwrap_or_else(|_| Err(Error::Closed))
     }
 
     async fn gather(&self, subject: &str, payload: &[u8], window: Duration) -> Result<Vec<Vec<u8>>, Error> {
@@ -469,7 +469,7 @@ impl Reading {
     async fn turn(&mut self) -> Result<(), Error> {
         let line = self.next_line().await?;
         let link = self.link.upgrade().ok_or_else(|| Error::Unreachable("closed".to_owned()))?;
-        if let Some(head) = Head::parse(&line)? {
+        if let Some(head) = Head::parse(&line, link::MESSAGE_LENGTH_MAX)? {
             let payload = timeout(SILENCE_MAX, head.payload(&mut self.reader))
                 .await
                 .map_err(|_| Error::Timeout(SILENCE_MAX))??;

@@ -3,12 +3,14 @@
 use std::sync::Arc;
 
 use base64::Engine;
-use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{WebPkiServerVerifier, verify_server_name};
 use rustls::crypto::{CryptoProvider, ring, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use rustls::server::ParsedCertificate;
+use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use x509_parser::prelude::{FromDer, X509Certificate};
 
 use crate::error::Error;
 
@@ -36,7 +38,7 @@ pub fn client_config(
     let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(failed)?;
     let mut known = certificates(known)?;
     known.extend(chain.first().cloned());
-    let verifier = Verifier { known, trusted, provider: Arc::clone(&provider) };
+    let verifier = Verifier { known, roots: Vec::new(), trusted, provider: Arc::clone(&provider) };
     let config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .map_err(failed)?
@@ -53,22 +55,21 @@ pub fn client_config(
 /// # Errors
 /// When a text holds no certificate or no key.
 pub fn with_roots(roots: Option<&str>, pair: Option<(&str, &str)>) -> Result<Arc<ClientConfig>, Error> {
-    let mut store = RootCertStore::empty();
-    match roots {
+    let provider = Arc::new(ring::default_provider());
+    let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
+        .with_safe_default_protocol_versions()
+        .map_err(failed)?;
+    let builder = match roots {
         Some(pem) => {
-            for certificate in certificates(pem)? {
-                store.add(certificate).map_err(failed)?;
-            }
+            builder.dangerous().with_custom_certificate_verifier(Arc::new(Verifier::of_roots(pem, provider)?))
         }
         // A system without certificates trusts nobody, which shows when somebody has to be trusted.
         None => {
+            let mut store = RootCertStore::empty();
             store.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+            builder.with_root_certificates(store)
         }
-    }
-    let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
-        .with_safe_default_protocol_versions()
-        .map_err(failed)?
-        .with_root_certificates(store);
+    };
     let config = match pair {
         Some((chain, key)) => {
             let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(failed)?;
@@ -96,8 +97,36 @@ fn authority_verifier(pem: &str, provider: &Arc<CryptoProvider>) -> Result<Arc<W
 #[derive(Debug)]
 struct Verifier {
     known: Vec<CertificateDer<'static>>,
+    /// CA certificates that a server may present as its own, as `openssl req -x509` makes them and Go accepts.
+    roots: Vec<CertificateDer<'static>>,
     trusted: Option<Arc<WebPkiServerVerifier>>,
     provider: Arc<CryptoProvider>,
+}
+
+impl Verifier {
+    fn of_roots(pem: &str, provider: Arc<CryptoProvider>) -> Result<Self, Error> {
+        let roots = certificates(pem)?;
+        let trusted = if roots.is_empty() { None } else { Some(authority_verifier(pem, &provider)?) };
+        Ok(Self { known: Vec::new(), roots, trusted, provider })
+    }
+}
+
+/// Checks the validity period, usage and name of a certificate that is trusted itself. webpki would reject it as a
+/// server certificate because it has the CA flag.
+fn verify_root(der: &CertificateDer<'_>, name: &ServerName<'_>, now: UnixTime) -> Result<(), rustls::Error> {
+    let (_, certificate) = X509Certificate::from_der(der).map_err(|_| CertificateError::BadEncoding)?;
+    let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
+    if now < certificate.validity().not_before.timestamp() {
+        return Err(CertificateError::NotValidYet.into());
+    }
+    if now > certificate.validity().not_after.timestamp() {
+        return Err(CertificateError::Expired.into());
+    }
+    let usage = certificate.extended_key_usage().map_err(|_| CertificateError::BadEncoding)?;
+    if usage.is_some_and(|usage| !usage.value.server_auth && !usage.value.any) {
+        return Err(CertificateError::InvalidPurpose.into());
+    }
+    verify_server_name(&ParsedCertificate::try_from(der)?, name)
 }
 
 impl ServerCertVerifier for Verifier {
@@ -112,11 +141,14 @@ impl ServerCertVerifier for Verifier {
         if self.known.contains(end_entity) {
             return Ok(ServerCertVerified::assertion());
         }
+        if self.roots.contains(end_entity) {
+            return verify_root(end_entity, server_name, now).map(|()| ServerCertVerified::assertion());
+        }
         match &self.trusted {
             Some(trusted) => {
                 trusted.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now)
             }
-            None => Err(rustls::Error::InvalidCertificate(rustls::CertificateError::UnknownIssuer)),
+            None => Err(CertificateError::UnknownIssuer.into()),
         }
     }
 
@@ -187,6 +219,7 @@ mod tests {
         let provider = Arc::new(ring::default_provider());
         let verifier = Verifier {
             known: certificates(&config_of.certificate).unwrap(),
+            roots: Vec::new(),
             trusted: authority.map(|pem| authority_verifier(pem, &provider).unwrap()),
             provider,
         };
@@ -210,6 +243,33 @@ mod tests {
         assert!(!verify(&current, authority, &renewed.certificate, "y.svc"));
         assert!(!verify(&current, authority, &foreign.certificate, "x.svc"));
         assert!(!verify(&current, None, &renewed.certificate, "x.svc"));
+    }
+
+    #[test]
+    fn a_self_signed_ca_certificate_is_accepted_if_listed_valid_and_for_the_name() {
+        let issue = |change: fn(&mut rcgen::CertificateParams)| {
+            let mut parameters = rcgen::CertificateParams::new(["nats.example".to_owned()]).unwrap();
+            parameters.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+            change(&mut parameters);
+            parameters.self_signed(&rcgen::KeyPair::generate().unwrap()).unwrap().pem()
+        };
+        let accepts = |roots: &str, shown: &str, name: &'static str| {
+            let verifier = Verifier::of_roots(roots, Arc::new(ring::default_provider())).unwrap();
+            let (shown, name) = (certificates(shown).unwrap(), ServerName::try_from(name).unwrap());
+            verifier.verify_server_cert(&shown[0], &[], &name, &[], UnixTime::now()).is_ok()
+        };
+        let good = issue(|_| ());
+        assert!(accepts(&good, &good, "nats.example"));
+        assert!(!accepts(&good, &good, "other.example"));
+        assert!(!accepts(&issue(|_| ()), &good, "nats.example"));
+        assert!(!accepts("", &good, "nats.example"));
+        for bad in [
+            issue(|it| it.not_after = rcgen::date_time_ymd(2001, 1, 1)),
+            issue(|it| it.not_before = rcgen::date_time_ymd(3000, 1, 1)),
+            issue(|it| it.extended_key_usages = vec![rcgen::ExtendedKeyUsagePurpose::ClientAuth]),
+        ] {
+            assert!(!accepts(&bad, &bad, "nats.example"));
+        }
     }
 
     #[test]

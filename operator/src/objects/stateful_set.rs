@@ -217,7 +217,9 @@ fn probe(path: &str, (period, failures, timeout): (i32, i32, i32)) -> Probe {
     }
 }
 
-fn resources(cluster: &NatsCluster) -> ResourceRequirements {
+/// The requests and limits of the server's container.
+#[must_use]
+pub fn resources(cluster: &NatsCluster) -> ResourceRequirements {
     let Some(wanted) = &cluster.spec.resources else {
         let amounts: BTreeMap<String, Quantity> =
             [("cpu", "1"), ("memory", "1Gi")].map(|(k, v)| (k.to_owned(), Quantity(v.to_owned()))).into();

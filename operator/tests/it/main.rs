@@ -30,3 +30,4 @@ mod rights;
 mod security;
 mod storage;
 mod support;
+mod upgrade;

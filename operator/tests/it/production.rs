@@ -5,6 +5,7 @@ use ::crd::jetstream::{Consumer, Stream};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Secret, Service};
 use k8s_openapi::api::events::v1::Event;
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{ApiResource, DeleteParams, DynamicObject, ListParams, Patch, PatchParams, PostParams};
@@ -107,6 +108,71 @@ async fn a_wrong_storage_class_is_reported_and_can_be_corrected() {
     for annotations in [claim.annotations(), secret.annotations()] {
         assert!(annotations["argocd.argoproj.io/sync-options"].contains("Prune=false"));
     }
+}
+
+async fn until_evictions(world: &World, allowed: i32) {
+    until("the PodDisruptionBudget", async || {
+        let budget = world.api::<PodDisruptionBudget>().get("demo").await.unwrap();
+        (json!(budget.spec?.max_unavailable) == allowed).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_terminating_pvc_stops_rollouts_and_evictions_of_its_pod() {
+    let world = single_server(json!({ "jetstream": {} })).await;
+    world.until_ready("demo").await;
+    let pod = world.pods().await[0].uid();
+    world.api::<PersistentVolumeClaim>().delete("js-demo-0", &DeleteParams::default()).await.unwrap();
+    until_evictions(&world, 0).await;
+    let upgraded = json!({ "jetstream": {}, "image": { "repository": "r", "tag": "2" } });
+    world.apply("demo", with(spec(1), upgraded)).await.unwrap();
+    let cluster = until("the rollout to wait", async || {
+        let cluster = world.cluster("demo").await;
+        let waiting_for = cluster.status.as_ref()?.rollout.as_ref()?.waiting_for.clone()?;
+        (waiting_for == "the deleted PVC of demo-0 to be replaced").then_some(cluster)
+    })
+    .await;
+    assert!(message(&cluster, "Ready").contains("back up the streams first"));
+    assert_eq!(world.pods().await[0].uid(), pod);
+
+    world.api::<Pod>().delete("demo-0", &DeleteParams::default()).await.unwrap();
+    world.until_ready("demo").await;
+    until_evictions(&world, 1).await;
+}
+
+#[tokio::test]
+async fn the_disruption_budget_follows_the_servers_while_a_secret_is_missing() {
+    let world = single_server(json!({ "replicas": 2 })).await;
+    world.until_ready("demo").await;
+    until_evictions(&world, 1).await;
+    world.api::<Secret>().delete("users", &DeleteParams::default()).await.unwrap();
+    until_phase(&world, "SecretMissing").await;
+    patch_pod(&world, json!({ "conditions": [] })).await;
+    until_evictions(&world, 0).await;
+}
+
+#[tokio::test]
+async fn fractional_quantities_work_and_a_raised_memory_limit_waits_for_the_new_pod() {
+    let sized = |memory: &str| {
+        json!({
+            "jetstream": {}, "resources": { "limits": { "memory": memory, "cpu": "0.5" } },
+            "storage": { "volume": { "size": "1.5Gi" } }, "update": { "strategy": "Manual" },
+        })
+    };
+    let limits = |cluster: NatsCluster| {
+        let jetstream = cluster.status.unwrap().jetstream.unwrap();
+        (jetstream.memory.limit >> 20, jetstream.storage.limit)
+    };
+    let storage = (3 << 29) / 100 * 85;
+    let world = single_server(sized("0.25Gi")).await;
+    assert_eq!(limits(world.until_ready("demo").await), (64, storage));
+    world.apply("demo", with(spec(1), sized("1.5Gi"))).await.unwrap();
+    world.until_condition("demo", "Progressing", "False", "AwaitingApproval").await;
+    assert_eq!(limits(world.until_condition("demo", "ConfigApplied", "True", "Applied").await).0, 64);
+    let approval = json!({ ::crd::annotation::FORCE_ROLLOUT: "demo-0" });
+    world.apply_with("demo", with(spec(1), sized("1.5Gi")), approval).await.unwrap();
+    assert_eq!(limits(world.until_ready("demo").await), (384, storage));
 }
 
 async fn patch_pod(world: &World, status: Value) {

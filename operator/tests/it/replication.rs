@@ -125,6 +125,21 @@ async fn a_rollout_and_the_deletion_of_every_pvc_proceed_one_server_at_a_time() 
     assert_message_is_kept(&world).await;
 }
 
+#[tokio::test]
+async fn a_cluster_recreated_with_fewer_replicas_scales_down_from_its_retained_volumes() {
+    let (world, _) = start(servers(3)).await;
+    orders(&world, 3, &[]).await;
+    publish(&world).await;
+    crate::jetstream::delete::<NatsCluster>(&world, "demo").await;
+    until("the pods to stop", async || world.pods().await.is_empty().then_some(())).await;
+    world.apply("demo", servers(1)).await.unwrap();
+    world.until_condition("demo", "Stalled", "True", "ScaleDownBlocked").await;
+    orders(&world, 1, &[]).await;
+    world.until_ready("demo").await;
+    assert_eq!(world.pods().await.len(), 1);
+    assert_message_is_kept(&world).await;
+}
+
 /// Stops the cluster, deletes some PVCs and starts it again.
 async fn lose_volumes(world: &World, ordinals: &[i32]) {
     world.apply("demo", with(servers(3), json!({ "hibernate": true }))).await.unwrap();

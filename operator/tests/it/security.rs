@@ -29,6 +29,29 @@ async fn client_encryption_is_switched_on_by_a_gated_roll_and_the_operator_still
 }
 
 #[tokio::test]
+async fn a_rollout_reaches_pods_that_still_have_the_old_port_and_certificate() {
+    let world = World::with_servers().await;
+    world.secret("users", &[("app", "x")]).await;
+    let now = k8s_openapi::jiff::Timestamp::now();
+    let authority = tls::new_authority("own", now).unwrap();
+    let pair = tls::issue(&authority, &["own".to_owned()], now).unwrap();
+    let files = [("tls.crt", &pair.certificate), ("tls.key", &pair.key), ("ca.crt", &authority.certificate)];
+    world.secret("own", &files.map(|(key, pem)| (key, pem.as_str()))).await;
+    let mut old_pods = Vec::new();
+    for clients in [
+        json!({ "tls": { "builtin": {}, "verify": true } }),
+        json!({ "tls": { "secret": { "name": "own" }, "verify": true } }),
+        json!({ "port": 4333 }),
+    ] {
+        world.apply("demo", with(spec(2), json!({ "clients": clients }))).await.unwrap();
+        world.until_ready("demo").await;
+        let pods: Vec<_> = world.pods().await.iter().map(ResourceExt::uid).collect();
+        assert!(pods.iter().all(|pod| !old_pods.contains(pod)), "{clients}");
+        old_pods = pods;
+    }
+}
+
+#[tokio::test]
 async fn a_new_certificate_is_reloaded_without_a_restart() {
     let world = World::with_servers().await;
     world.secret("users", &[("app", "x")]).await;

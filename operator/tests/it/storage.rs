@@ -66,7 +66,10 @@ pub(crate) async fn ask(connection: &mut Connection, subject: &str, request: Val
 }
 
 async fn keep_a_message(world: &World) {
-    let mut connection = connect(world).await;
+    keep_a_message_over(connect(world).await).await;
+}
+
+pub(crate) async fn keep_a_message_over(mut connection: Connection) {
     let made = ask(
         &mut connection,
         "$JS.API.STREAM.CREATE.ORDERS",
@@ -78,7 +81,7 @@ async fn keep_a_message(world: &World) {
     assert_eq!(stored["seq"], 1, "{stored}");
 }
 
-async fn read_it_back(world: &World) {
+pub(crate) async fn read_it_back(world: &World) {
     let mut connection = connect(world).await;
     let read = ask(&mut connection, "$JS.API.STREAM.MSG.GET.ORDERS", json!({ "seq": 1 })).await;
     assert_eq!(read["message"]["subject"], "orders.first", "{read}");

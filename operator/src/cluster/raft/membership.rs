@@ -5,7 +5,7 @@
 //! removal comes before the stop because a group of two cannot commit it with one member down.
 
 use super::fit;
-use super::health::Health;
+use super::health::{Health, State};
 use crate::cluster::facts::Server;
 
 /// Input of [`next`].
@@ -64,7 +64,14 @@ pub fn next(input: &Input<'_>) -> (i32, Option<Change>) {
         return (size, (size < wanted).then_some(Change::Bootstrap));
     }
     // Members without a pod, as after hibernation, are started so that they can be evacuated.
-    let size = if current == 0 || health.meta.leader.is_some() { current.max(health.span) } else { current };
+    let size = if current == 0 || health.meta.leader.is_some() {
+        current.max(health.span)
+    } else if health.state == State::QuorumLost {
+        // A NatsCluster that was recreated with fewer replicas needs the retained volumes for its quorum.
+        current.max(input.volumes.min(i32::try_from(health.meta.size).unwrap_or(0)))
+    } else {
+        current
+    };
     if wanted >= size {
         return (wanted, None);
     }

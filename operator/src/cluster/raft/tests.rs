@@ -26,6 +26,7 @@ struct Cluster {
     size: i32,
     recorded: MetaGroup,
     may_reset: bool,
+    ephemeral: bool,
     now: Timestamp,
 }
 
@@ -65,6 +66,7 @@ impl Cluster {
             size,
             recorded: MetaGroup::default(),
             may_reset: false,
+            ephemeral: false,
             now,
         };
         cluster.record();
@@ -140,6 +142,7 @@ impl Cluster {
                 servers: &self.servers,
                 jetstream: true,
                 raft: Some(&self.health()),
+                ephemeral: self.ephemeral,
                 strategy: UpdateStrategy::Gated,
                 forced: None,
                 settle: SignedDuration::ZERO,
@@ -250,6 +253,27 @@ fn no_healthy_server_restarts_while_another_has_any_fault() {
 }
 
 #[test]
+fn an_unready_member_that_still_answers_waits_for_the_others_to_catch_up() {
+    let mut cluster = Cluster::new(3, 0);
+    cluster.servers[2].revision = "new".to_owned();
+    cluster.stream("A/s", &[0, 1, 2], |stream| stream.group.behind = [name(2)].into());
+    cluster.servers[1].ready_since = None;
+    assert_eq!(cluster.roll(), (vec![], Step::Wait { waiting_for: "c-2 to catch up on A/s".to_owned() }));
+    cluster.servers[1].report = None;
+    assert_eq!(cluster.roll().0, [1], "a server that is down has no vote to lose");
+}
+
+#[test]
+fn two_ephemeral_servers_are_not_restarted() {
+    let ephemeral = |size| Cluster { ephemeral: true, ..Cluster::new(size, 0) }.roll();
+    let (order, step) = ephemeral(2);
+    assert!(order.is_empty());
+    assert!(matches!(step, Step::Wait { waiting_for } if waiting_for.starts_with("spec.replicas")));
+    assert_eq!(ephemeral(3).0, [2, 1, 0]);
+    assert_eq!(Cluster::new(2, 0).roll().0, [1, 0]);
+}
+
+#[test]
 fn only_groups_without_a_spare_replica_are_at_risk() {
     let mut cluster = Cluster::new(5, 0);
     cluster.stream("A/five", &[0, 1, 2, 3, 4], |stream| stream.group.behind = [name(1)].into());
@@ -310,6 +334,16 @@ fn a_cluster_wakes_with_all_members_even_if_replicas_was_lowered() {
 }
 
 #[test]
+fn retained_volumes_are_started_if_the_quorum_needs_them() {
+    let mut cluster = Cluster::new(3, 2);
+    (cluster.size, cluster.recorded) = (1, MetaGroup::default());
+    cluster.servers.truncate(1);
+    cluster.meta(0).leader.clear();
+    assert_eq!(cluster.scale_with(1, 5), (3, Some(Change::Wait("a meta leader".to_owned()))));
+    assert_eq!(cluster.scale_with(1, 1), (1, None), "without the volumes, only a rescue helps");
+}
+
+#[test]
 fn streams_that_would_not_fit_are_named() {
     let mut cluster = Cluster::new(3, 0);
     cluster.stream("A/big1", &[2, 0], |stream| stream.bytes = 70);
@@ -366,7 +400,9 @@ fn a_pvc_is_replaced_only_if_no_readable_data_is_lost() {
     let bound = Claim { name: "js-c-0".to_owned(), phase: "Bound".to_owned(), ..Claim::default() };
     let deleted = Claim { deleting: true, ..bound.clone() };
     let lost = Claim { phase: "Lost".to_owned(), ..bound.clone() };
-    assert_eq!(Cluster::new(1, 0).recover(&deleted, None), None);
+    let mut single = Cluster::new(1, 0);
+    single.servers[0].volume_deleted = true;
+    assert!(single.recover(&deleted, None).unwrap().unwrap_err().contains("back up the streams"));
     let mut cluster = Cluster::new(3, 1);
     assert_eq!(cluster.recover(&bound, Some("other")), None);
     assert_eq!(cluster.recover(&lost, None), None, "the server still reads it");

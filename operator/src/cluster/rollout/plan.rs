@@ -20,6 +20,8 @@ pub struct Rollout<'a> {
     pub jetstream: bool,
     /// Raft health of a replicated JetStream cluster.
     pub raft: Option<&'a Health>,
+    /// Whether a server's store is lost with its pod.
+    pub ephemeral: bool,
     /// How a person wants it.
     pub strategy: UpdateStrategy,
     /// Pod that a person named to be replaced without asking the gate.
@@ -106,8 +108,21 @@ pub fn next(rollout: &Rollout<'_>) -> Step {
     if rollout.strategy == UpdateStrategy::Manual {
         return Step::Approve { pod: candidate.pod.clone() };
     }
-    // A pod that serves nobody needs nobody's permission: this is how a broken image is replaced.
-    if rollout.strategy == UpdateStrategy::Immediate || !candidate.is_ready() {
+    if candidate.volume_deleted {
+        let waiting_for = format!("the deleted PVC of {} to be replaced", candidate.pod);
+        return Step::Wait { waiting_for };
+    }
+    if rollout.strategy == UpdateStrategy::Immediate {
+        return restart(candidate, false);
+    }
+    if !candidate.is_ready() {
+        // A server that only missed its probes still votes and holds replicas.
+        if candidate.cluster_id().is_some()
+            && let Some(waiting_for) = raft_obstacle(candidate, rollout)
+        {
+            return Step::Wait { waiting_for };
+        }
+        // Other unready pods serve no clients and skip the gate: this is how a broken image is replaced.
         return restart(candidate, false);
     }
     match gate::check(&candidate.pod, rollout.expected, rollout.servers, rollout.settle, rollout.now) {
@@ -141,13 +156,14 @@ fn absent(rollout: &Rollout<'_>) -> Option<String> {
 }
 
 /// The next pod to restart: unready and unhealthy pods first, the meta leader last, otherwise the highest ordinal.
+/// Pods whose restart would destroy a volume come after all others.
 fn candidate<'a>(stale: &[&'a Server], raft: Option<&Health>) -> Option<&'a Server> {
     stale.iter().copied().max_by_key(|server| {
-        let faulty = raft.is_some_and(|health| health.is_faulty(&server.name));
+        let faulty = server.report.is_none() || raft.is_some_and(|health| health.is_faulty(&server.name));
         let leads = raft.is_some_and(|health| health.meta.leader.as_ref() == Some(&server.name));
         // When JetStream is being enabled, pod 0 may have a retained volume whose cluster the others must join.
         let founder = raft.is_some_and(|health| health.meta.cluster_id.is_none()) && server.ordinal == 0;
-        (!server.is_ready(), founder, faulty, !leads, server.ordinal)
+        (!server.volume_deleted, !server.is_ready(), founder, faulty, !leads, server.ordinal)
     })
 }
 
@@ -162,6 +178,10 @@ fn raft_obstacle(candidate: &Server, rollout: &Rollout<'_>) -> Option<String> {
     // A server that has not joined holds no replicas.
     if rollout.expected.len() == 1 || (candidate.report.is_some() && candidate.cluster_id().is_none()) {
         return None;
+    }
+    if rollout.ephemeral && health.meta.size == 2 {
+        let why = "with ephemeral storage, restarting one of two servers loses the meta group's quorum";
+        return Some(format!("spec.replicas to be 1 or at least 3 ({why})"));
     }
     health.obstacle(Some(&candidate.name))
 }
@@ -211,6 +231,7 @@ mod tests {
             servers,
             jetstream: false,
             raft: None,
+            ephemeral: false,
             strategy: UpdateStrategy::Gated,
             forced: None,
             settle: SignedDuration::from_secs(10),
@@ -270,6 +291,25 @@ mod tests {
     }
 
     #[test]
+    fn an_outdated_pod_that_does_not_answer_is_replaced_first() {
+        let silent = Server { report: None, ..server(0, "old") };
+        assert_eq!(restart_of(&decide(&[silent, server(1, "old"), server(2, "old")], |_| ())), Some("c-0"));
+    }
+
+    #[test]
+    fn only_the_annotation_restarts_a_pod_whose_pvc_is_terminating() {
+        let doomed = || Server { volume_deleted: true, ..server(2, "old") };
+        assert_eq!(restart_of(&decide(&[server(0, "old"), server(1, "old"), doomed()], |_| ())), Some("c-1"));
+        let waiting = Step::Wait { waiting_for: "the deleted PVC of c-2 to be replaced".to_owned() };
+        for last in [doomed(), Server { ready_since: None, ..doomed() }] {
+            let servers = [server(0, "new"), server(1, "new"), last];
+            assert_eq!(decide(&servers, |_| ()), waiting);
+            assert_eq!(decide(&servers, |r| r.strategy = UpdateStrategy::Immediate), waiting);
+            assert_eq!(restart_of(&decide(&servers, |r| r.forced = Some("c-2"))), Some("c-2"));
+        }
+    }
+
+    #[test]
     fn waits_for_pods_that_are_missing_or_stopping() {
         assert!(matches!(decide(&[server(0, "old"), server(1, "old")], |_| ()), Step::Wait { .. }));
         let stopping = Server { stopping: true, ..server(2, "old") };
@@ -281,7 +321,7 @@ mod tests {
         let silent = Server { report: None, ..server(0, "old") };
         let servers = [silent, server(1, "old"), server(2, "old")];
         let manual = decide(&servers, |r| r.strategy = UpdateStrategy::Manual);
-        assert_eq!(manual, Step::Approve { pod: "c-2".to_owned() });
+        assert_eq!(manual, Step::Approve { pod: "c-0".to_owned() });
         let forced = decide(&servers, |r| {
             r.strategy = UpdateStrategy::Manual;
             r.forced = Some("c-1");

@@ -263,6 +263,27 @@ async fn changes_that_servers_do_not_make_are_refused_or_made_anew() {
 }
 
 #[tokio::test]
+async fn a_stream_that_was_empty_in_a_cached_listing_is_not_recreated() {
+    let (world, broker) = world().await;
+    let person = broker.person("a");
+    // From eight resources on, the operator reads them from one listing.
+    for name in ["a", "b", "c", "d", "e", "f", "g", "s"] {
+        apply::<Stream>(&world, name, stream(name, json!({}))).await.unwrap();
+        until_ready::<Stream>(&world, name).await;
+    }
+    // Specs that write nothing to the server, so that no advisory invalidates the listing.
+    for timeout in ["20s", "21s", "22s"] {
+        apply::<Stream>(&world, "s", stream("s", json!({ "requestTimeout": timeout }))).await.unwrap();
+        until_ready::<Stream>(&world, "s").await;
+    }
+    person.publish("s.a").await;
+    let recreate = json!({ "storage": "memory", "updateStrategy": "RecreateIfEmpty" });
+    apply::<Stream>(&world, "s", stream("s", recreate)).await.unwrap();
+    until_says::<Stream>(&world, "s", ("Stalled", "True", "ImmutableChange")).await;
+    assert_eq!(person.js().stream("s").await.unwrap().unwrap().state.messages, 1);
+}
+
+#[tokio::test]
 async fn a_consumer_that_is_made_anew_goes_on_where_it_was() {
     let (world, broker) = world().await;
     let person = broker.person("a");
