@@ -102,7 +102,8 @@ chart: ## Package both charts
 .PHONY: bench
 bench: ## Benchmark Myelin against nats-server
 	$(CARGO) build --release -p broker -p bench
-	$(TARGET)/release/bench compare --ours $(TARGET)/release/myelin --reference "$$(testing/tools/build.sh)/nats-server"
+	tools=$$(testing/tools/build.sh)
+	PATH=$$tools:$$PATH $(TARGET)/release/bench compare --ours $(TARGET)/release/myelin --reference "$$tools/nats-server"
 
 .PHONY: fuzz
 fuzz: ## Fuzz every parser for FUZZ_SECONDS each

@@ -35,7 +35,8 @@ Options:
 
 Groups and their cases (default: all; run leaves out cases that start or stop servers):
   core       publish-16 publish-128 publish-1024 deliver-16 deliver-128 deliver-1024 deliver-16k deliver-256k
-             lagging-1k lagging-16k lagging-256k fan-out-5 request connections subscriptions
+             lagging-1k lagging-16k lagging-256k cli-1k cli-16k cli-256k fan-out-5 request connections
+             subscriptions
   jetstream  js-publish-1 js-publish-256 js-publish-4000 js-spread-4000 (these four also with -synced)
              js-memory-4000 js-fetch js-ordered js-ordered-pull js-push js-work-queue kv-put-1 kv-put-256
              kv-get-1 kv-get-256 kv-watch js-last-per-subject js-multi-last js-start js-start-killed
@@ -45,7 +46,7 @@ Groups and their cases (default: all; run leaves out cases that start or stop se
              r3-kv-get-256 r3-consumers-100 r3-leader-killed r3-leader-paused r3-busy-cpu r3-streams
              r3-catch-up
 
-Stores are created in TMPDIR: point it at the disk you want to measure.
+Stores are created in TMPDIR: point it at the disk you want to measure. The cli cases run `nats` from PATH.
 ";
 
 /// What to do.

@@ -62,7 +62,11 @@ fn figure(results: &[Value], case: &str, name: &str) -> f64 {
 }
 
 fn bench(arguments: &[&str]) -> Output {
-    match Command::new(env!("CARGO_BIN_EXE_bench")).args(arguments).env_remove("RUST_BACKTRACE").output() {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_bench"));
+    if let Ok(tools) = std::env::var("MYELIN_TOOLS") {
+        command.env("PATH", format!("{tools}:{}", std::env::var("PATH").unwrap_or_default()));
+    }
+    match command.args(arguments).env_remove("RUST_BACKTRACE").output() {
         Ok(output) => output,
         Err(error) => panic!("cannot run bench: {error}"),
     }
@@ -83,6 +87,9 @@ fn compare_measures_every_case_without_streams() {
         "lagging-1k",
         "lagging-16k",
         "lagging-256k",
+        "cli-1k",
+        "cli-16k",
+        "cli-256k",
         "fan-out-5",
         "request",
         "connections",

@@ -1,5 +1,6 @@
 //! The cases: what is sent to a server, and which figures come out.
 
+mod cli;
 mod connections;
 mod deliver;
 mod jetstream;
@@ -64,6 +65,8 @@ pub(crate) enum Case {
     Deliver { size: usize, subscribers: usize },
     /// One subscriber that falls far behind and catches up, repeatedly.
     Lagging { size: usize },
+    /// One publisher and one subscriber of the official CLI.
+    Cli { size: usize },
     /// One request after the other.
     Request,
     /// Connections that do nothing.
@@ -87,7 +90,7 @@ const fn spread(window: usize, setup: Setup) -> Case {
 }
 
 /// Cases that have nothing to do with streams, by name, in the order of the table.
-pub(crate) const CORE: [(&str, Case); 15] = [
+pub(crate) const CORE: [(&str, Case); 18] = [
     ("publish-16", Case::Publish { size: 16 }),
     ("publish-128", Case::Publish { size: 128 }),
     ("publish-1024", Case::Publish { size: 1024 }),
@@ -99,6 +102,9 @@ pub(crate) const CORE: [(&str, Case); 15] = [
     ("lagging-1k", Case::Lagging { size: 1024 }),
     ("lagging-16k", Case::Lagging { size: 16 * 1024 }),
     ("lagging-256k", Case::Lagging { size: 256 * 1024 }),
+    ("cli-1k", Case::Cli { size: 1024 }),
+    ("cli-16k", Case::Cli { size: 16 * 1024 }),
+    ("cli-256k", Case::Cli { size: 256 * 1024 }),
     ("fan-out-5", Case::Deliver { size: 128, subscribers: 5 }),
     ("request", Case::Request),
     ("connections", Case::Connections),
@@ -222,6 +228,7 @@ impl Case {
             Self::Publish { size } => publish::run(target, settings, size),
             Self::Deliver { size, subscribers } => deliver::run(target, settings, size, subscribers),
             Self::Lagging { size } => lagging::run(target, settings, size),
+            Self::Cli { size } => cli::run(target, settings, size),
             Self::Replicated(_) => anyhow::bail!("the case starts its own cluster: use bench compare"),
             Self::Request => request::run(target, settings),
             Self::Connections => connections::run(target, settings),
