@@ -179,9 +179,10 @@ impl NatsCluster<'_> {
     /// subscriber's interest has travelled.
     pub(crate) fn send_across(&self, from: usize, to: usize) -> Result<()> {
         let subject = format!("across.from-{from}.to-{to}");
-        let subscriber = self.start_nats(to, &["subscribe", &subject, "--raw"])?;
+        let mut subscriber = self.start_nats(to, &["subscribe", &subject, "--raw"])?;
         let text = format!("through {from} to {to}");
         wait::until("a message crosses over", Duration::from_secs(30), || {
+            subscriber.check_running()?;
             self.nats(from, &["publish", &subject, &text])?;
             wait::until("it arrives", Duration::from_secs(1), || {
                 let lines = subscriber.lines();

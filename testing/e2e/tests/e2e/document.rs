@@ -20,7 +20,7 @@ use crate::cluster::NatsCluster;
 use crate::command::{self, Background};
 use crate::kubernetes::{CALL_LIMIT, ROOT};
 use crate::wait;
-use normal::{all, normal};
+use normal::{normal, on_screen};
 
 /// Asks for recording.
 const WRITE_VARIABLE: &str = "MYELIN_TRANSCRIPTS";
@@ -224,7 +224,7 @@ fn watch(line: &str, cluster: &NatsCluster<'_>) -> Result<Background> {
 /// The lines of an output as a document shows them: a reader works in the default namespace.
 fn shown(output: &str, cluster: &NatsCluster<'_>) -> Vec<String> {
     let text = output.replace(cluster.namespace, "default");
-    text.trim_matches('\n').lines().map(|line| line.trim_end().to_owned()).collect()
+    on_screen(text.trim_matches('\n').lines())
 }
 
 fn is_over(lines: &[String]) -> bool {
@@ -247,6 +247,7 @@ fn milestones(lines: &[String]) -> Result<Vec<String>> {
 }
 
 fn check(command: &str, expected: &[String], seen: &[String]) -> Result<()> {
+    let all = |lines: &[String]| lines.iter().map(|line| normal(line)).collect::<Vec<_>>();
     let (wanted, came) = (all(expected), all(seen));
     ensure!(
         wanted == came,

@@ -15,14 +15,14 @@ const OVER: &str = "\u{1b}[A\u{1b}[K";
 const SET_LEN: std::ops::RangeInclusive<usize> = 8..=10;
 const POD_LEN: usize = 5;
 
-/// Lines with everything replaced that differs from run to run.
-pub(super) fn all(lines: &[String]) -> Vec<String> {
-    let mut plain = Vec::with_capacity(lines.len());
+/// The lines that remain on a terminal after a progress bar has overwritten its earlier states.
+pub(super) fn on_screen<'a>(lines: impl Iterator<Item = &'a str>) -> Vec<String> {
+    let mut screen = Vec::new();
     for line in lines {
-        let line = line.strip_prefix(OVER).inspect(|_| drop(plain.pop())).unwrap_or(line);
-        plain.push(normal(line));
+        let line = line.strip_prefix(OVER).inspect(|_| drop(screen.pop())).unwrap_or(line);
+        screen.push(line.trim_end().to_owned());
     }
-    plain
+    screen
 }
 
 /// A line with everything replaced that differs from run to run.

@@ -27,7 +27,9 @@ pub(super) fn install(world: &World) -> Result<()> {
     kubernetes.kubectl(&[&["wait"], &definitions[..], &established].concat())?;
     let operator = format!("{CHARTS}/operator");
     let image = format!("defaults.natsImage={BROKER_IMAGE}");
-    let values = ["--set=crds.install=false", "--set=image.tag=dev", "--set", &image];
+    // The nats CLI gives a login two seconds. On a busy node, the default bcrypt cost can take longer.
+    let cost = "--set=extraArgs={--bcrypt-cost=4}";
+    let values = ["--set=crds.install=false", "--set=image.tag=dev", cost, "--set", &image];
     kubernetes.helm(&[&["install", "myelin", &operator], &values[..], &namespace[..]].concat())?.success()?;
     check_operator(kubernetes)
 }

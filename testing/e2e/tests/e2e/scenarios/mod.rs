@@ -150,8 +150,11 @@ pub(crate) fn changing(world: &World) -> Result<NatsCluster<'_>> {
     if exists.is_empty() {
         world.kubernetes.apply(namespace, &users(&[("load", &cluster.password)]))?;
         world.kubernetes.apply(namespace, &changing_object())?;
-        cluster.await_ready(3, READY_LIMIT)?;
+    } else {
+        // An earlier scenario may have failed at another size.
+        cluster.patch(&json!({"replicas": 3}))?;
     }
+    cluster.await_ready(3, READY_LIMIT)?;
     Ok(cluster)
 }
 

@@ -54,7 +54,9 @@ pub(super) fn outlives_its_pod(world: &World) -> Result<()> {
         cluster.nats(0, &["stream", "get", "events", &number])
     })?;
     ensure!(message.contains("events.kept") && message.contains("still there"), "{message}");
-    let value = cluster.nats(0, &["kv", "get", "settings", "colour", "--raw"])?;
+    let value = wait::until("the bucket has a leader", READY_LIMIT, || {
+        cluster.nats(0, &["kv", "get", "settings", "colour", "--raw"])
+    })?;
     ensure!(value.trim() == "green", "{value}");
     let state = json(&cluster, &["stream", "info", "events", "--json"])?["state"].clone();
     ensure!(state["last_seq"] == sequence, "{state}");
