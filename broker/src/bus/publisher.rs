@@ -216,24 +216,17 @@ impl Publisher {
             || plan.groups.iter().any(group_counts)
     }
 
-    /// Whether the subject has a non-wildcard subscription in this queue group (empty for none). Remote
-    /// interest always counts.
-    pub fn has_receiver(&mut self, account: &Arc<Account>, subject: &[u8], group: &[u8]) -> bool {
-        let plan = self.plan(account, subject);
-        let is_named = |subscription: &Arc<Subscription>| *subscription.subject == *subject;
-        if group.is_empty() {
-            return plan.routes.iter().any(|route| route.plain) || plan.plain.iter().any(is_named);
-        }
-        let group = plan.groups.iter().find(|known| *known.name == *group);
-        group.is_some_and(|group| !group.routes.is_empty() || group.local.iter().any(is_named))
+    /// Whether the subject has a non-wildcard subscription in this queue group (empty for none), on any server.
+    pub fn has_receiver(&self, account: &Account, subject: &[u8], group: &[u8]) -> bool {
+        account.interest.has_exact(subject, |subscription| {
+            subscription.side != routing::interest::Side::Service
+                && subscription.queue.as_deref().unwrap_or_default() == group
+        })
     }
 
-    /// Whether the subject has any non-wildcard subscription. Remote interest always counts.
-    pub fn has_literal_interest(&mut self, account: &Arc<Account>, subject: &[u8]) -> bool {
-        let plan = self.plan(account, subject);
-        let members = plan.groups.iter().flat_map(|group| &group.local);
-        let mut local = plan.plain.iter().chain(&plan.services).chain(members);
-        !plan.routes.is_empty() || local.any(|subscription| *subscription.subject == *subject)
+    /// Whether the subject has any non-wildcard subscription, on any server.
+    pub fn has_literal_interest(&self, account: &Account, subject: &[u8]) -> bool {
+        account.interest.has_exact(subject, |_| true)
     }
 
     /// The publisher's random number generator.

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::hash::{DefaultHasher, Hasher};
+use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use testkit::jetstream::{JetStream, headers};
@@ -31,6 +32,8 @@ async fn backup_names_encryption_limits_and_advisories_work_on_r3() {
     .await;
     // First, because leader balancing leaves a cluster with one stream alone.
     a_backup_is_a_point_in_time_and_restores_as_r3(&cluster).await;
+    a_backup_waits_for_its_subscriber_on_another_server(&cluster).await;
+    a_wildcard_on_another_server_binds_no_push_consumer(&cluster).await;
     unusual_names_work_through_a_follower(&cluster).await;
     an_encrypted_stream_survives_a_wipe(&mut cluster).await;
     max_ha_assets_limits_only_replicated_streams(&cluster).await;
@@ -114,6 +117,41 @@ async fn back_up_under_writes(cluster: &JetStreamCluster, via: usize) -> snapsho
         }
     };
     snapshot::Copy { config: answer["config"].clone(), state: answer["state"].clone(), archive, end, chunks }
+}
+
+/// The `nats` CLI subscribes only after the response, and its wildcard inbox matches the deliver subject.
+async fn a_backup_waits_for_its_subscriber_on_another_server(cluster: &JetStreamCluster) {
+    let server = &cluster[follower(cluster, "KV_b").await];
+    let (mut js, mut reader) = (JetStream::connect(server).await, Client::ready(server).await);
+    reader.subscribe("late.*", "wildcard").await;
+    reader.flush().await;
+    let asked = Instant::now();
+    js.ok("STREAM.SNAPSHOT.KV_b", json!({"deliver_subject": "late.copy", "window_size": 1024})).await;
+    js.ok("STREAM.INFO.KV_b", Value::Null).await;
+    reader.subscribe("late.copy", "literal").await;
+    let first = reader.next().await.line();
+    // The leader waits for two seconds at most.
+    if asked.elapsed() < Duration::from_secs(2) {
+        let second = reader.next().await.line();
+        assert_eq!(first.replace("literal", "wildcard"), second.replace("literal", "wildcard"));
+    }
+}
+
+async fn a_wildcard_on_another_server_binds_no_push_consumer(cluster: &JetStreamCluster) {
+    let server = &cluster[follower(cluster, "KV_b").await];
+    let (mut js, mut reader) = (JetStream::connect(server).await, Client::ready(server).await);
+    reader.subscribe("push.>", "wildcard").await;
+    reader.flush().await;
+    let config = json!({"durable_name": "p", "deliver_subject": "push.p", "deliver_policy": "new"});
+    js.ok("CONSUMER.CREATE.KV_b.p", json!({"stream_name": "KV_b", "config": config})).await;
+    assert_eq!(js.ok("CONSUMER.INFO.KV_b.p", Value::Null).await["push_bound"], Value::Null);
+    reader.subscribe("push.p", "literal").await;
+    reader.flush().await;
+    recovers("the consumer is bound", async || {
+        let info = cluster.try_api(0, "CONSUMER.INFO.KV_b.p", &Value::Null).await?;
+        if info["push_bound"] == true { Ok(()) } else { Err(info.to_string()) }
+    })
+    .await;
 }
 
 async fn unusual_names_work_through_a_follower(cluster: &JetStreamCluster) {

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
 use hashbrown::HashMap;
 use parking_lot::RwLock;
-use subject::{InvalidSubject, Stats, Sublist};
+use subject::{InvalidSubject, Stats, Sublist, Visitor};
 
 use crate::deliver::{CounterBuilder, Plan, PlanBuilder};
 use crate::imports::{StreamImport, Streams};
@@ -402,6 +402,16 @@ impl<S: Clone + PartialEq> Interest<S> {
         self.inner.read().subscriptions.has_match(literal)
     }
 
+    /// Whether a subscription on exactly this subject, local or of a peer, satisfies `accept`. Wildcard
+    /// subscriptions do not count.
+    pub fn has_exact(&self, literal: &[u8], accept: impl Fn(&Subscription<S>) -> bool) -> bool {
+        let accept =
+            |subscription: &Subscription<S>| *subscription.subject == *literal && accept(subscription);
+        let mut search = Search { accept, is_found: false };
+        self.inner.read().subscriptions.matching(literal, &mut search);
+        search.is_found
+    }
+
     /// Number of subscriptions, local and of peers.
     pub fn len(&self) -> usize {
         self.inner.read().subscriptions.len()
@@ -420,6 +430,22 @@ impl<S: Clone + PartialEq> Interest<S> {
     /// Visits every subscription, in the trie's order. The lock is held meanwhile: copy out, act later.
     pub fn for_each(&self, mut visit: impl FnMut(&Arc<Subscription<S>>)) {
         self.inner.read().subscriptions.for_each(|_, _, subscription| visit(subscription));
+    }
+}
+
+/// Looks for one subscription among the matches of a subject.
+struct Search<F> {
+    accept: F,
+    is_found: bool,
+}
+
+impl<'a, S, F: Fn(&Subscription<S>) -> bool> Visitor<'a, Arc<Subscription<S>>> for Search<F> {
+    fn plain(&mut self, values: &'a [Arc<Subscription<S>>]) {
+        self.is_found = self.is_found || values.iter().any(|subscription| (self.accept)(subscription));
+    }
+
+    fn queue(&mut self, _name: &'a [u8], values: &'a [Arc<Subscription<S>>]) {
+        self.plain(values);
     }
 }
 

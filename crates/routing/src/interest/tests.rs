@@ -34,6 +34,17 @@ fn queue(sink: u32, subject: &str, name: &str) -> Arc<Subscription<u32>> {
 }
 
 #[test]
+fn an_exact_search_ignores_wildcards_here_and_on_peers() {
+    let interest = Interest::default();
+    interest.insert("A", &plain(1, "a.*")).unwrap();
+    interest.insert("A", &Arc::new(Subscription::route(2, b"a.>", None))).unwrap();
+    assert!(!interest.has_exact(b"a.b", |_| true));
+    interest.insert("A", &Arc::new(Subscription::route(2, b"a.b", Some((b"q", 1))))).unwrap();
+    assert!(interest.has_exact(b"a.b", |found| found.queue.as_deref() == Some(b"q")));
+    assert!(!interest.has_exact(b"a.b", |found| found.queue.is_none()));
+}
+
+#[test]
 fn a_peer_hears_plain_interest_once_and_every_weight_of_a_queue_group() {
     let interest = Interest::default();
     let heard = Arc::new(Heard::default());
