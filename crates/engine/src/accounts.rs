@@ -18,7 +18,7 @@ use crate::shared::Shared;
 
 /// In a cluster, one server takes each of these requests and forwards it. Leaders subscribe to the rest, so
 /// that a pull or direct get without a receiver gets "no responders".
-const FORWARDED: [&str; 12] = [
+const FORWARDED: [&str; 14] = [
     "INFO",
     "STREAM.>",
     "CONSUMER.CREATE.>",
@@ -31,6 +31,8 @@ const FORWARDED: [&str; 12] = [
     "CONSUMER.UNPIN.>",
     "CONSUMER.RESET.>",
     "CONSUMER.LEADER.>",
+    "CONSUMER.PEER.>",
+    "ACCOUNT.STREAM.>",
 ];
 
 /// Returns an account's entry, creating a disabled one if needed.

@@ -185,6 +185,19 @@ impl ClusterView {
         ClusterInfo { name: self.name.clone(), raft_group, leader, replicas, ..ClusterInfo::default() }
     }
 
+    /// Adds this server to the other replicas of a group. Advisories list all members.
+    pub(crate) fn with_self(&self, mut replicas: Vec<PeerInfo>) -> Vec<PeerInfo> {
+        let name = self.server_name(self.node);
+        replicas.push(PeerInfo {
+            name: name.to_owned(),
+            current: true,
+            peer: peer_id(name),
+            ..PeerInfo::default()
+        });
+        replicas.sort_by(|a, b| a.name.cmp(&b.name));
+        replicas
+    }
+
     /// Chooses the next leader of a group that this server leads: the current voter with the fewest
     /// leaderships that satisfies `wanted`.
     pub(crate) fn successor(

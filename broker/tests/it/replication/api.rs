@@ -1,7 +1,7 @@
 //! The cluster API: placement, stepdown, moves, server removal and limits across servers.
 
 use serde_json::{Value, json};
-use testkit::jetstream_cluster::{ACCOUNT, ACCOUNTS, JetStreamCluster, recovers};
+use testkit::jetstream_cluster::{ACCOUNT, ACCOUNTS, CONFIG, JetStreamCluster, recovers};
 use testkit::{Client, Target};
 
 pub(super) fn myelin() -> Target {
@@ -108,6 +108,81 @@ async fn replicas_move_by_peer_removal_evacuation_and_server_removal() {
 }
 
 #[tokio::test]
+async fn a_move_needs_no_server_name_and_works_in_the_account_of_the_stream() {
+    let cluster = tagged(3).await;
+    cluster.api(0, "STREAM.CREATE.S", &config("S", 1, &["n0"])).await;
+    cluster.api(0, "STREAM.UPDATE.S", &config("S", 1, &[])).await;
+    publish(&cluster, 1, "S").await;
+    let subject = format!("ACCOUNT.STREAM.MOVE.{ACCOUNT}.S");
+    let moving = recovers("the system account moves the stream", async || {
+        cluster.try_system_api(2, &subject, &json!({"tags": ["n1"]})).await
+    })
+    .await;
+    assert_eq!((&moving["state"]["messages"], &moving["cluster"]["name"]), (&json!(1), &json!("c1")));
+    await_holders(&cluster, &[1]).await;
+    cluster.api(0, &subject, &json!({"tags": ["n2"]})).await;
+    await_holders(&cluster, &[2]).await;
+    let cancel = format!("ACCOUNT.STREAM.CANCEL_MOVE.{ACCOUNT}.S");
+    refusal(10129, async || cluster.try_api(0, &cancel, &Value::Null).await).await;
+    let refused = cluster.try_system_api(0, &cancel, &Value::Null).await.unwrap_err();
+    assert!(refused.contains("stream_cancel_move_response"), "{refused}");
+    let rescue = cluster.try_system_api(0, "META.RESCUE", &json!({"quorum_needed": 9})).await.unwrap_err();
+    assert!(rescue.contains("10224") && rescue.contains(r#""server":"n"#), "{rescue}");
+}
+
+#[tokio::test]
+async fn an_account_pays_for_every_replica_and_cannot_move_foreign_streams() {
+    let accounts = "accounts { A { jetstream: { max_file: 1000 }, users: [{user: a, password: a}] }, \
+                    B { jetstream: true, users: [{user: b, password: b}] } }\nno_auth_user: a";
+    let cluster = JetStreamCluster::start_with(&myelin(), 2, |_| format!("{CONFIG}{accounts}")).await;
+    let sized = |replicas: u8| json!({"name": "S", "max_bytes": 600, "num_replicas": replicas});
+    refusal(10047, async || cluster.try_api(0, "STREAM.CREATE.S", &sized(2)).await).await;
+    cluster.api(0, "STREAM.CREATE.S", &sized(1)).await;
+    refusal(10047, async || cluster.try_api(0, "STREAM.UPDATE.S", &sized(2)).await).await;
+    let host = cluster.stream_leader(0, "S").await;
+    let mut other = Client::user(&cluster[cluster.meta_leader(0).await], "b", "b").await;
+    other.subscribe("reply.*", "1").await;
+    for (subject, reply) in [("MOVE.A.S", "a"), ("CANCEL_MOVE.A.S", "a"), ("MOVE.B.S", "b")] {
+        other.send(format!("PUB $JS.API.ACCOUNT.STREAM.{subject} reply.{reply} 2\r\n{{}}\r\n")).await;
+    }
+    let answer = other.message().await;
+    assert!(answer.subject == "reply.b" && answer.payload.contains("10059"), "{answer:?}");
+    assert_eq!(cluster.await_replicas(0, "S").await, [host]);
+}
+
+#[tokio::test]
+async fn consumers_report_their_own_replicas_and_leader() {
+    let cluster = tagged(3).await;
+    let stream = cluster.api(0, "STREAM.CREATE.S", &config("S", 3, &[])).await;
+    let mut listener = Client::ready(&cluster[cluster.stream_leader(0, "S").await]).await;
+    listener.subscribe("$JS.EVENT.ADVISORY.CONSUMER.LEADER_ELECTED.>", "1").await;
+    listener.flush().await;
+    let create = async |name: &str, replicas: u8| {
+        let config = json!({"durable_name": name, "num_replicas": replicas, "mem_storage": true});
+        let body = json!({"stream_name": "S", "config": config});
+        cluster.api(1, &format!("CONSUMER.CREATE.S.{name}"), &body).await["cluster"].take()
+    };
+    let (single, double) = (create("one", 1).await, create("two", 2).await);
+    assert_eq!(single, json!({"name": "c1", "leader": single["leader"]}));
+    assert!(double["raft_group"].as_str().unwrap().starts_with("C-R2M-"), "{double}");
+    for group in [&stream["cluster"], &double] {
+        assert_eq!((&group["system_account"], &group["traffic_account"]), (&json!(true), &json!("$SYS")));
+    }
+    let elected: Value = serde_json::from_str(&listener.message().await.payload).unwrap();
+    assert_eq!((&elected["consumer"], elected["replicas"].as_array().unwrap().len()), (&json!("two"), 2));
+    for (code, path, peer) in [
+        (10075, "REMOVE.S.two", "n0"),
+        (10075, "EVACUATE.S.two", "n1"),
+        (10040, "REMOVE.S.two", "n9"),
+        (10014, "REMOVE.S.none", "n0"),
+        (10059, "REMOVE.T.two", "n0"),
+    ] {
+        let subject = format!("CONSUMER.PEER.{path}");
+        refusal(code, async || cluster.try_api(2, &subject, &json!({"peer": peer})).await).await;
+    }
+}
+
+#[tokio::test]
 async fn membership_changes_with_one_server_down() {
     let mut cluster = tagged(3).await;
     cluster.api(0, "STREAM.CREATE.S", &config("S", 2, &["!n2"])).await;
@@ -117,7 +192,12 @@ async fn membership_changes_with_one_server_down() {
     cluster[2].kill().await;
     let scaling = cluster.api(1, "STREAM.UPDATE.S", &config("S", 3, &[])).await;
     assert_eq!(scaling["cluster"]["desired"]["origin"]["replicas"], 2, "{scaling}");
-    cluster.api(1, "STREAM.CANCEL_MOVE.S", &Value::Null).await;
+    let cancelled = cluster.api(1, "STREAM.CANCEL_MOVE.S", &Value::Null).await;
+    assert_eq!(cancelled["type"], "io.nats.jetstream.api.v1.stream_cancel_move_response");
+    assert_eq!(
+        (&cancelled["config"]["num_replicas"], &cancelled["state"]["messages"]),
+        (&json!(2), &json!(1))
+    );
     assert_eq!(cluster.await_replicas(1, "S").await.len(), 2);
     // The second replica votes, and so can lead, without waiting for the third.
     cluster.api(1, "STREAM.UPDATE.T", &config("T", 3, &[])).await;
@@ -145,6 +225,9 @@ async fn a_stream_on_a_stopped_server_is_offline_and_keeps_its_data() {
         refusal(10118, async || cluster.try_api(via, "STREAM.INFO.S", &Value::Null).await).await;
     }
     refusal(10118, async || cluster.try_api(0, "STREAM.UPDATE.S", &config("S", 3, &[])).await).await;
+    refusal(10119, async || cluster.try_api(0, "CONSUMER.INFO.S.c", &Value::Null).await).await;
+    let subject = format!("ACCOUNT.STREAM.MOVE.{ACCOUNT}.S");
+    refusal(10118, async || cluster.try_system_api(0, &subject, &json!({"server": "n2"})).await).await;
     let list = cluster.api(0, "STREAM.LIST", &Value::Null).await;
     assert_eq!((&list["missing"], &list["streams"][0]["config"]["name"]), (&json!(["S"]), &json!("T")));
     cluster[2].restart().await;

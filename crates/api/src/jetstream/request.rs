@@ -182,6 +182,22 @@ pub struct EvacuatePeer {
     pub peer: String,
 }
 
+/// Removes a consumer's replica from a server.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename = "JSApiConsumerRemovePeerRequest")]
+pub struct ConsumerRemovePeer {
+    /// Name or peer id of the server.
+    pub peer: String,
+}
+
+/// Moves a consumer's replica off a server.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename = "JSApiConsumerEvacuatePeerRequest")]
+pub struct ConsumerEvacuatePeer {
+    /// Name or peer id of the server.
+    pub peer: String,
+}
+
 /// Let another server lead.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename = "JSApiLeaderStepdownRequest")]

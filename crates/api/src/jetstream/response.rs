@@ -126,8 +126,10 @@ success! {
     StreamRemovePeer = "stream_remove_peer_response",
     /// A stream moves from a server.
     StreamEvacuatePeer = "stream_evacuate_peer_response",
-    /// A move of a stream was called off.
-    StreamCancelMove = "stream_cancel_move_response",
+    /// A consumer's replica was removed.
+    ConsumerRemovePeer = "consumer_remove_peer_response",
+    /// A consumer's replica moves off a server.
+    ConsumerEvacuatePeer = "consumer_evacuate_peer_response",
     /// The leader of a stream stepped down.
     StreamLeaderStepdown = "stream_leader_stepdown_response",
     /// A consumer was deleted.
@@ -167,6 +169,15 @@ body! {
     /// A stream was changed.
     StreamUpdate = "stream_update_response" {
         /// Everything about it.
+        #[serde(flatten)]
+        info: Option<StreamInfo>,
+    }
+}
+
+body! {
+    /// A move or scale was cancelled.
+    StreamCancelMove = "stream_cancel_move_response" {
+        /// The stream with its restored configuration.
         #[serde(flatten)]
         info: Option<StreamInfo>,
     }

@@ -8,13 +8,11 @@ use api::error::jetstream::ErrorCode;
 use api::jetstream::advisory::{MetaRescue, ServerRemoved};
 use api::jetstream::request::{self, EvacuatePeer, LeaderStepdown, RemovePeer, ServerEvacuate, ServerRemove};
 use api::jetstream::response::{self, Body};
-use api::jetstream::stream::StreamInfo;
 use jetstream::Stream;
 
 use super::context::Ctx;
 use super::refusal;
 use crate::advisory;
-use crate::clock::api_time;
 use crate::cluster::{consumer_replicas, peer_id};
 use crate::host::{Now, Outgoing};
 use crate::input::{Change, Join, MetaInput, ShardInput, StreamChange, StreamInput, Task};
@@ -33,7 +31,7 @@ fn submit<T: Body + Send + 'static>(
     }
 }
 
-/// Requests about one stream, made in its own account.
+/// Requests about one stream.
 pub(super) fn stream_request(ctx: Ctx, outgoing: &mut Outgoing, tokens: &[&str]) {
     let remove = |name, peer: String| match peer.is_empty() {
         true => Err(ErrorCode::BAD_REQUEST.into()),
@@ -54,9 +52,26 @@ pub(super) fn stream_request(ctx: Ctx, outgoing: &mut Outgoing, tokens: &[&str])
             let change = ctx.required_body().and_then(|EvacuatePeer { peer }| remove(name, peer));
             submit(ctx, outgoing, change, response::StreamEvacuatePeer::done());
         }
+        ["CONSUMER", "PEER", "REMOVE", name, consumer] => {
+            let peer = ctx.required_body().map(|request::ConsumerRemovePeer { peer }| peer);
+            let result = peer.and_then(|peer| remap_consumer(&ctx, name, consumer, &peer));
+            ctx.answer::<response::ConsumerRemovePeer>(outgoing, result);
+        }
+        ["CONSUMER", "PEER", "EVACUATE", name, consumer] => {
+            let peer = ctx.required_body().map(|request::ConsumerEvacuatePeer { peer }| peer);
+            let result = peer.and_then(|peer| remap_consumer(&ctx, name, consumer, &peer));
+            ctx.answer::<response::ConsumerEvacuatePeer>(outgoing, result);
+        }
         ["STREAM", "CANCEL_MOVE", name] => {
-            let change = ctx.stream_change(name, StreamChange::CancelMove);
-            submit(ctx, outgoing, Ok(change), response::StreamCancelMove::done());
+            let account = Arc::clone(&ctx.request.account.name);
+            move_stream(ctx, outgoing, &account, name, Ok(StreamChange::CancelMove));
+        }
+        ["ACCOUNT", "STREAM", "MOVE", account, name] if ctx.may_move(account) => {
+            let change = ctx.body().map(StreamChange::Move);
+            move_stream(ctx, outgoing, account, name, change);
+        }
+        ["ACCOUNT", "STREAM", "CANCEL_MOVE", account, name] if ctx.may_move(account) => {
+            move_stream(ctx, outgoing, account, name, Ok(StreamChange::CancelMove))
         }
         ["STREAM", "RESCUE", name] => {
             let change = ctx.stream_change(name, StreamChange::Rescue);
@@ -64,6 +79,21 @@ pub(super) fn stream_request(ctx: Ctx, outgoing: &mut Outgoing, tokens: &[&str])
         }
         _ => ctx.ignore(),
     }
+}
+
+/// Every replica of a stream holds its consumers, so a consumer has no other server to move to.
+fn remap_consumer<T>(ctx: &Ctx, name: &str, consumer: &str, peer: &str) -> Result<T, ApiError> {
+    if peer.is_empty() {
+        return Err(ErrorCode::BAD_REQUEST.into());
+    }
+    let (stream, view) = (ctx.stream(name)?, ctx.shared.cluster.load());
+    if !stream.consumers.read().contains_key(consumer) {
+        return Err(ErrorCode::CONSUMER_NOT_FOUND.into());
+    }
+    let asset = stream.asset.load();
+    let mut servers = asset.assignment.replicas.iter().map(|id| view.server_name(id.node()));
+    let is_member = servers.any(|server| server == peer || peer_id(server) == peer);
+    Err(if is_member { ErrorCode::PEER_REMAP } else { ErrorCode::CLUSTER_PEER_NOT_MEMBER }.into())
 }
 
 /// A consumer's leader is its stream's, so both requests move the stream.
@@ -127,13 +157,7 @@ pub(super) fn system_request(ctx: Ctx, outgoing: &mut Outgoing, tokens: &[&str])
                 .map(|ServerEvacuate { server, peer_id }| Change::EvacuateServer(either(server, peer_id)));
             submit(ctx, outgoing, change, response::MetaServerEvacuate::done());
         }
-        ["ACCOUNT", "STREAM", "MOVE", account, name] => {
-            let change = ctx.body().map(StreamChange::Move);
-            move_stream(ctx, outgoing, account, name, change);
-        }
-        ["ACCOUNT", "STREAM", "CANCEL_MOVE", account, name] => {
-            move_stream(ctx, outgoing, account, name, Ok(StreamChange::CancelMove))
-        }
+        ["ACCOUNT", "STREAM", ..] => stream_request(ctx, outgoing, tokens),
         _ => ctx.ignore(),
     }
 }
@@ -183,17 +207,12 @@ fn move_stream(
         let account = ctx.shared.directory.entry(account).ok_or(ErrorCode::NO_ACCOUNT)?;
         Ok(Change::Stream { account, name: name.to_owned(), change })
     });
+    let name = name.to_owned();
     match change {
-        Err(error) => ctx.answer::<response::StreamUpdate>(outgoing, Err(error)),
-        Ok(change) => ctx.change(change, |ctx, outgoing, result| {
-            let document = result.map(|asset| response::StreamUpdate {
-                info: asset.map(|asset| StreamInfo {
-                    config: (*asset.config).clone(),
-                    created: api_time(store::Timestamp(asset.created)),
-                    ..StreamInfo::default()
-                }),
-            });
-            ctx.answer(outgoing, document);
+        Err(error) => refusal::refuse_path(ctx, outgoing, error),
+        Ok(change) => ctx.change(change, |ctx, outgoing, result| match result {
+            Ok(_) => ctx.advance(Stage::Updated { name }),
+            Err(error) => refusal::refuse_path(ctx, outgoing, error),
         }),
     }
 }
@@ -217,9 +236,12 @@ fn rescue(ctx: Ctx, outgoing: &mut Outgoing) {
     });
     let new_quorum = match checked {
         Ok(quorum) => quorum,
-        Err(error) => return ctx.answer::<response::MetaRescue>(outgoing, Err(error)),
+        Err(error) => return refuse_rescue(ctx, outgoing, error),
     };
     Arc::clone(&ctx.shared).meta.push(MetaInput::Rescue(ctx.then(move |ctx, outgoing, result| {
+        if let Err(error) = result {
+            return refuse_rescue(ctx, outgoing, error);
+        }
         let (server, server_id) =
             (ctx.shared.config.server_name.clone(), ctx.shared.config.server_id.clone());
         let done = response::MetaRescue {
@@ -228,19 +250,20 @@ fn rescue(ctx: Ctx, outgoing: &mut Outgoing) {
             prev_quorum,
             new_quorum,
         };
-        if result.is_ok() {
-            let body = MetaRescue {
-                server,
-                server_id,
-                prev_quorum,
-                new_quorum,
-                cluster: view.name.clone(),
-                domain: ctx.shared.domain(),
-            };
-            advisory::publish_system(&ctx.shared, outgoing, "ADVISORY.SERVER.META_RESCUE", body);
-        }
-        ctx.answer(outgoing, result.map(|()| done));
+        let (cluster, domain) = (view.name.clone(), ctx.shared.domain());
+        let body = MetaRescue { server, server_id, prev_quorum, new_quorum, cluster, domain };
+        advisory::publish_system(&ctx.shared, outgoing, "ADVISORY.SERVER.META_RESCUE", body);
+        ctx.answer(outgoing, Ok(done));
     })));
+}
+
+/// The refusal names the server, because the request may have been forwarded.
+fn refuse_rescue(ctx: Ctx, outgoing: &mut Outgoing, error: ApiError) {
+    let (server, server_id) = (ctx.shared.config.server_name.clone(), ctx.shared.config.server_id.clone());
+    let body = response::MetaRescue { server, server_id, ..response::MetaRescue::default() };
+    let document = response::Response { body, ..response::Response::failed(error) };
+    let Ok(payload) = api::json::to_vec(&document) else { unreachable!("plain data has a JSON form") };
+    ctx.answer_raw(outgoing, &payload, true);
 }
 
 /// Answers with a digest of the local replica, for comparing replicas. It reads every message.

@@ -145,7 +145,13 @@ impl Ctx {
     }
 
     pub(super) fn stream(&self, name: &str) -> Result<Arc<StreamEntry>, ApiError> {
-        self.request.account.stream(name.as_bytes()).ok_or_else(|| ErrorCode::STREAM_NOT_FOUND.into())
+        self.request.stream(&self.shared.directory, name).ok_or_else(|| ErrorCode::STREAM_NOT_FOUND.into())
+    }
+
+    /// Whether the request may move streams of this account. Only the system account may name another one.
+    pub(super) fn may_move(&self, account: &str) -> bool {
+        self.shared.config.clustered
+            && (self.request.account.is_system || *self.request.account.name == *account)
     }
 
     /// Wraps a continuation. If the request turns out to have reached a former leader, it is routed again.

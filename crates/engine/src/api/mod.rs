@@ -121,13 +121,13 @@ impl Api {
         if let Some(problem) = self.shared.cluster.load().problems.first() {
             error.description = format!("{}: {problem}", error.description);
         }
-        let (path, stage) = (request.itinerary.path.clone(), request.itinerary.stage.clone());
+        let stage = request.itinerary.stage.clone();
         let (ctx, outgoing) = (Ctx::new(Arc::clone(&self.shared), request), &mut *self.outgoing);
         match stage {
             Stage::ListItem { .. } => list::send_item(ctx, outgoing, Err(error)),
             // The deletion has committed, and the replica will follow.
             Stage::Deleted { name, .. } => stream::confirm_delete(ctx, outgoing, &name),
-            _ => refusal::refuse(ctx, outgoing, &path.split('.').collect::<Vec<_>>(), error),
+            _ => refusal::refuse_path(ctx, outgoing, error),
         }
     }
 

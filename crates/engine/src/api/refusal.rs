@@ -14,12 +14,25 @@ pub(super) fn needs_cluster(tokens: &[&str]) -> bool {
             | ["STREAM", "LEADER", "STEPDOWN", _]
             | ["STREAM", "CANCEL_MOVE" | "RESCUE", _]
             | ["CONSUMER", "LEADER", "STEPDOWN", _, _]
+            | ["CONSUMER", "PEER", "REMOVE" | "EVACUATE", _, _]
     )
 }
 
-/// Answers a request with this error.
+/// Answers a request with this error, in the response type of its path.
+pub(super) fn refuse_path(ctx: Ctx, outgoing: &mut Outgoing, error: ApiError) {
+    let path = ctx.request.itinerary.path.clone();
+    refuse(ctx, outgoing, &path.split('.').collect::<Vec<_>>(), error);
+}
+
+/// The same with the path's tokens.
 pub(super) fn refuse(ctx: Ctx, outgoing: &mut Outgoing, tokens: &[&str], error: ApiError) {
     match tokens {
+        ["ACCOUNT", "STREAM", "MOVE", account, _] if ctx.may_move(account) => {
+            fail::<response::StreamUpdate>(ctx, outgoing, error)
+        }
+        ["ACCOUNT", "STREAM", "CANCEL_MOVE", account, _] if ctx.may_move(account) => {
+            fail::<response::StreamCancelMove>(ctx, outgoing, error)
+        }
         ["ACCOUNT" | "META" | "SERVER", ..] if !ctx.request.account.is_system => ctx.ignore(),
         ["INFO"] => fail::<response::AccountInfo>(ctx, outgoing, error),
         ["STREAM", "CREATE", _] => fail::<response::StreamCreate>(ctx, outgoing, error),
@@ -42,6 +55,10 @@ pub(super) fn refuse(ctx: Ctx, outgoing: &mut Outgoing, tokens: &[&str], error: 
         ["CONSUMER", "LEADER", "STEPDOWN", _, _] => {
             fail::<response::ConsumerLeaderStepdown>(ctx, outgoing, error)
         }
+        ["CONSUMER", "PEER", "REMOVE", _, _] => fail::<response::ConsumerRemovePeer>(ctx, outgoing, error),
+        ["CONSUMER", "PEER", "EVACUATE", _, _] => {
+            fail::<response::ConsumerEvacuatePeer>(ctx, outgoing, error)
+        }
         ["CONSUMER", "CREATE", _, ..] | ["CONSUMER", "DURABLE", "CREATE", _, _] => {
             fail::<response::ConsumerCreate>(ctx, outgoing, error)
         }
@@ -53,7 +70,6 @@ pub(super) fn refuse(ctx: Ctx, outgoing: &mut Outgoing, tokens: &[&str], error: 
         ["CONSUMER", "UNPIN", _, _] => fail::<response::ConsumerUnpin>(ctx, outgoing, error),
         ["CONSUMER", "RESET", _, _] => fail::<response::ConsumerReset>(ctx, outgoing, error),
         ["ACCOUNT", "PURGE", _] => fail::<response::AccountPurge>(ctx, outgoing, error),
-        ["ACCOUNT", "STREAM", ..] => fail::<response::StreamUpdate>(ctx, outgoing, error),
         ["META", "LEADER", "STEPDOWN"] => fail::<response::MetaLeaderStepdown>(ctx, outgoing, error),
         ["META", "RESCUE"] => fail::<response::MetaRescue>(ctx, outgoing, error),
         ["SERVER", "REMOVE"] => fail::<response::MetaServerRemove>(ctx, outgoing, error),

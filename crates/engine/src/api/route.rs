@@ -32,7 +32,7 @@ pub(super) enum Route {
 pub(super) fn patience(request: &ApiRequest, code: ErrorCode) -> Duration {
     Duration::from_millis(match request.itinerary.stage {
         _ if request.itinerary.hops >= HOPS_MAX => 0,
-        _ if code == ErrorCode::STREAM_OFFLINE => 500,
+        _ if code == ErrorCode::STREAM_OFFLINE || code == ErrorCode::CONSUMER_OFFLINE => 500,
         Stage::Restored { .. } => 3_600_000,
         Stage::Created { .. } | Stage::Updated { .. } => 10_000,
         _ => 2_500,
@@ -40,7 +40,7 @@ pub(super) fn patience(request: &ApiRequest, code: ErrorCode) -> Duration {
 }
 
 pub(super) fn route(shared: &Shared, request: &mut ApiRequest) -> Route {
-    let ApiRequest { account, itinerary, .. } = request;
+    let ApiRequest { account, itinerary, .. } = &*request;
     if !shared.config.clustered || !account.is_enabled() && !account.is_system {
         return Route::Here;
     }
@@ -59,7 +59,7 @@ pub(super) fn route(shared: &Shared, request: &mut ApiRequest) -> Route {
     // Only a current catalogue can say that something does not exist. That of a lone server always is.
     let is_current = !matches!(itinerary.stage, Stage::New) || view.size == 1 && view.servers.len() == 1;
     let current_catalogue = || if is_current { Route::Here } else { to_meta(Route::Confirm) };
-    let stream = |name: &str| account.stream(name.as_bytes());
+    let stream = |name: &str| request.stream(&shared.directory, name);
     let to_stream = |name: &str| {
         stream(name).map_or_else(current_catalogue, |own| to_leader(&view, &own, itinerary.hops))
     };
@@ -100,14 +100,21 @@ pub(super) fn route(shared: &Shared, request: &mut ApiRequest) -> Route {
             {
                 return Route::To(node);
             }
-            (itinerary.stage, itinerary.hops) = (Stage::HasConsumers(stream.consumer_configs()), 0);
+            request.itinerary.stage = Stage::HasConsumers(stream.consumer_configs());
+            request.itinerary.hops = 0;
             to_meta(Route::Here)
         }
         ["STREAM", "CREATE" | "UPDATE" | "DELETE" | "RESTORE" | "CANCEL_MOVE" | "RESCUE", _]
         | ["STREAM", "PEER", _, _] => to_meta(Route::Here),
-        ["STREAM", "MSG" | "LEADER", _, name] | ["CONSUMER", "DURABLE" | "LEADER", _, name, _] => {
+        ["STREAM", "MSG" | "LEADER", _, name] | ["CONSUMER", "DURABLE" | "LEADER" | "PEER", _, name, _] => {
             to_stream(name)
         }
+        ["CONSUMER", "INFO", name, _] => match to_stream(name) {
+            Route::Wait(code) if code == ErrorCode::STREAM_OFFLINE => {
+                Route::Wait(ErrorCode::CONSUMER_OFFLINE)
+            }
+            route => route,
+        },
         ["STREAM", _, name] | ["CONSUMER", _, name, ..] => to_stream(name),
         _ => Route::Here,
     }

@@ -11,6 +11,7 @@ use api::jetstream::stream::{StreamAlternate, StreamInfo};
 use jetstream::{Request, Response};
 
 use super::context::{Ctx, plain_info};
+use super::refusal::refuse_path;
 use crate::advisory;
 use crate::catalogue::Node;
 use crate::directory::StreamEntry;
@@ -67,10 +68,11 @@ pub(super) fn update(ctx: Ctx, outgoing: &mut Outgoing, name: &str) {
     });
 }
 
+/// Answers an update, a move or its cancellation on the stream's leader.
 pub(super) fn finish_update(ctx: Ctx, outgoing: &mut Outgoing, name: &str) {
     let stream = match ctx.stream(name) {
         Ok(stream) => stream,
-        Err(error) => return ctx.answer::<response::StreamUpdate>(outgoing, Err(error)),
+        Err(error) => return refuse_path(ctx, outgoing, error),
     };
     let asset = stream.asset.load_full();
     let request =
@@ -78,10 +80,14 @@ pub(super) fn finish_update(ctx: Ctx, outgoing: &mut Outgoing, name: &str) {
     ctx.ask_then(&stream, request, |ctx, outgoing, result| match result {
         // Applying a version twice has no effect, so the next leader can answer.
         Err(error) if ErrorCode::CLUSTER_NOT_AVAIL.is(&error) => ctx.retry(),
-        result => {
-            let result =
-                result.map(|response| response::StreamUpdate { info: info_of(ctx.with_metadata(response)) });
-            ctx.answer(outgoing, result);
+        Err(error) => refuse_path(ctx, outgoing, error),
+        Ok(response) => {
+            let info = info_of(ctx.with_metadata(response));
+            if ctx.request.itinerary.path.trim_start_matches("ACCOUNT.").starts_with("STREAM.CANCEL_MOVE.") {
+                ctx.answer(outgoing, Ok(response::StreamCancelMove { info }));
+            } else {
+                ctx.answer(outgoing, Ok(response::StreamUpdate { info }));
+            }
         }
     });
 }

@@ -357,15 +357,23 @@ impl Planner<'_> {
         {
             return Err(ErrorCode::CLUSTER_SERVER_NOT_MEMBER.into());
         }
-        let node = self.active_server(&wanted.server)?;
-        if !asset.assignment.target_nodes().contains(&node) {
-            return Err(ErrorCode::CLUSTER_PEER_NOT_MEMBER.into());
+        let mut config = StreamConfig::clone(&asset.config);
+        config.placement.get_or_insert_default().tags.extend(wanted.tags);
+        let named = (!wanted.server.is_empty()).then(|| self.active_server(&wanted.server)).transpose()?;
+        // Without a server name, a replica that lacks the tags goes first.
+        let has_tags = |node: &Node| {
+            let server = self.catalogue.servers.get(*node);
+            server.is_some_and(|own| placement::matches_tags(config.placement.as_ref(), &own.profile.tags))
+        };
+        let nodes = asset.assignment.target_nodes().into_iter();
+        let node = nodes.filter(|node| named.is_none_or(|named| named == *node)).min_by_key(has_tags);
+        let node = node.ok_or(ErrorCode::CLUSTER_PEER_NOT_MEMBER)?;
+        if !asset.assignment.replicas.iter().any(|id| self.view.is_online(id.node())) {
+            return Err(ErrorCode::STREAM_OFFLINE.into());
         }
         if asset.assignment.origin.is_some() {
             return Err(ErrorCode::STREAM_MOVE_IN_PROGRESS.into());
         }
-        let mut config = StreamConfig::clone(&asset.config);
-        config.placement.get_or_insert_default().tags.extend(wanted.tags);
         self.avoided.push(node);
         Ok(Decision::of(asset, self.move_off(asset, &config, node)?))
     }

@@ -9,7 +9,6 @@ use multiraft::GroupId;
 
 use super::replica::{Replica, Role};
 use super::{Phase, Shard};
-use crate::advisory;
 use crate::directory::ConsumerEntry;
 use crate::handlers::SourceHandler;
 use crate::health::Fault;
@@ -126,9 +125,7 @@ impl Shard {
                 let result = result.map(|response| self.with_cluster_info(group, response));
                 respond(&mut *self.outgoing, result);
             }
-            Effect::Advise(event) => {
-                advisory::from_stream(&self.shared, &mut *self.outgoing, account, *event)
-            }
+            Effect::Advise(event) => self.advise(group, *event),
             Effect::Watch(subject) => {
                 replica.account.watched.lock().entry(subject.clone()).or_default().push(group);
                 // Interest may have changed since the consumer looked.

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use api::jetstream::advisory::{
-    ConsumerLeaderElected, ConsumerQuorumLost, StreamLeaderElected, StreamQuorumLost,
+    Action, ConsumerLeaderElected, ConsumerQuorumLost, StreamLeaderElected, StreamQuorumLost,
 };
 use api::jetstream::cluster::{
     ClusterInfo, DesiredClusterInfo, DesiredOrigin, DesiredPeerInfo, DesiredStatus, MigrationStep,
 };
-use api::jetstream::consumer::ConsumerInfo;
+use api::jetstream::consumer::{ConsumerConfig, ConsumerInfo};
+use jetstream::effect::Advisory;
 use jetstream::{Response, Stream};
 use store::Timestamp;
 
@@ -19,7 +20,9 @@ use crate::catalogue::Assignment;
 use crate::clock::api_time;
 use crate::cluster::{ClusterView, GroupStatus, GroupView, consumer_replicas, peer_id};
 use crate::directory::AccountEntry;
+use crate::host::Outgoing;
 use crate::input::ShardView;
+use crate::shared::Shared;
 
 impl Shard {
     fn group_view(&self, replica: &Replica) -> GroupView<'_> {
@@ -38,6 +41,8 @@ impl Shard {
         let info = view.describe(name, &self.group_view(replica), &assignment.replicas, &assignment.target);
         ClusterInfo {
             leader_since: replica.role.is_leader().then(|| api_time(replica.leader_since)),
+            system_account: true,
+            traffic_account: self.shared.config.system_account.clone().unwrap_or_default(),
             desired: desired(&view, assignment),
             ..info
         }
@@ -57,14 +62,10 @@ impl Shard {
             Response::Consumers { infos, .. } => infos,
             _ => return response,
         };
-        let mut cluster = self.cluster_info(replica);
-        cluster.raft_group = cluster.raft_group.replacen('S', "C", 1);
+        let stream = self.cluster_info(replica);
         for consumer in consumers {
-            let mut cluster = cluster.clone();
-            if let Some(config) = consumer.config.as_ref().filter(|_| cluster.desired.is_none()) {
-                cluster.replicas.truncate(consumer_replicas(config, &replica.asset.config) - 1);
-            }
-            consumer.cluster = Some(cluster);
+            let own = consumer.config.as_ref().map(|config| consumer_cluster(replica, &stream, config));
+            consumer.cluster = Some(own.unwrap_or_else(|| stream.clone()));
         }
         response
     }
@@ -83,40 +84,51 @@ impl Shard {
         }
     }
 
+    /// Publishes an advisory of the stream's state machine. A new replicated consumer also gets its leader announced.
+    pub(super) fn advise(&mut self, group: u64, event: Advisory) {
+        let Some(replica) = self.replicas.get(&group) else { return };
+        let created = match &event {
+            Advisory::Consumer(body) if replica.is_replicated && body.action == Action::Create => replica
+                .entry
+                .consumers
+                .read()
+                .get(body.consumer.as_str())
+                .map(|known| Arc::clone(&known.config))
+                .map(|config| (body.consumer.clone(), config)),
+            _ => None,
+        };
+        advisory::from_stream(&self.shared, &mut *self.outgoing, &replica.account.name, event);
+        if let Some((name, config)) = created {
+            let cluster = consumer_cluster(replica, &self.cluster_info(replica), &config);
+            announce_consumer_leader(&self.shared, &mut *self.outgoing, replica, &name, cluster);
+        }
+    }
+
     pub(super) fn announce_leader(&mut self, group: u64) {
         let Some(replica) = self.replicas.get(&group) else { return };
         tracing::debug!("{replica} is now led by this server");
-        let ClusterInfo { leader, replicas, .. } = self.cluster_info(replica);
+        let cluster = self.cluster_info(replica);
         let (shared, outgoing, name) = (&self.shared, &mut *self.outgoing, &replica.entry.name);
         let subject = format!("ADVISORY.STREAM.LEADER_ELECTED.{name}");
-        let body = |account| StreamLeaderElected {
-            account,
-            stream: name.to_string(),
-            leader: leader.clone(),
-            replicas: replicas.clone(),
-            domain: shared.domain(),
-        };
-        advisory::publish_twice(shared, outgoing, &replica.account.name, &subject, body);
+        advisory::publish_twice(shared, outgoing, &replica.account.name, &subject, |account| {
+            StreamLeaderElected {
+                account,
+                stream: name.to_string(),
+                leader: cluster.leader.clone(),
+                replicas: shared.cluster.load().with_self(cluster.replicas.clone()),
+                domain: shared.domain(),
+            }
+        });
         for consumer in replica.stream.consumers() {
-            let subject = format!("ADVISORY.CONSUMER.LEADER_ELECTED.{name}.{}", consumer.name());
-            advisory::publish_twice(shared, outgoing, &replica.account.name, &subject, |account| {
-                let StreamLeaderElected { account, stream, leader, replicas, domain } = body(account);
-                ConsumerLeaderElected {
-                    account,
-                    stream,
-                    consumer: consumer.name().to_owned(),
-                    leader,
-                    replicas,
-                    domain,
-                }
-            });
+            let cluster = consumer_cluster(replica, &cluster, consumer.config());
+            announce_consumer_leader(shared, outgoing, replica, consumer.name(), cluster);
         }
     }
 
     pub(super) fn announce_quorum_lost(&mut self, group: u64) {
         let Some(replica) = self.replicas.get(&group) else { return };
         tracing::warn!("{replica} has no quorum: a majority of its replicas must be reachable");
-        let replicas = self.cluster_info(replica).replicas;
+        let replicas = self.shared.cluster.load().with_self(self.cluster_info(replica).replicas);
         let (shared, outgoing, name) = (&self.shared, &mut *self.outgoing, &replica.entry.name);
         let subject = format!("ADVISORY.STREAM.QUORUM_LOST.{name}");
         let body = |account| StreamQuorumLost {
@@ -134,6 +146,44 @@ impl Shard {
             });
         }
     }
+}
+
+/// A consumer's part of its stream's group, with as many replicas as its configuration asks for.
+fn consumer_cluster(replica: &Replica, stream: &ClusterInfo, config: &ConsumerConfig) -> ClusterInfo {
+    let (mut cluster, count) = (stream.clone(), consumer_replicas(config, &replica.asset.config));
+    if cluster.desired.is_none() {
+        if count == 1 {
+            return ClusterInfo { name: cluster.name, leader: cluster.leader, ..ClusterInfo::default() };
+        }
+        cluster.replicas.truncate(count - 1);
+    }
+    let storage = if replica.is_durable() && !config.mem_storage { 'F' } else { 'M' };
+    ClusterInfo { raft_group: format!("C-R{count}{storage}-{:08x}", replica.asset.group), ..cluster }
+}
+
+/// As on nats-server, an R1 consumer has no election to announce.
+fn announce_consumer_leader(
+    shared: &Shared,
+    outgoing: &mut Outgoing,
+    replica: &Replica,
+    consumer: &str,
+    cluster: ClusterInfo,
+) {
+    if cluster.raft_group.is_empty() {
+        return;
+    }
+    let (stream, replicas) = (&replica.entry.name, shared.cluster.load().with_self(cluster.replicas));
+    let subject = format!("ADVISORY.CONSUMER.LEADER_ELECTED.{stream}.{consumer}");
+    advisory::publish_twice(shared, outgoing, &replica.account.name, &subject, |account| {
+        ConsumerLeaderElected {
+            account,
+            stream: stream.to_string(),
+            consumer: consumer.to_owned(),
+            leader: cluster.leader.clone(),
+            replicas: replicas.clone(),
+            domain: shared.domain(),
+        }
+    });
 }
 
 /// Describes a move or scale in progress.
