@@ -1,7 +1,8 @@
 //! This suite on R3 streams, through a server that does not lead them.
 //!
 //! `MYELIN_TEST_TOPOLOGY=r3` runs every `jetstream::` test that way, except those in [`SINGLE_SERVER`];
-//! `r3-member` connects to a server that holds replicas. The tests below are a sample that always runs.
+//! transcripts leave out their `%single` steps. `r3-member` connects to a server that holds replicas. The
+//! tests below are a sample that always runs.
 
 use serde_json::json;
 use testkit::jetstream::{JetStream, server};
@@ -10,16 +11,60 @@ use testkit::{Target, Topology};
 /// Reasons why tests stay on a single server, each with prefixes of test names.
 const SINGLE_SERVER: &[(&str, &[&str])] = &[
     (
-        "they read or damage one server's files; `replication::` does that to replicas",
-        &["crash::", "damage::", "encryption::", "old_stores::", "recovery::", "space::", "storage::"],
+        "they read, damage or fill one server's files; `replication::` does that to replicas",
+        &[
+            "crash::a_server_whose_log_is_gone",
+            "damage::",
+            "encryption::",
+            "old_stores::",
+            "recovery::a_start_that_takes_long",
+            "recovery::messages_expire",
+            "resources::",
+            "space::",
+            "storage::a_",
+            "storage::an_",
+            "storage::files_",
+            "storage::messages_",
+            "storage::the_",
+            "storage::what_",
+            "store_dir::",
+        ],
     ),
     ("they measure the memory or queues of one process", &["budget::", "limits::requests_that_find_no_room"]),
     (
         "they expect the refusal of clustered requests",
-        &["consumer::replicas", "lifecycle::leader_cannot_step_down", "system::requests_of_clusters"],
+        &[
+            "api::unknown_subjects",
+            "consumer::replicas",
+            "lifecycle::leader_cannot_step_down",
+            "system::requests_of_clusters",
+            "system::system_account",
+            "walkthrough::stream::every_flag",
+        ],
     ),
-    ("replicated streams always sync", &["limits::a_weaker_sync_mode"]),
-    ("account usage on other servers is reported with a delay", &["order::"]),
+    (
+        "they print reports about one server",
+        &["walkthrough::operations::account", "walkthrough::operations::details"],
+    ),
+    (
+        "replicated streams always sync",
+        &["limits::a_weaker_sync_mode", "recovery::what_was_told_holds_after_a_pause"],
+    ),
+    ("account limits count every replica", &["cases::limit_of_each_stream", "limits::bytes_of_an_account"]),
+    ("memory consumers of a replicated file stream survive a restart", &["lifecycle::advisories"]),
+    ("only the leader's server answers pulls when it stops", &["waiting::server_stops"]),
+    (
+        "a cluster needs longer to restart than their messages wait for an ack",
+        &["ack::survives_a_crash", "redelivery::restart_forgets_naks", "redelivery::restart_keeps_delays"],
+    ),
+    (
+        "other servers learn of usage, dead-letter subjects and ended subscriptions with a delay",
+        &[
+            "order::",
+            "dead_letters::a_circle_that_two_close_at_once",
+            "snapshot_refused::a_client_that_stops_sending",
+        ],
+    ),
 ];
 
 /// The topology for the running test, whose name the test harness gives to its thread.

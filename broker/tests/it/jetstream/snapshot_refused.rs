@@ -47,7 +47,9 @@ async fn fill_files(js: &mut JetStream) {
 
 /// Directories of streams on disk.
 fn directories(server: &Server) -> usize {
-    std::fs::read_dir(server.dir().join("js/jetstream/streams")).unwrap().count()
+    let count =
+        |server: &Server| std::fs::read_dir(server.dir().join("js/jetstream/streams")).unwrap().count();
+    server.peers().iter().map(count).fold(count(server), usize::max)
 }
 
 #[tokio::test]

@@ -51,6 +51,11 @@ pub(super) fn response(body: &str) -> Option<String> {
         return None;
     }
     let mut body = body.to_owned();
+    if kind.ends_with("api_audit") {
+        for peer in ["peer0", "peer1", "peer2"] {
+            body = body.replace(&format!(r#""server":"{peer}""#), r#""server":"js""#);
+        }
+    }
     // Audit advisories hold requests and responses as strings.
     for quote in ["\"", "\\\""] {
         let quoted = |text: &str| text.replace('"', quote);

@@ -37,7 +37,8 @@
 //!
 //! `<x*100>` is a hundred times `x`. `~` before a step: its messages come in any order. `+900ms` before a step: for
 //! recording only, how long messages may take to come. With `MYELIN_TRANSCRIPTS=write` a run writes what it saw into the
-//! file instead of comparing; do that against the reference only, and read the result.
+//! file instead of comparing; do that against the reference only, and read the result. `%single` before a request: a
+//! cluster answers it differently, so replicated topologies leave it out.
 
 mod normal;
 mod output;
@@ -52,7 +53,7 @@ use script::{Script, Step};
 use session::Session;
 pub use walkthrough::walk;
 
-use crate::target::Target;
+use crate::target::{Target, Topology};
 
 /// Asks for recording.
 const WRITE_VARIABLE: &str = "MYELIN_TRANSCRIPTS";
@@ -68,7 +69,7 @@ pub async fn play(target: &Target, file: &Path, section: &str) {
     if is_recording() {
         record(&mut session, script, file).await;
     } else {
-        compare(&mut session, &script, section).await;
+        compare(&mut session, &script, section, target.topology).await;
     }
 }
 
@@ -95,11 +96,19 @@ async fn record(session: &mut Session, mut script: Script, file: &Path) {
     save(&script, file);
 }
 
-async fn compare(session: &mut Session, script: &Script, section: &str) {
+async fn compare(session: &mut Session, script: &Script, section: &str, topology: Topology) {
+    let is_cluster = topology != Topology::Single;
+    let is_same = |seen: &String, expected: &String| {
+        seen == expected || is_cluster && without_api_counters(seen) == without_api_counters(expected)
+    };
     let mut mismatches = Vec::new();
     for step in &script.steps {
+        if is_cluster && step.is_single_only {
+            session.skip(step);
+            continue;
+        }
         let (seen, complete) = session.play(step).await;
-        if seen != step.expected {
+        if seen.len() != step.expected.len() || !seen.iter().zip(&step.expected).all(|(a, b)| is_same(a, b)) {
             mismatches.push(difference(step, &seen));
         }
         if !complete || mismatches.len() == MISMATCHES_MAX {
@@ -116,6 +125,12 @@ async fn compare(session: &mut Session, script: &Script, section: &str) {
         mismatches.join("\n"),
         session.log_tail()
     );
+}
+
+/// Account info ends with the API counters, and each server of a cluster counts only the requests that it answers.
+fn without_api_counters(line: &str) -> &str {
+    let counters = line.rfind(r#","total":"#).filter(|_| line.contains(".account_info_response\""));
+    counters.map_or(line, |start| &line[..start])
 }
 
 fn difference(step: &Step, seen: &[String]) -> String {

@@ -27,6 +27,8 @@ pub(super) struct Step {
     pub(super) client: String,
     /// Whether messages may come in any order.
     pub(super) unordered: bool,
+    /// Whether a cluster answers it differently, so that it runs only against a single server.
+    pub(super) is_single_only: bool,
     /// How long a recording looks for messages.
     pub(super) look: Duration,
     /// The words after the modifiers.
@@ -116,6 +118,7 @@ impl Step {
             text: text.to_owned(),
             client: String::new(),
             unordered: false,
+            is_single_only: false,
             look: LOOK,
             command: text.to_owned(),
             lets: Vec::new(),
@@ -125,6 +128,7 @@ impl Step {
             match word.as_bytes()[0] {
                 b'@' => word[1..].clone_into(&mut step.client),
                 b'~' => step.unordered = true,
+                b'%' if word == "%single" => step.is_single_only = true,
                 _ => step.look = milliseconds(&word),
             }
             step.command = rest;
@@ -144,7 +148,7 @@ pub(super) fn section_names(file: &Path) -> Vec<String> {
 }
 
 fn modifier(command: &str) -> Option<(String, String)> {
-    if !command.starts_with(['@', '~', '+']) {
+    if !command.starts_with(['@', '~', '+', '%']) {
         return None;
     }
     let (word, rest) = command.split_once(' ')?;

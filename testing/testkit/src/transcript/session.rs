@@ -60,6 +60,12 @@ impl Session {
         (self.show(step, &frames), complete)
     }
 
+    /// Leaves a request out. It still takes its inbox, so that later ones keep their numbers.
+    pub(super) fn skip(&mut self, step: &Step) {
+        let (verb, rest) = step.words();
+        self.bytes(&step.client, verb, rest);
+    }
+
     /// Does a step and returns all messages that come within the time it has.
     pub(super) async fn observe(&mut self, step: &Step) -> Vec<String> {
         let mut frames = self.act(step).await;
