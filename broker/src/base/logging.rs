@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU8, Ordering};
 
-use chrono::{DateTime, Local, Utc};
 use config::options::{LogFormat, Logging, SyslogAddress};
+use jiff::tz::TimeZone;
 use parking_lot::Mutex;
 use tracing::field::{Field, Visit};
 use tracing::level_filters::LevelFilter;
@@ -19,9 +19,10 @@ use tracing_subscriber::Layer;
 use tracing_subscriber::layer::{Context, SubscriberExt as _};
 
 use super::syslog::{LOCAL_SOCKET, Syslog};
+use super::{clock, time_zone};
 
 /// Longest name of a rotated file's date part: `2026.12.02.06.59.00.123456789`.
-const ROTATED_FORMAT: &str = "%Y.%m.%d.%H.%M.%S.%f";
+const ROTATED_FORMAT: &str = "%Y.%m.%d.%H.%M.%S%.9f";
 
 /// A log file does not open.
 #[derive(Debug, thiserror::Error)]
@@ -155,7 +156,7 @@ impl LogFile {
 
     /// Moves the full file aside, starts a new one and removes rotated files beyond `max_num`.
     fn rotate(&mut self, max_num: u32) -> std::io::Result<()> {
-        let name = format!("{}.{}", self.path.display(), Local::now().format(ROTATED_FORMAT));
+        let name = format!("{}.{}", self.path.display(), format_now(time_zone::local(), ROTATED_FORMAT));
         std::fs::rename(&self.path, name)?;
         self.file = OpenOptions::new().create(true).append(true).open(&self.path)?;
         self.size = 0;
@@ -196,7 +197,8 @@ impl Sink {
     }
 
     fn time(&self) -> String {
-        if self.options.logtime_utc { stamp(&Utc::now()) } else { stamp(&Local::now()) }
+        let zone = if self.options.logtime_utc { TimeZone::UTC } else { time_zone::local() };
+        format_now(zone, "%Y/%m/%d %H:%M:%S%.6f")
     }
 
     fn line(&self, level: Level, message: &str) -> Vec<u8> {
@@ -218,11 +220,9 @@ impl Sink {
     }
 }
 
-fn stamp<Z: chrono::TimeZone>(time: &DateTime<Z>) -> String
-where
-    Z::Offset: std::fmt::Display,
-{
-    time.format("%Y/%m/%d %H:%M:%S%.6f").to_string()
+fn format_now(zone: TimeZone, format: &str) -> String {
+    let now = jiff::Timestamp::from_nanosecond(clock::unix_nanos().into()).unwrap_or_default();
+    now.to_zoned(zone).strftime(format).to_string()
 }
 
 /// The one receiver of events.
