@@ -52,12 +52,13 @@ impl StoreDir {
             "Temporary storage directory used, data could be lost on system reboot; set store_dir"
         );
         let is_taken = |error: &StoreDirError| match error {
-            StoreDirError::Locked(_) => true,
+            StoreDirError::Locked(_) | StoreDirError::Foreign(_) => true,
             StoreDirError::Disk(error) => error.source.kind() == ErrorKind::PermissionDenied,
-            StoreDirError::Foreign(_) => false,
         };
         let temporary = std::env::temp_dir();
-        let refusal = match Self::open_in(&temporary.join("myelin")) {
+        // The default is that of nats-server, where containers mount a volume. The first release used `myelin`.
+        let first = if has_wal(&temporary.join("myelin").join(DIRECTORY)) { "myelin" } else { "nats" };
+        let refusal = match Self::open_in(&temporary.join(first)) {
             Err(error) if is_taken(&error) => error,
             result => return result,
         };
@@ -75,7 +76,7 @@ impl StoreDir {
         let path = store_dir.join(DIRECTORY);
         // nats-server also accepts account directories directly in `store_dir`.
         if let Some(stream) = nats_server_stream(&path).or_else(|| nats_server_stream(store_dir)) {
-            if !entries(&path.join(WAL_DIR)).any(|file| file.extension().is_some_and(|end| end == "wal")) {
+            if !has_wal(&path) {
                 return Err(StoreDirError::Foreign(stream));
             }
             tracing::warn!(
@@ -91,6 +92,10 @@ impl StoreDir {
 /// The entries of a directory; none if it cannot be listed.
 pub(super) fn entries(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path())
+}
+
+fn has_wal(dir: &Path) -> bool {
+    entries(&dir.join(WAL_DIR)).any(|file| file.extension().is_some_and(|end| end == "wal"))
 }
 
 /// Finds `<account>/streams/<stream>`, or a cluster's `<account>/_js_/<group>`, as nats-server writes them.

@@ -52,7 +52,7 @@ async fn servers_without_a_store_dir_get_separate_stores_and_a_warning() {
     }
     let temporary = tempfile::tempdir().unwrap();
     let mut servers = Vec::new();
-    for (name, dir) in [("A", "myelin"), ("B", "myelin-2")] {
+    for (name, dir) in [("A", "nats"), ("B", "myelin-2")] {
         let builder = Builder::new(&target()).args(["-js"]).env("TMPDIR", temporary.path().to_str().unwrap());
         let server = builder.start().await;
         JetStream::connect(&server).await.stream(json!({"name": name})).await;
@@ -67,6 +67,27 @@ async fn servers_without_a_store_dir_get_separate_stores_and_a_warning() {
     for (name, server) in &mut servers {
         assert_eq!(after_crash(server).await.ok("STREAM.NAMES", Value::Null).await["streams"], json!([name]));
     }
+}
+
+#[tokio::test]
+async fn the_default_store_is_an_existing_one_and_never_that_of_nats_server() {
+    if !target().is_myelin() {
+        return;
+    }
+    let temporary = tempfile::tempdir().unwrap();
+    let start =
+        || Builder::new(&target()).args(["-js"]).env("TMPDIR", temporary.path().to_str().unwrap()).start();
+    let foreign = temporary.path().join("nats/jetstream/$G/streams/S");
+    fs::create_dir_all(&foreign).unwrap();
+    fs::write(foreign.join("meta.inf"), "{}").unwrap();
+    start().await.await_log("is a stream of nats-server").await;
+    assert_eq!(files(&temporary.path().join("nats")).len(), 1);
+
+    let mut old = on(&temporary.path().join("myelin")).start().await;
+    JetStream::connect(&old).await.stream(json!({"name": "OLD"})).await;
+    old.stop().await;
+    let server = start().await;
+    assert_eq!(JetStream::connect(&server).await.publish("OLD", "x").await, 1);
 }
 
 #[tokio::test]
