@@ -4,15 +4,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use protocol::client::{Op, ParseError, Step, parse};
-use protocol::error::CloseReason;
+use protocol::error::{self, CloseReason};
 use tokio::io::AsyncReadExt;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::session::Session;
+use crate::base::clock;
 use crate::bus::{Client, Congestion, trace};
 use crate::client::ClientService;
 use crate::transport::Flow;
 use crate::transport::buffer::ReadBuffer;
+use crate::transport::read_budget::Reservation;
 use crate::transport::stream::ReadHalf;
 
 /// Pause per read for a publisher whose receivers are slow.
@@ -26,50 +28,71 @@ const SHRINK_AFTER: Duration = Duration::from_secs(1);
 
 /// Serves a client until the connection ends.
 pub(super) async fn serve(service: Arc<ClientService>, client: Arc<Client>, mut read: ReadHalf) {
+    let mut reservation = service.read_budget.clone().map(Reservation::new);
     let mut session = Session::new(service, Arc::clone(&client));
     let mut buffer = ReadBuffer::default();
     let timer = sleep_until(Instant::from_std(session.deadline()));
     tokio::pin!(timer);
     let mut is_shrink_scheduled = false;
     loop {
+        let read_max = reservation.as_ref().map_or(usize::MAX, |own| own.read_max(&buffer));
+        let space = buffer.space();
+        let read_max = read_max.min(space.len());
         tokio::select! {
             biased;
-            result = read.read(buffer.space()) => match result {
+            result = read.read(&mut space[..read_max]) => match result {
                 Ok(0) => break session.end(CloseReason::ClientClosed),
                 Ok(count) => buffer.read(count),
                 Err(_) => break session.end(CloseReason::ReadError),
             },
             () = &mut timer => {
                 buffer.shrink();
-                is_shrink_scheduled = false;
+                if let Some(own) = &mut reservation {
+                    own.release_unused();
+                    if own.is_overdue(clock::now()) {
+                        session.refuse(error::STALE_CONNECTION, CloseReason::StaleConnection);
+                    }
+                }
                 if timer.deadline() >= Instant::from_std(session.deadline()) {
                     session.on_timer();
                 }
                 if client.out.is_closing() {
                     break session.end(CloseReason::ClientClosed);
                 }
-                timer.as_mut().reset(Instant::from_std(session.deadline()));
+                is_shrink_scheduled = reservation.as_ref().is_some_and(Reservation::is_held);
+                timer.as_mut().reset(deadline(&session, is_shrink_scheduled));
                 continue;
             }
         }
         let bytes = buffer.filled().len();
-        let flow = work(&mut session, &mut buffer).await;
+        let (flow, incomplete) = work(&mut session, &mut buffer).await;
         let stall = session.end_read();
         if flow == Flow::Close || client.out.is_closing() {
             break session.end(CloseReason::ClientClosed);
+        }
+        if let Some(own) = &mut reservation {
+            let is_new = buffer.filled().len() < bytes;
+            own.adjust(&mut buffer, incomplete, is_new).await;
         }
         if session.deadline_changed() {
             timer.as_mut().reset(Instant::from_std(session.deadline()));
             is_shrink_scheduled = false;
         }
-        if buffer.is_oversized() && !is_shrink_scheduled {
+        if !is_shrink_scheduled
+            && (buffer.is_oversized() || reservation.as_ref().is_some_and(Reservation::is_held))
+        {
             is_shrink_scheduled = true;
-            timer.as_mut().reset(Instant::from_std(session.deadline()).min(Instant::now() + SHRINK_AFTER));
+            timer.as_mut().reset(deadline(&session, true));
         }
         if stall {
             pause(session.take_congestion(), bytes).await;
         }
     }
+}
+
+fn deadline(session: &Session, must_shrink: bool) -> Instant {
+    let own = Instant::from_std(session.deadline());
+    if must_shrink { own.min(Instant::now() + SHRINK_AFTER) } else { own }
 }
 
 /// Slows down a publisher after a read of `bytes`.
@@ -82,8 +105,8 @@ async fn pause(congestion: Option<Box<Congestion>>, bytes: usize) {
     }
 }
 
-/// Handles every whole operation in the buffer.
-async fn work(session: &mut Session, buffer: &mut ReadBuffer) -> Flow {
+/// Handles every whole operation in the buffer. Also returns the full size of an incomplete message, or zero.
+async fn work(session: &mut Session, buffer: &mut ReadBuffer) -> (Flow, usize) {
     session.begin_read(buffer.filled().len());
     loop {
         let bytes = buffer.filled();
@@ -91,7 +114,7 @@ async fn work(session: &mut Session, buffer: &mut ReadBuffer) -> Flow {
             break;
         }
         if session.awaits_connect() && session.first_byte(bytes[0]).await == Flow::Close {
-            return Flow::Close;
+            return (Flow::Close, 0);
         }
         let parsed = parse(bytes, session.limits());
         if trace::is_on()
@@ -103,16 +126,16 @@ async fn work(session: &mut Session, buffer: &mut ReadBuffer) -> Flow {
             Ok(Step::Op { op: Op::Publish(publish), consumed }) => (session.publish(&publish), consumed),
             Ok(Step::Op { op: Op::Connect(json), consumed }) => (session.connect(json).await, consumed),
             Ok(Step::Op { op, consumed }) => (session.handle(&op), consumed),
-            Ok(Step::NeedMore { .. }) => break,
-            Err(error) => return refuse(session, &error),
+            Ok(Step::NeedMore { hint }) => return (Flow::Continue, hint),
+            Err(error) => return (refuse(session, &error), 0),
         };
         buffer.consume(consumed);
         if flow == Flow::Close {
-            return Flow::Close;
+            return (Flow::Close, 0);
         }
     }
     buffer.settle();
-    Flow::Continue
+    (Flow::Continue, 0)
 }
 
 fn refuse(session: &mut Session, error: &ParseError) -> Flow {

@@ -12,6 +12,7 @@ use tokio::net::{TcpListener, TcpStream};
 
 use super::connection;
 use crate::base::clock;
+use crate::base::descriptors::Listener;
 use crate::bus::{Client, NotAdmitted};
 use crate::client::ClientService;
 use crate::transport::chunks::Lease;
@@ -22,7 +23,7 @@ use crate::transport::{address, tls};
 /// Accepts clients until the task is aborted.
 pub(super) async fn accept(service: Arc<ClientService>, listener: TcpListener) {
     loop {
-        let (stream, peer) = address::accept(&listener, "Client").await;
+        let (stream, peer) = address::accept(&listener, Listener::Client).await;
         tokio::spawn(greet(Arc::clone(&service), stream, peer));
     }
 }

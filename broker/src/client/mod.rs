@@ -17,9 +17,14 @@ use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 
 use crate::auth::{Authenticator, Refusal};
+use crate::base::memory_limit;
 use crate::bus::{Bus, Client};
 use crate::transport::address::{self, BindError};
+use crate::transport::read_budget::ReadBudget;
 use crate::transport::tls::{Acceptor, TlsError};
+
+/// Large incoming messages may take one part in this many of the memory limit.
+const INBOUND_PART: u64 = 8;
 
 /// Receives lifecycle events of client connections. Methods must not block.
 pub trait ClientObserver: std::fmt::Debug + Send + Sync {
@@ -37,6 +42,8 @@ pub struct ClientService {
     bus: Arc<Bus>,
     auth: ArcSwap<Authenticator>,
     tls: ArcSwap<Option<Acceptor>>,
+    /// `None` without a memory limit.
+    read_budget: Option<Arc<ReadBudget>>,
     observer: OnceLock<Arc<dyn ClientObserver>>,
     accept_task: Mutex<Option<JoinHandle<()>>>,
 }
@@ -48,6 +55,7 @@ impl ClientService {
         Ok(Self {
             auth: ArcSwap::from_pointee(Authenticator::new(&options, &bus.accounts)),
             tls: ArcSwap::from_pointee(Self::prepare(&options)?),
+            read_budget: memory_limit::detect().map(|limit| Arc::new(ReadBudget::new(limit / INBOUND_PART))),
             observer: OnceLock::new(),
             accept_task: Mutex::default(),
             bus,

@@ -16,6 +16,7 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use super::pages::{self, Page};
+use crate::base::descriptors::Listener;
 use crate::http::HttpService;
 use crate::transport::address;
 use crate::transport::stream::Socket;
@@ -38,7 +39,7 @@ pub(super) async fn accept(service: Arc<HttpService>, listener: TcpListener, wit
     let connections = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let makers = Arc::new(Semaphore::new(PAGES_MAX));
     loop {
-        let (stream, _) = address::accept(&listener, "Monitoring").await;
+        let (stream, _) = address::accept(&listener, Listener::Monitoring).await;
         let Ok(permit) = Arc::clone(&connections).try_acquire_owned() else { continue };
         let (service, makers) = (Arc::clone(&service), Arc::clone(&makers));
         tokio::spawn(async move {

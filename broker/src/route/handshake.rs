@@ -14,6 +14,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::info::{connect, for_route, route_address};
 use super::session;
+use crate::base::descriptors::Listener;
 use crate::base::memory_limit;
 use crate::bus::{Agreement, ClusterName, Conflict, FRAME_VERSIONS, Link, Slot};
 use crate::route::RouteService;
@@ -61,7 +62,7 @@ pub(super) enum HandshakeError {
 /// Takes in the peers that dial this server.
 pub(super) async fn accept(service: Arc<RouteService>, listener: TcpListener) {
     loop {
-        let (stream, peer) = address::accept(&listener, "Route").await;
+        let (stream, peer) = address::accept(&listener, Listener::Route).await;
         let service = Arc::clone(&service);
         tokio::spawn(async move {
             match answer(&service, stream, peer).await {

@@ -7,6 +7,8 @@ use config::options::Address;
 use socket2::{Domain, Protocol, Socket as RawSocket, Type};
 use tokio::net::{TcpListener, TcpStream};
 
+use crate::base::descriptors::{self, Listener};
+
 /// Connections that the kernel may hold for us.
 const BACKLOG: i32 = 4096;
 
@@ -72,11 +74,11 @@ pub async fn bind(address: &Address) -> Result<(TcpListener, SocketAddr), BindEr
     Ok((listener, local))
 }
 
-/// Accepts the next connection, retrying after errors. `kind` names the listener in the log.
-pub async fn accept(listener: &TcpListener, kind: &str) -> (TcpStream, SocketAddr) {
+/// Accepts the next connection, retrying after errors.
+pub async fn accept(listener: &TcpListener, kind: Listener) -> (TcpStream, SocketAddr) {
     loop {
         match listener.accept().await {
-            Ok((stream, peer)) if crate::base::descriptors::is_reserved(&stream) => {
+            Ok((stream, peer)) if descriptors::is_reserved(&stream, kind) => {
                 drop(stream);
                 tracing::error!(
                     "{kind} connection from {peer} refused: too many open files; raise the limit"

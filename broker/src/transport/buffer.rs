@@ -3,7 +3,7 @@
 /// Size of an idle connection's buffer.
 const SIZE_MIN: usize = 512;
 /// Size up to which load alone grows it; a larger frame grows it further.
-const SIZE_MAX: usize = 64 * 1024;
+pub const SIZE_MAX: usize = 64 * 1024;
 /// Reads that fill less than half before the buffer is halved.
 const SHORT_READS_MAX: u32 = 2;
 
@@ -38,16 +38,20 @@ impl ReadBuffer {
 
     /// Room to read into; never empty. The unparsed rest has moved to the front.
     pub fn space(&mut self) -> &mut [u8] {
-        if self.start > 0 {
-            self.bytes.copy_within(self.start..self.end, 0);
-            self.end -= self.start;
-            self.start = 0;
-        }
+        self.move_to_front();
         if self.end == self.bytes.len() {
             // Grow only as bytes arrive, so that announcing a large size allocates nothing.
             self.bytes.resize(self.bytes.len() * 2, 0);
         }
         &mut self.bytes[self.end..]
+    }
+
+    fn move_to_front(&mut self) {
+        if self.start > 0 {
+            self.bytes.copy_within(self.start..self.end, 0);
+            self.end -= self.start;
+            self.start = 0;
+        }
     }
 
     /// `count` bytes were read into `space`.
@@ -74,6 +78,7 @@ impl ReadBuffer {
     /// call. Unparsed bytes are kept.
     pub fn shrink(&mut self) {
         let size = if self.is_oversized() { SIZE_MAX } else { SIZE_MIN };
+        self.move_to_front();
         self.bytes.truncate(size.max((self.end + 1).next_power_of_two()));
         self.bytes.shrink_to_fit();
     }
@@ -144,7 +149,6 @@ mod tests {
         let mut buffer = ReadBuffer::default();
         feed(&mut buffer, &vec![1; 200_003]);
         buffer.consume(200_000);
-        buffer.space();
         for size in [SIZE_MAX, SIZE_MIN] {
             buffer.shrink();
             assert_eq!(buffer.bytes.capacity(), size);

@@ -5,6 +5,7 @@ pub mod buffer;
 pub mod chunks;
 pub mod flush;
 pub mod outbound;
+pub mod read_budget;
 pub mod stream;
 pub mod tls;
 
