@@ -274,6 +274,8 @@ pub struct ServerUsage {
     pub waiting: Waiting,
     /// The volume is nearly full, whatever the limits allow.
     pub is_disk_full: AtomicBool,
+    /// The volume is so short of space that streams should rewrite blocks with deleted messages.
+    pub is_disk_low: AtomicBool,
 }
 
 /// What the streams of one account with the same number of replicas use.

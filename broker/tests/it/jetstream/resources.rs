@@ -6,9 +6,9 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 use testkit::jetstream::{CONFIG, JetStream};
-use testkit::jetstream_cluster::JetStreamCluster;
+use testkit::jetstream_cluster::{self, ACCOUNTS, JetStreamCluster};
 use testkit::volume::Volume;
-use testkit::{Builder, Server, eventually};
+use testkit::{Builder, Client, Server, eventually};
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 
@@ -79,6 +79,22 @@ async fn a_bounded_stream_takes_several_times_its_volume_also_in_bursts() {
 }
 
 #[tokio::test]
+async fn overwritten_keys_do_not_fill_a_volume_below_the_storage_limit() {
+    let Some((_volume, _server, mut js)) = on_small_volume("").await else { return };
+    let config = json!({"name": "KV", "subjects": ["kv.*"], "max_msgs_per_subject": 1});
+    js.stream(config).await;
+    // A third of each block is overwritten, so 23 MiB of values would take more than the volume.
+    let value = "x".repeat(32 << 10);
+    for number in 0..23 * 32 * 3 / 2 {
+        let subject = if number % 3 == 0 { "kv.hot".to_owned() } else { format!("kv.{number}") };
+        eventually("the value is stored", async || {
+            js.publish_with(&subject, &[], &value).await.get("error").is_none().then_some(())
+        })
+        .await;
+    }
+}
+
+#[tokio::test]
 async fn the_default_limit_is_reached_before_the_disk_is_full_and_survives_a_restart() {
     let Some((volume, mut server, mut js)) = on_small_volume("").await else { return };
     let limit = async |server: &Server| server.get_json("/jsz").await["config"]["max_storage"].clone();
@@ -115,6 +131,38 @@ async fn a_server_starts_on_a_full_disk_and_can_read_purge_and_delete() {
         js.ok(request, Value::Null).await;
         assert_eq!(publish_when_accepted(&mut js).await, 6);
     }
+}
+
+#[tokio::test]
+async fn deleting_a_stream_of_many_blocks_frees_its_space() {
+    let Some((volume, _server, mut js)) = on_small_volume("max_file_store: 1GB").await else { return };
+    publish_until_refused(&mut js).await;
+    let streams = volume.path().join("jetstream/streams");
+    assert!(super::files(&streams).len() > 64, "a worker thread has to delete them");
+    js.ok("STREAM.DELETE.S", Value::Null).await;
+    js.stream(json!({"name": "S"})).await;
+    eventually("its directory is gone", async || streams.read_dir().unwrap().next().is_none().then_some(()))
+        .await;
+    assert_eq!(publish_when_accepted(&mut js).await, 1);
+}
+
+#[tokio::test]
+async fn a_purge_reaches_a_follower_whose_disk_is_full() {
+    let Some(volume) = target().is_myelin().then(|| Volume::mount(32)).flatten() else { return };
+    let small = format!("jetstream {{ store_dir: \"{}\" }}\n", volume.path().display());
+    let config = |at| format!("{}{ACCOUNTS}", if at == 2 { &small } else { jetstream_cluster::CONFIG });
+    let cluster = JetStreamCluster::start_with(&target(), 3, config).await;
+    cluster.api(0, "STREAM.CREATE.S", &json!({"name": "S", "num_replicas": 3})).await;
+    cluster.move_leader("S", 0).await;
+    let mut js = JetStream::connect(&cluster.servers()[0]).await;
+    publish(&mut js, "S", 8 * MIB).await;
+    let replicas = cluster.await_replicas(0, "S").await;
+    volume.fill();
+    publish(&mut js, "S", 2 * MIB).await;
+    cluster.servers()[2].await_log("No space left on device").await;
+    cluster.api(0, "STREAM.PURGE.S", &Value::Null).await;
+    cluster.await_healthy().await;
+    cluster.assert_same_digest("S", &replicas).await;
 }
 
 #[tokio::test]
@@ -214,7 +262,7 @@ async fn connections_leave_file_descriptors_to_the_store() {
     if !target().is_myelin() {
         return;
     }
-    let server = Builder::new(&target()).config(CONFIG).open_files(128, 128).start().await;
+    let server = Builder::new(&target()).config(CONFIG).open_files(128, 128).monitoring().start().await;
     let mut js = JetStream::connect(&server).await;
     js.stream(json!({"name": "S"})).await;
     let mut leaked = Vec::new();
@@ -226,6 +274,7 @@ async fn connections_leave_file_descriptors_to_the_store() {
         leaked.push(connection);
     }
     publish(&mut js, "S", MIB).await;
+    assert_eq!(server.get("/healthz").await.status, 200);
     assert!(leaked.len() > 64, "{} connections", leaked.len());
 }
 
@@ -235,4 +284,21 @@ async fn the_default_memory_store_follows_gomemlimit() {
     let server =
         Builder::new(&target()).config(config).env("GOMEMLIMIT", "256MiB").monitoring().start().await;
     assert_eq!(server.get_json("/jsz").await["config"]["max_memory"], 192 * MIB);
+}
+
+#[tokio::test]
+async fn large_messages_of_many_clients_share_a_small_read_budget() {
+    let server = Builder::new(&target()).env("GOMEMLIMIT", "16MiB").start().await;
+    let mut publishers = tokio::task::JoinSet::new();
+    for _ in 0..8 {
+        let mut client = Client::ready(&server).await;
+        publishers.spawn(async move {
+            for bytes in [100_000, 1 << 20, 10, 1 << 20] {
+                client.publish("large", &"x".repeat(bytes)).await;
+            }
+            client.flush().await;
+            client
+        });
+    }
+    assert_eq!(publishers.join_all().await.len(), 8);
 }

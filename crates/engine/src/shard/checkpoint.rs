@@ -10,12 +10,17 @@ use multiraft::{GroupId, Position};
 use store::disk::Failure;
 use store::stream::{CheckpointDone, CheckpointJob, Error as StoreError};
 
-use super::Shard;
 use super::replica::{Checkpoint, Role};
+use super::{Phase, Shard};
 use crate::health::Progress;
 use crate::input::StreamInput;
 use crate::shared::Shared;
-use crate::wal_batch::Record;
+use crate::wal_batch::{ANY_GROUP, Record};
+
+/// No compaction starts while the shard has this many jobs, because each needs space for a copy.
+const COMPACTION_JOBS_MAX: usize = 2;
+/// Files that a shard deletes itself. Each block takes milliseconds, in which its other streams wait.
+const INLINE_REMOVALS_MAX: usize = 64;
 
 impl Shard {
     /// Starts a checkpoint, or asks for another after the running one.
@@ -54,7 +59,10 @@ impl Shard {
     pub(super) fn checkpoint_done(&mut self, group: u64, result: Result<CheckpointDone, StoreError>) {
         self.jobs -= 1;
         if let Some(successor) = self.dying.remove(&group) {
-            self.shared.storage.remove_stream(group);
+            if !matches!(result, Err(StoreError::Cancelled)) && self.remove_files(group) {
+                self.dying.insert(group, successor);
+                return;
+            }
             return successor.into_iter().for_each(|assign| self.assign(assign));
         }
         let Some(replica) = self.replicas.get_mut(&group) else { return };
@@ -62,14 +70,58 @@ impl Shard {
         if let Err(error) = replica.stream.checkpoint_done(result) {
             return self.fail(group, &Failure::of(&error));
         }
+        let has_garbage = replica.stream.store().has_garbage();
         self.checkpoint_covers(group, covers);
-        if again {
+        // A compaction that achieved nothing is repeated only at the next check of the volume.
+        if has_garbage {
+            self.compact();
+        }
+        if again && self.replicas.get(&group).is_some_and(|replica| replica.checkpoint.is_none()) {
             self.begin_checkpoint(group);
         }
         // A new epoch and an install both wait for running checkpoints.
         self.reconcile(group);
         self.advance_catch_up(group);
         self.touch(group);
+    }
+
+    /// Deletes the files of a closed replica. Returns true if there are so many that a job does it, which
+    /// ends like a cancelled checkpoint. The caller then has to list the group as dying.
+    pub(super) fn remove_files(&mut self, group: u64) -> bool {
+        let storage = &self.shared.storage;
+        if !storage.disk.list(&storage.stream_dir(group)).is_ok_and(|names| names.len() > INLINE_REMOVALS_MAX)
+        {
+            storage.remove_stream(group);
+            return false;
+        }
+        self.jobs += 1;
+        let shared = Arc::clone(&self.shared);
+        self.shared.host.spawn(Box::new(move || {
+            shared.storage.remove_stream(group);
+            shared.post(group, StreamInput::CheckpointDone(Box::new(Err(StoreError::Cancelled))));
+        }));
+        true
+    }
+
+    /// If the volume is short of space, checkpoints the streams that can free the most.
+    pub(super) fn compact(&mut self) {
+        let usage = &self.shared.usage;
+        if !usage.is_disk_low.load(Relaxed) || self.phase != Phase::Running {
+            return;
+        }
+        let is_urgent = usage.is_disk_full.load(Relaxed);
+        for _ in self.jobs..COMPACTION_JOBS_MAX {
+            let idle = self.replicas.iter().filter(|(_, replica)| {
+                replica.checkpoint.is_none() && replica.failure.is_none() && replica.is_readable()
+            });
+            let gains = idle.map(|(group, replica)| {
+                let store = replica.stream.store();
+                ((store.has_garbage(), store.reclaimable_bytes(is_urgent)), *group)
+            });
+            let Some((_, group)) = gains.max().filter(|(gain, _)| *gain > (false, 0)) else { return };
+            self.replicas.entry(group).and_modify(|replica| replica.stream.request_compaction(is_urgent));
+            self.begin_checkpoint(group);
+        }
     }
 
     fn checkpoint_covers(&mut self, group: u64, position: Option<Position>) {
@@ -107,6 +159,7 @@ impl Shard {
     /// The WAL needs its oldest segment back. It asks again if that takes too long.
     pub(super) fn reclaim(&mut self, group: u64) {
         match self.replicas.get(&group) {
+            _ if group == ANY_GROUP => self.compact(),
             // Setting entries aside needs a new file, which is what the stream could not get.
             _ if self.reopens.contains(group) => self.wal.batch.push(group, Record::Relocate),
             Some(replica) if replica.failure.is_some() => self.wal.batch.push(group, Record::SetAside),

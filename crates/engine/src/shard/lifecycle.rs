@@ -399,7 +399,10 @@ impl Shard {
             self.wal.batch.push(group, Record::Removed);
             // An empty server may join a cluster that uses the same group numbers.
             self.wal.lazy += usize::from(!self.shared.config.clustered);
-            self.shared.storage.remove_stream(group);
+            // With a job running, the files go when it has ended.
+            if !self.dying.contains_key(&group) && self.remove_files(group) {
+                self.dying.insert(group, None);
+            }
         }
     }
 

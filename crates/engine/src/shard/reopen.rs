@@ -2,20 +2,27 @@
 //!
 //! Nothing of the failed replica is trusted. As at a restart, the stream is opened at its last checkpoint and
 //! its log is read from the WAL.
+//!
+//! On a full disk, the log may not fit up to the purge that would make room. A replica with peers therefore
+//! asks for a snapshot, which removes messages before it adds any. If no leader offers one, it replays next time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use api::error::jetstream::ErrorCode;
+use store::disk::Failure;
 
 use super::Shard;
+use super::replica::{Replica, Role};
 use crate::input::Assign;
 use crate::raft_log::GroupLog;
 use crate::wal_batch::Record;
 
 const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// While the volume is full, one attempt in this many is made. A purge can reach only an open stream.
+const FULL_DISK_ROUNDS: u32 = 5;
 
 /// The streams that wait to be reopened.
 #[derive(Default)]
@@ -23,6 +30,11 @@ pub(super) struct Reopens {
     /// Each with whether its log has been requested.
     streams: BTreeMap<u64, (Assign, bool)>,
     pub(super) due: Option<Duration>,
+    rounds: u32,
+    /// Reopened replicas that have asked for a snapshot.
+    asking: BTreeSet<u64>,
+    /// Those that got no offer.
+    unanswered: BTreeSet<u64>,
 }
 
 impl Reopens {
@@ -45,6 +57,8 @@ impl Reopens {
 
     pub(super) fn remove(&mut self, group: u64) {
         self.streams.remove(&group);
+        self.asking.remove(&group);
+        self.unanswered.remove(&group);
     }
 }
 
@@ -70,13 +84,34 @@ impl Shard {
         if self.reopens.due.take_if(|due| *due <= now).is_none() {
             return;
         }
+        self.reopens.rounds = (self.reopens.rounds + 1) % FULL_DISK_ROUNDS;
+        if self.reopens.rounds == 0 {
+            self.give_up_unanswered();
+        } else if !self.reopens.asking.is_empty() {
+            self.reopens.due = Some(now + RETRY_AFTER);
+        }
+        let waits_for_space = self.reopens.rounds > 0 && self.shared.usage.is_disk_full.load(Relaxed);
         for (group, (_, is_requested)) in &mut self.reopens.streams {
             let has_job = self.replicas.get(group).is_some_and(|replica| replica.checkpoint.is_some());
-            if has_job || self.shared.usage.is_disk_full.load(Relaxed) {
+            if has_job || waits_for_space {
                 self.reopens.due = Some(now + RETRY_AFTER);
             } else if !std::mem::replace(is_requested, true) {
                 self.wal.batch.push(*group, Record::Reload);
                 self.wal.batch.must_sync = true;
+            }
+        }
+    }
+
+    /// A replica that waits for a snapshot cannot lead, so a group in which all wait would never recover.
+    fn give_up_unanswered(&mut self) {
+        for group in std::mem::take(&mut self.reopens.asking) {
+            let waits =
+                |replica: &Replica| replica.role == Role::Installing && !replica.descriptor.is_installing;
+            if self.replicas.get(&group).is_some_and(|replica| waits(replica)) {
+                let reason =
+                    "the disk was full and no leader offered a snapshot; the log is replayed instead".into();
+                self.reopens.unanswered.insert(group);
+                self.fail(group, &Failure { reason, is_full: false, is_shortage: true, is_io: false });
             }
         }
     }
@@ -90,9 +125,18 @@ impl Shard {
             assign.account.name,
             assign.entry.name
         );
+        let prefers_snapshot =
+            self.shared.usage.is_disk_full.load(Relaxed) && !self.reopens.unanswered.contains(&group);
         self.close_replica(group, ErrorCode::CLUSTER_NOT_AVAIL);
         self.shared.health.forget_failures(&assign.account.name, &assign.entry.name);
         let is_replayed = log.is_whole() && (assign.is_replayed || log.end().index > 0);
         self.assign(Box::new(Assign { log, is_replayed, ..assign }));
+        if prefers_snapshot
+            && self.replicas.get(&group).is_some_and(|replica| replica.role == Role::Following)
+        {
+            self.await_snapshot(group);
+            self.reopens.asking.insert(group);
+            self.reopens.due.get_or_insert(self.now.monotonic + RETRY_AFTER);
+        }
     }
 }

@@ -323,7 +323,7 @@ impl WalWriter {
         self.wal.recycle()?;
         self.shared.wal.held.store(self.wal.bytes(), Relaxed);
         let is_overfull = self.wal.bytes_in_use() > OVERFULL_SEGMENTS * self.shared.config.wal.segment_bytes;
-        self.shared.wal.is_overfull.store(is_overfull, Relaxed);
+        self.shared.wal.is_overfull.store(is_overfull || self.space.is_tight, Relaxed);
         if self.wal.segments() <= SEGMENTS_MAX && !self.wal.is_renewing() {
             return Ok(());
         }

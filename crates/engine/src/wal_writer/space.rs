@@ -1,19 +1,29 @@
 //! Watches the volume, so that publishes are refused while there is still room to purge and delete.
+//!
+//! Deleted messages count in no limit but take space until their blocks are rewritten. As the volume fills,
+//! streams first compact more eagerly, then publishers wait for that, and only then are they refused.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use crate::input::ShardInput;
+use api::jetstream::stream::Storage;
+
+use crate::input::{ShardInput, WalEvent};
 use crate::shared::Shared;
+use crate::wal_batch::ANY_GROUP;
 
 /// The longest time between checks while the WAL is written or the volume is full.
 const CHECK_EVERY: Duration = Duration::from_millis(250);
 /// Checks while the amount of the free-space margin is written.
 const CHECKS_PER_MARGIN: u64 = 8;
+/// Compaction starts when the free space is below two margins plus one part in this many of the stored bytes.
+const LOW_PART: u64 = 16;
 
 #[derive(Debug, Default)]
 pub(super) struct SpaceWatch {
     is_full: bool,
+    /// Less than one and a half margins are free, so publishers should wait for running checkpoints.
+    pub(super) is_tight: bool,
     next_time: Duration,
     /// The count of bytes written at which the next check is due.
     next_bytes: u64,
@@ -23,7 +33,7 @@ pub(super) struct SpaceWatch {
 
 impl SpaceWatch {
     pub(super) fn deadline(&self) -> Option<Duration> {
-        self.is_full.then_some(self.next_time)
+        (self.is_full || self.is_tight).then_some(self.next_time)
     }
 
     pub(super) fn check(&mut self, shared: &Shared, now: Duration) {
@@ -38,10 +48,17 @@ impl SpaceWatch {
         let margin = (2 * shared.config.wal.segment_bytes).max(3 * message);
         (self.next_time, self.next_bytes) = (now + CHECK_EVERY, written + margin / CHECKS_PER_MARGIN);
         let is_full = !reserve.refill(margin);
+        let free = shared.config.disk.free_space(&shared.config.dir).ok().flatten().unwrap_or(u64::MAX);
+        let is_low = is_full || free < 2 * margin + shared.usage.used.get(Storage::File) / LOW_PART;
+        self.is_tight = free < margin + margin / 2;
+        shared.usage.is_disk_full.store(is_full, Relaxed);
+        shared.usage.is_disk_low.store(is_low, Relaxed);
+        if is_low {
+            shared.post_to_shards(|| ShardInput::Wal(WalEvent::Reclaim { group: ANY_GROUP }));
+        }
         if std::mem::replace(&mut self.is_full, is_full) == is_full {
             return;
         }
-        shared.usage.is_disk_full.store(is_full, Relaxed);
         let dir = shared.config.dir.display();
         if is_full {
             tracing::error!(

@@ -12,6 +12,9 @@ use super::{Consumer, Context};
 
 /// Added to the threshold of pull consumers, so that many of them are not deleted at once.
 const JITTER_MILLIS: std::ops::Range<u64> = 100..1_000;
+/// A timer that is this late shows that the clock stepped forward or that the server was paused. Clients
+/// had no chance to act in that time, so the threshold starts again.
+const LATE: Duration = Duration::from_secs(2);
 
 impl Consumer {
     /// Records activity of a client.
@@ -43,6 +46,9 @@ impl Consumer {
     pub(super) fn check_inactive(&mut self, ctx: &mut Context<'_>, now: Timestamp) {
         let threshold = nanos(self.config.inactive_threshold.0);
         let Some(lead) = &mut self.lead else { return };
+        if lead.inactive_at.is_some_and(|due| due.saturating_add(LATE) < now) {
+            lead.active_at = now;
+        }
         // Deleting the consumer would lose its unconfirmed dead letters.
         let busy = lead.pulls.any_interest(ctx, now) || self.state.has_open_letters();
         let mut used_until = if busy { now } else { lead.active_at.max(lead.pulls.active_at) };

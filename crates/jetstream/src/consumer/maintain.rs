@@ -13,7 +13,7 @@ use super::ack::nanos;
 use super::advise::Delivery;
 use super::settings::{Settings, keeps_messages};
 use super::start::choose;
-use super::{Consumer, Context, RemoveReason};
+use super::{Consumer, Context, RemoveReason, State};
 use crate::effect::Effect;
 
 /// Why a message that left the stream is not delivered again.
@@ -73,6 +73,20 @@ impl Consumer {
         let delivery =
             Delivery { stream: sequence, consumer: pending.position, count: u64::from(pending.count) };
         self.advise_terminated(ctx, delivery, REMOVED_TEXT);
+    }
+
+    /// Messages left the store, in ascending order. The cost depends only on those that the consumer holds.
+    pub fn handle_removed_many(&mut self, ctx: &mut Context<'_>, removed: &[Removed], reason: RemoveReason) {
+        let committed = self.lead.as_ref().map(|lead| &lead.committed);
+        let mut held = Vec::from_iter([&self.state].into_iter().chain(committed).flat_map(State::held));
+        held.sort_unstable();
+        held.dedup();
+        for sequence in held {
+            if let Ok(at) = removed.binary_search_by_key(&sequence, |message| message.sequence) {
+                self.handle_removed(ctx, &removed[at], reason);
+            }
+        }
+        self.recount();
     }
 
     /// All messages up to this one left the store.

@@ -239,6 +239,13 @@ impl State {
         open.contains(&false) || chosen.is_some()
     }
 
+    /// The messages that the state refers to, in no order.
+    pub(super) fn held(&self) -> impl Iterator<Item = u64> {
+        let Self { pending, exhausted, parked, unapplied, chosen, .. } = self;
+        let chosen = chosen.iter().flat_map(|chosen| &chosen.sequences);
+        pending.keys().chain(exhausted.keys()).chain(parked).chain(unapplied).chain(chosen).copied()
+    }
+
     /// Whether the state may refer to this message.
     pub(super) fn covers(&self, sequence: u64) -> bool {
         sequence <= self.delivered.stream

@@ -221,12 +221,22 @@ impl Stream {
         what: (u64, bool, RemoveReason),
     ) -> Result<bool, StoreError> {
         let (sequence, erase, reason) = what;
-        let Some(removed) = self.store.remove(sequence, erase)? else { return Ok(false) };
-        self.schedules.remove(&removed.subject, sequence);
-        self.held.forget(sequence);
+        let Some(removed) = self.remove_from_store(sequence, erase)? else { return Ok(false) };
         let (consumers, mut ctx) = self.split(outside, effects);
         consumers.removed(&mut ctx, &removed, reason);
         Ok(true)
+    }
+
+    /// Removes one message. The caller tells the consumers.
+    pub(super) fn remove_from_store(
+        &mut self,
+        sequence: u64,
+        erase: bool,
+    ) -> Result<Option<Removed>, StoreError> {
+        Ok(self.store.remove(sequence, erase)?.inspect(|removed| {
+            self.schedules.remove(&removed.subject, sequence);
+            self.held.forget(sequence);
+        }))
     }
 
     /// Removes all that match up to a sequence and tells the consumers.
@@ -249,9 +259,7 @@ impl Stream {
         })?;
         gone.sort_unstable_by_key(|removed| removed.sequence);
         let (consumers, mut ctx) = self.split(outside, effects);
-        for removed in &gone {
-            consumers.removed(&mut ctx, removed, reason);
-        }
+        consumers.removed_many(&mut ctx, &gone, reason);
         if *filter == Filter::All {
             consumers.purged(&mut ctx, up_to);
         }

@@ -65,6 +65,11 @@ impl Stream {
         }
     }
 
+    /// Makes the next checkpoint free the space that the store's `reclaimable_bytes` reports.
+    pub fn request_compaction(&mut self, is_urgent: bool) {
+        self.store.request_compaction(is_urgent);
+    }
+
     /// Collects what changed since the last checkpoint. The job may run anywhere; its result goes to `checkpoint_done`.
     pub fn checkpoint(&mut self) -> Result<CheckpointJob, StoreError> {
         self.check_complete()?;

@@ -20,6 +20,8 @@ use crate::effect::Effect;
 const TRIE_MIN: usize = 8;
 /// Up to this many of those that somebody waits for are asked one by one, however many others there are.
 const ASKED_MAX: usize = 32;
+/// Above this many messages and consumers that want them, a purge calls each consumer once.
+const BULK_MIN: usize = 16;
 
 #[derive(Debug)]
 struct Slot {
@@ -364,6 +366,20 @@ impl Consumers {
                 self.straying.remove(&id);
             }
             self.touched.insert(id);
+        }
+    }
+
+    /// Messages left the store, in ascending order.
+    pub(crate) fn removed_many(&mut self, ctx: &mut Context<'_>, removed: &[Removed], reason: RemoveReason) {
+        for (at, message) in removed.iter().enumerate() {
+            let rest = &removed[at..];
+            if rest.len() > BULK_MIN
+                && self.len() > BULK_MIN
+                && self.wanting(&message.subject).len() > BULK_MIN
+            {
+                return self.for_each(ctx, |consumer, ctx| consumer.handle_removed_many(ctx, rest, reason));
+            }
+            self.removed(ctx, message, reason);
         }
     }
 

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use super::Publish;
+use super::long_purge::LongPurge;
 use crate::limits::Limits;
 use crate::request::{Request, Token};
 
@@ -16,13 +17,15 @@ const BYTES_MAX: usize = 128 << 20;
 pub(super) enum Deferred {
     Publish(Publish),
     Request(Token, Box<Request>),
+    /// A purge in progress. It is always the first, and holds up the others.
+    Purge(Token, Box<LongPurge>),
 }
 
 impl Deferred {
     fn size(&self) -> usize {
         match self {
             Self::Publish(publish) => publish.subject.len() + publish.headers.len() + publish.payload.len(),
-            Self::Request(..) => 0,
+            Self::Request(..) | Self::Purge(..) => 0,
         }
     }
 }
@@ -42,6 +45,13 @@ impl Backlog {
 
     pub(super) fn is_full(&self, limits: &Limits) -> bool {
         self.queue.len() >= WAITING_MAX || self.bytes >= BYTES_MAX.min(limits.server.queue_bytes_max)
+    }
+
+    pub(super) fn purge_mut(&mut self) -> Option<(Token, &mut LongPurge)> {
+        match self.queue.front_mut() {
+            Some(Deferred::Purge(token, purge)) => Some((*token, purge)),
+            _ => None,
+        }
     }
 
     pub(super) fn push_back(&mut self, deferred: Deferred) {

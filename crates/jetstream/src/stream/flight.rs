@@ -84,6 +84,7 @@ struct Subject {
 #[derive(Debug, Default)]
 pub(crate) struct Flights {
     queue: VecDeque<Flight>,
+    pushed: u64,
     last_message: u64,
     last_sequence: u64,
     messages: u64,
@@ -160,6 +161,17 @@ impl Flights {
             Flight::Consumer => self.states += 1,
         }
         self.queue.push_back(flight);
+        self.pushed += 1;
+    }
+
+    /// The position after everything that is in flight now.
+    pub(crate) fn end(&self) -> u64 {
+        self.pushed
+    }
+
+    /// Whether everything before a position from [`Self::end`] is applied.
+    pub(crate) fn is_applied(&self, end: u64) -> bool {
+        self.pushed - self.queue.len() as u64 >= end
     }
 
     /// Nothing is in flight.

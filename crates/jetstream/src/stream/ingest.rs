@@ -115,6 +115,7 @@ impl Stream {
                     }
                 }
                 Deferred::Request(token, request) => self.order_request(outside, effects, (token, *request)),
+                purge @ Deferred::Purge(..) => return self.deferred.push_front(purge),
             }
         }
     }

@@ -29,6 +29,7 @@ mod imported;
 pub(crate) mod info;
 mod ingest;
 mod latest;
+mod long_purge;
 mod purge;
 mod republish;
 mod request;
@@ -359,17 +360,19 @@ impl Stream {
         }
         self.tell_damage(effects);
         self.watch_garbage(self.facts.now(outside), effects);
+        let has_budget = !budget.is_spent();
         let more_direct = self.continue_direct(effects, budget);
         if !self.leading {
             return more_direct;
         }
+        let more_purge = self.continue_purge(outside, effects, has_budget);
         let (consumers, mut ctx) = self.split(outside, effects);
         let more = consumers.deliver(&mut ctx, budget);
         self.propose_states(effects);
         // Where acknowledgements remove messages, somebody may wait for the room.
         let removes = self.facts.config.retention != Retention::Limits && !self.flights.is_empty();
         effects.awaited |= removes || self.flights.is_awaited();
-        more || more_direct
+        more || more_direct || more_purge
     }
 
     /// Proposes what consumers did.
@@ -424,7 +427,9 @@ impl Stream {
         }
         while let Some(deferred) = self.deferred.pop_front() {
             match deferred {
-                Deferred::Request(token, _) => effects.push(Effect::Reply(token, Err(to_requests.clone()))),
+                Deferred::Request(token, _) | Deferred::Purge(token, _) => {
+                    effects.push(Effect::Reply(token, Err(to_requests.clone())))
+                }
                 Deferred::Publish(publish) => self.refuse(effects, publish.reply, to_messages),
             }
         }

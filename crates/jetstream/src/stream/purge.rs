@@ -52,18 +52,26 @@ impl Stream {
             self.begin();
         }
         let filter = if all { Filter::All } else { Filter::one(subject) };
-        let up_to = if keep > 0 {
-            before_newest(&*self.store, &filter, keep)?
-        } else if below > 0 {
-            below - 1
-        } else {
-            self.store.state().last_sequence
-        };
+        let up_to = last_purged(&*self.store, &filter, below, keep)?;
         if up_to > 0 {
             let reason = if all { RemoveReason::Purged } else { RemoveReason::SubjectPurged };
             self.purge_up_to(outside, effects, (&filter, up_to, reason))?;
         }
         Ok(before - self.store.state().messages)
+    }
+}
+
+/// The highest sequence that a purge removes.
+pub(super) fn last_purged(
+    store: &dyn StreamStore,
+    filter: &Filter,
+    below: u64,
+    keep: u64,
+) -> Result<u64, StoreError> {
+    if keep > 0 {
+        before_newest(store, filter, keep)
+    } else {
+        Ok(below.checked_sub(1).unwrap_or_else(|| store.state().last_sequence))
     }
 }
 

@@ -196,6 +196,9 @@ impl Stream {
         if self.facts.config.deny_purge {
             return Err(ErrorCode::STREAM_PURGE_FAILED.because("stream purge not permitted"));
         }
+        if self.begin_long_purge(token, purge) {
+            return Ok(());
+        }
         let filter = purge.filter.as_bytes();
         if (filter.is_empty() || filter == b">") && purge.seq > 0 {
             // A purge may use up sequences that no message had.

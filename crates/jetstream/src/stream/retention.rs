@@ -11,6 +11,10 @@ use crate::consumer::{Applied, RemoveReason};
 use crate::effect::Effects;
 use crate::outside::Outside;
 
+/// A publish displaces few messages. Beyond this many, a limit was lowered and consumers are told in batches.
+const SINGLE_REMOVALS_MAX: usize = 16;
+const BATCH_REMOVALS_MAX: usize = 16_384;
+
 /// A limit that is one.
 fn limit(value: i64) -> Option<u64> {
     u64::try_from(value).ok().filter(|limit| *limit > 0)
@@ -65,19 +69,33 @@ impl Stream {
         if messages_max.is_none() && bytes_max.is_none() {
             return Ok(());
         }
+        let (mut count, mut batch) = (0, Vec::new());
         loop {
             let state = self.store.state();
             let messages = state.messages.saturating_sub(self.held.len() as u64);
             let bytes = state.bytes.saturating_sub(self.held.bytes());
             let over =
                 messages_max.is_some_and(|max| messages > max) || bytes_max.is_some_and(|max| bytes > max);
-            if !over || messages == 0 {
+            let first = if over && messages > 0 {
+                self.first_free(&Filter::All, state.first_sequence)?
+            } else {
+                None
+            };
+            // An unreadable message is not found, and asking again would not end.
+            let removed = first.map(|first| self.remove_from_store(first, false)).transpose()?.flatten();
+            let (consumers, mut ctx) = self.split(outside, effects);
+            let Some(removed) = removed else {
+                consumers.removed_many(&mut ctx, &batch, RemoveReason::Limits);
                 return Ok(());
+            };
+            count += 1;
+            if count <= SINGLE_REMOVALS_MAX {
+                consumers.removed(&mut ctx, &removed, RemoveReason::Limits);
+                continue;
             }
-            let Some(first) = self.first_free(&Filter::All, state.first_sequence)? else { return Ok(()) };
-            if !self.remove(outside, effects, (first, false, RemoveReason::Limits))? {
-                // The store does not find its first message: it cannot be read, and asking again would not end.
-                return Ok(());
+            batch.push(removed);
+            if batch.len() == BATCH_REMOVALS_MAX {
+                consumers.removed_many(&mut ctx, &std::mem::take(&mut batch), RemoveReason::Limits);
             }
         }
     }

@@ -1,9 +1,11 @@
 //! What a stream makes or holds by itself has a bound, whatever its clients do.
 
+use api::jetstream::request::StreamInfoDetails;
+use api::jetstream::stream::StreamConfig;
 use bytes::Bytes;
-use jetstream::Request;
 use jetstream::effect::Effect;
 use jetstream::stream::Incoming;
+use jetstream::{Request, Response};
 
 use crate::consumers::create;
 use crate::harness::{Bench, block};
@@ -213,4 +215,61 @@ fn messages_behind_a_removal_follow_the_memory_limit() {
         bench.publish("s.a", Bytes::new(), vec![0; 1000].into(), Some("r"));
     }
     assert_eq!(answers_with(&bench.settle(), "too many requests"), 2);
+}
+
+fn purge(bench: &mut Bench, request: &str) {
+    bench.request(Request::Purge(serde_json::from_str(request).unwrap()));
+}
+
+#[test]
+fn a_large_purge_takes_one_step_per_turn_and_later_input_waits() {
+    for (request, purged, steps) in [("{}", 36_000, 3), (r#"{"filter":"s.1","keep":100}"#, 17_900, 2)] {
+        let mut bench = Bench::with(r#""max_msgs":-1"#);
+        (0..36_000)
+            .for_each(|number| bench.publish(["s.0", "s.1"][number % 2], Bytes::new(), Bytes::new(), None));
+        bench.settle();
+        bench.checkpoint();
+        let entries = bench.log.len();
+        purge(&mut bench, request);
+        bench.publish("s.1", Bytes::new(), Bytes::new(), None);
+        bench.request(Request::StreamInfo(StreamInfoDetails::default()));
+        let answers = bench.settle().into_iter().filter_map(|effect| match effect {
+            Effect::Reply(_, Ok(Response::Purged(count))) => Some(count),
+            Effect::Reply(_, Ok(Response::StreamPage { info, .. })) => Some(info.state.messages),
+            _ => None,
+        });
+        assert_eq!(Vec::from_iter(answers), [purged, 36_001 - purged]);
+        assert_eq!(bench.log.len() - entries, steps + 1);
+        assert_eq!(bench.replayed().state(), bench.stream.state());
+    }
+}
+
+#[test]
+fn removing_many_messages_updates_many_consumers_at_once() {
+    let mut bench = Bench::with(r#""max_msgs":-1"#);
+    (0..100).for_each(|number| bench.publish(["s.0", "s.1"][number % 2], Bytes::new(), Bytes::new(), None));
+    for name in (0..20).map(|number| format!("c{number}")).chain(["c".to_owned()]) {
+        create(&mut bench, &format!(r#"{{"durable_name":"{name}","ack_policy":"explicit"}}"#));
+    }
+    bench.pull("10");
+    bench.settle();
+    purge(&mut bench, r#"{"filter":"s.0"}"#);
+    assert_counts(&mut bench, [("c", (5, 45)), ("c0", (0, 50))]);
+    bench.pull("30");
+    bench.settle();
+    let config = Box::new(StreamConfig { max_msgs: 17, ..bench.config.clone() });
+    bench.request(Request::UpdateStream { config, version: 0 });
+    assert_counts(&mut bench, [("c", (2, 15)), ("c0", (0, 17))]);
+}
+
+/// Checks the unacknowledged and the undelivered messages of consumers.
+fn assert_counts(bench: &mut Bench, consumers: [(&str, (i64, u64)); 2]) {
+    for (consumer, expected) in consumers {
+        bench.request(Request::ConsumerInfo { consumer: consumer.into() });
+        let counts = bench.settle().into_iter().find_map(|effect| match effect {
+            Effect::Reply(_, Ok(Response::Consumer(info))) => Some((info.num_ack_pending, info.num_pending)),
+            _ => None,
+        });
+        assert_eq!(counts, Some(expected));
+    }
 }

@@ -67,3 +67,10 @@ fn an_ack_keeps_a_push_consumer_without_subscriber() {
     bench.ack(FIRST_DELIVERY, None, b"");
     assert_deleted_at(&mut bench, 9);
 }
+
+#[test]
+fn a_forward_step_of_the_clock_restarts_the_threshold() {
+    let mut bench = bench("");
+    bench.world.now += 3600 * SECOND;
+    assert_deleted_at(&mut bench, 3605);
+}

@@ -333,6 +333,15 @@ pub trait StreamStore: ReplicaStore + fmt::Debug + Send {
     /// Are there files that the next checkpoint removes? Costs nothing to ask.
     fn has_garbage(&self) -> bool;
 
+    /// Estimated bytes that the next checkpoint could free by rewriting the block with the most deleted
+    /// messages. The oldest block usually empties by itself, so it counts only if `is_urgent`.
+    fn reclaimable_bytes(&self, _is_urgent: bool) -> u64 {
+        0
+    }
+
+    /// Makes the next checkpoint rewrite that block, even if most of it is live.
+    fn request_compaction(&mut self, _is_urgent: bool) {}
+
     /// Has anything been lost that was noticed while reading? Handed out once.
     fn take_damage(&mut self) -> Vec<Damage>;
 }

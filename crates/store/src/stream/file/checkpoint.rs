@@ -42,6 +42,8 @@ pub(super) struct Checkpoints {
     pub out: Option<Mailbox>,
     /// A block was repaired while the job was out, so the job's compaction is discarded.
     pub is_compaction_stale: bool,
+    /// The number of a block that the next checkpoint rewrites, because the volume is short of space.
+    pub requested_compaction: Option<u64>,
     pub pins: Pins,
     /// Blocks recorded as dropped whose files were kept for a snapshot.
     pub retained: Vec<Garbage>,
@@ -72,6 +74,8 @@ impl FileStore {
         assert!(self.checkpoints.out.is_none(), "a second checkpoint of {:?}", self.blocks.shared.dir);
         self.close_for_erasure()?;
         self.blocks.flush()?;
+        let requested = self.checkpoints.requested_compaction.take();
+        self.close_for_compaction(requested)?;
         self.blocks.shared.make_place()?;
         for (name, value) in &changes {
             let old = match value {
@@ -83,7 +87,7 @@ impl FileStore {
         let base = self.checkpoints.renew || self.checkpoints.journal.is_outgrown();
         // Compaction waits for repairs: it would stop at the same unreadable message every time.
         let plan = match self.next_damaged() {
-            None => compact::plan(&self.blocks, self.checkpoints.next_block)?,
+            None => compact::plan(&self.blocks, self.checkpoints.next_block, requested)?,
             Some(_) => None,
         };
         self.checkpoints.next_block += u64::from(plan.is_some());
@@ -150,13 +154,37 @@ impl FileStore {
         let Some(growing) = &self.blocks.growing else { return Ok(()) };
         let packer = self.blocks.shared.packer(block.facts.number);
         if block.erase.iter().any(|slot| plain_place(&packer, &growing.index, *slot).is_none()) {
-            self.blocks.close()?;
-            let at = self.blocks.list.len() - 1;
-            if self.blocks.list[at].live == 0 {
-                self.drop_block(at);
-            }
+            self.close_last()?;
         }
         Ok(())
+    }
+
+    /// Without this, every small stream would keep up to a whole block of deleted messages.
+    fn close_for_compaction(&mut self, requested: Option<u64>) -> Result<(), Error> {
+        let is_due = self.blocks.list.back().is_some_and(|block| {
+            matches!(block.place, Place::Growing)
+                && (compact::should_close(block) || requested == Some(block.facts.number))
+        });
+        if is_due { self.close_last() } else { Ok(()) }
+    }
+
+    fn close_last(&mut self) -> Result<(), Error> {
+        self.blocks.close()?;
+        let at = self.blocks.list.len() - 1;
+        if self.blocks.list[at].live == 0 {
+            self.drop_block(at);
+        }
+        Ok(())
+    }
+
+    /// The deleted bytes and the number of the block that is most worth rewriting.
+    pub(super) fn most_wasteful(&self, is_urgent: bool) -> Option<(u64, u64)> {
+        // A snapshot keeps the originals, so a copy would only take more space.
+        if !self.checkpoints.retained.is_empty() || self.next_damaged().is_some() {
+            return None;
+        }
+        let blocks = self.blocks.list.iter().skip(usize::from(!is_urgent));
+        blocks.filter_map(|block| Some((compact::reclaimable_bytes(block)?, block.facts.number))).max()
     }
 
     /// Deleted messages to be recorded, erased ones, and where those lie.

@@ -26,6 +26,10 @@ const LIVE_DIVISOR: u64 = 2;
 const SMALL_DIVISOR: u64 = 4;
 /// Blocks that are made into one at most: bounds what one job reads.
 const SOURCES_MAX: usize = 32;
+/// A block that still grows is closed for compaction only from this size.
+const EARLY_CLOSE_BYTES_MIN: u32 = 64 << 10;
+/// When space is short, a block is worth rewriting if one part in this many of its messages is deleted.
+const DEAD_DIVISOR: u64 = 16;
 
 /// A block to be written anew.
 #[derive(Debug)]
@@ -51,14 +55,27 @@ pub(super) struct Compacted {
     pub sources: Vec<Source>,
 }
 
-/// Chooses blocks to be written anew, if any are worth it.
-pub(super) fn plan(blocks: &Blocks, number: u64) -> Result<Option<Plan>, Error> {
+fn is_wasteful(block: &Block) -> bool {
+    block.live_bytes.saturating_mul(LIVE_DIVISOR) < u64::from(block.facts.len)
+        || u64::from(block.live) * LIVE_DIVISOR < u64::from(block.facts.slots)
+}
+
+/// Whether a growing block has so many deleted messages that it should be closed and compacted.
+pub(super) fn should_close(block: &Block) -> bool {
+    block.facts.len >= EARLY_CLOSE_BYTES_MIN && block.facts.slots > block.live && is_wasteful(block)
+}
+
+/// Estimated size of a block's deleted messages, if they are worth a rewrite when space is short.
+pub(super) fn reclaimable_bytes(block: &Block) -> Option<u64> {
+    let (dead, slots) = (u64::from(block.facts.slots - block.live), u64::from(block.facts.slots));
+    let is_small = matches!(block.place, Place::Growing) && block.facts.len < EARLY_CLOSE_BYTES_MIN;
+    (dead > 0 && dead * DEAD_DIVISOR >= slots && !is_small).then(|| u64::from(block.facts.len) * dead / slots)
+}
+
+/// Chooses blocks to rewrite, if any are worth it. A `requested` block comes first.
+pub(super) fn plan(blocks: &Blocks, number: u64, requested: Option<u64>) -> Result<Option<Plan>, Error> {
     let size = u64::from(blocks.shared.options.block_bytes);
     let closed = |block: &Block| !matches!(block.place, Place::Growing) && block.live > 0;
-    let wasteful = |block: &Block| {
-        block.live_bytes.saturating_mul(LIVE_DIVISOR) < u64::from(block.facts.len)
-            || u64::from(block.live) * LIVE_DIVISOR < u64::from(block.facts.slots)
-    };
     let small = |block: &Block| u64::from(block.facts.len) < size / SMALL_DIVISOR;
     let fits = |base: u64, live: u64, next: &Block| {
         live + next.live_bytes <= size && next.facts.last - base < u64::from(u32::MAX)
@@ -70,14 +87,18 @@ pub(super) fn plan(blocks: &Blocks, number: u64) -> Result<Option<Plan>, Error> 
             |next: &Block| closed(next) && small(next) && fits(block.facts.base, block.live_bytes, next);
         closed(block)
             && (!block.erase.is_empty()
-                || wasteful(block) && block.facts.slots > block.live
+                || is_wasteful(block) && block.facts.slots > block.live
                 || small(block) && blocks.list.get(at + 1).is_some_and(joins))
     };
-    let Some(start) = (0..blocks.list.len()).find(|at| starts(*at)) else { return Ok(None) };
+    let requested =
+        blocks.list.iter().position(|block| Some(block.facts.number) == requested && closed(block));
+    let Some(start) = requested.or_else(|| (0..blocks.list.len()).find(|at| starts(*at))) else {
+        return Ok(None);
+    };
     let base = blocks.list[start].facts.base;
     let (mut end, mut live) = (start, 0);
     while let Some(block) = blocks.list.get(end) {
-        let wanted = end == start || wasteful(block) || small(block);
+        let wanted = end == start || is_wasteful(block) || small(block);
         let has_room = end == start || fits(base, live, block);
         if !closed(block) || !wanted || !has_room || end - start == SOURCES_MAX {
             break;

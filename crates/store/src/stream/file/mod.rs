@@ -275,7 +275,15 @@ impl StreamStore for FileStore {
     }
 
     fn wants_checkpoint(&self) -> bool {
-        self.is_disordered()
+        self.is_disordered() || self.checkpoints.requested_compaction.is_some()
+    }
+
+    fn reclaimable_bytes(&self, is_urgent: bool) -> u64 {
+        self.most_wasteful(is_urgent).map_or(0, |(bytes, _)| bytes)
+    }
+
+    fn request_compaction(&mut self, is_urgent: bool) {
+        self.checkpoints.requested_compaction = self.most_wasteful(is_urgent).map(|(_, number)| number);
     }
 
     fn has_garbage(&self) -> bool {
