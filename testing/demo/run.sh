@@ -138,23 +138,24 @@ delete_leader_while_publishing() {
     fi
   done
   stored=$(($(stream_field messages) - before))
-  echo "$leader is back. Messages acknowledged: $acknowledged. Messages stored: $stored."
+  echo "$leader is back, and the leader is $(stream_field leader)."
+  echo "Messages acknowledged: $acknowledged. Messages stored: $stored."
   [ $stored = $acknowledged ] || fail "The stream does not match the acknowledgements."
   nats stream report
 }
 
-# Prints the autoscaler whenever its numbers change, until it has scaled up and back to zero.
+# Prints the number of workers whenever it changes, until it has scaled up and back to zero.
 scale_workers() {
-  local started=$SECONDS line numbers previous="" most=0 replicas
+  local started=$SECONDS numbers previous="" most=0 replicas desired
   publish orders.new $orders
-  "${kubectl[@]}" get natsautoscaler orders-worker | sed -n 1p
   while [ $((SECONDS - started)) -lt "$wait_seconds_max" ]; do
-    line=$("${kubectl[@]}" get natsautoscaler orders-worker --no-headers)
-    # Replicas, desired replicas, whether there is work; not the age.
-    numbers=$(awk '{ print $5, $6, $7 }' <<< "$line")
-    if [ "$numbers" != "$previous" ]; then echo "$line"; fi
+    numbers=$("${kubectl[@]}" get natsautoscaler orders-worker \
+      --output=jsonpath='{.status.currentReplicas} {.status.desiredReplicas}')
+    read -r replicas desired <<< "$numbers"
+    if [ "$numbers" != "$previous" ]; then
+      printf '  after %3d s: %d workers, %d desired\n' $((SECONDS - started)) "$replicas" "$desired"
+    fi
     previous=$numbers
-    replicas=${numbers%% *}
     if [ "$replicas" -gt "$most" ]; then most=$replicas; fi
     if [ "$most" -gt 1 ] && [ "$replicas" = 0 ]; then
       echo "Up to $most workers processed $orders orders, and scaled to zero after $((SECONDS - started)) s"
