@@ -65,6 +65,7 @@ impl Tree {
 
     /// Makes durable what happened in the directory, and the earlier changes of the same names.
     pub(super) fn sync(&mut self, directory: &Path) {
+        self.keep_recreated(directory);
         let mut wanted = BTreeSet::new();
         let mut synced = vec![false; self.pending.len()];
         for (at, change) in self.pending.iter().enumerate().rev() {
@@ -83,7 +84,19 @@ impl Tree {
         }
     }
 
-    /// The power goes. A change survives only with the earlier ones of the same names.
+    /// A directory that was removed and created again is another inode. Its synced names must outlive the
+    /// older removal, so the removal and the creation cancel out.
+    fn keep_recreated(&mut self, directory: &Path) {
+        let is_of_directory = |change: &Change| matches!(&change.edits[..], [(path, _)] if path == directory);
+        if let Some(removal) =
+            self.pending.iter().position(|own| is_of_directory(own) && own.edits[0].1.is_none())
+        {
+            let later = self.pending.split_off(removal);
+            self.pending.extend(later.into_iter().filter(|change| !is_of_directory(change)));
+        }
+    }
+
+    /// The power goes. A change survives only with the earlier ones of the same names and their directories.
     pub(super) fn crash(&mut self, loss: Loss, random: &mut Random) {
         let pending = std::mem::take(&mut self.pending);
         let choice = match loss {
@@ -92,7 +105,7 @@ impl Tree {
             Loss::Random => random.below(4),
         };
         let kept_max = if choice == 2 { random.below(pending.len() + 1) } else { pending.len() };
-        let mut lost = BTreeSet::new();
+        let mut lost = BTreeSet::<PathBuf>::new();
         for (at, change) in pending.iter().enumerate() {
             let is_kept = match choice {
                 0 => true,
@@ -100,7 +113,8 @@ impl Tree {
                 2 => at < kept_max,
                 _ => random.coin(),
             };
-            if is_kept && !change.edits.iter().any(|(path, _)| lost.contains(path)) {
+            let is_cut_off = |path: &Path| path.ancestors().any(|above| lost.contains(above));
+            if is_kept && !change.edits.iter().any(|(path, _)| is_cut_off(path)) {
                 apply(&mut self.durable, change);
             } else {
                 lost.extend(change.edits.iter().map(|(path, _)| path.clone()));
@@ -204,6 +218,36 @@ mod tests {
             &["/c=File(1)"],
         ];
         assert_eq!(found, expected);
+    }
+
+    /// `/d` with file `old` is durable. It is then removed, and created again with file `new`.
+    fn recreated() -> Tree {
+        let mut tree = Tree::default();
+        tree.change(vec![("/d".into(), Some(Node::Directory))]);
+        create(&mut tree, "/d/old", 1);
+        ["/d", "/"].into_iter().for_each(|directory| tree.sync(Path::new(directory)));
+        for (path, node) in [("/d/old", None), ("/d", None), ("/d", Some(Node::Directory))] {
+            tree.change(vec![(path.into(), node)]);
+        }
+        create(&mut tree, "/d/new", 2);
+        tree
+    }
+
+    #[test]
+    fn the_removal_of_a_directory_spares_the_names_in_its_successor() {
+        let mut tree = recreated();
+        ["/d", "/"].into_iter().for_each(|directory| tree.sync(Path::new(directory)));
+        tree.crash(Loss::Everything, &mut Random::new(0));
+        assert_eq!(names(&tree), ["/d=Directory", "/d/new=File(2)"]);
+    }
+
+    #[test]
+    fn a_directory_and_its_successor_share_no_names() {
+        for seed in 0..200 {
+            let mut tree = recreated();
+            tree.crash(Loss::Random, &mut Random::new(seed));
+            assert!(tree.files().count() <= 1, "{:?}", names(&tree));
+        }
     }
 
     #[test]
