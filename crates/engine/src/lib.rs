@@ -36,6 +36,7 @@ mod recovery;
 mod request;
 mod settings;
 mod shard;
+mod shard_load;
 mod shared;
 mod slow;
 mod storage;

@@ -53,6 +53,9 @@ pub struct Config {
     pub buffered_bytes_max: usize,
     /// Bytes that a shard may have unsynced, or uncommitted, before it holds clients back.
     pub inflight_bytes_max: u64,
+    /// A shard drops the appends of other servers while its backlog exceeds both this and twice
+    /// `inflight_bytes_max`. Their leaders repeat them.
+    pub append_backlog_bytes: u64,
     /// WAL bytes of one stream after which it takes a checkpoint.
     pub checkpoint_bytes: u64,
     /// Size at which a stream's block file is closed.
@@ -81,6 +84,7 @@ impl Config {
             buffered_messages_max: 100_000,
             buffered_bytes_max: 128 << 20,
             inflight_bytes_max: 64 << 20,
+            append_backlog_bytes: 8 << 20,
             checkpoint_bytes: 32 << 20,
             block_bytes: store::stream::BLOCK_BYTES_DEFAULT,
             requests_max: 10_000,

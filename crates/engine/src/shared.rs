@@ -22,6 +22,7 @@ use crate::memory::WorkingMemory;
 use crate::message::Inbound;
 use crate::request::{ApiRequest, Quota, Stage};
 use crate::settings::{Config, Settings};
+use crate::shard_load::ShardLoad;
 use crate::slow::SlowWatch;
 use crate::storage::Storage;
 use crate::wal_batch::{Owner, WalStats};
@@ -45,6 +46,8 @@ pub struct Counters {
     pub repairs: AtomicU64,
     /// Times that a replica's state differed from its leader's at the same log index.
     pub digest_mismatches: AtomicU64,
+    /// Raft batches whose appends were dropped, because the receiving shard was too far behind.
+    pub shed_batches: AtomicU64,
     pub(crate) stopped_leaders: AtomicU64,
 }
 
@@ -61,6 +64,8 @@ pub(crate) struct Shared {
     pub(crate) wal: WalStats,
     pub(crate) counters: Counters,
     pub(crate) shards: Vec<Arc<Mailbox<ShardInput>>>,
+    /// One for each of `shards`.
+    pub(crate) shard_loads: Vec<ShardLoad>,
     pub(crate) meta: Mailbox<MetaInput>,
     pub(crate) api: Mailbox<ApiInput>,
     pub(crate) started: Timestamp,
@@ -89,6 +94,7 @@ impl Shared {
         Self {
             storage: Arc::new(Storage::new(&config, memory.cache_max(0))),
             shards: (0..config.shards).map(mailbox).collect(),
+            shard_loads: (0..config.shards).map(|_| ShardLoad::default()).collect(),
             meta: Mailbox::new(0, 0),
             api: Mailbox::new(config.requests_max, 0),
             settings: ArcSwap::from_pointee(settings),
@@ -251,11 +257,23 @@ impl Shared {
         let parts = multiraft::split_batch(batch, machine)
             .inspect_err(|error| tracing::debug!("JetStream ignored a Raft batch from node {from}: {error}"));
         for (machine, part) in parts.into_iter().flatten() {
-            match self.shards.get(machine) {
-                Some(shard) => shard.push(ShardInput::Raft(from, part)),
-                None => self.meta.push(MetaInput::Raft(from, part)),
+            if machine < self.shards.len() {
+                self.post_raft(machine, from, part);
+            } else {
+                self.meta.push(MetaInput::Raft(from, part));
             }
         }
+    }
+
+    /// A majority commits without this server, so nothing else slows the leaders down to its pace.
+    fn post_raft(&self, shard: usize, from: Node, mut batch: Bytes) {
+        let load = &self.shard_loads[shard];
+        if load.bytes() > self.config.append_backlog_bytes.max(2 * self.config.inflight_bytes_max) {
+            self.counters.shed_batches.fetch_add(1, Relaxed);
+            batch = multiraft::without_appends(&batch);
+        }
+        load.enqueue(batch.len());
+        self.shards[shard].push(ShardInput::Raft(from, batch));
     }
 
     fn dispatch(&self, from: Node, body: Body, mut data: Bytes) {

@@ -9,6 +9,8 @@ pub struct Limits {
     pub inflight_bytes_max: u64,
     /// Bytes of entries cached for lagging followers. Unapplied entries always stay in memory.
     pub tail_bytes_max: u64,
+    /// The same for the whole node. The groups that are awake get equal shares.
+    pub cache_bytes_max: u64,
     /// Bytes of entries in one append message.
     pub append_bytes_max: u64,
     /// Unacknowledged append messages per follower.
@@ -28,6 +30,7 @@ impl Default for Limits {
         Self {
             inflight_bytes_max: 16 << 20,
             tail_bytes_max: 1 << 20,
+            cache_bytes_max: 32 << 20,
             append_bytes_max: 1 << 20,
             appends_max: 64,
             window_bytes_max: 4 << 20,
@@ -66,13 +69,20 @@ pub(crate) struct Shared {
     pub(crate) config: NodeConfig,
     /// Servers that the owner reported down.
     pub(crate) down: Vec<NodeId>,
+    /// Bytes of entries that each group may cache now.
+    pub(crate) tail_bytes: u64,
     /// Discards the log lines of raft-rs; the owner logs role changes itself.
     pub(crate) logger: slog::Logger,
 }
 
 impl Shared {
     pub(crate) fn new(config: NodeConfig) -> Self {
-        Self { config, down: Vec::new(), logger: slog::Logger::root(slog::Discard, slog::o!()) }
+        Self {
+            config,
+            down: Vec::new(),
+            tail_bytes: config.limits.tail_bytes_max,
+            logger: slog::Logger::root(slog::Discard, slog::o!()),
+        }
     }
 
     pub(crate) fn is_down(&self, peer: PeerId) -> bool {

@@ -260,7 +260,7 @@ impl Group {
                 (solo.log.take_committed(solo.commit, limits.committed_bytes_max, 0), solo.take_write())
             }
             Core::Replica(replica) => {
-                let committed = replica.take_committed(limits);
+                let committed = replica.take_committed(shared);
                 replica.advance(shared, self.target.as_ref());
                 (committed, replica.take_write())
             }

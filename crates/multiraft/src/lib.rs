@@ -51,7 +51,7 @@ mod types;
 pub use codec::DecodeError;
 pub use config::{Limits, NodeConfig};
 pub use membership::{MEMBERS_MAX, Membership, SnapshotMeta};
-pub use message::split_batch;
+pub use message::{split_batch, without_appends};
 pub use node::Node;
 pub use output::{Output, Progress, ProposeError, Role, Status, Ticket};
 pub use start::{Start, StartError};

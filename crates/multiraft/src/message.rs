@@ -256,6 +256,24 @@ pub fn split_batch(
     Ok(frames.chunk_by(|left, right| left.0 == right.0).map(join).collect())
 }
 
+/// Copies a batch without its appends, for a receiver that has no room for entries. Heartbeats, votes and
+/// responses remain. The copy ends at the first malformed frame.
+#[must_use]
+pub fn without_appends(batch: &[u8]) -> Bytes {
+    let is_append = |mut body: &[u8]| {
+        (0..3).all(|_| take_number(&mut body, u64::MAX).is_ok())
+            && body.first() == Some(&(Kind::Append as u8))
+    };
+    let (version, mut input) = batch.split_at(batch.len().min(1));
+    let mut kept = version.to_vec();
+    while let Ok(frame) = take_frame(&mut input) {
+        if !is_append(&frame[FRAME_HEADER_LEN..]) {
+            kept.extend_from_slice(frame);
+        }
+    }
+    kept.into()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -342,6 +360,13 @@ mod tests {
         for (message, error) in cases {
             assert_eq!(decode_batch(&batch(&[message])), Err(error));
         }
+    }
+
+    #[test]
+    fn only_appends_are_shed() {
+        let all = Kind::ALL.map(|kind| message(300, kind));
+        let mixed = [&all[..], &[append("payload".into(), false)], &all].concat();
+        assert_eq!(without_appends(&batch(&mixed)), batch(&[&all[1..], &all[1..]].concat()));
     }
 
     #[test]

@@ -121,6 +121,24 @@ fn unacknowledged_bytes_per_follower_are_bounded() {
 }
 
 #[test]
+fn busy_groups_share_one_cache() {
+    for (count, is_cached) in [(1, true), (100, false)] {
+        let mut node = Node::new(NodeConfig::new(1));
+        (1..=count).map(GroupId).for_each(|group| node.add_group(group, trio()).unwrap());
+        node.tick();
+        let payload = Bytes::from(vec![0; 1 << 19]);
+        let mut batch = BytesMut::new();
+        let entries = vec![Entry { payload, ..entry(1, 1) }];
+        Message { entries, commit: 1, ..message(Kind::Append) }.encode(&mut batch);
+        let batch = batch.freeze();
+        node.step(PEER.node(), batch.clone()).unwrap();
+        settle(&mut node);
+        assert_eq!(node.status(GROUP).unwrap().applied, 1);
+        assert_eq!(!batch.is_unique(), is_cached, "{count} groups");
+    }
+}
+
+#[test]
 fn votes_and_acknowledgements_wait_for_the_sync() {
     let append = Message { entries: vec![entry(1, 1)], ..message(Kind::Append) };
     let cases = [

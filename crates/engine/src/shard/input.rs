@@ -40,6 +40,7 @@ impl Shard {
         match input {
             ShardInput::Stream(group, input) => self.handle_stream(group, input),
             ShardInput::Raft(from, batch) => {
+                self.received_bytes += batch.len();
                 if let Err(error) = self.raft.step(NodeId(from), batch) {
                     tracing::debug!("JetStream ignored a Raft batch from node {from}: {error}");
                 }

@@ -60,6 +60,7 @@ impl Shard {
         let Some(replica) = self.replicas.get_mut(&group) else { return };
         replica.role = role;
         if !role.is_leader() {
+            self.retained_bytes -= replica.retained_bytes;
             (replica.retained, replica.retained_bytes) = Default::default();
         }
         if matches!(role, Role::Draining { .. } | Role::Transferring) {

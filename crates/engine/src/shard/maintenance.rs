@@ -65,6 +65,7 @@ impl Shard {
             return;
         }
         self.maintenance.due = self.now.monotonic + ROUND;
+        self.shared.shard_loads[self.number].rounds.fetch_add(1, Relaxed);
         self.maintenance.rounds = self.maintenance.rounds.wrapping_add(1);
         for group in self.groups_where(needs_maintenance) {
             self.maintain_group(group);

@@ -79,6 +79,10 @@ pub(crate) struct Shard {
     wal_failure: Option<Failure>,
     /// Bytes proposed to replicated groups and not yet committed.
     uncommitted_bytes: u64,
+    /// The sum of `Replica::retained_bytes`.
+    retained_bytes: usize,
+    /// Bytes of the Raft batches in this turn.
+    received_bytes: usize,
     /// Leaders without a quorum that can append. They refuse messages, and do not count as uncommitted.
     blocked: BTreeSet<u64>,
     /// Running checkpoint jobs.
@@ -100,6 +104,7 @@ impl Shard {
         // The shard holds clients back instead: a refused proposal would lose assigned sequences.
         config.limits.inflight_bytes_max = u64::MAX;
         config.handover_ticks = leadership::HANDOVER_TICKS;
+        config.limits.cache_bytes_max = shared.config.inflight_bytes_max / 2;
         Self {
             number,
             mailbox: Arc::clone(&shared.shards[number]),
@@ -117,6 +122,8 @@ impl Shard {
             wal: raft::WalQueue::new(Batch { owner: Owner::Shard(number), ..Batch::default() }),
             wal_failure: None,
             uncommitted_bytes: 0,
+            retained_bytes: 0,
+            received_bytes: 0,
             blocked: BTreeSet::new(),
             jobs: 0,
             catch_ups: catch_up::CatchUps::default(),
@@ -266,6 +273,8 @@ impl Machine for Shard {
             }
         }
         self.settle();
+        let received = std::mem::take(&mut self.received_bytes);
+        self.shared.shard_loads[self.number].finish_turn(received, self.wal.unsynced_bytes);
         self.advance_shutdown();
         self.shared.memory.balance(&self.shared.storage.cache, &self.shared.usage.waiting, self.now.wall);
     }

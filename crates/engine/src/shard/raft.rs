@@ -160,6 +160,7 @@ impl Shard {
             }
             if replica.is_replicated && replica.role.is_leader() {
                 replica.retained_bytes += bytes;
+                self.retained_bytes += bytes;
                 replica.retained.extend(persist.entries);
             }
             return self.raft.persisted(id, ticket);
@@ -213,15 +214,16 @@ impl Shard {
         self.touch(group);
     }
 
-    /// Drops the entries of a memory stream's log that no follower needs, or that exceed its limit.
+    /// Drops the entries of a memory stream's log that no follower needs, or that exceed the shard's limit.
     pub(super) fn trim_retained(&mut self, group: u64) {
         let floor = self.retention_floor(group);
         let bytes_max = (self.shared.config.inflight_bytes_max / 2) as usize;
         let Some(replica) = self.replicas.get_mut(&group) else { return };
         while let Some(entry) =
-            replica.retained.pop_front_if(|entry| entry.index <= floor || replica.retained_bytes > bytes_max)
+            replica.retained.pop_front_if(|entry| entry.index <= floor || self.retained_bytes > bytes_max)
         {
             replica.retained_bytes -= entry.payload.len();
+            self.retained_bytes -= entry.payload.len();
         }
     }
 

@@ -4,7 +4,7 @@
 //! durable. A checkpoint can therefore never be ahead of the stored membership.
 
 use super::state::Replica;
-use crate::config::Limits;
+use crate::config::Shared;
 use crate::membership::Membership;
 use crate::output::Output;
 use crate::ready::{Committed, Receipt, Write};
@@ -36,10 +36,13 @@ impl Replica {
         }
     }
 
-    pub(crate) fn take_committed(&mut self, limits: &Limits) -> Option<Committed> {
+    pub(crate) fn take_committed(&mut self, shared: &Shared) -> Option<Committed> {
         let (limit, change) = (self.apply_limit(), self.pending_change().cloned());
-        let committed =
-            self.log_mut().take_committed(limit, limits.committed_bytes_max, limits.tail_bytes_max)?;
+        let committed = self.log_mut().take_committed(
+            limit,
+            shared.config.limits.committed_bytes_max,
+            shared.tail_bytes,
+        )?;
         self.raft.raft_log.applied = committed.through.index;
         if let Some(entry) = change.filter(|entry| entry.index == committed.through.index) {
             self.install_membership(membership_of(&entry));
