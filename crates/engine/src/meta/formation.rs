@@ -145,6 +145,7 @@ impl Meta {
         }
         self.stop_raft();
         (self.catalogue, self.unstarted) = (Catalogue::default(), None);
+        self.is_catalogue_suspect = false;
         self.reconcile_all();
         true
     }
@@ -212,6 +213,7 @@ impl Meta {
             self.catalogue = previous;
             return Err(unwritable());
         }
+        self.is_catalogue_suspect = false;
         tracing::warn!("JetStream meta group was rescued: it continues from this server's catalogue");
         self.reconcile_all();
         Ok(())

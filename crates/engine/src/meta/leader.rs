@@ -17,7 +17,7 @@ use super::decide::{Decision, Planner};
 use super::{GROUP, Meta};
 use crate::advisory;
 use crate::catalogue::{Asset, Catalogue, Command, META_GROUP, Node, ReplicaId};
-use crate::cluster::GroupView;
+use crate::cluster::{GroupView, peer_id};
 use crate::dead_letter_cycles::PendingGuard;
 use crate::draft::Draft;
 use crate::frame::Survivor;
@@ -74,6 +74,8 @@ fn stream_of(change: &Change) -> Option<(Arc<str>, String)> {
 
 impl Meta {
     pub(super) fn promote(&mut self) {
+        // Only a leader withdraws a refusal, and the one that refused this server is gone.
+        self.peers.refusal = None;
         // Barrier tokens must increase from one term to the next.
         let token = self.applied.term << 40;
         self.leader =
@@ -83,8 +85,8 @@ impl Meta {
             self.publish_view();
             let info = self.shared.cluster.load().meta.cluster.clone();
             let body = DomainLeaderElected {
-                leader: info.leader,
-                replicas: info.replicas,
+                leader: peer_id(&info.leader),
+                replicas: self.shared.cluster.load().with_self(info.replicas),
                 cluster: info.name,
                 domain: self.shared.domain(),
             };

@@ -58,6 +58,8 @@ pub(crate) struct Meta {
     /// Data on disk that no shard has opened.
     orphans: BTreeMap<u64, GroupLog>,
     is_wal_intact: bool,
+    /// Damage may have left the catalogue older than the one that this server has acted on.
+    is_catalogue_suspect: bool,
     is_usage_stale: bool,
     peers: peers::Peers,
     /// Peers and the cluster view need an update before the turn ends.
@@ -72,6 +74,8 @@ impl Meta {
     pub(crate) fn new(shared: Arc<Shared>, recovered: Recovered) -> Self {
         let mut config = NodeConfig::new(shared.host.random());
         config.limits.inflight_bytes_max = u64::MAX;
+        let is_catalogue_suspect = recovered.identity.has_peers
+            && (recovered.identity.is_meta_retired || recovered.meta.start.is_none());
         let mut meta = Self {
             outgoing: shared.host.publisher(),
             raft: multiraft::Node::new(config),
@@ -90,6 +94,7 @@ impl Meta {
             streams: BTreeMap::new(),
             orphans: recovered.streams,
             is_wal_intact: recovered.is_wal_intact,
+            is_catalogue_suspect,
             is_usage_stale: false,
             peers: peers::Peers::new(&shared),
             has_news: true,

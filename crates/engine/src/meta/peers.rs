@@ -21,6 +21,8 @@ const HEARTBEAT_TICKS: u64 = 3;
 const SILENT_TICKS: u64 = 15;
 /// Ticks that one WAL write may take before the server withdraws from Raft.
 const STALL_TICKS: u64 = 100;
+/// Ticks without a maintenance round after which a shard counts as blocked. A round is due every ten.
+const BLOCKED_TICKS: u64 = 20;
 
 /// One process of another JetStream server.
 pub(super) struct Peer {
@@ -70,6 +72,8 @@ pub(super) struct Peers {
     sequence: u64,
     /// `WalStats::activity`, and for how many ticks that write has been running.
     wal_activity: (u64, u64),
+    /// `ShardLoad::rounds` of each shard, and for how many ticks it has not changed.
+    shard_rounds: Vec<(u64, u64)>,
 }
 
 impl Peers {
@@ -80,6 +84,7 @@ impl Peers {
         let witnesses = identity::load_witnesses(&shared.storage);
         Self {
             routes: shared.host.routes(),
+            shard_rounds: vec![(0, 0); shared.shards.len()],
             saved_witnesses: witnesses.clone(),
             witnesses,
             ..Self::default()
@@ -134,8 +139,24 @@ impl Meta {
                 "JetStream: a WAL write has taken 10s; other servers take over until the disk responds"
             );
         }
+        self.watch_shards();
         if self.ticks.is_multiple_of(HEARTBEAT_TICKS) {
             self.refresh_routes();
+        }
+    }
+
+    /// Hibernating followers trust their leader while its server sends heartbeats. If its shard is blocked,
+    /// they have to wake up and find that out.
+    fn watch_shards(&mut self) {
+        for (load, (rounds, ticks)) in self.shared.shard_loads.iter().zip(&mut self.peers.shard_rounds) {
+            let before = std::mem::replace(rounds, load.rounds.load(Relaxed));
+            *ticks = if *rounds == before { *ticks + 1 } else { 0 };
+            if *ticks == BLOCKED_TICKS && self.shared.counters.leaders.load(Relaxed) > 0 {
+                tracing::warn!(
+                    "JetStream: a shard has been blocked for over 1s; other servers may take over its streams"
+                );
+                self.shared.counters.stopped_leaders.fetch_add(1, Relaxed);
+            }
         }
     }
 

@@ -279,7 +279,7 @@ impl Meta {
             return;
         }
         let position = Position { index: catalogue.applied, term: state.term };
-        self.catalogue = catalogue;
+        (self.catalogue, self.is_catalogue_suspect) = (catalogue, false);
         if self.raft.restore(GROUP, SnapshotMeta { position, membership }) {
             (self.applied, self.saved) = (position, position.index);
             self.servers_changed();

@@ -1,7 +1,8 @@
 //! Brings the directory and the local replicas in line with the committed catalogue.
 //!
 //! This works the same after a commit, a snapshot and a restart. Data is deleted only when the catalogue says
-//! that its stream is deleted or has finished moving away.
+//! that its stream is deleted or has finished moving away. The recovered catalogue may be older than the data
+//! on disk, so data that it does not assign to this server stays until the catalogue is current.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -79,6 +80,17 @@ impl Meta {
             || self.identity.has_pending_amnesia(&self.catalogue) && self.identity.amnesia.covers(asset.group)
     }
 
+    /// An outdated catalogue would recreate a replica that has been removed, or take a replica back to an id
+    /// that it has given up.
+    fn may_open(&self, asset: &Asset) -> bool {
+        // A directory without a log may have been deleted, and have returned in a power loss.
+        let is_known = |log: &GroupLog| match &log.descriptor {
+            Some(own) => own.replica.peer().serial() <= asset.assignment.version,
+            None => log.end().index > 0,
+        };
+        !self.is_catalogue_suspect || self.orphans.get(&asset.group).is_some_and(is_known)
+    }
+
     fn put_stream(&mut self, asset: Arc<Asset>) {
         let group = asset.group;
         let known = self.streams.remove(&group);
@@ -88,10 +100,14 @@ impl Meta {
         let is_local = asset.assignment.replica_on(self.identity.node).is_some();
         let account = accounts::entry(&self.shared, &asset.account);
         let entry = account.put_stream(&asset, is_local);
-        let log = self.orphans.remove(&group);
-        let has_data = log.is_some() || known.as_ref().is_some_and(|known| known.is_hosted);
-        let is_hosted = is_local || has_data && !asset.assignment.is_settled;
+        let was_hosted = known.as_ref().is_some_and(|known| known.is_hosted);
+        let is_hosted = if was_hosted {
+            is_local || !asset.assignment.is_settled
+        } else {
+            is_local && self.may_open(&asset)
+        };
         if is_hosted {
+            let log = self.orphans.remove(&group);
             let is_recovering = self.shared.health.progress() == Progress::Catalogue;
             self.shared.health.expect(is_recovering.into());
             // A damaged WAL without a trace of the stream may have lost all of it.
@@ -113,7 +129,7 @@ impl Meta {
             if is_updated {
                 self.shared.shard(group).push_in_order(ShardInput::Stream(group, StreamInput::Reconfigure));
             }
-        } else if has_data {
+        } else if was_hosted {
             self.shared.post(group, StreamInput::Destroy { is_deleted: false });
         }
         let remote_usage = known.map(|known| known.remote_usage).unwrap_or_default();
@@ -152,14 +168,21 @@ impl Meta {
         }
     }
 
-    /// Removes what deleted streams left behind in a crash.
+    /// Removes the leftovers of streams that were deleted or have moved away.
     pub(super) fn sweep_orphans(&mut self) {
         let is_catalogue_complete =
             if self.identity.has_peers { self.is_current() } else { self.is_wal_intact };
-        if is_catalogue_complete {
-            for (group, _) in self.orphans.extract_if(.., |group, _| self.catalogue.is_deleted(*group)) {
-                self.shared.post(group, StreamInput::Destroy { is_deleted: true });
+        if !is_catalogue_complete {
+            return;
+        }
+        let is_obsolete = |group: u64| match self.catalogue.group(group) {
+            Some(asset) => {
+                asset.assignment.is_settled && asset.assignment.replica_on(self.identity.node).is_none()
             }
+            None => self.catalogue.is_deleted(group),
+        };
+        for (group, _) in self.orphans.extract_if(.., |group, _| is_obsolete(*group)) {
+            self.shared.post(group, StreamInput::Destroy { is_deleted: self.catalogue.is_deleted(group) });
         }
     }
 
