@@ -62,8 +62,21 @@ impl Host for SimHost {
                 speaks_frames: true,
             })
         };
-        let peers: Vec<_> = connected.filter_map(describe).collect();
-        Routes { cluster_name: "sim".to_owned(), configured: configured - 1, reached: peers.len(), peers }
+        let mut peers: Vec<_> = connected.filter_map(describe).collect();
+        let reached = peers.len();
+        for (other, id, until) in &world.lingering {
+            if *other != self.server
+                && *until > world.clock.now
+                && peers.iter().all(|peer| peer.server_id != *id)
+            {
+                peers.push(RoutedPeer {
+                    server_id: Arc::clone(id),
+                    name: server_name(*other),
+                    speaks_frames: true,
+                });
+            }
+        }
+        Routes { cluster_name: "sim".to_owned(), configured: configured - 1, reached, peers }
     }
 
     fn write_wal(&self, batch: Batch) {
@@ -86,6 +99,7 @@ impl Host for SimHost {
 
     fn spawn(&self, job: Job) {
         let world = &mut *self.world.lock();
+        assert!(!world.planted.is(Plant::JobsPanic), "planted panic");
         if !world.planted.is(Plant::JobsDropped) {
             let time = world.soon(world.conditions.job_delay);
             world.schedule(self.server, time, Event::Job(job));
@@ -163,6 +177,7 @@ impl Publisher for SimHost {
         let to = world.endpoints.iter().position(|endpoint| endpoint.id.as_deref() == Some(server_id));
         let to = to.filter(|to| world.is_connected(self.server, *to) && !self.disk.is_down());
         let (Some(to), Some(from)) = (to, world.endpoints[self.server].id.clone()) else { return false };
+        world.record_traffic(parts);
         let mut frame = parts.concat();
         if lane == Lane::Append && world.planted.is(Plant::AppendsAltered) {
             alter_append(&mut frame[parts[0].len()..]);

@@ -31,6 +31,7 @@ enum Phase {
 
 struct Thread {
     machine: Box<dyn Machine>,
+    is_shard: bool,
     is_woken: Arc<AtomicBool>,
     due: u64,
 }
@@ -38,6 +39,8 @@ struct Thread {
 pub(crate) struct Process {
     pub(crate) engine: Engine,
     pub(crate) paused_until: u64,
+    /// Until then the shards take no turns, while the rest of the process runs.
+    pub(crate) shards_blocked_until: u64,
     host: SimHost,
     wal: Arc<Mutex<Option<WalWriter>>>,
     wal_due: u64,
@@ -53,13 +56,22 @@ impl Process {
             Engine::open(Arc::new(host.clone()), config, settings, Arc::default())?;
         *wal.lock() = Some(writer);
         let mut threads = Vec::new();
-        for (_, build) in machines {
+        for (name, build) in machines {
             let (machine, is_woken) = (build(), Arc::new(AtomicBool::new(true)));
             let flag = Arc::clone(&is_woken);
             machine.set_waker(Box::new(move || flag.store(true, Relaxed)));
-            threads.push(Thread { machine, is_woken, due: NEVER });
+            threads.push(Thread { machine, is_shard: name.starts_with("shard"), is_woken, due: NEVER });
         }
-        Ok(Self { engine, paused_until: 0, host, wal, wal_due: NEVER, threads, phase: Phase::Recovering })
+        Ok(Self {
+            engine,
+            paused_until: 0,
+            shards_blocked_until: 0,
+            host,
+            wal,
+            wal_due: NEVER,
+            threads,
+            phase: Phase::Recovering,
+        })
     }
 
     pub(crate) fn is_serving(&self) -> bool {
@@ -87,8 +99,9 @@ impl Process {
                 thread.is_woken.store(false, Relaxed);
                 thread.due = thread.due.min(world.soon(world.conditions.thread_delay));
             }
-            if thread.due < next.0 {
-                next = (thread.due, Task::Machine(number));
+            let due = if thread.is_shard { thread.due.max(self.shards_blocked_until) } else { thread.due };
+            if due < next.0 {
+                next = (due, Task::Machine(number));
             }
         }
         (next.0.max(self.paused_until), next.1)

@@ -41,9 +41,11 @@ impl Server {
         let index = state.endpoints.len();
         state.endpoints.push(Endpoint::default());
         state.clock_offsets.push(0);
+        let needs_keys = state.planted.is(Plant::KeysKept);
         let random = &mut state.random;
         let cipher = random.choose([Cipher::ChaCha20Poly1305, Cipher::Aes256Gcm]);
-        let keys = (index == 0 && random.one_in(6)).then(|| Keys::new(cipher, random.next_u64()));
+        let keys =
+            (index == 0 && random.one_in(6) || needs_keys).then(|| Keys::new(cipher, random.next_u64()));
         let disk = FaultDisk::new(random.next_u64());
         drop(state);
         Self {
@@ -63,7 +65,7 @@ impl Server {
         self.process.as_ref().filter(|process| process.is_serving()).map(|process| &process.engine)
     }
 
-    /// Each start has its own number of shards and checkpoint interval.
+    /// Each start has its own number of shards, checkpoint interval and limit on bytes in flight.
     fn config(&mut self) -> Config {
         let world = &mut *self.world.lock();
         let (name, boot) = (server_name(self.index), world.next_id());
@@ -85,6 +87,8 @@ impl Server {
             },
             shards: 1 + random.index(3),
             checkpoint_bytes: 500 << random.below(7),
+            inflight_bytes_max: random.choose([2 << 10, 16 << 10, 64 << 20, 64 << 20]),
+            append_backlog_bytes: 0,
             block_bytes: store::stream::BLOCK_BYTES_MIN,
             ..Config::new(&name, world.planted.wrap_disk(self.disk.clone()), "/store".into(), wal)
         }

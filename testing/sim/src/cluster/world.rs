@@ -88,6 +88,10 @@ pub(crate) struct World {
     pub(crate) conditions: Conditions,
     pub(crate) client_inbox: VecDeque<Message>,
     pub(crate) planted: Planted,
+    /// Covers the time and content of every message and frame so far.
+    pub(crate) traffic: crc32fast::Hasher,
+    /// Ended processes whose routes look open until this time, as after a power loss.
+    pub(super) lingering: Vec<(usize, Arc<str>, u64)>,
     pub(super) endpoints: Vec<Endpoint>,
     pub(super) clock_offsets: Vec<i64>,
     /// Broken links by sender and receiver.
@@ -103,6 +107,8 @@ impl World {
             conditions: Conditions::CALM,
             client_inbox: VecDeque::new(),
             planted,
+            traffic: crc32fast::Hasher::new(),
+            lingering: Vec::new(),
             endpoints: Vec::new(),
             clock_offsets: Vec::new(),
             broken: BTreeMap::new(),
@@ -123,6 +129,18 @@ impl World {
     pub(super) fn schedule(&mut self, server: usize, time: u64, event: Event) {
         let id = self.next_id();
         self.endpoints[server].events.insert((time, id), event);
+    }
+
+    pub(super) fn record_traffic(&mut self, parts: &[&[u8]]) {
+        self.traffic.update(&self.clock.now.to_le_bytes());
+        parts.iter().for_each(|part| self.traffic.update(part));
+    }
+
+    /// Keeps the running process of `server` among its peers' routes for `duration`, even if it ends.
+    pub(crate) fn linger(&mut self, server: usize, duration: u64) {
+        let now = self.clock.now;
+        self.lingering.retain(|(own, _, until)| *own != server && *until > now);
+        self.lingering.extend(self.endpoints[server].id.clone().map(|id| (server, id, now + duration)));
     }
 
     pub(crate) fn step_clock(&mut self, server: usize, step: i64) {
@@ -195,6 +213,7 @@ impl World {
     /// Publishes a message on server `from`. Returns whether it has a receiver.
     pub(crate) fn publish(&mut self, from: usize, account: &str, mut message: Message) -> bool {
         self.planted.alter_message(&mut message);
+        self.record_traffic(&[&message.to, &message.headers, &message.body].map(String::as_bytes));
         tracing::trace!(
             "n{from} > {} {:?} {:?} {:.900}",
             message.to,

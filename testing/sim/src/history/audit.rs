@@ -97,10 +97,10 @@ impl StreamHistory {
         }
     }
 
-    fn check_losses(&self, contents: &Contents, clock: Clock) -> Checked {
-        for (&sequence, &operation) in &self.stored {
-            let is_explained =
-                contents.messages.contains_key(&sequence) || self.may_be_gone(operation, sequence, clock);
+    pub(crate) fn check_losses(&self, contents: &Contents, clock: Clock) -> Checked {
+        for (&sequence, &operation) in self.stored.iter().filter(|_| !self.may_lose_data) {
+            let is_explained = contents.messages.contains_key(&sequence)
+                || self.may_be_gone(operation, sequence, contents, clock);
             ensure!(is_explained || !self.is_damaged, SilentDamage, "{}: {sequence} is gone", self.name);
             ensure!(
                 is_explained,
@@ -121,7 +121,8 @@ impl StreamHistory {
                 let is_explained = match self.stored.get(&sequence) {
                     Some(holder) => *holder == operation,
                     None => {
-                        sequence <= contents.last_sequence && self.may_be_gone(operation, sequence, clock)
+                        sequence <= contents.last_sequence
+                            && self.may_be_gone(operation, sequence, contents, clock)
                     }
                 };
                 ensure!(is_explained, Batch, "{}: the batch at {start} lacks {sequence}", self.name);
@@ -219,7 +220,7 @@ impl StreamHistory {
                 .letters
                 .get(&operation)
                 .copied()
-                .unwrap_or_else(|| self.may_exceed_limits(operation, sequence, clock));
+                .unwrap_or_else(|| self.may_exceed_limits(operation, sequence, contents, clock));
             let is_explained = is_settled
                 || contents.messages.contains_key(&sequence)
                 || self.removed.contains(&sequence)

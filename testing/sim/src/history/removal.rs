@@ -3,16 +3,23 @@
 use api::jetstream::stream::{Retention, StreamConfig};
 
 use super::stream::{Published, StreamHistory};
+use crate::cluster::Contents;
 use crate::time::Clock;
 
 /// An upper bound for a message's headers and storage overhead.
 const OVERHEAD_MAX: usize = 200;
 
 impl StreamHistory {
-    pub(super) fn may_be_gone(&self, operation: u64, sequence: u64, clock: Clock) -> bool {
+    pub(super) fn may_be_gone(
+        &self,
+        operation: u64,
+        sequence: u64,
+        contents: &Contents,
+        clock: Clock,
+    ) -> bool {
         self.removed.contains(&sequence)
             || self.may_be_deleted(operation, sequence)
-            || self.may_exceed_limits(operation, sequence, clock)
+            || self.may_exceed_limits(operation, sequence, contents, clock)
             || self.may_be_consumed(operation, sequence)
     }
 
@@ -31,7 +38,13 @@ impl StreamHistory {
             || self.later(operation, sequence).any(|later| later.rolls_up && later.subject == *subject)
     }
 
-    pub(super) fn may_exceed_limits(&self, operation: u64, sequence: u64, clock: Clock) -> bool {
+    pub(super) fn may_exceed_limits(
+        &self,
+        operation: u64,
+        sequence: u64,
+        contents: &Contents,
+        clock: Clock,
+    ) -> bool {
         let message = &self.published[&operation];
         let later = || self.later(operation, sequence);
         let size = |message: &Published| message.subject.len() + message.payload.len() + OVERHEAD_MAX;
@@ -39,7 +52,7 @@ impl StreamHistory {
         let successors = later().filter(|later| later.subject == message.subject).count();
         let reaches = |value: u64, limit: i64| limit > 0 && value >= limit as u64;
         let exceeds = |config: &StreamConfig| {
-            reaches(self.last_sequence.saturating_sub(sequence), config.max_msgs)
+            reaches(contents.last_sequence.saturating_sub(sequence), config.max_msgs)
                 || reaches(bytes as u64, config.max_bytes)
                 || reaches(successors as u64, config.max_msgs_per_subject)
                 || reaches(clock.now + clock.skew - message.sent_at, config.max_age.0)

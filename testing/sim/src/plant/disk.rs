@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-use store::disk::fault::FaultDisk;
+use store::disk::fault::{EIO, Effect, FaultDisk, Operation, Rule};
 use store::disk::{Disk, File, Open, Result};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,7 +26,8 @@ pub(super) struct BrokenDisk {
 #[derive(Debug)]
 struct BrokenFile {
     inner: Arc<dyn File>,
-    skips_syncs: bool,
+    /// The disk on which each sync fails once. `None` if syncs are skipped.
+    flaky_disk: Option<FaultDisk>,
     is_active: Arc<AtomicBool>,
 }
 
@@ -43,7 +44,9 @@ impl File for BrokenFile {
         if !self.is_active.load(Relaxed) {
             return self.inner.sync();
         }
-        if self.skips_syncs { Ok(()) } else { self.inner.sync().or_else(|_| self.inner.sync()) }
+        let Some(disk) = &self.flaky_disk else { return Ok(()) };
+        disk.inject(Rule::new(Operation::Sync, Effect::Fail(EIO)).once());
+        self.inner.sync().or_else(|_| self.inner.sync())
     }
 
     fn set_len(&self, len: u64) -> Result<()> {
@@ -64,9 +67,11 @@ impl Disk for BrokenDisk {
         let (inner, is_active) = (self.inner.open(path, how)?, Arc::clone(&self.is_active));
         Ok(match self.defect {
             Defect::SyncIgnored(part) if path.to_string_lossy().contains(part) => {
-                Arc::new(BrokenFile { inner, skips_syncs: true, is_active })
+                Arc::new(BrokenFile { inner, flaky_disk: None, is_active })
             }
-            Defect::SyncRetried => Arc::new(BrokenFile { inner, skips_syncs: false, is_active }),
+            Defect::SyncRetried if path.extension().is_some_and(|extension| extension == "blk") => {
+                Arc::new(BrokenFile { inner, flaky_disk: Some(self.inner.clone()), is_active })
+            }
             _ => inner,
         })
     }

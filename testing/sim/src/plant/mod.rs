@@ -19,7 +19,7 @@ pub enum Plant {
     SyncIgnored(&'static str),
     /// The disk skips the syncs of the WAL shortly before the last power loss. No later write exposes the loss.
     LastSyncsIgnored,
-    /// The disk repeats a failed sync and reports the second result.
+    /// Syncs of block files fail. The disk repeats them and reports the second result.
     SyncRetried,
     /// The disk does not replace a stream's key file when the master key changes.
     KeysKept,
@@ -27,6 +27,8 @@ pub enum Plant {
     DamageUnreported,
     /// The host never runs background jobs.
     JobsDropped,
+    /// The host panics when it is given a background job.
+    JobsPanic,
     /// The host drops snapshot and repair frames.
     BulkLaneDropped,
     /// The host changes message subjects inside Raft appends, and corrects the checksum.

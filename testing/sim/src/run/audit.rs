@@ -25,7 +25,7 @@ const SEGMENTS_MAX: u64 = 8;
 /// A stream of the catalogue, and its replicas with the leader first.
 pub(super) struct Replicas {
     config: Arc<StreamConfig>,
-    images: Vec<Image>,
+    pub(super) images: Vec<Image>,
 }
 
 impl Replicas {
@@ -68,6 +68,7 @@ impl Run {
         {
             return Err(violation!(Stuck, "no answer to {request}"));
         }
+        self.check_losses()?;
         self.check_progress()?;
         let before = self.await_convergence()?;
         let mut infos = Vec::new();
@@ -201,14 +202,29 @@ impl Run {
         Ok(survey)
     }
 
-    /// Every stream accepts a message, unless it is full. A leader may be handing over just now.
-    fn check_progress(&mut self) -> Checked {
-        let present = self.clients.streams.values().filter(|stream| stream.existence == Existence::Present);
-        let mut waiting = Vec::from_iter(present.map(|stream| stream.name.clone()));
-        waiting.retain(|name| name != COPY);
+    /// Runs before the probes, which would take the sequences of messages lost at the end of a stream.
+    fn check_losses(&mut self) -> Checked {
+        for (name, replicas) in self.await_convergence()? {
+            // A damaged stream reports its loss when it is next used.
+            let stream = self.clients.streams.get(&name).filter(|stream| !stream.is_damaged);
+            if let Some((stream, contents)) = stream.zip(replicas.contents()) {
+                stream.check_losses(contents, self.clients.clock)?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn writable_streams(&self) -> Vec<String> {
         let account = self.cluster.servers[0].engine().and_then(|engine| engine.directory().account(ACCOUNT));
-        waiting
-            .retain(|name| account.as_ref().is_some_and(|account| account.stream(name.as_bytes()).is_some()));
+        let is_listed =
+            |name: &String| account.as_ref().is_some_and(|account| account.stream(name.as_bytes()).is_some());
+        let present = self.clients.streams.values().filter(|stream| stream.existence == Existence::Present);
+        present.map(|stream| stream.name.clone()).filter(|name| name != COPY && is_listed(name)).collect()
+    }
+
+    /// Every stream accepts a message, unless it is full. A leader may be handing over just now.
+    pub(super) fn check_progress(&mut self) -> Checked {
+        let mut waiting = self.writable_streams();
         for attempt in 0..8 {
             let probes = Vec::from_iter(waiting.drain(..).map(|name| (self.clients.probe(&name), name)));
             self.advance(ANSWER_TIME << attempt)?;
@@ -278,9 +294,11 @@ impl Run {
                 (&engine.config().server_name, engine.wal_stats().held.load(Relaxed) / SEGMENT_BYTES);
             ensure!(segments <= SEGMENTS_MAX, LogGrows, "{name} holds {segments} WAL segments");
             let counters = engine.counters();
-            for (what, counter) in
-                [("snapshots installed", &counters.snapshots), ("repairs", &counters.repairs)]
-            {
+            for (what, counter) in [
+                ("snapshots installed", &counters.snapshots),
+                ("repairs", &counters.repairs),
+                ("shed batches", &counters.shed_batches),
+            ] {
                 *self.counts.entry(what).or_default() += counter.swap(0, Relaxed);
             }
         }

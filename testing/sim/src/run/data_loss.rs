@@ -11,6 +11,8 @@ use crate::message::{ACCOUNT, SYSTEM_ACCOUNT};
 use crate::rule::Checked;
 use crate::time::SECOND;
 
+pub(super) const CATALOGUE: &str = "/store/catalogue";
+
 impl Run {
     pub(super) fn play_round(&mut self) -> Checked {
         let victim = self.random.index(self.size());
@@ -50,13 +52,33 @@ impl Run {
                     json!({"peer": server_name(victim)}),
                 );
             }
+            7 => self.replace_catalogue(victim, backup.0.read(Path::new(CATALOGUE))),
             _ => {}
         }
         self.work(steps, fault_interval)
     }
 
+    /// Puts an old catalogue file back, or removes the file. No stream may suffer, not even an unreplicated one.
+    pub(super) fn replace_catalogue(&mut self, victim: usize, old: Option<Vec<u8>>) {
+        self.note("outdated catalogues", victim);
+        self.cluster.servers[victim].cut_power();
+        self.damaged_servers.insert(victim);
+        let (disk, path) = (&self.cluster.servers[victim].disk, Path::new(CATALOGUE));
+        match old {
+            Some(old) => disk.alter(path, |bytes| *bytes = old),
+            None => disk.vanish(path),
+        };
+    }
+
     fn stop_for_data_loss(&mut self, victim: usize, what: &'static str) {
         self.note(what, victim);
+        let account =
+            self.cluster.servers[victim].engine().and_then(|engine| engine.directory().account(ACCOUNT));
+        if !self.round.has_data_loss {
+            let elsewhere =
+                account.iter().flat_map(|account| account.sorted()).filter(|entry| !entry.is_local());
+            self.round.spared = elsewhere.map(|entry| entry.name.to_string()).collect();
+        }
         self.cluster.servers[victim].cut_power();
         self.damaged_servers.insert(victim);
         self.round.has_data_loss = true;

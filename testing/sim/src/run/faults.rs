@@ -23,6 +23,7 @@ impl Run {
                 "clock steps"
             }
             10 | 11 => self.change_conditions(),
+            12 if self.random.one_in(2) => self.block_shards(index),
             12 => self.pause(index),
             13..=16 => self.partition(index),
             17..=19 => {
@@ -39,6 +40,7 @@ impl Run {
         let server = &mut self.cluster.servers[index];
         match self.random.below(9) {
             0 | 1 => {
+                self.cluster.world.lock().linger(index, self.random.below(3) * SECOND);
                 server.cut_power();
                 if self.random.one_in(3) {
                     server.disk.crash_at(1 + self.random.below(40));
@@ -68,6 +70,15 @@ impl Run {
         let until = self.cluster.clock().now + self.random.below(4 * SECOND);
         self.cluster.servers[index].process.iter_mut().for_each(|process| process.paused_until = until);
         "pauses"
+    }
+
+    fn block_shards(&mut self, index: usize) -> &'static str {
+        let until = self.cluster.clock().now + self.random.below(6 * SECOND);
+        self.cluster.servers[index]
+            .process
+            .iter_mut()
+            .for_each(|process| process.shards_blocked_until = until);
+        "blocked shards"
     }
 
     fn break_disk(&mut self, index: usize) -> &'static str {
@@ -194,7 +205,10 @@ impl Run {
         for server in &mut self.cluster.servers {
             // This postpones a planned power loss beyond the run.
             server.disk.crash_at(u64::from(u32::MAX));
-            server.process.iter_mut().for_each(|process| process.paused_until = 0);
+            server
+                .process
+                .iter_mut()
+                .for_each(|process| (process.paused_until, process.shards_blocked_until) = (0, 0));
             if server.has_disk_errors {
                 server.kill();
             }

@@ -4,6 +4,8 @@ mod audit;
 mod data_loss;
 mod faults;
 mod state;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -30,6 +32,8 @@ pub struct Outcome {
     pub violation: Option<Violation>,
     /// How often each kind of fault and event occurred.
     pub counts: BTreeMap<&'static str, u64>,
+    /// A checksum of the time and content of all messages and frames.
+    pub traffic: u32,
 }
 
 impl Scenario {
@@ -52,6 +56,7 @@ impl Scenario {
         });
         run.counts
             .extend([("acknowledged publishes", run.clients.acknowledged), ("events", run.cluster.events)]);
-        Outcome { violation: result.err(), counts: run.counts }
+        let traffic = run.cluster.world.lock().traffic.clone().finalize();
+        Outcome { violation: result.err(), counts: run.counts, traffic }
     }
 }

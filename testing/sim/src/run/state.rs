@@ -22,6 +22,8 @@ pub(super) struct Round {
     pub(super) restarted: BTreeSet<usize>,
     /// A server of a cluster has lost data on disk.
     pub(super) has_data_loss: bool,
+    /// Streams that had no replica on that server.
+    pub(super) spared: BTreeSet<String>,
     /// A server whose removal was requested. It is wiped at the end of the round.
     pub(super) removed: Option<usize>,
 }
@@ -73,20 +75,33 @@ impl Run {
             self.play_round()?;
             self.recover_and_audit()?;
         }
-        // Everything that the last audit saw must be durable, and so must the writes after it.
+        self.end_with_power_loss()
+    }
+
+    /// Everything that the last audit saw must be durable, and so must a message acknowledged just now.
+    fn end_with_power_loss(&mut self) -> Checked {
         self.cluster.world.lock().planted.is_ending.store(true, Relaxed);
-        self.work(4, 0)?;
+        self.check_progress()?;
         self.cluster.servers.iter_mut().for_each(|server| server.cut_power());
+        if self.random.one_in(2) {
+            // The clients are back before the audit.
+            self.start_all()?;
+            self.advance(20 * MILLISECOND)?;
+            for name in self.writable_streams() {
+                self.clients.probe(&name);
+            }
+        }
         self.recover_and_audit()
     }
 
-    fn grow_to(&mut self, servers: usize) -> Checked {
+    pub(super) fn grow_to(&mut self, servers: usize) -> Checked {
         self.cluster.servers.iter_mut().for_each(|server| server.kill());
         (self.size()..servers).for_each(|_| self.cluster.add_server(self.syncs_lazily));
         // In a cluster with `sync_interval`, only replicated streams survive a power loss.
         let fewest = if self.syncs_lazily { 3 } else { 1 };
-        self.clients.replica_counts =
-            [fewest, 3, 3, 3, 5, 5].map(|count: i64| count.min(servers as i64)).into();
+        self.clients.replica_counts = [fewest, fewest, fewest.max(2), 3, 3, 3, 3, 3, 4, 5, 5, 5]
+            .map(|count: i64| count.min(servers as i64))
+            .into();
         self.start_all()?;
         if self.random.one_in(4) {
             self.work(15, 4)?;
@@ -175,7 +190,7 @@ impl Run {
             let tolerated = stream.fewest_replicas() / 2;
             stream.may_lose_data |=
                 stream.config.storage == Storage::Memory && self.round.restarted.len() > tolerated;
-            if self.round.has_data_loss && tolerated == 0 {
+            if self.round.has_data_loss && tolerated == 0 && !self.round.spared.contains(&stream.name) {
                 (stream.may_lose_data, stream.is_damaged) = (true, true);
             }
         }

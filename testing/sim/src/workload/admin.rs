@@ -26,7 +26,7 @@ impl Clients {
         }
     }
 
-    fn create_stream(&mut self, config: StreamConfig) {
+    pub(crate) fn create_stream(&mut self, config: StreamConfig) {
         let name = config.name.clone();
         self.call(
             &name,

@@ -108,6 +108,8 @@ impl Clients {
             59..=79 if !self.deliveries.is_empty() => {
                 (0..=self.random.below(5)).for_each(|_| self.answer_delivery())
             }
+            80 | 81 => self.create_unattended_consumer(&stream),
+            82 => self.pause_consumer(&stream),
             _ => self.pull(&stream),
         }
     }

@@ -1,13 +1,14 @@
 //! Consumer management, pulls and acknowledgements.
 
+use api::jetstream::stream::Retention;
 use serde_json::json;
 
 use super::clients::{Clients, Delivery, Request};
 use super::configs;
 use crate::history::ConsumerKind::{AckAll, AckNone, DeadLetters, Explicit, InMemory};
 use crate::history::{ConsumerHistory, Existence};
-use crate::message::Message;
-use crate::time::SECOND;
+use crate::message::{ACCOUNT, INBOX, Message};
+use crate::time::{MILLISECOND, SECOND, api_time};
 
 impl Clients {
     pub(super) fn consumer(&mut self, stream: &str, name: &str) -> &mut ConsumerHistory {
@@ -52,11 +53,11 @@ impl Clients {
                 self.consumer(stream, &name).is_reset = true;
                 let sequence =
                     self.random.below(2) * self.random.below(self.streams[stream].last_sequence + 1);
-                self.call(
-                    stream,
+                // It may stay unanswered: as on nats-server, a consumer that is gone does not answer.
+                self.administer(
+                    ACCOUNT,
                     &format!("CONSUMER.RESET.{stream}.{name}"),
                     json!({"seq": sequence}),
-                    Request::Other,
                 );
             }
             _ => {
@@ -70,6 +71,36 @@ impl Clients {
                 );
             }
         }
+    }
+
+    /// Creates an ephemeral or push consumer whose deliveries no client acknowledges. The history ignores it,
+    /// so it must not affect retention; the replicas' digests cover its state.
+    pub(super) fn create_unattended_consumer(&mut self, stream: &str) {
+        if self.streams[stream].config.retention != Retention::Limits {
+            return;
+        }
+        let name = format!("u{}", self.last_operation + 1);
+        let mut config = json!({
+            "name": name, "inactive_threshold": SECOND, "mem_storage": self.random.one_in(2),
+            "ack_policy": self.random.choose(["none", "all", "explicit"]),
+            "deliver_policy": self.random.choose(["all", "new", "last_per_subject"]),
+        });
+        if config["ack_policy"] != "none" {
+            (config["max_deliver"], config["backoff"]) = (json!(2), json!([300 * MILLISECOND]));
+        }
+        if !self.random.one_in(3) {
+            config["deliver_subject"] = json!(format!("{INBOX}{name}"));
+            (config["flow_control"], config["idle_heartbeat"]) =
+                (json!(self.random.one_in(2)), json!(5 * SECOND));
+        }
+        let body = json!({"stream_name": stream, "config": config});
+        self.call(stream, &format!("CONSUMER.CREATE.{stream}.{name}"), body, Request::Other);
+    }
+
+    pub(super) fn pause_consumer(&mut self, stream: &str) {
+        let Some(name) = self.some_consumer(stream) else { return };
+        let body = json!({"pause_until": api_time(self.clock.now + self.random.below(SECOND))});
+        self.call(stream, &format!("CONSUMER.PAUSE.{stream}.{name}"), body, Request::Other);
     }
 
     pub(super) fn pull(&mut self, stream: &str) {

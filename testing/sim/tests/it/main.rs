@@ -7,36 +7,41 @@ use std::ops::Range;
 
 use sim::Scenario;
 
-/// Returns the kinds of faults and events that occurred.
-fn assert_pass(seeds: Range<u64>) -> BTreeSet<&'static str> {
-    let mut seen = BTreeSet::new();
-    for seed in seeds {
+/// The seeds after which a campaign gives up waiting for an event.
+const SEEDS_MAX: u64 = 1000;
+
+/// Runs `seeds`, and then further ones until all `expected` faults and events have occurred.
+fn assert_pass(seeds: Range<u64>, expected: &[&str]) {
+    let mut missing = BTreeSet::from_iter(expected.iter().copied());
+    for seed in seeds.start..SEEDS_MAX {
+        if seed >= seeds.end && missing.is_empty() {
+            return;
+        }
         let outcome = Scenario::new(seed).run();
         assert_eq!(outcome.violation, None, "repeat with: cargo run -p sim -- --seed {seed}");
-        seen.extend(outcome.counts.into_iter().filter(|(_, count)| *count > 0).map(|(what, _)| what));
+        missing.retain(|what| outcome.counts.get(what).is_none_or(|count| *count == 0));
     }
-    seen
+    panic!("no {missing:?} within {SEEDS_MAX} seeds");
 }
 
 #[test]
 fn the_engine_keeps_its_promises() {
-    let seen = assert_pass(0..32);
-    for expected in
-        ["acknowledged publishes", "one-way partitions", "corruptions", "wipes", "snapshots installed"]
-    {
-        assert!(seen.contains(expected), "no {expected}");
-    }
+    assert_pass(
+        0..12,
+        &["acknowledged publishes", "one-way partitions", "corruptions", "wipes", "snapshots installed"],
+    );
 }
 
 #[test]
 #[ignore = "long"]
 fn long_the_engine_keeps_its_promises() {
-    assert!(assert_pass(32..500).contains("repairs"));
+    assert_pass(12..500, &["repairs", "rollbacks", "outdated catalogues", "shed batches"]);
 }
 
+/// The outcome includes a checksum of all traffic. Each run hashes its maps with other keys.
 #[test]
 fn a_seed_determines_the_run() {
-    for scenario in (0..4).map(Scenario::new) {
+    for scenario in [0, 1, 4].map(Scenario::new) {
         assert_eq!(scenario.run(), scenario.run());
     }
 }

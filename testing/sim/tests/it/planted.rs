@@ -2,6 +2,7 @@
 
 use sim::{Plant, Rule, Scenario};
 
+/// Each bug breaks its rule in one seed of twenty or more, so no change to the engine's timing can hide it.
 const SEEDS_MAX: u64 = 500;
 
 /// Some seed breaks the rule with the bug, and passes without it.
@@ -26,7 +27,12 @@ fn skipped_wal_syncs_lose_replicated_messages() {
 
 #[test]
 fn skipped_wal_syncs_reuse_sequences() {
-    assert_found(1, Plant::SyncIgnored("/log/"), Rule::SequenceReused);
+    assert_found(1, Plant::LastSyncsIgnored, Rule::SequenceReused);
+}
+
+#[test]
+fn a_wal_that_is_never_synced_is_found_damaged() {
+    assert_found(1, Plant::SyncIgnored("/log/"), Rule::UncausedDamage);
 }
 
 #[test]
@@ -132,4 +138,9 @@ fn a_wrong_pending_count_is_noticed() {
 #[test]
 fn an_incomplete_mirror_is_noticed() {
     assert_found(1, Plant::CopiesEmptied, Rule::Copy);
+}
+
+#[test]
+fn a_panic_is_noticed() {
+    assert_found(1, Plant::JobsPanic, Rule::Panic);
 }
