@@ -366,7 +366,7 @@ impl Link {
     async fn request(&self, subject: &str, payload: &[u8]) -> Result<Vec<u8>, Error> {
         let (answer, answered) = oneshot::channel();
         let _forget = self.send(subject, payload, Receiver::One(answer)).await?;
-        answered.await.unwrap_or_else(|_| Err(Error::Closed))
+        answered.await.unwrap_or(Err(Error::Closed))
     }
 
     async fn gather(&self, subject: &str, payload: &[u8], window: Duration) -> Result<Vec<Vec<u8>>, Error> {
