@@ -157,7 +157,7 @@ fn announce(config: &Config, options: &Options, capacity: Capacity) {
         ),
     }
     for name in settings::without_effect(options).into_iter().filter(|_| !config.clustered) {
-        tracing::warn!("option {name:?} of jetstream has no effect on a server without replicas");
+        tracing::warn!("jetstream option {name:?} has no effect on a server without a cluster");
     }
 }
 

@@ -52,7 +52,7 @@ pub enum PageError {
     #[error("account {0:?} not jetstream enabled")]
     AccountWithoutJetStream(String),
     /// `/metrics` knows no such detail.
-    #[error("invalid value for 'jetstream': {0:?} is none of accounts, streams and consumers")]
+    #[error("invalid value for 'jetstream': {0:?}; use accounts, streams or consumers")]
     MetricsDetail(String),
     /// The prefix would not give valid metric names.
     #[error(

@@ -100,8 +100,8 @@ pub(crate) fn recover(
     if !has_peers && !is_wal_intact {
         let next = meta_end.max(catalogue.applied) + 1;
         let text = format!(
-            "group {META_GROUP:016x}, the catalogue, may lack entries from {next} on: streams created, \
-             updated or deleted by them are not known"
+            "group {META_GROUP:016x}, the catalogue, may lack entries from {next} on: recent stream \
+             creations, updates and deletions may be lost"
         );
         damage.insert(0, text);
     }
