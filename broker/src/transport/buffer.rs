@@ -79,8 +79,11 @@ impl ReadBuffer {
     pub fn shrink(&mut self) {
         let size = if self.is_oversized() { SIZE_MAX } else { SIZE_MIN };
         self.move_to_front();
-        self.bytes.truncate(size.max((self.end + 1).next_power_of_two()));
-        self.bytes.shrink_to_fit();
+        let size = size.max((self.end + 1).next_power_of_two());
+        if size < self.bytes.len() {
+            // Shrinking in place would leave a hole that is just too small for the next large message.
+            self.bytes = self.bytes[..size].to_vec();
+        }
     }
 
     /// All that could be parsed is parsed: give memory back if the load is gone.
