@@ -10,7 +10,7 @@ use jetstream::limits::ServerLimits;
 use serde::{Deserialize, Serialize};
 
 use crate::catalogue::Node;
-use crate::directory::{AccountEntry, Directory, StreamEntry};
+use crate::directory::AccountEntry;
 use crate::message::Inbound;
 
 /// Bytes of all unanswered requests.
@@ -70,14 +70,6 @@ pub(crate) struct ApiRequest {
 impl ApiRequest {
     pub(crate) fn new(account: Arc<AccountEntry>, itinerary: Itinerary, message: Inbound) -> Self {
         Self { account, itinerary, message, connection: None, waiting_since: None, permit: None }
-    }
-
-    /// Finds a stream of the requesting account, or of the account that a system account's move names.
-    pub(crate) fn stream(&self, directory: &Directory, name: &str) -> Option<Arc<StreamEntry>> {
-        match self.itinerary.path.strip_prefix("ACCOUNT.STREAM.").filter(|_| self.account.is_system) {
-            Some(rest) => directory.entry(rest.split('.').nth(1)?)?.stream(name.as_bytes()),
-            None => self.account.stream(name.as_bytes()),
-        }
     }
 }
 

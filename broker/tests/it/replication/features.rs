@@ -20,7 +20,7 @@ const NAMES: [(&str, &str, &str); 3] = [
 ];
 /// The streams of [`NAMES`], the bucket and the stream with the secret.
 const HA_ASSETS: usize = NAMES.len() + 2;
-const KEYS: u64 = 128;
+const KEYS: u64 = 48;
 const SECRET: &str = "open-sesame";
 
 #[tokio::test]

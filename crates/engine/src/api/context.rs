@@ -46,6 +46,14 @@ pub(super) fn plain_info() -> Request {
     Request::StreamInfo(StreamInfoDetails::default())
 }
 
+/// Finds a stream of the requesting account, or of the account that a system account's move names.
+pub(super) fn find_stream(shared: &Shared, request: &ApiRequest, name: &str) -> Option<Arc<StreamEntry>> {
+    match request.itinerary.path.strip_prefix("ACCOUNT.STREAM.").filter(|_| request.account.is_system) {
+        Some(rest) => shared.directory.entry(rest.split('.').nth(1)?)?.stream(name.as_bytes()),
+        None => request.account.stream(name.as_bytes()),
+    }
+}
+
 impl Ctx {
     pub(super) fn new(shared: Arc<Shared>, request: ApiRequest) -> Self {
         let ctx = Self { shared, request, headers: Vec::new() };
@@ -145,7 +153,7 @@ impl Ctx {
     }
 
     pub(super) fn stream(&self, name: &str) -> Result<Arc<StreamEntry>, ApiError> {
-        self.request.stream(&self.shared.directory, name).ok_or_else(|| ErrorCode::STREAM_NOT_FOUND.into())
+        find_stream(&self.shared, &self.request, name).ok_or_else(|| ErrorCode::STREAM_NOT_FOUND.into())
     }
 
     /// Whether the request may move streams of this account. Only the system account may name another one.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use api::error::jetstream::ErrorCode;
 
+use super::context::find_stream;
 use crate::catalogue::Node;
 use crate::cluster::ClusterView;
 use crate::directory::StreamEntry;
@@ -51,15 +52,11 @@ pub(super) fn route(shared: &Shared, request: &mut ApiRequest) -> Route {
     if view.is_fenced && !account.is_system {
         return UNAVAILABLE;
     }
-    let to_meta = |here| match view.meta_leader {
-        Some(node) if node == view.node => here,
-        Some(node) if view.is_online(node) => Route::To(node),
-        _ => UNAVAILABLE,
-    };
+    let to_meta = |here| to_meta_leader(&view, here);
     // Only a current catalogue can say that something does not exist. That of a lone server always is.
     let is_current = !matches!(itinerary.stage, Stage::New) || view.size == 1 && view.servers.len() == 1;
     let current_catalogue = || if is_current { Route::Here } else { to_meta(Route::Confirm) };
-    let stream = |name: &str| request.stream(&shared.directory, name);
+    let stream = |name: &str| find_stream(shared, request, name);
     let to_stream = |name: &str| {
         stream(name).map_or_else(current_catalogue, |own| to_leader(&view, &own, itinerary.hops))
     };
@@ -76,10 +73,8 @@ pub(super) fn route(shared: &Shared, request: &mut ApiRequest) -> Route {
             return to_stream(name);
         }
         Stage::Deleted { remaining, .. } if !remaining.contains(&view.node) => {
-            return remaining
-                .iter()
-                .find(|node| view.is_online(**node))
-                .map_or(Route::Here, |node| Route::To(*node));
+            let next = remaining.iter().find(|node| view.is_online(**node));
+            return next.map_or(Route::Here, |node| Route::To(*node));
         }
         Stage::ServerRemoved(node) if view.meta_voters.contains(node) => {
             return Route::Wait(ErrorCode::CLUSTER_SERVER_MEMBER_CHANGE_INFLIGHT);
@@ -109,14 +104,26 @@ pub(super) fn route(shared: &Shared, request: &mut ApiRequest) -> Route {
         ["STREAM", "MSG" | "LEADER", _, name] | ["CONSUMER", "DURABLE" | "LEADER" | "PEER", _, name, _] => {
             to_stream(name)
         }
-        ["CONSUMER", "INFO", name, _] => match to_stream(name) {
-            Route::Wait(code) if code == ErrorCode::STREAM_OFFLINE => {
-                Route::Wait(ErrorCode::CONSUMER_OFFLINE)
-            }
-            route => route,
-        },
+        ["CONSUMER", "INFO", name, _] => for_consumer(to_stream(name)),
         ["STREAM", _, name] | ["CONSUMER", _, name, ..] => to_stream(name),
         _ => Route::Here,
+    }
+}
+
+/// `here` is the route if this server is the meta leader.
+fn to_meta_leader(view: &ClusterView, here: Route) -> Route {
+    match view.meta_leader {
+        Some(node) if node == view.node => here,
+        Some(node) if view.is_online(node) => Route::To(node),
+        _ => UNAVAILABLE,
+    }
+}
+
+/// A consumer is offline when its stream is.
+fn for_consumer(route: Route) -> Route {
+    match route {
+        Route::Wait(code) if code == ErrorCode::STREAM_OFFLINE => Route::Wait(ErrorCode::CONSUMER_OFFLINE),
+        route => route,
     }
 }
 
