@@ -48,6 +48,13 @@ pub fn of_transition(old: Option<&Condition>, finding: &Finding) -> Option<Event
     Some(event(type_, reason, finding.type_, finding.message.clone()))
 }
 
+/// Whether a finding is a normal stage of a new cluster's first start, which deserves no warning.
+#[must_use]
+pub fn is_part_of_creation(finding: &Finding, progressing: &str) -> bool {
+    progressing == "Creating"
+        && matches!(finding.reason, "Unhealthy" | "MetaLeaderMissing" | "GroupsLagging" | "QuorumAtRisk")
+}
+
 /// An event about a step that the operator takes.
 #[must_use]
 pub fn event(type_: EventType, reason: &str, action: &str, mut note: String) -> Event {
@@ -89,6 +96,15 @@ mod tests {
         });
         of_transition(old.as_ref(), &Finding { type_, status, reason, message: String::new() })
             .map(|e| e.reason)
+    }
+
+    #[test]
+    fn servers_that_are_still_joining_cause_no_warning_during_creation() {
+        let is_quiet = |reason, progressing| {
+            is_part_of_creation(&crd::conditions::finding("JetStreamHealthy", false, reason, ""), progressing)
+        };
+        assert!(is_quiet("Unhealthy", "Creating") && is_quiet("GroupsLagging", "Creating"));
+        assert!(!is_quiet("QuorumLost", "Creating") && !is_quiet("GroupsLagging", "Recovering"));
     }
 
     #[test]

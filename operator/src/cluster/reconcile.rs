@@ -444,7 +444,8 @@ async fn report(pass: &Pass<'_>, observed: &Observed, outcome: Outcome) -> Resul
             pass.pod_event(EventType::Warning, "OOMKilled", &server.pod, note).await;
         }
     }
-    for finding in &transitions {
+    let progressing = crd::conditions::find(&status.conditions, "Progressing").map_or("", |it| &it.reason);
+    for finding in transitions.iter().filter(|finding| !events::is_part_of_creation(finding, progressing)) {
         let before = crd::conditions::find(&old.conditions, finding.type_);
         // The first configuration comes with the first start, not with a reload.
         if finding.reason == "Applied"
