@@ -2,6 +2,8 @@
 //!
 //! The meta machine adds and removes streams. A stream's shard maintains its leader and its consumers.
 
+pub(crate) mod quota;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
@@ -17,7 +19,7 @@ use jetstream::limits::{AccountLimits, AccountUsage, Limits, TierLimits};
 use parking_lot::{Mutex, RwLock};
 
 use crate::catalogue::{Asset, Node};
-use crate::request::AccountRequests;
+use quota::AccountRequests;
 
 /// A consumer.
 #[derive(Debug, Clone)]

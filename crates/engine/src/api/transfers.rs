@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::request::{Permit, Quota};
+use crate::directory::quota::{Permit, Quota};
 
 /// The server's limit is this multiple of an account's, so that one account cannot block the others.
 const ACCOUNT_SHARES: usize = 4;
