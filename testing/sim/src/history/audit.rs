@@ -34,7 +34,7 @@ impl StreamHistory {
 
     pub(crate) fn audit(&mut self, contents: &Contents, clock: Clock, last_operation: u64) -> Checked {
         if self.may_lose_data {
-            self.forget_promises();
+            self.forget_promises(contents)?;
         }
         let known_last = self.last_sequence;
         for (sequence, message) in &contents.messages {
@@ -55,8 +55,7 @@ impl StreamHistory {
             self.check_leftovers(contents, clock)?;
         }
         for (key, register) in &self.registers {
-            let newest = contents.messages.values().rfind(|message| message.subject == key.as_bytes());
-            register.check_final(key, newest.map_or(0, |message| message.sequence))?;
+            register.check_final(key, revision_of(key, contents))?;
         }
         self.removed.extend(
             (1..=contents.last_sequence).filter(|sequence| !contents.messages.contains_key(sequence)),
@@ -84,7 +83,7 @@ impl StreamHistory {
     }
 
     /// After a permitted loss, the history starts again from the stream's present contents.
-    fn forget_promises(&mut self) {
+    fn forget_promises(&mut self, contents: &Contents) -> Checked {
         let old = std::mem::replace(self, Self::new(self.config.clone()));
         (self.existence, self.is_damaged, self.published) = (old.existence, old.is_damaged, old.published);
         for message in self.published.values_mut() {
@@ -95,6 +94,7 @@ impl StreamHistory {
         for consumer in self.consumers.values_mut() {
             (consumer.existence, consumer.is_reset) = (Existence::Unknown, true);
         }
+        old.registers.keys().try_for_each(|key| self.observed_revision(key, 0, revision_of(key, contents)))
     }
 
     pub(crate) fn check_losses(&self, contents: &Contents, clock: Clock) -> Checked {
@@ -255,4 +255,9 @@ impl StreamHistory {
         );
         Ok(())
     }
+}
+
+fn revision_of(key: &str, contents: &Contents) -> u64 {
+    let newest = contents.messages.values().rfind(|message| message.subject == key.as_bytes());
+    newest.map_or(0, |message| message.sequence)
 }
