@@ -7,6 +7,7 @@ use std::sync::mpsc::Sender;
 use api::jetstream::stream::StreamConfig;
 use engine::{Engine, GroupStatus};
 use jetstream::Stream;
+use jetstream::stream::BARE;
 use store::stream::{Filter, Message};
 
 #[derive(Debug)]
@@ -55,7 +56,11 @@ impl Image {
             && !stream.is_installing()
             && !stream.needs_rebuild()
             && stream.damaged().is_none();
-        let is_in_step = status.raft.is_some_and(|raft| raft.applied == stream.applied());
+        // A stream that holds only its configuration has no checkpoint, and logs that again after a restart.
+        let is_in_step = status.raft.is_some_and(|raft| {
+            raft.applied == stream.applied()
+                && (stream.newest_checkpoint() != BARE || raft.last == raft.applied)
+        });
         tracing::trace!(
             "image of {} at {}: {:?} {:?}",
             status.stream,

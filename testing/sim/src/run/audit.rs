@@ -58,7 +58,7 @@ impl Run {
         self.heal()?;
         if let Some(server) = self.round.removed {
             self.advance(10 * SECOND)?;
-            self.wipe(server);
+            self.wipe(server)?;
         }
         self.await_convergence()?;
         // Delayed requests take effect or expire.

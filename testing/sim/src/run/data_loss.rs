@@ -34,7 +34,7 @@ impl Run {
                         .inspect(|file| self.corrupt(victim, file, true));
                 }
             }
-            3 => self.wipe(victim),
+            3 => self.wipe(victim)?,
             4 => self.with_witnesses(victim, "rollbacks", |run| {
                 let server = &mut run.cluster.servers[victim];
                 (server.disk, server.keys) = backup;
@@ -84,10 +84,13 @@ impl Run {
         self.round.has_data_loss = true;
     }
 
-    pub(super) fn wipe(&mut self, victim: usize) {
+    pub(super) fn wipe(&mut self, victim: usize) -> Checked {
         self.stop_for_data_loss(victim, "wipes");
+        // Its last reports are about the old disk.
+        self.check_reports()?;
         self.damaged_servers.remove(&victim);
         self.cluster.servers[victim].disk = FaultDisk::new(self.random.next_u64());
+        Ok(())
     }
 
     /// An old copy of a store, or a WAL without its end, looks intact. Only peers that saw the lost writes can

@@ -196,7 +196,7 @@ impl Run {
         }
     }
 
-    fn check_reports(&mut self) -> Checked {
+    pub(super) fn check_reports(&mut self) -> Checked {
         let is_single = self.size() == 1;
         for server in &mut self.cluster.servers {
             for (report, has_disk_errors) in server.take_reports() {
