@@ -4,3 +4,4 @@ mod api;
 mod faults;
 mod features;
 mod formation;
+mod leftovers;

@@ -13,7 +13,7 @@ use store::stream::Damage;
 
 use super::Shard;
 use super::replica::{Replica, Role};
-use crate::catalogue::{Assignment, ReplicaId};
+use crate::catalogue::{Asset, Assignment, ReplicaId};
 use crate::draft::checkpoint_now;
 use crate::health::Fault;
 use crate::input::Assign;
@@ -54,7 +54,8 @@ impl Shard {
         let own = asset.assignment.replica_on(node);
         let descriptor =
             assign.log.descriptor.clone().unwrap_or_else(|| initial_descriptor(&asset.assignment, own));
-        let is_usable = own == Some(descriptor.replica) && !assign.is_suspended && !descriptor.is_retired;
+        let is_member = own == Some(descriptor.replica);
+        let is_usable = is_member && !assign.is_suspended && !descriptor.is_retired;
         let is_alone = is_usable && descriptor.is_alone();
         let hints = OpenHints {
             confirmed: assign.log.checkpoint,
@@ -99,15 +100,26 @@ impl Shard {
         replica.list_consumers();
         replica.with(&mut *self.outgoing, self.now, |stream, outside, _| stream.settle(outside));
         self.replicas.insert(group, replica);
-        for damage in damage {
-            self.report(&asset, Fault::Damaged(damage));
-        }
+        self.report_found_damage(&asset, damage, is_member);
         if is_alone {
             self.start_alone(group, &assign.log);
         } else {
             self.start_replicated(group, &assign.log, is_usable);
         }
         self.reconcile(group);
+    }
+
+    /// A crash while a removed replica is deleted leaves some of its files. If the stream returns to this server,
+    /// they look damaged, but they only serve as the basis of a snapshot.
+    fn report_found_damage(&mut self, asset: &Asset, found: Vec<Damage>, is_member: bool) {
+        for damage in found {
+            if is_member {
+                self.report(asset, Fault::Damaged(damage));
+            } else {
+                let (account, name) = (&asset.account, &asset.config.name);
+                tracing::info!("JetStream stream '{account} > {name}' has an incomplete old copy: {damage}");
+            }
+        }
     }
 
     /// Starts the only copy of a stream, salvaging what it can.
