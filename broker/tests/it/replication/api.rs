@@ -183,6 +183,14 @@ async fn consumers_report_their_own_replicas_and_leader() {
 }
 
 #[tokio::test]
+async fn a_new_stream_waits_for_missing_servers_before_it_is_refused() {
+    let cluster = tagged(2).await;
+    let asked = std::time::Instant::now();
+    refusal(10005, async || cluster.try_api(0, "STREAM.CREATE.S", &config("S", 3, &[])).await).await;
+    assert!(asked.elapsed().as_millis() >= 1500, "a server that was still joining had no time");
+}
+
+#[tokio::test]
 async fn membership_changes_with_one_server_down() {
     let mut cluster = tagged(3).await;
     cluster.api(0, "STREAM.CREATE.S", &config("S", 2, &["!n2"])).await;

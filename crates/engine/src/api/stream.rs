@@ -1,7 +1,9 @@
 //! Stream requests. Create, update and delete have two stages: the catalogue commits, then a replica answers.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use api::ApiError;
 use api::error::jetstream::ErrorCode;
 use api::jetstream::advisory::Action;
 use api::jetstream::cluster::ClusterInfo;
@@ -19,6 +21,9 @@ use crate::host::Outgoing;
 use crate::input::{ShardInput, StreamChange};
 use crate::request::Stage;
 
+/// How long a new stream waits for servers that are joining. Shorter than a request's wait for a leader.
+const PEERS_WITHIN: Duration = Duration::from_millis(1500);
+
 pub(super) fn info_of(response: Response) -> Option<StreamInfo> {
     match response {
         Response::Stream(info) | Response::StreamPage { info, .. } => Some(*info),
@@ -35,8 +40,18 @@ pub(super) fn create(ctx: Ctx, outgoing: &mut Outgoing, name: &str) {
     ctx.change(change, |ctx, outgoing, result| match result {
         Ok(_) if ctx.shared.config.clustered => ctx.advance(Stage::Created { name }),
         Ok(_) => finish_create(ctx, outgoing, &name, false),
+        Err(error) if awaits_peers(&ctx, &error) => ctx.retry(),
         Err(error) => ctx.answer::<response::StreamCreate>(outgoing, Err(error)),
     });
+}
+
+/// Whether placement failed only for lack of online servers, and the request may still wait for them. A new
+/// cluster has a meta leader a moment before its other servers have joined.
+fn awaits_peers(ctx: &Ctx, error: &ApiError) -> bool {
+    let lacks_servers = ["for placement", "peer offline"].iter().any(|end| error.description.ends_with(end));
+    ErrorCode::CLUSTER_NO_PEERS.is(error)
+        && lacks_servers
+        && ctx.request.waiting_since.is_none_or(|since| ctx.shared.now().monotonic < since + PEERS_WITHIN)
 }
 
 pub(super) fn finish_create(ctx: Ctx, outgoing: &mut Outgoing, name: &str, is_restored: bool) {
