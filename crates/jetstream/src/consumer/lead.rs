@@ -225,8 +225,10 @@ impl Consumer {
     ///
     /// A mirror or source detects loss by delivery numbers, which an unlogged consumer would reuse.
     pub(crate) fn ends_with_leader(&self, ctx: &Context<'_>) -> bool {
-        let unlogged_direct = self.config.direct && !Settings::is_logged(&self.config, ctx);
-        unlogged_direct || (self.is_volatile() && !ctx.facts.replicated)
+        let is_logged = Settings::is_logged(&self.config, ctx);
+        // A stream with several replicas is down to one while it replaces the others.
+        let is_kept = ctx.facts.replicated || is_logged && ctx.facts.config.num_replicas > 1;
+        self.config.direct && !is_logged || self.is_volatile() && !is_kept
     }
 
     /// Tells a mirror or source to replace this consumer without waiting for missed heartbeats.
