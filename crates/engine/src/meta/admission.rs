@@ -75,6 +75,8 @@ impl Meta {
             if peer.is_online()
                 && self.is_applicant(peer)
                 && let Ok((node, replaces)) = self.seat(&leader.overlay.servers, peer)
+                // A process that has just ended still looks online, and must not replace its successor.
+                && (replaces.is_none() || peer.greeted_at == self.now.monotonic)
             {
                 self.register(&peer.hello.clone(), node, replaces);
             }

@@ -153,7 +153,8 @@ impl Meta {
     /// Acts on what a meta leader's heartbeat says about this server.
     pub(super) fn accept_admission(&mut self, leader: &Hello) {
         let Some(admission) = leader.echo.as_ref().and_then(|echo| echo.admission.clone()) else { return };
-        self.peers.refusal = admission.as_ref().err().cloned();
+        // A deposed leader may still send a refusal, which no later heartbeat would withdraw.
+        self.peers.refusal = admission.as_ref().err().filter(|_| self.leader.is_none()).cloned();
         let Ok(Admission { meta_replica, incarnation }) = admission else { return };
         let is_joining = self.identity.cluster == 0 && !self.is_populated();
         let is_renewed = self.identity.cluster == leader.cluster && meta_replica > self.identity.meta_replica;

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use api::jetstream::stream::Storage;
 
@@ -30,6 +31,8 @@ pub(super) struct Peer {
     pub(super) hello: Hello,
     pub(super) first_tick: u64,
     pub(super) silent_ticks: u64,
+    /// The turn in which its last heartbeat arrived, by monotonic time.
+    pub(super) greeted_at: Duration,
     /// This store has been checked against the peer's witness.
     is_self_verified: bool,
     /// The peer has checked its store against this server's witness.
@@ -239,6 +242,7 @@ impl Meta {
             hello: Hello::default(),
             first_tick: self.ticks,
             silent_ticks: SILENT_TICKS,
+            greeted_at: Duration::ZERO,
             is_self_verified: false,
             is_peer_verified: false,
         });
@@ -260,7 +264,8 @@ impl Meta {
                 peer.is_self_verified || self.verify_store(echo.witness, &hello.profile.name);
             peer.is_peer_verified |= echo.is_verified;
         }
-        (peer.hello, peer.silent_ticks) = (hello, 0);
+        self.has_news |= self.leader.is_some() && hello.cluster == 0;
+        (peer.hello, peer.silent_ticks, peer.greeted_at) = (hello, 0, self.now.monotonic);
         if peer.is_verified() {
             peer.contact.position.fetch_max(position, Relaxed);
             self.accept_admission(&peer.hello);

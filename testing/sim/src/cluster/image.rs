@@ -18,6 +18,8 @@ pub(crate) struct Image {
     pub(crate) config: Arc<StreamConfig>,
     pub(crate) applied: u64,
     pub(crate) is_leading: bool,
+    /// It has applied nothing but configurations, and has no checkpoint.
+    pub(crate) is_bare: bool,
     /// `None` unless the state is the intact result of the log up to `applied`.
     pub(crate) digest: Option<u64>,
     /// `None` if it was not asked for or is unreadable.
@@ -56,11 +58,7 @@ impl Image {
             && !stream.is_installing()
             && !stream.needs_rebuild()
             && stream.damaged().is_none();
-        // A stream that holds only its configuration has no checkpoint, and logs that again after a restart.
-        let is_in_step = status.raft.is_some_and(|raft| {
-            raft.applied == stream.applied()
-                && (stream.newest_checkpoint() != BARE || raft.last == raft.applied)
-        });
+        let is_in_step = status.raft.is_some_and(|raft| raft.applied == stream.applied());
         tracing::trace!(
             "image of {} at {}: {:?} {:?}",
             status.stream,
@@ -74,6 +72,7 @@ impl Image {
             config: Arc::clone(stream.config()),
             applied: stream.applied(),
             is_leading: stream.is_leading(),
+            is_bare: stream.newest_checkpoint() == BARE,
             digest: (is_intact && is_in_step).then(|| stream.digest()),
             status,
             contents,

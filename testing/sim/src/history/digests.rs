@@ -38,10 +38,11 @@ impl Digests {
             first.server
         );
         // A term begins with an empty entry. This compares a restarted single server with its earlier self.
+        // A bare stream restarts from the catalogue, and logs its configuration again after that entry.
         if let Some(before) = self
             .0
             .get(&(group, applied - 1))
-            .filter(|before| raft.role == Role::Leader && before.term < raft.term)
+            .filter(|before| raft.role == Role::Leader && before.term < raft.term && !image.is_bare)
         {
             ensure!(
                 before.digest == digest,

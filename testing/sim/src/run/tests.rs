@@ -3,12 +3,13 @@
 use std::path::Path;
 
 use serde_json::json;
+use store::disk::fault::FaultDisk;
 
 use super::data_loss::CATALOGUE;
 use super::state::Run;
 use crate::cluster::server_name;
 use crate::message::{ACCOUNT, SYSTEM_ACCOUNT};
-use crate::time::{NEVER, SECOND};
+use crate::time::{MILLISECOND, NEVER, SECOND};
 
 const STREAM: &str = "S";
 
@@ -159,4 +160,37 @@ fn a_refused_server_serves_once_it_is_the_meta_leader() {
         second == restarted
     };
     assert!((0..50).any(has_taken_over));
+}
+
+#[test]
+fn an_empty_server_that_has_ended_replaces_no_member() {
+    let mut run = cluster(1, 3);
+    let view = run.cluster.servers[0].engine().unwrap().cluster();
+    let member = usize::from(view.meta_leader == Some(view.node));
+    run.cluster.world.lock().linger(member, SECOND);
+    run.cluster.servers[member].kill();
+    let store = std::mem::replace(&mut run.cluster.servers[member].disk, FaultDisk::new(1));
+    run.start(member).unwrap();
+    // It is refused, and ends between two of its heartbeats.
+    run.advance(650 * MILLISECOND).unwrap();
+    run.cluster.world.lock().linger(member, 3 * SECOND);
+    run.cluster.servers[member].kill();
+    run.advance(3 * SECOND).unwrap();
+    run.cluster.servers[member].disk = store;
+    run.recover_and_audit().unwrap();
+}
+
+#[test]
+fn a_memory_consumer_survives_the_loss_of_one_of_two_replicas() {
+    let mut run = cluster(1, 2);
+    let config = json!({"durable_name": "c", "ack_policy": "explicit", "mem_storage": true});
+    let body = json!({"stream_name": STREAM, "config": config});
+    run.clients.administer(ACCOUNT, &format!("CONSUMER.CREATE.{STREAM}.c"), body);
+    run.advance(SECOND).unwrap();
+    let victim = leader(&mut run);
+    run.wipe(victim).unwrap();
+    run.recover_and_audit().unwrap();
+    for image in &run.await_convergence().unwrap()[STREAM].images {
+        assert!(image.contents.as_ref().unwrap().consumers.contains_key("c"));
+    }
 }
