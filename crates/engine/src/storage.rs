@@ -42,6 +42,7 @@ pub(crate) struct Storage {
     pub(crate) cache: Arc<Cache>,
     keyring: Option<Arc<Keyring>>,
     block_bytes: u32,
+    is_clustered: bool,
     domain: Option<Arc<str>>,
     /// Lets streams share the syncs of their parent directory.
     parent_syncs: Arc<Above>,
@@ -55,6 +56,7 @@ impl Storage {
             cache: Arc::new(Cache::new(cache_bytes)),
             keyring: config.wal.crypt.clone(),
             block_bytes: config.block_bytes,
+            is_clustered: config.clustered,
             domain: config.domain.as_deref().map(Arc::from),
             parent_syncs: Arc::default(),
         }
@@ -119,8 +121,13 @@ impl Storage {
     }
 
     /// Deletes a stream's files. The next start retries after a failure.
+    ///
+    /// In a cluster the stream may return to this server, so the deletion is synced. Otherwise a later power loss
+    /// could bring back some of the files.
     pub(crate) fn remove_stream(&self, group: u64) {
-        if let Err(error) = self.disk.remove_dir_all(&self.stream_dir(group)) {
+        let dir = self.stream_dir(group);
+        let must_sync = self.is_clustered && self.disk.list(&dir).is_ok();
+        if let Err(error) = if must_sync { self.wipe_stream(group) } else { self.disk.remove_dir_all(&dir) } {
             tracing::error!("JetStream: {error}");
         }
     }
