@@ -116,10 +116,14 @@ async fn many_objects_cost_a_few_requests_each_when_they_are_made_and_next_to_no
     };
     let first = Context::new(client.clone(), settings(&world.namespace), Metrics::new().unwrap(), None);
     let passes = passes_of(&first);
+    let started = Instant::now();
     world.run_operator(Arc::new(first));
     create_all(&world, STREAMS, CONSUMERS).await;
     until("all to be ready", async || are_ready(&world, STREAMS, CONSUMERS).await.then_some(())).await;
     let (made, written) = (requests.all(), requests.statuses());
+    // Changed counters are written twice a second, each after a read, for as long as the creation takes.
+    let counters = 2 * usize::try_from(started.elapsed().as_secs()).unwrap();
+    let (made, written) = (made.saturating_sub(2 * counters), written.saturating_sub(counters));
     // A finalizer, a status and an event; a consumer that comes in the moment between the last streams in line and their end waits for its
     // own, with a status, an event and a look before the write. The rest is for watches, rights, logins and numbers that are new.
     assert!(made < 4 * OBJECTS + 100, "{made} requests to the API server to make {OBJECTS} objects");
