@@ -98,6 +98,17 @@ async fn are_ready(world: &World, streams: usize, consumers: usize) -> bool {
         && count_ready(&world.api::<Consumer>()).await == consumers
 }
 
+/// Deletes the first `count` streams on the server, and waits until the operator has recreated them.
+async fn delete_and_await_streams(person: &Person, count: usize) {
+    for number in 0..count {
+        person.js().delete_stream(&format!("s{number}")).await.unwrap();
+    }
+    for number in 0..count {
+        let name = format!("s{number}");
+        until("the stream to be back", async || person.js().stream(&name).await.unwrap()).await;
+    }
+}
+
 #[tokio::test]
 async fn many_objects_cost_a_few_requests_each_when_they_are_made_and_next_to_none_later() {
     const STREAMS: usize = 50;
@@ -153,13 +164,7 @@ async fn many_objects_cost_a_few_requests_each_when_they_are_made_and_next_to_no
 
     let person = broker.person("a");
     let (before, written) = (requests.all(), requests.statuses());
-    for number in 0..5 {
-        person.js().delete_stream(&format!("s{number}")).await.unwrap();
-    }
-    for number in 0..5 {
-        let name = format!("s{number}");
-        until("the stream to be back", async || person.js().stream(&name).await.unwrap()).await;
-    }
+    delete_and_await_streams(&person, 5).await;
     until("its consumers to be back", async || {
         let consumers = person.js().account().await.unwrap().consumers;
         (consumers == i64::try_from(CONSUMERS).unwrap()).then_some(())
