@@ -40,8 +40,27 @@ pub struct Identity {
     pub tls: Option<crate::transport::tls::Session>,
     /// The handshake came before INFO.
     pub tls_first: bool,
+    /// Set if the client connected over WebSocket.
+    pub websocket: Option<Box<super::WebSocketClient>>,
     /// Kept for re-authentication after a reload.
     pub credentials: super::credentials::Presented,
+}
+
+/// Random text that a client signs to prove that it holds a key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Nonce([u8; 11]);
+
+impl Nonce {
+    /// A new nonce from a cryptographically secure generator.
+    pub fn random() -> Self {
+        Self(rand::random())
+    }
+}
+
+impl std::fmt::Display for Nonce {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        base64::display::Base64Display::new(&self.0, &base64::prelude::BASE64_URL_SAFE_NO_PAD).fmt(f)
+    }
 }
 
 /// Counters of what the client sent.
@@ -60,6 +79,8 @@ pub struct Client {
     pub id: u64,
     /// Address of the peer.
     pub peer: SocketAddr,
+    /// The nonce in this connection's INFO.
+    pub nonce: Nonce,
     /// When it was accepted.
     pub started: Instant,
     /// Start time in Unix nanoseconds.
@@ -92,6 +113,7 @@ impl Client {
         Self {
             id,
             peer,
+            nonce: Nonce::random(),
             started: clock::now(),
             started_unix: clock::unix_nanos(),
             out: Arc::new(out),

@@ -14,12 +14,16 @@ mod dispatch;
 mod frames;
 mod handler;
 pub mod info;
+pub mod latency;
 mod layout;
 mod link;
 mod links;
+pub mod message_trace;
 mod publisher;
+pub mod rate_limit;
 mod sink;
 pub mod trace;
+mod websocket_client;
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
@@ -31,7 +35,7 @@ use parking_lot::RwLock;
 use protocol::info::Info;
 use subject::InvalidSubject;
 
-pub use client::{Binding, Client, Received};
+pub use client::{Binding, Client, Nonce, Received};
 pub use clients::{Clients, NotAdmitted};
 pub use closed::ClosedClients;
 pub use congestion::{Congestion, PAUSED_MAX};
@@ -45,6 +49,7 @@ pub use protocol::peer::FRAME_BYTES_MAX;
 pub use publisher::{Envelope, Publisher};
 pub use routing::interest::{InterestObserver, Side};
 pub use sink::{Account, Sink, Subscription};
+pub use websocket_client::WebSocketClient;
 
 use crate::base::{Identity, Life, Lifecycle, Stats, memory_limit};
 use crate::transport::chunks::ChunkPool;

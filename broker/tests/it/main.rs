@@ -34,11 +34,19 @@ mod compare;
 mod core_protocol;
 mod jetstream;
 mod keda;
+mod latency;
+mod login;
+mod message_trace;
 mod monitor;
+mod ocsp;
+mod oidc;
+mod rate_limit;
 mod reload;
 mod replication;
+mod resolver;
 mod system;
 mod tls;
+mod websocket;
 
 use testkit::{Builder, Server, Target};
 

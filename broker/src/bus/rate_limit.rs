@@ -1,0 +1,1 @@
+//! Publish rate limits.

@@ -1,0 +1,1 @@
+//! Logins with nkeys, user JWTs and auth callout.

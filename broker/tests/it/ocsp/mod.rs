@@ -1,0 +1,1 @@
+//! OCSP stapling and peer checks.

@@ -1,0 +1,1 @@
+//! Account JWTs and resolvers.

@@ -1,0 +1,1 @@
+//! NATS JWT claims: decoding, encoding and validation.

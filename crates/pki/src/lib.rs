@@ -1,0 +1,1 @@
+//! Verification of certificates, OCSP responses and OIDC tokens.
