@@ -155,6 +155,7 @@ mod tests {
         let mut options = options(&[("A", true), ("B", false)]);
         assert!(!imports_api(&options, "B"));
         options.accounts[1].imports.push(config::options::Import {
+            allow_trace: false,
             kind: ImportKind::Service { share: false },
             account: "A".to_owned(),
             subject: "$JS.API.STREAM.INFO.S".to_owned(),

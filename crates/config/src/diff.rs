@@ -1,12 +1,14 @@
 //! What changed between two sets of options, and what each change asks for.
 
+mod login;
+
 use std::fmt::Debug;
 use std::time::Duration;
 
 use crate::duration::format_duration;
 use crate::options::{
-    Address, Cipher, Cluster, DEFAULT_SYSTEM_ACCOUNT, JetStream, LogFormat, Options, Port, RoutePool,
-    SyncMode, Tls, WriteTimeout,
+    Address, Authorization, Cipher, Cluster, DEFAULT_SYSTEM_ACCOUNT, JetStream, LogFormat, Options, Port,
+    RoutePool, SyncMode, Tls, WriteTimeout,
 };
 use crate::reload_class::{ReloadClass, reload_class};
 
@@ -46,6 +48,10 @@ pub fn diff(old: &Options, new: &Options) -> Vec<Change> {
     differ.limits(old, new);
     differ.tls(old.tls.as_ref(), new.tls.as_ref());
     differ.accounts(old, new);
+    differ.login(old, new);
+    differ.websocket(old.websocket.as_ref(), new.websocket.as_ref());
+    differ.compare_block("ocsp", "OCSPConfig", &old.ocsp, &new.ocsp);
+    differ.compare_block("ocsp_cache", "OCSPCacheConfig", &old.ocsp_cache, &new.ocsp_cache);
     differ.jetstream(old, new);
     let none = Cluster::default();
     differ.cluster(old.cluster.as_ref().unwrap_or(&none), new.cluster.as_ref().unwrap_or(&none));
@@ -87,6 +93,7 @@ impl Differ {
         }
         self.compare("client_advertise", "ClientAdvertise", &from.client_advertise, &to.client_advertise);
         self.compare("allow_non_tls", "AllowNonTLS", &from.allow_non_tls, &to.allow_non_tls);
+        self.compare("proxy_protocol", "ProxyProtocol", &from.proxy_protocol, &to.proxy_protocol);
         self.compare("no_header_support", "NoHeaderSupport", &from.no_header_support, &to.no_header_support);
         self.compare(
             "no_fast_producer_stall",
@@ -203,7 +210,12 @@ impl Differ {
     }
 
     fn accounts(&mut self, old: &Options, new: &Options) {
-        self.compare_block("authorization", "Authorization", &old.authorization, &new.authorization);
+        let [from, to] = [old, new].map(|options| Authorization {
+            callout: None,
+            proxy_required: false,
+            ..options.authorization.clone()
+        });
+        self.compare_block("authorization", "Authorization", &from, &to);
         self.compare_block("accounts", "Accounts", &old.accounts, &new.accounts);
         self.compare_block("mappings", "Mappings", &old.mappings, &new.mappings);
         self.compare("no_auth_user", "NoAuthUser", &old.no_auth_user, &new.no_auth_user);
@@ -357,7 +369,8 @@ impl Differ {
         self.compare("cluster.connect_backoff", "Cluster", &old.connect_backoff, &new.connect_backoff);
         self.compare("cluster.pool_size", "Cluster", &old.pool, &new.pool);
         self.compare("cluster.accounts", "Cluster", &old.pinned_accounts, &new.pinned_accounts);
-        self.compare_block("cluster.compression", "Cluster", &old.compression, &new.compression);
+        let [from, to] = [old, new].map(|cluster| (cluster.compression, &cluster.rtt_thresholds));
+        self.compare_block("cluster.compression", "Cluster", &from, &to);
         self.compare("cluster.ping_interval", "Cluster", &old.ping_interval, &new.ping_interval);
         self.compare("cluster.ping_max", "Cluster", &old.ping_max, &new.ping_max);
         self.compare("cluster.write_deadline", "Cluster", &old.write_deadline, &new.write_deadline);

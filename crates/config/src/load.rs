@@ -28,7 +28,7 @@ pub fn load(
     match path {
         Some(path) => {
             let tree = lang::parse_file(path, source).map_err(|error| vec![error])?;
-            load_tree(&tree, Some(path), overrides)
+            load_from(&tree, source, Some(path), overrides)
         }
         None => {
             let decoded =
@@ -39,9 +39,30 @@ pub fn load(
 }
 
 /// As [`load`], for a tree that is already there, such as one that was built. `path` is the name of its file for
-/// messages.
+/// messages. Operator JWTs must be inline.
 pub fn load_tree(tree: &Value, path: Option<&str>, overrides: &Overrides) -> Result<Loaded, Vec<Diagnostic>> {
-    let mut decoded = decode(tree);
+    load_from(tree, &NoFiles, path, overrides)
+}
+
+struct NoFiles;
+
+impl Source for NoFiles {
+    fn read(&self, _: &str) -> Result<String, String> {
+        Err("expected a JWT, since files cannot be read here".into())
+    }
+
+    fn env(&self, _: &str) -> Option<String> {
+        None
+    }
+}
+
+fn load_from(
+    tree: &Value,
+    source: &dyn Source,
+    path: Option<&str>,
+    overrides: &Overrides,
+) -> Result<Loaded, Vec<Diagnostic>> {
+    let mut decoded = decode(tree, source);
     if let (Some(path), Some(true)) = (path, tree.as_map().map(lang::Map::is_empty)) {
         let warning = Diagnostic::general(format!("{path}: config has no values or is empty"));
         decoded.report.warnings.push(warning);

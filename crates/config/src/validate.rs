@@ -1,6 +1,7 @@
 //! Rules that span sections, with the texts of the reference server.
 
 mod imports;
+mod login;
 
 use crate::decode::{Places, Report, check_advertise};
 use crate::diagnostic::Diagnostic;
@@ -22,6 +23,10 @@ pub(crate) fn check(options: &Options, places: &Places, report: &mut Report) {
     let mut checker = Checker { options, places, report };
     checker.limits();
     checker.credentials();
+    checker.operators();
+    checker.callout();
+    checker.oidc();
+    checker.websocket();
     checker.system_account();
     checker.monitoring();
     checker.tls();
@@ -134,15 +139,23 @@ impl Checker<'_> {
             }
             _ => {}
         }
-        let Some(name) = &options.no_auth_user else { return };
-        if options.users().next().is_none() {
+        if let Some(name) = &options.no_auth_user {
+            self.no_auth_user("no_auth_user", name);
+        }
+    }
+
+    fn no_auth_user(&mut self, path: &str, name: &str) {
+        let options = self.options;
+        if options.trust.is_enabled() {
+            self.error(path, "no_auth_user not compatible with Trusted Operator");
+        } else if options.users().next().is_none() {
             let message = format!("no_auth_user: \"{name}\" present, but users/nkeys are not defined");
-            self.error("no_auth_user", message);
+            self.error(path, message);
         } else if !options.users().any(|(_, user)| user.username == *name) {
             let message = format!(
                 "no_auth_user: \"{name}\" not present as user or nkey in authorization block or account configuration"
             );
-            self.error("no_auth_user", message);
+            self.error(path, message);
         }
     }
 
@@ -153,7 +166,7 @@ impl Checker<'_> {
                 self.error("system_account", format!("\"{GLOBAL_ACCOUNT}\" can not be the system account"));
             }
             Some(DEFAULT_SYSTEM_ACCOUNT) | None => {}
-            Some(name) if options.account(name).is_none() => {
+            Some(name) if options.account(name).is_none() && !options.trust.is_enabled() => {
                 self.error("system_account", "error resolving system account: account missing");
             }
             Some(_) => {}
@@ -176,10 +189,18 @@ impl Checker<'_> {
         let cluster = self.options.cluster.as_ref().filter(|cluster| cluster.listen.is_some());
         for (path, tls) in [
             ("tls", self.options.tls.as_ref()),
+            ("websocket.tls", self.options.websocket.as_ref().and_then(|websocket| websocket.tls.as_ref())),
             ("cluster.tls", cluster.and_then(|cluster| cluster.tls.as_ref())),
         ] {
             if tls.is_some_and(|tls| tls.certificates.is_empty()) {
                 self.error(path, "missing 'cert_file' and 'key_file' in TLS configuration");
+            }
+            // Routes always verify their peers.
+            if path != "cluster.tls" && tls.is_some_and(|tls| tls.ocsp_peer.is_some() && !tls.verify) {
+                self.error(
+                    path,
+                    "OCSP peer verification for client connections requires TLS verify (mTLS) to be enabled",
+                );
             }
         }
     }

@@ -2,7 +2,7 @@
 
 use super::authorization::{apply_default_permissions, decode_permissions, decode_users};
 use super::field::Field;
-use super::{Report, described, imports, jetstream, set};
+use super::{Report, described, imports, is_public_key, jetstream, rate_limit, sampling, set, shown_key};
 use crate::diagnostic::Position;
 use crate::lang::{Kind, Map};
 use crate::options::{Account, AccountLimits, GLOBAL_ACCOUNT};
@@ -75,6 +75,14 @@ fn decode_account(name: &str, map: &Map, report: &mut Report) -> Account {
             "mappings" => account.mappings = imports::mappings(&field, report),
             "jetstream" => account.jetstream = jetstream::decode_account(&field, report),
             "limits" => decode_limits(&field, &mut account.limits, report),
+            "msg_trace" => account.trace = sampling::message_trace(&field, report),
+            "nkey" => {
+                account.nkey = field.string(report);
+                if let Some(key) = account.nkey.as_ref().filter(|key| !is_public_key(key, 'A')) {
+                    let message = format!("Not a valid public nkey for an account: {}", shown_key(key));
+                    report.error(&field.value.position, message);
+                }
+            }
             name => unreachable!("account key {name}"),
         }
     }
@@ -90,6 +98,10 @@ fn decode_limits(field: &Field<'_>, limits: &mut AccountLimits, report: &mut Rep
         return;
     };
     for inner in report.fields(Section::AccountLimits, map) {
+        if inner.name() == "rate_limit" {
+            limits.rate_limit = rate_limit::decode(&inner, report);
+            continue;
+        }
         let Some(number) = inner.integer(report) else { continue };
         let limit = match u32::try_from(number) {
             Ok(limit) => Some(limit),

@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashSet};
 
 use super::field::Field;
-use super::{Report, described, set};
+use super::{Report, callout, described, is_public_key, oidc, rate_limit, set, shown_key};
 use crate::Secret;
 use crate::diagnostic::Position;
 use crate::lang::{Kind, Map, Value};
@@ -31,6 +31,8 @@ pub(super) fn decode(field: &Field<'_>, report: &mut Report) -> Option<Authoriza
             "default_permissions" => {
                 authorization.default_permissions = decode_permissions(inner.value, report)
             }
+            "auth_callout" => authorization.callout = callout::decode(&inner, report),
+            "proxy_required" => set(&mut authorization.proxy_required, inner.boolean(report)),
             name => unreachable!("authorization key {name}"),
         }
     }
@@ -66,6 +68,23 @@ pub(super) fn decode(field: &Field<'_>, report: &mut Report) -> Option<Authoriza
     Some(authorization)
 }
 
+/// Decodes `proxies` to the public keys of the trusted ones.
+pub(super) fn trusted_proxies(field: &Field<'_>, report: &mut Report) -> Vec<String> {
+    let mut keys = Vec::new();
+    let Some(map) = field.map(report) else { return keys };
+    for list in report.fields(Section::Proxies, map) {
+        for (proxy, position) in list.maps(report) {
+            let fields = report.fields(Section::TrustedProxy, proxy);
+            let key = fields.first().and_then(|field| field.string(report)).unwrap_or_default();
+            if !['O', 'A', 'U', 'N', 'C'].into_iter().any(|kind| is_public_key(&key, kind)) {
+                report.error(position, format!("proxy trusted key {} is invalid", shown_key(&key)));
+            }
+            keys.push(key);
+        }
+    }
+    keys
+}
+
 /// Gives users without permissions those of their block.
 pub(super) fn apply_default_permissions(users: &mut [User], default: Option<&Permissions>) {
     for user in users {
@@ -95,12 +114,8 @@ pub(super) fn decode_users(field: &Field<'_>, report: &mut Report) -> Option<Vec
 }
 
 fn decode_user(map: &Map, position: &Position, report: &mut Report) -> Option<User> {
-    let mut user = User {
-        username: String::new(),
-        password: Secret::default(),
-        permissions: None,
-        allowed_connection_types: BTreeSet::new(),
-    };
+    let mut user = User::default();
+    let mut nkey = None;
     let errors_before = report.errors.len();
     for field in report.fields(Section::User, map) {
         match field.name() {
@@ -108,11 +123,26 @@ fn decode_user(map: &Map, position: &Position, report: &mut Report) -> Option<Us
             "password" => set(&mut user.password, field.text(report).map(Secret::new)),
             "permissions" => user.permissions = decode_permissions(field.value, report),
             "allowed_connection_types" => user.allowed_connection_types = connection_types(&field, report),
+            "nkey" => nkey = field.string(report),
+            "oidc" => user.oidc = oidc::identity(&field, report),
+            "proxy_required" => set(&mut user.proxy_required, field.boolean(report)),
+            "rate_limit" => user.rate_limit = rate_limit::decode(&field, report),
             name => unreachable!("user key {name}"),
         }
     }
+    if user.oidc.is_some() && (nkey.is_some() || !user.password.is_empty()) {
+        report.error(position, "a user with oidc logs in with a token: remove its password or nkey");
+    }
+    if let Some(nkey) = nkey {
+        if !is_public_key(&nkey, 'U') {
+            report.error(position, format!("Not a valid public nkey for a user: {}", shown_key(&nkey)));
+        } else if !user.username.is_empty() || !user.password.is_empty() {
+            report.error(position, "Nkey users do not take usernames or passwords");
+        }
+        return Some(User { username: nkey, is_nkey: true, ..user });
+    }
     if user.username.is_empty() {
-        // With an error in it, such as an nkey, the missing name is not news.
+        // Another error in the entry may be the reason for the missing name.
         if report.errors.len() == errors_before {
             report.error(position, "User entry requires a user");
         }
@@ -279,10 +309,13 @@ pub(super) fn report_duplicate_users(root: &Map, report: &mut Report) {
         let Kind::Array(values) = &list.kind else { continue };
         for value in values {
             let Some(map) = value.as_map() else { continue };
-            if let Some(name) = named(map, Section::User, "user").and_then(Value::as_str)
-                && !seen.insert(name)
-            {
-                report.error(&value.position, format!("Duplicate user \"{name}\" detected"));
+            for key in ["user", "nkey"] {
+                if let Some(name) = named(map, Section::User, key).and_then(Value::as_str)
+                    && !name.is_empty()
+                    && !seen.insert(name)
+                {
+                    report.error(&value.position, format!("Duplicate {key} \"{name}\" detected"));
+                }
             }
         }
     }

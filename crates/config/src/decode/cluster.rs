@@ -1,6 +1,7 @@
 //! `cluster`.
 
 use std::num::NonZeroU32;
+use std::time::Duration;
 
 use super::address::AddressParts;
 use super::authorization::decode_permissions;
@@ -9,7 +10,8 @@ use super::{Report, parse_route_url, set, tls};
 use crate::Secret;
 use crate::lang::{Kind, Value};
 use crate::options::{
-    Cluster, Compression, HOST_DEFAULT, PING_INTERVAL_MAX, POOL_SIZE_DEFAULT, RoutePermissions, RoutePool,
+    Cluster, Compression, HOST_DEFAULT, PING_INTERVAL_MAX, POOL_SIZE_DEFAULT, RTT_THRESHOLDS_DEFAULT,
+    RoutePermissions, RoutePool,
 };
 use crate::schema::Section;
 
@@ -85,7 +87,13 @@ fn links(field: &Field<'_>, cluster: &mut Cluster, report: &mut Report) -> bool 
             let names = field.strings(report).unwrap_or_default();
             cluster.pinned_accounts = names.into_iter().map(|(name, _)| name.into()).collect();
         }
-        "compression" => set(&mut cluster.compression, compression(field, report)),
+        "compression" => {
+            let mut thresholds = RTT_THRESHOLDS_DEFAULT.to_vec();
+            set(&mut cluster.compression, compression(field, &mut thresholds, report));
+            if cluster.compression == Compression::S2Auto {
+                cluster.rtt_thresholds = thresholds;
+            }
+        }
         _ => return false,
     }
     true
@@ -172,11 +180,19 @@ fn hide_password(text: &str) -> String {
     }
 }
 
-fn compression(field: &Field<'_>, report: &mut Report) -> Option<Compression> {
+fn compression(
+    field: &Field<'_>,
+    thresholds: &mut Vec<Duration>,
+    report: &mut Report,
+) -> Option<Compression> {
     match &field.value.kind {
         Kind::Map(map) => {
             let mut compression = None;
             for inner in report.fields(Section::Compression, map) {
+                if inner.name() == "rtt_thresholds" {
+                    *thresholds = rtt_thresholds(&inner, report);
+                    continue;
+                }
                 compression = match inner.value.kind {
                     Kind::Bool(_) | Kind::String(_) => compression_mode(&inner, report),
                     _ => inner.text(report).and(None),
@@ -200,18 +216,38 @@ fn compression_mode(field: &Field<'_>, report: &mut Report) -> Option<Compressio
         Kind::Bool(true) => "s2_fast",
         _ => field.text(report)?,
     };
-    match mode.to_ascii_lowercase().as_str() {
-        "accept" | "" => return Some(Compression::Accept),
-        "off" | "disabled" | "disable" => return Some(Compression::Off),
-        "not supported" | "not_supported" => return Some(Compression::NotSupported),
-        "s2_fast" | "s2_better" | "s2_best" | "s2_auto" | "s2_uncompressed" | "fast" | "better" | "best"
-        | "auto" | "enabled" | "enable" => {
-            report.error(
-                &field.value.position,
-                format!("compression mode \"{mode}\" is not supported in this version"),
-            );
+    Some(match mode.to_ascii_lowercase().as_str() {
+        "accept" | "" => Compression::Accept,
+        "off" | "disabled" | "disable" | "false" => Compression::Off,
+        "not supported" | "not_supported" => Compression::NotSupported,
+        "s2_uncompressed" => Compression::S2Uncompressed,
+        "s2_fast" | "fast" | "on" | "enabled" | "enable" | "true" => Compression::S2Fast,
+        "s2_better" | "better" => Compression::S2Better,
+        "s2_best" | "best" => Compression::S2Best,
+        "s2_auto" | "auto" => Compression::S2Auto,
+        _ => {
+            report.error(&field.value.position, format!("unsupported compression mode \"{mode}\""));
+            return None;
         }
-        _ => report.error(&field.value.position, format!("unsupported compression mode \"{mode}\"")),
+    })
+}
+
+fn rtt_thresholds(field: &Field<'_>, report: &mut Report) -> Vec<Duration> {
+    let mut thresholds = Vec::new();
+    for value in field.array(report).unwrap_or_default() {
+        let time = match value.kind {
+            Kind::Integer(0) => None,
+            _ => Field { value, ..*field }.signed_duration(report),
+        };
+        thresholds
+            .push(time.filter(|(is_negative, _)| !is_negative).map_or(Duration::ZERO, |(_, time)| time));
     }
-    None
+    while thresholds.pop_if(|time| time.is_zero()).is_some() {}
+    if !thresholds.iter().filter(|time| !time.is_zero()).is_sorted() {
+        report.error(&field.value.position, "RTT threshold values should be in ascending order");
+    } else if !(1..=4).contains(&thresholds.len()) {
+        let message = format!("rtt_thresholds needs one to four durations, got {}", thresholds.len());
+        report.error(&field.value.position, message);
+    }
+    thresholds
 }

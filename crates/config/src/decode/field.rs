@@ -1,5 +1,6 @@
 //! One entry of a known key, and its value as the type that is wanted.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::{Report, described};
@@ -235,6 +236,58 @@ impl<'a> Field<'a> {
                 None
             }
         }
+    }
+
+    /// A map whose values are strings.
+    pub(super) fn string_map(&self, report: &mut Report) -> Option<BTreeMap<String, String>> {
+        let mut strings = BTreeMap::new();
+        for (key, entry) in self.map(report)? {
+            match entry.value.as_str() {
+                Some(text) => {
+                    strings.insert(key.clone(), text.into());
+                }
+                None => {
+                    let message =
+                        format!("expected \"{key}\" to be a string, got {}", described(&entry.value.kind));
+                    report.error(&entry.value.position, message);
+                }
+            }
+        }
+        Some(strings)
+    }
+
+    /// Seconds as a number, or a duration as text.
+    pub(super) fn seconds(&self, report: &mut Report) -> Option<Duration> {
+        let seconds = match self.value.kind {
+            Kind::Integer(number) => number as f64,
+            Kind::Float(number) => number,
+            _ => return self.strict_duration(report),
+        };
+        let duration =
+            Duration::try_from_secs_f64(seconds).ok().filter(|time| time.as_secs() <= DURATION_SECONDS_MAX);
+        if duration.is_none() {
+            report
+                .error(&self.value.position, format!("{} of {seconds} seconds is out of range", self.name()));
+        }
+        duration
+    }
+
+    /// The strings of [`Self::strings`], without their places.
+    pub(super) fn names(&self, report: &mut Report) -> Vec<String> {
+        self.strings(report).unwrap_or_default().into_iter().map(|(name, _)| name.into()).collect()
+    }
+
+    /// Maps with their places; one map stands for a list of one.
+    pub(super) fn maps(&self, report: &mut Report) -> Vec<(&'a Map, &'a Position)> {
+        let values = match &self.value.kind {
+            Kind::Array(values) => values.as_slice(),
+            _ => std::slice::from_ref(self.value),
+        };
+        let mut maps = Vec::with_capacity(values.len());
+        for value in values {
+            maps.extend(Field { value, ..*self }.map(report).map(|map| (map, &value.position)));
+        }
+        maps
     }
 
     /// Strings with their places; one string stands for a list of one.

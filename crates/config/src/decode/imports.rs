@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use subject::Transform;
 
-use super::Report;
 use super::field::Field;
+use super::{Report, sampling};
 use crate::diagnostic::Position;
 use crate::duration;
 use crate::lang::{Kind, Map, Value};
 use crate::options::{
-    Destination, Export, ExportKind, Import, ImportKind, Mapping, RESPONSE_THRESHOLD_DEFAULT, ResponseType,
+    Destination, Export, ExportKind, Import, ImportKind, Latency, Mapping, RESPONSE_THRESHOLD_DEFAULT,
+    ResponseType,
 };
 use crate::schema::Section;
 
@@ -78,9 +79,12 @@ struct ExportParts<'a> {
     position: Option<u32>,
     response: Option<(ResponseType, &'a Position)>,
     threshold: Option<(Duration, &'a Position)>,
+    latency: Option<(Latency, &'a Position)>,
+    /// Place of `allow_trace: true`.
+    allow_trace: Option<&'a Position>,
 }
 
-fn export(map: &Map, place: &Position, report: &mut Report) -> Option<Export> {
+fn export_parts<'a>(map: &'a Map, report: &mut Report) -> ExportParts<'a> {
     let mut parts = ExportParts::default();
     for field in report.fields(Section::Export, map) {
         match field.name() {
@@ -98,9 +102,18 @@ fn export(map: &Map, place: &Position, report: &mut Report) -> Option<Export> {
             "response_type" => {
                 parts.response = response(&field, report).map(|response| (response, field.position));
             }
+            "latency" => {
+                parts.latency = sampling::latency(&field, report).map(|latency| (latency, field.position));
+            }
+            "allow_trace" => parts.allow_trace = field.boolean(report).map(|_| field.position),
             _ => parts.threshold = threshold(&field, report).map(|time| (time, field.position)),
         }
     }
+    parts
+}
+
+fn export(map: &Map, place: &Position, report: &mut Report) -> Option<Export> {
+    let parts = export_parts(map, report);
     let (is_service, field) = match (parts.stream, parts.service) {
         (Some(_), Some(service)) => {
             let name = service.value.as_str().unwrap_or_default();
@@ -116,9 +129,14 @@ fn export(map: &Map, place: &Position, report: &mut Report) -> Option<Export> {
         }
     };
     let directive = parts.response.map(|(_, at)| at).or_else(|| parts.threshold.map(|(_, at)| at));
-    if let (false, Some(at)) = (is_service, directive) {
-        report.error(at, "Detected response directive on non-service");
-        return None;
+    let latency_place = parts.latency.as_ref().map(|(_, at)| *at);
+    for (name, at) in
+        [("response", directive), ("latency", latency_place), ("allow_trace", parts.allow_trace)]
+    {
+        if let (false, Some(at)) = (is_service, at) {
+            report.error(at, format!("Detected {name} directive on non-service"));
+            return None;
+        }
     }
     let Some(subject) = field.value.as_str() else {
         let (name, found) = (field.name(), field.value.kind.name());
@@ -138,6 +156,8 @@ fn export(map: &Map, place: &Position, report: &mut Report) -> Option<Export> {
         subject: subject.into(),
         accounts: parts.accounts,
         account_token_position: parts.position,
+        latency: parts.latency.map(|(latency, _)| latency),
+        allow_trace: parts.allow_trace.is_some(),
     })
 }
 
@@ -181,6 +201,8 @@ struct ImportParts<'a> {
     prefix: Option<(String, &'a Position)>,
     to: Option<String>,
     share: bool,
+    /// Place of `allow_trace: true`.
+    allow_trace: Option<&'a Position>,
 }
 
 fn import(map: &Map, place: &Position, report: &mut Report) -> Option<Import> {
@@ -194,6 +216,7 @@ fn import(map: &Map, place: &Position, report: &mut Report) -> Option<Import> {
                 parts.prefix = prefix.map(|prefix| (prefix, &field.value.position));
             }
             "to" => parts.to = field.string(report).filter(|to| !to.is_empty()),
+            "allow_trace" => parts.allow_trace = field.boolean(report).map(|_| field.position),
             _ => parts.share = field.boolean(report).unwrap_or_default(),
         }
     }
@@ -209,6 +232,10 @@ fn import(map: &Map, place: &Position, report: &mut Report) -> Option<Import> {
             return None;
         }
     };
+    if let (ImportKind::Service { .. }, Some(at)) = (kind, parts.allow_trace) {
+        report.error(at, "Detected allow_trace directive on a non-stream");
+        return None;
+    }
     let (account, subject) = import_source(&field, report)?;
     let local = match (parts.prefix, parts.to) {
         (Some((_, position)), Some(_)) => {
@@ -231,7 +258,7 @@ fn import(map: &Map, place: &Position, report: &mut Report) -> Option<Import> {
         (None, Some(to)) => to,
         (None, None) => subject.clone(),
     };
-    Some(Import { kind, account, subject, local })
+    Some(Import { kind, account, subject, local, allow_trace: parts.allow_trace.is_some() })
 }
 
 /// Account and subject that an import names.

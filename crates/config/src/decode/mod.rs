@@ -3,13 +3,20 @@
 mod accounts;
 mod address;
 mod authorization;
+mod callout;
 mod cluster;
 mod field;
 mod imports;
 mod jetstream;
+mod ocsp;
+mod oidc;
+mod rate_limit;
+mod sampling;
 mod tls;
 mod top;
+mod trust;
 mod variables;
+mod websocket;
 
 #[cfg(test)]
 mod tests;
@@ -21,7 +28,7 @@ use field::Field;
 pub use variables::strip_variables;
 
 use crate::diagnostic::{Diagnostic, Position};
-use crate::lang::{Kind, Map, Value};
+use crate::lang::{Kind, Map, Source, Value};
 use crate::options::Options;
 use crate::schema::{self, Section};
 
@@ -46,10 +53,10 @@ impl Report {
         let mut fields = Vec::with_capacity(map.len());
         for (written, entry) in map {
             match schema::find(section, written) {
+                Some(key) if key.is_optional && is_switched_off(&entry.value) => {}
                 Some(key) if key.is_supported => {
                     fields.push(Field { key, written, position: &entry.key_position, value: &entry.value });
                 }
-                Some(_) if is_switched_off(&entry.value) => {}
                 Some(_) => {
                     self.error(
                         &entry.key_position,
@@ -75,8 +82,8 @@ pub(crate) struct Decoded {
     pub(crate) report: Report,
 }
 
-/// Decodes the tree of a whole configuration.
-pub(crate) fn decode(root: &Value) -> Decoded {
+/// Decodes the tree of a whole configuration. Operator JWT files are read from `source`.
+pub(crate) fn decode(root: &Value, source: &dyn Source) -> Decoded {
     let mut report = Report::default();
     let mut places = Places::new();
     let Kind::Map(map) = &root.kind else {
@@ -89,6 +96,7 @@ pub(crate) fn decode(root: &Value) -> Decoded {
         let section = match key.name {
             "cluster" => Section::Cluster,
             "jetstream" => Section::JetStream,
+            "websocket" => Section::WebSocket,
             _ => continue,
         };
         let Kind::Map(inner) = &entry.value.kind else { continue };
@@ -98,11 +106,11 @@ pub(crate) fn decode(root: &Value) -> Decoded {
             }
         }
     }
-    let options = top::decode(map, &mut report);
+    let options = top::decode(map, source, &mut report);
     Decoded { options, places, report }
 }
 
-/// True if an option that this version lacks is only told to stay off, or holds nothing.
+/// True if a value is `false`, zero, `disabled` or empty.
 fn is_switched_off(value: &Value) -> bool {
     match &value.kind {
         Kind::Bool(value) => !value,
@@ -127,9 +135,24 @@ fn unknown_text(section: Section, written: &str) -> String {
         Section::AccountLimits => format!("Unknown field \"{written}\" parsing account limits"),
         Section::Tls => format!("error parsing tls config, unknown field \"{written}\""),
         Section::Certificate => format!("error parsing tls certs config, unknown field \"{written}\""),
+        Section::AuthCallout => format!("Unknown field \"{written}\" parsing authorization callout"),
         Section::Destination => format!("Unknown field \"{written}\" for mapping destination"),
         _ => format!("unknown field \"{written}\""),
     }
+}
+
+/// Whether `text` is a public nkey whose prefix letter is `kind`, such as `U` for a user.
+fn is_public_key(text: &str, kind: char) -> bool {
+    let is_valid = match kind {
+        'X' => nkeys::XKey::from_public_key(text).is_ok(),
+        _ => nkeys::KeyPair::from_public_key(text).is_ok(),
+    };
+    text.starts_with(kind) && is_valid
+}
+
+/// A key for an error message. A seed that was given in place of a public key is not shown.
+fn shown_key(text: &str) -> String {
+    if text.starts_with(['S', 'P']) && text.len() > 50 { "a private key".into() } else { format!("{text:?}") }
 }
 
 /// A kind of value with its article.

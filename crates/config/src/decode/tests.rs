@@ -3,6 +3,7 @@
 mod compatibility;
 mod imports;
 mod jetstream;
+mod login;
 
 use std::num::NonZeroU32;
 use std::time::Duration;
@@ -386,7 +387,8 @@ fn accounts_have_users_and_limits() {
             max_connections: Some(0),
             max_subscriptions: None,
             max_payload: Some(1000),
-            max_leafnodes: Some(2)
+            max_leafnodes: Some(2),
+            rate_limit: None,
         }
     );
     assert!(account.users[0].permissions.is_some());

@@ -1,7 +1,7 @@
 //! `tls` blocks.
 
 use super::field::Field;
-use super::{Report, described, set};
+use super::{Report, described, ocsp, set};
 use crate::duration;
 use crate::lang::{Kind, Map, Value};
 use crate::options::{
@@ -70,6 +70,7 @@ pub(super) fn decode(field: &Field<'_>, place: Use, report: &mut Report) -> Opti
             "cipher_suites" => tls.cipher_suites = cipher_suites(&inner, report),
             "curve_preferences" => tls.curve_preferences = curves(&inner, report),
             "min_version" => set(&mut tls.min_version, min_version(&inner, report)),
+            "ocsp_peer" => tls.ocsp_peer = ocsp::peer(&inner, report),
             "pinned_certs" => pinned(&inner, &mut tls, report),
             "handshake_first" => set(&mut tls.handshake_first, handshake_first(&inner, place, report)),
             _ => switch(&inner, &mut tls, place, report),

@@ -1,14 +1,15 @@
 //! The outermost map.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::address::AddressParts;
 use super::field::Field;
-use super::{Report, accounts, authorization, cluster, described, imports, jetstream, set, tls};
+use super::{
+    Report, accounts, authorization, cluster, imports, jetstream, ocsp, oidc, set, tls, trust, websocket,
+};
 use crate::diagnostic::Position;
 use crate::duration::format_duration;
-use crate::lang::{Kind, Map};
+use crate::lang::{Kind, Map, Source};
 use crate::options::{HOST_DEFAULT, Limits, LogFormat, Options, PORT_DEFAULT, Port, SyslogAddress};
 use crate::schema::Section;
 
@@ -30,7 +31,7 @@ struct Parts {
 }
 
 /// Decodes the outermost map.
-pub(super) fn decode(map: &Map, report: &mut Report) -> Options {
+pub(super) fn decode(map: &Map, source: &dyn Source, report: &mut Report) -> Options {
     let mut options = Options::default();
     let mut parts = Parts::default();
     for field in report.fields(Section::Top, map) {
@@ -39,6 +40,7 @@ pub(super) fn decode(map: &Map, report: &mut Report) -> Options {
             || logging(&field, &mut options, report)
             || limits(&field, &mut options, &mut parts, report)
             || times(&field, &mut options, report)
+            || trust::decode(&field, source, &mut options.trust, report)
             || blocks(&field, &mut options, &mut parts, report);
         assert!(is_taken, "key {} is in the table of options but is not decoded", field.name());
     }
@@ -58,6 +60,7 @@ pub(super) fn decode(map: &Map, report: &mut Report) -> Options {
         Some((directory, _)) => options.store_dir = (!directory.is_empty()).then_some(directory),
         None => {}
     }
+    trust::apply_operators(&mut options);
     authorization::report_duplicate_users(map, report);
     options
 }
@@ -78,7 +81,7 @@ fn identity(field: &Field<'_>, options: &mut Options, report: &mut Report) -> bo
             let tags = field.strings(report).unwrap_or_default();
             options.server_tags = tags.into_iter().map(|(tag, _)| tag.into()).collect();
         }
-        "server_metadata" => set(&mut options.server_metadata, string_map(field, report)),
+        "server_metadata" => set(&mut options.server_metadata, field.string_map(report)),
         "prof_port" | "prof_block_rate" | "disable_sublist_cache" => field.ignore(report),
         "feature_flags" | "syslog" | "remote_syslog" if super::is_switched_off(field.value) => {}
         "feature_flags" => feature_flags(field, options, report),
@@ -104,23 +107,6 @@ fn feature_flags(field: &Field<'_>, options: &mut Options, report: &mut Report) 
     }
 }
 
-fn string_map(field: &Field<'_>, report: &mut Report) -> Option<BTreeMap<String, String>> {
-    let mut strings = BTreeMap::new();
-    for (key, entry) in field.map(report)? {
-        match entry.value.as_str() {
-            Some(text) => {
-                strings.insert(key.clone(), text.into());
-            }
-            None => {
-                let message =
-                    format!("expected \"{key}\" to be a string, got {}", described(&entry.value.kind));
-                report.error(&entry.value.position, message);
-            }
-        }
-    }
-    Some(strings)
-}
-
 fn listen(field: &Field<'_>, options: &mut Options, parts: &mut Parts, report: &mut Report) -> bool {
     match field.name() {
         "listen" => parts.client.read(field, report),
@@ -136,6 +122,7 @@ fn listen(field: &Field<'_>, options: &mut Options, parts: &mut Parts, report: &
         }
         "client_advertise" => set(&mut options.listen.client_advertise, field.optional_string(report)),
         "allow_non_tls" => set(&mut options.listen.allow_non_tls, field.boolean(report)),
+        "proxy_protocol" => set(&mut options.listen.proxy_protocol, field.boolean(report)),
         "no_header_support" => set(&mut options.listen.no_header_support, field.boolean(report)),
         "no_fast_producer_stall" => set(&mut options.listen.no_fast_producer_stall, field.boolean(report)),
         _ => return false,
@@ -269,6 +256,11 @@ fn times(field: &Field<'_>, options: &mut Options, report: &mut Report) -> bool 
 fn blocks(field: &Field<'_>, options: &mut Options, parts: &mut Parts, report: &mut Report) -> bool {
     match field.name() {
         "tls" => options.tls = tls::decode(field, tls::Use::Clients, report),
+        "ocsp" => options.ocsp = ocsp::stapling(field, report),
+        "ocsp_cache" => options.ocsp_cache = ocsp::cache(field, report),
+        "websocket" => options.websocket = websocket::decode(field, report),
+        "oidc" => options.oidc = oidc::issuers(field, report),
+        "proxies" => options.trusted_proxies = authorization::trusted_proxies(field, report),
         "authorization" => set(&mut options.authorization, authorization::decode(field, report)),
         "accounts" => options.accounts = accounts::decode(field, report),
         "mappings" => options.mappings = imports::mappings(field, report),

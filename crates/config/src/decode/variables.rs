@@ -41,7 +41,10 @@ fn below(section: Section, name: &str) -> Option<Section> {
     Some(match (section, name) {
         (Section::Top, "authorization") => Section::Authorization,
         (Section::Top, "cluster") => Section::Cluster,
-        (Section::Top | Section::Cluster, "tls") => Section::Tls,
+        (Section::Top, "websocket") => Section::WebSocket,
+        (Section::WebSocket, "authorization") => Section::WebSocketAuthorization,
+        (Section::Authorization, "auth_callout") => Section::AuthCallout,
+        (Section::Top | Section::Cluster | Section::WebSocket, "tls") => Section::Tls,
         (Section::Tls, "certs") => Section::Certificate,
         (Section::Authorization | Section::Account, "users") => Section::User,
         (Section::Authorization | Section::Account | Section::ClusterAuthorization, _)

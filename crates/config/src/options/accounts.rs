@@ -4,12 +4,15 @@ use std::time::Duration;
 
 use super::authorization::{Permissions, User};
 use super::jetstream::JetStreamAccountLimits;
+use super::limits::RateLimit;
 
 /// A configured account.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Account {
     /// Its name.
     pub name: String,
+    /// `nkey`: the account's public key, shown in monitoring.
+    pub nkey: Option<String>,
     /// `users`.
     pub users: Vec<User>,
     /// `default_permissions`, already given to every user without its own.
@@ -24,6 +27,35 @@ pub struct Account {
     pub imports: Vec<Import>,
     /// `mappings`, sorted by source.
     pub mappings: Vec<Mapping>,
+    /// `msg_trace`.
+    pub trace: Option<MessageTrace>,
+}
+
+/// `msg_trace`: traces for messages with a sampled `traceparent` header.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MessageTrace {
+    /// `dest`: the subject that receives the traces.
+    pub destination: String,
+    /// `sampling` in percent, from 1 to 100.
+    pub sampling: u8,
+}
+
+/// `latency` of a service export.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Latency {
+    /// `subject` that receives the measurements.
+    pub subject: String,
+    /// `sampling`.
+    pub sampling: Sampling,
+}
+
+/// Requests whose latency is measured.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Sampling {
+    /// A random share, from 1 to 100 percent.
+    Percent(u8),
+    /// Those with a distributed tracing header that asks for sampling.
+    Headers,
 }
 
 /// `limits` of an account; `None` is unlimited.
@@ -37,6 +69,8 @@ pub struct AccountLimits {
     pub max_payload: Option<u32>,
     /// `max_leafnodes`.
     pub max_leafnodes: Option<u32>,
+    /// `rate_limit`, shared by the account's connections on one server.
+    pub rate_limit: Option<RateLimit>,
 }
 
 /// Time in which a service answers unless configured.
@@ -53,6 +87,10 @@ pub struct Export {
     pub accounts: Option<Vec<String>>,
     /// `account_token_position`: the token, from 1, that must be the name of the importing account.
     pub account_token_position: Option<u32>,
+    /// `latency`. Services only.
+    pub latency: Option<Latency>,
+    /// `allow_trace`: traces of requests continue in this account. Services only.
+    pub allow_trace: bool,
 }
 
 /// What an export is.
@@ -92,6 +130,8 @@ pub struct Import {
     pub subject: String,
     /// Its subject here, as a destination where it has placeholders: `to`, or `prefix` before `subject`, or `subject`.
     pub local: String,
+    /// `allow_trace`: traces of imported messages continue in this account. Streams only.
+    pub allow_trace: bool,
 }
 
 /// What an import is.

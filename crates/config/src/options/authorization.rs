@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use super::limits::RateLimit;
+use super::oidc::OidcIdentity;
 use crate::Secret;
 
 /// Time to authenticate when neither the block nor TLS says otherwise.
@@ -42,6 +44,25 @@ pub struct Authorization {
     pub timeout: Option<Duration>,
     /// `default_permissions`, already given to every user of the block without its own.
     pub default_permissions: Option<Permissions>,
+    /// `auth_callout`.
+    pub callout: Option<AuthCallout>,
+    /// `proxy_required`: all users must connect through a trusted proxy.
+    pub proxy_required: bool,
+}
+
+/// `auth_callout`: a service decides who may connect.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AuthCallout {
+    /// `issuer`: the public account key that signs responses.
+    pub issuer: String,
+    /// `account` in which the service runs.
+    pub account: String,
+    /// `auth_users`: names or nkeys of users that bypass the callout. Never empty.
+    pub auth_users: Vec<String>,
+    /// `xkey`: the service's public curve key, if requests are encrypted.
+    pub xkey: Option<String>,
+    /// `allowed_accounts`: if not empty, configured users of other accounts bypass the callout.
+    pub allowed_accounts: Vec<String>,
 }
 
 impl Authorization {
@@ -55,16 +76,24 @@ impl Authorization {
 }
 
 /// A user of `authorization` or of an account.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, Default)]
 pub struct User {
-    /// `user`.
+    /// `user`, or the public key of `nkey`.
     pub username: String,
+    /// The user logs in only by signing the nonce with the key in `username`.
+    pub is_nkey: bool,
+    /// `oidc`: the user logs in only with a matching token.
+    pub oidc: Option<OidcIdentity>,
     /// `password`, plain or bcrypt; may be empty when certificates are mapped.
     pub password: Secret,
     /// Its own permissions, else the default ones of its block; `None` allows everything.
     pub permissions: Option<Permissions>,
     /// `allowed_connection_types`; empty allows all.
     pub allowed_connection_types: BTreeSet<ConnectionType>,
+    /// `proxy_required`.
+    pub proxy_required: bool,
+    /// `rate_limit`, shared by the user's connections on one server.
+    pub rate_limit: Option<RateLimit>,
 }
 
 /// Kinds of connection a user can be held to.

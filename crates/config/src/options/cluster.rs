@@ -30,7 +30,11 @@ impl Default for RoutePool {
     }
 }
 
-/// `compression` of routes, as far as this version has it.
+/// Default `rtt_thresholds`.
+pub const RTT_THRESHOLDS_DEFAULT: [Duration; 3] =
+    [Duration::from_millis(10), Duration::from_millis(50), Duration::from_millis(100)];
+
+/// `compression` of routes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Compression {
     /// `not supported`: not negotiated.
@@ -40,6 +44,16 @@ pub enum Compression {
     /// `accept`: whatever the peer wants, if it can be had.
     #[default]
     Accept,
+    /// `s2_uncompressed`: S2 framing only.
+    S2Uncompressed,
+    /// `s2_fast`.
+    S2Fast,
+    /// `s2_better`.
+    S2Better,
+    /// `s2_best`.
+    S2Best,
+    /// `s2_auto`: the level follows the round-trip time.
+    S2Auto,
 }
 
 /// A configured route.
@@ -136,6 +150,9 @@ pub struct Cluster {
     pub pinned_accounts: Vec<String>,
     /// `compression`.
     pub compression: Compression,
+    /// `rtt_thresholds`, for `s2_auto` only: the highest round-trip times for uncompressed, fast, better and
+    /// best, in this order. There are one to four, and zero skips a level.
+    pub rtt_thresholds: Vec<Duration>,
     /// `ping_interval`; `None` is the smaller of the global one and 30 s.
     pub ping_interval: Option<Duration>,
     /// `ping_max`; `None` is the global one.

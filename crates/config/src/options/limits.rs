@@ -82,3 +82,12 @@ impl Default for LameDuck {
         Self { duration: Duration::from_secs(120), grace_period: Duration::from_secs(10), on_term: false }
     }
 }
+
+/// `rate_limit`: publishes per second on one server. At least one limit is set. A Myelin extension.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct RateLimit {
+    /// `messages` per second.
+    pub messages: Option<std::num::NonZeroU64>,
+    /// `bytes` of headers and payloads per second.
+    pub bytes: Option<std::num::NonZeroU64>,
+}

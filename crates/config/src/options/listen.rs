@@ -63,6 +63,8 @@ pub struct Listen {
     pub client_advertise: Option<String>,
     /// `allow_non_tls`: TLS and plain clients on one port.
     pub allow_non_tls: bool,
+    /// `proxy_protocol`: connections may start with a PROXY header.
+    pub proxy_protocol: bool,
     /// `no_header_support`.
     pub no_header_support: bool,
     /// `no_fast_producer_stall`.
@@ -75,6 +77,7 @@ impl Default for Listen {
             address: Address { host: HOST_DEFAULT.into(), port: Port::Fixed(PORT_DEFAULT) },
             client_advertise: None,
             allow_non_tls: false,
+            proxy_protocol: false,
             no_header_support: false,
             no_fast_producer_stall: false,
         }

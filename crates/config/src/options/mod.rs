@@ -9,29 +9,40 @@ mod jetstream;
 mod limits;
 mod listen;
 mod logging;
+mod ocsp;
+mod oidc;
 mod tls;
+mod trust;
+mod websocket;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 pub use accounts::{
-    Account, AccountLimits, Destination, Export, ExportKind, Import, ImportKind, Mapping,
-    RESPONSE_THRESHOLD_DEFAULT, ResponseType,
+    Account, AccountLimits, Destination, Export, ExportKind, Import, ImportKind, Latency, Mapping,
+    MessageTrace, RESPONSE_THRESHOLD_DEFAULT, ResponseType, Sampling,
 };
 pub use authorization::{
-    Authorization, ConnectionType, Credentials, Permissions, ResponsePermission, SubjectPermission,
-    SubjectRule, User,
+    AuthCallout, Authorization, ConnectionType, Credentials, Permissions, ResponsePermission,
+    SubjectPermission, SubjectRule, User,
 };
 pub(crate) use authorization::{RESPONSES_EXPIRES_DEFAULT, RESPONSES_MAX_DEFAULT};
-pub use cluster::{Cluster, Compression, RouteAuthorization, RoutePermissions, RoutePool, RouteUrl};
+pub use cluster::{
+    Cluster, Compression, RTT_THRESHOLDS_DEFAULT, RouteAuthorization, RoutePermissions, RoutePool, RouteUrl,
+};
 pub(crate) use cluster::{PING_INTERVAL_MAX, POOL_SIZE_DEFAULT};
 pub use jetstream::{BatchLimits, Cipher, JetStream, JetStreamAccountLimits, JetStreamLimits, SyncMode};
-pub use limits::{LameDuck, Limits, WriteTimeout};
+pub use limits::{LameDuck, Limits, RateLimit, WriteTimeout};
 pub use listen::{Address, Listen, Monitoring, Port};
 pub(crate) use listen::{HOST_DEFAULT, PORT_DEFAULT};
 pub use logging::{LogFormat, Logging, SyslogAddress};
+pub use ocsp::{Ocsp, OcspCache, OcspMode, OcspPeer};
+pub use oidc::{OidcIdentity, OidcIssuer};
 pub(crate) use tls::HANDSHAKE_FIRST_FALLBACK_DEFAULT;
 pub use tls::{Certificate, CipherSuite, Curve, HandshakeFirst, Tls, TlsVersion};
+pub use trust::{CacheResolver, FullResolver, RESOLVER_TIMEOUT_DEFAULT, Resolver, Trust, TrustedOperator};
+pub(crate) use trust::{RESOLVER_CACHE_LIMIT_DEFAULT, RESOLVER_INTERVAL_DEFAULT};
+pub use websocket::{CookieNames, Origin, WebSocket};
 
 /// Name of the account of connections that belong to no configured account.
 pub const GLOBAL_ACCOUNT: &str = "$G";
@@ -55,6 +66,18 @@ pub struct Options {
     pub listen: Listen,
     /// `tls` of the client listener (and of https monitoring).
     pub tls: Option<Tls>,
+    /// `ocsp`.
+    pub ocsp: Ocsp,
+    /// `ocsp_cache`.
+    pub ocsp_cache: OcspCache,
+    /// The `websocket` block, if it has a port.
+    pub websocket: Option<WebSocket>,
+    /// Operator mode.
+    pub trust: Trust,
+    /// `oidc`.
+    pub oidc: Vec<OidcIssuer>,
+    /// Public keys in `trusted` of `proxies`.
+    pub trusted_proxies: Vec<String>,
     /// The `authorization` block.
     pub authorization: Authorization,
     /// `accounts`, sorted by name. `$G` is never among them; `$SYS` is when it is configured.
@@ -101,6 +124,12 @@ impl Default for Options {
             server_metadata: BTreeMap::new(),
             listen: Listen::default(),
             tls: None,
+            ocsp: Ocsp::default(),
+            ocsp_cache: OcspCache::default(),
+            websocket: None,
+            trust: Trust::default(),
+            oidc: Vec::new(),
+            trusted_proxies: Vec::new(),
             authorization: Authorization::default(),
             accounts: Vec::new(),
             mappings: Vec::new(),
@@ -164,6 +193,8 @@ impl Options {
     /// authorization is required.
     pub fn has_open_global_account(&self) -> bool {
         !self.authorization.is_configured
+            && !self.trust.is_enabled()
+            && self.oidc.is_empty()
             && self.no_auth_user.is_none()
             && self.accounts.iter().all(|account| Some(account.name.as_str()) == self.system_account_name())
     }
@@ -171,8 +202,11 @@ impl Options {
     /// True if a connection must present credentials: there are some, and neither `no_auth_user` nor
     /// [`Options::has_open_global_account`] lets it in without.
     pub fn is_auth_required(&self) -> bool {
-        let has_credentials =
-            self.authorization.credentials != Credentials::Open || self.users().next().is_some();
+        let has_credentials = self.authorization.credentials != Credentials::Open
+            || self.authorization.callout.is_some()
+            || self.trust.is_enabled()
+            || !self.oidc.is_empty()
+            || self.users().next().is_some();
         has_credentials && self.no_auth_user.is_none() && !self.has_open_global_account()
     }
 

@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use super::ocsp::OcspPeer;
+
 /// Time of a TLS handshake unless configured.
 pub(crate) const TLS_TIMEOUT_DEFAULT: Duration = Duration::from_secs(2);
 /// Time `handshake_first: auto` waits for the first byte of a client.
@@ -94,6 +96,8 @@ pub struct Tls {
     pub curve_preferences: Vec<Curve>,
     /// `connection_rate_limit`, handshakes a second; `None` is unlimited.
     pub connection_rate_limit: Option<u32>,
+    /// `ocsp_peer`, if peers are checked.
+    pub ocsp_peer: Option<OcspPeer>,
 }
 
 impl Default for Tls {
@@ -112,6 +116,7 @@ impl Default for Tls {
             cipher_suites: Vec::new(),
             curve_preferences: Vec::new(),
             connection_rate_limit: None,
+            ocsp_peer: None,
         }
     }
 }

@@ -3,7 +3,10 @@
 //! Decoding takes names and aliases from here, `reload_class` the classes, and the option reference all of it.
 
 mod jetstream;
+mod login;
+mod ocsp;
 mod reference;
+mod websocket;
 
 pub use reference::reference;
 
@@ -54,6 +57,34 @@ pub enum Section {
     ClusterAuthorization,
     /// `compression`, as a map.
     Compression,
+    /// `websocket`.
+    WebSocket,
+    /// `authorization` of `websocket`.
+    WebSocketAuthorization,
+    /// `auth_callout`.
+    AuthCallout,
+    /// `resolver`, as a map.
+    Resolver,
+    /// `proxies`.
+    Proxies,
+    /// An entry of `trusted` in `proxies`.
+    TrustedProxy,
+    /// An entry of `oidc`.
+    OidcIssuer,
+    /// `oidc` of a user.
+    OidcIdentity,
+    /// `rate_limit`.
+    RateLimit,
+    /// `msg_trace`, as a map.
+    MessageTrace,
+    /// `latency`, as a map.
+    Latency,
+    /// `ocsp`, as a map.
+    Ocsp,
+    /// `ocsp_cache`, as a map.
+    OcspCache,
+    /// `ocsp_peer`, as a map.
+    OcspPeer,
 }
 
 /// One key of one section.
@@ -73,6 +104,8 @@ pub struct Key {
     class: Option<ReloadClass>,
     /// False if this version refuses it.
     pub is_supported: bool,
+    /// True if `false`, zero or an empty value is the same as omitting the key.
+    pub(crate) is_optional: bool,
     /// What it means.
     pub summary: &'static str,
 }
@@ -109,13 +142,26 @@ pub(crate) fn by_path(path: &str) -> Option<&'static Key> {
         None => (Section::Top, path),
         Some(("cluster", name)) => (Section::Cluster, name),
         Some(("jetstream", name)) => (Section::JetStream, name),
+        Some(("authorization", name)) => (Section::Authorization, name),
+        Some(("websocket", name)) => (Section::WebSocket, name),
         Some(("tls", name)) => (Section::Tls, name),
         Some(_) => return None,
     };
     find(section, name).filter(|key| key.name == name && (key.class.is_some() || !key.is_supported))
 }
 
-const KEYS: &[&[Key]] = &[TOP, TOP_ABSENT, AUTHORIZATION, ACCOUNTS, jetstream::KEYS, TLS, CLUSTER];
+const KEYS: &[&[Key]] = &[
+    TOP,
+    TOP_ABSENT,
+    AUTHORIZATION,
+    ACCOUNTS,
+    jetstream::KEYS,
+    TLS,
+    CLUSTER,
+    websocket::KEYS,
+    login::KEYS,
+    ocsp::KEYS,
+];
 
 type Aliases = &'static [&'static str];
 
@@ -133,12 +179,23 @@ const fn key(
     described: [&'static str; 3],
 ) -> Key {
     let [kind, default, summary] = described;
-    Key { section, name, aliases, kind, default, class, is_supported: true, summary }
+    Key { section, name, aliases, kind, default, class, is_supported: true, is_optional: false, summary }
 }
 
 /// A key this version refuses.
 const fn absent(section: Section, name: &'static str, aliases: Aliases) -> Key {
-    Key { section, name, aliases, kind: "", default: "", class: None, is_supported: false, summary: "" }
+    Key { is_supported: false, ..optional(section, name, aliases, None, ["", "", ""]) }
+}
+
+/// A key that is ignored if its value is `false`, zero or empty.
+const fn optional(
+    section: Section,
+    name: &'static str,
+    aliases: Aliases,
+    class: Option<ReloadClass>,
+    described: [&'static str; 3],
+) -> Key {
+    Key { is_optional: true, ..key(section, name, aliases, class, described) }
 }
 
 const fn top(
@@ -199,6 +256,7 @@ const TOP: &[Key] = &[
     top("reconnect_error_reports", &[], HOT, ["integer", "1", "Log every nth failed attempt to reconnect a route."]),
     top("no_header_support", &[], RESTART, ["boolean", "false", "Disable message headers."]),
     top("allow_non_tls", &[], RESTART, ["boolean", "false", "Accept plain clients beside TLS."]),
+    optional(Section::Top, "proxy_protocol", &[], RESTART, ["boolean", "false", "Take the client's address from a PROXY protocol header, version 1 or 2. Let only the load balancer reach the port."]),
     top("tls", &[], HOT, ["map", "", "TLS for clients."]),
     top("http", &[], RESTART, ["host:port or port", "", "Monitoring address. The host defaults to `host`."]),
     top("https", &[], RESTART, ["host:port or port", "", "HTTPS monitoring address. Uses the `tls` block."]),
@@ -217,21 +275,9 @@ const TOP: &[Key] = &[
 
 #[rustfmt::skip]
 const TOP_ABSENT: &[Key] = &[
-    absent(Section::Top, "proxy_protocol", &[]),
-    absent(Section::Top, "ocsp", &[]),
-    absent(Section::Top, "ocsp_cache", &[]),
-    absent(Section::Top, "default_sentinel", &[]),
-    absent(Section::Top, "proxies", &[]),
-    absent(Section::Top, "trusted_keys", &["trusted"]),
-    absent(Section::Top, "operator", &["operators", "root", "roots", "root_operator", "root_operators"]),
-    absent(Section::Top, "resolver", &["account_resolver"]),
-    absent(Section::Top, "resolver_tls", &[]),
-    absent(Section::Top, "resolver_preload", &[]),
-    absent(Section::Top, "resolver_pinned_accounts", &[]),
     absent(Section::Top, "default_js_domain", &[]),
     absent(Section::Top, "gateway", &[]),
     absent(Section::Top, "leafnodes", &["leaf"]),
-    absent(Section::Top, "websocket", &["ws"]),
     absent(Section::Top, "mqtt", &[]),
 ];
 
@@ -243,14 +289,10 @@ const AUTHORIZATION: &[Key] = &[
     key(Section::Authorization, "timeout", &[], BLOCK, ["seconds or duration", "2s, or 1s more than the TLS timeout", "Authentication timeout."]),
     key(Section::Authorization, "users", &[], BLOCK, ["list", "", "Users."]),
     key(Section::Authorization, "default_permissions", &["default_permission", "permissions"], BLOCK, ["map", "", "Permissions of users without their own."]),
-    absent(Section::Authorization, "auth_callout", &["auth_hook"]),
-    absent(Section::Authorization, "proxy_required", &[]),
     key(Section::User, "user", &["username"], BLOCK, ["string", "", "Name."]),
     key(Section::User, "password", &["pass"], BLOCK, ["string", "", "Password, plain or bcrypt."]),
     key(Section::User, "permissions", &["permission", "authorization"], BLOCK, ["map", "", "Permissions."]),
     key(Section::User, "allowed_connection_types", &["connection_types", "clients"], BLOCK, ["list", "all", "Kinds of connection it may use."]),
-    absent(Section::User, "nkey", &[]),
-    absent(Section::User, "proxy_required", &[]),
     key(Section::Permissions, "publish", &["pub", "import"], BLOCK, ["subject, list or map", "", "Publish permissions."]),
     key(Section::Permissions, "subscribe", &["sub", "export"], BLOCK, ["subject, list or map", "", "Subscribe permissions."]),
     key(Section::Permissions, "allow_responses", &["publish_allow_responses"], BLOCK, ["boolean or map", "false", "May publish to the reply subject of a message it received."]),
@@ -265,9 +307,11 @@ const ACCOUNTS: &[Key] = &[
     key(Section::Account, "users", &[], BLOCK, ["list", "", "Users of the account."]),
     key(Section::Account, "default_permissions", &["default_permission"], BLOCK, ["map", "", "Permissions of users without their own."]),
     key(Section::Account, "limits", &[], BLOCK, ["map", "", "Limits of the account."]),
-    absent(Section::Account, "nkey", &[]),
+    optional(Section::Account, "nkey", &[], BLOCK, ["public account key", "", "Key shown in monitoring."]),
     key(Section::Account, "jetstream", &[], BLOCK, ["boolean, `enabled` or map", "off", "Enables JetStream for the account and sets its limits."]),
-    absent(Section::Account, "msg_trace", &["trace_dest"]),
+    optional(Section::Account, "msg_trace", &["trace_dest"], BLOCK, ["subject or map", "", "Traces messages that have a sampled `traceparent` header."]),
+    key(Section::MessageTrace, "dest", &[], BLOCK, ["subject", "", "Subject that receives the traces."]),
+    key(Section::MessageTrace, "sampling", &[], BLOCK, ["percent", "100", "Share of those messages to trace."]),
     key(Section::Account, "exports", &[], BLOCK, ["list", "", "Streams and services offered to other accounts."]),
     key(Section::Account, "imports", &[], BLOCK, ["list", "", "Streams and services of other accounts."]),
     key(Section::Account, "mappings", &["maps"], BLOCK, ["map", "", "Mappings of subjects: a destination, or a list of destinations with weights."]),
@@ -277,14 +321,16 @@ const ACCOUNTS: &[Key] = &[
     key(Section::Export, "account_token_position", &[], BLOCK, ["integer", "", "Token, from 1, that must be the name of the importing account."]),
     key(Section::Export, "response_type", &["response"], BLOCK, ["`singleton`, `stream` or `chunked`", "singleton", "How a service answers."]),
     key(Section::Export, "response_threshold", &["threshold", "response_max_time", "response_time"], BLOCK, ["duration", "2m", "Response timeout of a service."]),
-    absent(Section::Export, "latency", &[]),
-    absent(Section::Export, "allow_trace", &[]),
+    optional(Section::Export, "latency", &[], BLOCK, ["subject or map", "", "Publishes the latency of a service's requests."]),
+    optional(Section::Export, "allow_trace", &[], BLOCK, ["boolean", "false", "Traces of a service's requests continue in this account."]),
+    key(Section::Latency, "subject", &[], BLOCK, ["subject", "", "Subject that receives the measurements."]),
+    key(Section::Latency, "sampling", &[], BLOCK, ["percent or `headers`", "100", "Requests to measure."]),
     key(Section::Import, "stream", &[], BLOCK, ["map of `account` and `subject`", "", "Stream export to import."]),
     key(Section::Import, "service", &[], BLOCK, ["map of `account` and `subject`", "", "Service export to import."]),
     key(Section::Import, "prefix", &[], BLOCK, ["subject", "", "Prefix for the imported stream's subjects."]),
     key(Section::Import, "to", &[], BLOCK, ["subject", "the subject", "Subject in this account, with `$1` or `{{wildcard(1)}}` for wildcards."]),
     key(Section::Import, "share", &[], BLOCK, ["boolean", "false", "Share client details with the service."]),
-    absent(Section::Import, "allow_trace", &[]),
+    optional(Section::Import, "allow_trace", &[], BLOCK, ["boolean", "false", "Traces of a stream's messages continue in this account."]),
     key(Section::ImportSource, "account", &[], BLOCK, ["string", "", "The account that exports it."]),
     key(Section::ImportSource, "subject", &[], BLOCK, ["subject", "", "Subject in the exporting account."]),
     key(Section::Destination, "destination", &["dest"], BLOCK, ["subject", "", "Destination subject; may use mapping functions."]),
@@ -294,6 +340,9 @@ const ACCOUNTS: &[Key] = &[
     key(Section::AccountLimits, "max_subscriptions", &["max_subs"], BLOCK, ["integer", "-1", "Maximum subscriptions per connection."]),
     key(Section::AccountLimits, "max_payload", &["max_pay"], BLOCK, ["integer", "-1", "Largest message."]),
     key(Section::AccountLimits, "max_leafnodes", &["max_leafs"], BLOCK, ["integer", "-1", "Leafnode connections."]),
+    optional(Section::AccountLimits, "rate_limit", &[], BLOCK, ["map", "", "Publish rate of the account's connections on one server. A Myelin extension."]),
+    key(Section::RateLimit, "messages", &[], BLOCK, ["integer", "unlimited", "Messages per second. Faster publishers are slowed down."]),
+    key(Section::RateLimit, "bytes", &[], BLOCK, ["size", "unlimited", "Bytes of headers and payloads per second."]),
 ];
 
 #[rustfmt::skip]
@@ -314,7 +363,6 @@ const TLS: &[Key] = &[
     key(Section::Tls, "pinned_certs", &[], BLOCK, ["list of hex", "", "SHA-256 of the public keys that are accepted."]),
     key(Section::Tls, "handshake_first", &["first", "immediate"], BLOCK, ["boolean, `auto` or duration", "false", "Handshake before INFO."]),
     absent(Section::Tls, "allow_insecure_cipher_suites", &[]),
-    absent(Section::Tls, "ocsp_peer", &[]),
     absent(Section::Tls, "cert_store", &[]),
     absent(Section::Tls, "cert_match_by", &[]),
     absent(Section::Tls, "cert_match", &[]),
@@ -340,7 +388,7 @@ const CLUSTER: &[Key] = &[
     key(Section::Cluster, "connect_backoff", &[], HOT, ["boolean", "false", "Wait longer between attempts."]),
     key(Section::Cluster, "pool_size", &[], HOT, ["integer", "3", "Connections to each peer; -1 disables pooling."]),
     key(Section::Cluster, "accounts", &[], HOT, ["list", "", "Accounts with a connection of their own."]),
-    key(Section::Cluster, "compression", &[], HOT, ["`accept`, `off` or `not supported`", "accept", "Compression of routes; the S2 modes are not supported in this version."]),
+    key(Section::Cluster, "compression", &[], HOT, ["boolean, mode or map", "accept", "Compression of routes: `off`, `accept`, `s2_fast` (`true`), `s2_better`, `s2_best`, `s2_uncompressed` or `s2_auto`."]),
     key(Section::Cluster, "ping_interval", &[], HOT, ["duration up to 30s", "as clients, up to 30s", "Time between PINGs."]),
     key(Section::Cluster, "ping_max", &[], HOT, ["integer", "as clients", "Unanswered PINGs before a route is stale."]),
     key(Section::Cluster, "write_deadline", &[], HOT, ["duration", "as clients", "Timeout for one socket write."]),
@@ -355,7 +403,7 @@ const CLUSTER: &[Key] = &[
     absent(Section::ClusterAuthorization, "auth_callout", &["auth_hook"]),
     absent(Section::ClusterAuthorization, "proxy_required", &[]),
     key(Section::Compression, "mode", &[], BLOCK, ["string", "accept", "As `compression`."]),
-    absent(Section::Compression, "rtt_thresholds", &[]),
+    optional(Section::Compression, "rtt_thresholds", &["thresholds", "rtts", "rtt"], BLOCK, ["list of durations", "10ms, 50ms, 100ms", "For `s2_auto`: highest round-trip times for no, fast, better and best compression."]),
 ];
 
 #[cfg(test)]

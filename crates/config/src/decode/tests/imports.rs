@@ -21,6 +21,8 @@ fn exports_are_decoded() {
         subject: subject.into(),
         accounts: accounts.map(|name| vec![name.into()]),
         account_token_position,
+        latency: None,
+        allow_trace: false,
     };
     assert_eq!(
         options.accounts[0].exports,
@@ -48,6 +50,7 @@ fn imports_are_decoded() {
         account: "A".into(),
         subject: subject.into(),
         local: local.into(),
+        allow_trace: false,
     };
     assert_eq!(
         options.accounts[1].imports,

@@ -1,0 +1,85 @@
+//! Changes of operator mode, auth callout, OIDC and the WebSocket listener.
+
+use super::Differ;
+use crate::options::{AuthCallout, Options, Resolver, WebSocket};
+use crate::reload_class::ReloadClass;
+
+impl Differ {
+    /// Records a change without its values, which are long or secret.
+    fn compare_hidden<T: PartialEq>(&mut self, path: &str, field: &'static str, old: &T, new: &T) {
+        if old != new {
+            self.push(path, field, String::new(), "changed".into());
+            self.amend(|change| change.refused = Some(field));
+        }
+    }
+
+    fn amend(&mut self, change: impl FnOnce(&mut super::Change)) {
+        if let Some(last) = self.changes.last_mut() {
+            change(last);
+        }
+    }
+
+    pub(super) fn login(&mut self, old: &Options, new: &Options) {
+        let (from, to) = (&old.authorization, &new.authorization);
+        self.compare_hidden("authorization.auth_callout", "AuthCallout", &from.callout, &to.callout);
+        if let (Some(from), Some(to)) = (&from.callout, &to.callout)
+            && from.auth_users != to.auth_users
+            && *from == (AuthCallout { auth_users: from.auth_users.clone(), ..to.clone() })
+        {
+            self.amend(|change| change.class = ReloadClass::Hot);
+        }
+        self.compare(
+            "authorization.proxy_required",
+            "ProxyRequired",
+            &from.proxy_required,
+            &to.proxy_required,
+        );
+        self.compare_hidden("proxies", "Proxies", &old.trusted_proxies, &new.trusted_proxies);
+        self.compare_hidden("oidc", "OIDC", &old.oidc, &new.oidc);
+        let (from, to) = (&old.trust, &new.trust);
+        self.compare_hidden("operator", "TrustedOperators", &from.operators, &to.operators);
+        if from.operators == to.operators {
+            self.compare_hidden("trusted_keys", "TrustedKeys", &from.trusted_keys, &to.trusted_keys);
+        }
+        self.compare_hidden("resolver", "AccountResolver", &from.resolver, &to.resolver);
+        if storage(from.resolver.as_ref()) != storage(to.resolver.as_ref()) {
+            self.amend(|change| change.class = ReloadClass::Restart);
+        }
+        self.compare_hidden("resolver_tls", "AccountResolverTLSConfig", &from.resolver_tls, &to.resolver_tls);
+        self.compare_hidden("resolver_preload", "ResolverPreloads", &from.preload, &to.preload);
+        let (path, field) = ("resolver_pinned_accounts", "ResolverPinnedAccounts");
+        self.compare_hidden(path, field, &from.pinned_accounts, &to.pinned_accounts);
+        self.compare_hidden(
+            "default_sentinel",
+            "DefaultSentinel",
+            &from.default_sentinel,
+            &to.default_sentinel,
+        );
+    }
+
+    /// Only the contents of the `tls` block can be reloaded.
+    pub(super) fn websocket(&mut self, old: Option<&WebSocket>, new: Option<&WebSocket>) {
+        let [from, to] = [old, new].map(|block| {
+            block.map(|block| {
+                let maps_users = block.tls.as_ref().map(|tls| tls.map);
+                (maps_users, WebSocket { tls: None, ..block.clone() })
+            })
+        });
+        self.compare_hidden("websocket", "Websocket", &from, &to);
+        if from == to {
+            let [from, to] = [old, new].map(|block| block.and_then(|block| block.tls.as_ref()));
+            self.compare_hidden("websocket.tls", "Websocket", &from, &to);
+        }
+    }
+}
+
+/// The kind and directory of a resolver, which a reload cannot change.
+fn storage(resolver: Option<&Resolver>) -> Option<(std::mem::Discriminant<Resolver>, Option<&str>)> {
+    let resolver = resolver?;
+    let directory = match resolver {
+        Resolver::Memory | Resolver::Url(_) => None,
+        Resolver::Full(full) => Some(full.directory.as_str()),
+        Resolver::Cache(cache) => Some(cache.directory.as_str()),
+    };
+    Some((std::mem::discriminant(resolver), directory))
+}

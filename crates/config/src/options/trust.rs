@@ -1,0 +1,109 @@
+//! Operator mode: trusted operators and the resolver of account JWTs.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::tls::Tls;
+use crate::Secret;
+
+/// Default `timeout` of a resolver. It is just below the default authentication timeout.
+pub const RESOLVER_TIMEOUT_DEFAULT: Duration = Duration::from_millis(1900);
+/// Default `interval` of a full resolver.
+pub(crate) const RESOLVER_INTERVAL_DEFAULT: Duration = Duration::from_secs(60);
+/// Default `limit` of a cache resolver.
+pub(crate) const RESOLVER_CACHE_LIMIT_DEFAULT: u64 = 1000;
+
+/// Options of operator mode.
+#[derive(Debug, Clone, PartialEq, Default)]
+pub struct Trust {
+    /// `operator`.
+    pub operators: Vec<TrustedOperator>,
+    /// Keys that may sign accounts: `trusted_keys`, or those of the operators.
+    pub trusted_keys: Vec<String>,
+    /// `resolver`, or the account server of the only operator.
+    pub resolver: Option<Resolver>,
+    /// `resolver_tls`.
+    pub resolver_tls: Option<Tls>,
+    /// `resolver_preload`: account JWTs by public key.
+    pub preload: BTreeMap<String, String>,
+    /// `resolver_pinned_accounts`. If it is not empty, only their users and the system account's may connect.
+    pub pinned_accounts: BTreeSet<String>,
+    /// `default_sentinel`: the user JWT of clients that present none.
+    pub default_sentinel: Option<Secret>,
+}
+
+impl Trust {
+    /// Whether clients must present a user JWT.
+    pub fn is_enabled(&self) -> bool {
+        !self.trusted_keys.is_empty() || !self.operators.is_empty()
+    }
+}
+
+/// An operator whose JWT was verified.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct TrustedOperator {
+    /// The JWT, without decoration.
+    pub jwt: String,
+    /// Its public identity key.
+    pub key: String,
+    /// Its signing keys.
+    pub signing_keys: Vec<String>,
+    /// Identity keys may not sign accounts or users.
+    pub strict_signing_key_usage: bool,
+    /// Public key of its system account.
+    pub system_account: Option<String>,
+    /// Base URL of its account server.
+    pub account_server_url: Option<String>,
+    /// Lowest server version that it accepts.
+    pub assert_server_version: Option<String>,
+}
+
+impl TrustedOperator {
+    /// The keys that may sign its accounts.
+    pub fn account_signers(&self) -> impl Iterator<Item = &String> {
+        (!self.strict_signing_key_usage).then_some(&self.key).into_iter().chain(&self.signing_keys)
+    }
+}
+
+/// The source of account JWTs.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Resolver {
+    /// Only `resolver_preload`.
+    Memory,
+    /// An account server. The URL ends with a slash, and the account key is appended to it.
+    Url(Secret),
+    /// A directory with all accounts, synchronised across the cluster.
+    Full(FullResolver),
+    /// A directory with recently used accounts, looked up from full resolvers.
+    Cache(CacheResolver),
+}
+
+/// `resolver { type: full }`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FullResolver {
+    /// `dir`.
+    pub directory: String,
+    /// `allow_delete`.
+    pub allow_delete: bool,
+    /// `hard_delete`: remove files instead of renaming them.
+    pub hard_delete: bool,
+    /// `interval` between synchronisations.
+    pub interval: Duration,
+    /// `limit` of stored JWTs. `None` is unlimited.
+    pub limit: Option<u64>,
+    /// `timeout` of a lookup.
+    pub timeout: Duration,
+}
+
+/// `resolver { type: cache }`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CacheResolver {
+    /// `dir`.
+    pub directory: String,
+    /// `limit` of stored JWTs.
+    pub limit: u64,
+    /// `ttl` of a stored JWT. `None` keeps it until it is evicted.
+    pub ttl: Option<Duration>,
+    /// `timeout` of a lookup.
+    pub timeout: Duration,
+}

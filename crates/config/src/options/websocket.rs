@@ -1,0 +1,136 @@
+//! The `websocket` block.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::authorization::{AUTH_TIMEOUT_DEFAULT, Credentials};
+use super::listen::Address;
+use super::tls::Tls;
+
+/// Long enough for a slow mobile connection.
+const HANDSHAKE_TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
+
+/// The WebSocket listener.
+#[derive(Debug, Clone, PartialEq)]
+pub struct WebSocket {
+    /// `listen`, or `host` and `port`.
+    pub listen: Address,
+    /// `advertise`: `host` or `host:port`, as written.
+    pub advertise: Option<String>,
+    /// `tls`. `None` requires `no_tls`.
+    pub tls: Option<Tls>,
+    /// `no_tls`. It has no effect if `tls` is set.
+    pub no_tls: bool,
+    /// `same_origin`.
+    pub same_origin: bool,
+    /// `allowed_origins`.
+    pub allowed_origins: Vec<Origin>,
+    /// `handshake_timeout`; see [`Self::effective_handshake_timeout`].
+    pub handshake_timeout: Option<Duration>,
+    /// `compression`: offer permessage-deflate.
+    pub compression: bool,
+    /// User or token of the block's own `authorization`. `Open` uses the server's. Never `Users`.
+    pub credentials: Credentials,
+    /// `timeout` of the block's own `authorization`; see [`Self::effective_auth_timeout`].
+    pub auth_timeout: Option<Duration>,
+    /// `no_auth_user`, which overrides the server's.
+    pub no_auth_user: Option<String>,
+    /// Cookies that supply credentials.
+    pub cookies: CookieNames,
+    /// `headers` to add to the upgrade response.
+    pub headers: BTreeMap<String, String>,
+    /// `ping_interval`. `None` uses the server's.
+    pub ping_interval: Option<Duration>,
+}
+
+impl WebSocket {
+    /// A block with only an address.
+    pub fn new(listen: Address) -> Self {
+        Self {
+            listen,
+            advertise: None,
+            tls: None,
+            no_tls: false,
+            same_origin: false,
+            allowed_origins: Vec::new(),
+            handshake_timeout: None,
+            compression: false,
+            credentials: Credentials::Open,
+            auth_timeout: None,
+            no_auth_user: None,
+            cookies: CookieNames::default(),
+            headers: BTreeMap::new(),
+            ping_interval: None,
+        }
+    }
+
+    /// Time for the TLS handshake and the upgrade request together.
+    pub fn effective_handshake_timeout(&self) -> Duration {
+        self.handshake_timeout.unwrap_or(HANDSHAKE_TIMEOUT_DEFAULT)
+    }
+
+    /// Time for a client to send CONNECT, given the `timeout` of the server's `authorization`.
+    pub fn effective_auth_timeout(&self, server: Option<Duration>) -> Duration {
+        self.auth_timeout.or(server).unwrap_or(AUTH_TIMEOUT_DEFAULT)
+    }
+}
+
+/// Names of the cookies that supply credentials missing from CONNECT.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct CookieNames {
+    /// `jwt_cookie`.
+    pub jwt: Option<String>,
+    /// `user_cookie`.
+    pub user: Option<String>,
+    /// `pass_cookie`.
+    pub password: Option<String>,
+    /// `token_cookie`.
+    pub token: Option<String>,
+}
+
+/// A web origin (RFC 6454).
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Origin {
+    /// Whether the scheme is `https` rather than `http`.
+    pub is_https: bool,
+    /// Lower-case host, without brackets.
+    pub host: String,
+    /// The port, or the scheme's default.
+    pub port: u16,
+}
+
+impl Origin {
+    /// Parses an absolute `http` or `https` URL. A path is ignored.
+    pub fn parse(text: &str) -> Option<Self> {
+        let (scheme, rest) = text.split_once("://")?;
+        let is_https = scheme.eq_ignore_ascii_case("https");
+        if !is_https && !scheme.eq_ignore_ascii_case("http") {
+            return None;
+        }
+        Self::from_authority(is_https, rest.split(['/', '?', '#']).next()?)
+    }
+
+    /// Parses `host`, `host:port` or `[address]:port`, as in a Host header.
+    pub fn from_authority(is_https: bool, authority: &str) -> Option<Self> {
+        let (host, port) = match authority.strip_prefix('[') {
+            Some(bracketed) => match bracketed.split_once(']')? {
+                (host, "") => (host, None),
+                (host, rest) => (host, Some(rest.strip_prefix(':')?)),
+            },
+            None => authority.split_once(':').map_or((authority, None), |(host, port)| (host, Some(port))),
+        };
+        if host.is_empty() || host.contains(|c: char| c.is_whitespace() || c == '@') {
+            return None;
+        }
+        let port = port.map_or(Some(if is_https { 443 } else { 80 }), |port| port.parse().ok())?;
+        Some(Self { is_https, host: host.to_ascii_lowercase(), port })
+    }
+}
+
+impl std::fmt::Display for Origin {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(if self.is_https { "https://" } else { "http://" })?;
+        if self.host.contains(':') { write!(f, "[{}]", self.host) } else { f.write_str(&self.host) }?;
+        if self.port == if self.is_https { 443 } else { 80 } { Ok(()) } else { write!(f, ":{}", self.port) }
+    }
+}
