@@ -10,7 +10,9 @@ pub mod imports;
 pub mod interest;
 pub mod permission;
 pub mod random;
+pub mod rate_limit;
 pub mod session;
+pub mod trace;
 
 pub use account::Account;
 pub use interest::{Interest, Subscription};

@@ -61,15 +61,19 @@ fn first(requester: Option<Requester<'_>>, request: &Request<'_>) -> ClientInfo 
     if let Some(requester) = requester {
         info.rtt = requester.client.rtt().unwrap_or_default();
         if request.shared_first {
-            let account = info.account;
-            info = client_info(&Snapshot::open(requester.client));
-            (info.name_tag, info.account) = (String::new(), account);
-            add_server(&mut info, Some(requester));
+            info = ClientInfo { account: info.account, ..details(requester.bus, requester.client) };
         }
     }
     if let Some(reply) = request.reply.filter(|reply| reply.ends_with(FAST_BATCH_SUFFIX)) {
         info.reply = String::from_utf8_lossy(reply).into_owned();
     }
+    info
+}
+
+/// The full description of a local client.
+pub(in crate::bus) fn details(bus: &Bus, client: &Client) -> ClientInfo {
+    let mut info = ClientInfo { name_tag: String::new(), ..client_info(&Snapshot::open(client)) };
+    add_server(&mut info, Some(Requester { client, bus }));
     info
 }
 

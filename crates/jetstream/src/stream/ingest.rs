@@ -102,6 +102,30 @@ impl Stream {
         }
     }
 
+    /// Checks a message against the current state without storing it. A message of a batch is checked only for size.
+    /// Returns the subject after the transform, and whether interest retention would discard the message.
+    pub fn preview(
+        &mut self,
+        outside: &mut dyn Outside,
+        publish: &Publish,
+    ) -> Result<(Bytes, bool), ApiError> {
+        let (publish, fast) = imported::unpack(publish).unwrap_or_else(|| (publish.clone(), None));
+        let subject = self.transformed(&publish.subject).unwrap_or_else(|| publish.subject.clone());
+        self.check_size(&publish)?;
+        let known = Known::parse(&publish.headers);
+        let is_fast =
+            fast.is_some() || publish.reply.as_ref().is_some_and(|reply| reply.ends_with(FAST_SUFFIX));
+        if !is_fast
+            && known.batch_id.is_none()
+            && let Verdict::Duplicate(_) = self.judge(outside, &publish, (&subject, &known))?
+        {
+            let description = "msgid is duplicate".to_owned();
+            return Err(ApiError { description, ..ErrorCode::STREAM_DUPLICATE_MESSAGE_CONFLICT.into() });
+        }
+        let is_unwanted = self.is_unwanted(&subject);
+        Ok((subject, is_unwanted))
+    }
+
     /// Takes what waited, as far as it need not wait on. What does not fit into one entry comes when that is applied.
     pub(crate) fn ingest_deferred(&mut self, outside: &mut dyn Outside, effects: &mut Effects) {
         while !effects.is_entry_full()

@@ -79,7 +79,19 @@ impl<S: Clone + PartialEq> Responses<S> {
         &self,
         account: &Arc<Account<S>>,
         import: &ServiceImport<S>,
+        from: (Weak<Account<S>>, &[u8]),
+        now: Instant,
+    ) -> Vec<u8> {
+        self.open_with(account, import, from, (import.response, import.threshold), now)
+    }
+
+    /// Like [`Self::open`], with a response type and threshold other than the export's.
+    pub fn open_with(
+        &self,
+        account: &Arc<Account<S>>,
+        import: &ServiceImport<S>,
         (requestor, reply): (Weak<Account<S>>, &[u8]),
+        (response, threshold): (Response, Duration),
         now: Instant,
     ) -> Vec<u8> {
         let answer = Answer {
@@ -87,8 +99,8 @@ impl<S: Clone + PartialEq> Responses<S> {
             responder: Arc::downgrade(account),
             reply: reply.into(),
             export: import.export,
-            response: import.response,
-            threshold: import.threshold,
+            response,
+            threshold,
         };
         let mut table = self.0.lock();
         let table = table.get_or_insert_with(|| {
@@ -143,6 +155,13 @@ impl<S: Clone + PartialEq> Responses<S> {
             table.waiting.remove(&token);
         }
         (!is_late).then_some(answer)
+    }
+
+    /// Where a response to this reply subject would go. The subject stays valid.
+    pub fn peek(&self, subject: &[u8]) -> Option<Answer<S>> {
+        let table = self.0.lock();
+        let table = table.as_ref()?;
+        table.waiting.get(&table.token(subject)?).map(|waiting| waiting.answer.clone())
     }
 
     /// Nobody waits for this reply any more, or nobody got the request.
@@ -209,8 +228,9 @@ impl<S: Clone + PartialEq> Table<S> {
         [&self.prefix[..], &own[..]].concat()
     }
 
+    /// Ignores further tokens, which latency tracking appends.
     fn token(&self, subject: &[u8]) -> Option<Token> {
-        Token::try_from(subject.strip_prefix(&self.prefix[..])?).ok()
+        Token::try_from(subject::tokens(subject.strip_prefix(&self.prefix[..])?).next()?).ok()
     }
 
     /// Looks at the front of the order: true if something was taken off or put behind, so that there may be more.

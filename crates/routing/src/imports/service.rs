@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::{InvalidImport, MakeSink, Renaming, invalid, local_pattern, transform};
 use crate::account::{Account, Mapped};
 use crate::random::Random;
+use crate::trace::Latency;
 
 /// How a service answers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,6 +53,10 @@ pub struct ServiceImport<S> {
     pub threshold: Duration,
     /// Tell the service who asks.
     pub share: bool,
+    /// Whether message traces continue in the exporting account.
+    pub allow_trace: bool,
+    /// The export's latency tracking.
+    pub latency: Option<Arc<Latency>>,
     pub(super) make: MakeSink<S>,
     pub(super) seed: u64,
 }
@@ -79,9 +84,17 @@ impl<S: Clone + PartialEq> ServiceImport<S> {
             response: request.response,
             threshold: request.threshold,
             share: request.share,
+            allow_trace: false,
+            latency: None,
             make,
             seed,
         })
+    }
+
+    /// Applies the export's `allow_trace` and `latency`.
+    #[must_use]
+    pub fn with_tracking(self, allow_trace: bool, latency: Option<Latency>) -> Self {
+        Self { allow_trace, latency: latency.map(Arc::new), ..self }
     }
 
     /// Subjects that lead to it in the importing account.

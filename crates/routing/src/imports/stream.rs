@@ -19,6 +19,7 @@ pub struct StreamImport<S> {
     local: Box<[u8]>,
     here: Renaming,
     there: Renaming,
+    allow_trace: bool,
     make: MakeSink<S>,
 }
 
@@ -45,8 +46,15 @@ impl<S: Clone + PartialEq> StreamImport<S> {
             local: local_pattern(local),
             here,
             there,
+            allow_trace: false,
             make,
         })
+    }
+
+    /// Sets whether message traces continue in the importing account.
+    #[must_use]
+    pub fn with_allow_trace(self, allow_trace: bool) -> Self {
+        Self { allow_trace, ..self }
     }
 
     /// What a subscription of the importing account has to follow in the exporting account; `None` if nothing.
@@ -75,6 +83,11 @@ impl<S: Clone + PartialEq> Shadow<S> {
     /// The account whose subscription it stands for, unless it is gone.
     pub fn importer(&self) -> Option<Arc<Account<S>>> {
         self.import.importer.upgrade()
+    }
+
+    /// Whether message traces continue in the importing account.
+    pub fn allows_trace(&self) -> bool {
+        self.import.allow_trace
     }
 
     /// The subscription it stands for.
