@@ -135,10 +135,8 @@ async fn a_file_that_asks_for_what_this_version_lacks_is_refused_by_name() {
         return;
     }
     for (text, name) in [
-        ("resolver: MEMORY", "resolver"),
         ("port: 4333\nleafnodes { listen: \"127.0.0.1:-1\" }", "leafnodes"),
         ("gateway { name: a, listen: \"127.0.0.1:-1\" }", "gateway"),
-        ("websocket { listen: \"127.0.0.1:-1\", no_tls: true }", "websocket"),
         ("mqtt { listen: \"127.0.0.1:-1\" }", "mqtt"),
     ] {
         let finished = check(text).await;
@@ -149,16 +147,16 @@ async fn a_file_that_asks_for_what_this_version_lacks_is_refused_by_name() {
 }
 
 #[tokio::test]
-async fn the_proxy_protocol_is_refused_by_name_with_file_and_line() {
+async fn an_unsupported_option_is_refused_by_name_with_file_and_line() {
     if !target().is_myelin() {
         return;
     }
-    let finished = check("port: 4333\nproxy_protocol: true").await;
+    let finished = check("port: 4333\ndefault_js_domain { A: hub }").await;
     assert_eq!(finished.code, Some(1), "{finished:?}");
     assert!(finished.stderr.contains("server.conf:2:1: "), "{finished:?}");
-    assert!(finished.stderr.contains("proxy_protocol"), "{finished:?}");
+    assert!(finished.stderr.contains("default_js_domain"), "{finished:?}");
     assert!(finished.stderr.contains("not supported in this version"), "{finished:?}");
     // What is switched off asks for nothing.
-    let finished = check("port: 4333\nproxy_protocol: false").await;
+    let finished = check("port: 4333\ndefault_js_domain {}").await;
     assert_eq!(finished.code, Some(0), "{finished:?}");
 }

@@ -222,7 +222,7 @@ fn account_errors_have_their_texts() {
         ("authorization { users: {user: c} }", ":1:24: Expected users field to be an array, got a map"),
         (
             "authorization { users: [{user: c, nkey: UABC}] }",
-            ":1:35: \"nkey\" is not supported in this version",
+            ":1:25: Not a valid public nkey for a user: \"UABC\"",
         ),
         (
             "authorization { users: [{user: c, connection_types: [STANDARD, x, Y]}] }",
@@ -465,8 +465,6 @@ fn cluster_errors_have_their_texts() {
         ("routes: ['nats://u:p@a:b']", ":1:20: error parsing route url [\"nats://u:xxxxx@a:b\"]"),
         ("routes: 'nats://a:1'", ":1:19: expected \"routes\" to be an array, got a string"),
         ("compression: foo", ":1:24: unsupported compression mode \"foo\""),
-        ("compression: s2_auto", ":1:24: compression mode \"s2_auto\" is not supported in this version"),
-        ("compression: true", ":1:24: compression mode \"s2_fast\" is not supported in this version"),
         ("compression: 3", ":1:24: field \"compression\" should be a boolean or a structure, got integer"),
         (
             "pool_size: -1, accounts: [A]",

@@ -78,7 +78,7 @@ fn texts_of_single_entries_are_those_of_the_reference() {
             "exports: [{service: a, threshold: x}]",
             "Expected response threshold to be a parseable time duration, got \"x\"",
         ),
-        ("exports: [{service: a, latency: l}]", "\"latency\" is not supported in this version"),
+        ("exports: [{service: a, latency: {sampling: 5}}]", "Latency subject required, but missing"),
         ("exports: [{service: a, foo: l}]", "unknown field \"foo\""),
         ("imports: 3", "Imports should be an array, got integer"),
         ("imports: [x]", "Import Items should be a map with type entry, got string"),
