@@ -122,7 +122,7 @@ demo-down: ## Remove everything that the demo created
 	@testing/demo/remove.sh
 
 .PHONY: tools
-tools: ## Build the pinned Go programs (nats, helm, nats-server) and print their paths
+tools: ## Build the pinned Go programs (nats, nsc, helm, nats-server) and print their paths
 	@directory=$$(testing/tools/build.sh) && ls -d "$$directory"/*
 
 .PHONY: kubernetes

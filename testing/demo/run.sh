@@ -24,7 +24,7 @@ announce() {
   cat << TEXT
 The demo runs a one-node Kubernetes in private namespaces. It first installs what is missing of:
   - Kubernetes, etcd and CoreDNS from conda-forge, into ${XDG_CACHE_HOME:-$HOME/.cache}/myelin
-  - helm, nats and nats-server, built with Go, into the same directory
+  - helm, nats, nsc and nats-server, built with Go, into the same directory
   - containerd, runc, iptables, conntrack and containernetworking-plugins, with apt-get
 TEXT
 }
