@@ -17,6 +17,7 @@ mod key;
 mod limits;
 mod operator;
 mod signing_keys;
+mod template;
 mod token;
 mod user;
 
@@ -35,7 +36,8 @@ pub use limits::{AccountLimits, JetStreamLimits, NO_LIMIT, NatsLimits};
 pub use nkeys::KeyPair;
 pub use operator::{Operator, parse_version};
 pub use signing_keys::{SigningKeys, UserScope};
-pub use token::{Error, TOKEN_BYTES_MAX};
+pub use template::TemplateError;
+pub use token::{Error, TOKEN_BYTES_MAX, unverified_expiry};
 pub use user::{Permission, Permissions, ResponsePermission, TimeRange, User, UserAccess, parse_cidr};
 
 /// An operator JWT.

@@ -112,6 +112,12 @@ impl<'a> Envelope<'a> {
     }
 }
 
+/// The `exp` claim of a token, without checking its signature. It serves to index stored tokens cheaply, and
+/// must not decide access.
+pub fn unverified_expiry(token: &str) -> Result<i64, Error> {
+    Ok(Envelope::open(token)?.1.get("exp").and_then(Value::as_i64).unwrap_or(0))
+}
+
 /// Checks that `issuer` is one of the kinds that may sign claims of type `kind`.
 pub(crate) fn check_issuer(issuer: &str, kind: &'static str, allowed: &[KeyKind]) -> Result<(), Error> {
     KeyKind::of(issuer).filter(|found| allowed.contains(found)).map(drop).ok_or(Error::Issuer(kind))
