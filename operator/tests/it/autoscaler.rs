@@ -123,7 +123,7 @@ pub(super) async fn until_condition(
     reason: &str,
 ) -> NatsAutoscaler {
     let mut last = None;
-    let mut looks = crate::support::polls();
+    let mut looks = crate::support::Backoff::new();
     let found = tokio::time::timeout(crate::support::PATIENCE, async {
         loop {
             looks.tick().await;

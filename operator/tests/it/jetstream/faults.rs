@@ -18,7 +18,7 @@ use super::{account, apply, consumer, message, stream, until_ready, until_says, 
 use crate::support::broker::Broker;
 use crate::support::objects::{spec, with};
 use crate::support::world::{World, context, settings};
-use crate::support::{PATIENCE, apiserver, polls, until};
+use crate::support::{Backoff, PATIENCE, apiserver, until};
 
 #[tokio::test]
 async fn a_broker_that_was_away_finds_everything_as_it_should_be() {
@@ -299,7 +299,7 @@ async fn a_namespace_that_is_deleted_goes_in_whatever_order() {
 async fn until_namespace_is_gone(world: &World) {
     let namespaces: Api<Namespace> = Api::all(world.client.clone());
     // Its controller waits longer after each look that finds something left.
-    let (since, mut looks) = (Instant::now(), polls());
+    let (since, mut looks) = (Instant::now(), Backoff::new());
     while let Some(namespace) = namespaces.get_opt(&world.namespace).await.unwrap() {
         assert!(since.elapsed() < 2 * PATIENCE, "it is held up: {:?}", namespace.status);
         looks.tick().await;

@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 
 use crate::support::broker::Broker;
 use crate::support::world::World;
-use crate::support::{PATIENCE, polls, until};
+use crate::support::{Backoff, PATIENCE, until};
 
 /// Applies an object of one of the kinds as a person would.
 pub(crate) async fn apply<K: Object>(world: &World, name: &str, spec: Value) -> kube::Result<K> {
@@ -93,7 +93,7 @@ pub(crate) async fn until_says<K: Asset>(
     (type_, status, reason): (&str, &str, &str),
 ) -> K {
     let mut last = None;
-    let mut looks = polls();
+    let mut looks = Backoff::new();
     let found = tokio::time::timeout(PATIENCE, async {
         loop {
             looks.tick().await;

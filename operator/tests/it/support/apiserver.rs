@@ -12,10 +12,11 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomRe
 use kube::api::{ObjectMeta, Patch, PatchParams};
 use kube::client::{Body, ClientBuilder};
 use kube::config::{KubeConfigOptions, Kubeconfig};
-use kube::{Api, Client, Config, CustomResourceExt};
+use kube::{Api, Client, Config, CustomResourceExt, ResourceExt};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio::sync::OnceCell;
 
 use super::gate::Gate;
 use super::until;
@@ -33,6 +34,8 @@ pub(crate) struct Apiserver {
     // The server ends when its standard input does, with the test binary at the latest.
     process: Child,
     folder: TempDir,
+    /// Set once the CRDs and the operator's role exist. Applying them is far more work than most tests are.
+    prepared: OnceCell<()>,
 }
 
 impl Apiserver {
@@ -87,7 +90,9 @@ impl Apiserver {
 
     /// A client that may do everything, with the definitions and the operator's rights in place.
     pub(crate) async fn admin(&self) -> Client {
-        prepared(self.bare().await).await
+        let client = self.bare().await;
+        self.prepared.get_or_init(|| prepare(&client)).await;
+        client
     }
 
     async fn operator_config(&self) -> Config {
@@ -134,6 +139,8 @@ fn run(folder: &Path, more: &[&str]) -> (Child, String) {
         .args(["apiserver", "-watch-stdin", "-controllers", CONTROLLERS, "-dir"])
         .arg(folder)
         .args(more)
+        // Trades memory for the CPU time of Go's garbage collector. etcd's writes still survive a killed process.
+        .envs([("GOGC", "400"), ("GOMEMLIMIT", "1GiB"), ("ETCD_UNSAFE_NO_FSYNC", "true")])
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()
@@ -148,7 +155,7 @@ fn start() -> Apiserver {
     let (process, said) = run(folder.path(), &[]);
     let kubeconfig =
         Kubeconfig::read_from(&said).unwrap_or_else(|error| panic!("the API server says {said:?}: {error}"));
-    Apiserver { kubeconfig, process, folder }
+    Apiserver { kubeconfig, process, folder, prepared: OnceCell::new() }
 }
 
 /// The server that tests share.
@@ -165,25 +172,20 @@ pub(crate) async fn admin() -> Client {
 }
 
 /// Puts the definitions and the operator's rights in place.
-async fn prepared(client: Client) -> Client {
+async fn prepare(client: &Client) {
     let parameters = PatchParams::apply(FIELD_MANAGER).force();
     let definitions: Api<CustomResourceDefinition> = Api::all(client.clone());
     let own = [NatsCluster::crd(), NatsAutoscaler::crd()];
-    for definition in ::crd::jetstream::definitions().into_iter().chain(own) {
-        let name = definition.metadata.name.clone().unwrap();
-        definitions.patch(&name, &parameters, &Patch::Apply(&definition)).await.unwrap();
+    let all: Vec<_> = ::crd::jetstream::definitions().into_iter().chain(own).collect();
+    for definition in &all {
+        definitions.patch(&definition.name_any(), &parameters, &Patch::Apply(definition)).await.unwrap();
     }
-    grant(&client, &parameters).await;
-    until("the definitions to be served", async || {
-        let everything = kube::api::ListParams::default();
-        Api::<NatsCluster>::all(client.clone()).list_metadata(&everything).await.ok()?;
-        Api::<NatsAutoscaler>::all(client.clone()).list_metadata(&everything).await.ok()?;
-        Api::<::crd::jetstream::Account>::all(client.clone()).list_metadata(&everything).await.ok()?;
-        Api::<::crd::jetstream::ObjectStore>::all(client.clone()).list_metadata(&everything).await.ok()?;
-        Api::<::crd::jetstream::Stream>::all(client.clone()).list_metadata(&everything).await.ok()
-    })
-    .await;
-    client
+    grant(client, &parameters).await;
+    for spec in all.iter().map(|definition| &definition.spec) {
+        let path = format!("/apis/{}/{}/{}", spec.group, spec.versions[0].name, spec.names.plural);
+        let list = || hyper::Request::get(&path).body(Vec::new()).unwrap();
+        until(&path, async || client.request_text(list()).await.ok()).await;
+    }
 }
 
 async fn grant(client: &Client, parameters: &PatchParams) {

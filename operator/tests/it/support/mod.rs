@@ -11,6 +11,8 @@ pub(crate) mod world;
 
 use std::time::Duration;
 
+use tokio::time::Instant;
+
 /// Longest wait for anything; generous because the machine may be busy.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(180);
 /// Pause between looks.
@@ -23,9 +25,32 @@ pub(crate) fn polls() -> tokio::time::Interval {
     interval
 }
 
+/// The timer of a loop that waits for a lasting state. It slows down as the wait goes on, so that a short wait ends
+/// promptly and many long ones leave the CPU to the operator.
+pub(crate) struct Backoff {
+    started: Instant,
+    next: Instant,
+}
+
+impl Backoff {
+    const PAUSE_MIN: Duration = Duration::from_millis(50);
+    const PAUSE_MAX: Duration = Duration::from_millis(500);
+
+    pub(crate) fn new() -> Self {
+        let now = Instant::now();
+        Self { started: now, next: now }
+    }
+
+    /// Returns at once the first time.
+    pub(crate) async fn tick(&mut self) {
+        tokio::time::interval_at(self.next, Self::PAUSE_MAX).tick().await;
+        self.next = Instant::now() + (self.started.elapsed() / 5).clamp(Self::PAUSE_MIN, Self::PAUSE_MAX);
+    }
+}
+
 /// Waits until `look` finds something, and says what was waited for when it does not.
 pub(crate) async fn until<T, F: AsyncFnMut() -> Option<T>>(what: &str, mut look: F) -> T {
-    let mut looks = polls();
+    let mut looks = Backoff::new();
     let found = tokio::time::timeout(PATIENCE, async {
         loop {
             looks.tick().await;

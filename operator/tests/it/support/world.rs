@@ -18,7 +18,7 @@ use operator::settings::{self, Command, Settings};
 use serde_json::{Value, json};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, MissedTickBehavior};
+use tokio::time::Instant;
 
 use super::kubelet::Kubelet;
 use super::{apiserver, until};
@@ -201,8 +201,7 @@ impl World {
         // An operation on several servers takes many steps. Each new step restarts the clock.
         let mut steps = BTreeSet::new();
         let mut progressed = Instant::now();
-        let mut polls = super::polls();
-        polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut polls = super::Backoff::new();
         loop {
             polls.tick().await;
             let cluster = self.cluster(name).await;
