@@ -1,4 +1,5 @@
-# Two images over one build: `docker build --target broker -t myelin/broker:dev .`, and the same with operator.
+# Three images over one build: `docker build --target broker -t myelin/broker:dev .`, and the same with broker-root
+# and operator.
 # `make image` writes the same images without a container engine.
 
 FROM rust:1.95-bookworm AS build
@@ -27,6 +28,10 @@ USER 65532:65532
 EXPOSE 4222 6222 8222
 ENTRYPOINT ["/myelin"]
 CMD ["-m", "8222"]
+
+# For charts and compose files written for the nats image, which runs as root and so needs no fsGroup.
+FROM broker AS broker-root
+USER 0:0
 
 FROM base AS operator
 COPY --from=build /out/myelin-operator /myelin-operator

@@ -18,7 +18,7 @@ mkdir -p "$files" "$output"
 tar --create --gzip --owner=0 --group=0 --file "$files/myelin-$suffix.tar.gz" LICENSE \
   -C "$binaries" myelin myelin-operator
 testing/packaging/images.sh "$binaries" "$scratch" "$version" > /dev/null
-for name in broker operator; do mv "$scratch/$name.tar" "$files/$name-image-$suffix.tar"; done
+for name in broker broker-root operator; do mv "$scratch/$name.tar" "$files/$name-image-$suffix.tar"; done
 "$helm" package charts/operator-crds charts/operator --destination "$files" > /dev/null
 {
   printf 'apiVersion: v1\nkind: Namespace\nmetadata:\n  name: myelin-system\n'

@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Writes broker.tar, operator.tar and nats.tar without a container engine. The layout matches the Dockerfile.
+# Writes broker.tar, broker-root.tar, operator.tar and nats.tar without a container engine. The layout matches the
+# Dockerfile.
 #
 #   images.sh BINARY_DIRECTORY OUTPUT_DIRECTORY TAG
 set -euo pipefail
@@ -44,8 +45,10 @@ write_image() {
 
 mkdir -p "$output"
 ca_roots > "$scratch/roots"
-write_image broker myelin -writable /tmp -writable /data -arg=-m -arg=8222 \
-  -link /myelin=/usr/local/bin/nats-server -link /myelin=/nats-server
+broker=(-writable /tmp -writable /data -arg=-m -arg=8222
+  -link /myelin=/usr/local/bin/nats-server -link /myelin=/nats-server)
+write_image broker myelin "${broker[@]}"
+write_image broker-root myelin "${broker[@]}" -user 0:0
 write_image operator myelin-operator
 # The one-node Kubernetes has no registry, so it gets a stand-in for the CLI image that the examples use.
 "$kubenode" image -output "$output/nats.tar" -env PATH=/,HOME=/,USER=nats \
