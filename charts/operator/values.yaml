@@ -100,9 +100,12 @@ metrics:
 
 externalMetrics:
   # Serve the external metrics API for HorizontalPodAutoscalers. Requires rbac.scope cluster. A cluster can
-  # have only one provider, and KEDA is one. `helm install` refuses to replace another provider, but Argo CD
-  # and `helm template` cannot check: first run `kubectl get apiservice v1beta1.external.metrics.k8s.io`.
+  # have only one provider, and KEDA is one. `helm install` refuses to replace another provider. Under Argo CD,
+  # the chart detects KEDA, and other providers only before Myelin's CRDs exist. Otherwise, and with
+  # `helm template`, first run `kubectl get apiservice v1beta1.external.metrics.k8s.io`.
   enabled: false
+  # Under Argo CD, render the APIService even if the cluster seems to have another provider.
+  replaceProvider: false
   # Container port of the external metrics API.
   port: 6443
 

@@ -15,6 +15,14 @@
 {{- fail (printf "externalMetrics.enabled: %s provides external metrics already, and a cluster can have only one provider" $provider) }}
 {{- end }}
 {{- end }}
+{{- /* Argo CD renders without lookups, but passes the cluster's API versions. They show that the provider is
+another program if KEDA is installed or Myelin is not. */}}
+{{- $apis := .Capabilities.APIVersions }}
+{{- if and ($apis.Has "external.metrics.k8s.io/v1beta1") (not .Values.externalMetrics.replaceProvider) }}
+{{- if and (or ($apis.Has "keda.sh/v1alpha1") (not ($apis.Has "myelin.dev/v1alpha1"))) (not (lookup "apiregistration.k8s.io/v1" "APIService" "" "v1beta1.external.metrics.k8s.io")) }}
+{{- fail "externalMetrics.enabled: the cluster has a provider of external metrics already, such as KEDA, and can have only one. Set externalMetrics.replaceProvider to true if this release is that provider or should replace it" }}
+{{- end }}
+{{- end }}
 # The operator writes caBundle.
 apiVersion: apiregistration.k8s.io/v1
 kind: APIService

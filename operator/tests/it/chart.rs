@@ -6,6 +6,8 @@ use std::process::Command;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use crate::support::apiserver;
+use crate::support::manual::{Example, examples, repository};
 use crate::support::tools::{KUBERNETES, helm};
 
 /// The objects that access rights are made of, for a release in `myelin-system` with a service account `operator` unless the values name
@@ -15,7 +17,12 @@ pub(crate) fn rights(values: Value) -> Result<Vec<Value>, String> {
 }
 
 /// The objects of a template.
-pub(crate) fn rendered(template: &str, mut values: Value) -> Result<Vec<Value>, String> {
+pub(crate) fn rendered(template: &str, values: Value) -> Result<Vec<Value>, String> {
+    rendered_for(&[], template, values)
+}
+
+/// The same for a cluster with these API versions, as Argo CD renders it.
+fn rendered_for(api_versions: &[&str], template: &str, mut values: Value) -> Result<Vec<Value>, String> {
     if values["serviceAccount"].is_null() {
         values["serviceAccount"] = json!({ "name": "operator" });
     }
@@ -31,6 +38,7 @@ pub(crate) fn rendered(template: &str, mut values: Value) -> Result<Vec<Value>, 
         .args(["template", "myelin"])
         .arg(chart)
         .args(arguments)
+        .args(api_versions.iter().map(|version| format!("--api-versions={version}")))
         .args(["--kube-version", KUBERNETES, "--values"])
         .arg(file)
         .output()
@@ -162,10 +170,57 @@ async fn unusual_names_and_versions_give_valid_objects_on_openshift() {
     ]);
     assert!(text.contains("runAsNonRoot") && !text.contains("65532"));
 
-    let client = crate::support::apiserver::admin().await;
+    let client = apiserver::admin().await;
     let namespace = json!({ "apiVersion": "v1", "kind": "Namespace", "metadata": { "name": "1234" } });
     crate::rights::install(&client, vec![namespace]).await;
     let objects = serde_yaml::Deserializer::from_str(&text).map(|part| Value::deserialize(part).unwrap());
     let parameters = kube::api::PatchParams::apply("helm").force().dry_run();
     crate::rights::apply_all(&client, objects.filter(|object| !object.is_null()).collect(), parameters).await;
+}
+
+#[test]
+fn rendering_without_a_cluster_does_not_replace_another_metrics_provider() {
+    let (metrics, keda, myelin) =
+        ("external.metrics.k8s.io/v1beta1", "keda.sh/v1alpha1", "myelin.dev/v1alpha1");
+    let render = |api_versions: &[&str], replace: bool| {
+        let values = json!({ "externalMetrics": { "enabled": true, "replaceProvider": replace } });
+        let objects = rendered_for(api_versions, "external-metrics", values)?;
+        Ok::<_, String>(objects.iter().any(|object| object["kind"] == "APIService"))
+    };
+    for taken in [&[metrics][..], &[metrics, keda, myelin]] {
+        assert!(render(taken, false).unwrap_err().contains("externalMetrics.replaceProvider"), "{taken:?}");
+    }
+    assert_eq!(render(&[metrics, keda], true), Ok(true));
+    assert_eq!(render(&[], false), Ok(true));
+    assert_eq!(render(&[metrics, myelin], false), Ok(true), "the release's own APIService");
+}
+
+#[tokio::test]
+async fn the_values_for_a_migration_from_nack_install_over_applied_crds() {
+    apiserver::admin().await;
+    let folder = tempfile::tempdir().unwrap();
+    std::fs::write(folder.path().join("kubeconfig"), apiserver::kubeconfig()).unwrap();
+    let install = async |values: &Value| {
+        std::fs::write(folder.path().join("values.json"), values.to_string()).unwrap();
+        let output = tokio::process::Command::new(helm())
+            .env_clear()
+            .env("HOME", folder.path())
+            .current_dir(folder.path())
+            .args(["install", "from-nack"])
+            .arg(repository("charts/operator"))
+            .args(["--kubeconfig=kubeconfig", "--values=values.json", "--dry-run=server"])
+            .arg("--disable-openapi-validation")
+            .output()
+            .await
+            .unwrap();
+        (output.status.success(), String::from_utf8(output.stderr).unwrap())
+    };
+    let (_, refusal) = install(&json!({})).await;
+    assert!(refusal.contains("invalid ownership metadata"), "{refusal}");
+    let values = examples("docs/guides/migrate.md").into_iter().find_map(|example| match example {
+        Example::ChartValues(values) => Some(values),
+        _ => None,
+    });
+    let (succeeded, error) = install(&values.unwrap()).await;
+    assert!(succeeded, "{error}");
 }
