@@ -4,6 +4,7 @@ pub mod address;
 pub mod buffer;
 pub mod chunks;
 pub mod flush;
+pub mod http_client;
 pub mod outbound;
 pub mod read_budget;
 pub mod stream;

@@ -1,0 +1,249 @@
+//! A small HTTP/1.1 client for account resolvers, OCSP responders and OIDC issuers.
+//!
+//! Each request uses its own connection, and one deadline covers everything from name resolution to the last
+//! byte of the body. Redirects never leave HTTPS, and credentials are sent only to the origin of the first URL.
+
+mod target;
+
+use std::io;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use config::options::Tls;
+use http_body_util::{BodyExt, Full};
+use hyper::body::Incoming;
+use hyper::header::{AUTHORIZATION, CONNECTION, CONTENT_TYPE, HOST, HeaderValue, LOCATION, USER_AGENT};
+use hyper::{Method, Request};
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio::sync::OnceCell;
+
+use self::target::Target;
+pub use self::target::redact;
+use super::stream::Socket;
+use super::tls::{Connector, TlsError};
+
+const REDIRECTS_MAX: usize = 5;
+
+/// Size of the read buffer, and so the limit of a response's headers.
+const HEADER_BYTES_MAX: usize = 64 * 1024;
+
+/// Bounds of one request, including its redirects.
+#[derive(Debug, Clone, Copy)]
+pub struct Limits {
+    /// Time until the response is complete.
+    pub timeout: Duration,
+    /// Size of the response body.
+    pub body_bytes_max: usize,
+}
+
+/// A request failed. The text contains neither the URL nor credentials.
+#[derive(Debug, thiserror::Error)]
+pub enum HttpError {
+    /// The URL, or the target of a redirect, is not usable.
+    #[error("invalid URL: expected http://host[:port]/path or https://host[:port]/path")]
+    Url,
+    /// A token or content type cannot be sent as a header.
+    #[error("a request header contains control characters")]
+    Header,
+    /// Name resolution or the TCP connection failed.
+    #[error("cannot connect: {0}")]
+    Connect(io::Error),
+    /// The TLS handshake failed.
+    #[error(transparent)]
+    Tls(#[from] TlsError),
+    /// The response is malformed or incomplete.
+    #[error("invalid HTTP response: {0}")]
+    Protocol(#[from] hyper::Error),
+    /// The deadline passed.
+    #[error("no complete response within {} ms", .0.as_millis())]
+    Timeout(Duration),
+    /// The body exceeds the limit.
+    #[error("the response is larger than {0} bytes")]
+    TooLarge(usize),
+    /// The redirects did not end.
+    #[error("more than {REDIRECTS_MAX} redirects")]
+    Redirects,
+    /// An HTTPS server redirected to plain HTTP.
+    #[error("refusing a redirect from https to http")]
+    Downgrade,
+    /// The status is not 200. Only [`Response::ok`] returns this.
+    #[error("HTTP status {0}")]
+    Status(u16),
+}
+
+/// A complete response.
+#[derive(Debug)]
+pub struct Response {
+    /// The status code.
+    pub status: u16,
+    /// The body. It is read only for a 2xx status.
+    pub body: Bytes,
+    location: Option<HeaderValue>,
+}
+
+impl Response {
+    /// The body, if the status is 200.
+    pub fn ok(self) -> Result<Bytes, HttpError> {
+        if self.status == 200 { Ok(self.body) } else { Err(HttpError::Status(self.status)) }
+    }
+}
+
+/// A request body with its content type.
+type Content<'a> = (&'a str, Bytes);
+
+/// An HTTP client. Clones share their TLS material.
+#[derive(Debug, Clone)]
+pub struct HttpClient {
+    connector: Arc<OnceCell<Connector>>,
+    limits: Limits,
+}
+
+impl HttpClient {
+    /// Creates a client with the CAs and client certificate of `tls`, or else with the system's CAs.
+    pub fn new(tls: Option<&Tls>, limits: Limits) -> Result<Self, TlsError> {
+        let connector = tls.map(|tls| connector(tls.clone(), limits)).transpose()?;
+        Ok(Self { connector: Arc::new(OnceCell::new_with(connector)), limits })
+    }
+
+    /// Creates a client that loads the system's CAs at its first HTTPS request.
+    pub fn with_system_roots(limits: Limits) -> Self {
+        Self { connector: Arc::default(), limits }
+    }
+
+    /// Sends a GET request, with a bearer token if one is given.
+    pub async fn get(&self, url: &str, bearer: Option<&str>) -> Result<Response, HttpError> {
+        self.send(url, bearer, None).await
+    }
+
+    /// Sends a POST request.
+    pub async fn post(&self, url: &str, content_type: &str, body: Bytes) -> Result<Response, HttpError> {
+        self.send(url, None, Some((content_type, body))).await
+    }
+
+    async fn send(
+        &self,
+        url: &str,
+        bearer: Option<&str>,
+        content: Option<Content<'_>>,
+    ) -> Result<Response, HttpError> {
+        // Boxed, so that the TLS state does not enlarge the futures of callers.
+        let request = Box::pin(self.follow(Target::parse(url)?, bearer, content));
+        let timeout = self.limits.timeout;
+        tokio::time::timeout(timeout, request).await.unwrap_or(Err(HttpError::Timeout(timeout)))
+    }
+
+    async fn follow(
+        &self,
+        first: Target,
+        bearer: Option<&str>,
+        mut content: Option<Content<'_>>,
+    ) -> Result<Response, HttpError> {
+        let mut authorization = bearer.map(|token| format!("Bearer {token}")).or_else(|| first.basic_auth());
+        let mut target = first;
+        for _ in 0..=REDIRECTS_MAX {
+            let request = request(&target, authorization.as_deref(), content.clone())?;
+            let response = self.exchange(&target, request).await?;
+            let (301..=303 | 307 | 308, Some(location)) = (response.status, &response.location) else {
+                return Ok(response);
+            };
+            let next = target.join(location.to_str().map_err(|_| HttpError::Url)?)?;
+            if target.is_https && !next.is_https {
+                return Err(HttpError::Downgrade);
+            }
+            if !next.has_origin_of(&target) {
+                authorization = None;
+            }
+            if response.status <= 303 {
+                content = None;
+            }
+            target = next;
+        }
+        Err(HttpError::Redirects)
+    }
+
+    async fn exchange(&self, target: &Target, request: Request<Full<Bytes>>) -> Result<Response, HttpError> {
+        let limits = self.limits;
+        let tcp =
+            TcpStream::connect((target.host.as_str(), target.port)).await.map_err(HttpError::Connect)?;
+        tcp.set_nodelay(true).map_err(HttpError::Connect)?;
+        if !target.is_https {
+            return round_trip(tcp, request, limits).await;
+        }
+        let load = || async move {
+            let loading = tokio::task::spawn_blocking(move || connector(Tls::default(), limits));
+            loading.await.map_err(|error| TlsError::Io(error.into()))?
+        };
+        let connector = self.connector.get_or_try_init(load).await?;
+        let (stream, _) = connector.connect(&target.host, Socket::new(tcp)).await?;
+        round_trip(stream, request, limits).await
+    }
+}
+
+fn connector(tls: Tls, limits: Limits) -> Result<Connector, TlsError> {
+    Connector::new(&Tls { timeout: limits.timeout, ..tls }, &[])
+}
+
+fn request(
+    target: &Target,
+    authorization: Option<&str>,
+    content: Option<Content<'_>>,
+) -> Result<Request<Full<Bytes>>, HttpError> {
+    let mut request = Request::builder()
+        .uri(&target.path)
+        .header(HOST, &target.authority)
+        .header(USER_AGENT, concat!("myelin/", env!("CARGO_PKG_VERSION")))
+        .header(CONNECTION, "close");
+    if let Some(authorization) = authorization {
+        request = request.header(AUTHORIZATION, authorization);
+    }
+    let request = match content {
+        Some((kind, body)) => request.method(Method::POST).header(CONTENT_TYPE, kind).body(Full::new(body)),
+        None => request.body(Full::default()),
+    };
+    request.map_err(|_| HttpError::Header)
+}
+
+/// Drives the connection in the caller's task, so that dropping the future closes the socket.
+async fn round_trip(
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    request: Request<Full<Bytes>>,
+    limits: Limits,
+) -> Result<Response, HttpError> {
+    // Some OCSP responders match header names case-sensitively.
+    let (mut sender, connection) = hyper::client::conn::http1::Builder::new()
+        .title_case_headers(true)
+        .max_buf_size(HEADER_BYTES_MAX)
+        .handshake(TokioIo::new(stream))
+        .await?;
+    let mut response = pin!(async move {
+        let (mut head, body) = sender.send_request(request).await?.into_parts();
+        let body =
+            if head.status.is_success() { read(body, limits.body_bytes_max).await? } else { Bytes::new() };
+        Ok(Response { status: head.status.as_u16(), body, location: head.headers.remove(LOCATION) })
+    });
+    tokio::select! {
+        response = &mut response => return response,
+        // An error of the connection also fails the request or its body, unless the response is complete.
+        _ = connection => {}
+    }
+    response.await
+}
+
+async fn read(mut body: Incoming, bytes_max: usize) -> Result<Bytes, HttpError> {
+    let mut bytes = Vec::new();
+    while let Some(frame) = body.frame().await {
+        let Ok(data) = frame?.into_data() else { continue };
+        if bytes.len() + data.len() > bytes_max {
+            return Err(HttpError::TooLarge(bytes_max));
+        }
+        bytes.extend_from_slice(&data);
+    }
+    Ok(bytes.into())
+}
+
+#[cfg(test)]
+mod tests;
