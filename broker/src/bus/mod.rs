@@ -77,6 +77,12 @@ pub struct Bus {
     pub stats: Stats,
     /// Memory for outbound buffers.
     pub chunks: Arc<ChunkPool>,
+    /// Publish rate limits.
+    pub rate_limits: rate_limit::RateLimits,
+    /// Shared state of message traces.
+    pub traces: message_trace::Traces,
+    /// Open latency measurements.
+    pub latency: latency::Tracker,
     options: ArcSwap<Options>,
     info: RwLock<Info>,
     client_address: OnceLock<SocketAddr>,
@@ -100,6 +106,9 @@ impl Bus {
             links,
             stats: Stats::default(),
             chunks: Arc::new(ChunkPool::new(outbound_budget(&options))),
+            rate_limits: rate_limit::RateLimits::new(&options),
+            traces: message_trace::Traces::default(),
+            latency: latency::Tracker::default(),
             options: ArcSwap::from_pointee(options),
             info: RwLock::new(info),
             client_address: OnceLock::new(),
@@ -113,6 +122,7 @@ impl Bus {
 
     /// Activates reloaded options, and announces the interest of new accounts to peers.
     pub fn reload(&self, options: Arc<Options>) {
+        self.rate_limits.update(&options);
         self.accounts.update(&options);
         self.chunks.set_budget(outbound_budget(&options));
         self.options.store(options);

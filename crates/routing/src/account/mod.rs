@@ -10,6 +10,7 @@ use parking_lot::RwLock;
 
 use crate::imports::{Responses, StreamImport};
 use crate::interest::Interest;
+use crate::trace::AccountTrace;
 
 /// Name of the account of clients that authenticate into no other.
 pub const GLOBAL: &str = "$G";
@@ -61,6 +62,8 @@ pub struct Account<S> {
     pub responses: Responses<S>,
     /// Counters for monitoring.
     pub traffic: Traffic,
+    /// Destination of `traceparent` traces.
+    pub trace: AccountTrace,
     connections: AtomicU32,
     connections_total: AtomicU64,
     connections_max: AtomicI64,
@@ -82,6 +85,7 @@ impl<S> Account<S> {
             interest: Interest::default(),
             responses: Responses::default(),
             traffic: Traffic::default(),
+            trace: AccountTrace::default(),
             connections: AtomicU32::new(0),
             connections_total: AtomicU64::new(0),
             connections_max: AtomicI64::new(UNLIMITED),
