@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use config::options::Tls;
+use pki::{ClientVerifier, Trust};
 use rustls::server::NoClientAuth;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::{CertificateError, ServerConfig};
@@ -16,7 +17,6 @@ use tokio_rustls::server::TlsStream;
 use super::rate::{RateLimit, Verdict, WINDOW};
 use super::resumption::SessionCache;
 use super::session::Session;
-use super::verifier::{ClientVerifier, Trust};
 use super::{HANDSHAKE_RECORD, TlsError, check_pins, material};
 use crate::base::clock;
 use crate::transport::stream::Socket;
@@ -27,6 +27,8 @@ const NANOS: i64 = 1_000_000_000;
 /// Server side of TLS on one listener.
 pub struct Acceptor {
     tls: TlsAcceptor,
+    /// The CAs of clients, if they must present a certificate.
+    trust: Option<Trust>,
     timeout: Duration,
     not_after: Option<i64>,
     pins: BTreeSet<String>,
@@ -52,15 +54,15 @@ impl Acceptor {
 
     fn build(options: &Tls, verify: bool) -> Result<Self, TlsError> {
         let provider = material::provider(options);
-        let certificates = material::certificates(options, &provider)?;
+        let certificates = material::certificates(options)?;
         if certificates.is_empty() {
             return Err(TlsError::NoCertificate);
         }
         let not_after = certificates.not_after();
-        let verifier: Arc<dyn ClientCertVerifier> = if verify {
-            Arc::new(ClientVerifier::new(Trust::load(options.ca_file.as_deref())?, Arc::clone(&provider))?)
-        } else {
-            Arc::new(NoClientAuth)
+        let trust = verify.then(|| material::trust(options.ca_file.as_deref())).transpose()?;
+        let verifier: Arc<dyn ClientCertVerifier> = match trust.clone().map(ClientVerifier::new) {
+            Some(verifier) => Arc::new(verifier.map_err(|error| TlsError::NoAuthorities(error.to_string()))?),
+            None => Arc::new(NoClientAuth),
         };
         let mut config = ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(material::versions(options))
@@ -71,6 +73,7 @@ impl Acceptor {
         config.ignore_client_order = !options.cipher_suites.is_empty();
         Ok(Self {
             tls: TlsAcceptor::from(Arc::new(config)),
+            trust,
             timeout: options.timeout,
             not_after,
             pins: options.pinned_certs.clone(),
@@ -118,7 +121,7 @@ impl Acceptor {
         }
         socket.unread(&first);
         let stream = self.tls.accept(socket).await?;
-        let session = Session::new(stream.get_ref().1)?;
+        let session = Session::new(stream.get_ref().1, self.trust.as_ref())?;
         // rustls does not verify the certificate of a resumed session again.
         if session.is_expired(clock::unix_nanos() / NANOS) {
             return Err(TlsError::Handshake(CertificateError::Expired.into()));

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use config::options::Tls;
+use pki::ServerVerifier;
 use rustls::ClientConfig;
 use rustls::client::Resumption;
 use rustls::pki_types::ServerName;
@@ -13,7 +14,6 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use super::session::Session;
-use super::verifier::{ServerVerifier, Trust};
 use super::{TlsError, check_pins, material};
 use crate::transport::stream::Socket;
 
@@ -34,11 +34,11 @@ impl Connector {
     /// Loads the material that the options name. Its certificates are shown to peers that ask for one.
     pub fn new(options: &Tls, route_hosts: &[&str]) -> Result<Self, TlsError> {
         let provider = material::provider(options);
-        let certificates = material::certificates(options, &provider)?;
-        let trust = (!options.insecure).then(|| Trust::load(options.ca_file.as_deref())).transpose()?;
+        let certificates = material::certificates(options)?;
+        let trust = (!options.insecure).then(|| material::trust(options.ca_file.as_deref())).transpose()?;
         let names = route_hosts.iter().filter_map(|host| ServerName::try_from((*host).to_owned()).ok());
         let route_hosts = names.filter(|name| matches!(name, ServerName::DnsName(_))).collect();
-        let verifier = Arc::new(ServerVerifier { trust, route_hosts });
+        let verifier = Arc::new(ServerVerifier::new(trust, route_hosts));
         let mut config = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(material::versions(options))
             .map_err(TlsError::Settings)?
@@ -66,7 +66,7 @@ impl Connector {
             ServerName::try_from(host.to_owned()).map_err(|_| TlsError::ServerName(host.to_owned()))?;
         let handshake = async {
             let stream = self.tls.connect(name, socket).await?;
-            let session = Session::new(stream.get_ref().1)?;
+            let session = Session::new(stream.get_ref().1, None)?;
             check_pins(&self.pins, &session)?;
             Ok((stream, session))
         };

@@ -3,18 +3,19 @@
 use std::sync::Arc;
 
 use config::options::{Certificate, CipherSuite, Curve, Tls, TlsVersion};
+use pki::{KeyError, Trust};
 use rustls::client::{ResolvesClientCert, verify_server_name};
-use rustls::crypto::ring::{cipher_suite, default_provider, kx_group};
+use rustls::crypto::ring::{cipher_suite, kx_group};
 use rustls::crypto::{CryptoProvider, SupportedKxGroup};
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
-use rustls::{RootCertStore, SignatureScheme, SupportedCipherSuite, SupportedProtocolVersion};
+use rustls::{SignatureScheme, SupportedCipherSuite, SupportedProtocolVersion};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::prelude::FromDer;
 
-use super::{TlsError, ecdsa, explain};
+use super::TlsError;
 
 const CERTIFICATE: &str = "certificate";
 const KEY: &str = "private key";
@@ -32,8 +33,7 @@ static FROM_1_3: [&SupportedProtocolVersion; 1] = [&rustls::version::TLS13];
 
 /// Algorithms that the options allow.
 pub(super) fn provider(options: &Tls) -> Arc<CryptoProvider> {
-    let mut provider = default_provider();
-    provider.signature_verification_algorithms = *ecdsa::ALGORITHMS;
+    let mut provider = pki::provider();
     if !options.cipher_suites.is_empty() {
         provider.cipher_suites = options.cipher_suites.iter().map(|suite| cipher(*suite)).collect();
         if !provider.cipher_suites.iter().any(|suite| SUITES_1_3.contains(suite)) {
@@ -80,15 +80,12 @@ pub(super) fn versions(options: &Tls) -> &'static [&'static SupportedProtocolVer
     }
 }
 
-/// The trust anchors and the certificates of `ca_file`. Without that file, the system's roots.
-pub(super) fn roots(
-    ca_file: Option<&str>,
-) -> Result<(RootCertStore, Vec<CertificateDer<'static>>), TlsError> {
-    let mut store = RootCertStore::empty();
+/// The certificates of `ca_file`. Without that file, the system's roots.
+pub(super) fn trust(ca_file: Option<&str>) -> Result<Trust, TlsError> {
     let Some(file) = ca_file else {
         let system = rustls_native_certs::load_native_certs();
-        store.add_parsable_certificates(system.certs);
-        if store.is_empty() {
+        let trust = Trust::system(system.certs);
+        if trust.anchor_count() == 0 {
             let problem = system
                 .errors
                 .first()
@@ -97,52 +94,44 @@ pub(super) fn roots(
                 "set ca_file or install the system's CA bundle: {problem}"
             )));
         }
-        return Ok((store, Vec::new()));
+        return Ok(trust);
     };
     let certificates = read_chain(AUTHORITIES, file)?;
-    let (_, ignored) = store.add_parsable_certificates(certificates.iter().cloned());
-    if store.is_empty() {
+    let count = certificates.len();
+    let trust = Trust::listed(certificates);
+    if trust.anchor_count() == 0 {
         return Err(TlsError::Parse {
             what: AUTHORITIES,
             file: file.to_owned(),
             problem: "none of its certificates can be trusted".to_owned(),
         });
     }
+    let ignored = count - trust.anchor_count();
     if ignored > 0 {
         tracing::warn!("{ignored} certificates of {file:?} are not usable CA certificates");
     }
-    Ok((store, certificates))
+    Ok(trust)
 }
 
 /// All certificates of the block with their keys.
-pub(super) fn certificates(options: &Tls, provider: &CryptoProvider) -> Result<Certificates, TlsError> {
-    let load = |certificate| load(certificate, provider).map(Arc::new);
+pub(super) fn certificates(options: &Tls) -> Result<Certificates, TlsError> {
+    let load = |certificate| load(certificate).map(Arc::new);
     Ok(Certificates(options.certificates.iter().map(load).collect::<Result<_, _>>()?))
 }
 
-fn load(files: &Certificate, provider: &CryptoProvider) -> Result<CertifiedKey, TlsError> {
+fn load(files: &Certificate) -> Result<CertifiedKey, TlsError> {
     let Certificate { cert_file, key_file } = files;
     let chain = read_chain(CERTIFICATE, cert_file)?;
     let key = PrivateKeyDer::from_pem_slice(&read(KEY, key_file)?).map_err(|e| bad_pem(KEY, key_file, &e))?;
-    let bad_certificate = |problem| TlsError::Parse { what: CERTIFICATE, file: cert_file.clone(), problem };
-    let (_, leaf) = X509Certificate::from_der(&chain[0])
-        .map_err(|_| bad_certificate("not an X.509 certificate".into()))?;
-    if let Some(problem) = explain::weak_key(&leaf) {
-        return Err(bad_certificate(problem));
-    }
-    // The encoding is detected from the contents, because some tools write the wrong PEM label.
-    let detected =
-        PrivateKeyDer::try_from(key.secret_der()).map_or_else(|_| key.clone_key(), |key| key.clone_key());
-    let Some(key) =
-        provider.key_provider.load_private_key(detected).ok().or_else(|| ecdsa::p521_key(key.secret_der()))
-    else {
-        let problem = "use an unencrypted RSA (2048 to 4096 bits), P-256, P-384, P-521 or Ed25519 key".into();
-        return Err(TlsError::Parse { what: KEY, file: key_file.clone(), problem });
-    };
-    if key.public_key().is_some_and(|public| public.as_ref() != leaf.public_key().raw) {
-        return Err(TlsError::KeyMismatch { cert_file: cert_file.clone(), key_file: key_file.clone() });
-    }
-    Ok(CertifiedKey::new(chain, key))
+    pki::certified_key(chain, &key).map_err(|error| match error {
+        KeyError::Certificate(problem) => {
+            TlsError::Parse { what: CERTIFICATE, file: cert_file.clone(), problem }
+        }
+        KeyError::Key => TlsError::Parse { what: KEY, file: key_file.clone(), problem: error.to_string() },
+        KeyError::Mismatch => {
+            TlsError::KeyMismatch { cert_file: cert_file.clone(), key_file: key_file.clone() }
+        }
+    })
 }
 
 fn read(what: &'static str, file: &str) -> Result<Vec<u8>, TlsError> {

@@ -6,14 +6,11 @@
 
 mod acceptor;
 mod connector;
-mod ecdsa;
-mod explain;
 mod material;
 mod name;
 mod rate;
 mod resumption;
 mod session;
-mod verifier;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -92,7 +89,7 @@ pub enum TlsError {
     #[error("connection throttling is active")]
     Throttled,
     /// The handshake failed.
-    #[error("tls: {}", explain::handshake_error(.0))]
+    #[error("tls: {}", pki::explain::handshake_error(.0))]
     Handshake(rustls::Error),
     /// The connection failed.
     #[error(transparent)]
@@ -129,5 +126,7 @@ fn check_pins(pins: &BTreeSet<String>, session: &Session) -> Result<(), TlsError
     if pins.contains(&leaf.spki_sha256) { Ok(()) } else { Err(TlsError::NotPinned(leaf.spki_sha256.clone())) }
 }
 
+#[cfg(test)]
+mod openssl_tests;
 #[cfg(test)]
 mod tests;

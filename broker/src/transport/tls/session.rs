@@ -1,9 +1,10 @@
 //! Properties of an established TLS session and its peer.
 
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
-use rustls::pki_types::CertificateDer;
+use pki::{Chain, Trust, Usage};
+use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::{CipherSuite, CommonState, ProtocolVersion};
 use sha2::{Digest, Sha256};
 use x509_parser::certificate::X509Certificate;
@@ -34,6 +35,17 @@ struct Inner {
     cipher_suite: &'static str,
     certificates: Vec<PeerCertificate>,
     leaf: Leaf,
+    client: Option<Box<ClientChain>>,
+}
+
+/// The certificates of a verified client. rustls does not keep the path that it verified, so the path is built
+/// again for the few features that need it.
+#[derive(Debug)]
+struct ClientChain {
+    presented: Vec<CertificateDer<'static>>,
+    trust: Trust,
+    verified_at: UnixTime,
+    chain: OnceLock<Option<Chain>>,
 }
 
 /// Names in the peer's own certificate.
@@ -48,37 +60,34 @@ struct Leaf {
 }
 
 impl Session {
-    /// The session of a connection whose handshake is done.
-    pub(super) fn new(state: &CommonState) -> Result<Self, TlsError> {
+    /// The session of a connection whose handshake is done. `trust` holds the CAs that verified a client.
+    pub(super) fn new(state: &CommonState, trust: Option<&Trust>) -> Result<Self, TlsError> {
         let version = match state.protocol_version() {
             Some(ProtocolVersion::TLSv1_3) => "1.3",
             Some(ProtocolVersion::TLSv1_2) => "1.2",
             _ => "unknown",
         };
         let suite = state.negotiated_cipher_suite().map(|suite| suite.suite());
-        Self::from_certificates(
-            version,
-            suite.map_or("unknown", suite_name),
-            state.peer_certificates().unwrap_or(&[]),
-        )
+        let presented = state.peer_certificates().unwrap_or(&[]);
+        let mut inner = Inner::new(version, suite.map_or("unknown", suite_name), presented)?;
+        inner.client = trust.map(|trust| {
+            let (presented, trust) = (presented.to_vec(), trust.clone());
+            Box::new(ClientChain { presented, trust, verified_at: UnixTime::now(), chain: OnceLock::new() })
+        });
+        Ok(Self(Arc::new(inner)))
     }
 
-    fn from_certificates(
-        version: &'static str,
-        cipher_suite: &'static str,
-        chain: &[CertificateDer<'_>],
-    ) -> Result<Self, TlsError> {
-        let leaf = match chain.first() {
-            None => Leaf::default(),
-            Some(der) => {
-                let (_, leaf) =
-                    X509Certificate::from_der(der).map_err(|e| TlsError::PeerCertificate(e.to_string()))?;
-                Leaf::new(&leaf)
-            }
-        };
-        // A peer may send anything behind its own certificate; what does not parse is not shown.
-        let certificates = chain.iter().filter_map(|der| describe(der)).collect();
-        Ok(Self(Arc::new(Inner { version, cipher_suite, certificates, leaf })))
+    /// The verified chain of a client: its certificate, then its issuers up to the CA in `ca_file`. Empty if the
+    /// listener does not verify clients.
+    pub fn verified_chain(&self) -> &[CertificateDer<'static>] {
+        self.chain().map_or(&[], |chain| &chain.certificates)
+    }
+
+    pub(super) fn chain(&self) -> Option<&Chain> {
+        let client = self.0.client.as_ref()?;
+        let (leaf, intermediates) = client.presented.split_first()?;
+        let build = || client.trust.chain(leaf, intermediates, Usage::Client, client.verified_at);
+        client.chain.get_or_init(build).as_ref()
     }
 
     /// Whether the peer's certificate is expired at this Unix time.
@@ -144,6 +153,26 @@ impl Session {
             Ok(address) => leaf.addresses.contains(&address),
             Err(_) => leaf.dns.iter().any(|name| name_covers(name, host)),
         })
+    }
+}
+
+impl Inner {
+    fn new(
+        version: &'static str,
+        cipher_suite: &'static str,
+        chain: &[CertificateDer<'_>],
+    ) -> Result<Self, TlsError> {
+        let leaf = match chain.first() {
+            None => Leaf::default(),
+            Some(der) => {
+                let (_, leaf) =
+                    X509Certificate::from_der(der).map_err(|e| TlsError::PeerCertificate(e.to_string()))?;
+                Leaf::new(&leaf)
+            }
+        };
+        // A peer may send anything behind its own certificate; what does not parse is not shown.
+        let certificates = chain.iter().filter_map(|der| describe(der)).collect();
+        Ok(Self { version, cipher_suite, certificates, leaf, client: None })
     }
 }
 

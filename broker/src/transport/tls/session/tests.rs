@@ -5,10 +5,17 @@ use testkit::certs::{Authority, Names};
 
 use super::*;
 
+fn from_certificates(
+    version: &'static str,
+    cipher_suite: &'static str,
+    chain: &[CertificateDer<'_>],
+) -> Result<Session, TlsError> {
+    Inner::new(version, cipher_suite, chain).map(|inner| Session(Arc::new(inner)))
+}
+
 fn session(names: &Names<'_>) -> Session {
     let identity = Authority::new("test").issue(names);
-    Session::from_certificates("1.3", "TLS_AES_128_GCM_SHA256", &[CertificateDer::from(identity.der())])
-        .unwrap()
+    from_certificates("1.3", "TLS_AES_128_GCM_SHA256", &[CertificateDer::from(identity.der())]).unwrap()
 }
 
 fn user<'a>(session: &'a Session, users: &[&'a str]) -> Option<&'a str> {
@@ -51,7 +58,7 @@ fn a_subject_written_in_another_way_is_the_same_user() {
 
 #[test]
 fn without_a_certificate_there_is_no_user() {
-    let session = Session::from_certificates("1.2", "x", &[]).unwrap();
+    let session = from_certificates("1.2", "x", &[]).unwrap();
     assert!(session.names().is_empty() && session.peer_certificates().is_empty());
     assert_eq!(user(&session, &["", "bob"]), None);
 }
@@ -59,7 +66,7 @@ fn without_a_certificate_there_is_no_user() {
 #[test]
 fn certificates_are_described_by_subject_and_hashes() {
     let identity = Authority::new("test").issue(&BOB);
-    let session = Session::from_certificates("1.3", "x", &[CertificateDer::from(identity.der())]).unwrap();
+    let session = from_certificates("1.3", "x", &[CertificateDer::from(identity.der())]).unwrap();
     let shown = &session.peer_certificates()[0];
     assert_eq!(shown.subject, "CN=bob,OU=ops");
     assert_eq!(shown.cert_sha256, sha256(identity.der()));
@@ -76,7 +83,7 @@ fn known_hosts_are_names_of_the_certificate() {
         assert!(!matches(other), "{other:?}");
     }
     let server = Authority::new("test").server("s");
-    let session = Session::from_certificates("1.3", "x", &[CertificateDer::from(server.der())]).unwrap();
+    let session = from_certificates("1.3", "x", &[CertificateDer::from(server.der())]).unwrap();
     assert!(session.matches_known_hosts(&["127.0.0.1".to_owned()]));
     assert!(!session.matches_known_hosts(&["127.0.0.2".to_owned()]));
 }
@@ -84,5 +91,5 @@ fn known_hosts_are_names_of_the_certificate() {
 #[test]
 fn a_certificate_that_is_none_is_an_error() {
     let garbage = [CertificateDer::from(&b"garbage"[..])];
-    assert!(matches!(Session::from_certificates("1.3", "x", &garbage), Err(TlsError::PeerCertificate(_))));
+    assert!(matches!(from_certificates("1.3", "x", &garbage), Err(TlsError::PeerCertificate(_))));
 }

@@ -7,7 +7,7 @@ use x509_parser::public_key::PublicKey;
 const RSA_BITS_MIN: usize = 2048;
 
 /// Describes the problem if the certificate has an RSA key that is too short.
-pub(super) fn weak_key(certificate: &X509Certificate<'_>) -> Option<String> {
+pub(crate) fn weak_key(certificate: &X509Certificate<'_>) -> Option<String> {
     let Ok(PublicKey::RSA(key)) = certificate.public_key().parsed() else { return None };
     let bits = key.modulus.iter().skip_while(|byte| **byte == 0).count() * 8;
     (bits < RSA_BITS_MIN).then(|| {
@@ -17,7 +17,8 @@ pub(super) fn weak_key(certificate: &X509Certificate<'_>) -> Option<String> {
     })
 }
 
-pub(super) fn handshake_error(error: &Error) -> String {
+/// Describes a failed handshake, with the remedy if a certificate was rejected.
+pub fn handshake_error(error: &Error) -> String {
     let Error::InvalidCertificate(problem) = error else { return error.to_string() };
     let cause = match problem {
         CertificateError::UnknownIssuer => "signed by an unknown authority: add its CA to ca_file",

@@ -16,7 +16,7 @@ use sha2::{Digest, Sha256, Sha384, Sha512};
 const P521_SCHEME: SignatureScheme = SignatureScheme::ECDSA_NISTP521_SHA512;
 
 /// ring's signature algorithms, extended with those of this module.
-pub(super) static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::new(|| {
+pub(crate) static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::new(|| {
     // TLS 1.3 uses only the first algorithm of a scheme. TLS 1.2 does not tie the hash to a curve.
     const SHA512: &[&dyn SignatureVerificationAlgorithm] =
         &[&Ecdsa::P521Sha512, &Ecdsa::P384Sha512, &Ecdsa::P256Sha512];
@@ -92,7 +92,7 @@ impl SignatureVerificationAlgorithm for Ecdsa {
 }
 
 /// Parses a P-521 private key in PKCS#8 or SEC1 form.
-pub(super) fn p521_key(der: &[u8]) -> Option<Arc<dyn SigningKey>> {
+pub(crate) fn p521_key(der: &[u8]) -> Option<Arc<dyn SigningKey>> {
     let key = p521::SecretKey::from_pkcs8_der(der).or_else(|_| p521::SecretKey::from_sec1_der(der)).ok()?;
     Some(Arc::new(P521Key(key)))
 }

@@ -2,24 +2,14 @@
 
 use std::time::Duration;
 
-use config::options::{Certificate, Tls};
+use pki::{ClientVerifier, ServerVerifier, Trust, Usage, explain};
+use rustls::client::danger::ServerCertVerifier;
 use rustls::pki_types::pem::PemObject;
-
-use super::*;
-use crate::transport::tls::tests::shake;
+use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::server::danger::ClientCertVerifier;
 
 fn path(name: &str) -> String {
-    format!("{}/src/transport/tls/verifier/testdata/{name}.pem", env!("CARGO_MANIFEST_DIR"))
-}
-
-fn options(name: &str, ca: &str) -> Tls {
-    Tls {
-        certificates: vec![Certificate { cert_file: path(name), key_file: path(name) }],
-        ca_file: Some(path(ca)),
-        verify: true,
-        timeout: testkit::PATIENCE,
-        ..Tls::default()
-    }
+    format!("{}/tests/testdata/{name}.pem", env!("CARGO_MANIFEST_DIR"))
 }
 
 fn der(name: &str) -> CertificateDer<'static> {
@@ -27,9 +17,7 @@ fn der(name: &str) -> CertificateDer<'static> {
 }
 
 fn verify(leaf: &CertificateDer<'_>, ca: &str, years_since_1970: u64) -> Result<(), String> {
-    let verifier =
-        ClientVerifier::new(Trust::load(Some(&path(ca))).unwrap(), material::provider(&Tls::default()))
-            .unwrap();
+    let verifier = ClientVerifier::new(Trust::listed(vec![der(ca)])).unwrap();
     let now = UnixTime::since_unix_epoch(Duration::from_hours(years_since_1970 * 365 * 24));
     verifier.verify_client_cert(leaf, &[], now).map(drop).map_err(|error| explain::handshake_error(&error))
 }
@@ -43,15 +31,6 @@ const ACCEPTED: [(&str, &str); 7] = [
     ("p521", "p521"),
     ("by-p521", "p521"),
 ];
-
-#[tokio::test]
-async fn unusual_certificates_complete_a_handshake() {
-    for (name, ca) in ACCEPTED {
-        let (server, client) =
-            shake(&options(name, ca), &Tls { insecure: name == "v1", ..options(name, ca) }).await;
-        assert!(server.is_ok() && client.is_ok(), "{name}: {server:?} {client:?}");
-    }
-}
 
 #[test]
 fn validity_issuer_and_signature_are_still_checked() {
@@ -86,10 +65,8 @@ fn only_an_ip_address_may_be_replaced_by_a_configured_route_name() {
     for (dialled, configured, accepted) in
         [("192.0.2.1", "localhost", true), ("192.0.2.1", "other", false), ("other", "localhost", false)]
     {
-        let verifier = ServerVerifier {
-            trust: Trust::load(Some(&path("ca"))).map(Some).unwrap(),
-            route_hosts: vec![configured.try_into().unwrap()],
-        };
+        let verifier =
+            ServerVerifier::new(Some(Trust::listed(vec![der("ca")])), vec![configured.try_into().unwrap()]);
         for name in ["ca", "sha512"] {
             let verdict = verifier.verify_server_cert(
                 &der(name),
@@ -103,11 +80,14 @@ fn only_an_ip_address_may_be_replaced_by_a_configured_route_name() {
     }
 }
 
-#[tokio::test]
-async fn a_user_may_omit_the_email_address_but_the_full_subject_wins() {
-    let session = shake(&options("ca", "ca"), &options("v1", "ca")).await.0.unwrap();
-    let users = ["CN=v1", "CN=v1,O=Example", "CN=v1,O=Example,emailAddress=a@example.com"];
-    for (count, expected) in [(1, None), (2, Some(users[1])), (3, Some(users[2]))] {
-        assert_eq!(session.user(|_| false, users.into_iter().take(count)), expected);
+#[test]
+fn a_chain_holds_only_the_verified_path() {
+    let trust = Trust::listed(vec![der("same-name-ca"), der("ca")]);
+    let chain = |name| trust.chain(&der(name), &[der("p521")], Usage::Client, UnixTime::now());
+    for name in ["sha512", "v1"] {
+        assert_eq!(chain(name).unwrap().certificates, [der(name), der("ca")]);
+        assert_eq!(chain(name).unwrap().queries().unwrap().len(), 1);
     }
+    assert!(chain("ca").unwrap().queries().unwrap().is_empty());
+    assert!(chain("by-p521").is_none());
 }

@@ -1,0 +1,207 @@
+//! rustls verifiers for clients and servers.
+//!
+//! They add the host name, the OCSP staple and proof of possession of the key to the checks of [`Trust`].
+
+use std::sync::{Arc, OnceLock};
+
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::crypto::verify_tls13_signature_with_raw_key;
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::server::{ParsedCertificate, VerifierBuilderError, WebPkiClientVerifier};
+use rustls::{
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, SignatureScheme,
+};
+
+use crate::ecdsa::ALGORITHMS;
+use crate::ocsp::{Answer, Freshness, Status};
+use crate::trust::{Chain, Trust, Usage, is_signed_by, parse};
+
+/// Verifies a TLS 1.2 handshake signature against the bare public key, which also works for X.509 v1.
+pub fn verify_tls12_signature(
+    message: &[u8],
+    certificate: &[u8],
+    signed: &DigitallySignedStruct,
+) -> Result<HandshakeSignatureValid, Error> {
+    let signer = parse(certificate)?;
+    let is_valid = ALGORITHMS.mapping.iter().any(|(scheme, algorithms)| {
+        *scheme == signed.scheme && is_signed_by(&signer, algorithms, message, signed.signature())
+    });
+    if is_valid {
+        Ok(HandshakeSignatureValid::assertion())
+    } else {
+        Err(CertificateError::BadSignature.into())
+    }
+}
+
+/// Verifies a TLS 1.3 handshake signature against the bare public key, which also works for X.509 v1.
+pub fn verify_tls13_signature(
+    message: &[u8],
+    certificate: &[u8],
+    signed: &DigitallySignedStruct,
+) -> Result<HandshakeSignatureValid, Error> {
+    verify_tls13_signature_with_raw_key(
+        message,
+        &parse(certificate)?.public_key().raw.into(),
+        signed,
+        &ALGORITHMS,
+    )
+}
+
+/// Verifies clients and inbound routes. A certificate is mandatory.
+#[derive(Debug)]
+pub struct ClientVerifier {
+    trust: Trust,
+    webpki: Arc<dyn ClientCertVerifier>,
+}
+
+impl ClientVerifier {
+    /// Fails if `trust` has no anchor.
+    pub fn new(trust: Trust) -> Result<Self, VerifierBuilderError> {
+        let provider = Arc::new(crate::provider());
+        let builder = WebPkiClientVerifier::builder_with_provider(Arc::clone(&trust.roots), provider);
+        Ok(Self { trust, webpki: builder.build()? })
+    }
+}
+
+impl ClientCertVerifier for ClientVerifier {
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        self.webpki.root_hint_subjects()
+    }
+
+    fn verify_client_cert(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        let verdict = self.webpki.verify_client_cert(leaf, intermediates, now).map(drop);
+        self.trust.decide(verdict, leaf, intermediates, Usage::Client, now)?;
+        Ok(ClientCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls12_signature(message, certificate, signed)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls13_signature(message, certificate, signed)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        ALGORITHMS.supported_schemes()
+    }
+}
+
+/// Receives the OCSP staples that a [`ServerVerifier`] accepts.
+pub trait StapleObserver: std::fmt::Debug + Send + Sync {
+    /// `staple` is an authentic and current response about `certificate`.
+    fn verified(&self, certificate: &[u8], answer: Answer, staple: &[u8]);
+}
+
+/// Verifies the servers that this one dials.
+#[derive(Debug)]
+pub struct ServerVerifier {
+    trust: Option<Trust>,
+    route_hosts: Vec<ServerName<'static>>,
+    /// Set if servers must staple.
+    observer: OnceLock<Arc<dyn StapleObserver>>,
+}
+
+impl ServerVerifier {
+    /// Creates a verifier. Without `trust` (`insecure`), only handshake signatures are verified, so pinning works.
+    ///
+    /// `route_hosts` are the host names of the configured routes. Gossip carries IP addresses, so a peer dialled by
+    /// IP address may present one of these names instead.
+    pub fn new(trust: Option<Trust>, route_hosts: Vec<ServerName<'static>>) -> Self {
+        Self { trust, route_hosts, observer: OnceLock::new() }
+    }
+
+    /// From now on, servers must staple a current OCSP response with the status good.
+    pub fn require_staple(&self, observer: Arc<dyn StapleObserver>) {
+        self.observer.get_or_init(|| observer);
+    }
+}
+
+impl ServerCertVerifier for ServerVerifier {
+    fn verify_server_cert(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        staple: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let Some(trust) = &self.trust else { return Ok(ServerCertVerified::assertion()) };
+        let parsed = ParsedCertificate::try_from(leaf)?;
+        let verdict = verify_server_cert_signed_by_trust_anchor(
+            &parsed,
+            &trust.roots,
+            intermediates,
+            now,
+            ALGORITHMS.all,
+        );
+        trust.decide(verdict, leaf, intermediates, Usage::Server, now)?;
+        let names_a_route = matches!(name, ServerName::IpAddress(_))
+            && self.route_hosts.iter().any(|host| verify_server_name(&parsed, host).is_ok());
+        if !names_a_route {
+            verify_server_name(&parsed, name)?;
+        }
+        if let Some(observer) = self.observer.get() {
+            let answer = check_staple(trust.chain(leaf, intermediates, Usage::Server, now), staple, now)
+                .map_err(|problem| {
+                    CertificateError::Other(OtherError(Arc::new(std::io::Error::other(problem))))
+                })?;
+            observer.verified(leaf, answer, staple);
+        }
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls12_signature(message, certificate, signed)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls13_signature(message, certificate, signed)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        ALGORITHMS.supported_schemes()
+    }
+}
+
+fn check_staple(chain: Option<Chain>, staple: &[u8], now: UnixTime) -> Result<Answer, String> {
+    if staple.is_empty() {
+        return Err("peer missing OCSP Staple: enable ocsp on all servers of the cluster".into());
+    }
+    let query = chain.and_then(|chain| chain.queries().ok()?.into_iter().next());
+    let query = query.ok_or("the peer's certificate has no issuer that could sign an OCSP staple")?;
+    let now = now.as_secs().cast_signed();
+    let answer = query.verify(staple, now).map_err(|error| format!("invalid OCSP staple: {error}"))?;
+    match answer.status {
+        _ if !answer.is_current(now, Freshness::ROUTE) => Err("the peer's OCSP staple is not current".into()),
+        Status::Good => Ok(answer),
+        status => Err(format!("bad status for OCSP Staple from peer: {status}")),
+    }
+}
