@@ -3,6 +3,7 @@
 //! The checks are, in order: mapped certificate names, user and password, token, and `no_auth_user`. All
 //! failures look the same to the client.
 
+pub mod oidc;
 mod password;
 mod renew;
 

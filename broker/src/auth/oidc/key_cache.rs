@@ -1,0 +1,138 @@
+//! Keeps one issuer's keys up to date.
+//!
+//! One task does all loading, so logins never multiply the requests to an issuer. A failed load keeps the cached
+//! keys; a successful one replaces them all, so a withdrawn key stops working.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use pki::oidc::KeySet;
+use tokio::sync::{Notify, watch};
+use tokio::task::AbortHandle;
+use tokio::time::{sleep, sleep_until, timeout_at};
+
+use super::key_source::KeySource;
+use crate::base::clock;
+
+/// Logins wait for a load only this long after it began.
+const WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// Least time between two loads that are caused by unknown keys.
+const REFETCH_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Bounds of the delay after a failed load, which doubles with each failure.
+const RETRY_MIN: Duration = Duration::from_secs(1);
+const RETRY_MAX: Duration = Duration::from_secs(30);
+
+#[derive(Debug)]
+struct State {
+    keys: Option<Arc<KeySet>>,
+    phase: Phase,
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Phase {
+    Loading { since: Instant },
+    Idle { refetch_from: Instant },
+}
+
+#[derive(Debug)]
+struct Shared {
+    state: watch::Sender<State>,
+    refetch: Notify,
+}
+
+/// The keys of one issuer. Dropping it ends the refresh task.
+#[derive(Debug)]
+pub(super) struct KeyCache {
+    shared: Arc<Shared>,
+    task: AbortHandle,
+}
+
+impl KeyCache {
+    pub(super) fn start(source: KeySource, interval: Duration, keys: Option<Arc<KeySet>>) -> Self {
+        let state = watch::Sender::new(State { keys, phase: Phase::Loading { since: clock::now() } });
+        let shared = Arc::new(Shared { state, refetch: Notify::new() });
+        let task = tokio::spawn(refresh(Arc::clone(&shared), source, interval)).abort_handle();
+        Self { shared, task }
+    }
+
+    /// The keys of the last successful load.
+    pub(super) fn get(&self) -> Option<Arc<KeySet>> {
+        self.shared.state.borrow().keys.clone()
+    }
+
+    /// Asks for newer keys, and waits for them unless the rate limit defers the load or the issuer is slow.
+    pub(super) async fn refetch(&self) {
+        let mut state = self.shared.state.subscribe();
+        let phase = state.borrow_and_update().phase;
+        let since = match phase {
+            Phase::Loading { since } => since,
+            Phase::Idle { refetch_from } => {
+                self.shared.refetch.notify_one();
+                let now = clock::now();
+                if now < refetch_from {
+                    return;
+                }
+                now
+            }
+        };
+        // The caller verifies again with whichever keys there are then.
+        let _ = timeout_at((since + WAIT_MAX).into(), state.changed()).await;
+    }
+}
+
+impl Drop for KeyCache {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+async fn refresh(shared: Arc<Shared>, source: KeySource, interval: Duration) {
+    let (mut refetch_from, mut retry) = (clock::now(), RETRY_MIN);
+    loop {
+        let mut keys = shared.state.borrow().keys.clone();
+        let mut delay = interval;
+        match source.load().await {
+            Ok(loaded) => {
+                if keys.as_deref() != Some(&loaded) || retry > RETRY_MIN {
+                    log_keys(&source.issuer, loaded.count());
+                }
+                (keys, retry) = (Some(Arc::new(loaded)), RETRY_MIN);
+            }
+            Err(error) => {
+                let effect = if keys.is_some() { "using cached keys" } else { "refusing its tokens" };
+                tracing::warn!("Cannot load the keys of OIDC issuer {:?} ({effect}): {error}", source.issuer);
+                (delay, retry) = (retry.min(interval), RETRY_MAX.min(retry * 2));
+            }
+        }
+        shared.state.send_replace(State { keys, phase: Phase::Idle { refetch_from } });
+        let requested = async {
+            sleep_until(refetch_from.into()).await;
+            shared.refetch.notified().await;
+        };
+        let is_requested = tokio::select! {
+            () = requested => true,
+            () = sleep(delay) => false,
+        };
+        let since = clock::now();
+        if is_requested {
+            refetch_from = since + REFETCH_INTERVAL;
+        }
+        // Waiting logins are woken only by the end of a load.
+        shared.state.send_if_modified(|state| {
+            state.phase = Phase::Loading { since };
+            false
+        });
+    }
+}
+
+fn log_keys(issuer: &str, count: usize) {
+    if count == 0 {
+        tracing::warn!(
+            "OIDC issuer {issuer:?} has no usable key: it needs an RSA (2048 bits or more), EC or Ed25519 key"
+        );
+    } else {
+        tracing::info!("Loaded {count} keys of OIDC issuer {issuer:?}");
+    }
+}
