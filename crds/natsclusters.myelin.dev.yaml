@@ -1694,16 +1694,34 @@ spec:
                 properties:
                   limits:
                     additionalProperties:
+                      maxItems: 0
+                      maxProperties: 0
+                      minItems: 1
+                      minProperties: 1
+                      minimum: 0.0
+                      not:
+                        enum:
+                        - true
+                        - false
                       pattern: ^\+?([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]{1,2})?$
-                      x-kubernetes-int-or-string: true
-                    description: Resource limits.
+                      x-kubernetes-preserve-unknown-fields: true
+                    description: Resource limits, as numbers or quantities.
                     maxProperties: 16
                     type: object
                   requests:
                     additionalProperties:
+                      maxItems: 0
+                      maxProperties: 0
+                      minItems: 1
+                      minProperties: 1
+                      minimum: 0.0
+                      not:
+                        enum:
+                        - true
+                        - false
                       pattern: ^\+?([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]{1,2})?$
-                      x-kubernetes-int-or-string: true
-                    description: Resource requests.
+                      x-kubernetes-preserve-unknown-fields: true
+                    description: Resource requests, as numbers or quantities.
                     maxProperties: 16
                     type: object
                 type: object
@@ -1931,10 +1949,10 @@ spec:
                       sizeLimit:
                         description: Size limit of the emptyDir. If omitted, JetStream uses up to 75% of the node's free space.
                         maxLength: 24
-                        minLength: 1
+                        minimum: 1.0
                         nullable: true
                         pattern: ^\+?([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]{1,2})?$
-                        type: string
+                        x-kubernetes-int-or-string: true
                     type: object
                   retention:
                     default:
@@ -1992,9 +2010,10 @@ spec:
                         default: 10Gi
                         description: Size of each PVC. It can be increased if the storage class allows expansion, but never decreased.
                         maxLength: 24
-                        minLength: 1
+                        minimum: 1.0
+                        nullable: true
                         pattern: ^\+?([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]{1,2})?$
-                        type: string
+                        x-kubernetes-int-or-string: true
                       storageClassName:
                         description: Storage class. The Kubernetes default if omitted. Can only change while all PVCs are Pending.
                         maxLength: 253
@@ -2173,7 +2192,7 @@ spec:
             - message: 'storage cannot change between volume and ephemeral while JetStream is configured, because messages would be lost: remove jetstream first, or create a new NatsCluster'
               rule: '!has(oldSelf.jetstream) || !has(self.jetstream) || has(self.storage.ephemeral) == has(oldSelf.storage.ephemeral)'
             - message: 'a volume cannot shrink: set storage.volume.size to the old size or more (10Gi when it was unset)'
-              rule: '!has(oldSelf.jetstream) || !has(self.jetstream) || has(self.storage.ephemeral) || has(oldSelf.storage.ephemeral) || quantity(has(self.storage.volume) ? self.storage.volume.size : ''10Gi'').compareTo(quantity(has(oldSelf.storage.volume) ? oldSelf.storage.volume.size : ''10Gi'')) >= 0'
+              rule: '!has(oldSelf.jetstream) || !has(self.jetstream) || has(self.storage.ephemeral) || has(oldSelf.storage.ephemeral) || (!has(self.storage.volume) ? quantity(''10Gi'') : type(self.storage.volume.size) == int ? quantity(''0'').add(int(self.storage.volume.size)) : quantity(self.storage.volume.size)).compareTo(!has(oldSelf.storage.volume) ? quantity(''10Gi'') : type(oldSelf.storage.volume.size) == int ? quantity(''0'').add(int(oldSelf.storage.volume.size)) : quantity(oldSelf.storage.volume.size)) >= 0'
             - message: 'jetstream.encryption cannot be removed, because the stored data would become unreadable: restore it'
               rule: '!has(oldSelf.jetstream) || !has(oldSelf.jetstream.encryption) || !has(self.jetstream) || has(self.jetstream.encryption)'
           status:

@@ -2,21 +2,29 @@
 //!
 //! A lease counts as free when nobody has renewed it for its whole duration as seen by this process: clocks of
 //! different nodes are never compared.
+//!
+//! Each scope, a controller class with its watched namespaces, has its own Lease. A candidate takes that Lease, then
+//! lists the others, and gives it back if one with an overlapping scope is held. Of two such candidates, at least one
+//! sees the other.
 
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
+use crd::annotation::CONTROLLER_CLASS;
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, OwnerReference};
 use k8s_openapi::jiff::Timestamp;
-use kube::api::{DeleteParams, ObjectMeta, PostParams, Preconditions};
-use kube::{Api, Client};
+use kube::api::{DeleteParams, ListParams, ObjectMeta, PostParams, Preconditions};
+use kube::{Api, Client, ResourceExt};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::cluster::render::hash;
 use crate::error::describe;
 
-/// Name of the lease.
+/// Name of the Lease of the default scope, and prefix of all others.
 const LEASE: &str = "myelin-operator";
+/// On a Lease: the namespaces that its holder watches, separated by commas; empty for all.
+const WATCH_NAMESPACES: &str = "myelin.dev/watch-namespaces";
 /// How long a silent leader is believed to live.
 const DURATION: Duration = Duration::from_secs(15);
 /// How long a leader that cannot renew goes on working; shorter than [`DURATION`], so that two never work at once.
@@ -31,15 +39,55 @@ struct Seen {
     at: Instant,
 }
 
+/// The resources that an operator reconciles.
+#[derive(Default)]
+struct Scope {
+    class: String,
+    /// Empty for all namespaces.
+    namespaces: BTreeSet<String>,
+}
+
+impl Scope {
+    fn lease_name(&self) -> String {
+        if self.class.is_empty() && self.namespaces.is_empty() {
+            return LEASE.to_owned();
+        }
+        let parts: Vec<&str> =
+            [&self.class].into_iter().chain(&self.namespaces).map(String::as_str).collect();
+        format!("{LEASE}-{}", hash(&parts))
+    }
+
+    fn annotations(&self) -> BTreeMap<String, String> {
+        let namespaces: Vec<&str> = self.namespaces.iter().map(String::as_str).collect();
+        BTreeMap::from([
+            (CONTROLLER_CLASS.to_owned(), self.class.clone()),
+            (WATCH_NAMESPACES.to_owned(), namespaces.join(",")),
+        ])
+    }
+
+    /// Whether the holder of `lease` may reconcile some of the same resources.
+    fn overlaps(&self, lease: &Lease) -> bool {
+        let annotations = lease.annotations();
+        // Older operators use one name for every scope, and no annotations.
+        let Some(theirs) = annotations.get(WATCH_NAMESPACES) else { return lease.name_any() == LEASE };
+        annotations.get(CONTROLLER_CLASS) == Some(&self.class)
+            && (theirs.is_empty()
+                || self.namespaces.is_empty()
+                || theirs.split(',').any(|namespace| self.namespaces.contains(namespace)))
+    }
+}
+
 /// A candidate for leadership.
 pub struct Elector {
     api: Api<Lease>,
     identity: String,
+    scope: Scope,
     name: String,
     /// When the last successful attempt began. Other candidates count from a later moment.
     renewed: Instant,
     owner: Option<OwnerReference>,
-    seen: Option<Seen>,
+    /// By the name of the Lease.
+    seen: HashMap<String, Seen>,
 }
 
 impl Elector {
@@ -60,7 +108,8 @@ impl Elector {
             api: Api::namespaced(client, namespace),
             identity: format!("{pod}_{:016x}", rand::random::<u64>()),
             owner,
-            seen: None,
+            seen: HashMap::new(),
+            scope: Scope::default(),
             name: LEASE.to_owned(),
             renewed: Instant::now(),
         }
@@ -69,24 +118,86 @@ impl Elector {
     /// Uses a separate Lease for a controller class, so that several releases can share a namespace.
     #[must_use]
     pub fn for_class(mut self, class: &str) -> Self {
-        if !class.is_empty() {
-            self.name = format!("{LEASE}-{}", hash(&[class]));
-        }
+        class.clone_into(&mut self.scope.class);
+        self.name = self.scope.lease_name();
+        self
+    }
+
+    /// Leads beside operators that watch none of these namespaces. An empty list stands for all namespaces.
+    #[must_use]
+    pub fn watching(mut self, namespaces: &[String]) -> Self {
+        self.scope.namespaces = namespaces.iter().cloned().collect();
+        self.name = self.scope.lease_name();
         self
     }
 
     /// Waits until this process is the leader.
     pub async fn acquire(&mut self) {
-        loop {
-            self.renewed = Instant::now();
-            match timeout(RENEW_DEADLINE / 2, self.attempt()).await {
-                Ok(Ok(true)) => return,
-                Ok(Ok(false)) => {}
-                Ok(Err(error)) => tracing::warn!(error = describe(&error), "failed to acquire the Lease"),
-                Err(_) => tracing::warn!("timed out acquiring the Lease"),
-            }
-            sleep(RETRY).await;
+        // The jitter separates two candidates that gave way to each other.
+        while !self.try_acquire().await {
+            sleep(RETRY.mul_f64(rand::random_range(0.75..1.25))).await;
         }
+    }
+
+    /// Tries once to become the leader.
+    pub async fn try_acquire(&mut self) -> bool {
+        self.renewed = Instant::now();
+        match timeout(RENEW_DEADLINE / 2, self.campaign()).await {
+            Ok(Ok(leads)) => return leads,
+            Ok(Err(error)) => tracing::warn!(error = describe(&error), "failed to acquire the Lease"),
+            Err(_) => tracing::warn!("timed out acquiring the Lease"),
+        }
+        false
+    }
+
+    async fn campaign(&mut self) -> kube::Result<bool> {
+        if !self.has_rival().await? {
+            if !self.attempt().await? {
+                return Ok(false);
+            }
+            if !self.has_rival().await? {
+                return Ok(true);
+            }
+        }
+        self.release().await;
+        Ok(false)
+    }
+
+    /// Whether an operator with an overlapping scope holds another Lease.
+    async fn has_rival(&mut self) -> kube::Result<bool> {
+        let leases = match self.api.list(&ListParams::default()).await {
+            Ok(leases) => leases.items,
+            // A role written for an older operator. Without the list, only a shared Lease keeps scopes apart.
+            Err(kube::Error::Api(status)) if status.code == 403 => {
+                if !self.scope.namespaces.is_empty() {
+                    tracing::warn!("cannot list Leases, so operators of one controller class share a Lease");
+                    self.scope.namespaces.clear();
+                    self.name = self.scope.lease_name();
+                }
+                return Ok(false);
+            }
+            Err(error) => return Err(error),
+        };
+        self.seen.retain(|name, _| leases.iter().any(|lease| lease.name_any() == *name));
+        let mut found = false;
+        for lease in &leases {
+            let name = lease.name_any();
+            if name == self.name || !self.scope.overlaps(lease) {
+                continue;
+            }
+            let is_new = !self.seen.contains_key(&name);
+            if self.is_held_by_other(lease) {
+                found = true;
+                if is_new {
+                    tracing::warn!(
+                        lease = name,
+                        "waiting for an operator that watches the same namespaces; to run both, give them \
+                         different controller classes or namespaces"
+                    );
+                }
+            }
+        }
+        Ok(found)
     }
 
     /// Renews the Lease. Returns when another process holds it, or when the deadline passes without a renewal.
@@ -134,6 +245,7 @@ impl Elector {
             let fresh = Lease {
                 metadata: ObjectMeta {
                     name: Some(self.name.clone()),
+                    annotations: Some(self.scope.annotations()),
                     owner_references: self.owner.clone().map(|owner| vec![owner]),
                     ..ObjectMeta::default()
                 },
@@ -141,24 +253,28 @@ impl Elector {
             };
             return won(self.api.create(&PostParams::default(), &fresh).await);
         };
-        let spec = lease.spec.clone().unwrap_or_default();
-        let holder = spec.holder_identity.clone().unwrap_or_default();
-        if !holder.is_empty() && holder != self.identity && !self.expired(&holder, spec.renew_time.clone()) {
+        if self.is_held_by_other(&lease) {
             return Ok(false);
         }
         // The resource version in the object makes this fail when somebody else was faster.
-        let mut claimed = Lease { spec: Some(self.claim(Some(&spec))), ..lease };
+        let mut claimed = Lease { spec: Some(self.claim(lease.spec.as_ref())), ..lease };
         claimed.metadata.owner_references = self.owner.clone().map(|owner| vec![owner]);
+        claimed.annotations_mut().extend(self.scope.annotations());
         won(self.api.replace(&self.name, &PostParams::default(), &claimed).await)
     }
 
-    /// Whether the same holder has shown no life for the whole duration.
-    fn expired(&mut self, holder: &str, renewed: Option<MicroTime>) -> bool {
-        match &self.seen {
-            Some(seen) if seen.holder == holder && seen.renewed == renewed => seen.at.elapsed() >= DURATION,
+    /// Whether another process holds the Lease and has not been silent for the whole duration.
+    fn is_held_by_other(&mut self, lease: &Lease) -> bool {
+        let spec = lease.spec.clone().unwrap_or_default();
+        let (holder, renewed) = (spec.holder_identity.unwrap_or_default(), spec.renew_time);
+        if holder.is_empty() || holder == self.identity {
+            return false;
+        }
+        match self.seen.get(&lease.name_any()) {
+            Some(seen) if seen.holder == holder && seen.renewed == renewed => seen.at.elapsed() < DURATION,
             _ => {
-                self.seen = Some(Seen { holder: holder.to_owned(), renewed, at: Instant::now() });
-                false
+                self.seen.insert(lease.name_any(), Seen { holder, renewed, at: Instant::now() });
+                true
             }
         }
     }

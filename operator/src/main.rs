@@ -79,7 +79,8 @@ async fn operate(mut settings: Settings) -> anyhow::Result<ExitCode> {
     }
     let mut elector =
         Elector::new(client, &settings.pod_namespace, &settings.pod_name, settings.pod_uid.as_deref())
-            .for_class(&settings.controller_class);
+            .for_class(&settings.controller_class)
+            .watching(&settings.watch_namespaces);
     tokio::select! {
         () = elector.acquire() => {}
         () = stop.clone() => return Ok(ExitCode::SUCCESS),

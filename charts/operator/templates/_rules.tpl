@@ -157,6 +157,7 @@
   - events
   verbs:
   - create
+  - list
   - patch
 {{- end -}}
 {{- define "operator.rules.clusterWide" -}}
@@ -176,6 +177,7 @@
   - create
   - delete
   - get
+  - list
   - update
 - apiGroups:
   - ''

@@ -202,11 +202,37 @@ pub fn quantity_bytes(text: &str) -> Option<i64> {
     i64::try_from(bytes).ok().filter(|bytes| *bytes >= 1024 || !DECIMAL[..3].contains(&suffix))
 }
 
+/// Reads a quantity that may be written as a whole number.
+pub(crate) fn quantity<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
+    Size::deserialize(deserializer).map(|size| size.to_string())
+}
+
+/// Reads an optional quantity that may be written as a whole number.
+pub(crate) fn optional_quantity<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<String>, D::Error> {
+    Ok(Option::<Size>::deserialize(deserializer)?.map(|size| size.to_string()))
+}
+
+/// The schema of a volume's size.
+pub(crate) fn volume_size(_: &mut SchemaGenerator) -> Schema {
+    json_schema!({ "x-kubernetes-int-or-string": true, "minimum": 1, "maxLength": 24, "pattern": QUANTITY })
+}
+
+/// A structural schema has no type for "number or string", and int-or-string refuses `cpu: 0.5`. The values are
+/// therefore untyped, and constraints that no boolean, list or map can meet refuse those.
 fn resource_list(_: &mut SchemaGenerator) -> Schema {
     json_schema!({
         "type": "object",
         "maxProperties": 16,
-        "additionalProperties": { "x-kubernetes-int-or-string": true, "pattern": QUANTITY },
+        "additionalProperties": {
+            "x-kubernetes-preserve-unknown-fields": true,
+            "pattern": QUANTITY,
+            "minimum": 0,
+            "not": { "enum": [true, false] },
+            "minItems": 1, "maxItems": 0,
+            "minProperties": 1, "maxProperties": 0,
+        },
     })
 }
 
@@ -218,11 +244,11 @@ pub struct Empty {}
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Resources {
-    /// Resource requests.
+    /// Resource requests, as numbers or quantities.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(schema_with = "resource_list")]
     pub requests: BTreeMap<String, Size>,
-    /// Resource limits.
+    /// Resource limits, as numbers or quantities.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(schema_with = "resource_list")]
     pub limits: BTreeMap<String, Size>,

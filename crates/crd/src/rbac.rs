@@ -82,7 +82,8 @@ pub const WATCHED: &[Access] = &[
     // Who else scales them.
     Access { group: "autoscaling", resources: &["horizontalpodautoscalers"], verbs: &["list"] },
     Access { group: "keda.sh", resources: &["scaledobjects"], verbs: &["list"] },
-    Access { group: "events.k8s.io", resources: &["events"], verbs: &["create", "patch"] },
+    // Only the events of a StatefulSet say why its pod was rejected.
+    Access { group: "events.k8s.io", resources: &["events"], verbs: &["create", "list", "patch"] },
 ];
 
 /// Granted only in a cluster-wide installation: node labels, for zone tags.
@@ -93,7 +94,7 @@ pub const OWN_NAMESPACE: &[Access] = &[
     Access {
         group: "coordination.k8s.io",
         resources: &["leases"],
-        verbs: &["create", "delete", "get", "update"],
+        verbs: &["create", "delete", "get", "list", "update"],
     },
     Access { group: "", resources: &["namespaces"], verbs: &["get"] },
 ];

@@ -12,13 +12,17 @@ use super::{config_check, facts};
 use crate::error::Error;
 use crate::objects::stateful_set;
 
+mod stored_default;
+
 /// The limits for the next configuration.
 ///
 /// # Errors
 /// If the spec's sizes are invalid.
 pub fn current(cluster: &NatsCluster, settings: &JetStream, observed: &Observed) -> Result<Sizes, Error> {
+    let mut settings = settings.clone();
+    settings.memory_store.max_size.take_if(|_| stored_default::is_memory_store_defaulted(cluster));
     let claims = observed.claims_in_use(cluster.spec.replicas);
-    let mut limits = sizes(&cluster.spec, settings, storage::capacity(&claims))?;
+    let mut limits = sizes(&cluster.spec, &settings, storage::capacity(&claims))?;
     let Some(before) = stored(observed) else { return Ok(limits) };
     if has_pods_with_less_memory(cluster, observed) {
         limits.memory = limits.memory.min(before.memory);
@@ -30,7 +34,7 @@ pub fn current(cluster: &NatsCluster, settings: &JetStream, observed: &Observed)
         false => claim,
     };
     let claims: Vec<Claim> = claims.into_iter().map(resized).collect();
-    let after_resize = sizes(&cluster.spec, settings, storage::capacity(&claims))?;
+    let after_resize = sizes(&cluster.spec, &settings, storage::capacity(&claims))?;
     limits.file = limits.file.max(before.file.min(after_resize.file));
     Ok(limits)
 }

@@ -15,6 +15,7 @@ pub mod pass;
 pub mod raft;
 pub mod reconcile;
 pub mod recovery;
+pub mod rejection;
 pub mod reload;
 pub mod render;
 pub mod replication;

@@ -16,6 +16,7 @@ use rustls::pki_types::ServerName;
 use super::facts::Server;
 use super::files::{self, TlsFiles};
 use super::raft::health::Health;
+use super::rejection;
 use super::storage::Claim;
 use crate::error::Error;
 use crate::metrics::Metrics;
@@ -68,6 +69,8 @@ pub struct Observed {
     pub operator_certificate: Option<Secret>,
     /// Raft health, once the servers of a replicated JetStream cluster have been queried.
     pub raft: Option<Health>,
+    /// Why a missing pod cannot be created.
+    pub rejection: Option<String>,
 }
 
 impl Observed {
@@ -161,6 +164,7 @@ pub async fn objects(client: &Client, identity: &Identity, cluster: &NatsCluster
             && claims.iter().any(|claim| claim.ordinal() == Some(server.ordinal) && claim.deleting);
     }
     Ok(Observed {
+        rejection: rejection::cause(client, stateful_set.as_ref(), &servers).await,
         servers,
         stateful_set,
         config,

@@ -7,6 +7,7 @@ use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use super::facts::{Server, count};
 use super::observe::Observed;
 use super::pass::{Outcome, Pass};
+use super::rejection::FAILED_CREATE;
 use super::reload::Progress;
 use super::rollout::plan::Step;
 use super::tls;
@@ -89,6 +90,9 @@ pub fn phase(observed: &Observed, findings: &[Finding]) -> String {
 
 /// Why a pod has not started, as one word and as a message.
 fn pending_cause(observed: &Observed) -> Option<(&'static str, String)> {
+    if let Some(rejection) = &observed.rejection {
+        return Some((FAILED_CREATE, rejection.clone()));
+    }
     observed.servers.iter().filter(|server| !server.is_ready() && !server.stopping).find_map(|server| {
         let claim = observed
             .claims

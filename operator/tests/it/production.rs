@@ -1,21 +1,28 @@
 //! Situations that ordinary manifests and clusters produce, and what the status says about them.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
 use ::crd::NatsCluster;
 use ::crd::jetstream::{Consumer, Stream};
 use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Secret, Service};
+use k8s_openapi::api::coordination::v1::Lease;
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, ResourceQuota, Secret, Service};
 use k8s_openapi::api::events::v1::Event;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{ApiResource, DeleteParams, DynamicObject, ListParams, Patch, PatchParams, PostParams};
 use kube::{Api, ResourceExt};
-use operator::cluster::tls;
+use operator::cluster::reconcile::reconcile;
+use operator::cluster::{config_check, tls};
 use operator::leader::Elector;
+use operator::objects::secrets;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use crate::jetstream::{self, apply, consumer, stream, until_ready, until_says};
-use crate::support::apiserver::Apiserver;
+use crate::support::apiserver::{self, Apiserver};
 use crate::support::broker::Broker;
 use crate::support::kubelet::BROKEN;
 use crate::support::objects::{spec, user, with};
@@ -156,7 +163,7 @@ async fn the_disruption_budget_follows_the_servers_while_a_secret_is_missing() {
 async fn fractional_quantities_work_and_a_raised_memory_limit_waits_for_the_new_pod() {
     let sized = |memory: &str| {
         json!({
-            "jetstream": {}, "resources": { "limits": { "memory": memory, "cpu": "0.5" } },
+            "jetstream": {}, "resources": { "limits": { "memory": memory, "cpu": 0.5 } },
             "storage": { "volume": { "size": "1.5Gi" } }, "update": { "strategy": "Manual" },
         })
     };
@@ -290,6 +297,181 @@ async fn each_controller_class_has_its_own_lease() {
         let mut elector = Elector::new(world.client.clone(), &world.namespace, "pod", None).for_class(class);
         tokio::time::timeout(PATIENCE, elector.acquire()).await.unwrap();
     }
-    let leases = world.api::<k8s_openapi::api::coordination::v1::Lease>();
+    let leases = world.api::<Lease>();
     assert_eq!(leases.list(&ListParams::default()).await.unwrap().items.len(), 2);
+}
+
+#[tokio::test]
+async fn operators_of_one_class_lead_together_only_if_their_namespaces_differ() {
+    let world = World::empty().await;
+    let client = apiserver::operator().await;
+    let candidate = |namespaces: &[&str]| {
+        let namespaces: Vec<String> = namespaces.iter().map(|name| (*name).to_owned()).collect();
+        Elector::new(client.clone(), &world.namespace, "pod", None).watching(&namespaces)
+    };
+    let (mut first, mut second) = (candidate(&["a", "b"]), candidate(&["c"]));
+    for elector in [&mut first, &mut second] {
+        until("leadership", async || elector.try_acquire().await.then_some(())).await;
+    }
+    for overlapping in [&["b", "a"][..], &["b", "d"], &[]] {
+        assert!(!candidate(overlapping).try_acquire().await, "{overlapping:?}");
+    }
+    assert_eq!(world.api::<Lease>().list(&ListParams::default()).await.unwrap().items.len(), 2);
+    first.release().await;
+    let (mut one, mut other) = (candidate(&["b", "d"]), candidate(&["b", "e"]));
+    assert_ne!(tokio::join!(one.try_acquire(), other.try_acquire()), (true, true));
+
+    let old = json!({ "metadata": { "name": "myelin-operator" }, "spec": { "holderIdentity": "old" } });
+    world.api::<Lease>().create(&PostParams::default(), &serde_json::from_value(old).unwrap()).await.unwrap();
+    let mut upgraded = candidate(&["f"]);
+    assert!(!upgraded.try_acquire().await, "an older operator does not record its namespaces");
+    tokio::time::timeout(PATIENCE, upgraded.acquire()).await.expect("the silent holder's Lease expires");
+}
+
+#[tokio::test]
+async fn an_operator_that_may_not_list_leases_uses_the_shared_one() {
+    let world = World::empty().await;
+    let metadata = json!({ "name": "leases", "namespace": world.namespace });
+    let (group, verbs) = ("rbac.authorization.k8s.io", ["create", "delete", "get", "update"]);
+    let role = json!({
+        "apiVersion": format!("{group}/v1"), "kind": "Role", "metadata": metadata,
+        "rules": [{ "apiGroups": ["coordination.k8s.io"], "resources": ["leases"], "verbs": verbs }],
+    });
+    let binding = json!({
+        "apiVersion": format!("{group}/v1"), "kind": "RoleBinding", "metadata": metadata,
+        "roleRef": { "apiGroup": group, "kind": "Role", "name": "leases" },
+        "subjects": [{ "apiGroup": group, "kind": "User", "name": "old-role" }],
+    });
+    crate::rights::install(&world.client, vec![role, binding]).await;
+    let client = kube::Client::try_from(apiserver::config_of(Some("old-role")).await).unwrap();
+    let mut elector = Elector::new(client, &world.namespace, "pod", None).watching(&["a".to_owned()]);
+    tokio::time::timeout(PATIENCE, elector.acquire()).await.unwrap();
+    world.api::<Lease>().get("myelin-operator").await.unwrap();
+}
+
+#[tokio::test]
+async fn a_pod_that_admission_or_a_quota_rejects_is_reported() {
+    let world = single_server(json!({ "podSecurityContext": { "runAsUser": 0 } })).await;
+    let text = message(&until_phase(&world, "FailedCreate").await, "Ready");
+    assert!(text.contains("demo-0") && text.contains("violates PodSecurity"), "{text}");
+    world.apply("demo", spec(1)).await.unwrap();
+    world.until_ready("demo").await;
+
+    // The test's API server runs no quota controller, which would write the status.
+    let (quotas, full) = (world.api::<ResourceQuota>(), json!({ "pods": "1" }));
+    let quota = json!({ "metadata": { "name": "small" }, "spec": { "hard": full } });
+    quotas.create(&PostParams::default(), &serde_json::from_value(quota).unwrap()).await.unwrap();
+    let status = Patch::Merge(json!({ "status": { "hard": full, "used": full } }));
+    quotas.patch_status("small", &PatchParams::default(), &status).await.unwrap();
+    world.apply("demo", spec(2)).await.unwrap();
+    until("the quota in the status", async || {
+        message(&world.cluster("demo").await, "Ready").contains("exceeded quota: small").then_some(())
+    })
+    .await;
+    quotas.delete("small", &DeleteParams::default()).await.unwrap();
+    world.until_ready("demo").await;
+}
+
+#[tokio::test]
+async fn quantities_may_be_unquoted_and_other_types_are_refused() {
+    let world = World::empty().await;
+    let cpu = |value: &Value| with(spec(1), json!({ "resources": { "limits": { "cpu": value } } }));
+    for (value, text) in [(json!(0.5), "0.5"), (json!(2), "2"), (json!("250m"), "250m")] {
+        let limits = world.apply("demo", cpu(&value)).await.unwrap().spec.resources.unwrap().limits;
+        assert_eq!(::crd::common::quantities(&limits)["cpu"].0, text);
+    }
+    for value in json!([-0.5, "lots", "", true, false, [], [1], {}, { "a": 1 }]).as_array().unwrap() {
+        let refusal = world.apply("demo", cpu(value)).await.unwrap_err().to_string();
+        assert!(refusal.contains("spec.resources.limits.cpu"), "{value}: {refusal}");
+    }
+
+    let storage = |storage: Value| with(spec(1), json!({ "jetstream": {}, "storage": storage }));
+    let volume =
+        async |size: Value| world.apply("volume", storage(json!({ "volume": { "size": size } }))).await;
+    assert_eq!(
+        volume(json!(5_000_000_000_u64)).await.unwrap().spec.storage.volume.unwrap().size,
+        "5000000000"
+    );
+    volume(json!("5Gi")).await.unwrap();
+    assert!(volume(json!(5_000_000_000_u64)).await.unwrap_err().to_string().contains("cannot shrink"));
+    volume(json!(6_000_000_000_u64)).await.unwrap();
+    let ephemeral = world.apply("empty-dir", storage(json!({ "ephemeral": { "sizeLimit": 1e9 } }))).await;
+    assert_eq!(ephemeral.unwrap().spec.storage.ephemeral.unwrap().size_limit.unwrap(), "1000000000");
+}
+
+#[tokio::test]
+async fn a_memory_store_of_zero_is_kept_unless_it_was_the_old_default() {
+    let server = Apiserver::start().await;
+    let world = World::on(server.admin().await).await;
+    world.secret("users", &[("app", "x")]).await;
+    let store =
+        "/spec/versions/0/schema/openAPIV3Schema/properties/spec/properties/jetstream/properties/memoryStore";
+    let old = json!([{ "op": "add", "path": format!("{store}/properties/maxSize/default"), "value": 0 }]);
+    let old = Patch::<()>::Json(serde_json::from_value(old).unwrap());
+    let crds: Api<CustomResourceDefinition> = Api::all(world.client.clone());
+    crds.patch("natsclusters.myelin.dev", &PatchParams::default(), &old).await.unwrap();
+    let omitted = with(spec(1), json!({ "jetstream": {}, "resources": { "limits": { "memory": "256Mi" } } }));
+    let explicit = with(omitted.clone(), json!({ "jetstream": { "memoryStore": { "maxSize": 0 } } }));
+    until("the old default", async || {
+        world.apply("probe", omitted.clone()).await.unwrap().spec.jetstream?.memory_store.max_size
+    })
+    .await;
+
+    let resource = ApiResource::erase::<NatsCluster>(&());
+    let raw: Api<DynamicObject> = Api::namespaced_with(world.client.clone(), &world.namespace, &resource);
+    let context = context_at(server.operator().await, &world.namespace);
+    for (name, spec, mebibytes) in [
+        ("server-side-omitted", &omitted, 64),
+        ("server-side-explicit", &explicit, 0),
+        ("client-side-omitted", &omitted, 64),
+        ("client-side-explicit", &explicit, 0),
+        ("created", &explicit, 0),
+    ] {
+        if name.starts_with("server-side") {
+            world.apply(name, spec.clone()).await.unwrap();
+        } else {
+            let mut object = DynamicObject::new(name, &resource).data(json!({ "spec": spec }));
+            if name.starts_with("client-side") {
+                let manifest = json!(object).to_string();
+                object
+                    .annotations_mut()
+                    .insert("kubectl.kubernetes.io/last-applied-configuration".into(), manifest);
+            }
+            raw.create(&PostParams::default(), &object).await.unwrap();
+        }
+        let stored = world.cluster(name).await;
+        assert_eq!(json!(stored.spec)["jetstream"]["memoryStore"]["maxSize"], 0, "{name}");
+        reconcile(Arc::new(stored), Arc::clone(&context)).await.unwrap();
+        let config = world.api::<Secret>().get(&format!("{name}-config")).await.unwrap();
+        let options = config_check::load(&secrets::text(&config, "nats.conf").unwrap()).unwrap();
+        assert_eq!(options.jetstream.max_memory_store, Some(mebibytes << 20), "{name}");
+    }
+}
+
+/// A list of whole Secrets, Helm's release records among them, can exceed the operator's memory limit.
+#[tokio::test]
+async fn built_in_kinds_are_watched_as_metadata_only() {
+    let mut world = World::empty().await;
+    let watches = Arc::new(Mutex::new(BTreeSet::new()));
+    let record = Arc::clone(&watches);
+    let client = apiserver::operator_that_shows(move |request| {
+        let (path, query) = (request.uri().path(), request.uri().query().unwrap_or_default());
+        let is_built_in = path.starts_with("/api/") || path.starts_with("/apis/apps/");
+        if is_built_in && (query.contains("watch=true") || query.contains("limit=")) {
+            let accept = request.headers().get("accept").map_or("", |value| value.to_str().unwrap());
+            let kind = path.rsplit('/').next().unwrap().to_owned();
+            record.lock().insert((kind, accept.contains("as=PartialObjectMetadata")));
+        }
+    });
+    world.run_operator(context_at(client.await, &world.namespace));
+    world.secret("users", &[("app", "x")]).await;
+    world.apply("demo", spec(1)).await.unwrap();
+    until_phase(&world, "Creating").await;
+    until("the watches", async || {
+        let watches = watches.lock();
+        assert!(watches.iter().all(|(_, is_metadata)| *is_metadata), "{watches:?}");
+        let kinds = ["secrets", "services", "statefulsets", "pods", "persistentvolumeclaims"];
+        kinds.iter().all(|kind| watches.iter().any(|(watched, _)| watched == kind)).then_some(())
+    })
+    .await;
 }

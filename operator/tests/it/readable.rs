@@ -56,7 +56,10 @@ fn odd_values(schema: &Value) -> Vec<Value> {
         Some("boolean") => vec![json!(true), json!(false)],
         Some("string") => texts().collect(),
         // Without a type anything may stand there.
-        _ => vec![json!(1), json!("a"), json!({ "a": [1, "b"] }), json!([]), json!({})],
+        _ => {
+            let others = [json!(0.5), json!(1e300), json!(true), json!([]), json!([1]), json!({})];
+            numbers().chain(texts()).chain(others).chain([json!({ "a": [1, "b"] })]).collect()
+        }
     }
 }
 

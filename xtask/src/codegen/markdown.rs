@@ -40,6 +40,10 @@ pub(super) fn type_name(schema: &Value) -> String {
     if schema["x-kubernetes-int-or-string"] == true {
         return "integer or string".to_owned();
     }
+    // A structural schema can express "number or string" only by constraints without a type.
+    if schema["type"].is_null() && schema["minimum"].is_number() && schema["pattern"].is_string() {
+        return "number or string".to_owned();
+    }
     if let Some(types) = schema["type"].as_array() {
         return types.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(" or ");
     }

@@ -6,7 +6,7 @@ use kube::KubeSchema;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 
-use crate::common::{Duration, QUANTITY, Size};
+use crate::common::{Duration, Size, optional_quantity, quantity, volume_size};
 
 /// Size of a volume unless the cluster says.
 pub const VOLUME_SIZE_DEFAULT: &str = "10Gi";
@@ -364,8 +364,8 @@ impl AccessMode {
 #[serde(rename_all = "camelCase")]
 pub struct Volume {
     /// Size of each PVC. It can be increased if the storage class allows expansion, but never decreased.
-    #[serde(default = "default_size")]
-    #[schemars(length(min = 1, max = 24), regex(pattern = QUANTITY))]
+    #[serde(default = "default_size", deserialize_with = "quantity")]
+    #[schemars(schema_with = "volume_size")]
     pub size: String,
     /// Storage class. The Kubernetes default if omitted. Can only change while all PVCs are Pending.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -424,8 +424,8 @@ pub struct Ephemeral {
     #[serde(default)]
     pub medium: Medium,
     /// Size limit of the emptyDir. If omitted, JetStream uses up to 75% of the node's free space.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(length(min = 1, max = 24), regex(pattern = QUANTITY))]
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "optional_quantity")]
+    #[schemars(schema_with = "volume_size")]
     pub size_limit: Option<String>,
 }
 

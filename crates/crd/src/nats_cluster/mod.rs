@@ -82,7 +82,7 @@ pub const REPLICAS_MAX: i32 = 35;
         .message("clients.noAuthUser lets clients in without a password: set auth.allowAnonymous to true as well, or remove noAuthUser"),
     validation = Rule::new("!has(oldSelf.jetstream) || !has(self.jetstream) || has(self.storage.ephemeral) == has(oldSelf.storage.ephemeral)")
         .message("storage cannot change between volume and ephemeral while JetStream is configured, because messages would be lost: remove jetstream first, or create a new NatsCluster"),
-    validation = Rule::new("!has(oldSelf.jetstream) || !has(self.jetstream) || has(self.storage.ephemeral) || has(oldSelf.storage.ephemeral) || quantity(has(self.storage.volume) ? self.storage.volume.size : '10Gi').compareTo(quantity(has(oldSelf.storage.volume) ? oldSelf.storage.volume.size : '10Gi')) >= 0")
+    validation = Rule::new("!has(oldSelf.jetstream) || !has(self.jetstream) || has(self.storage.ephemeral) || has(oldSelf.storage.ephemeral) || (!has(self.storage.volume) ? quantity('10Gi') : type(self.storage.volume.size) == int ? quantity('0').add(int(self.storage.volume.size)) : quantity(self.storage.volume.size)).compareTo(!has(oldSelf.storage.volume) ? quantity('10Gi') : type(oldSelf.storage.volume.size) == int ? quantity('0').add(int(oldSelf.storage.volume.size)) : quantity(oldSelf.storage.volume.size)) >= 0")
         .message("a volume cannot shrink: set storage.volume.size to the old size or more (10Gi when it was unset)"),
     validation = Rule::new("!has(oldSelf.jetstream) || !has(oldSelf.jetstream.encryption) || !has(self.jetstream) || has(self.jetstream.encryption)")
         .message("jetstream.encryption cannot be removed, because the stored data would become unreadable: restore it")
@@ -334,8 +334,8 @@ mod tests {
             spec.pointer("/properties/replicas/maximum").and_then(Value::as_f64),
             Some(f64::from(REPLICAS_MAX))
         );
-        // Only the free-form configuration may keep what the schema does not know.
-        assert_eq!(count(&crd, "x-kubernetes-preserve-unknown-fields"), 1);
+        // Only the free-form configuration and the amounts of requests and limits have no type.
+        assert_eq!(count(&crd, "x-kubernetes-preserve-unknown-fields"), 3);
     }
 
     fn count(value: &Value, key: &str) -> usize {

@@ -230,7 +230,7 @@ pub(crate) async fn operator_behind_a_gate() -> (Client, Gate) {
 pub(crate) async fn operator_that_counts() -> (Client, Arc<Requests>) {
     let requests = Arc::new(Requests::default());
     let counter = Arc::clone(&requests);
-    let count = tower::util::MapRequestLayer::new(move |request: hyper::Request<Body>| {
+    let client = operator_that_shows(move |request| {
         let uri = request.uri();
         if !uri.query().is_some_and(|query| query.contains("watch=true")) {
             counter.all.fetch_add(1, Ordering::Relaxed);
@@ -238,10 +238,20 @@ pub(crate) async fn operator_that_counts() -> (Client, Arc<Requests>) {
         if request.method() == hyper::Method::PATCH && uri.path().ends_with("/status") {
             counter.statuses.fetch_add(1, Ordering::Relaxed);
         }
+    });
+    (client.await, requests)
+}
+
+/// A client for the shared server with the rights of the operator, which shows each request to `inspect`.
+pub(crate) async fn operator_that_shows(
+    inspect: impl Fn(&hyper::Request<Body>) + Clone + Send + 'static,
+) -> Client {
+    let layer = tower::util::MapRequestLayer::new(move |request: hyper::Request<Body>| {
+        inspect(&request);
         request
     });
     let config = shared().await.operator_config().await;
-    (ClientBuilder::try_from(config).unwrap().with_layer(&count).build(), requests)
+    ClientBuilder::try_from(config).unwrap().with_layer(&layer).build()
 }
 
 /// What an operator asked of the API server so far.
