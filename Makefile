@@ -53,14 +53,17 @@ it: ## Run the broker's black-box tests, including those that need nats-server
 e2e: ## Run the end-to-end tests in the one-node Kubernetes
 	@testing/test.sh e2e
 
-.PHONY: lint lint-format lint-rust lint-go lint-shell lint-charts
-lint: tidy lint-format lint-rust lint-go lint-shell lint-charts ## Lint Rust, Go, shell scripts and charts
+.PHONY: lint lint-format lint-rust lint-dependencies lint-go lint-shell lint-charts
+lint: tidy lint-format lint-rust lint-dependencies lint-go lint-shell lint-charts ## Lint Rust, dependencies, Go, shell scripts and charts
 
 lint-format:
 	$(CARGO) fmt --all --check
 
 lint-rust:
 	$(CARGO) clippy --workspace --all-targets --keep-going -- -D warnings
+
+lint-dependencies:
+	$(CARGO) deny --log-level error check bans licenses sources
 
 lint-go:
 	cd testing/kubernetes
@@ -72,6 +75,10 @@ lint-shell:
 
 lint-charts:
 	"$$(testing/tools/build.sh)/helm" lint charts/operator charts/operator-crds
+
+.PHONY: audit
+audit: ## Check dependencies for security advisories; needs cargo-deny and internet access
+	$(CARGO) deny check advisories
 
 .PHONY: tidy
 tidy: ## Check dependency rules, file sizes, spelling and generated files

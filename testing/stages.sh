@@ -65,6 +65,7 @@ stage_build() {
 stage_lint() {
   local status=0 checks=(tidy lint-format lint-rust)
   skipped "Go and chart lints" "$(missing go)" || checks+=(lint-go lint-charts)
+  skipped "dependency lint" "$(missing cargo-deny)" || checks+=(lint-dependencies)
   skipped "shell lint" "$(missing shellcheck)" || checks+=(lint-shell)
   attempt make --no-print-directory --keep-going "${checks[@]}" CARGO="$cargo" \
     XTASK="CARGO=cargo CARGO_MANIFEST_DIR='$PWD/xtask' '$target/debug/xtask'"
@@ -97,7 +98,8 @@ stage_local() {
 }
 
 stage_operator() {
-  local arguments=() threads=$waiting_threads excluded=
+  # These tests share one API server and wait for it most of the time.
+  local arguments=() threads=${RUST_TEST_THREADS:-$(($(nproc) * 2 + 12))} excluded=
   if skipped "operator integration tests" "$no_apiserver"; then
     excluded=it
   elif skipped "dashboard and alert rules" "$(missing promtool)"; then
@@ -110,6 +112,7 @@ stage_operator() {
 stage_e2e() {
   skipped "end-to-end scenarios" "$no_node" && return
   testing/packaging/images.sh "$target/debug" "$target/test-images" dev &&
+    testing/packaging/check-images.sh "$target/test-images" &&
     MYELIN_IMAGES=$target/test-images run_tests e2e
 }
 

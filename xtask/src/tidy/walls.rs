@@ -242,36 +242,27 @@ mod tests {
         }
     }
 
-    /// Rows of the table in the document: name, and what is marked for it with its mark.
-    fn documented() -> Vec<(String, Vec<(String, String)>)> {
+    /// The table in the document: each package, its dependencies, and those of its tests.
+    fn documented() -> Vec<(&'static str, Vec<&'static str>, Vec<&'static str>)> {
         let page = include_str!("../../../docs/architecture.md");
         let table = page.split("## Dependency rules").nth(1).unwrap();
-        let cells = |line: &str| -> Vec<String> {
-            line.trim_matches('|').split('|').map(|cell| cell.trim().to_owned()).collect()
-        };
-        let mut lines =
-            table.lines().skip_while(|line| !line.starts_with('|')).take_while(|line| line.starts_with('|'));
-        let columns = cells(lines.next().unwrap());
-        let marked = |row: &[String]| {
-            let marks = columns.iter().zip(row).skip(1).filter(|(_, mark)| !mark.is_empty());
-            marks.map(|(column, mark)| (column.clone(), mark.clone())).collect()
-        };
-        lines.skip(1).map(cells).map(|row| (row[0].clone(), marked(&row))).collect()
+        let rows =
+            table.lines().skip_while(|line| !line.starts_with("| `")).take_while(|line| !line.is_empty());
+        let names = |cell: &'static str| cell.split('`').skip(1).step_by(2).collect::<Vec<_>>();
+        let mut packages = Vec::new();
+        for row in rows {
+            let cells: Vec<_> = row.split('|').skip(1).map(names).collect();
+            packages.extend(cells[0].iter().map(|name| (*name, cells[1].clone(), cells[2].clone())));
+        }
+        packages
     }
 
     #[test]
     fn the_document_shows_this_table() {
         let mut documented = documented();
         documented.sort();
-        let marks = |names: &[&str], mark: &str| -> Vec<(String, String)> {
-            names.iter().map(|name| ((*name).to_owned(), mark.to_owned())).collect()
-        };
-        let mut here: Vec<_> = ROOMS
-            .iter()
-            .map(|room| {
-                (room.name.to_owned(), [marks(room.uses, "x"), marks(room.tests_use, "tests")].concat())
-            })
-            .collect();
+        let mut here: Vec<_> =
+            ROOMS.iter().map(|room| (room.name, room.uses.to_vec(), room.tests_use.to_vec())).collect();
         here.sort();
         assert_eq!(documented, here);
     }
