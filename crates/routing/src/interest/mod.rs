@@ -1,7 +1,7 @@
 //! Interest of one account: the subscriptions of local clients and of peers, and what peers are told of the local ones.
 //!
 //! **Invariants.** The generation changes with every change of interest, so a cached plan is right as long as the generation it
-//! was made at still stands. `announced` counts exactly the local subscriptions in the trie. A peer hears of every change in the
+//! was made at still stands. `queue_members` counts exactly the local queue members in the trie. A peer hears of every change in the
 //! order in which it happened, because it is told under the lock that orders the changes; telling a peer only appends to a buffer.
 
 use std::sync::Arc;
@@ -179,7 +179,7 @@ pub enum Count {
 
 /// What a peer is told of local interest. Implemented by the shell over a link's outbound buffer; must not block.
 pub trait Announce: Send + Sync {
-    /// There are now `count` local subscriptions (queue members where `queue` is given); zero ends the interest.
+    /// `count` is the number of local queue members, or 1 without a `queue`. Zero ends the interest.
     fn interest(&self, account: &str, subject: &[u8], queue: Option<&[u8]>, count: u32);
     /// Identity, for removal.
     fn id(&self) -> u64;
@@ -203,15 +203,16 @@ struct Inner<S> {
     subscriptions: Sublist<Arc<Subscription<S>>>,
     /// Apart from the subscriptions: a counter is no interest, here or for peers.
     counters: Sublist<Arc<AtomicU64>>,
-    announced: HashMap<Key, u32>,
+    /// Announced members by queue group. Plain subscriptions are looked up in the trie instead, to save memory.
+    queue_members: HashMap<QueueKey, u32>,
     peers: Vec<Arc<dyn Announce>>,
     observers: Vec<Arc<dyn InterestObserver>>,
 }
 
 #[derive(Debug, PartialEq, Eq, Hash, Clone)]
-struct Key {
+struct QueueKey {
     subject: Box<[u8]>,
-    queue: Option<Box<[u8]>>,
+    queue: Box<[u8]>,
 }
 
 impl<S> std::fmt::Debug for Interest<S> {
@@ -225,7 +226,7 @@ impl<S> Default for Interest<S> {
         let inner = Inner {
             subscriptions: Sublist::new(),
             counters: Sublist::new(),
-            announced: HashMap::new(),
+            queue_members: HashMap::new(),
             peers: Vec::new(),
             observers: Vec::new(),
         };
@@ -364,9 +365,17 @@ impl<S: Clone + PartialEq> Interest<S> {
         if inner.peers.iter().any(|known| known.id() == peer.id()) {
             return;
         }
-        for (key, count) in &inner.announced {
-            peer.interest(account, &key.subject, key.queue.as_deref(), *count);
+        for (key, count) in &inner.queue_members {
+            peer.interest(account, &key.subject, Some(&key.queue), *count);
         }
+        // Subscriptions to one subject are visited one after the other.
+        let mut previous = Vec::new();
+        inner.subscriptions.for_each(|subject, queue, subscription| {
+            if queue.is_none() && subscription.side.is_announced() && previous != subject {
+                peer.interest(account, subject, None, 1);
+                subject.clone_into(&mut previous);
+            }
+        });
         inner.peers.push(peer);
     }
 
@@ -456,28 +465,36 @@ impl<S> Inner<S> {
         }
     }
 
+    /// Tells the peers about a subscription that was just added (`change` is 1) or removed (-1). Plain interest
+    /// is announced once, and a queue group's weight whenever it changes.
     fn announce(&mut self, account: &str, subscription: &Subscription<S>, change: i32) {
-        let key = Key { subject: subscription.subject.clone(), queue: subscription.queue.clone() };
-        let entry = self.announced.entry(key);
-        let count = match &entry {
-            hashbrown::hash_map::Entry::Occupied(occupied) => *occupied.get(),
-            hashbrown::hash_map::Entry::Vacant(_) => 0,
+        let (subject, queue) = (&subscription.subject, subscription.queue.as_deref());
+        let count = match queue {
+            Some(queue) => {
+                self.count_member(QueueKey { subject: subject.clone(), queue: queue.into() }, change)
+            }
+            None if self.peers.is_empty() => return,
+            None => {
+                let mut all = self.subscriptions.plain_values(subject).iter();
+                if all.any(|other| other.side.is_announced() && !std::ptr::eq(&**other, subscription)) {
+                    return;
+                }
+                u32::from(change > 0)
+            }
         };
-        let now = count.checked_add_signed(change);
-        let Some(now) = now else { unreachable!("more local subscriptions removed than added") };
-        if now == 0 {
-            if let hashbrown::hash_map::Entry::Occupied(occupied) = entry {
-                occupied.remove();
-            }
-        } else {
-            entry.insert(now);
+        for peer in &self.peers {
+            peer.interest(account, subject, queue, count);
         }
-        // A plain interest is announced once; a queue group's weight whenever it changes.
-        if subscription.queue.is_some() || count == 0 || now == 0 {
-            for peer in &self.peers {
-                peer.interest(account, &subscription.subject, subscription.queue.as_deref(), now);
-            }
+    }
+
+    /// Changes the size of a queue group and returns the new one.
+    fn count_member(&mut self, key: QueueKey, change: i32) -> u32 {
+        let count = self.queue_members.remove(&key).unwrap_or(0).checked_add_signed(change);
+        let Some(count) = count else { unreachable!("more queue members removed than added") };
+        if count > 0 {
+            self.queue_members.insert(key, count);
         }
+        count
     }
 }
 

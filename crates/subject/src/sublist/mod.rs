@@ -134,6 +134,20 @@ impl<V> Sublist<V> {
         Some(taken)
     }
 
+    /// The values outside queue groups that were inserted under exactly this `subject`.
+    pub fn plain_values(&self, subject: &[u8]) -> &[V] {
+        let mut node = &self.root;
+        for token in tokens(subject) {
+            if token == REST {
+                return node.rest.as_deref().map_or(&[], |leaf| &leaf.plain);
+            }
+            let next = if token == ONE { node.one.as_deref() } else { node.literals.get(token) };
+            let Some(next) = next else { return &[] };
+            node = next;
+        }
+        &node.leaf.plain
+    }
+
     /// Removes the edge that leaves the node at depth `cut` on the path of `subject`.
     fn prune(&mut self, subject: &[u8], cut: usize) {
         let mut node = &mut self.root;

@@ -1,8 +1,10 @@
 //! The subscriptions of one client, by the client's own name for each.
 
+use std::borrow::Borrow;
+use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-use hashbrown::HashMap;
+use hashbrown::HashSet;
 
 use super::QUEUE_RESERVED;
 use crate::account::Account;
@@ -12,9 +14,33 @@ use crate::permission::Permissions;
 /// Subscriptions of one connection and the account they are in.
 #[derive(Debug)]
 pub struct Subscriptions<S> {
-    by_sid: HashMap<Box<[u8]>, Arc<Subscription<S>>>,
+    by_sid: HashSet<BySid<S>>,
     closed: bool,
 }
+
+/// A subscription that is hashed and compared by its SID, so that the table needs no copy of it.
+#[derive(Debug)]
+struct BySid<S>(Arc<Subscription<S>>);
+
+impl<S> Borrow<[u8]> for BySid<S> {
+    fn borrow(&self) -> &[u8] {
+        &self.0.sid
+    }
+}
+
+impl<S> Hash for BySid<S> {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.0.sid.hash(state);
+    }
+}
+
+impl<S> PartialEq for BySid<S> {
+    fn eq(&self, other: &Self) -> bool {
+        self.0.sid == other.0.sid
+    }
+}
+
+impl<S> Eq for BySid<S> {}
 
 /// What became of a SUB.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -60,7 +86,7 @@ pub enum Unsubscribed {
 
 impl<S> Default for Subscriptions<S> {
     fn default() -> Self {
-        Self { by_sid: HashMap::new(), closed: false }
+        Self { by_sid: HashSet::new(), closed: false }
     }
 }
 
@@ -81,7 +107,7 @@ impl<S: Clone + PartialEq> Subscriptions<S> {
         if count_max.is_some_and(|max| self.by_sid.len() >= max as usize) {
             return Err(SubscribeError::TooMany);
         }
-        if self.by_sid.contains_key(&subscription.sid) || self.closed {
+        if self.by_sid.contains(&*subscription.sid) || self.closed {
             return Ok(Subscribed::Duplicate);
         }
         if tokens_max.is_some_and(|max| subject::token_count(name) > max) {
@@ -90,17 +116,17 @@ impl<S: Clone + PartialEq> Subscriptions<S> {
         let filter = permissions.and_then(|permissions| permissions.delivery_filter(name, queue));
         let subscription = Arc::new(subscription.with_filter(filter));
         account.interest.insert(account.name(), &subscription).map_err(|_| SubscribeError::InvalidSubject)?;
-        self.by_sid.insert(subscription.sid.clone(), subscription);
+        self.by_sid.insert(BySid(subscription));
         Ok(Subscribed::Added)
     }
 
     /// Ends a subscription now, or after `max` messages counted from its start.
     pub fn remove(&mut self, account: &Account<S>, sid: &[u8], max: Option<u64>) -> Unsubscribed {
-        let Some(subscription) = self.by_sid.get(sid) else { return Unsubscribed::Unknown };
+        let Some(BySid(subscription)) = self.by_sid.get(sid) else { return Unsubscribed::Unknown };
         if max.is_some_and(|max| subscription.limit(max)) {
             return Unsubscribed::Limited;
         }
-        if let Some(subscription) = self.by_sid.remove(sid) {
+        if let Some(BySid(subscription)) = self.by_sid.take(sid) {
             account.interest.remove(account.name(), &subscription);
         }
         Unsubscribed::Removed
@@ -108,8 +134,8 @@ impl<S: Clone + PartialEq> Subscriptions<S> {
 
     /// Ends a subscription that got its last message, if it is still this one.
     pub fn finished(&mut self, account: &Account<S>, subscription: &Arc<Subscription<S>>) {
-        if self.by_sid.get(&subscription.sid).is_some_and(|current| Arc::ptr_eq(current, subscription)) {
-            self.by_sid.remove(&subscription.sid);
+        if self.by_sid.get(&*subscription.sid).is_some_and(|current| Arc::ptr_eq(&current.0, subscription)) {
+            self.by_sid.remove(&*subscription.sid);
         }
         account.interest.remove(account.name(), subscription);
     }
@@ -117,12 +143,13 @@ impl<S: Clone + PartialEq> Subscriptions<S> {
     /// Ends those that new rights no longer cover and gives the text for each; the others are held to the new denies.
     pub fn retain_permitted(&mut self, account: &Account<S>, permissions: &Permissions) -> Vec<String> {
         let mut lost = Vec::new();
-        self.by_sid.retain(|sid, subscription| {
+        let mut replacements = Vec::new();
+        self.by_sid.retain(|BySid(subscription)| {
             let queue = subscription.queue.as_deref();
             let keep = permissions.can_subscribe(&subscription.subject, queue);
             if !keep {
                 let denied = denied(&subscription.subject, queue);
-                lost.push(format!("{denied} (sid \"{}\")", String::from_utf8_lossy(sid)));
+                lost.push(format!("{denied} (sid \"{}\")", String::from_utf8_lossy(&subscription.sid)));
                 account.interest.remove(account.name(), subscription);
                 return false;
             }
@@ -130,18 +157,21 @@ impl<S: Clone + PartialEq> Subscriptions<S> {
             if filter != subscription.filter {
                 let refiltered = Arc::new(subscription.refiltered(filter));
                 if account.interest.replace(subscription, &refiltered) {
-                    *subscription = refiltered;
+                    replacements.push(BySid(refiltered));
                 }
             }
             true
         });
+        for replacement in replacements {
+            self.by_sid.replace(replacement);
+        }
         lost
     }
 
     /// Ends all, for good if the connection is `closing`.
     pub fn clear(&mut self, account: &Account<S>, closing: bool) {
         self.closed |= closing;
-        for (_, subscription) in self.by_sid.drain() {
+        for BySid(subscription) in self.by_sid.drain() {
             account.interest.remove(account.name(), &subscription);
         }
     }
@@ -160,13 +190,13 @@ impl<S: Clone + PartialEq> Subscriptions<S> {
 
     /// All of them, in no order.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<Subscription<S>>> {
-        self.by_sid.values()
+        self.by_sid.iter().map(|entry| &entry.0)
     }
 
     /// Is there one that a message with this literal subject goes to?
     #[must_use]
     pub fn find(&self, literal: &[u8]) -> Option<&Arc<Subscription<S>>> {
-        self.by_sid.values().find(|subscription| subject::matches(literal, &subscription.subject))
+        self.iter().find(|subscription| subject::matches(literal, &subscription.subject))
     }
 }
 
