@@ -3,13 +3,16 @@
 use std::net::SocketAddr;
 
 use api::jetstream::API_LEVEL;
-use config::options::{Credentials, Options};
+use config::options::{Address, Credentials, Options};
 use protocol::info::Info;
 
 use super::Bus;
 use crate::base::{COMPATIBLE_VERSION, Identity, Life, VERSION};
-use crate::bus::Client;
+use crate::bus::{Client, Nonce};
 use crate::transport::address::{interface_addresses, with_default_port, with_port};
+
+/// Marks a template whose connections must each get a nonce of their own.
+const NONCE_PLACEHOLDER: &str = "per connection";
 
 /// Value of the `go` field, where nats-server reports its Go version.
 pub fn runtime() -> String {
@@ -41,7 +44,11 @@ pub fn apply(info: &mut Info, options: &Options) {
     // Also set when credentials are optional, so that clients that have some send them.
     let has_credentials =
         !matches!(options.authorization.credentials, Credentials::Open) || options.users().next().is_some();
-    info.auth_required = has_credentials && options.no_auth_user.is_none();
+    info.auth_required = options.trust.is_enabled() || has_credentials && options.no_auth_user.is_none();
+    let needs_nonce = options.trust.is_enabled()
+        || !options.trusted_proxies.is_empty()
+        || options.users().any(|(_, user)| user.is_nkey);
+    info.nonce = if needs_nonce { NONCE_PLACEHOLDER.to_owned() } else { String::new() };
     info.tls_required = tls.is_some() && !options.listen.allow_non_tls;
     info.tls_available = tls.is_some() && options.listen.allow_non_tls;
     info.tls_verify = tls.is_some_and(|tls| tls.verify);
@@ -63,53 +70,80 @@ pub fn set_address(info: &mut Info, options: &Options, port: u16) {
     info.port = port_text.parse().unwrap_or(port);
 }
 
-/// INFO for a connection that is bound to nothing yet.
-pub fn for_peer(template: &Info, id: u64, peer: SocketAddr, urls: Vec<String>) -> Info {
-    let mut info = template.clone();
-    info.client_id = id;
-    info.client_ip = peer.ip().to_canonical().to_string();
-    info.connect_urls = urls;
-    info
-}
-
-/// INFO for one client.
-pub fn for_client(template: &Info, client: &Client, urls: Vec<String>) -> Info {
-    let mut info = for_peer(template, client.id, client.peer, urls);
-    let account_max = client.binding().and_then(|binding| binding.account.limits().payload_max);
-    if let Some(max) = account_max.and_then(|max| i64::try_from(max).ok()) {
-        info.max_payload = info.max_payload.min(max);
+/// The addresses under which a listener is reached.
+fn listener_urls(configured: &Address, advertise: Option<&str>, bound: SocketAddr) -> Vec<String> {
+    if let Some(advertise) = advertise {
+        return vec![with_default_port(advertise, bound.port())];
     }
-    info
-}
-
-/// INFO once the client is bound to an account.
-pub fn after_connect(template: &Info, client: &Client, urls: Vec<String>) -> Info {
-    let mut info = for_client(template, client, urls);
-    if let Some(binding) = client.binding() {
-        info.connect_info = true;
-        info.remote_account = binding.account.name().to_owned();
-        info.acc_is_sys = binding.account.is_system();
+    if bound.ip().is_unspecified() {
+        let ips = interface_addresses(bound.is_ipv4());
+        return ips.into_iter().map(|ip| SocketAddr::new(ip, bound.port()).to_string()).collect();
     }
-    info
+    vec![with_port(configured, bound.port())]
 }
 
 impl Bus {
     /// INFO for a new connection, as a line.
     pub fn first_info(&self, client: &Client) -> Vec<u8> {
-        let info = for_client(&self.info.read(), client, self.client_urls());
+        protocol::client::encode::info(&self.info_for(client))
+    }
+
+    /// INFO that precedes a TLS handshake or a PROXY header, as a line.
+    pub fn early_info(&self, id: u64, peer: Option<SocketAddr>, nonce: Nonce) -> Vec<u8> {
+        let info = Info { connect_urls: self.client_urls(), ..self.info_for_peer(id, peer, nonce) };
         protocol::client::encode::info(&info)
     }
 
-    /// INFO for a connection that has no client yet, because TLS comes between.
-    pub fn info_before_tls(&self, id: u64, peer: SocketAddr) -> Vec<u8> {
-        let info = for_peer(&self.info.read(), id, peer, self.client_urls());
-        protocol::client::encode::info(&info)
-    }
-
-    /// INFO after the first PONG: what the connection was bound to.
+    /// INFO after the first PONG, which also names the client's account.
     pub fn connect_info(&self, client: &Client) -> Vec<u8> {
-        let info = after_connect(&self.info.read(), client, self.client_urls());
+        let mut info = self.info_for(client);
+        if let Some(binding) = client.binding() {
+            info.connect_info = true;
+            info.remote_account = binding.account.name().to_owned();
+            info.acc_is_sys = binding.account.is_system();
+        }
         protocol::client::encode::info(&info)
+    }
+
+    /// INFO for one client.
+    pub fn info_for(&self, client: &Client) -> Info {
+        let mut info = self.info_for_peer(client.id, Some(client.peer), client.nonce);
+        let account_max = client.binding().and_then(|binding| binding.account.limits().payload_max);
+        if let Some(max) = account_max.and_then(|max| i64::try_from(max).ok()) {
+            info.max_payload = info.max_payload.min(max);
+        }
+        if client.out.is_websocket() {
+            self.describe_websocket(&mut info);
+        } else {
+            info.connect_urls = self.client_urls();
+        }
+        info
+    }
+
+    fn info_for_peer(&self, id: u64, peer: Option<SocketAddr>, nonce: Nonce) -> Info {
+        let mut info = self.info();
+        info.client_id = id;
+        info.client_ip = peer.map(|peer| peer.ip().to_canonical().to_string()).unwrap_or_default();
+        if !info.nonce.is_empty() {
+            info.nonce = nonce.to_string();
+        }
+        info
+    }
+
+    /// Replaces the fields that describe the standard listener.
+    fn describe_websocket(&self, info: &mut Info) {
+        let options = self.options();
+        let (Some(websocket), Some(address)) = (&options.websocket, self.websocket_address.get()) else {
+            return;
+        };
+        (info.host, info.port) = (websocket.listen.host.clone(), address.port());
+        (info.tls_required, info.tls_available) = (websocket.tls.is_some(), websocket.tls.is_some());
+        info.tls_verify = websocket.tls.as_ref().is_some_and(|tls| tls.verify);
+        // Unlike on the standard port, nats-server sets this despite a `no_auth_user`.
+        info.auth_required |= options.no_auth_user.is_some()
+            || websocket.no_auth_user.is_some()
+            || websocket.credentials != Credentials::Open;
+        info.connect_urls = self.websocket_urls();
     }
 
     /// Changes INFO and sends it to clients.
@@ -122,8 +156,7 @@ impl Bus {
     pub fn announce_info(&self) {
         for client in self.clients.all() {
             if client.wants_info() {
-                let info = for_client(&self.info.read(), &client, self.client_urls());
-                client.out.append(&protocol::client::encode::info(&info));
+                client.out.append(&protocol::client::encode::info(&self.info_for(&client)));
                 client.out.flush();
             }
         }
@@ -138,27 +171,36 @@ impl Bus {
     pub fn own_client_urls(&self) -> Vec<String> {
         let options = self.options();
         let Some(address) = self.client_address() else { return Vec::new() };
-        if let Some(advertise) = &options.listen.client_advertise {
-            return vec![with_default_port(advertise, address.port())];
-        }
-        if address.ip().is_unspecified() {
-            return interface_addresses(address.is_ipv4())
-                .into_iter()
-                .map(|ip| SocketAddr::new(ip, address.port()).to_string())
-                .collect();
-        }
-        vec![with_port(&options.listen.address, address.port())]
+        listener_urls(&options.listen.address, options.listen.client_advertise.as_deref(), address)
+    }
+
+    /// Addresses that WebSocket clients reach this server under.
+    pub fn own_websocket_urls(&self) -> Vec<String> {
+        let options = self.options();
+        let (Some(websocket), Some(address)) = (&options.websocket, self.websocket_address.get()) else {
+            return Vec::new();
+        };
+        listener_urls(&websocket.listen, websocket.advertise.as_deref(), *address)
     }
 
     /// Client URLs of the cluster, this server's first. Empty if advertising is off or no peer ever
     /// connected.
     pub fn client_urls(&self) -> Vec<String> {
+        self.cluster_urls(Self::own_client_urls, |info| &info.connect_urls)
+    }
+
+    /// Like [`Self::client_urls`], for WebSocket clients.
+    pub fn websocket_urls(&self) -> Vec<String> {
+        self.cluster_urls(Self::own_websocket_urls, |info| &info.ws_connect_urls)
+    }
+
+    fn cluster_urls(&self, own: fn(&Self) -> Vec<String>, of_peer: fn(&Info) -> &[String]) -> Vec<String> {
         let advertises = self.options().cluster.as_ref().is_some_and(|cluster| !cluster.no_advertise);
         if !advertises || !self.links.had_peers() {
             return Vec::new();
         }
-        let mut urls = if self.life() == Life::LameDuck { Vec::new() } else { self.own_client_urls() };
-        self.links.add_client_urls(&mut urls);
+        let mut urls = if self.life() == Life::LameDuck { Vec::new() } else { own(self) };
+        self.links.add_client_urls(&mut urls, of_peer);
         urls
     }
 }

@@ -51,6 +51,8 @@ pub struct Agreement {
     pub layout: Layout,
     /// The peer understands headers.
     pub headers: bool,
+    /// The peer supports message tracing.
+    pub traces: bool,
     /// The peer understands the origin in `LS-`.
     pub origin_unsub: bool,
     /// Negotiated version of peer frames.

@@ -229,7 +229,9 @@ impl Links {
     pub fn update_peer(&self, peer_id: &str, info: Info) -> bool {
         let mut peers = self.peers.write();
         let Some(peer) = peers.get_mut(peer_id) else { return false };
-        let changed = peer.info.connect_urls != info.connect_urls || peer.info.ldm != info.ldm;
+        let changed = peer.info.connect_urls != info.connect_urls
+            || peer.info.ws_connect_urls != info.ws_connect_urls
+            || peer.info.ldm != info.ldm;
         peer.info = info;
         changed
     }
@@ -256,9 +258,9 @@ impl Links {
     }
 
     /// Adds the client URLs of peers that are not in lame duck mode, without duplicates.
-    pub(super) fn add_client_urls(&self, urls: &mut Vec<String>) {
+    pub(super) fn add_client_urls(&self, urls: &mut Vec<String>, select: fn(&Info) -> &[String]) {
         let peers = self.peers.read();
-        for url in peers.values().filter(|peer| !peer.info.ldm).flat_map(|peer| &peer.info.connect_urls) {
+        for url in peers.values().filter(|peer| !peer.info.ldm).flat_map(|peer| select(&peer.info)) {
             if !urls.contains(url) {
                 urls.push(url.clone());
             }

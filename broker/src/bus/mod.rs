@@ -83,6 +83,8 @@ pub struct Bus {
     pub traces: message_trace::Traces,
     /// Open latency measurements.
     pub latency: latency::Tracker,
+    /// Address of the WebSocket listener, once it is bound.
+    pub websocket_address: OnceLock<SocketAddr>,
     options: ArcSwap<Options>,
     info: RwLock<Info>,
     client_address: OnceLock<SocketAddr>,
@@ -112,6 +114,7 @@ impl Bus {
             options: ArcSwap::from_pointee(options),
             info: RwLock::new(info),
             client_address: OnceLock::new(),
+            websocket_address: OnceLock::new(),
         }
     }
 

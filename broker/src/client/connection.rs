@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use protocol::client::{Op, ParseError, Step, parse};
 use protocol::error::{self, CloseReason};
-use tokio::io::AsyncReadExt;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::session::Session;
@@ -14,8 +13,8 @@ use crate::bus::{Client, Congestion, trace};
 use crate::client::ClientService;
 use crate::transport::Flow;
 use crate::transport::buffer::ReadBuffer;
+use crate::transport::input::Input;
 use crate::transport::read_budget::Reservation;
-use crate::transport::stream::ReadHalf;
 
 /// Pause per read for a publisher whose receivers are slow.
 const STALL: Duration = Duration::from_millis(5);
@@ -27,7 +26,7 @@ const STALLS_MAX: usize = 40;
 const SHRINK_AFTER: Duration = Duration::from_secs(1);
 
 /// Serves a client until the connection ends.
-pub(super) async fn serve(service: Arc<ClientService>, client: Arc<Client>, mut read: ReadHalf) {
+pub(super) async fn serve(service: Arc<ClientService>, client: Arc<Client>, mut input: Input) {
     let mut reservation = service.read_budget.clone().map(Reservation::new);
     let mut session = Session::new(service, Arc::clone(&client));
     let mut buffer = ReadBuffer::default();
@@ -36,14 +35,10 @@ pub(super) async fn serve(service: Arc<ClientService>, client: Arc<Client>, mut 
     let mut is_shrink_scheduled = false;
     loop {
         let read_max = reservation.as_ref().map_or(usize::MAX, |own| own.read_max(&buffer));
-        let space = buffer.space();
-        let read_max = read_max.min(space.len());
         tokio::select! {
             biased;
-            result = read.read(&mut space[..read_max]) => match result {
-                Ok(0) => break session.end(CloseReason::ClientClosed),
-                Ok(count) => buffer.read(count),
-                Err(_) => break session.end(CloseReason::ReadError),
+            result = input.fill(&mut buffer, read_max) => if let Err(reason) = result {
+                break session.end(reason);
             },
             () = &mut timer => {
                 buffer.shrink();

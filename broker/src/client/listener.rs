@@ -1,35 +1,44 @@
-//! Accepting clients: one listener, limits before anything else, TLS before or after INFO.
+//! Accepts clients: the handshakes of both listeners, and the connection limit.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use config::options::{HandshakeFirst, WriteTimeout as Configured};
+use config::options::{HandshakeFirst, Options, WriteTimeout as Configured};
 use protocol::error::{self, CloseReason};
 use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpStream};
 
-use super::connection;
+use super::{connection, websocket};
 use crate::base::clock;
 use crate::base::descriptors::Listener;
-use crate::bus::{Client, NotAdmitted};
+use crate::bus::{Client, Nonce, NotAdmitted};
 use crate::client::ClientService;
 use crate::transport::chunks::Lease;
+use crate::transport::input::Input;
 use crate::transport::outbound::{Limits, Outbound, WriteTimeout};
-use crate::transport::stream::{ReadHalf, Socket, WriteHalf, split_tls};
+use crate::transport::proxy::{self, ProxyError};
+use crate::transport::stream::{Socket, WriteHalf, split_tls};
 use crate::transport::{address, tls};
 
+/// The listener that a client came through.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Port {
+    Standard,
+    WebSocket,
+}
+
 /// Accepts clients until the task is aborted.
-pub(super) async fn accept(service: Arc<ClientService>, listener: TcpListener) {
+pub(super) async fn accept(service: Arc<ClientService>, listener: TcpListener, port: Port) {
     loop {
         let (stream, peer) = address::accept(&listener, Listener::Client).await;
-        tokio::spawn(greet(Arc::clone(&service), stream, peer));
+        tokio::spawn(run(Arc::clone(&service), stream, peer, port));
     }
 }
 
 /// Limits of a client's write side.
-fn outbound_limits(options: &config::options::Options) -> Limits {
+fn outbound_limits(options: &Options) -> Limits {
     Limits {
         pending_max: usize::try_from(options.limits.max_pending).unwrap_or(usize::MAX),
         write_deadline: options.limits.write_deadline,
@@ -40,96 +49,192 @@ fn outbound_limits(options: &config::options::Options) -> Limits {
     }
 }
 
-/// Performs INFO and TLS in the configured order, checks the connection limit, and serves the client.
-async fn greet(service: Arc<ClientService>, stream: TcpStream, peer: SocketAddr) {
+async fn run(service: Arc<ClientService>, stream: TcpStream, peer: SocketAddr, port: Port) {
+    // Boxed, so that an idle connection's task does not keep room for the state of a handshake.
+    if let Some((client, input)) = Box::pin(greet(&service, stream, peer, port)).await {
+        connection::serve(service, client, input).await;
+    }
+}
+
+/// Performs the handshake and checks the connection limit.
+async fn greet(
+    service: &ClientService,
+    stream: TcpStream,
+    peer: SocketAddr,
+    port: Port,
+) -> Option<(Arc<Client>, Input)> {
     // Small messages must not wait for the kernel to collect more.
     let _ = stream.set_nodelay(true);
-    let id = service.bus.next_id();
-    let accepted = clock::unix_nanos();
+    let (id, accepted) = (service.bus.next_id(), clock::unix_nanos());
     tracing::debug!("{peer} - cid:{id} - Client connection created");
-    let socket = Socket::new(stream);
-    let max = || service.bus.options().limits.max_connections as usize;
-    match handshake(&service, socket, peer, id).await {
-        Ok((client, read)) => match service.bus.clients.admit(client, max(), &service.bus.lifecycle) {
-            Ok(client) => {
-                service.bus.stats.total_connections.fetch_add(1, Relaxed);
-                connection::serve(service, client, read).await;
-            }
-            // Accepted just before the listener was closed.
-            Err(NotAdmitted::Leaving(client)) => client.out.abort(CloseReason::ServerShutdown),
-            Err(NotAdmitted::Full(client)) => {
-                tracing::error!("{peer} - cid:{id} - {}", error::CONNECTIONS_EXCEEDED);
-                client.refuse(error::CONNECTIONS_EXCEEDED, CloseReason::MaximumConnectionsExceeded);
-                service.bus.closed.add(&client, Box::default());
-            }
-        },
-        Err(e) => {
-            if e.is_noise() {
-                tracing::debug!("{peer} - cid:{id} - TLS handshake error: {e}");
-            } else {
-                tracing::error!("{peer} - cid:{id} - TLS handshake error: {e}");
-            }
-            service.bus.closed.add_unserved((id, peer, accepted), CloseReason::TlsHandshakeFailure);
+    let mut handshake =
+        Handshake { service, options: service.bus.options(), id, peer, nonce: Nonce::random() };
+    let (client, input) = match port {
+        Port::Standard => handshake.standard(Socket::new(stream)).await.map_err(|failure| {
+            handshake.log(&failure, failure.is_noise());
+            service.bus.closed.add_unserved((id, handshake.peer, accepted), failure.close_reason());
+        }),
+        Port::WebSocket => handshake
+            .websocket(Socket::new(stream))
+            .await
+            .map_err(|error| handshake.log(&error, error.is_noise())),
+    }
+    .ok()?;
+    let max = service.bus.options().limits.max_connections as usize;
+    match service.bus.clients.admit(Arc::new(client), max, &service.bus.lifecycle) {
+        Ok(client) => {
+            service.bus.stats.total_connections.fetch_add(1, Relaxed);
+            return Some((client, input));
+        }
+        // Accepted just before the listener was closed.
+        Err(NotAdmitted::Leaving(client)) => client.out.abort(CloseReason::ServerShutdown),
+        Err(NotAdmitted::Full(client)) => {
+            service.log_client_error(&client, error::CONNECTIONS_EXCEEDED);
+            client.refuse(error::CONNECTIONS_EXCEEDED, CloseReason::MaximumConnectionsExceeded);
+            service.bus.closed.add(&client, Box::default());
+        }
+    }
+    None
+}
+
+/// A handshake on the standard port failed.
+#[derive(Debug, thiserror::Error)]
+enum Failure {
+    #[error("TLS handshake error: {0}")]
+    Tls(#[from] tls::TlsError),
+    #[error("Error reading PROXY protocol header: {0}")]
+    Proxy(#[from] ProxyError),
+    #[error("Error sending INFO: {0}")]
+    Write(#[from] std::io::Error),
+}
+
+impl Failure {
+    /// Whether the error is typical of port scans and probes.
+    fn is_noise(&self) -> bool {
+        match self {
+            Self::Tls(error) => error.is_noise(),
+            Self::Proxy(error) => !matches!(error, ProxyError::Invalid(_)),
+            Self::Write(_) => true,
+        }
+    }
+
+    const fn close_reason(&self) -> CloseReason {
+        match self {
+            Self::Tls(_) => CloseReason::TlsHandshakeFailure,
+            Self::Proxy(_) => CloseReason::ProtocolViolation,
+            Self::Write(_) => CloseReason::WriteError,
         }
     }
 }
 
-type Greeted = (Arc<Client>, ReadHalf);
-
-async fn handshake(
-    service: &Arc<ClientService>,
-    mut socket: Socket,
-    peer: SocketAddr,
+/// A connection that has no [`Client`] yet.
+struct Handshake<'a> {
+    service: &'a ClientService,
+    options: Arc<Options>,
     id: u64,
-) -> Result<Greeted, tls::TlsError> {
-    let options = service.bus.options();
-    let acceptor = service.tls();
-    let client = |write: WriteHalf| {
-        Client::new(
-            id,
-            peer,
-            Outbound::new(write, outbound_limits(&options), Lease::budgeted(&service.bus.chunks)),
-        )
-    };
-    let Some(acceptor) = acceptor.as_ref() else {
-        let (read, write) = socket.split();
-        let client = client(write);
-        send_info(service, &client);
-        return Ok((Arc::new(client), read));
-    };
-    let first = options.tls.as_ref().map(|tls| tls.handshake_first).unwrap_or_default();
-    let handshake_first = match first {
-        HandshakeFirst::Off => false,
-        HandshakeFirst::On => true,
-        HandshakeFirst::Auto(wait) => sniff(&mut socket, wait).await == Some(tls::HANDSHAKE_RECORD),
-    };
-    if !handshake_first {
-        // The client object exists only with its write half, so INFO is written to the socket itself here.
-        let info = service.bus.info_before_tls(id, peer);
-        socket.write_all(&info).await?;
-        if options.listen.allow_non_tls
+    /// Replaced by the source address of a PROXY header.
+    peer: SocketAddr,
+    nonce: Nonce,
+}
+
+impl Handshake<'_> {
+    /// Handles INFO, the PROXY header and TLS in the configured order.
+    async fn standard(&mut self, mut socket: Socket) -> Result<(Client, Input), Failure> {
+        let tls = self.service.tls();
+        let acceptor = tls.standard.as_ref();
+        let mut awaits_proxy = self.options.listen.proxy_protocol;
+        if acceptor.is_none() && !awaits_proxy {
+            let client = self.plain(socket);
+            send_info(self.service, &client.0);
+            return Ok(client);
+        }
+        let first = self.options.tls.as_ref().filter(|_| acceptor.is_some()).map(|tls| tls.handshake_first);
+        let is_tls_first = match first.unwrap_or_default() {
+            HandshakeFirst::Off => false,
+            HandshakeFirst::On => true,
+            HandshakeFirst::Auto(wait) => {
+                let mut byte = sniff(&mut socket, wait).await;
+                // A load balancer sends its header at once, whether or not the client waits for INFO.
+                if byte.is_some() && std::mem::take(&mut awaits_proxy) {
+                    self.read_proxy_header(&mut socket).await?;
+                    byte = sniff(&mut socket, wait).await;
+                }
+                byte == Some(tls::HANDSHAKE_RECORD)
+            }
+        };
+        if !is_tls_first {
+            // The load balancer's address is not disclosed.
+            let peer = Some(self.peer).filter(|_| !awaits_proxy);
+            socket.write_all(&self.service.bus.early_info(self.id, peer, self.nonce)).await?;
+        }
+        if awaits_proxy {
+            self.read_proxy_header(&mut socket).await?;
+        }
+        let Some(acceptor) = acceptor else { return Ok(self.plain(socket)) };
+        if !is_tls_first
+            && self.options.listen.allow_non_tls
             && sniff(&mut socket, acceptor.timeout()).await != Some(tls::HANDSHAKE_RECORD)
         {
-            let (read, write) = socket.split();
-            return Ok((Arc::new(client(write)), read));
+            return Ok(self.plain(socket));
+        }
+        if !acceptor.admit() {
+            socket.write_all(&protocol::client::encode::err(error::THROTTLED)).await?;
+            return Err(tls::TlsError::Throttled.into());
+        }
+        let (stream, session) = acceptor.accept(socket).await?;
+        let (read, write) = split_tls(stream.into());
+        let mut client = self.client(self.outbound(write));
+        let identity = client.identity.get_mut();
+        (identity.tls, identity.tls_first) = (Some(session), is_tls_first);
+        if is_tls_first {
+            send_info(self.service, &client);
+        }
+        Ok((client, Input::new(read)))
+    }
+
+    /// Handles TLS, the HTTP upgrade and INFO.
+    async fn websocket(&self, socket: Socket) -> Result<(Client, Input), websocket::HandshakeError> {
+        let Some(options) = &self.options.websocket else {
+            unreachable!("a reload cannot remove the listener")
+        };
+        let tls = self.service.tls();
+        let upgraded = websocket::handshake(socket, options, tls.websocket.as_ref()).await?;
+        let mut client = self.client(self.outbound(upgraded.write).framed(upgraded.framing));
+        let identity = client.identity.get_mut();
+        (identity.tls, identity.websocket) = (upgraded.tls, Some(Box::new(upgraded.details)));
+        send_info(self.service, &client);
+        let inflated_max = websocket::inflated_max(self.options.limits.max_payload as usize);
+        let input = Input::websocket(upgraded.read, upgraded.framing, inflated_max, Arc::clone(&client.out));
+        Ok((client, input))
+    }
+
+    async fn read_proxy_header(&mut self, socket: &mut Socket) -> Result<(), ProxyError> {
+        self.peer = proxy::read_source(socket).await?.unwrap_or(self.peer);
+        Ok(())
+    }
+
+    fn plain(&self, socket: Socket) -> (Client, Input) {
+        let (read, write) = socket.split();
+        (self.client(self.outbound(write)), Input::new(read))
+    }
+
+    fn outbound(&self, write: WriteHalf) -> Outbound {
+        Outbound::new(write, outbound_limits(&self.options), Lease::budgeted(&self.service.bus.chunks))
+    }
+
+    fn client(&self, out: Outbound) -> Client {
+        let mut client = Client::new(self.id, self.peer, out);
+        client.nonce = self.nonce;
+        client
+    }
+
+    fn log(&self, error: &dyn std::error::Error, is_noise: bool) {
+        if is_noise {
+            tracing::debug!("{} - cid:{} - {error}", self.peer, self.id);
+        } else {
+            tracing::error!("{} - cid:{} - {error}", self.peer, self.id);
         }
     }
-    if !acceptor.admit() {
-        socket.write_all(&protocol::client::encode::err(error::THROTTLED)).await?;
-        return Err(tls::TlsError::Throttled);
-    }
-    let (stream, session) = acceptor.accept(socket).await?;
-    let (read, write) = split_tls(stream.into());
-    let client = client(write);
-    {
-        let mut identity = client.identity.lock();
-        identity.tls = Some(session);
-        identity.tls_first = handshake_first;
-    }
-    if handshake_first {
-        send_info(service, &client);
-    }
-    Ok((Arc::new(client), read))
 }
 
 /// Waits for the first byte and gives it back to the socket.

@@ -4,6 +4,7 @@ mod connection;
 mod listener;
 mod reload;
 mod session;
+mod websocket;
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
@@ -16,6 +17,7 @@ use protocol::error::CloseReason;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 
+use self::listener::Port;
 use crate::auth::{Authenticator, Refusal};
 use crate::base::memory_limit;
 use crate::bus::{Bus, Client};
@@ -36,16 +38,29 @@ pub trait ClientObserver: std::fmt::Debug + Send + Sync {
     fn auth_failed(&self, client: &Arc<Client>);
 }
 
+/// The TLS acceptors of the client listeners.
+#[derive(Debug)]
+pub struct ClientTls {
+    /// For the standard port.
+    pub standard: Option<Acceptor>,
+    /// For the WebSocket port.
+    pub websocket: Option<Acceptor>,
+}
+
+/// Bound client ports that do not accept connections yet.
+#[derive(Debug)]
+pub struct Listeners(Vec<(TcpListener, Port)>);
+
 /// Accepts and serves client connections.
 #[derive(Debug)]
 pub struct ClientService {
     bus: Arc<Bus>,
     auth: ArcSwap<Authenticator>,
-    tls: ArcSwap<Option<Acceptor>>,
+    tls: ArcSwap<ClientTls>,
     /// `None` without a memory limit.
     read_budget: Option<Arc<ReadBudget>>,
     observer: OnceLock<Arc<dyn ClientObserver>>,
-    accept_task: Mutex<Option<JoinHandle<()>>>,
+    accept_tasks: Mutex<Vec<JoinHandle<()>>>,
 }
 
 impl ClientService {
@@ -57,7 +72,7 @@ impl ClientService {
             tls: ArcSwap::from_pointee(Self::prepare(&options)?),
             read_budget: memory_limit::detect().map(|limit| Arc::new(ReadBudget::new(limit / INBOUND_PART))),
             observer: OnceLock::new(),
-            accept_task: Mutex::default(),
+            accept_tasks: Mutex::default(),
             bus,
         })
     }
@@ -67,27 +82,43 @@ impl ClientService {
         assert!(self.observer.set(observer).is_ok(), "a client observer is already registered");
     }
 
-    /// Binds the client port, so that routes can advertise it. Connections wait until [`Self::start`].
-    pub async fn bind(&self) -> Result<TcpListener, BindError> {
-        let configured = &self.bus.options().listen.address;
+    /// Binds the client ports, so that routes can advertise them. Connections wait until [`Self::start`].
+    pub async fn bind(&self) -> Result<Listeners, BindError> {
+        let options = self.bus.options();
+        let configured = &options.listen.address;
         let (listener, local) = address::bind(configured).await?;
         self.bus.set_client_address(local);
         tracing::info!(
             "Listening for client connections on {}",
             address::with_port(configured, local.port())
         );
-        Ok(listener)
+        let mut listeners = vec![(listener, Port::Standard)];
+        if let Some(websocket) = &options.websocket {
+            let (listener, local) = address::bind(&websocket.listen).await?;
+            self.bus.websocket_address.get_or_init(|| local);
+            let scheme = if websocket.tls.is_some() { "wss" } else { "ws" };
+            let address = address::with_port(&websocket.listen, local.port());
+            tracing::info!("Listening for websocket clients on {scheme}://{address}");
+            if websocket.tls.is_none() {
+                tracing::warn!(
+                    "Websocket not configured with TLS; credentials and messages are not encrypted"
+                );
+            }
+            listeners.push((listener, Port::WebSocket));
+        }
+        Ok(Listeners(listeners))
     }
 
     /// Starts accepting clients.
-    pub fn start(self: &Arc<Self>, listener: TcpListener) {
-        *self.accept_task.lock() = Some(tokio::spawn(listener::accept(Arc::clone(self), listener)));
+    pub fn start(self: &Arc<Self>, listeners: Listeners) {
+        let spawn = |(listener, port)| tokio::spawn(listener::accept(Arc::clone(self), listener, port));
+        *self.accept_tasks.lock() = listeners.0.into_iter().map(spawn).collect();
     }
 
-    /// Stops accepting clients. Returns once the listening socket is closed.
+    /// Stops accepting clients. Returns once the listening sockets are closed.
     pub async fn close_listener(&self) {
-        let task = self.accept_task.lock().take();
-        if let Some(task) = task {
+        let tasks = std::mem::take(&mut *self.accept_tasks.lock());
+        for task in tasks {
             task.abort();
             // The only outcome is the cancellation.
             let _ = task.await;
@@ -95,19 +126,22 @@ impl ClientService {
     }
 
     /// Loads the certificates for a reload, without activating them.
-    pub fn prepare(options: &Options) -> Result<Option<Acceptor>, TlsError> {
-        options.tls.as_ref().map(Acceptor::new).transpose()
+    pub fn prepare(options: &Options) -> Result<ClientTls, TlsError> {
+        Ok(ClientTls {
+            standard: options.tls.as_ref().map(Acceptor::new).transpose()?,
+            websocket: options.websocket.as_ref().map_or(Ok(None), websocket::acceptor)?,
+        })
     }
 
     /// Activates the bus's reloaded options, and closes clients that they no longer allow.
-    pub async fn commit(self: &Arc<Self>, tls: Option<Acceptor>) {
+    pub async fn commit(self: &Arc<Self>, tls: ClientTls) {
         self.tls.store(Arc::new(tls));
         let old = self.auth.swap(Arc::new(Authenticator::new(&self.bus.options(), &self.bus.accounts)));
         reload::sweep(self, &old).await;
     }
 
-    /// The active TLS acceptor, if TLS is configured.
-    pub fn tls(&self) -> Arc<Option<Acceptor>> {
+    /// The active TLS acceptors.
+    pub fn tls(&self) -> Arc<ClientTls> {
         self.tls.load_full()
     }
 
@@ -156,7 +190,7 @@ impl ClientService {
             self.notify(|observer| observer.disconnected(client));
         }
         let reason = reason.map_or("Client Closed", |reason| reason.as_str());
-        tracing::debug!("{} - cid:{} - Client connection closed: {reason}", client.peer, client.id);
+        tracing::debug!("{} - Client connection closed: {reason}", log_prefix(client));
     }
 
     /// A client was refused.
@@ -168,6 +202,14 @@ impl ClientService {
 
     /// A client got an `-ERR`.
     fn log_client_error(&self, client: &Client, text: &str) {
-        tracing::error!("{} - cid:{} - {text}", client.peer, client.id);
+        tracing::error!("{} - {text}", log_prefix(client));
+    }
+}
+
+/// Identifies a client in the log, with the forwarded address of a WebSocket client first.
+fn log_prefix(client: &Client) -> String {
+    match client.identity.lock().websocket.as_ref().and_then(|websocket| websocket.forwarded_for) {
+        Some(forwarded) => format!("{forwarded}/{} - cid:{}", client.peer, client.id),
+        None => format!("{} - cid:{}", client.peer, client.id),
     }
 }

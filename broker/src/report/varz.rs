@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use api::Time;
 use api::duration::uptime_text;
-use api::monitor::{ClusterVarz, KindCounts, Varz};
+use api::monitor::{ClusterVarz, KindCounts, Varz, WebSocketVarz};
 use config::options::{Address, Cluster, Options, RoutePool, Tls, WriteTimeout};
 
 use super::{count, jsz, now, process, signed, subsz, time};
 use crate::base::{Stats, clock};
+use crate::bus::Bus;
 use crate::report::Reporter;
 use crate::transport::tls::Acceptor;
 
@@ -34,7 +35,9 @@ pub fn varz(reporter: &Reporter) -> Varz {
         auth_required: info.auth_required || options.no_auth_user.is_some(),
         tls_required: info.tls_required,
         tls_verify: info.tls_verify,
-        connect_urls: connect_urls(reporter),
+        connect_urls: connect_urls(reporter, Bus::client_urls),
+        ws_connect_urls: connect_urls(reporter, Bus::websocket_urls),
+        websocket: websocket(reporter, &options),
         cluster: cluster(reporter, &options),
         jetstream: jsz::varz(reporter),
         start: time(reporter.bus.identity.started_unix),
@@ -60,7 +63,7 @@ pub fn varz(reporter: &Reporter) -> Varz {
             .system()
             .map(|account| account.name().to_owned())
             .unwrap_or_default(),
-        tls_cert_not_after: not_after(reporter.client_service.tls().as_ref().as_ref()),
+        tls_cert_not_after: not_after(reporter.client_service.tls().standard.as_ref()),
         ..Varz::default()
     };
     show_options(&mut varz, &options, reporter);
@@ -69,8 +72,8 @@ pub fn varz(reporter: &Reporter) -> Varz {
 }
 
 /// Advertised client URLs. Empty without peers.
-fn connect_urls(reporter: &Reporter) -> Vec<String> {
-    if reporter.bus.links.peer_count() == 0 { Vec::new() } else { reporter.bus.client_urls() }
+fn connect_urls(reporter: &Reporter, urls: fn(&Bus) -> Vec<String>) -> Vec<String> {
+    if reporter.bus.links.peer_count() == 0 { Vec::new() } else { urls(&reporter.bus) }
 }
 
 /// Tags as they are compared: in lower case.
@@ -162,6 +165,27 @@ fn cluster(reporter: &Reporter, options: &Options) -> ClusterVarz {
         tls_cert_not_after: not_after(
             reporter.route_service.tls().as_ref().as_ref().map(|tls| &tls.acceptor),
         ),
+    }
+}
+
+fn websocket(reporter: &Reporter, options: &Options) -> WebSocketVarz {
+    let Some(websocket) = &options.websocket else { return WebSocketVarz::default() };
+    WebSocketVarz {
+        host: websocket.listen.host.clone(),
+        port: reporter.bus.websocket_address.get().map_or(0, |address| i32::from(address.port())),
+        advertise: websocket.advertise.clone().unwrap_or_default(),
+        no_auth_user: websocket.no_auth_user.clone().unwrap_or_default(),
+        jwt_cookie: websocket.cookies.jwt.clone().unwrap_or_default(),
+        handshake_timeout: websocket.handshake_timeout.unwrap_or_default(),
+        auth_timeout: websocket.auth_timeout.unwrap_or_default().as_secs_f64(),
+        no_tls: websocket.no_tls,
+        tls_map: websocket.tls.as_ref().is_some_and(|tls| tls.map),
+        tls_pinned_certs: websocket.tls.iter().flat_map(|tls| &tls.pinned_certs).cloned().collect(),
+        same_origin: websocket.same_origin,
+        allowed_origins: websocket.allowed_origins.iter().map(ToString::to_string).collect(),
+        compression: websocket.compression,
+        tls_ocsp_peer_verify: websocket.tls.as_ref().is_some_and(|tls| tls.verify && tls.ocsp_peer.is_some()),
+        tls_cert_not_after: not_after(reporter.client_service.tls().websocket.as_ref()),
     }
 }
 

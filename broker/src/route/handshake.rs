@@ -12,7 +12,7 @@ use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, timeout_at};
 
-use super::info::{connect, for_route, route_address};
+use super::info::{TRACING_PROTO, connect, for_route, route_address};
 use super::session;
 use crate::base::descriptors::Listener;
 use crate::base::memory_limit;
@@ -247,9 +247,10 @@ impl Handshake {
             slot,
             layout,
             headers: info.headers,
+            traces: info.headers && info.proto >= TRACING_PROTO,
             origin_unsub: info.lnocu,
             frame_version: info.myelin_frames.and_then(|versions| versions.negotiate(FRAME_VERSIONS)),
-            tls: matches!(self.read, ReadHalf::Tls(_)),
+            tls: self.out.is_tls(),
         };
         let mut route = Link::new(self.id, self.peer, Arc::clone(&self.out), agreement);
         (route.solicited, route.configured) = (origin != Origin::Accepted, origin == Origin::Configured);

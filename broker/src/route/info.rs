@@ -12,6 +12,9 @@ use crate::transport::address::with_default_port;
 /// Declines compression in a way that all nats-server versions understand.
 const COMPRESSION: &str = "not supported";
 
+/// The first route protocol version with message tracing.
+pub(super) const TRACING_PROTO: i32 = 3;
+
 /// INFO of this server for a connection at `slot`.
 pub(super) fn for_route(service: &RouteService, slot: &Slot) -> Info {
     let options = service.bus.options();
@@ -23,7 +26,7 @@ pub(super) fn for_route(service: &RouteService, slot: &Slot) -> Info {
         server_name: template.server_name,
         version: template.version,
         go: template.go,
-        proto: 1,
+        proto: TRACING_PROTO,
         headers: template.headers,
         max_payload: template.max_payload,
         jetstream: template.jetstream,
@@ -47,6 +50,7 @@ pub(super) fn for_route(service: &RouteService, slot: &Slot) -> Info {
     info.tls_verify = cluster.tls.is_some();
     if !cluster.no_advertise {
         info.connect_urls = service.bus.own_client_urls();
+        info.ws_connect_urls = service.bus.own_websocket_urls();
     }
     if let Some(advertise) = &cluster.advertise {
         info.ip = format!("nats-route://{}/", with_default_port(advertise, info.port));

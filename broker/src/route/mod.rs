@@ -176,6 +176,7 @@ impl RouteService {
             let mut info = info::for_route(self, &route.agreement.slot);
             info.ldm = true;
             info.connect_urls.clear();
+            info.ws_connect_urls.clear();
             route.out.append(&protocol::client::encode::info(&info));
             route.out.flush();
         }

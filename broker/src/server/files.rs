@@ -74,6 +74,8 @@ fn ports(server: &Server) -> String {
         monitoring,
     );
     add("cluster", "nats", server.route_service.address());
+    let is_secure = server.bus.options().websocket.as_ref().is_some_and(|websocket| websocket.tls.is_some());
+    add("websocket", if is_secure { "wss" } else { "ws" }, server.bus.websocket_address.get().copied());
     serde_json::Value::Object(document).to_string()
 }
 

@@ -12,7 +12,7 @@ use super::Files;
 use super::files::Written;
 use crate::base::logging::{self, LogError};
 use crate::bus::info;
-use crate::client::ClientService;
+use crate::client::{ClientService, ClientTls};
 use crate::http::HttpService;
 use crate::route::{RouteService, RouteTls};
 use crate::server::Server;
@@ -61,7 +61,7 @@ struct Prepared {
     changes: Vec<Change>,
     /// `None` if nothing changes: an open file that has been moved away stays the one that is written.
     log: Option<logging::Prepared>,
-    client_tls: Option<Acceptor>,
+    client_tls: ClientTls,
     monitoring_tls: Option<Acceptor>,
     route_tls: Option<RouteTls>,
 }

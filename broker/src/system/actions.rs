@@ -11,7 +11,6 @@ use serde::de::DeserializeOwned;
 
 use super::requests::encode as document;
 use super::server_info;
-use crate::bus::info;
 
 use crate::system::SystemService;
 
@@ -38,7 +37,7 @@ pub(super) fn kick(service: &SystemService, body: &[u8]) -> Option<Vec<u8>> {
 /// Sends a lame duck INFO to one client.
 pub(super) fn lame_duck(service: &SystemService, body: &[u8]) -> Option<Vec<u8>> {
     to_client(service, body, "no such client id", |client| {
-        let mut info = info::for_client(&service.bus.info(), client, service.bus.client_urls());
+        let mut info = service.bus.info_for(client);
         info.ldm = true;
         client.out.append(&encode::info(&info));
         client.out.flush();

@@ -56,14 +56,20 @@ impl ReadBuffer {
 
     /// `count` bytes were read into `space`.
     pub fn read(&mut self, count: usize) {
+        self.read_decoded(count, count);
+    }
+
+    /// A read used `used` bytes of `space`, and decoding left `count` of them. The former decides on growth.
+    pub fn read_decoded(&mut self, count: usize, used: usize) {
+        let reached = self.end + used;
         self.end += count;
         assert!(self.end <= self.bytes.len(), "read beyond the buffer");
-        if self.end == self.bytes.len() {
+        if reached == self.bytes.len() {
             self.short_reads = 0;
             if self.bytes.len() < SIZE_MAX {
                 self.bytes.resize(self.bytes.len() * 2, 0);
             }
-        } else if self.end < self.bytes.len() / 2 {
+        } else if reached < self.bytes.len() / 2 {
             self.short_reads += 1;
         }
     }

@@ -4,11 +4,16 @@ pub mod address;
 pub mod buffer;
 pub mod chunks;
 pub mod flush;
+mod held;
 pub mod http_client;
+pub mod input;
 pub mod outbound;
+mod output;
+pub mod proxy;
 pub mod read_budget;
 pub mod stream;
 pub mod tls;
+pub mod websocket;
 
 /// Whether a connection stays open after an operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

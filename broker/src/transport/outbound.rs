@@ -1,19 +1,22 @@
 //! The write side of a connection. Any task may append to it, and the task that flushes writes to the socket.
 //!
 //! At most one task writes at a time, so bytes leave in order. The lock is never held for a system call. A socket
-//! that would block, and every TLS connection, gets a writer task that ends when the queue is empty. An idle
+//! that would block, and every compressed connection, gets a writer task that ends when the queue is empty. An idle
 //! connection therefore has neither a buffer nor a task.
 
-use std::io::{ErrorKind, IoSlice};
+use std::io::{self, ErrorKind, IoSlice};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use protocol::error::CloseReason;
+use protocol::websocket::upgrade::Framing;
+use protocol::websocket::{close, frame};
 use tokio::time::{Instant, timeout_at};
 
 use super::chunks::{ChunkQueue, Lease, Pressure};
+use super::output::Output;
 use super::stream::WriteHalf;
 
 /// Chunks per vectored write.
@@ -46,7 +49,7 @@ pub struct Limits {
 /// The shared write side of one connection.
 pub struct Outbound {
     state: Mutex<State>,
-    stream: WriteHalf,
+    stream: Output,
     limits: Limits,
     /// Backlog above which publishers are slowed down.
     stall_bytes: usize,
@@ -69,6 +72,17 @@ struct State {
     batch_frames: usize,
     carries_frames: bool,
     over_budget: bool,
+    /// The WebSocket layer has pongs to write.
+    owes_pongs: bool,
+    /// The WebSocket layer has a close frame to write once the queue is empty.
+    owes_close: bool,
+}
+
+impl State {
+    #[inline]
+    fn has_output(&self) -> bool {
+        !self.queue.is_empty() || self.owes_pongs || self.owes_close
+    }
 }
 
 /// Messages and payload bytes appended since the start.
@@ -104,7 +118,7 @@ impl Outbound {
     pub fn new(stream: WriteHalf, limits: Limits, lease: Lease) -> Self {
         Self {
             state: Mutex::default(),
-            stream,
+            stream: Output::new(stream),
             limits,
             stall_bytes: limits.pending_max / 100 * STALL_PERCENT,
             lease,
@@ -119,6 +133,31 @@ impl Outbound {
     pub fn stalling_from(mut self, bytes: usize) -> Self {
         self.stall_bytes = self.stall_bytes.min(bytes);
         self
+    }
+
+    /// Sends all bytes in WebSocket frames, and ends with a close frame.
+    #[must_use]
+    pub fn framed(mut self, framing: Framing) -> Self {
+        self.stream.start_websocket(framing);
+        self
+    }
+
+    /// Sends WebSocket pong frames, ahead of the queue.
+    pub(super) fn send_pongs(self: &Arc<Self>, pongs: &[u8]) {
+        let mut state = self.state.lock();
+        if let Some(mut writer) = self.stream.websocket().filter(|_| !self.is_closing()) {
+            writer.queue_pongs(pongs);
+            state.owes_pongs = true;
+        }
+        drop(state);
+        self.flush();
+    }
+
+    /// Sets the WebSocket close frame that [`Self::finish`] sends in place of the one for its reason.
+    pub(super) fn set_close_frame(&self, frame: Vec<u8>) {
+        if let Some(mut writer) = self.stream.websocket() {
+            writer.set_close(frame);
+        }
     }
 
     /// Appends a message: the control line that `line` writes, the payload and CR LF.
@@ -183,21 +222,21 @@ impl Outbound {
         self.dirty.store(false, Ordering::Release);
         let mut batch = {
             let mut state = self.state.lock();
-            if state.writing || state.queue.is_empty() {
+            if state.writing || !state.has_output() {
                 return;
             }
             self.begin_batch(&mut state)
         };
-        let writes = if self.stream.is_tls() { 0 } else { FLUSH_WRITES_MAX };
+        let writes = if self.stream.compresses() { 0 } else { FLUSH_WRITES_MAX };
         for _ in 0..writes {
-            match self.stream.try_write(batch.slices(&mut [IoSlice::new(&[]); SLICES_MAX])) {
-                Ok(written) => self.advance(&mut batch, written),
+            match self.write_some(&mut batch) {
+                Ok(false) => {}
+                Ok(true) => {
+                    let Some(next) = self.next_batch() else { return };
+                    batch = next;
+                }
                 Err(e) if matches!(e.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => break,
                 Err(_) => return self.fail(batch, CloseReason::WriteError),
-            }
-            if batch.is_empty() {
-                let Some(next) = self.next_batch() else { return };
-                batch = next;
             }
         }
         tokio::spawn(Arc::clone(self).drain(batch));
@@ -211,10 +250,14 @@ impl Outbound {
         }
         state.queue.push(&self.lease, last);
         state.reason = Some(reason);
-        let idle = !state.writing && state.queue.is_empty();
+        if let Some(mut writer) = self.stream.websocket() {
+            writer.set_close(frame::close_frame(close::status(reason), reason.as_str()));
+            state.owes_close = true;
+        }
+        let idle = !state.writing && !state.has_output();
         drop(state);
         if idle {
-            self.stream.shutdown();
+            self.stream.wire.shutdown();
         } else {
             self.flush();
         }
@@ -228,12 +271,22 @@ impl Outbound {
         let mut backlog = state.queue.take();
         drop(state);
         backlog.clear(&self.lease);
-        self.stream.shutdown();
+        self.stream.wire.shutdown();
     }
 
     /// The connection's limits.
     pub fn limits(&self) -> &Limits {
         &self.limits
+    }
+
+    /// Whether the connection uses WebSocket.
+    pub fn is_websocket(&self) -> bool {
+        self.stream.is_websocket()
+    }
+
+    /// Whether the connection uses TLS.
+    pub fn is_tls(&self) -> bool {
+        self.stream.wire.is_tls()
     }
 
     /// Whether the connection is closing or closed.
@@ -287,6 +340,13 @@ impl Outbound {
 
     fn begin_batch(&self, state: &mut State) -> ChunkQueue {
         state.writing = true;
+        state.owes_pongs = false;
+        if state.queue.is_empty()
+            && std::mem::take(&mut state.owes_close)
+            && let Some(mut writer) = self.stream.websocket()
+        {
+            writer.queue_close();
+        }
         state.batch_frames = std::mem::take(&mut state.queued_frames);
         self.in_flight.store(state.queue.len(), Ordering::Relaxed);
         state.queue.take()
@@ -295,21 +355,30 @@ impl Outbound {
     /// Takes the bytes appended during the last batch, or gives up the writer role if there are none.
     fn next_batch(&self) -> Option<ChunkQueue> {
         let mut state = self.state.lock();
-        if !state.queue.is_empty() {
+        if state.has_output() {
             return Some(self.begin_batch(&mut state));
         }
         state.writing = false;
         state.batch_frames = 0;
         if self.is_closing() {
             drop(state);
-            self.stream.shutdown();
+            self.stream.wire.shutdown();
         }
         None
     }
 
-    fn advance(&self, batch: &mut ChunkQueue, written: usize) {
-        batch.advance(&self.lease, written);
-        self.in_flight.store(batch.len(), Ordering::Relaxed);
+    /// Makes one write without blocking. True once the whole batch has reached the socket.
+    #[inline]
+    fn write_some(&self, batch: &mut ChunkQueue) -> io::Result<bool> {
+        if !batch.is_empty() {
+            let written = self.stream.try_write(batch.slices(&mut [IoSlice::new(&[]); SLICES_MAX]))?;
+            batch.advance(&self.lease, written);
+            self.in_flight.store(batch.len(), Ordering::Relaxed);
+        }
+        if batch.is_empty() {
+            self.stream.try_flush()?;
+        }
+        Ok(batch.is_empty())
     }
 
     fn fail(&self, mut batch: ChunkQueue, reason: CloseReason) {
@@ -325,6 +394,7 @@ impl Outbound {
             }
             let Some(next) = self.next_batch() else { return };
             batch = next;
+            self.share_thread().await;
         }
     }
 
@@ -336,18 +406,32 @@ impl Outbound {
             (self.limits.write_timeout, CloseReason::SlowConsumerWriteDeadline)
         };
         let mut deadline = Instant::now() + self.limits.write_deadline;
-        while !batch.is_empty() {
-            let mut slices = [IoSlice::new(&[]); SLICES_MAX];
-            let result =
-                timeout_at(deadline, self.stream.write(batch.slices(&mut slices))).await.map_err(|_| late)?;
-            self.advance(batch, result.ok().filter(|written| *written > 0).ok_or(CloseReason::WriteError)?);
-            if policy == WriteTimeout::Retry {
+        loop {
+            let before = batch.len();
+            let result = self.write_some(batch);
+            if policy == WriteTimeout::Retry && batch.len() < before {
                 deadline = Instant::now() + self.limits.write_deadline;
             }
+            match result {
+                Ok(true) => return Ok(()),
+                Ok(false) => {}
+                Err(e) if matches!(e.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => {
+                    let writable =
+                        timeout_at(deadline, self.stream.wire.writable()).await.map_err(|_| late)?;
+                    writable.map_err(|_| CloseReason::WriteError)?;
+                }
+                Err(_) => return Err(CloseReason::WriteError),
+            }
+            self.share_thread().await;
         }
-        timeout_at(deadline, self.stream.flush())
-            .await
-            .map_err(|_| late)?
-            .map_err(|_| CloseReason::WriteError)
+    }
+
+    /// Lets other tasks run between writes. Compressing one write takes up to a millisecond.
+    async fn share_thread(&self) {
+        if self.stream.compresses() {
+            tokio::task::yield_now().await;
+        } else {
+            tokio::task::coop::consume_budget().await;
+        }
     }
 }

@@ -3,17 +3,21 @@
 //! The write half of the socket is shared, because closing a connection from any task means shutting its
 //! socket down: the read side then sees the end of the stream, whatever it was waiting for.
 
+mod records;
+
 use std::io::{self, IoSlice};
 use std::net::Shutdown;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
-use tokio::sync::Mutex;
 use tokio_rustls::TlsStream;
+
+pub use records::WRITE_BYTES_MAX as TLS_WRITE_BYTES_MAX;
+use records::{Decryptor, Encryptor};
 
 /// A TCP connection that TLS can be layered upon while it can still be shut down from outside.
 #[derive(Debug)]
@@ -42,26 +46,31 @@ impl Socket {
     }
 
     /// Writes some bytes in clear, before any layer.
-    pub async fn write_all(&self, mut bytes: &[u8]) -> io::Result<()> {
-        while !bytes.is_empty() {
-            let written = write_some(&self.write, &[IoSlice::new(bytes)]).await?;
-            bytes = &bytes[written..];
-        }
-        Ok(())
+    pub async fn write_all(&self, bytes: &[u8]) -> io::Result<()> {
+        WriteHalf { tcp: Arc::clone(&self.write), tls: None }.write_all(bytes).await
     }
 
     /// The halves of a plain connection.
     pub fn split(self) -> (ReadHalf, WriteHalf) {
         let write = WriteHalf { tcp: Arc::clone(&self.write), tls: None };
-        (ReadHalf::Plain(self), write)
+        (ReadHalf { socket: self, tls: None }, write)
     }
 }
 
 /// The halves of a TLS connection whose handshake is done.
 pub fn split_tls(stream: TlsStream<Socket>) -> (ReadHalf, WriteHalf) {
-    let tcp = Arc::clone(&stream.get_ref().0.write);
-    let (read, write) = tokio::io::split(stream);
-    (ReadHalf::Tls(Box::new(read)), WriteHalf { tcp, tls: Some(Box::new(Mutex::new(write))) })
+    let (socket, (decryptor, encryptor)) = match stream {
+        TlsStream::Client(stream) => {
+            let (socket, session) = stream.into_inner();
+            (socket, records::split(session.into()))
+        }
+        TlsStream::Server(stream) => {
+            let (socket, session) = stream.into_inner();
+            (socket, records::split(session.into()))
+        }
+    };
+    let write = WriteHalf { tcp: Arc::clone(&socket.write), tls: Some(encryptor) };
+    (ReadHalf { socket, tls: Some(Box::new(decryptor)) }, write)
 }
 
 impl AsyncRead for Socket {
@@ -73,7 +82,7 @@ impl AsyncRead for Socket {
         if !self.ahead.is_empty() {
             let count = self.ahead.len().min(buf.remaining());
             buf.put_slice(&self.ahead[..count]);
-            self.ahead.drain(..count);
+            self.ahead = self.ahead.split_off(count);
             return Poll::Ready(Ok(()));
         }
         Pin::new(&mut self.read).poll_read(cx, buf)
@@ -119,30 +128,19 @@ fn shutdown(half: &OwnedWriteHalf, how: Shutdown) {
     let _ = socket2::SockRef::from(stream).shutdown(how);
 }
 
-async fn write_some(half: &OwnedWriteHalf, slices: &[IoSlice<'_>]) -> io::Result<usize> {
-    loop {
-        half.writable().await?;
-        match half.try_write_vectored(slices) {
-            Err(e) if e.kind() == io::ErrorKind::WouldBlock => {}
-            result => return result,
-        }
-    }
-}
-
 /// The read half of a connection.
 #[derive(Debug)]
-pub enum ReadHalf {
-    /// In clear.
-    Plain(Socket),
-    /// Decrypted.
-    Tls(Box<tokio::io::ReadHalf<TlsStream<Socket>>>),
+pub struct ReadHalf {
+    socket: Socket,
+    tls: Option<Box<Decryptor>>,
 }
 
 impl AsyncRead for ReadHalf {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        match self.get_mut() {
-            Self::Plain(socket) => Pin::new(socket).poll_read(cx, buf),
-            Self::Tls(stream) => Pin::new(stream).poll_read(cx, buf),
+        let Self { socket, tls } = self.get_mut();
+        match tls {
+            None => Pin::new(socket).poll_read(cx, buf),
+            Some(tls) => tls.poll_read(cx, socket, buf),
         }
     }
 }
@@ -151,7 +149,7 @@ impl AsyncRead for ReadHalf {
 #[derive(Debug)]
 pub struct WriteHalf {
     tcp: Arc<OwnedWriteHalf>,
-    tls: Option<Box<Mutex<tokio::io::WriteHalf<TlsStream<Socket>>>>>,
+    tls: Option<Encryptor>,
 }
 
 impl WriteHalf {
@@ -160,28 +158,42 @@ impl WriteHalf {
         self.tls.is_some()
     }
 
-    /// Writes without blocking. Plain connections only.
+    /// Writes at least one byte without blocking. TLS may hold accepted bytes back until [`Self::try_flush`].
+    #[inline]
     pub fn try_write(&self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
-        debug_assert!(!self.is_tls(), "clear text on a TLS connection");
-        match slices {
-            [bytes] => self.tcp.try_write(bytes),
-            _ => self.tcp.try_write_vectored(slices),
-        }
+        let written = match (&self.tls, slices) {
+            (Some(tls), _) => tls.try_write(self.tcp.as_ref().as_ref(), slices),
+            (None, [bytes]) => self.tcp.try_write(bytes),
+            (None, _) => self.tcp.try_write_vectored(slices),
+        }?;
+        if written == 0 { Err(io::ErrorKind::WriteZero.into()) } else { Ok(written) }
     }
 
-    /// Waits until the socket takes some bytes.
-    pub async fn write(&self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
-        match &self.tls {
-            None => write_some(&self.tcp, slices).await,
-            Some(stream) => stream.lock().await.write_vectored(slices).await,
-        }
+    /// Writes all that TLS holds back, or fails with `WouldBlock`.
+    #[inline]
+    pub fn try_flush(&self) -> io::Result<()> {
+        self.tls.as_ref().map_or(Ok(()), |tls| tls.try_flush(self.tcp.as_ref().as_ref()))
     }
 
-    /// Pushes out what the TLS layer holds back.
-    pub async fn flush(&self) -> io::Result<()> {
-        match &self.tls {
-            None => Ok(()),
-            Some(stream) => stream.lock().await.flush().await,
+    /// Waits until a write may succeed.
+    pub async fn writable(&self) -> io::Result<()> {
+        self.tcp.writable().await
+    }
+
+    /// Writes and flushes `bytes`. For handshakes; sessions write through their outbound queue.
+    pub async fn write_all(&self, mut bytes: &[u8]) -> io::Result<()> {
+        loop {
+            let step = if bytes.is_empty() {
+                self.try_flush().map(|()| 0)
+            } else {
+                self.try_write(&[IoSlice::new(bytes)])
+            };
+            match step {
+                Ok(0) => return Ok(()),
+                Ok(written) => bytes = &bytes[written..],
+                Err(e) if e.kind() == io::ErrorKind::WouldBlock => self.writable().await?,
+                Err(e) => return Err(e),
+            }
         }
     }
 

@@ -8,6 +8,8 @@ pub mod error;
 pub mod header;
 pub mod info;
 pub mod peer;
+pub mod proxy;
 mod scan;
+pub mod websocket;
 
 pub use scan::Step;

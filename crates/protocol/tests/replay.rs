@@ -10,6 +10,12 @@ mod header;
 mod mutate;
 #[path = "../../../testing/fuzz/checks/peer_parser.rs"]
 mod peer_parser;
+#[path = "../../../testing/fuzz/checks/proxy_header.rs"]
+mod proxy_header;
+#[path = "../../../testing/fuzz/checks/websocket_frames.rs"]
+mod websocket_frames;
+#[path = "../../../testing/fuzz/checks/websocket_upgrade.rs"]
+mod websocket_upgrade;
 
 #[test]
 fn client_parser_survives_its_corpus_and_changes_of_it() {
@@ -66,4 +72,25 @@ fn peer_parser_survives_its_corpus_and_changes_of_it() {
 fn header_block_survives_its_corpus_and_changes_of_it() {
     let words: &[&[u8]] = &[b"NATS/1.0", b"\r\n", b"\n", b"\r", b":", b": ", b" 503", b"Nats-Msg-Id", b"X-"];
     mutate::replay("header", words, header::check);
+}
+
+#[test]
+fn websocket_decoder_survives_its_corpus_and_changes_of_it() {
+    let words: &[&[u8]] =
+        &[b"\x82\xfe", b"\x82\xff", b"\x89\x80", b"\x88\x02", b"\x80\x00", b"\xc2\x01", b"\0\0\0\0"];
+    mutate::replay("websocket_frames", words, websocket_frames::check);
+}
+
+#[test]
+fn websocket_upgrade_survives_its_corpus_and_changes_of_it() {
+    let words: &[&[u8]] =
+        &[b"\r\n", b"\n", b":", b";", b",", b"\"", b"://", b"]", b"Origin: ", b"/mqtt", b"\xc3"];
+    mutate::replay("websocket_upgrade", words, websocket_upgrade::check);
+}
+
+#[test]
+fn proxy_header_survives_its_corpus_and_changes_of_it() {
+    let words: &[&[u8]] =
+        &[b"\r\n", b" ", b"TCP6", b"UNKNOWN", b"::ffff:192.0.2.1", b"65536", b"\x21\x11", b"\xff\xff"];
+    mutate::replay("proxy_header", words, proxy_header::check);
 }

@@ -22,6 +22,7 @@ pub mod tools;
 pub mod transcript;
 pub mod volume;
 mod wait;
+pub mod websocket;
 mod wire;
 pub mod workload;
 

@@ -3,6 +3,7 @@
 mod client;
 mod known_urls;
 mod mapping;
+mod proxy_protocol;
 mod reload;
 mod resumption;
 mod routes;

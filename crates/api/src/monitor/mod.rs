@@ -29,4 +29,4 @@ pub use links::{RouteInfo, Routez, RoutezOptions, SubjectPermission};
 pub use page::{LIMIT_DEFAULT, OptionsError, Page};
 pub use raftz::{Raftz, RaftzGroup, RaftzOptions, RaftzPeer};
 pub use subsz::{SublistStats, Subsz, SubszOptions};
-pub use varz::{ClusterVarz, DiskIoWaitStats, Empty, KindCounts, Varz};
+pub use varz::{ClusterVarz, DiskIoWaitStats, Empty, KindCounts, Varz, WebSocketVarz};

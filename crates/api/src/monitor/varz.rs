@@ -59,8 +59,8 @@ pub struct Varz {
     pub leaf: Empty,
     /// Always written, and empty: MQTT is not served.
     pub mqtt: Empty,
-    /// Always written, and empty: websockets are not served.
-    pub websocket: Empty,
+    /// The WebSocket listener. Empty if there is none.
+    pub websocket: WebSocketVarz,
     /// Always written, and empty without JetStream.
     pub jetstream: JetStreamVarz,
     pub tls_timeout: f64,
@@ -143,6 +143,43 @@ pub struct ClusterVarz {
     pub write_deadline: Duration,
     #[serde(skip_serializing_if = "is_zero")]
     pub write_timeout: String,
+    #[serde(skip_serializing_if = "is_zero")]
+    pub tls_cert_not_after: Time,
+}
+
+/// Options of the WebSocket listener.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+#[expect(missing_docs, reason = "the fields are named after the options")]
+pub struct WebSocketVarz {
+    #[serde(skip_serializing_if = "is_zero")]
+    pub host: String,
+    #[serde(skip_serializing_if = "is_zero")]
+    pub port: i32,
+    #[serde(skip_serializing_if = "is_zero")]
+    pub advertise: String,
+    #[serde(skip_serializing_if = "is_zero")]
+    pub no_auth_user: String,
+    #[serde(skip_serializing_if = "is_zero")]
+    pub jwt_cookie: String,
+    #[serde(with = "nanos", skip_serializing_if = "is_zero")]
+    pub handshake_timeout: Duration,
+    #[serde(skip_serializing_if = "is_zero")]
+    pub auth_timeout: f64,
+    #[serde(skip_serializing_if = "is_zero")]
+    pub no_tls: bool,
+    #[serde(skip_serializing_if = "is_zero")]
+    pub tls_map: bool,
+    #[serde(skip_serializing_if = "is_zero")]
+    pub tls_pinned_certs: Vec<String>,
+    #[serde(skip_serializing_if = "is_zero")]
+    pub same_origin: bool,
+    #[serde(skip_serializing_if = "is_zero")]
+    pub allowed_origins: Vec<String>,
+    #[serde(skip_serializing_if = "is_zero")]
+    pub compression: bool,
+    #[serde(skip_serializing_if = "is_zero")]
+    pub tls_ocsp_peer_verify: bool,
     #[serde(skip_serializing_if = "is_zero")]
     pub tls_cert_not_after: Time,
 }

@@ -74,6 +74,7 @@ struct Ports {
     client: Option<SocketAddr>,
     monitoring: Option<SocketAddr>,
     cluster: Option<SocketAddr>,
+    websocket: Option<SocketAddr>,
 }
 
 impl Builder {
@@ -260,6 +261,11 @@ impl Server {
     /// Where monitoring answers.
     pub fn monitoring_addr(&self) -> SocketAddr {
         known(self.ports.monitoring, "monitoring")
+    }
+
+    /// Where WebSocket clients connect.
+    pub fn websocket_addr(&self) -> SocketAddr {
+        known(self.ports.websocket, "websocket")
     }
 
     /// Where routes connect.
@@ -457,8 +463,12 @@ impl Server {
             let port: u16 = address.rsplit_once(':')?.1.trim_end_matches('/').parse().ok()?;
             Some(SocketAddr::from(([127, 0, 0, 1], port)))
         };
-        let ports =
-            Ports { client: first("nats"), monitoring: first("monitoring"), cluster: first("cluster") };
+        let ports = Ports {
+            client: first("nats"),
+            monitoring: first("monitoring"),
+            cluster: first("cluster"),
+            websocket: first("websocket"),
+        };
         ports.client.is_some().then_some(ports)
     }
 }
