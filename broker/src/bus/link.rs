@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
+use config::options::Compression;
 use hashbrown::HashMap;
 use parking_lot::{Mutex, RwLock};
 use protocol::peer::encode::{self, Target};
@@ -78,6 +79,8 @@ pub struct Link {
     pub started_unix: i64,
     /// Negotiated parameters.
     pub agreement: Agreement,
+    /// The level of outgoing compression, or the reason why there is none.
+    pub compression: Mutex<Compression>,
     /// The write side.
     pub out: Arc<Outbound>,
     /// Inbound counters.
@@ -108,6 +111,7 @@ impl Link {
             started: clock::now(),
             started_unix: clock::unix_nanos(),
             agreement,
+            compression: Mutex::new(Compression::Off),
             out,
             received: Received::default(),
             interest: Mutex::default(),

@@ -10,9 +10,7 @@ use config::options;
 use super::{count, now, signed, text, time};
 use crate::bus::{InterestKey, Link};
 use crate::report::Reporter;
-
-/// Routes are not compressed.
-const COMPRESSION: &str = "off";
+use crate::route::mode_name;
 
 /// `/routez`.
 pub fn routez(reporter: &Reporter, options: &RoutezOptions) -> Routez {
@@ -56,7 +54,7 @@ fn describe(route: &Link, options: RoutezOptions, now: Time) -> RouteInfo {
         in_bytes: signed(route.received.bytes.load(Relaxed)),
         out_bytes: signed(sent.bytes),
         account: route.account().unwrap_or_default().to_owned(),
-        compression: COMPRESSION.to_owned(),
+        compression: mode_name(*route.compression.lock()).to_owned(),
         ..RouteInfo::default()
     };
     let interest = route.interest.lock();

@@ -4,16 +4,16 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use config::options::{Options, RouteUrl};
+use config::options::{Cluster, Compression, Options, RouteUrl};
+use jetstream::snapshot::Effort;
 use protocol::error::{self, CloseReason};
 use protocol::info::{ConnectOptions, Info};
 use protocol::peer::{Link as LinkKind, PeerLimits, PeerOp as Op, Step, encode, parse};
-use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, timeout_at};
 
 use super::info::{TRACING_PROTO, connect, for_route, route_address};
-use super::session;
+use super::{compression, session};
 use crate::base::descriptors::Listener;
 use crate::base::memory_limit;
 use crate::bus::{Agreement, ClusterName, Conflict, FRAME_VERSIONS, Link, Slot};
@@ -21,6 +21,7 @@ use crate::route::RouteService;
 use crate::transport::address::{self, canonical};
 use crate::transport::buffer::ReadBuffer;
 use crate::transport::chunks::Lease;
+use crate::transport::input::Input;
 use crate::transport::outbound::{Limits as OutboundLimits, Outbound, WriteTimeout};
 use crate::transport::stream::{ReadHalf, Socket, WriteHalf, split_tls};
 use crate::transport::tls::TlsError;
@@ -81,10 +82,14 @@ struct Handshake {
     id: u64,
     peer: SocketAddr,
     out: Arc<Outbound>,
-    read: ReadHalf,
+    read: Input,
     buffer: ReadBuffer,
     limits: PeerLimits,
+    started: Instant,
     deadline: Instant,
+    /// The options at the start. A reload must not change a compression mode that was already announced.
+    cluster: Cluster,
+    compression: Compression,
     /// The peer has shown that it may talk to us, or we have dialled it.
     authorized: bool,
 }
@@ -123,10 +128,13 @@ impl Handshake {
             out: Arc::new(
                 Outbound::new(write, outbound, Lease::exempt(&service.bus.chunks)).stalling_from(stall_bytes),
             ),
-            read,
+            read: Input::new(read),
             buffer: ReadBuffer::default(),
             limits,
+            started: Instant::now(),
             deadline: Instant::now() + cluster.auth_timeout(),
+            cluster,
+            compression: Compression::Off,
             authorized: false,
         }
     }
@@ -134,6 +142,31 @@ impl Handshake {
     fn send(&self, bytes: &[u8]) {
         self.out.append(bytes);
         self.out.flush();
+    }
+
+    /// Sends INFO for a slot, with a compression mode.
+    fn send_info(&self, slot: &Slot, mode: Compression) {
+        let compression = compression::mode_name(mode).to_owned();
+        self.send(&protocol::client::encode::info(&Info { compression, ..for_route(&self.service, slot) }));
+    }
+
+    /// The mode for INFO once compression is negotiated. The level that `s2_auto` chose is not announced.
+    fn announced_mode(&self) -> Compression {
+        let is_auto = self.cluster.compression == Compression::S2Auto;
+        if is_auto { Compression::S2Auto } else { self.compression }
+    }
+
+    /// Chooses the compression mode from the peer's first INFO. Returns the effort if the route is compressed.
+    fn negotiate(&mut self, info: &Info) -> Result<Option<Effort>, HandshakeError> {
+        let unknown = || error::unsupported_route_compression(&info.compression);
+        self.compression = compression::negotiate(&self.cluster, &info.compression, self.started.elapsed())
+            .ok_or_else(|| self.refuse(&unknown(), CloseReason::ProtocolViolation))?;
+        Ok(compression::effort(self.compression))
+    }
+
+    fn start_compression(&mut self, effort: Effort) {
+        self.out.set_compression(effort);
+        self.read.start_s2(&mut self.buffer);
     }
 
     /// Sends an error and closes the connection.
@@ -182,21 +215,17 @@ impl Handshake {
     }
 
     async fn fill(&mut self) -> Result<(), HandshakeError> {
-        let count = timeout_at(self.deadline, self.read.read(self.buffer.space())).await;
-        let Ok(count) = count else {
+        let filled = timeout_at(self.deadline, self.read.fill(&mut self.buffer, usize::MAX)).await;
+        let Ok(filled) = filled else {
             self.out.finish(
                 &protocol::client::encode::err(error::AUTHENTICATION_TIMEOUT),
                 CloseReason::AuthenticationTimeout,
             );
             return Err(HandshakeError::Timeout);
         };
-        match count? {
-            0 => Err(HandshakeError::Io(std::io::ErrorKind::UnexpectedEof.into())),
-            count => {
-                self.buffer.read(count);
-                Ok(())
-            }
-        }
+        filled.map_err(|reason| {
+            HandshakeError::Io(std::io::Error::other(format!("connection ended: {reason}")))
+        })
     }
 
     async fn receive_info(&mut self) -> Result<Info, HandshakeError> {
@@ -254,6 +283,7 @@ impl Handshake {
         };
         let mut route = Link::new(self.id, self.peer, Arc::clone(&self.out), agreement);
         (route.solicited, route.configured) = (origin != Origin::Accepted, origin == Origin::Configured);
+        *route.compression.get_mut() = self.compression;
         session::set_permissions(&self.service, &route);
         let route = Arc::new(route);
         let peer_id = info.server_id.clone();
@@ -276,6 +306,10 @@ impl Handshake {
                 return Err(self.refuse("Duplicate Server Name", CloseReason::DuplicateServerName));
             }
         };
+        // A reload during the handshake has missed this connection.
+        if let Some(cluster) = &self.service.bus.options().cluster {
+            compression::reload(&route, self.cluster.compression, cluster);
+        }
         self.limits.payload_max = None;
         self.limits.account = route.account().is_none();
         self.limits.origin_unsub = route.agreement.origin_unsub;
@@ -341,7 +375,7 @@ async fn answer(
         }
     };
     let mut handshake = Handshake::new(service, peer, halves);
-    handshake.send(&protocol::client::encode::info(&for_route(service, &Slot::Pool(0))));
+    handshake.send_info(&Slot::Pool(0), handshake.cluster.compression);
     let HandshakeOp::Connect(connect) = handshake.receive().await? else {
         return Err(handshake.refuse(error::AUTHORIZATION_VIOLATION, CloseReason::AuthenticationFailure));
     };
@@ -349,6 +383,13 @@ async fn answer(
     handshake.authorized = true;
     let mut info = handshake.receive_info().await?;
     handshake.check(&info)?;
+    if let Some(effort) = handshake.negotiate(&info)? {
+        // Both sides repeat their INFO inside the compressed stream. Only the second one names the slot.
+        handshake.start_compression(effort);
+        handshake.send_info(&Slot::Pool(0), handshake.announced_mode());
+        info = handshake.receive_info().await?;
+        handshake.check(&info)?;
+    }
     info.ip = route_address(&info, peer);
     let slot = if info.route_account.is_empty() {
         Slot::Pool(u32::try_from(info.route_pool_idx).unwrap_or(u32::MAX))
@@ -411,6 +452,13 @@ pub(super) async fn solicit(
     handshake.send(&encode::connect(&connect(service, url)));
     let mut info = handshake.receive_info().await?;
     handshake.check(&info)?;
+    if let Some(effort) = handshake.negotiate(&info)? {
+        handshake.send_info(&Slot::Pool(0), handshake.announced_mode());
+        handshake.start_compression(effort);
+        // nats-server cannot read compressed bytes that arrive together with that INFO, so wait for its answer.
+        info = handshake.receive_info().await?;
+        handshake.check(&info)?;
+    }
     if service.bus.links.get(&info.server_id, &slot).is_some() {
         // The peer dialled first. Leaving before our INFO keeps it from replacing a connection that is in
         // use.
@@ -420,7 +468,7 @@ pub(super) async fn solicit(
     if info.ip.is_empty() {
         info.ip = format!("nats-route://{}/", url.authority());
     }
-    let own = for_route(service, if info.route_pool_size > 0 { &slot } else { &Slot::Pool(0) });
-    handshake.send(&protocol::client::encode::info(&own));
+    handshake
+        .send_info(if info.route_pool_size > 0 { &slot } else { &Slot::Pool(0) }, handshake.announced_mode());
     handshake.register(info, slot, origin)
 }

@@ -5,12 +5,10 @@ use std::net::SocketAddr;
 use config::options::RouteUrl;
 use protocol::info::{ConnectOptions, Info, SubjectPermission};
 
+use super::compression::mode_name;
 use crate::bus::{FRAME_VERSIONS, Slot};
 use crate::route::RouteService;
 use crate::transport::address::with_default_port;
-
-/// Declines compression in a way that all nats-server versions understand.
-const COMPRESSION: &str = "not supported";
 
 /// The first route protocol version with message tracing.
 pub(super) const TRACING_PROTO: i32 = 3;
@@ -36,7 +34,6 @@ pub(super) fn for_route(service: &RouteService, slot: &Slot) -> Info {
         cluster_dynamic: name.dynamic,
         lnoc: true,
         lnocu: true,
-        compression: COMPRESSION.to_owned(),
         ldm: service.bus.life() == crate::base::Life::LameDuck,
         ..Info::default()
     };
@@ -45,6 +42,7 @@ pub(super) fn for_route(service: &RouteService, slot: &Slot) -> Info {
         info.port = address.port();
     }
     let Some(cluster) = &options.cluster else { return info };
+    info.compression = mode_name(cluster.compression).to_owned();
     info.auth_required = !cluster.authorization.username.is_empty();
     info.tls_required = cluster.tls.is_some();
     info.tls_verify = cluster.tls.is_some();

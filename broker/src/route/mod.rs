@@ -1,5 +1,6 @@
 //! Routes: a full mesh between the servers of a cluster, with a pool of connections per pair.
 
+mod compression;
 mod dial;
 mod handshake;
 mod info;
@@ -16,6 +17,7 @@ use config::options::Options;
 use parking_lot::Mutex;
 use tokio::task::AbortHandle;
 
+pub use self::compression::mode_name;
 use crate::bus::{Bus, ClusterName};
 use crate::transport::address::{self, BindError};
 use crate::transport::tls;

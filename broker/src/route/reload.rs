@@ -8,7 +8,7 @@ use config::options::{Cluster, Options, RouteUrl};
 use protocol::client::encode;
 use protocol::error::CloseReason;
 
-use super::{RouteTls, dial, info};
+use super::{RouteTls, compression, dial, info};
 use crate::bus::ClusterName;
 use crate::route::RouteService;
 
@@ -32,6 +32,9 @@ pub(super) async fn apply(service: &Arc<RouteService>, old: &Options, new: &Opti
     } else if advertised_addresses_changed(old, new) {
         announce(service);
     }
+    for link in routes.all() {
+        compression::reload(&link, from.compression, to);
+    }
     if let Some(name) = to.name.as_ref().filter(|name| from.name.as_ref() != Some(*name)) {
         service.adopt_name(ClusterName { name: name.clone(), dynamic: false });
     }
@@ -52,7 +55,6 @@ fn needs_renegotiation(old: &Cluster, new: &Cluster) -> bool {
     old.permissions != new.permissions
         || old.pool != new.pool
         || old.pinned_accounts != new.pinned_accounts
-        || old.compression != new.compression
         || credentials(old) != credentials(new)
         || old.tls.is_some() != new.tls.is_some()
 }

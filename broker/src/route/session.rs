@@ -10,16 +10,15 @@ use protocol::error::{self, CloseReason};
 use protocol::info::Info;
 use protocol::peer::{Message as PeerMessage, PeerLimits, PeerOp as Op, Step, encode, parse};
 use routing::permission::Permissions;
-use tokio::io::AsyncReadExt;
 use tokio::time::{sleep, sleep_until};
 
-use super::dial;
+use super::{compression, dial};
 use crate::base::{Volume, clock};
 use crate::bus::{Account, Bus, Congestion, InterestKey, Link, PAUSED_MAX, Publisher, Sink, Subscription};
 use crate::route::RouteService;
 use crate::transport::Flow;
 use crate::transport::buffer::ReadBuffer;
-use crate::transport::stream::ReadHalf;
+use crate::transport::input;
 
 /// Delay of the first PING, which measures the RTT.
 const FIRST_PING: Duration = Duration::from_secs(1);
@@ -29,7 +28,7 @@ const RESUME_POLL: Duration = Duration::from_millis(1);
 /// The read side of a connection, with what was read beyond the handshake.
 pub(super) struct Input {
     /// Socket.
-    pub(super) read: ReadHalf,
+    pub(super) read: input::Input,
     /// Bytes read and not parsed.
     pub(super) buffer: ReadBuffer,
     /// Parser limits.
@@ -104,16 +103,23 @@ struct Line<'a> {
 
 /// Accounts used on this connection, cached to avoid the registry's lock.
 #[derive(Default)]
-struct AccountCache(HashMap<Box<[u8]>, Arc<Account>>);
+struct AccountCache {
+    known: HashMap<Box<[u8]>, Arc<Account>>,
+    /// Messages come in runs of one account, which this serves without hashing.
+    last: Option<Arc<Account>>,
+}
 
 impl AccountCache {
     /// The account that a line names, or the connection's own. It need not be configured on this server.
     fn get(&mut self, bus: &Bus, link: &Link, name: Option<&[u8]>) -> Option<&Arc<Account>> {
         let name = name.or_else(|| link.account().map(str::as_bytes))?;
-        if !self.0.contains_key(name) {
-            self.0.insert(name.into(), bus.accounts.for_peer(std::str::from_utf8(name).ok()?)?);
+        if self.last.as_ref().is_none_or(|last| last.name().as_bytes() != name) {
+            if !self.known.contains_key(name) {
+                self.known.insert(name.into(), bus.accounts.for_peer(std::str::from_utf8(name).ok()?)?);
+            }
+            self.last = self.known.get(name).cloned();
         }
-        self.0.get(name)
+        self.last.as_ref()
     }
 }
 
@@ -158,20 +164,10 @@ impl Session {
             self.update_flow();
             tokio::select! {
                 biased;
-                result = input.read.read(input.buffer.space()) => match result {
-                    Ok(0) => {
-                        self.route.out.finish(b"", CloseReason::ClientClosed);
-                        break;
-                    }
-                    Ok(count) => {
-                        input.buffer.read(count);
-
-                        self.route.touch();
-                    }
-                    Err(_) => {
-                        self.route.out.abort(CloseReason::ReadError);
-                        break;
-                    }
+                result = input.read.fill(&mut input.buffer, usize::MAX) => match result {
+                    Ok(()) => self.route.touch(),
+                    Err(reason @ CloseReason::ClientClosed) => break self.route.out.finish(b"", reason),
+                    Err(reason) => break self.route.out.abort(reason),
                 },
                 () = &mut timer => {
                     self.on_timer();
@@ -284,6 +280,9 @@ impl Session {
                 self.route.count_pings(0);
                 if let Some(sent) = self.ping_sent.take() {
                     self.route.set_rtt(clock::now().saturating_duration_since(sent));
+                    if let Some(cluster) = &self.service.bus.options().cluster {
+                        compression::adjust(&self.route, cluster);
+                    }
                 }
             }
             Op::Frame { size } if self.route.agreement.frame_version.is_some() => {

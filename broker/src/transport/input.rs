@@ -13,9 +13,9 @@ use tokio::task::coop;
 use super::buffer::ReadBuffer;
 use super::outbound::Outbound;
 use super::stream::ReadHalf;
-use super::websocket;
+use super::{s2, websocket};
 
-/// The read half of a connection, with optional WebSocket framing.
+/// The read half of a connection, with optional WebSocket framing or S2 compression.
 #[derive(Debug)]
 pub struct Input {
     wire: ReadHalf,
@@ -27,6 +27,7 @@ enum Layer {
     None,
     /// The write side answers control frames.
     WebSocket(Box<(websocket::Reader, Arc<Outbound>)>),
+    S2(Box<s2::Reader>),
 }
 
 type Filled = Poll<Result<(), CloseReason>>;
@@ -42,6 +43,12 @@ impl Input {
         Self { wire, layer: Layer::WebSocket(Box::new((websocket::Reader::new(framing, inflated_max), out))) }
     }
 
+    /// Decompresses S2 from here on, starting with the unparsed bytes in `buffer`.
+    pub fn start_s2(&mut self, buffer: &mut ReadBuffer) {
+        self.layer = Layer::S2(Box::new(s2::Reader::new(buffer.filled())));
+        buffer.consume(buffer.filled().len());
+    }
+
     /// Adds between one and `read_max` bytes to `buffer`, or returns why the connection ended. Cancel safe.
     pub fn fill(
         &mut self,
@@ -55,6 +62,7 @@ impl Input {
                 Poll::Ready(Ok(()))
             }
             Layer::WebSocket(layer) => poll_websocket(cx, &mut self.wire, layer, buffer, read_max),
+            Layer::S2(reader) => poll_s2(cx, &mut self.wire, reader, buffer, read_max),
         })
     }
 }
@@ -105,6 +113,31 @@ fn poll_websocket(
     }
     buffer.read_decoded(length, count.max(length));
     Poll::Ready(Ok(()))
+}
+
+fn poll_s2(
+    cx: &mut Context<'_>,
+    wire: &mut ReadHalf,
+    reader: &mut s2::Reader,
+    buffer: &mut ReadBuffer,
+    read_max: usize,
+) -> Filled {
+    loop {
+        // Decompressing reads nothing from the socket, and would otherwise never yield.
+        let budget = ready!(coop::poll_proceed(cx));
+        let length = reader.read(limited(buffer, read_max)).map_err(|error| {
+            tracing::error!("Closing a compressed connection: {error}");
+            CloseReason::ProtocolViolation
+        })?;
+        if length > 0 {
+            budget.made_progress();
+            buffer.read(length);
+            return Poll::Ready(Ok(()));
+        }
+        drop(budget);
+        let count = ready!(poll_wire(cx, wire, reader.space()))?;
+        reader.received(count);
+    }
 }
 
 /// Retries after a read without payload. A loop would let an endless run of such frames outlast the caller's

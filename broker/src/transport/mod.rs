@@ -11,6 +11,7 @@ pub mod outbound;
 mod output;
 pub mod proxy;
 pub mod read_budget;
+mod s2;
 pub mod stream;
 pub mod tls;
 pub mod websocket;

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use jetstream::snapshot::Effort;
 use parking_lot::Mutex;
 use protocol::error::CloseReason;
 use protocol::websocket::upgrade::Framing;
@@ -76,6 +77,8 @@ struct State {
     owes_pongs: bool,
     /// The WebSocket layer has a close frame to write once the queue is empty.
     owes_close: bool,
+    /// A change of compression for the next batch, and how much of `queue` precedes its start.
+    compression: Option<Box<(Effort, usize)>>,
 }
 
 impl State {
@@ -140,6 +143,17 @@ impl Outbound {
     pub fn framed(mut self, framing: Framing) -> Self {
         self.stream.start_websocket(framing);
         self
+    }
+
+    /// Compresses the bytes appended from now on with S2, or changes the effort of that.
+    pub fn set_compression(&self, effort: Effort) {
+        let mut state = self.state.lock();
+        let plain_bytes = match &state.compression {
+            Some(change) => change.1,
+            None if self.stream.compresses() => 0,
+            None => state.queue.len(),
+        };
+        state.compression = Some(Box::new((effort, plain_bytes)));
     }
 
     /// Sends WebSocket pong frames, ahead of the queue.
@@ -341,6 +355,11 @@ impl Outbound {
     fn begin_batch(&self, state: &mut State) -> ChunkQueue {
         state.writing = true;
         state.owes_pongs = false;
+        if let Some(change) = state.compression.take() {
+            let mut writer = self.stream.s2();
+            writer.set_effort(change.0);
+            writer.plain_bytes = change.1;
+        }
         if state.queue.is_empty()
             && std::mem::take(&mut state.owes_close)
             && let Some(mut writer) = self.stream.websocket()

@@ -1,6 +1,7 @@
 //! Routes between servers: mesh, interest, delivery, faults, and clusters that mix ours with the reference.
 
 mod accounts;
+mod compression;
 mod delivery;
 mod faults;
 mod identity;

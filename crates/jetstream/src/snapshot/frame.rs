@@ -4,10 +4,10 @@ use bytes::{Buf, BytesMut};
 
 use super::Error;
 use super::block::{self, CONTENT_BYTES_MAX};
-use super::crc;
+use super::{crc, search};
 
 /// Content of one block that is written. Snappy looks no further back than this, so more would win nothing.
-const BLOCK_BYTES: usize = 64 << 10;
+const BLOCK_BYTES: usize = search::CONTENT_BYTES_MAX;
 /// Kind and length in front of each frame.
 const HEADER: usize = 4;
 /// Checksum in front of each content.
@@ -23,14 +23,34 @@ const IDENTIFIER: u8 = 0xff;
 const S2: &[u8] = b"S2sTwO";
 const SNAPPY: &[u8] = b"sNaPpY";
 
+/// How hard a [`Packer`] tries to compress. All results are read in the same way.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Effort {
+    /// Only frames and checksums.
+    None,
+    /// Snappy's encoder.
+    #[default]
+    Fast,
+    /// Tries 4 earlier positions for each match.
+    Better,
+    /// Tries 32.
+    Best,
+}
+
 /// Writes content as frames.
 #[derive(Debug, Default)]
 pub struct Packer {
     content: Vec<u8>,
     begun: bool,
+    effort: Effort,
 }
 
 impl Packer {
+    /// Sets the effort for later blocks.
+    pub fn set_effort(&mut self, effort: Effort) {
+        self.effort = effort;
+    }
+
     /// Takes content; whole blocks are appended to `out` as frames.
     pub fn write(&mut self, mut content: &[u8], out: &mut Vec<u8>) {
         while self.content.len() + content.len() >= BLOCK_BYTES {
@@ -55,9 +75,14 @@ impl Packer {
         let start = out.len();
         out.extend_from_slice(&[0; HEADER]);
         out.extend_from_slice(&crc::masked(&self.content).to_le_bytes());
-        block::encode(&self.content, out);
+        match self.effort {
+            Effort::None => {}
+            Effort::Fast => block::encode(&self.content, out),
+            Effort::Better => search::encode(&self.content, 4, out),
+            Effort::Best => search::encode(&self.content, 32, out),
+        }
         let mut kind = PACKED;
-        if out.len() - start - HEADER - SUM >= self.content.len() {
+        if self.effort == Effort::None || out.len() - start - HEADER - SUM >= self.content.len() {
             kind = PLAIN;
             out.truncate(start + HEADER + SUM);
             out.extend_from_slice(&self.content);

@@ -12,9 +12,10 @@ pub mod document;
 pub mod frame;
 pub mod image;
 pub(crate) mod legacy;
+mod search;
 
 pub use archive::{Entry, Reader};
-pub use frame::{Packer, Unpacker};
+pub use frame::{Effort, Packer, Unpacker};
 pub use image::Image;
 
 /// Why an archive cannot be read.

@@ -1,0 +1,102 @@
+//! S2 compression as a layer around a byte stream, in the stream format that stream backups use too.
+
+use std::io::{self, IoSlice};
+
+use jetstream::snapshot::{Effort, Error, Packer, Unpacker};
+
+use super::held::{Held, prefix};
+use super::stream::WriteHalf;
+
+/// Most input of one write.
+const WRITE_BYTES_MAX: usize = 64 * 1024;
+/// Compressed bytes per read.
+const READ_BYTES: usize = 32 * 1024;
+
+/// The write state of one connection.
+#[derive(Debug, Default)]
+pub(super) struct Writer {
+    packer: Packer,
+    held: Held,
+    /// Bytes that were queued before compression began, and are written as they are.
+    pub(super) plain_bytes: usize,
+}
+
+impl Writer {
+    /// Applies to later writes. The reader needs no notice.
+    pub(super) fn set_effort(&mut self, effort: Effort) {
+        self.packer.set_effort(effort);
+    }
+
+    /// Compresses and writes without blocking. Returns the number of bytes accepted.
+    pub(super) fn try_write(&mut self, wire: &WriteHalf, slices: &[IoSlice<'_>]) -> io::Result<usize> {
+        if self.plain_bytes > 0 {
+            let written =
+                wire.try_write(&prefix(slices, self.plain_bytes).map(IoSlice::new).collect::<Vec<_>>())?;
+            self.plain_bytes -= written;
+            return Ok(written);
+        }
+        self.try_flush(wire)?;
+        let (mut frames, mut accepted) = (Vec::new(), 0);
+        for part in prefix(slices, WRITE_BYTES_MAX) {
+            self.packer.write(part, &mut frames);
+            accepted += part.len();
+        }
+        self.packer.flush(&mut frames);
+        self.held = Held::new(frames);
+        Ok(accepted)
+    }
+
+    /// Writes the rest of the last frame without blocking.
+    pub(super) fn try_flush(&mut self, wire: &WriteHalf) -> io::Result<()> {
+        self.held.try_flush(wire)
+    }
+}
+
+/// The read state of one connection. It holds at most one compressed and one decompressed block.
+#[derive(Debug)]
+pub(super) struct Reader {
+    unpacker: Unpacker,
+    scratch: Box<[u8]>,
+    block: Vec<u8>,
+    /// Start of the unread part of `block`.
+    position: usize,
+}
+
+impl Reader {
+    /// Creates a reader whose stream starts with bytes that were already read.
+    pub(super) fn new(start: &[u8]) -> Self {
+        let mut unpacker = Unpacker::default();
+        unpacker.push(start);
+        Self { unpacker, scratch: vec![0; READ_BYTES].into(), block: Vec::new(), position: 0 }
+    }
+
+    /// Room for compressed bytes, to be followed by [`Self::received`].
+    pub(super) fn space(&mut self) -> &mut [u8] {
+        &mut self.scratch
+    }
+
+    pub(super) fn received(&mut self, count: usize) {
+        self.unpacker.push(&self.scratch[..count]);
+    }
+
+    /// Decompresses into `space`. Returns zero if more input is needed.
+    pub(super) fn read(&mut self, space: &mut [u8]) -> Result<usize, Error> {
+        let mut written = 0;
+        while written < space.len() {
+            if self.position == self.block.len() {
+                self.position = 0;
+                self.block.clear();
+                if !self.unpacker.next(&mut self.block)? {
+                    self.block.shrink_to(WRITE_BYTES_MAX);
+                    break;
+                }
+            }
+            let count = (self.block.len() - self.position).min(space.len() - written);
+            space[written..written + count]
+                .copy_from_slice(&self.block[self.position..self.position + count]);
+            self.position += count;
+            written += count;
+        }
+        Ok(written)
+    }
+}
