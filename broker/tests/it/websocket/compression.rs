@@ -5,7 +5,7 @@ use testkit::websocket::{
     BINARY, COMPRESSED, FINAL, Frame, OFFER_DEFLATE, WebSocket, deflate, frame, inflate,
 };
 
-use super::{BROWSER, client, connected, noise, server, survives_a_backlog};
+use super::{BROWSER, client, connected, expect_refusal, noise, server, survives_a_backlog};
 use crate::target;
 
 const SAFARI: &str =
@@ -107,8 +107,7 @@ async fn a_compressed_message_may_hold_several_payloads_of_the_maximum_size() {
         socket.read_until("PONG\r\n").await;
     }
     socket.send(&frame(BINARY | COMPRESSED, &deflate(publish.repeat(8).as_bytes()))).await;
-    let (status, _) = socket.read_close().await;
-    assert!(status == Some(1009) || !target().is_myelin(), "{status:?}");
+    expect_refusal(&mut socket, 1009, "compressed message inflates to more than 8000 bytes").await;
 }
 
 #[tokio::test]
@@ -116,6 +115,5 @@ async fn damaged_deflate_data_closes_the_connection() {
     let server = server("compression: true", "").await;
     let mut socket = connected(&server, OFFER_DEFLATE, "").await;
     socket.send(&frame(BINARY | COMPRESSED, b"\x07 a reserved block type")).await;
-    let (status, _) = socket.read_close().await;
-    assert!(status == Some(1007) || !target().is_myelin(), "{status:?}");
+    expect_refusal(&mut socket, 1007, "invalid deflate data in compressed message").await;
 }

@@ -3,7 +3,7 @@
 use testkit::Client;
 use testkit::websocket::{BINARY, CLOSE, FINAL, Frame, PING, PONG, WebSocket, frame};
 
-use super::{BROWSER, CONNECT, client, connected, noise, server, survives_a_backlog};
+use super::{BROWSER, CONNECT, client, connected, expect_refusal, noise, server, survives_a_backlog};
 use crate::target;
 
 #[tokio::test]
@@ -114,7 +114,7 @@ async fn invalid_frames_close_the_connection_before_authentication() {
     for (bytes, text) in cases {
         let mut socket = WebSocket::open(server.websocket_addr(), "").await;
         socket.send(&bytes).await;
-        assert_eq!(socket.read_close().await, (Some(1002), text.to_owned()));
+        expect_refusal(&mut socket, 1002, text).await;
     }
 }
 
@@ -171,13 +171,15 @@ async fn the_close_status_follows_the_reason() {
             1009,
             "Maximum Message Payload Exceeded",
         ),
-        (format!("{login}NONSENSE\r\n"), "Unknown Protocol Operation", 1002, "Protocol Violation"),
     ] {
         let mut socket = WebSocket::open(server.websocket_addr(), "").await;
         socket.send(&frame(BINARY, sent.as_bytes())).await;
         socket.read_until(&format!("-ERR '{error}'\r\n")).await;
         assert_eq!(socket.read_close().await, (Some(status), text.to_owned()));
     }
+    let mut socket = WebSocket::open(server.websocket_addr(), "").await;
+    socket.send(&frame(BINARY, format!("{login}NONSENSE\r\n").as_bytes())).await;
+    expect_refusal(&mut socket, 1002, "Protocol Violation").await;
     let mut socket = WebSocket::open(server.websocket_addr(), "").await;
     socket.send(&frame(BINARY, format!("{login}PING\r\n").as_bytes())).await;
     socket.read_until("PONG\r\n").await;

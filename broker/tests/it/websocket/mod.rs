@@ -11,7 +11,7 @@ use serde_json::json;
 use testkit::websocket::{BINARY, WebSocket, frame};
 use testkit::{Client, Server};
 
-use crate::monitored;
+use crate::{monitored, target};
 
 const CONNECT: &str = "CONNECT {\"verbose\":false}\r\n";
 const BROWSER: &str = "User-Agent: Mozilla/5.0 (X11; Linux x86_64) Firefox/140.0\r\n";
@@ -38,6 +38,15 @@ async fn connected(server: &Server, headers: &str, operations: &str) -> WebSocke
     socket.send(&frame(BINARY, format!("{CONNECT}{operations}PING\r\n").as_bytes())).await;
     socket.read_until("PONG\r\n").await;
     socket
+}
+
+/// Requires that invalid input ends the connection. nats-server discards its unsent output then, which mostly
+/// includes the close frame.
+async fn expect_refusal(socket: &mut WebSocket, status: u16, text: &str) {
+    if target().is_myelin() {
+        assert_eq!(socket.read_close().await, (Some(status), text.to_owned()));
+    }
+    while socket.next().await.is_some() {}
 }
 
 /// Text that compresses to about three quarters of its size.
