@@ -3,31 +3,53 @@
 //! Sorted by token, the list is an implicit trie: patterns with the same leading tokens are adjacent, and a
 //! binary search finds those that continue with a given token.
 
+mod trie;
+
 use std::ops::Deref;
+use std::sync::{Arc, OnceLock};
 
 use crate::matching::matches;
 use crate::subject::{ONE, REST, has_empty_token, tokens};
+use trie::Trie;
 
 /// Up to this many patterns, trying each is faster than searching.
 const SCAN_MAX: usize = 8;
 
-/// Patterns in their original order, with a search index.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// Patterns in their original order, with a search index. Clones share both.
+#[derive(Debug, Clone)]
 pub struct Patterns {
-    list: Box<[Box<[u8]>]>,
-    /// Positions in `list`, sorted by token. Empty for a short list.
+    list: Arc<[Box<[u8]>]>,
+    /// `None` for a short list.
+    index: Option<Arc<Index>>,
+}
+
+#[derive(Debug)]
+struct Index {
+    /// Positions in the list, sorted by token.
     sorted: Box<[usize]>,
+    /// Built for the first literal, because lists that are only validated never need it.
+    trie: OnceLock<Trie>,
 }
 
 impl<P: AsRef<[u8]>> FromIterator<P> for Patterns {
     fn from_iter<I: IntoIterator<Item = P>>(patterns: I) -> Self {
-        let list: Box<[Box<[u8]>]> = patterns.into_iter().map(|pattern| pattern.as_ref().into()).collect();
-        let mut sorted: Box<[usize]> =
-            if list.len() > SCAN_MAX { (0..list.len()).collect() } else { Box::default() };
-        sorted.sort_by(|left, right| tokens(&list[*left]).cmp(tokens(&list[*right])));
-        Self { list, sorted }
+        let list: Arc<[Box<[u8]>]> = patterns.into_iter().map(|pattern| pattern.as_ref().into()).collect();
+        let index = (list.len() > SCAN_MAX).then(|| {
+            let mut sorted: Box<[usize]> = (0..list.len()).collect();
+            sorted.sort_by(|left, right| tokens(&list[*left]).cmp(tokens(&list[*right])));
+            Arc::new(Index { sorted, trie: OnceLock::new() })
+        });
+        Self { list, index }
     }
 }
+
+impl PartialEq for Patterns {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.list, &other.list) || self.list == other.list
+    }
+}
+
+impl Eq for Patterns {}
 
 impl Deref for Patterns {
     type Target = [Box<[u8]>];
@@ -40,16 +62,17 @@ impl Deref for Patterns {
 impl Patterns {
     /// Whether the list is long enough that callers should search it instead of iterating.
     pub fn is_indexed(&self) -> bool {
-        !self.sorted.is_empty()
+        self.index.is_some()
     }
 
     /// Whether any pattern matches the literal subject.
     #[inline]
     pub fn matches(&self, literal: &[u8]) -> bool {
-        if self.is_indexed() {
-            !has_empty_token(literal) && self.search(literal, false, &mut |_| true)
-        } else {
-            self.list.iter().any(|pattern| matches(literal, pattern))
+        match &self.index {
+            Some(index) => {
+                !has_empty_token(literal) && index.trie.get_or_init(|| Trie::new(&self.list)).matches(literal)
+            }
+            None => self.list.iter().any(|pattern| matches(literal, pattern)),
         }
     }
 
@@ -65,12 +88,10 @@ impl Patterns {
 
     /// With `expand`, wildcards in `subject` stand for any token; otherwise they are ordinary tokens.
     fn search(&self, subject: &[u8], expand: bool, test: &mut dyn FnMut(usize) -> bool) -> bool {
-        if !self.is_indexed() {
-            return (0..self.list.len()).any(test);
-        }
+        let Some(index) = &self.index else { return (0..self.list.len()).any(test) };
         let mut test_all = |group: &[usize]| group.iter().any(|at| test(*at));
         // Each group shares its first `offset` bytes, which fit the tokens of `subject` before `rest`.
-        let mut open = vec![(&self.sorted[..], 0, tokens(subject))];
+        let mut open = vec![(&index.sorted[..], 0, tokens(subject))];
         while let Some((group, offset, mut rest)) = open.pop() {
             let token_of = |at: &usize| self.list[*at].get(offset..).and_then(|tail| tokens(tail).next());
             let with_token = |token: Option<&[u8]>| {
