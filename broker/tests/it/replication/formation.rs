@@ -104,10 +104,31 @@ async fn one_jetstream_server_serves_the_clients_of_servers_without_it() {
 }
 
 #[tokio::test]
+async fn a_new_server_names_the_routes_that_it_waits_for() {
+    let mut cluster = JetStreamCluster::plan(2).await;
+    cluster.add(&myelin(), &format!("{CONFIG}{ACCOUNTS}")).await;
+    let cause = "reaches 0 of its 1 configured routes";
+    cluster[0].await_log(cause).await;
+    let health = cluster[0].get("/healthz").await;
+    assert_eq!(health.status, 503);
+    assert!(
+        health.body.contains(cause) && health.body.contains("start the other servers"),
+        "{}",
+        health.body
+    );
+    let error = cluster.try_api(0, "INFO", &Value::Null).await.unwrap_err();
+    assert!(error.contains(cause), "{error}");
+    cluster.add(&myelin(), &format!("{CONFIG}{ACCOUNTS}")).await;
+    cluster.await_healthy().await;
+    assert!(!cluster[0].get("/healthz?details=true").await.body.contains("configured routes"));
+}
+
+#[tokio::test]
 async fn a_pinned_server_founds_no_cluster() {
     let mut cluster = JetStreamCluster::plan(1).await;
     cluster.add(&myelin(), "jetstream { store_dir: \"%DIR%/js\", cluster_id: \"00000000000000aa\" }").await;
     await_health_error(&cluster, 0, "meta leader").await;
+    await_health_error(&cluster, 0, "no server of that cluster is connected").await;
     assert!(cluster.try_api(0, "INFO", &Value::Null).await.is_err());
     assert_eq!(cluster[0].get_json("/jsz").await["meta_cluster"]["non_voter"], true);
     let unpinned = cluster.config(0, CONFIG).replace("%CLUSTER_PORT%", "-1");

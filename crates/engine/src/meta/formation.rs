@@ -19,6 +19,8 @@ use crate::raft_log::is_command;
 /// Ticks after which a majority of the configured servers is enough to found a cluster. Longer than the
 /// interval at which the members of an existing cluster redial a lost server.
 const FOUNDING_TICKS: u64 = 15;
+/// Ticks after which a server without a cluster reports what it is waiting for.
+const REPORT_TICKS: u64 = 2 * FOUNDING_TICKS;
 
 impl Meta {
     pub(super) fn is_populated(&self) -> bool {
@@ -81,20 +83,51 @@ impl Meta {
                 .any(|peer| is_rival(&peer.hello) && rank(peer.hello.cluster) > rank(own.cluster))
     }
 
-    fn may_found(&self) -> bool {
+    /// Why this server has neither founded nor joined a cluster, if that needs an administrator.
+    pub(super) fn formation_problem(&self) -> Option<String> {
+        if self.identity.cluster != 0 || self.ticks < REPORT_TICKS {
+            return None;
+        }
+        let routes = &self.peers.routes;
+        match self.shared.settings.load().cluster_id {
+            Some(id) if !self.is_populated() && self.peers.heard().all(|peer| peer.hello.cluster != id) => {
+                Some(format!(
+                    "cluster_id is {id:016x}, but no server of that cluster is connected; start one or correct \
+                     cluster.routes, or remove cluster_id to create a new cluster"
+                ))
+            }
+            None if !self.has_routes() && self.peers.heard().all(|peer| peer.hello.cluster == 0) => {
+                Some(format!(
+                    "this server has a new store and reaches {} of its {} configured routes, which is too few to \
+                 create a cluster or to rule out an existing one; start the other servers, or correct or \
+                 remove their entries in cluster.routes",
+                    routes.reached, routes.configured
+                ))
+            }
+            _ => None,
+        }
+    }
+
+    /// Whether enough of the configured servers are connected to found a cluster.
+    fn has_routes(&self) -> bool {
         let routes = &self.peers.routes;
         let is_complete =
             routes.reached >= routes.configured && (routes.configured > 0 || !routes.peers.is_empty());
         let is_majority = 2 * (routes.reached + 1) > routes.configured + 1;
-        let has_routes = is_complete || is_majority && self.ticks >= FOUNDING_TICKS;
+        is_complete || is_majority && self.ticks >= FOUNDING_TICKS
+    }
+
+    fn may_found(&self) -> bool {
         let agrees = |hello: &Hello| {
             hello.cluster == 0
                 && hello.pinned_cluster.is_none()
                 && !hello.is_populated
                 && hello.founder == self.identity.store
         };
-        has_routes
-            && routes
+        self.has_routes()
+            && self
+                .peers
+                .routes
                 .peers
                 .iter()
                 .all(|routed| self.peers.all.get(&routed.server_id).is_some_and(|peer| agrees(&peer.hello)))

@@ -201,6 +201,7 @@ impl Meta {
                 ));
             }
         }
+        problems.extend(self.formation_problem());
         problems
     }
 }
