@@ -169,7 +169,11 @@ impl Weighted for ShardInput {
 
 /// A requested change to one stream.
 pub(crate) enum StreamChange {
-    Create(Box<StreamRequest>),
+    /// With `may_wait`, a lack of online servers gives an answer without a stream instead of an error.
+    Create {
+        request: Box<StreamRequest>,
+        may_wait: bool,
+    },
     Update(Box<StreamRequest>, Vec<Arc<ConsumerConfig>>),
     Delete,
     /// Validate a restore and give it a group.

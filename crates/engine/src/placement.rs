@@ -43,6 +43,20 @@ enum Reason<'a> {
     ExcludedTag(&'a str),
 }
 
+/// Why a stream cannot be placed.
+#[derive(Debug)]
+pub(crate) struct Unplaced {
+    /// Only the number of online servers is at fault, so servers that are still joining would help.
+    pub(crate) lacks_servers: bool,
+    error: ApiError,
+}
+
+impl From<Unplaced> for ApiError {
+    fn from(unplaced: Unplaced) -> Self {
+        unplaced.error
+    }
+}
+
 fn tag_mismatch<'a>(placement: Option<&'a Placement>, tags: &[String]) -> Option<Reason<'a>> {
     let has = |wanted: &str| tags.iter().any(|tag| tag.eq_ignore_ascii_case(wanted));
     placement?.tags.iter().find_map(|tag| match tag.strip_prefix('!') {
@@ -70,11 +84,11 @@ pub(crate) fn select(
     mut chosen: Vec<Node>,
     mut candidates: Vec<Candidate<'_>>,
     rules: &Rules<'_>,
-) -> Result<Vec<Node>, ApiError> {
+) -> Result<Vec<Node>, Unplaced> {
     let wanted = usize::try_from(config.num_replicas).unwrap_or(1).max(1);
     let placement = config.placement.as_ref();
     if placement.is_some_and(|wanted| !wanted.cluster.is_empty() && wanted.cluster != rules.cluster_name) {
-        return Err(no_peers(&BTreeSet::new()));
+        return Err(Unplaced { lacks_servers: false, error: no_peers(&BTreeSet::new()) });
     }
     // Placement tags that name a zone override the rule that zones differ.
     let unique =
@@ -115,7 +129,11 @@ pub(crate) fn select(
         };
         reasons.insert(reason);
     }
-    if chosen.len() < wanted { Err(no_peers(&reasons)) } else { Ok(chosen) }
+    if chosen.len() < wanted {
+        let lacks_servers = reasons.iter().all(|reason| *reason == Reason::Offline);
+        return Err(Unplaced { lacks_servers, error: no_peers(&reasons) });
+    }
+    Ok(chosen)
 }
 
 fn no_peers(reasons: &BTreeSet<Reason<'_>>) -> ApiError {
@@ -165,7 +183,7 @@ mod tests {
         let config =
             StreamConfig { num_replicas: replicas, max_bytes: 10, placement, ..StreamConfig::default() };
         select(&config, Vec::new(), candidates.collect(), &Rules { unique_tag, ..Rules::default() })
-            .map_err(|error| error.description.replace("no suitable peers for placement", ""))
+            .map_err(|unplaced| unplaced.error.description.replace("no suitable peers for placement", ""))
     }
 
     #[test]
@@ -182,6 +200,20 @@ mod tests {
         assert_eq!(place(&servers, 2, "", Some("az:")), Ok(vec![1, 3]));
         assert_eq!(place(&servers, 3, "", Some("az:")).unwrap_err(), ", server tag not unique");
         assert_eq!(place(&servers, 2, "AZ:1", Some("az:")), Ok(vec![1, 2]));
+    }
+
+    #[test]
+    fn only_missing_or_offline_servers_are_worth_waiting_for() {
+        let lacks_servers = |cluster: &str, tags: &str, is_online| {
+            let placement =
+                Placement { cluster: cluster.to_owned(), tags: words(tags), ..Placement::default() };
+            let config =
+                StreamConfig { num_replicas: 2, placement: Some(placement), ..StreamConfig::default() };
+            let candidates = vec![Candidate { is_online, ..Candidate::default() }];
+            select(&config, Vec::new(), candidates, &Rules::default()).unwrap_err().lacks_servers
+        };
+        assert!(lacks_servers("", "", true) && lacks_servers("", "", false));
+        assert!(!lacks_servers("other", "", true) && !lacks_servers("", "ssd", true));
     }
 
     #[test]

@@ -25,7 +25,11 @@ pub(crate) enum Stage {
     /// The catalogue has the stream, and its leader answers.
     Created { name: String },
     /// The catalogue has the update, and the stream's leader applies it and answers.
-    Updated { name: String },
+    Updated {
+        name: String,
+        #[serde(default)]
+        kind: UpdateKind,
+    },
     /// The catalogue has the restored stream. Its leader answers once all replicas have a copy.
     Restored { name: String },
     /// The catalogue has deleted the stream. These servers must drop it before the client hears so.
@@ -34,6 +38,15 @@ pub(crate) enum Stage {
     ServerRemoved(Node),
     /// One stream's part of a `STREAM.LIST` that runs on `node`.
     ListItem { name: String, node: Node, list: u64 },
+}
+
+/// The response type of a request that updates a stream.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+pub(crate) enum UpdateKind {
+    /// An update or a move.
+    #[default]
+    Update,
+    CancelMove,
 }
 
 /// The part of a request that travels with it between servers, apart from its message.

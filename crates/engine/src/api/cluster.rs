@@ -16,7 +16,7 @@ use crate::advisory;
 use crate::cluster::{consumer_replicas, peer_id};
 use crate::host::{Now, Outgoing};
 use crate::input::{Change, Join, MetaInput, ShardInput, StreamChange, StreamInput, Task};
-use crate::request::Stage;
+use crate::request::{Stage, UpdateKind};
 
 /// Sends a change to the meta leader, and answers with `done` once it has committed.
 fn submit<T: Body + Send + 'static>(
@@ -203,6 +203,10 @@ fn move_stream(
     name: &str,
     change: Result<StreamChange, ApiError>,
 ) {
+    let kind = match change {
+        Ok(StreamChange::CancelMove) => UpdateKind::CancelMove,
+        _ => UpdateKind::Update,
+    };
     let change = change.and_then(|change| {
         let account = ctx.shared.directory.entry(account).ok_or(ErrorCode::NO_ACCOUNT)?;
         Ok(Change::Stream { account, name: name.to_owned(), change })
@@ -210,8 +214,8 @@ fn move_stream(
     let name = name.to_owned();
     match change {
         Err(error) => refusal::refuse_path(ctx, outgoing, error),
-        Ok(change) => ctx.change(change, |ctx, outgoing, result| match result {
-            Ok(_) => ctx.advance(Stage::Updated { name }),
+        Ok(change) => ctx.change(change, move |ctx, outgoing, result| match result {
+            Ok(_) => ctx.advance(Stage::Updated { name, kind }),
             Err(error) => refusal::refuse_path(ctx, outgoing, error),
         }),
     }

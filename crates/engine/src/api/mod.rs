@@ -136,7 +136,7 @@ impl Api {
         match ctx.request.itinerary.stage.clone() {
             Stage::Created { name } => return stream::finish_create(ctx, outgoing, &name, false),
             Stage::Restored { name } => return stream::finish_create(ctx, outgoing, &name, true),
-            Stage::Updated { name } => return stream::finish_update(ctx, outgoing, &name),
+            Stage::Updated { name, kind } => return stream::finish_update(ctx, outgoing, &name, kind),
             Stage::Deleted { name, group, remaining } => {
                 return stream::finish_delete(ctx, name, group, remaining);
             }

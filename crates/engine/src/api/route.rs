@@ -67,7 +67,7 @@ pub(super) fn route(shared: &Shared, request: &mut ApiRequest) -> Route {
             return UNAVAILABLE;
         }
         Stage::Created { name }
-        | Stage::Updated { name }
+        | Stage::Updated { name, .. }
         | Stage::Restored { name }
         | Stage::ListItem { name, .. } => {
             return to_stream(name);

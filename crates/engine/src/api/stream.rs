@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::ApiError;
 use api::error::jetstream::ErrorCode;
 use api::jetstream::advisory::Action;
 use api::jetstream::cluster::ClusterInfo;
@@ -19,7 +18,7 @@ use crate::catalogue::Node;
 use crate::directory::StreamEntry;
 use crate::host::Outgoing;
 use crate::input::{ShardInput, StreamChange};
-use crate::request::Stage;
+use crate::request::{Stage, UpdateKind};
 
 /// How long a new stream waits for servers that are joining. Shorter than a request's wait for a leader.
 const PEERS_WITHIN: Duration = Duration::from_millis(1500);
@@ -32,26 +31,20 @@ pub(super) fn info_of(response: Response) -> Option<StreamInfo> {
 }
 
 pub(super) fn create(ctx: Ctx, outgoing: &mut Outgoing, name: &str) {
+    // A new cluster has a meta leader a moment before its other servers have joined.
+    let may_wait =
+        ctx.request.waiting_since.is_none_or(|since| ctx.shared.now().monotonic < since + PEERS_WITHIN);
     let change = match ctx.stream_request() {
-        Ok(request) => ctx.stream_change(name, StreamChange::Create(request)),
+        Ok(request) => ctx.stream_change(name, StreamChange::Create { request, may_wait }),
         Err(error) => return ctx.answer::<response::StreamCreate>(outgoing, Err(error)),
     };
     let name = name.to_owned();
     ctx.change(change, |ctx, outgoing, result| match result {
+        Ok(None) => ctx.retry(),
         Ok(_) if ctx.shared.config.clustered => ctx.advance(Stage::Created { name }),
         Ok(_) => finish_create(ctx, outgoing, &name, false),
-        Err(error) if awaits_peers(&ctx, &error) => ctx.retry(),
         Err(error) => ctx.answer::<response::StreamCreate>(outgoing, Err(error)),
     });
-}
-
-/// Whether placement failed only for lack of online servers, and the request may still wait for them. A new
-/// cluster has a meta leader a moment before its other servers have joined.
-fn awaits_peers(ctx: &Ctx, error: &ApiError) -> bool {
-    let lacks_servers = ["for placement", "peer offline"].iter().any(|end| error.description.ends_with(end));
-    ErrorCode::CLUSTER_NO_PEERS.is(error)
-        && lacks_servers
-        && ctx.request.waiting_since.is_none_or(|since| ctx.shared.now().monotonic < since + PEERS_WITHIN)
 }
 
 pub(super) fn finish_create(ctx: Ctx, outgoing: &mut Outgoing, name: &str, is_restored: bool) {
@@ -77,14 +70,16 @@ pub(super) fn update(ctx: Ctx, outgoing: &mut Outgoing, name: &str) {
     };
     let name = name.to_owned();
     ctx.change(change, |ctx, outgoing, result| match result {
-        Ok(_) if ctx.shared.config.clustered => ctx.advance(Stage::Updated { name }),
-        Ok(_) => finish_update(ctx, outgoing, &name),
+        Ok(_) if ctx.shared.config.clustered => {
+            ctx.advance(Stage::Updated { name, kind: UpdateKind::Update })
+        }
+        Ok(_) => finish_update(ctx, outgoing, &name, UpdateKind::Update),
         Err(error) => ctx.answer::<response::StreamUpdate>(outgoing, Err(error)),
     });
 }
 
 /// Answers an update, a move or its cancellation on the stream's leader.
-pub(super) fn finish_update(ctx: Ctx, outgoing: &mut Outgoing, name: &str) {
+pub(super) fn finish_update(ctx: Ctx, outgoing: &mut Outgoing, name: &str, kind: UpdateKind) {
     let stream = match ctx.stream(name) {
         Ok(stream) => stream,
         Err(error) => return refuse_path(ctx, outgoing, error),
@@ -92,16 +87,15 @@ pub(super) fn finish_update(ctx: Ctx, outgoing: &mut Outgoing, name: &str) {
     let asset = stream.asset.load_full();
     let request =
         Request::UpdateStream { config: Box::new((*asset.config).clone()), version: asset.config_version };
-    ctx.ask_then(&stream, request, |ctx, outgoing, result| match result {
+    ctx.ask_then(&stream, request, move |ctx, outgoing, result| match result {
         // Applying a version twice has no effect, so the next leader can answer.
         Err(error) if ErrorCode::CLUSTER_NOT_AVAIL.is(&error) => ctx.retry(),
         Err(error) => refuse_path(ctx, outgoing, error),
         Ok(response) => {
             let info = info_of(ctx.with_metadata(response));
-            if ctx.request.itinerary.path.trim_start_matches("ACCOUNT.").starts_with("STREAM.CANCEL_MOVE.") {
-                ctx.answer(outgoing, Ok(response::StreamCancelMove { info }));
-            } else {
-                ctx.answer(outgoing, Ok(response::StreamUpdate { info }));
+            match kind {
+                UpdateKind::Update => ctx.answer(outgoing, Ok(response::StreamUpdate { info })),
+                UpdateKind::CancelMove => ctx.answer(outgoing, Ok(response::StreamCancelMove { info })),
             }
         }
     });

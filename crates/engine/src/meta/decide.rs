@@ -16,7 +16,7 @@ use crate::dead_letter_cycles::{self, PendingGuard};
 use crate::directory::AccountEntry;
 use crate::draft::Draft;
 use crate::input::{Change, StreamChange};
-use crate::placement::{self, Candidate, Rules};
+use crate::placement::{self, Candidate, Rules, Unplaced};
 use crate::shared::Shared;
 use crate::validate;
 
@@ -121,13 +121,16 @@ impl Planner<'_> {
     ) -> Result<Decision, ApiError> {
         let existing = self.catalogue.get(&account.name, name).ok_or(ErrorCode::STREAM_NOT_FOUND);
         match change {
-            StreamChange::Create(request) => {
+            StreamChange::Create { request, may_wait } => {
                 let config = validate::create(self.catalogue, account, name, &request)?;
                 if let Ok(asset) = existing {
                     return Ok(Decision { asset: Some(Arc::clone(asset)), ..Decision::default() });
                 }
                 let guard = dead_letter_cycles::check_stream(account, &config)?;
-                let nodes = self.place_new(&config)?;
+                let nodes = match self.place_new(&config) {
+                    Err(unplaced) if may_wait && unplaced.lacks_servers => return Ok(Decision::default()),
+                    placed => placed?,
+                };
                 let asset = self.new_asset(account, config, &nodes);
                 Ok(Decision::announced(
                     &asset,
@@ -216,7 +219,7 @@ impl Planner<'_> {
     }
 
     /// Extends `kept` to the stream's replica count.
-    pub(super) fn select(&self, config: &StreamConfig, kept: Vec<Node>) -> Result<Vec<Node>, ApiError> {
+    pub(super) fn select(&self, config: &StreamConfig, kept: Vec<Node>) -> Result<Vec<Node>, Unplaced> {
         let servers = self.catalogue.servers.active();
         let usable =
             servers.filter(|server| kept.contains(&server.node) || !self.avoided.contains(&server.node));
@@ -248,7 +251,7 @@ impl Planner<'_> {
     }
 
     /// The servers of a new stream, its first leader first.
-    fn place_new(&self, config: &StreamConfig) -> Result<Vec<Node>, ApiError> {
+    fn place_new(&self, config: &StreamConfig) -> Result<Vec<Node>, Unplaced> {
         // A lone JetStream server ignores placement, with routes or without.
         if !self.shared.config.clustered || self.is_alone() && config.num_replicas <= 1 {
             return Ok(vec![self.view.node]);
