@@ -17,6 +17,8 @@ const MIB: u64 = 1 << 20;
 const SPACE_FALLBACK: u64 = 1 << 40;
 /// Memory that the default `max_memory_store` leaves to the rest of the server.
 const SERVER_MEMORY: u64 = 64 * MIB;
+/// WAL segments that the space above the storage limit is sized for.
+const HEADROOM_SEGMENTS: u64 = 16;
 /// The volume's size and the space that the store had on it: two little-endian u64.
 const SPACE_FILE: Kind<'static> = Kind { magic: *b"MYELNSPC", version: 1, name: "space" };
 
@@ -45,10 +47,25 @@ impl Capacity {
 
     /// `max_memory_store`.
     pub(super) fn memory_store(self, options: &Options) -> u64 {
+        options.max_memory_store.unwrap_or_else(|| self.default_memory_store())
+    }
+
+    fn default_memory_store(self) -> u64 {
         let quarter = self.memory / 4;
-        options
-            .max_memory_store
-            .unwrap_or_else(|| self.memory.saturating_sub(SERVER_MEMORY).clamp(quarter, 3 * quarter))
+        self.memory.saturating_sub(SERVER_MEMORY).clamp(quarter, 3 * quarter)
+    }
+
+    /// Memory for memory streams together with the indexes of all streams. A small `max_memory_store` does not
+    /// lower it, and a full memory store still leaves room for the indexes of file streams.
+    pub(super) fn indexed_memory(self, options: &Options) -> u64 {
+        self.memory_store(options).max(self.default_memory_store()).saturating_add(self.memory / 16)
+    }
+
+    /// Disk space for file streams together with their indexes and message ids. Those count against
+    /// `max_file_store` only as far as the volume has no room for them beside the WAL and the reserve.
+    pub(super) fn indexed_storage(self, options: &Options) -> u64 {
+        let headroom = HEADROOM_SEGMENTS * self.segment_bytes(options) + self.reserve_bytes();
+        self.file_store(options).max(self.usable.saturating_sub(headroom))
     }
 
     /// `max_file_store`.
@@ -99,7 +116,7 @@ impl Capacity {
     pub(super) fn segment_bytes(self, options: &Options) -> u64 {
         let limit = self.file_store(options);
         let headroom = self.usable.saturating_sub(limit).max(self.usable / 8);
-        let bytes = (headroom / 16).min((limit / 4).max(4 * MIB)).min(self.memory / 32);
+        let bytes = (headroom / HEADROOM_SEGMENTS).min((limit / 4).max(4 * MIB)).min(self.memory / 32);
         (bytes - bytes % (64 * KIB)).clamp(64 * KIB, SEGMENT_BYTES_DEFAULT)
     }
 
@@ -178,6 +195,15 @@ mod tests {
                 "{limit} of {space} MiB"
             );
         }
+    }
+
+    #[test]
+    fn indexes_count_against_the_limits_only_where_resources_are_short() {
+        let limit = Some(24 * MIB);
+        let options = Options { max_file_store: limit, max_memory_store: limit, ..Options::default() };
+        let small = Capacity { memory: 128 * MIB, space: 32 * MIB, usable: 32 * MIB };
+        assert_eq!([small.indexed_storage(&options), small.indexed_memory(&options)], [24 * MIB, 72 * MIB]);
+        assert!(LARGE.indexed_storage(&options) > 1000 << 30 && LARGE.indexed_memory(&options) > 48 << 30);
     }
 
     #[test]

@@ -67,6 +67,9 @@ fn of_server(options: &Options, capacity: Capacity) -> ServerLimits {
     ServerLimits {
         memory_bytes_max: capacity.memory_store(&options.jetstream),
         storage_bytes_max: capacity.file_store(&options.jetstream),
+        indexed_memory_bytes_max: capacity.indexed_memory(&options.jetstream),
+        indexed_storage_bytes_max: capacity.indexed_storage(&options.jetstream),
+        step_removals_max: ServerLimits::default().step_removals_max,
         duplicate_window_max: configured.duplicate_window,
         ack_pending_max: configured.max_ack_pending.map(i64::from),
         request_batch_max: configured.max_request_batch.map(i64::from),

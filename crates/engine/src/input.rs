@@ -30,6 +30,9 @@ use crate::wal_batch::Receipt;
 /// The error `CLUSTER_NOT_LEADER` promises that the request was not executed, so it may be routed again.
 pub(crate) type Respond<T = Response> = Box<dyn FnOnce(&mut Outgoing, Result<T, ApiError>) + Send>;
 
+/// Inspects a stream on its leader.
+pub(crate) type Probe = Box<dyn FnOnce(&mut Stream, &mut dyn jetstream::Outside) + Send>;
+
 /// Runs on a shard's thread.
 pub(crate) type Inspect = Box<dyn FnOnce(&dyn ShardView) + Send>;
 
@@ -85,6 +88,8 @@ impl PeerEvent {
 /// Input for one stream.
 pub(crate) enum StreamInput {
     Publish(Inbound),
+    /// Runs on the leader, in order with publishes. Dropped on any other replica.
+    Probe(Probe),
     /// A publish found the mailbox full. This is its reply subject.
     Refuse(Bytes),
     Pull(Inbound),

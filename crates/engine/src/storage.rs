@@ -66,6 +66,11 @@ impl Storage {
         self.dir.join(STREAMS).join(format!("{group:016x}"))
     }
 
+    /// The names of a stream's files; none if its directory cannot be listed.
+    pub(crate) fn stream_files(&self, group: u64) -> Vec<String> {
+        self.disk.list(&self.stream_dir(group)).unwrap_or_default()
+    }
+
     /// The groups named in a subdirectory.
     pub(crate) fn list_groups(&self, directory: &str) -> disk::Result<BTreeSet<u64>> {
         match self.disk.list(&self.dir.join(directory)) {

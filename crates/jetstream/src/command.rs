@@ -394,6 +394,17 @@ pub fn commands(entry: &[u8]) -> impl Iterator<Item = Result<Command<'_>, Comman
     })
 }
 
+/// Where the commands after the first `count` begin in an entry.
+pub(crate) fn offset_after(entry: &[u8], count: usize) -> usize {
+    let mut reader = Reader { rest: entry, kind: 0 };
+    for _ in 0..count {
+        if reader.u32().and_then(|length| reader.take(length as usize)).is_err() {
+            break;
+        }
+    }
+    entry.len() - reader.rest.len()
+}
+
 fn decode(bytes: &[u8]) -> Result<Command<'_>, CommandError> {
     let mut reader = Reader { rest: bytes, kind: 0 };
     reader.kind = reader.u8()?;

@@ -29,6 +29,9 @@ const FAST_TOTAL_DEFAULT: i64 = 50_000;
 /// Life of a batch after its last message, unless configured.
 const BATCH_TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
 
+/// Messages that a stream removes before other streams get a turn.
+const STEP_REMOVALS_DEFAULT: u64 = 8192;
+
 /// Limits in force for one account on one server.
 #[derive(Debug, Clone, Default)]
 pub struct Limits {
@@ -49,6 +52,12 @@ pub struct ServerLimits {
     pub memory_bytes_max: u64,
     /// Bytes of file streams.
     pub storage_bytes_max: u64,
+    /// Memory for the messages of memory streams plus the indexes of all streams.
+    pub indexed_memory_bytes_max: u64,
+    /// Disk space for the messages of file streams plus their indexes and message ids.
+    pub indexed_storage_bytes_max: u64,
+    /// Messages that a stream removes before other streams get a turn.
+    pub step_removals_max: u64,
     /// Longest duplicate window of a stream.
     pub duplicate_window_max: Option<Duration>,
     /// `max_ack_pending` of a consumer.
@@ -80,6 +89,9 @@ impl Default for ServerLimits {
         Self {
             memory_bytes_max: u64::MAX,
             storage_bytes_max: u64::MAX,
+            indexed_memory_bytes_max: u64::MAX,
+            indexed_storage_bytes_max: u64::MAX,
+            step_removals_max: STEP_REMOVALS_DEFAULT,
             duplicate_window_max: None,
             ack_pending_max: None,
             request_batch_max: None,
@@ -260,6 +272,8 @@ impl Bytes {
 pub struct ServerUsage {
     /// Held by messages.
     pub used: Bytes,
+    /// Estimated memory of all streams' indexes, and disk space of indexes and message ids. The API does not report it.
+    pub overhead: Bytes,
     /// Promised to streams with `max_bytes`.
     pub reserved: Bytes,
     /// Streams.
@@ -300,6 +314,8 @@ pub struct AccountUsage {
     remote_consumers: AtomicI64,
     /// Bytes of the account's deduplication windows on this server.
     pub(crate) id_bytes: AtomicU64,
+    /// Memory of the account's indexes on this server.
+    pub(crate) index_bytes: AtomicU64,
     /// Bytes of the account's waiting pulls, pending acks and open batches on this server.
     pub(crate) waiting_bytes: AtomicU64,
 }
@@ -358,9 +374,24 @@ impl Limits {
     pub(crate) fn ids_exceeded(&self) -> bool {
         let eighth = self.server.waiting_bytes_max / 8;
         let unused = self.server.memory_bytes_max.saturating_sub(self.server_usage.used.get(Storage::Memory));
-        let allowance = self.server.id_allowance.min(unused);
+        let allowance = self.server.id_allowance.min(unused).min(self.indexed_room(Storage::Memory));
         self.server_usage.waiting.id_bytes.load(Relaxed).saturating_sub(allowance) >= 7 * eighth
             || self.account_usage.id_bytes.load(Relaxed).saturating_sub(allowance) >= 6 * eighth
+    }
+
+    /// The memory or disk space that messages and their overhead leave free.
+    pub(crate) fn indexed_room(&self, storage: Storage) -> u64 {
+        let max = match storage {
+            Storage::File => self.server.indexed_storage_bytes_max,
+            Storage::Memory => self.server.indexed_memory_bytes_max,
+        };
+        max.saturating_sub(self.server_usage.used.get(storage) + self.server_usage.overhead.get(storage))
+    }
+
+    /// Whether `size` more bytes would exceed the memory for streams, or the account's indexes have used their share.
+    pub(crate) fn index_memory_exceeded(&self, size: u64) -> bool {
+        let share = self.server.account_share(self.server.indexed_memory_bytes_max);
+        size > self.indexed_room(Storage::Memory) || self.account_usage.index_bytes.load(Relaxed) >= share
     }
 
     /// Whether the working memory, or the account's share of it, is used up.

@@ -39,6 +39,11 @@ impl Shard {
             running.again = true;
             return;
         }
+        if replica.stream.is_applying() {
+            replica.awaits_checkpoint = true;
+            self.applying.insert(group);
+            return;
+        }
         let covers = replica.is_readable().then_some(replica.applied);
         replica.dirty_bytes = 0;
         if !replica.stream.lacks_checkpoint() {
@@ -112,7 +117,10 @@ impl Shard {
         let is_urgent = usage.is_disk_full.load(Relaxed);
         for _ in self.jobs..COMPACTION_JOBS_MAX {
             let idle = self.replicas.iter().filter(|(_, replica)| {
-                replica.checkpoint.is_none() && replica.failure.is_none() && replica.is_readable()
+                replica.checkpoint.is_none()
+                    && replica.failure.is_none()
+                    && replica.is_readable()
+                    && !replica.stream.is_applying()
             });
             let gains = idle.map(|(group, replica)| {
                 let store = replica.stream.store();

@@ -29,6 +29,9 @@ impl Shard {
         }
         let Some(replica) = self.replicas.get_mut(&group) else { return };
         replica.is_touched = false;
+        if replica.stream.is_applying() {
+            self.applying.insert(group);
+        }
         if replica.is_readable() {
             let may_deliver = self.phase == Phase::Running
                 && !matches!(replica.role, Role::Draining { .. })

@@ -65,7 +65,9 @@ impl Shard {
     pub(super) fn refuse_early(&mut self, group: u64, error: &ApiError) {
         let Some(replica) = self.replicas.get_mut(&group) else { return };
         for input in std::mem::take(&mut replica.early) {
-            if let StreamInput::Request(_, respond) = input {
+            if let StreamInput::Request(request, respond) = input
+                && let Some(respond) = self.divert_purge(group, &request, respond)
+            {
                 respond(&mut *self.outgoing, Err(error.clone()));
             }
         }

@@ -113,6 +113,9 @@ impl Shard {
             StreamInput::Interest(subject) => self.drive_leader(group, |stream, outside, effects| {
                 stream.handle_interest(outside, effects, &subject);
             }),
+            StreamInput::Probe(probe) => {
+                self.drive_leader(group, |stream, outside, _| probe(stream, outside))
+            }
             StreamInput::Refuse(reply) => self.refuse_publish(group, &reply),
             StreamInput::DirectGet(message) => self.direct_get(group, message),
             StreamInput::Request(request, respond) => self.request(group, request, respond),
@@ -156,6 +159,7 @@ impl Shard {
     }
 
     fn request(&mut self, group: u64, request: Box<Request>, respond: Respond) {
+        let Some(respond) = self.divert_purge(group, &request, respond) else { return };
         let Some(replica) = self.replicas.get_mut(&group) else { return self.refuse_absent(group, respond) };
         if replica.failure.is_some() && !replica.is_replicated {
             // Commands in flight will never be applied, so the request must not wait for them.

@@ -57,6 +57,9 @@ impl Shard {
             self.refuse_early(group, &ErrorCode::CLUSTER_NOT_LEADER.into());
             self.recovered(group);
         }
+        if matches!(role, Role::Installing | Role::Abstaining) {
+            self.finish_applying(group);
+        }
         let Some(replica) = self.replicas.get_mut(&group) else { return };
         replica.role = role;
         if !role.is_leader() {
@@ -111,7 +114,8 @@ impl Shard {
             return self.recovered(group);
         }
         let status = self.raft.status(GroupId(group));
-        if replica.stream.is_leading() || status.is_none_or(|status| status.last > replica.applied.index) {
+        let is_behind = status.is_none_or(|status| status.last > replica.applied.index);
+        if replica.stream.is_leading() || is_behind || replica.stream.is_applying() {
             return;
         }
         let early = std::mem::take(&mut replica.early);

@@ -5,11 +5,12 @@ use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 
 use api::error::jetstream::ErrorCode;
 use api::jetstream::stream::PersistMode;
-use jetstream::Stream;
+use jetstream::effect::Effects;
 use jetstream::stream::BARE;
+use jetstream::{Outside, Stream};
 use multiraft::{GroupId, HardState, Membership, Position, Start};
 use store::disk::Failure;
-use store::stream::Damage;
+use store::stream::{CHECKPOINT, Damage, Error as StoreError};
 
 use super::Shard;
 use super::replica::{Replica, Role};
@@ -62,6 +63,8 @@ impl Shard {
             is_replayed: assign.is_replayed,
             is_replicated: !is_alone,
         };
+        // Opening removes and creates files, so they are listed first.
+        let old_files = (!is_member).then(|| self.shared.storage.stream_files(group));
         let mut opened = match assign.draft.take().and_then(|draft| draft.adopt()) {
             Some(stream) => Ok((stream, Vec::new())),
             None => self.shared.storage.open_stream(&asset, hints),
@@ -100,7 +103,7 @@ impl Shard {
         replica.list_consumers();
         replica.with(&mut *self.outgoing, self.now, |stream, outside, _| stream.settle(outside));
         self.replicas.insert(group, replica);
-        self.report_found_damage(&asset, damage, is_member);
+        self.report_found_damage(&asset, damage, old_files.as_deref());
         if is_alone {
             self.start_alone(group, &assign.log);
         } else {
@@ -109,11 +112,14 @@ impl Shard {
         self.reconcile(group);
     }
 
-    /// A crash while a removed replica is deleted leaves some of its files. If the stream returns to this server,
-    /// they look damaged, but they only serve as the basis of a snapshot.
-    fn report_found_damage(&mut self, asset: &Asset, found: Vec<Damage>, is_member: bool) {
+    /// `old_files` lists the files of a copy that is no longer a member. A crash during its deletion explains
+    /// missing files, and whatever a missing checkpoint leads to, but no damage in the files that remain.
+    fn report_found_damage(&mut self, asset: &Asset, found: Vec<Damage>, old_files: Option<&[String]>) {
+        let is_deleted = |file: &str| {
+            !file.is_empty() && old_files.is_some_and(|files| files.iter().all(|own| own != file))
+        };
         for damage in found {
-            if is_member {
+            if !is_deleted(&damage.file) && !is_deleted(CHECKPOINT) {
                 self.report(asset, Fault::Damaged(damage));
             } else {
                 let (account, name) = (&asset.account, &asset.config.name);
@@ -136,13 +142,22 @@ impl Shard {
             self.wal.batch.push(group, replica.descriptor.record());
             self.wal.lazy += 1;
         }
-        if let Some(first) = tail.hole {
+        let is_purged = self.reopens.purges.contains_key(&group);
+        if tail.hole.is_some() || is_purged {
             // The log continues after everything that it ever held, because the WAL refuses a reused index.
-            (replica.salvage, tail.base) = (std::mem::take(&mut tail.entries), log.end());
+            let end = std::cmp::max_by_key(log.end(), tail.base, |position| position.index);
+            (replica.salvage, tail.base) = (std::mem::take(&mut tail.entries), end);
             let asset = Arc::clone(&replica.asset);
-            let damage = Damage::somewhere(format!("WAL entries from index {first} are missing"));
-            self.report(&asset, Fault::Damaged(damage));
-            if !self.apply_salvage(group, tail.base) {
+            if let Some(first) = tail.hole {
+                let damage = Damage::somewhere(format!("WAL entries from index {first} are missing"));
+                self.report(&asset, Fault::Damaged(damage));
+            }
+            let is_applied = if is_purged {
+                self.purge_salvage(group, end)
+            } else {
+                self.apply_salvage(group, end, |_, _, _| Ok(()))
+            };
+            if !is_applied {
                 return;
             }
         }
@@ -311,7 +326,7 @@ impl Shard {
                 return self.fail(group, &Failure::of(&error));
             }
         }
-        if !self.apply_salvage(group, end) {
+        if !self.apply_salvage(group, end, |_, _, _| Ok(())) {
             return;
         }
         let Some(replica) = self.replicas.get_mut(&group) else { return };
@@ -331,8 +346,13 @@ impl Shard {
         self.join_group(group, start, Role::Starting);
     }
 
-    /// Applies the salvaged entries without Raft, and checkpoints the result as covering `end`.
-    fn apply_salvage(&mut self, group: u64, end: Position) -> bool {
+    /// Applies the salvaged entries without Raft, calls `amend`, and checkpoints the result as covering `end`.
+    pub(super) fn apply_salvage(
+        &mut self,
+        group: u64,
+        end: Position,
+        amend: impl FnOnce(&mut Stream, &mut dyn Outside, &mut Effects) -> Result<(), StoreError>,
+    ) -> bool {
         let Some(replica) = self.replicas.get_mut(&group) else { return false };
         let (entries, is_durable) = (std::mem::take(&mut replica.salvage), replica.is_durable());
         let result = replica.with(&mut *self.outgoing, self.now, |stream, outside, effects| {
@@ -341,6 +361,7 @@ impl Shard {
                 stream.apply(outside, effects, entry.index, &entry.payload);
             }
             stream.cover(end.index);
+            amend(stream, outside, effects)?;
             if is_durable { checkpoint_now(stream) } else { Ok(()) }
         });
         result.inspect_err(|error| self.fail(group, &Failure::of(error))).is_ok()
@@ -422,6 +443,7 @@ impl Shard {
     pub(super) fn close_replica(&mut self, group: u64, error: ErrorCode) {
         self.unopened.remove(&group);
         self.reopens.remove(group);
+        self.refuse_purges(group, &error.into());
         self.raft.remove_group(GroupId(group));
         self.cancel_snapshots(group);
         self.set_role(group, Role::Abstaining);

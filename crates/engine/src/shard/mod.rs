@@ -3,6 +3,7 @@
 //! A turn handles queued input, proposes the resulting commands, applies committed ones, and then pays once
 //! for what can be shared: one WAL batch, and one flush per receiver.
 
+mod applying;
 mod catch_up;
 mod checkpoint;
 mod direct_get;
@@ -13,6 +14,7 @@ mod interest;
 mod leadership;
 mod lifecycle;
 mod maintenance;
+mod offline_purge;
 mod raft;
 mod reopen;
 mod repair;
@@ -70,6 +72,8 @@ pub(crate) struct Shard {
     touched: Vec<u64>,
     /// Replicas with more to deliver than one turn's budget.
     unfinished: BTreeSet<u64>,
+    /// Replicas with a partly applied entry.
+    applying: BTreeSet<u64>,
     deadlines: BTreeSet<(Timestamp, u64)>,
     /// Each with its group and its next call.
     tasks: Vec<(u64, Duration, Box<dyn Task>)>,
@@ -116,6 +120,7 @@ impl Shard {
             dying: BTreeMap::new(),
             touched: Vec::new(),
             unfinished: BTreeSet::new(),
+            applying: BTreeSet::new(),
             deadlines: BTreeSet::new(),
             tasks: Vec::new(),
             transferring: BTreeSet::new(),
@@ -203,7 +208,9 @@ impl Shard {
         self.maintain();
         self.advance_reopens();
         self.tasks.retain_mut(|(group, due, task)| {
-            if *due > self.now.monotonic {
+            if *due > self.now.monotonic
+                || self.replicas.get(group).is_some_and(|own| own.stream.is_applying())
+            {
                 return true;
             }
             let replica = self.replicas.get_mut(group).filter(|replica| replica.is_readable());
@@ -214,7 +221,8 @@ impl Shard {
 
     /// Takes the last checkpoints, so that the next start replays nothing.
     fn advance_shutdown(&mut self) {
-        if self.phase == Phase::Flushing && (self.wal.unconfirmed == 0 || self.wal_failure.is_some()) {
+        let is_flushed = self.wal.unconfirmed == 0 || self.wal_failure.is_some();
+        if self.phase == Phase::Flushing && is_flushed && self.applying.is_empty() {
             self.phase = Phase::Checkpointing;
             for group in self.groups_where(|_| true) {
                 self.final_checkpoint(group);
@@ -266,6 +274,7 @@ impl Machine for Shard {
             self.handle(input);
         }
         self.inputs = inputs;
+        self.continue_applying();
         if self.phase == Phase::Running {
             self.run_timers();
             for group in std::mem::take(&mut self.unfinished) {
@@ -282,6 +291,7 @@ impl Machine for Shard {
     fn wait(&mut self) -> Wait {
         match self.phase {
             Phase::Finished => Wait::Finished,
+            _ if !self.applying.is_empty() => Wait::Ready,
             Phase::Flushing | Phase::Checkpointing => self.mailbox.wait(None, true),
             Phase::Running if !self.unfinished.is_empty() => Wait::Ready,
             Phase::Running => self.mailbox.wait(self.deadline(), self.holds_clients_back()),

@@ -199,7 +199,9 @@ impl Shard {
             return;
         };
         replica.with(&mut *self.outgoing, self.now, |stream, outside, effects| {
-            entries.iter().for_each(|entry| stream.apply(outside, effects, entry.index, &entry.payload));
+            entries
+                .iter()
+                .for_each(|entry| stream.begin_apply(outside, effects, entry.index, &entry.payload));
             stream.cover(through.index);
         });
         replica.applied = through;
@@ -272,8 +274,11 @@ impl Shard {
         }
         self.wal.unconfirmed += 1;
         self.wal.unsynced_bytes += batch.receipt.bytes;
-        let is_idle =
-            is_awaited && self.is_small_turn && self.unfinished.is_empty() && self.mailbox.is_empty();
+        let is_idle = is_awaited
+            && self.is_small_turn
+            && self.unfinished.is_empty()
+            && self.applying.is_empty()
+            && self.mailbox.is_empty();
         let written = if is_idle { self.shared.host.write_wal_in_place(&batch) } else { None };
         match written {
             Some(true) => self.wal_confirmed(batch.receipt),

@@ -5,6 +5,7 @@
 //!
 //! On a full disk, the log may not fit up to the purge that would make room. A replica with peers therefore
 //! asks for a snapshot, which removes messages before it adds any. If no leader offers one, it replays next time.
+//! For a stream without peers, see `offline_purge`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,12 +17,13 @@ use store::disk::Failure;
 
 use super::Shard;
 use super::replica::{Replica, Role};
-use crate::input::Assign;
+use crate::catalogue::Asset;
+use crate::input::{Assign, Respond};
 use crate::raft_log::GroupLog;
 use crate::wal_batch::Record;
 
 const RETRY_AFTER: Duration = Duration::from_secs(1);
-/// While the volume is full, one attempt in this many is made. A purge can reach only an open stream.
+/// While the volume is full, one attempt in this many is made.
 const FULL_DISK_ROUNDS: u32 = 5;
 
 /// The streams that wait to be reopened.
@@ -35,6 +37,8 @@ pub(super) struct Reopens {
     asking: BTreeSet<u64>,
     /// Those that got no offer.
     unanswered: BTreeSet<u64>,
+    /// Purges that run when their stream is reopened.
+    pub(super) purges: BTreeMap<u64, Vec<Respond>>,
 }
 
 impl Reopens {
@@ -53,6 +57,10 @@ impl Reopens {
 
     pub(super) fn contains(&self, group: u64) -> bool {
         self.streams.contains_key(&group)
+    }
+
+    pub(super) fn asset(&self, group: u64) -> Option<&Asset> {
+        self.streams.get(&group).map(|(assign, _)| &*assign.asset)
     }
 
     pub(super) fn remove(&mut self, group: u64) {
@@ -93,7 +101,7 @@ impl Shard {
         let waits_for_space = self.reopens.rounds > 0 && self.shared.usage.is_disk_full.load(Relaxed);
         for (group, (_, is_requested)) in &mut self.reopens.streams {
             let has_job = self.replicas.get(group).is_some_and(|replica| replica.checkpoint.is_some());
-            if has_job || waits_for_space {
+            if has_job || waits_for_space && !self.reopens.purges.contains_key(group) {
                 self.reopens.due = Some(now + RETRY_AFTER);
             } else if !std::mem::replace(is_requested, true) {
                 self.wal.batch.push(*group, Record::Reload);
@@ -127,10 +135,17 @@ impl Shard {
         );
         let prefers_snapshot =
             self.shared.usage.is_disk_full.load(Relaxed) && !self.reopens.unanswered.contains(&group);
+        let purges = self.reopens.purges.remove(&group);
         self.close_replica(group, ErrorCode::CLUSTER_NOT_AVAIL);
+        self.reopens.purges.extend(purges.map(|purges| (group, purges)));
         self.shared.health.forget_failures(&assign.account.name, &assign.entry.name);
         let is_replayed = log.is_whole() && (assign.is_replayed || log.end().index > 0);
         self.assign(Box::new(Assign { log, is_replayed, ..assign }));
+        // Purges that are still waiting could not be carried out.
+        let failure = self.replicas.get(&group).and_then(|replica| replica.failure.clone());
+        let error = failure.map(|reason| ErrorCode::STREAM_OFFLINE_REASON.because(reason));
+        let error = error.or_else(|| self.unopened.get(&group).cloned());
+        self.refuse_purges(group, &error.unwrap_or_else(|| ErrorCode::CLUSTER_NOT_LEADER.into()));
         if prefers_snapshot
             && self.replicas.get(&group).is_some_and(|replica| replica.role == Role::Following)
         {

@@ -130,7 +130,8 @@ impl Shard {
     }
 
     fn send_digest(&mut self, group: u64) {
-        let Some(replica) = self.replicas.get(&group).filter(|replica| replica.is_serving()) else { return };
+        let is_ready = |replica: &Replica| replica.is_serving() && !replica.stream.is_applying();
+        let Some(replica) = self.replicas.get(&group).filter(|replica| is_ready(replica)) else { return };
         let (epoch, index, digest) =
             (replica.descriptor.epoch, replica.applied.index, replica.stream.digest());
         for peer in self.online_peers(group) {
@@ -144,7 +145,10 @@ impl Shard {
         let Some(replica) = self.replicas.get(&group).filter(|replica| has_data_of(replica, epoch)) else {
             return;
         };
-        if replica.applied.index == index && replica.stream.digest() != digest {
+        if replica.applied.index == index
+            && !replica.stream.is_applying()
+            && replica.stream.digest() != digest
+        {
             self.shared.counters.digest_mismatches.fetch_add(1, Relaxed);
             tracing::error!(
                 "{replica} differs from its leader at log index {index}; compare the replicas with \

@@ -109,6 +109,8 @@ pub(super) struct Replica {
     /// The WAL has released entries up to this index.
     pub(super) released: u64,
     pub(super) checkpoint: Option<Checkpoint>,
+    /// A checkpoint is wanted once the partly applied entry is done.
+    pub(super) awaits_checkpoint: bool,
     /// Bytes logged or installed since the last checkpoint began.
     pub(super) dirty_bytes: u64,
     /// Its part of `Shard::uncommitted_bytes`.
@@ -191,6 +193,7 @@ impl Replica {
             checkpointed: Position::default(),
             released: assign.log.released.index,
             checkpoint: None,
+            awaits_checkpoint: false,
             dirty_bytes: 0,
             uncommitted_bytes: 0,
             retained: VecDeque::new(),

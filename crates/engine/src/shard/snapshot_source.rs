@@ -58,6 +58,7 @@ impl Shard {
             return;
         }
         self.drain_raft();
+        self.finish_applying(group);
         let replica = self.replicas.get_mut(&group).filter(|replica| replica.is_readable());
         let (Some(replica), Some(meta)) = (replica, self.raft.snapshot_meta(GroupId(group))) else { return };
         let members = &meta.membership;

@@ -8,7 +8,7 @@ use api::jetstream::stream::Retention;
 use super::Stream;
 use super::flight::{Ack, Flight};
 use super::headers;
-use crate::command::{Command, CommandError, Rollup, Store, commands};
+use crate::command::{Command, CommandError, Rollup, Store, commands, offset_after};
 use crate::consumer::{Context, RemoveReason};
 use crate::effect::{Effect, Effects};
 use crate::outside::Outside;
@@ -32,12 +32,14 @@ pub(crate) enum ApplyError {
 }
 
 impl Stream {
-    /// Applies an entry of the log. Entries come in order, each once after the checkpoint that the stream was opened from.
-    pub fn apply(&mut self, outside: &mut dyn Outside, effects: &mut Effects, index: u64, entry: &Bytes) {
-        assert!(index > self.applied, "entry {index} after {}", self.applied);
-        if self.failed.is_some() {
-            return;
-        }
+    /// Applies the commands of an entry until one needs further steps.
+    pub(super) fn apply_entry(
+        &mut self,
+        outside: &mut dyn Outside,
+        effects: &mut Effects,
+        index: u64,
+        entry: &Bytes,
+    ) {
         let failed_lookups = self.store.integrity().failed_lookups;
         let mut ahead = commands(entry).map(|command| match command {
             Ok(Command::Store(store)) => store.subject,
@@ -54,12 +56,14 @@ impl Stream {
                 self.fail(effects, &error);
                 return;
             }
+            if self.steps.is_paused() {
+                self.pause_entry(index, entry.slice(offset_after(entry, at + 1)..));
+                break;
+            }
             self.handle_ordered_requests(outside, effects);
         }
-        if let Err(error) = self.check_lookups(failed_lookups) {
-            self.fail(effects, &error);
-            // The usual cause is a lack of file descriptors, so the owner should reopen the stream.
-            return self.failed.iter_mut().for_each(|failure| failure.is_shortage = true);
+        if !self.verify_lookups(effects, failed_lookups) || self.steps.is_paused() {
+            return;
         }
         self.applied = index;
         self.changed = true;
@@ -72,6 +76,15 @@ impl Stream {
         }
     }
 
+    /// Fails the stream and returns false if an index read has failed since the store counted `before` failures.
+    pub(super) fn verify_lookups(&mut self, effects: &mut Effects, before: u64) -> bool {
+        let Err(error) = self.check_lookups(before) else { return true };
+        self.fail(effects, &error);
+        // The usual cause is a lack of file descriptors, so the owner should reopen the stream.
+        self.failed.iter_mut().for_each(|failure| failure.is_shortage = true);
+        false
+    }
+
     fn apply_command(
         &mut self,
         outside: &mut dyn Outside,
@@ -79,6 +92,7 @@ impl Stream {
         command: &Command<'_>,
     ) -> Result<(), ApplyError> {
         let flight = if self.leading { self.flights.pop() } else { None };
+        self.steps.begin_command();
         self.bare &= matches!(command, Command::Update { .. });
         match command {
             Command::Store(store) => self.apply_store(outside, effects, (store, flight))?,
@@ -96,13 +110,17 @@ impl Stream {
                 }
             }
             Command::Purge { filter, below, keep } => {
-                let purged = self.apply_purge(outside, effects, (filter, *below, *keep))?;
-                answer_request(effects, flight, Ok(Response::Purged(purged)));
+                let before = self.store.state().messages;
+                self.apply_purge(outside, effects, (filter, *below, *keep))?;
+                self.then_answer(outside, effects, flight, move |stream, _, effects, flight| {
+                    answer_request(effects, flight, Ok(Response::Purged(before - stream.state().messages)));
+                })?;
             }
             Command::Update { config, version } => {
                 self.apply_config(outside, effects, config, *version)?;
-                let info = self.info(outside);
-                answer_request(effects, flight, Ok(Response::Stream(Box::new(info))));
+                self.then_answer(outside, effects, flight, |stream, outside, effects, flight| {
+                    answer_request(effects, flight, Ok(Response::Stream(Box::new(stream.info(outside)))));
+                })?;
             }
             _ => self.apply_consumers(outside, effects, (command, flight))?,
         }
@@ -124,9 +142,10 @@ impl Stream {
             if republish { self.store.subject_state(subject).map_or(0, |state| state.last) } else { 0 };
         if sequence <= self.opened_at {
             // It is there already, or was lost with damage that was told.
-        } else if kept {
+        } else if kept && self.discarded.is_none() {
             self.store.append(Append { sequence, timestamp, subject, headers, payload, expiry })?;
         } else {
+            self.discarded = self.discarded.map(|count| count + u64::from(kept));
             self.store.skip_to(sequence, timestamp)?;
         }
         self.remember_id(store);
@@ -136,14 +155,17 @@ impl Stream {
         match traits.rollup {
             Rollup::None => {}
             Rollup::Subject => {
-                let filter = Filter::one(subject);
-                self.purge_up_to(outside, effects, (&filter, sequence - 1, RemoveReason::Purged))?;
+                self.purge_up_to(
+                    outside,
+                    effects,
+                    (Filter::one(subject), sequence - 1, RemoveReason::Purged),
+                )?;
             }
             Rollup::All => {
-                self.purge_up_to(outside, effects, (&Filter::All, sequence - 1, RemoveReason::Purged))?;
+                self.purge_up_to(outside, effects, (Filter::All, sequence - 1, RemoveReason::Purged))?
             }
         }
-        if traits.schedule && kept {
+        if traits.schedule && kept && self.discarded.is_none() {
             self.schedules.insert(subject, sequence, (headers, timestamp));
         }
         if traits.scheduler {
@@ -237,33 +259,6 @@ impl Stream {
             self.schedules.remove(&removed.subject, sequence);
             self.held.forget(sequence);
         }))
-    }
-
-    /// Removes all that match up to a sequence and tells the consumers.
-    pub(crate) fn purge_up_to(
-        &mut self,
-        outside: &mut dyn Outside,
-        effects: &mut Effects,
-        what: (&Filter, u64, RemoveReason),
-    ) -> Result<(), StoreError> {
-        let (filter, up_to, reason) = what;
-        let mut gone: Vec<Removed> = Vec::new();
-        // Consumers handle the purge of all subjects in one step, whatever the number of messages.
-        let one_by_one = *filter != Filter::All && !self.consumers.is_empty();
-        self.store.purge(filter, up_to, &mut |removed| {
-            self.schedules.remove(&removed.subject, removed.sequence);
-            self.held.forget(removed.sequence);
-            if one_by_one {
-                gone.push(removed);
-            }
-        })?;
-        gone.sort_unstable_by_key(|removed| removed.sequence);
-        let (consumers, mut ctx) = self.split(outside, effects);
-        consumers.removed_many(&mut ctx, &gone, reason);
-        if *filter == Filter::All {
-            consumers.purged(&mut ctx, up_to);
-        }
-        Ok(())
     }
 
     /// The consumers, and the rest of the stream as they may see it.

@@ -401,20 +401,16 @@ impl Stream {
                 }
                 if let Some((result, before)) = updated {
                     result?;
-                    self.sweep(outside, effects, (&before, None))?;
+                    self.sweep(outside, effects, (before, None))?;
                 }
-                self.answer_pauses(outside, effects, *id);
-                self.answer_info(outside, effects, (*id, flight));
+                let id = *id;
+                self.then_answer(outside, effects, flight, move |stream, outside, effects, flight| {
+                    stream.answer_pauses(outside, effects, id);
+                    stream.answer_info(outside, effects, (id, flight));
+                })?;
             }
             Command::ResetConsumer { id, sequence } => {
-                self.apply_reset(outside, effects, (*id, *sequence))?;
-                if let Some(Flight::Consumers(Some(_))) = &flight {
-                    let info = self.info_of(outside, effects, *id);
-                    let info = info.ok_or_else(|| ErrorCode::CONSUMER_NOT_FOUND.into());
-                    let answer =
-                        info.map(|info| Response::Reset { info: Box::new(info), sequence: *sequence });
-                    answer_request(effects, flight, answer);
-                }
+                self.apply_reset(outside, effects, (*id, *sequence), flight)?;
             }
             Command::ForgetConsumer { id } => {
                 let (consumers, mut ctx) = self.split(outside, effects);
@@ -423,7 +419,9 @@ impl Stream {
             }
             Command::DeleteConsumer { id } => {
                 self.apply_deletion(outside, effects, *id)?;
-                answer_request(effects, flight, Ok(Response::Done));
+                self.then_answer(outside, effects, flight, |_, _, effects, flight| {
+                    answer_request(effects, flight, Ok(Response::Done));
+                })?;
             }
             Command::Consumer { id, bytes } => {
                 let live = flight.is_some();
@@ -433,8 +431,7 @@ impl Stream {
                     let applied = applied
                         .map_err(|error| ApplyError::Consumer { id: *id, reason: error.to_string() })?;
                     self.latest.note_time(applied.time);
-                    self.remove_acked(outside, effects, (*id, &applied))?;
-                    self.apply_letters(outside, effects, (*id, &applied))?;
+                    self.apply_acks(outside, effects, (*id, applied))?;
                 }
             }
             _ => {}
@@ -448,15 +445,25 @@ impl Stream {
         outside: &mut dyn Outside,
         effects: &mut Effects,
         (id, start): (u64, u64),
+        flight: Option<Flight>,
     ) -> Result<(), ApplyError> {
         let (consumers, mut ctx) = self.split(outside, effects);
         let reset = consumers.call(&mut ctx, id, |consumer, ctx| {
             consumer.reset(ctx, start).map(|()| consumer.filter().clone())
         });
         if let Some(filter) = reset.transpose()? {
-            self.sweep(outside, effects, (&filter, Some(id)))?;
+            self.sweep(outside, effects, (filter, Some(id)))?;
         }
-        Ok(self.release_consumer(outside, effects, id)?)
+        self.release_consumer(outside, effects, id)?;
+        self.then_answer(outside, effects, flight, move |stream, outside, effects, flight| {
+            if let Some(Flight::Consumers(Some(_))) = &flight {
+                let info = stream.info_of(outside, effects, id);
+                let info = info.ok_or_else(|| ErrorCode::CONSUMER_NOT_FOUND.into());
+                let answer = info.map(|info| Response::Reset { info: Box::new(info), sequence: start });
+                answer_request(effects, flight, answer);
+            }
+        })?;
+        Ok(())
     }
 
     /// A consumer goes, and with it the messages that only it needed.
@@ -470,7 +477,7 @@ impl Stream {
         let (consumers, mut ctx) = self.split(outside, effects);
         if let Some(consumer) = consumers.remove(&mut ctx, id, leading) {
             let filter: Filter = consumer.filter().clone();
-            self.sweep(outside, effects, (&filter, Some(id)))?;
+            self.sweep(outside, effects, (filter, Some(id)))?;
         }
         self.release_consumer(outside, effects, id)?;
         if self.facts.config.retention == Retention::Interest && self.consumers.is_empty() {

@@ -37,6 +37,8 @@ const EXPIRE_PER_TIMEOUT: usize = 16_384;
 const EXPIRE_WITHIN: Duration = Duration::from_secs(1);
 /// Length of an id in a run.
 const SEEN_BYTES: usize = 32;
+/// Disk space per id. A checkpoint stores each record twice, and the old file remains while a new one is written.
+const ID_DISK_BYTES: u64 = 4 * SEEN_BYTES as u64;
 
 type Digest = [u8; 16];
 
@@ -94,6 +96,11 @@ impl Dedupe {
     /// Estimated memory of the window.
     pub(crate) fn bytes(&self) -> u64 {
         self.order.len() as u64 * ID_MEMORY_BYTES
+    }
+
+    /// Estimated disk space of the window in a file stream's checkpoints.
+    pub(crate) fn disk_bytes(&self) -> u64 {
+        self.order.len() as u64 * ID_DISK_BYTES
     }
 
     /// Remembers the id of a message.

@@ -3,7 +3,6 @@
 use std::collections::VecDeque;
 
 use super::Publish;
-use super::long_purge::LongPurge;
 use crate::limits::Limits;
 use crate::request::{Request, Token};
 
@@ -17,15 +16,13 @@ const BYTES_MAX: usize = 128 << 20;
 pub(super) enum Deferred {
     Publish(Publish),
     Request(Token, Box<Request>),
-    /// A purge in progress. It is always the first, and holds up the others.
-    Purge(Token, Box<LongPurge>),
 }
 
 impl Deferred {
     fn size(&self) -> usize {
         match self {
             Self::Publish(publish) => publish.subject.len() + publish.headers.len() + publish.payload.len(),
-            Self::Request(..) | Self::Purge(..) => 0,
+            Self::Request(..) => 0,
         }
     }
 }
@@ -35,23 +32,23 @@ impl Deferred {
 pub(super) struct Backlog {
     queue: VecDeque<Deferred>,
     bytes: usize,
+    /// A command is partly applied, so all input waits.
+    pub(super) is_held: bool,
 }
 
 impl Backlog {
     #[inline]
     pub(super) fn is_empty(&self) -> bool {
-        self.queue.is_empty()
+        self.queue.is_empty() && !self.is_held
     }
 
     pub(super) fn is_full(&self, limits: &Limits) -> bool {
         self.queue.len() >= WAITING_MAX || self.bytes >= BYTES_MAX.min(limits.server.queue_bytes_max)
     }
 
-    pub(super) fn purge_mut(&mut self) -> Option<(Token, &mut LongPurge)> {
-        match self.queue.front_mut() {
-            Some(Deferred::Purge(token, purge)) => Some((*token, purge)),
-            _ => None,
-        }
+    pub(super) fn take_all(&mut self) -> VecDeque<Deferred> {
+        self.bytes = 0;
+        std::mem::take(&mut self.queue)
     }
 
     pub(super) fn push_back(&mut self, deferred: Deferred) {

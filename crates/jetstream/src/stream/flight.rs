@@ -84,12 +84,13 @@ struct Subject {
 #[derive(Debug, Default)]
 pub(crate) struct Flights {
     queue: VecDeque<Flight>,
-    pushed: u64,
     last_message: u64,
     last_sequence: u64,
     messages: u64,
     bytes: u64,
     removals: usize,
+    /// A removal has left the queue, but is only partly applied.
+    pub(super) is_removing: bool,
     consumers: usize,
     /// Commands of consumers.
     states: usize,
@@ -127,7 +128,7 @@ impl Flights {
     /// Will something in flight remove messages? Then what the store says of a subject may not be what it will say.
     #[inline]
     pub(crate) fn has_removals(&self) -> bool {
-        self.removals > 0
+        self.removals > 0 || self.is_removing
     }
 
     /// Will something in flight change the set of consumers?
@@ -161,17 +162,6 @@ impl Flights {
             Flight::Consumer => self.states += 1,
         }
         self.queue.push_back(flight);
-        self.pushed += 1;
-    }
-
-    /// The position after everything that is in flight now.
-    pub(crate) fn end(&self) -> u64 {
-        self.pushed
-    }
-
-    /// Whether everything before a position from [`Self::end`] is applied.
-    pub(crate) fn is_applied(&self, end: u64) -> bool {
-        self.pushed - self.queue.len() as u64 >= end
     }
 
     /// Nothing is in flight.

@@ -137,8 +137,10 @@ impl Stream {
         effects: &mut Effects,
         id: u64,
     ) -> Result<(), StoreError> {
-        let done = self.held.of_consumer(id);
-        self.release(outside, effects, (id, done))
+        self.then(outside, effects, move |stream, outside, effects| {
+            let done = stream.held.of_consumer(id);
+            stream.release(outside, effects, (id, done))
+        })
     }
 
     /// The limits count these messages again.

@@ -90,6 +90,7 @@ impl Stream {
         if !self.leading {
             return;
         }
+        self.relieve_backlog(outside, effects);
         let rest =
             if self.deferred.is_empty() { self.ingest(outside, effects, publish) } else { Some(publish) };
         let Some(publish) = rest else { return };
@@ -139,7 +140,6 @@ impl Stream {
                     }
                 }
                 Deferred::Request(token, request) => self.order_request(outside, effects, (token, *request)),
-                purge @ Deferred::Purge(..) => return self.deferred.push_front(purge),
             }
         }
     }
@@ -419,7 +419,9 @@ impl Stream {
         let rollup = if schedule { Rollup::Subject } else { rollup };
         let size = self.rules.stored_size(subject, &publish.headers, &publish.payload);
         self.check_id_memory(outside, known)?;
-        self.check_resources(outside, size + view.map_or(0, |view| view.bytes))?;
+        let with_batch = size + view.map_or(0, |view| view.bytes);
+        self.check_resources(outside, with_batch)?;
+        self.check_overhead(outside.limits(), subject, with_batch, ttl.is_some())?;
         if !self.check_room((subject, size), rollup, view)? {
             return Ok(Verdict::Wait);
         }

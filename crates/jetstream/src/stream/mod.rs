@@ -29,7 +29,7 @@ mod imported;
 pub(crate) mod info;
 mod ingest;
 mod latest;
-mod long_purge;
+mod overhead;
 mod purge;
 mod republish;
 mod request;
@@ -39,6 +39,7 @@ mod role;
 mod rules;
 mod schedule;
 mod sourced;
+mod steps;
 pub mod transfer;
 mod ttl;
 mod usage;
@@ -48,9 +49,9 @@ use std::sync::Arc;
 
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
-use api::jetstream::stream::{Retention, StreamConfig};
+use api::jetstream::stream::{Retention, Storage, StreamConfig};
 use store::disk::Failure;
-use store::stream::{Error as StoreError, State, StreamStore};
+use store::stream::{Error as StoreError, Overhead, State, StreamStore};
 use store::{Timestamp, stream};
 
 use crate::consumer::{Budget, Consumer};
@@ -74,9 +75,11 @@ use flight::{Flights, Notice};
 use held::Held;
 pub use ingest::Publish;
 use latest::Latest;
+pub use purge::check_purgeable;
 use rules::{Rules, compression};
 use schedule::Schedules;
 use sourced::Sources;
+use steps::Steps;
 use usage::Usage;
 
 /// A stream with its consumers.
@@ -91,6 +94,10 @@ pub struct Stream {
     acks: PubAcks,
     /// Log index of the newest entry applied.
     applied: u64,
+    /// What is left of a partly applied entry.
+    steps: Steps,
+    /// Messages that were skipped instead of stored, if the replay is followed by a purge.
+    discarded: Option<u64>,
     /// The store is not to be believed any more.
     failed: Option<Failure>,
     /// Sequences that were found lost since the store was opened.
@@ -187,6 +194,8 @@ impl Stream {
             consumers: Consumers::default(),
             schedules: Schedules::default(),
             applied: recovered.applied,
+            steps: Steps::default(),
+            discarded: None,
             failed: None,
             lost: BTreeSet::new(),
             stopped: None,
@@ -277,11 +286,6 @@ impl Stream {
         self.applied
     }
 
-    /// Entries up to this index hold nothing more for the stream: those of Raft itself are not handed to it, but a checkpoint covers them.
-    pub fn cover(&mut self, index: u64) {
-        self.applied = self.applied.max(index);
-    }
-
     /// Does this replica lead?
     pub fn is_leading(&self) -> bool {
         self.leading
@@ -360,19 +364,18 @@ impl Stream {
         }
         self.tell_damage(effects);
         self.watch_garbage(self.facts.now(outside), effects);
-        let has_budget = !budget.is_spent();
         let more_direct = self.continue_direct(effects, budget);
         if !self.leading {
             return more_direct;
         }
-        let more_purge = self.continue_purge(outside, effects, has_budget);
+        let is_applying = self.is_applying();
         let (consumers, mut ctx) = self.split(outside, effects);
-        let more = consumers.deliver(&mut ctx, budget);
+        let more = !is_applying && consumers.deliver(&mut ctx, budget);
         self.propose_states(effects);
         // Where acknowledgements remove messages, somebody may wait for the room.
         let removes = self.facts.config.retention != Retention::Limits && !self.flights.is_empty();
         effects.awaited |= removes || self.flights.is_awaited();
-        more || more_direct || more_purge
+        more || more_direct
     }
 
     /// Proposes what consumers did.
@@ -403,11 +406,15 @@ impl Stream {
         let usage = self.usage.get_or_insert_with(|| Usage::new(limits, storage, replicas));
         usage.set(self.store.state().bytes, self.consumers.len() as i64);
         usage.set_id_bytes(self.dedupe.bytes());
+        let overhead = self.store.overhead();
+        let id_bytes = if storage == Storage::File { self.dedupe.disk_bytes() } else { 0 };
+        usage.set_overhead(Overhead { disk: overhead.disk + id_bytes, ..overhead });
     }
 
     /// The store failed: nothing is believed and nothing accepted any more.
     pub(crate) fn fail(&mut self, effects: &mut Effects, cause: &dyn std::error::Error) {
         self.failed = Some(Failure::of(cause));
+        self.abandon_apply();
         let error = ErrorCode::STREAM_STORE_FAILED.because(cause);
         self.refuse_waiting(effects, &error, &error);
     }
@@ -425,11 +432,9 @@ impl Stream {
         for (token, _) in self.flights.take_requests() {
             effects.push(Effect::Reply(token, Err(to_requests.clone())));
         }
-        while let Some(deferred) = self.deferred.pop_front() {
+        for deferred in self.deferred.take_all() {
             match deferred {
-                Deferred::Request(token, _) | Deferred::Purge(token, _) => {
-                    effects.push(Effect::Reply(token, Err(to_requests.clone())))
-                }
+                Deferred::Request(token, _) => effects.push(Effect::Reply(token, Err(to_requests.clone()))),
                 Deferred::Publish(publish) => self.refuse(effects, publish.reply, to_messages),
             }
         }

@@ -6,6 +6,7 @@ use api::jetstream::request::{MsgGet, Purge};
 use api::jetstream::stream::{Retention, SEQUENCE_MAX, StreamConfig};
 
 use super::flight::Flight;
+use super::purge::check_purgeable;
 use super::{Deferred, Incoming, Stream, direct};
 use crate::command::Command;
 use crate::consumer::{Acknowledgement, FlowControlSubject};
@@ -38,6 +39,7 @@ impl Stream {
                 _ => effects.push(Effect::Reply(token, Err(refusal))),
             };
         }
+        self.relieve_backlog(outside, effects);
         if self.deferred.is_empty() {
             return self.order_request(outside, effects, (token, request));
         }
@@ -190,15 +192,7 @@ impl Stream {
 
     fn propose_purge(&mut self, effects: &mut Effects, token: Token, purge: &Purge) -> Result<(), ApiError> {
         check_purge(purge)?;
-        if self.facts.config.sealed {
-            return Err(ErrorCode::STREAM_SEALED.into());
-        }
-        if self.facts.config.deny_purge {
-            return Err(ErrorCode::STREAM_PURGE_FAILED.because("stream purge not permitted"));
-        }
-        if self.begin_long_purge(token, purge) {
-            return Ok(());
-        }
+        check_purgeable(&self.facts.config)?;
         let filter = purge.filter.as_bytes();
         if (filter.is_empty() || filter == b">") && purge.seq > 0 {
             // A purge may use up sequences that no message had.

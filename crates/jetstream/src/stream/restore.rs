@@ -98,6 +98,9 @@ pub enum RestoreError {
     /// The life that a message asks for cannot be read.
     #[error("failed to parse message TTL: {}", .0.description)]
     Ttl(ApiError),
+    /// The stream's indexes do not fit into memory or onto the disk.
+    #[error("{}", .0.description)]
+    Overhead(ApiError),
     /// The archive ended early.
     #[error("EOF")]
     Truncated,
@@ -377,6 +380,8 @@ impl Restore {
         let known = Known::parse(headers);
         let ttl = known.ttl.map(Ttl::parse).transpose().map_err(|code| RestoreError::Ttl(code.into()))?;
         let own = ttl.map_or(Expiry::MaxAge, |ttl| ttl.expiry(timestamp));
+        // The message's own bytes are held already.
+        stream.check_overhead(outside.limits(), subject, 1, ttl.is_some()).map_err(RestoreError::Overhead)?;
         self.last = sequence;
         // A source goes on behind what the archive has of it, whatever becomes of the message here.
         if !stream.positions.is_empty() {
@@ -393,7 +398,7 @@ impl Restore {
                 stream.schedules.insert(subject, sequence, (headers, timestamp));
             }
             if self.legacy.is_none() {
-                stream.enforce_limits(outside, effects, subject)?;
+                stream.enforce_limits_now(outside, effects, subject)?;
             }
             stream.settle(outside);
         }

@@ -11,9 +11,10 @@ use crate::consumer::{Applied, RemoveReason};
 use crate::effect::Effects;
 use crate::outside::Outside;
 
-/// A publish displaces few messages. Beyond this many, a limit was lowered and consumers are told in batches.
+/// A publish displaces few messages. Beyond this many, a limit was lowered and consumers are told in a batch.
 const SINGLE_REMOVALS_MAX: usize = 16;
-const BATCH_REMOVALS_MAX: usize = 16_384;
+/// Subjects whose counts are read for the cost of one removal.
+const SUBJECTS_PER_REMOVAL: u64 = 8;
 
 /// A limit that is one.
 fn limit(value: i64) -> Option<u64> {
@@ -28,10 +29,70 @@ impl Stream {
         effects: &mut Effects,
         subject: &[u8],
     ) -> Result<(), StoreError> {
-        if let Some(max) = limit(self.facts.config.max_msgs_per_subject) {
-            self.enforce_subject(outside, effects, (subject, max))?;
+        // This is `in_steps`, except that the subject is copied only for a later step.
+        if self.steps.is_paused() || !self.enforce_step(outside, effects, subject)? {
+            let subject = Box::<[u8]>::from(subject);
+            self.steps.push(move |stream, outside, effects| stream.enforce_step(outside, effects, &subject));
+        }
+        Ok(())
+    }
+
+    /// The same in one step, for a stream that is being restored and has no log yet.
+    pub(crate) fn enforce_limits_now(
+        &mut self,
+        outside: &mut dyn Outside,
+        effects: &mut Effects,
+        subject: &[u8],
+    ) -> Result<(), StoreError> {
+        self.steps.set_allowance(u64::MAX);
+        self.enforce_limits(outside, effects, subject)
+    }
+
+    /// Returns false if the allowance ran out, as do the steps below.
+    fn enforce_step(
+        &mut self,
+        outside: &mut dyn Outside,
+        effects: &mut Effects,
+        subject: &[u8],
+    ) -> Result<bool, StoreError> {
+        if let Some(max) = limit(self.facts.config.max_msgs_per_subject)
+            && !self.enforce_subject(outside, effects, (subject, max))?
+        {
+            return Ok(false);
         }
         self.enforce_totals(outside, effects)
+    }
+
+    /// Enforces the limit of the subjects from `start` on, and moves `start` to where the next step begins.
+    fn enforce_subjects(
+        &mut self,
+        outside: &mut dyn Outside,
+        effects: &mut Effects,
+        start: &mut Box<[u8]>,
+        max: u64,
+    ) -> Result<bool, StoreError> {
+        let (mut full, mut next) = (Vec::<Box<[u8]>>::new(), None);
+        let (work_max, mut work, mut read) =
+            (self.steps.allowance().saturating_mul(SUBJECTS_PER_REMOVAL), 0, 0);
+        self.store.for_each_count(start, &mut |subject, messages| {
+            if work >= work_max {
+                next = Some(subject.into());
+                return false;
+            }
+            if messages > max {
+                full.push(subject.into());
+            }
+            (work, read) = (work + 1 + messages.saturating_sub(max) * SUBJECTS_PER_REMOVAL, read + 1);
+            true
+        });
+        for subject in full {
+            if !self.enforce_subject(outside, effects, (&subject, max))? {
+                next = Some(subject);
+                break;
+            }
+        }
+        self.steps.spend(read / SUBJECTS_PER_REMOVAL);
+        Ok(next.map(|next| *start = next).is_none())
     }
 
     fn enforce_subject(
@@ -39,7 +100,7 @@ impl Stream {
         outside: &mut dyn Outside,
         effects: &mut Effects,
         what: (&[u8], u64),
-    ) -> Result<(), StoreError> {
+    ) -> Result<bool, StoreError> {
         let (subject, max) = what;
         // What is held does not count.
         let max = match self.held.is_empty() {
@@ -51,23 +112,30 @@ impl Stream {
                 false => Some(state.first),
                 true => self.first_free(&Filter::one(subject), state.first)?,
             };
-            let Some(first) = first else { return Ok(()) };
+            let Some(first) = first else { break };
+            if !self.steps.take() {
+                return Ok(false);
+            }
             if !self.remove(outside, effects, (first, false, RemoveReason::Limits))? {
                 // As below: what cannot be read is not found.
-                return Ok(());
+                break;
             }
         }
-        Ok(())
+        Ok(true)
     }
 
-    fn enforce_totals(&mut self, outside: &mut dyn Outside, effects: &mut Effects) -> Result<(), StoreError> {
+    fn enforce_totals(
+        &mut self,
+        outside: &mut dyn Outside,
+        effects: &mut Effects,
+    ) -> Result<bool, StoreError> {
         let config = &self.facts.config;
         if config.discard == Discard::New {
-            return Ok(());
+            return Ok(true);
         }
         let (messages_max, bytes_max) = (limit(config.max_msgs), limit(config.max_bytes));
         if messages_max.is_none() && bytes_max.is_none() {
-            return Ok(());
+            return Ok(true);
         }
         let (mut count, mut batch) = (0, Vec::new());
         loop {
@@ -81,21 +149,20 @@ impl Stream {
             } else {
                 None
             };
+            let must_wait = first.is_some() && !self.steps.take();
+            let first = first.filter(|_| !must_wait);
             // An unreadable message is not found, and asking again would not end.
             let removed = first.map(|first| self.remove_from_store(first, false)).transpose()?.flatten();
             let (consumers, mut ctx) = self.split(outside, effects);
             let Some(removed) = removed else {
                 consumers.removed_many(&mut ctx, &batch, RemoveReason::Limits);
-                return Ok(());
+                return Ok(!must_wait);
             };
             count += 1;
             if count <= SINGLE_REMOVALS_MAX {
                 consumers.removed(&mut ctx, &removed, RemoveReason::Limits);
-                continue;
-            }
-            batch.push(removed);
-            if batch.len() == BATCH_REMOVALS_MAX {
-                consumers.removed_many(&mut ctx, &std::mem::take(&mut batch), RemoveReason::Limits);
+            } else {
+                batch.push(removed);
             }
         }
     }
@@ -119,22 +186,16 @@ impl Stream {
         if before.retention != self.facts.config.retention {
             let (consumers, mut ctx) = self.split(outside, effects);
             consumers.retention_changed(&mut ctx);
-            self.sweep(outside, effects, (&Filter::All, None))?;
+            self.sweep(outside, effects, (Filter::All, None))?;
         }
         if let Some(max) = limit(self.facts.config.max_msgs_per_subject) {
-            let mut full: Vec<Box<[u8]>> = Vec::new();
-            self.store.for_each_subject(&Filter::All, &mut |subject, state| {
-                if state.messages > max {
-                    full.push(subject.into());
-                }
-                true
-            });
-            for subject in &full {
-                self.enforce_subject(outside, effects, (subject, max))?;
-            }
+            let mut start = Box::default();
+            self.in_steps(outside, effects, move |stream, outside, effects| {
+                stream.enforce_subjects(outside, effects, &mut start, max)
+            })?;
         }
-        self.enforce_totals(outside, effects)?;
-        self.update_sources(outside, effects)
+        self.in_steps(outside, effects, Self::enforce_totals)?;
+        self.then(outside, effects, Self::update_sources)
     }
 
     /// On an interest stream: must this message stay? `without` is a consumer that does not wait for a letter about it any more; with another filter
@@ -143,30 +204,34 @@ impl Stream {
         self.held.is_held_but_by(without, sequence) || self.consumers.needs(sequence, subject)
     }
 
-    /// Removes what a consumer was the last one to need.
-    pub(crate) fn remove_acked(
+    /// Removes what a consumer was the last one to need, then updates the messages held for dead letters.
+    pub(crate) fn apply_acks(
         &mut self,
         outside: &mut dyn Outside,
         effects: &mut Effects,
-        what: (u64, &Applied),
+        what: (u64, Applied),
     ) -> Result<(), StoreError> {
         let (id, applied) = what;
         let retention = self.facts.config.retention;
-        if retention == Retention::Limits {
-            return Ok(());
-        }
-        for range in &applied.acked {
-            let state = self.store.state();
-            let first = (*range.start()).max(state.first_sequence);
-            let last = (*range.end()).min(state.last_sequence);
-            for sequence in first..=last {
-                let Some(subject) = self.store.subject_of(sequence)? else { continue };
-                if retention == Retention::WorkQueue || !self.is_needed(sequence, &subject, Some(id)) {
-                    self.remove(outside, effects, (sequence, false, RemoveReason::Acked))?;
+        let (mut done, mut from) = (0, 0);
+        self.in_steps(outside, effects, move |stream, outside, effects| {
+            while let Some(range) = applied.acked.get(done).filter(|_| retention != Retention::Limits) {
+                let state = stream.store.state();
+                let first = (*range.start()).max(state.first_sequence).max(from);
+                for sequence in first..=(*range.end()).min(state.last_sequence) {
+                    if !stream.steps.take() {
+                        from = sequence;
+                        return Ok(false);
+                    }
+                    let Some(subject) = stream.store.subject_of(sequence)? else { continue };
+                    if retention == Retention::WorkQueue || !stream.is_needed(sequence, &subject, Some(id)) {
+                        stream.remove(outside, effects, (sequence, false, RemoveReason::Acked))?;
+                    }
                 }
+                (done, from) = (done + 1, 0);
             }
-        }
-        Ok(())
+            stream.apply_letters(outside, effects, (id, &applied)).map(|()| true)
+        })
     }
 
     /// On an interest stream: removes what nobody needs among what the filter lets through, perhaps after a consumer is gone.
@@ -174,19 +239,22 @@ impl Stream {
         &mut self,
         outside: &mut dyn Outside,
         effects: &mut Effects,
-        what: (&Filter, Option<u64>),
+        what: (Filter, Option<u64>),
     ) -> Result<(), StoreError> {
         let (filter, gone) = what;
         if self.facts.config.retention != Retention::Interest {
             return Ok(());
         }
-        let mut from = self.store.state().first_sequence;
-        while let Some(message) = self.store.next(filter, from)? {
-            if !self.is_needed(message.sequence, &message.subject, gone) {
-                self.remove(outside, effects, (message.sequence, false, RemoveReason::Acked))?;
+        let mut from = 0;
+        self.in_steps(outside, effects, move |stream, outside, effects| {
+            let found = stream.search_step(&filter, from, u64::MAX)?;
+            for sequence in found.sequences {
+                let subject = stream.store.subject_of(sequence)?;
+                if subject.is_some_and(|subject| !stream.is_needed(sequence, &subject, gone)) {
+                    stream.remove(outside, effects, (sequence, false, RemoveReason::Acked))?;
+                }
             }
-            from = message.sequence + 1;
-        }
-        Ok(())
+            Ok(found.next.map(|next| from = next).is_none())
+        })
     }
 }

@@ -20,9 +20,11 @@ impl Stream {
     /// Makes this replica the leader. Every entry of its log must be applied, and from now on every proposal
     /// must be applied in order until `follow` is called.
     pub fn lead(&mut self, outside: &mut dyn Outside, effects: &mut Effects) {
-        if std::mem::replace(&mut self.leading, true) {
+        if self.leading {
             return;
         }
+        self.finish_apply(outside, effects);
+        self.leading = true;
         let state = self.store.state();
         // A mirror's timestamps come from the clock of its origin.
         let stored = state.last_timestamp.filter(|_| self.facts.config.mirror.is_none());
@@ -107,6 +109,7 @@ impl Stream {
     /// Ends this replica while the stream lives on: steps down and refunds its usage, without advisories.
     pub fn close(&mut self, outside: &mut dyn Outside, effects: &mut Effects) {
         self.follow(outside, effects);
+        self.abandon_apply();
         self.usage = None;
         self.closed = true;
     }

@@ -303,6 +303,7 @@ impl Stream {
         let size = self.rules.stored_size(&publish.subject, &publish.headers, &publish.payload);
         self.check_id_memory(outside, &known)?;
         self.check_resources(outside, size)?;
+        self.check_overhead(outside.limits(), &publish.subject, size, ttl.is_some())?;
         if !self.check_room((&publish.subject, size), rollup, None)? {
             return Ok(Verdict::Wait);
         }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use api::jetstream::stream::Storage;
+use store::stream::Overhead;
 
 use crate::limits::{AccountUsage, Limits, ServerUsage};
 use crate::waiting::replace;
@@ -18,12 +19,22 @@ pub(super) struct Usage {
     bytes: u64,
     consumers: i64,
     id_bytes: u64,
+    overhead: Overhead,
 }
 
 impl Usage {
     pub(super) fn new(limits: &Limits, storage: Storage, replicas: usize) -> Self {
         let (server, account) = (Arc::clone(&limits.server_usage), Arc::clone(&limits.account_usage));
-        Self { server, account, storage, replicas, bytes: 0, consumers: 0, id_bytes: 0 }
+        Self {
+            server,
+            account,
+            storage,
+            replicas,
+            bytes: 0,
+            consumers: 0,
+            id_bytes: 0,
+            overhead: Overhead::default(),
+        }
     }
 
     /// Whether it charges the right counters. A reload or a stream update can select others.
@@ -38,6 +49,18 @@ impl Usage {
         let before = std::mem::replace(&mut self.id_bytes, bytes);
         replace(&self.server.waiting.id_bytes, before, bytes);
         replace(&self.account.id_bytes, before, bytes);
+    }
+
+    /// Sets what the stream takes in addition to the bytes that the API reports.
+    pub(super) fn set_overhead(&mut self, after: Overhead) {
+        let before = std::mem::replace(&mut self.overhead, after);
+        if before.memory != after.memory {
+            self.server.overhead.replace(Storage::Memory, before.memory, after.memory);
+            replace(&self.account.index_bytes, before.memory, after.memory);
+        }
+        if before.disk != after.disk {
+            self.server.overhead.replace(Storage::File, before.disk, after.disk);
+        }
     }
 
     pub(super) fn set(&mut self, bytes: u64, consumers: i64) {
@@ -58,5 +81,6 @@ impl Drop for Usage {
     fn drop(&mut self) {
         self.set(0, 0);
         self.set_id_bytes(0);
+        self.set_overhead(Overhead::default());
     }
 }

@@ -23,7 +23,7 @@ fn largest_entry(bench: &Bench) -> usize {
 }
 
 /// How many answers have this text.
-fn answers_with(effects: &[Effect], text: &str) -> usize {
+pub(crate) fn answers_with(effects: &[Effect], text: &str) -> usize {
     let has = |payload: &[u8]| String::from_utf8_lossy(payload).contains(text);
     effects
         .iter()
@@ -223,13 +223,12 @@ fn purge(bench: &mut Bench, request: &str) {
 
 #[test]
 fn a_large_purge_takes_one_step_per_turn_and_later_input_waits() {
-    for (request, purged, steps) in [("{}", 36_000, 3), (r#"{"filter":"s.1","keep":100}"#, 17_900, 2)] {
+    for (request, purged) in [("{}", 36_000), (r#"{"filter":"s.1","keep":100}"#, 17_900)] {
         let mut bench = Bench::with(r#""max_msgs":-1"#);
         (0..36_000)
             .for_each(|number| bench.publish(["s.0", "s.1"][number % 2], Bytes::new(), Bytes::new(), None));
         bench.settle();
         bench.checkpoint();
-        let entries = bench.log.len();
         purge(&mut bench, request);
         bench.publish("s.1", Bytes::new(), Bytes::new(), None);
         bench.request(Request::StreamInfo(StreamInfoDetails::default()));
@@ -239,7 +238,7 @@ fn a_large_purge_takes_one_step_per_turn_and_later_input_waits() {
             _ => None,
         });
         assert_eq!(Vec::from_iter(answers), [purged, 36_001 - purged]);
-        assert_eq!(bench.log.len() - entries, steps + 1);
+        assert!(bench.largest_step < 8200, "{}", bench.largest_step);
         assert_eq!(bench.replayed().state(), bench.stream.state());
     }
 }

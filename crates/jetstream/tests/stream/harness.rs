@@ -76,6 +76,8 @@ pub(crate) struct Bench {
     pub(crate) holding: bool,
     pub(crate) disk: FaultDisk,
     pub(crate) config: StreamConfig,
+    /// The most messages that left the stream in one call.
+    pub(crate) largest_step: u64,
     token: u64,
 }
 
@@ -114,6 +116,7 @@ impl Bench {
             holding: false,
             disk,
             config,
+            largest_step: 0,
             token: 0,
         }
     }
@@ -130,6 +133,7 @@ impl Bench {
     pub(crate) fn settle(&mut self) -> Vec<Effect> {
         let mut done = Vec::new();
         loop {
+            self.measure(Stream::continue_apply);
             let mut budget = Budget { messages: 100, bytes: 1 << 20 };
             let more = self.stream.turn(&mut self.world, &mut self.effects, &mut budget);
             done.extend(self.effects.queue.drain(..));
@@ -137,17 +141,28 @@ impl Bench {
                 self.held.push(self.effects.proposal.split().freeze());
             }
             if self.holding || self.held.is_empty() {
-                if !more {
+                if !more && !self.stream.is_applying() {
                     return done;
                 }
                 continue;
             }
-            for entry in std::mem::take(&mut self.held) {
-                let index = self.log.last().map_or(0, |(index, _)| *index) + 1;
-                self.log.push((index, entry.clone()));
-                self.stream.apply(&mut self.world, &mut self.effects, index, &entry);
-            }
+            self.commit();
         }
+    }
+
+    /// Commits the held entries and begins to apply them.
+    pub(crate) fn commit(&mut self) {
+        for entry in std::mem::take(&mut self.held) {
+            let index = self.log.last().map_or(0, |(index, _)| *index) + 1;
+            self.log.push((index, entry.clone()));
+            self.measure(|stream, world, effects| stream.begin_apply(world, effects, index, &entry));
+        }
+    }
+
+    fn measure(&mut self, call: impl FnOnce(&mut Stream, &mut dyn Outside, &mut Effects)) {
+        let before = self.stream.state().messages;
+        call(&mut self.stream, &mut self.world, &mut self.effects);
+        self.largest_step = self.largest_step.max(before.saturating_sub(self.stream.state().messages));
     }
 
     pub(crate) fn publish(&mut self, subject: &str, headers: Bytes, payload: Bytes, reply: Option<&str>) {

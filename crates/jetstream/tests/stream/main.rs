@@ -11,4 +11,5 @@ mod model;
 mod replicated;
 mod script;
 mod speed;
+mod steps;
 mod transfer;

@@ -2,7 +2,7 @@
 //!
 //! The reserve is a preallocated file. When an operation fails for lack of space, the file shrinks and the
 //! operation is repeated. Syncs are never repeated. The last quarter is kept for the WAL, because every
-//! deletion has to be logged. On a file system that cannot preallocate, the reserve has no effect.
+//! deletion has to be logged. Checkpoints may use half of that, because only they free a stream's blocks. On a file system that cannot preallocate, the reserve has no effect.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -10,6 +10,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use super::{Disk, File, Open, Result};
 
+/// The name of a stream's checkpoint file, without the extension of its temporary copy.
+const CHECKPOINT: &str = "checkpoint";
 /// The reserve is released in this many steps.
 const STEPS: u64 = 32;
 
@@ -70,7 +72,13 @@ impl ReserveDisk {
 impl Reserve {
     /// The part of the reserve that operations on `path` must leave.
     fn floor(&self, path: &Path) -> u64 {
-        if path.starts_with(&self.wal_dir) { 0 } else { self.bytes_max / 4 }
+        if path.starts_with(&self.wal_dir) {
+            0
+        } else if path.file_stem().is_some_and(|name| name == CHECKPOINT) {
+            self.bytes_max / 8
+        } else {
+            self.bytes_max / 4
+        }
     }
 
     fn retry<T>(&self, floor: u64, operation: impl Fn() -> Result<T>) -> Result<T> {
@@ -192,6 +200,15 @@ mod tests {
         block.set_len(0).unwrap();
         assert!(disk.refill(500));
         assert_eq!(volume.used(), 500);
+    }
+
+    #[test]
+    fn a_checkpoint_can_be_written_when_blocks_cannot() {
+        let (_, disk) = volume();
+        let [block, checkpoint] =
+            ["/1.blk", "/checkpoint.new"].map(|path| disk.open(Path::new(path), Open::Create).unwrap());
+        assert!(block.write_at(&[1; 900], 0).is_ok() && block.write_at(&[1], 900).is_err());
+        assert!(checkpoint.write_at(&[1; 50], 0).is_ok() && checkpoint.write_at(&[1], 50).is_err());
     }
 
     #[test]

@@ -20,7 +20,8 @@ use std::ops::RangeInclusive;
 use bytes::Bytes;
 
 pub use file::{
-    Above, BLOCK_BYTES_DEFAULT, BLOCK_BYTES_MAX, BLOCK_BYTES_MIN, Cache, Compression, FileOptions, FileStore,
+    Above, BLOCK_BYTES_DEFAULT, BLOCK_BYTES_MAX, BLOCK_BYTES_MIN, CHECKPOINT, Cache, Compression,
+    FileOptions, FileStore,
 };
 pub use memory::MemoryStore;
 pub use snapshot::{Integrity, ReplicaStore, Snapshot};
@@ -148,6 +149,27 @@ pub struct Removed {
     pub bytes: u64,
 }
 
+/// The result of one step of a search.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Matches {
+    /// Ascending.
+    pub sequences: Vec<u64>,
+    /// Where the search continues; `None` if it is complete.
+    pub next: Option<u64>,
+}
+
+/// A search step may examine this many messages for each one that it may return.
+const EXAMINED_PER_MATCH: usize = 8;
+
+/// Estimated bytes that a store takes in addition to [`State::bytes`].
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Overhead {
+    /// In memory, without caches.
+    pub memory: u64,
+    /// On disk, without checkpoint items and deleted messages.
+    pub disk: u64,
+}
+
 /// Part of a stream that could not be read back.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Damage {
@@ -168,7 +190,7 @@ impl Damage {
 
     /// Whether messages or checkpoint records are lost. A damaged index, for one, can be rebuilt.
     pub fn is_loss(&self) -> bool {
-        self.sequences.is_some() || self.file == file::CHECKPOINT
+        self.sequences.is_some() || self.file == CHECKPOINT
     }
 
     /// The same finding on a replica, where the sequences are not lost.
@@ -256,6 +278,9 @@ pub trait StreamStore: ReplicaStore + fmt::Debug + Send {
     /// Counters.
     fn state(&self) -> State;
 
+    /// What its indexes take. Costs nothing to ask.
+    fn overhead(&self) -> Overhead;
+
     /// Subjects, some tens of them, of messages that are about to be stored. Changes nothing, but may make that faster.
     fn expect(&self, subjects: &mut dyn Iterator<Item = &[u8]>);
 
@@ -286,6 +311,13 @@ pub trait StreamStore: ReplicaStore + fmt::Debug + Send {
 
     /// Number of messages in the range of sequences that the filter lets through.
     fn count(&self, filter: &Filter, range: RangeInclusive<u64>) -> Result<u64, Error>;
+
+    /// Finds the first messages of the range that match the filter: at most `max`, which is at least one, with work
+    /// proportional to `max`. An incomplete search always advances, even if it found nothing.
+    fn search(&self, filter: &Filter, range: RangeInclusive<u64>, max: usize) -> Result<Matches, Error>;
+
+    /// Calls `visit` with each subject from `start` on, in byte order, and its message count, until it returns false.
+    fn for_each_count(&self, start: &[u8], visit: &mut dyn FnMut(&[u8], u64) -> bool);
 
     /// Sequence of the first message at or after the time; one past the last sequence if there is none.
     fn sequence_at(&self, time: Timestamp) -> Result<u64, Error>;

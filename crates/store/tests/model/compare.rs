@@ -38,6 +38,9 @@ pub(crate) fn sample(store: &dyn StreamStore, model: &Model, subjects: &Subjects
     assert_eq!(store.deleted(at, max), model.deleted(at, max), "from {at}, {max} at most");
     times(store, model, numbers, max);
     for_each_subject(store, model, filter, max + 1);
+    if max == 0 {
+        search(store, model, filter, (at.min(other), at.max(other)), 1 << (2 * numbers.below(6)));
+    }
     let literal = subjects.literal(numbers);
     let expected = model.subjects(&Filter::one(&literal)).first().map(|(_, state)| *state);
     assert_eq!(store.subject_state(&literal), expected);
@@ -71,7 +74,11 @@ pub(crate) fn everything(
             );
         }
         by_filter(store, model, filter, u64::MAX);
+        for max in [1, 7, usize::MAX] {
+            search(store, model, filter, (0, u64::MAX), max);
+        }
     }
+    for_each_count(store, model, &subjects.literal(numbers));
     for (subject, expected) in model.subjects(&Filter::All) {
         assert_eq!(store.subject_state(&subject), Some(expected));
     }
@@ -100,6 +107,30 @@ fn by_filter(store: &dyn StreamStore, model: &Model, filter: &Filter, at: u64) {
 fn count(store: &dyn StreamStore, model: &Model, filter: &Filter, (start, end): (u64, u64)) {
     let (counted, expected) = (store.count(filter, start..=end).unwrap(), model.count(filter, start..=end));
     assert_eq!(counted, expected, "{filter:?} in {start}..={end}");
+}
+
+/// The steps of a search together find exactly the matching messages.
+fn search(store: &dyn StreamStore, model: &Model, filter: &Filter, (start, end): (u64, u64), max: usize) {
+    let (mut found, mut next) = (Vec::new(), Some(start));
+    while let Some(from) = next {
+        let step = store.search(filter, from..=end, max).unwrap();
+        assert!(step.sequences.len() <= max && step.next.is_none_or(|next| next > from), "{step:?}");
+        found.extend(step.sequences);
+        next = step.next;
+    }
+    let mut expected = model.sequences();
+    expected.retain(|at| (start..=end).contains(at) && filter.matches(&model.load(*at).unwrap().subject));
+    assert_eq!(found, expected, "{filter:?} in {start}..={end}, {max} per step");
+}
+
+fn for_each_count(store: &dyn StreamStore, model: &Model, start: &[u8]) {
+    let mut found = Vec::new();
+    store.for_each_count(start, &mut |subject, messages| {
+        found.push((subject.to_vec(), messages));
+        true
+    });
+    let later = model.subjects(&Filter::All).into_iter().filter(|(subject, _)| &subject[..] >= start);
+    assert_eq!(found, Vec::from_iter(later.map(|(subject, state)| (subject, state.messages))));
 }
 
 fn for_each_subject(store: &dyn StreamStore, model: &Model, filter: &Filter, max: usize) {

@@ -106,6 +106,8 @@ impl Server {
                 clustered: config.clustered,
                 memory_bytes_max: 1 << 30,
                 storage_bytes_max: 1 << 30,
+                // Replicas pause their removals at different points, and must still agree.
+                step_removals_max: [1, 3, 8192][self.index % 3],
                 ..ServerLimits::default()
             },
             ..Settings::default()

@@ -329,6 +329,7 @@ impl Stream {
         };
         let size = self.rules.stored_size(&publish.subject, &publish.headers, &publish.payload);
         self.check_resources(outside, size)?;
+        self.check_overhead(outside.limits(), &publish.subject, size, expiry != Expiry::MaxAge)?;
         let traits = Traits { rollup, scheduler: true, ..Traits::default() };
         let plan = Plan { traits, expiry, headers: None, payload: None, value: None };
         self.propose(effects, now, (publish, None), (plan, Ack::None));
@@ -346,7 +347,7 @@ impl Stream {
         let (Some(scheduler), Some(next)) = (known.scheduler, known.schedule_next) else { return Ok(()) };
         if next == PURGE {
             let filter = Filter::one(scheduler);
-            return self.purge_up_to(outside, effects, (&filter, u64::MAX, RemoveReason::Purged));
+            return self.purge_up_to(outside, effects, (filter, u64::MAX, RemoveReason::Purged));
         }
         let time = std::str::from_utf8(next).ok().and_then(|text| text.parse::<api::Time>().ok());
         if let Some(time) = time {

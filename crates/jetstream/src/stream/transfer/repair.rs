@@ -107,6 +107,7 @@ impl Stream {
         if let Some(failure) = &self.failed {
             return Err(StoreError::Failed { reason: failure.reason.to_string() });
         }
+        assert!(!self.is_applying(), "the state of a partly applied entry must not be saved or sent");
         if self.needs_rebuild() {
             return Err(StoreError::Failed {
                 reason: "this replica lost data and must be rebuilt".to_owned(),

@@ -25,13 +25,16 @@ pub(super) struct Group {
 impl Group {
     /// Each replica is opened with its own configuration. The first one leads, and nothing is committed yet.
     pub(super) fn new(configs: [StreamConfig; REPLICAS]) -> Self {
-        let replicas = configs.map(|config| {
+        let mut replicas = configs.map(|config| {
             let mut replica = Bench::follower(config);
             replica.holding = true;
             replica.world.limits.server.clustered = true;
             replica.stream.set_replicated(true);
             replica
         });
+        // The state must not depend on where a replica pauses its removals.
+        replicas[0].world.limits.server.step_removals_max = 1;
+        replicas[1].world.limits.server.step_removals_max = 3;
         let mut group =
             Self { replicas, leader: 0, output: Vec::new(), log: Vec::new(), digests: Vec::new() };
         group.elect(0, 0);

@@ -36,6 +36,7 @@ mod remove;
 mod replica;
 mod scan;
 mod scrub;
+mod search;
 mod select;
 mod shared;
 mod snapshot;
@@ -54,18 +55,27 @@ use bytes::Bytes;
 
 pub use cache::Cache;
 pub use options::{Above, BLOCK_BYTES_DEFAULT, BLOCK_BYTES_MAX, BLOCK_BYTES_MIN, Compression, FileOptions};
-pub(super) use shared::CHECKPOINT;
+pub use shared::CHECKPOINT;
 
 use blocks::Blocks;
 use checkpoint::Checkpoints;
 
 use super::subjects::SubjectIndex;
 use super::{
-    Append, CheckpointDone, CheckpointJob, Damage, Error, Expiry, Filter, Message, Recovered, Removed, State,
-    StreamStore, SubjectState,
+    Append, CheckpointDone, CheckpointJob, Damage, Error, Expiry, Filter, Matches, Message, Overhead,
+    Recovered, Removed, State, StreamStore, SubjectState,
 };
 use crate::Timestamp;
 use crate::disk::Disk;
+
+/// Memory for a message with its own TTL.
+const EXPIRY_MEMORY_BYTES: u64 = 32;
+/// Disk space for that TTL, in the record and in the index.
+const EXPIRY_DISK_BYTES: u64 = 20;
+/// Index bytes per message: its position and subject, and its sequence if the block has gaps.
+const SLOT_DISK_BYTES: u64 = 12;
+/// A block and its index each leave half a page of the file system unused.
+const BLOCK_DISK_BYTES: u64 = 4096;
 
 /// Messages of one stream in a directory of its own. See the module.
 #[derive(Debug)]
@@ -147,6 +157,21 @@ impl StreamStore for FileStore {
         }
     }
 
+    fn overhead(&self) -> Overhead {
+        let (subjects, blocks) = (self.subjects.len() as u64, self.blocks.list.len() as u64);
+        let expiries = self.expiries.len() as u64;
+        // Each block's index lists the subjects that occur in it.
+        let names = self.messages.min(subjects * blocks);
+        let name_bytes = 1 + self.subjects.literal_bytes().div_ceil(subjects.max(1));
+        Overhead {
+            memory: self.subjects.estimated_memory() + expiries * EXPIRY_MEMORY_BYTES,
+            disk: self.messages * SLOT_DISK_BYTES
+                + names * name_bytes
+                + expiries * EXPIRY_DISK_BYTES
+                + blocks.saturating_sub(1) * BLOCK_DISK_BYTES,
+        }
+    }
+
     fn expect(&self, subjects: &mut dyn Iterator<Item = &[u8]>) {
         self.subjects.expect(subjects);
     }
@@ -211,6 +236,14 @@ impl StreamStore for FileStore {
 
     fn count(&self, filter: &Filter, range: RangeInclusive<u64>) -> Result<u64, Error> {
         self.count_in(filter, range)
+    }
+
+    fn search(&self, filter: &Filter, range: RangeInclusive<u64>, max: usize) -> Result<Matches, Error> {
+        self.search_blocks(filter, self.narrow_range(filter, range, max), max)
+    }
+
+    fn for_each_count(&self, start: &[u8], visit: &mut dyn FnMut(&[u8], u64) -> bool) {
+        self.subjects.for_each_count(start, visit);
     }
 
     fn sequence_at(&self, time: Timestamp) -> Result<u64, Error> {

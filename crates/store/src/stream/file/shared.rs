@@ -18,7 +18,7 @@ pub(super) const KEY: &str = "key";
 /// Its replacement while it is being written.
 pub(super) const KEY_NEW: &str = "key.new";
 /// Name of the file that holds the checkpoints.
-pub(in crate::stream) const CHECKPOINT: &str = "checkpoint";
+pub const CHECKPOINT: &str = "checkpoint";
 /// Its replacement while it is being written.
 pub(super) const CHECKPOINT_NEW: &str = "checkpoint.new";
 const BLOCK_SUFFIX: &str = ".blk";

@@ -22,13 +22,19 @@ use self::by_subject::BySubject;
 use self::page::{Lifetime, Slot};
 use self::pages::Pages;
 use super::{
-    Append, CheckpointDone, CheckpointJob, Compression, Damage, Error, Expiry, Filter, Message, Removed,
-    State, StreamStore, SubjectState,
+    Append, CheckpointDone, CheckpointJob, Compression, Damage, Error, Expiry, Filter, Matches, Message,
+    Overhead, Removed, State, StreamStore, SubjectState,
 };
 use crate::Timestamp;
 
 /// What a message costs beside its subject, headers and payload, as users see it.
 const MESSAGE_OVERHEAD: u64 = 16;
+/// What it really costs: its slot, its place in its subject's list and its share of a page.
+const MESSAGE_BYTES: u64 = size_of::<Slot>() as u64 + 10;
+/// The fixed cost of the list of a subject with more than two messages.
+const LIST_BYTES: u64 = 96;
+/// The cost of a message's own TTL.
+const EXPIRY_BYTES: u64 = 64;
 
 /// Messages of one stream that live as long as the process. Its checkpoints hold nothing: they always succeed, and there is nothing to open.
 #[derive(Debug, Default)]
@@ -113,6 +119,17 @@ impl StreamStore for MemoryStore {
         }
     }
 
+    fn overhead(&self) -> Overhead {
+        let (index, messages) = (self.subjects.index(), self.pages.messages());
+        let subjects = index.len() as u64;
+        let lists = subjects.min(messages.saturating_sub(subjects) / 2);
+        let memory = index.estimated_memory()
+            + messages * (MESSAGE_BYTES - MESSAGE_OVERHEAD)
+            + lists * LIST_BYTES
+            + self.ttls.len() as u64 * EXPIRY_BYTES;
+        Overhead { memory, disk: 0 }
+    }
+
     fn expect(&self, subjects: &mut dyn Iterator<Item = &[u8]>) {
         self.subjects.index().expect(subjects);
     }
@@ -180,6 +197,17 @@ impl StreamStore for MemoryStore {
 
     fn count(&self, filter: &Filter, range: RangeInclusive<u64>) -> Result<u64, Error> {
         Ok(if range.is_empty() { 0 } else { self.count_in(filter, &range) })
+    }
+
+    fn search(&self, filter: &Filter, range: RangeInclusive<u64>, max: usize) -> Result<Matches, Error> {
+        if range.is_empty() {
+            return Ok(Matches::default());
+        }
+        Ok(self.search_subjects(filter, &range, max).unwrap_or_else(|| self.search_pages(filter, range, max)))
+    }
+
+    fn for_each_count(&self, start: &[u8], visit: &mut dyn FnMut(&[u8], u64) -> bool) {
+        self.subjects.index().for_each_count(start, visit);
     }
 
     fn sequence_at(&self, time: Timestamp) -> Result<u64, Error> {

@@ -5,7 +5,7 @@ use std::ops::{ControlFlow, RangeInclusive};
 
 use super::MemoryStore;
 use super::page::Slot;
-use crate::stream::{Filter, SubjectId};
+use crate::stream::{EXAMINED_PER_MATCH, Filter, Matches, SubjectId};
 
 /// Messages and subjects that are looked at in the first turn.
 const FIRST_TURN: usize = 64;
@@ -169,6 +169,44 @@ impl MemoryStore {
         }
         found.sort_unstable();
         Some(found)
+    }
+
+    /// All matches in a range that is not empty, if `max` index lookups find at most `max`.
+    pub(super) fn search_subjects(
+        &self,
+        filter: &Filter,
+        range: &RangeInclusive<u64>,
+        max: usize,
+    ) -> Option<Matches> {
+        if *filter == Filter::All || filter.lookup_cost() > max {
+            return None;
+        }
+        let mut sequences = Vec::new();
+        let is_complete = self.subjects.index().for_each_id_within(filter, max, &mut |id, _| {
+            let first = self.subjects.next(id, *range.start());
+            let own = std::iter::successors(first, |sequence| self.subjects.next(id, sequence + 1));
+            let room = (max - sequences.len()).saturating_add(1);
+            sequences.extend(own.take_while(|sequence| sequence <= range.end()).take(room));
+            sequences.len() <= max
+        });
+        (is_complete && sequences.len() <= max).then(|| {
+            sequences.sort_unstable();
+            Matches { sequences, next: None }
+        })
+    }
+
+    /// One step of a search that examines the messages in order.
+    pub(super) fn search_pages(&self, filter: &Filter, range: RangeInclusive<u64>, max: usize) -> Matches {
+        let mut sequences = Vec::new();
+        for (examined, (sequence, slot)) in self.pages.scan(range).enumerate() {
+            if sequences.len() == max || examined / EXAMINED_PER_MATCH == max {
+                return Matches { sequences, next: Some(sequence) };
+            }
+            if filter.matches(slot.subject_bytes()) {
+                sequences.push(sequence);
+            }
+        }
+        Matches { sequences, next: None }
     }
 
     /// The messages at or before `up_to` that the filter lets through, in no order.

@@ -31,6 +31,9 @@ const DISTANCE: usize = 8;
 /// An index of fewer subjects is in the processor's caches anyway.
 const EXPECT_MIN: usize = 4096;
 
+/// Memory per subject outside the table's records: its bucket, its place in the order and the head of its bytes.
+const SUBJECT_BYTES: usize = 22;
+
 /// Bytes that several subjects start with.
 #[derive(Debug, Default)]
 struct Prefix {
@@ -70,6 +73,10 @@ pub struct SubjectIndex {
     /// By number. Number 0 is empty and always there once something is.
     prefixes: Vec<Prefix>,
     free_prefixes: Vec<u32>,
+    /// Total length of all subjects.
+    literal_bytes: usize,
+    /// The same with each shared prefix counted once.
+    stored_bytes: usize,
 }
 
 impl SubjectIndex {
@@ -204,6 +211,8 @@ impl SubjectIndex {
             self.order.remove(position, &known);
         }
         let (spelling, state) = self.table.remove(id);
+        self.literal_bytes -= literal.len();
+        self.stored_bytes -= self.tails.get(spelling.tail).len();
         self.tails.release(spelling.tail);
         self.leave_prefix(spelling.prefix);
         self.tidy_tails();
@@ -250,6 +259,8 @@ impl SubjectIndex {
         let id = self.table.next_number();
         let start = self.prefixes[prefix as usize].bytes.len();
         self.prefixes[prefix as usize].users += 1;
+        self.literal_bytes += literal.len();
+        self.stored_bytes += literal.len() - start;
         let tail = self.tails.store(id, &literal[start..]);
         self.table.insert(Spelling { prefix, tail }, state, hash);
         let known = Known { table: &self.table, tails: &self.tails, prefixes: &self.prefixes };
@@ -279,6 +290,7 @@ impl SubjectIndex {
             return best;
         }
         let prefix = Prefix { bytes: literal[..shared].into(), users: 0 };
+        self.stored_bytes += shared;
         if let Some(number) = self.free_prefixes.pop() {
             self.prefixes[number as usize] = prefix;
             return number;
@@ -298,9 +310,19 @@ impl SubjectIndex {
         let prefix = &mut self.prefixes[number as usize];
         prefix.users -= 1;
         if prefix.users == 0 && number != 0 {
-            prefix.bytes = Box::default();
+            self.stored_bytes -= std::mem::take(&mut prefix.bytes).len();
             self.free_prefixes.push(number);
         }
+    }
+
+    /// Total length of all subjects.
+    pub fn literal_bytes(&self) -> u64 {
+        self.literal_bytes as u64
+    }
+
+    /// An estimate of [`Self::memory`] in constant time, without the fixed cost of a small index.
+    pub fn estimated_memory(&self) -> u64 {
+        (self.table.record_bytes() + self.len() * SUBJECT_BYTES + self.stored_bytes) as u64
     }
 
     /// Bytes of memory that it takes from the allocator.

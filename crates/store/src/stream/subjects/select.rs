@@ -12,6 +12,7 @@ use crate::stream::{Filter, SubjectState};
 /// So many subjects are read together.
 const AHEAD: usize = 16;
 /// So many subjects in a row that do not match are walked over before the next that could is looked up.
+/// This applies per pattern, because the lookup has to consider each of them.
 const WALK: usize = 16;
 
 /// Subjects that are next to each other in order.
@@ -134,6 +135,21 @@ impl SubjectIndex {
         !matches!(done, ControlFlow::Break(Stop::Budget))
     }
 
+    /// Calls `visit` with each subject from `start` on, in byte order, and its message count, until it returns false.
+    pub fn for_each_count(&self, start: &[u8], visit: &mut dyn FnMut(&[u8], u64) -> bool) {
+        let (mut position, mut bytes) = (self.seek(start), Vec::new());
+        while let Some((ids, next)) = self.order.run(position) {
+            position = next;
+            for id in ids {
+                bytes.clear();
+                self.append_bytes(*id, &mut bytes);
+                if !visit(&bytes, self.state(*id).messages) {
+                    return;
+                }
+            }
+        }
+    }
+
     /// Does the filter let every subject through? May say no where that would take long to find out.
     pub fn lets_all_through(&self, filter: &Filter) -> bool {
         let Filter::Any(patterns) = filter else { return true };
@@ -194,7 +210,7 @@ impl SubjectIndex {
                     }
                     missed += 1;
                 }
-                if missed >= WALK.max(patterns.len()) {
+                if missed >= WALK * patterns.len() {
                     missed = 0;
                     let nearest = patterns.iter().filter_map(|pattern| next_possible(&bytes, pattern)).min();
                     let Some(nearest) = nearest else { return ControlFlow::Continue(()) };

@@ -189,6 +189,12 @@ impl Table {
         self.len
     }
 
+    /// Bytes of records, links and counters, including the free ones that wait for reuse.
+    pub(super) fn record_bytes(&self) -> usize {
+        self.entries.len() * (size_of::<Entry>() + size_of::<Link>())
+            + self.listed.states.len() * size_of::<SubjectState>()
+    }
+
     /// Is the number that of a subject?
     #[inline]
     pub(super) fn is_used(&self, number: u32) -> bool {

@@ -186,6 +186,24 @@ fn a_subject_costs_about_forty_bytes_beside_its_own() {
 }
 
 #[test]
+fn the_memory_estimate_is_close_and_returns_to_zero() {
+    for (shape, subjects) in shapes(20_000) {
+        let mut index = filled(&subjects);
+        for round in 1..=2 {
+            let ratio = index.estimated_memory() as f64 / index.memory() as f64;
+            assert!((0.8..1.25).contains(&ratio), "{shape}, {round} messages each: {ratio}");
+            for (at, subject) in subjects.iter().enumerate() {
+                index.append(subject.as_bytes(), (round * subjects.len() + at) as u64 + 1);
+            }
+        }
+        for subject in &subjects {
+            index.forget(subject.as_bytes());
+        }
+        assert_eq!((index.estimated_memory(), index.literal_bytes()), (0, 0), "{shape}");
+    }
+}
+
+#[test]
 fn an_index_of_one_subject_is_small() {
     let index = filled(&["events.one".to_owned()]);
     assert!(index.memory() <= 1088, "{} bytes", index.memory());
