@@ -4,13 +4,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use protocol::client::encode;
-use routing::deliver::Deliver;
+use routing::deliver::{self, Deliver};
 use routing::interest::Count;
+use routing::random::Random;
 
 use super::client::Client;
 use super::congestion::{Congestion, Stall, paces_consumer};
 use super::sink::{Account, Sink, Subscription};
-use super::{Bus, Delivery, Handler, Message, Origin, trace};
+use super::{Bus, Delivery, Handler, Link, Message, Origin, latency, message_trace, trace};
 use crate::base::Tally;
 use crate::bus::accounts::deliver::import;
 use crate::bus::accounts::request_info;
@@ -31,7 +32,7 @@ pub(super) struct Dispatch<'a> {
     pub(super) account: &'a Account,
     /// Where the message entered this server.
     pub(super) origin: Origin<'a>,
-    pub(super) bus: &'a Bus,
+    pub(super) bus: &'a Arc<Bus>,
     /// The publisher's connection, if it disabled echo.
     pub(super) skip: Option<u64>,
     /// Leave slow receivers out instead of slowing the publisher.
@@ -47,6 +48,77 @@ pub(super) struct Dispatch<'a> {
 }
 
 impl Dispatch<'_> {
+    /// The same delivery with other headers.
+    pub(super) fn with_payload<'b>(&'b mut self, payload: &'b [u8], header_len: usize) -> Dispatch<'b> {
+        Dispatch {
+            message: Message { header_len, payload, ..self.message },
+            routed_by: self.routed_by,
+            account: self.account,
+            origin: self.origin,
+            bus: self.bus,
+            skip: self.skip,
+            drop_for_slow: self.drop_for_slow,
+            dirty: self.dirty,
+            tally: self.tally,
+            finished: self.finished,
+            stall: self.stall,
+        }
+    }
+
+    /// Publishes a latency measurement. It is flushed together with this message.
+    #[cold]
+    pub(super) fn publish(&mut self, report: &latency::Report) {
+        let subject = &*report.subject;
+        let (_, plan) = report.account.interest.plan(subject);
+        let mut dispatch = Dispatch {
+            message: Message { subject, reply: None, header_len: 0, payload: &report.payload },
+            routed_by: subject,
+            account: &report.account,
+            origin: Origin::Internal,
+            skip: None,
+            ..self.with_payload(b"", 0)
+        };
+        deliver::from_client(&plan, &mut Random::new(rand::random()), &mut dispatch);
+    }
+
+    /// Writes the message for a peer.
+    #[inline]
+    pub(super) fn forward(&mut self, route: &Arc<Link>, queues: &[&[u8]]) -> bool {
+        let appended = route.send(self.account.name(), &self.message, self.routed_by, queues);
+        if appended == Appended::Stall || route.is_paused(self.account.name(), self.routed_by) {
+            self.wait_for(Sink::Link(Arc::clone(route)), self.routed_by);
+        }
+        let sent = matches!(appended, Appended::Ok | Appended::Stall);
+        if sent {
+            self.dirty.mark(&route.out);
+            self.tally.routed.add(self.message.payload.len());
+        }
+        if latency::is_tracked(self.routed_by) {
+            self.report_response();
+        }
+        sent
+    }
+
+    /// Writes the message for a peer, which must not trace it. Stored and imported messages may carry a trace
+    /// destination for which no permission was checked in this account.
+    #[inline(never)]
+    pub(super) fn forward_untraced(&mut self, route: &Arc<Link>, queues: &[&[u8]]) -> bool {
+        if !message_trace::is_active(self.account, self.message.headers()) {
+            return self.forward(route, queues);
+        }
+        let (payload, header_len) = message_trace::disable(&self.message);
+        self.with_payload(&payload, header_len).forward(route, queues)
+    }
+
+    /// Sends the responder's half of a latency measurement to the requester's server.
+    #[cold]
+    fn report_response(&mut self) {
+        let (bus, Some(client)) = (self.bus, self.origin.client()) else { return };
+        if let Some(report) = bus.latency.responders.answered(bus, self.account, self.routed_by, client) {
+            self.publish(&report);
+        }
+    }
+
     /// Whether this is a stored message that crossed a service import on another server. Imports always add
     /// the request info header, and streams remove it before they store a message.
     fn was_imported_by_peer(&self) -> bool {
@@ -151,23 +223,17 @@ impl Deliver<Sink> for Dispatch<'_> {
                 }
                 is_accepted
             }
-            Sink::Import(taken) => import(self, taken),
+            Sink::Import(taken) => import(self, taken, &subscription.subject),
             Sink::Link(_) => false,
         }
     }
 
     fn route(&mut self, route: &Sink, queues: &[&[u8]]) -> bool {
         let Sink::Link(route) = route else { return false };
-        let appended = route.send(self.account.name(), &self.message, self.routed_by, queues);
-        if appended == Appended::Stall || route.is_paused(self.account.name(), self.routed_by) {
-            self.wait_for(Sink::Link(Arc::clone(route)), self.routed_by);
+        if self.message.header_len > 0 && matches!(self.origin, Origin::Internal) {
+            return self.forward_untraced(route, queues);
         }
-        let sent = matches!(appended, Appended::Ok | Appended::Stall);
-        if sent {
-            self.dirty.mark(&route.out);
-            self.tally.routed.add(self.message.payload.len());
-        }
-        sent
+        self.forward(route, queues)
     }
 }
 

@@ -1,6 +1,7 @@
 //! The interface through which services inside the server receive messages.
 
 use api::event::ClientInfo;
+use tokio::sync::oneshot;
 
 use super::accounts::request_info;
 use super::{Bus, Client, Link};
@@ -16,6 +17,14 @@ pub struct Message<'a> {
     pub header_len: usize,
     /// Headers and body.
     pub payload: &'a [u8],
+}
+
+impl<'a> Message<'a> {
+    /// The header block; empty for none.
+    #[inline]
+    pub fn headers(&self) -> &'a [u8] {
+        &self.payload[..self.header_len]
+    }
 }
 
 /// Where a message entered this server.
@@ -75,6 +84,27 @@ impl<'a> Delivery<'a> {
     }
 }
 
+/// How a stream would store a message.
+#[derive(Debug)]
+pub struct Accepted {
+    /// The subject after the stream's transform.
+    pub subject: Vec<u8>,
+    /// The stream has interest retention, and no consumer wants the message.
+    pub no_interest: bool,
+}
+
+/// How a stream would store a message, or why it would not.
+pub type StreamVerdict = Result<Accepted, String>;
+
+/// A stream's check of a traced message.
+#[derive(Debug)]
+pub struct StreamCheck {
+    /// The stream's name.
+    pub stream: String,
+    /// Closes without a value if the stream cannot check the message.
+    pub verdict: oneshot::Receiver<StreamVerdict>,
+}
+
 /// A subscriber inside the server.
 pub trait Handler: std::fmt::Debug + Send + Sync {
     /// An ID from [`Bus::next_id`]. Monitoring shows it as the connection ID.
@@ -83,6 +113,11 @@ pub trait Handler: std::fmt::Debug + Send + Sync {
     /// Handles a message on the publisher's thread, without blocking. Returns whether it was accepted; a
     /// request that no receiver accepts gets a "no responders" status.
     fn deliver(&self, delivery: &Delivery<'_>) -> bool;
+
+    /// Starts to check a traced message without storing it. Returns `None` unless the handler is a stream.
+    fn check(&self, _delivery: &Delivery<'_>) -> Option<StreamCheck> {
+        None
+    }
 
     /// Whether a client that has just published to this handler should pause.
     fn is_congested(&self) -> bool {

@@ -12,9 +12,11 @@ use routing::deliver::{self, Plan, PlanCache};
 use routing::random::Random;
 use subject::InvalidSubject;
 
+use super::accounts::deliver::Crossing;
 use super::congestion::{Congestion, Stall, is_congested, paces_consumer};
 use super::dispatch::{Dispatch, Finished, remove_finished};
-use super::{Account, Bus, Client, Handler, Lane, Link, Message, Origin, Sink, Subscription, sink};
+use super::message_trace::{self, Start, Trace};
+use super::{Account, Bus, Client, Handler, Lane, Link, Message, Origin, Sink, Subscription, latency, sink};
 use crate::base::Tally;
 use crate::transport::flush::DirtySet;
 use crate::transport::outbound::Outbound;
@@ -56,6 +58,8 @@ pub struct Publisher {
     drop_for_slow: bool,
     /// Joins the headers and body of an [`Envelope`].
     scratch: Vec<u8>,
+    /// The trace of the client's current message.
+    trace: Option<Box<Trace>>,
 }
 
 impl Publisher {
@@ -75,6 +79,7 @@ impl Publisher {
             stall: Stall::default(),
             drop_for_slow: false,
             scratch: Vec::new(),
+            trace: None,
         }
     }
 
@@ -105,7 +110,29 @@ impl Publisher {
     /// receivers.
     #[inline]
     pub fn send_from_client(&mut self, account: &Arc<Account>, client: &Client, message: Message<'_>) -> u32 {
+        if self.trace.is_some() {
+            return self.dispatch_traced(account, message, Origin::Client(client), peer::Queues::default());
+        }
         self.dispatch(account, message, message.subject, Origin::Client(client), peer::Queues::default())
+    }
+
+    /// Traces the next [`Self::send_from_client`]. The caller must then call [`Self::end_trace`].
+    pub fn begin_trace(&mut self, trace: Box<Trace>) {
+        self.trace = Some(trace);
+    }
+
+    /// Records why the client's message was refused, if it is traced.
+    pub fn trace_refusal(&mut self, reason: &str) {
+        if let Some(trace) = &mut self.trace {
+            trace.record_refusal(reason);
+        }
+    }
+
+    /// Publishes the current trace.
+    pub fn end_trace(&mut self) {
+        if let Some(trace) = self.trace.take() {
+            message_trace::finish(&Arc::clone(&self.bus), self, trace);
+        }
     }
 
     /// Counts a routed message and delivers it to local subscribers.
@@ -118,7 +145,39 @@ impl Publisher {
             None => (routed.subject, routed.reply),
         };
         let message = Message { subject, reply, header_len: routed.header_len, payload: routed.payload };
+        if let Some(reply) = reply.filter(|reply| latency::is_tracked(reply)) {
+            self.bus.latency.responders.arrived(reply);
+        }
+        if routed.header_len > 0 && self.trace_from_route(account, link, message, routed) {
+            return;
+        }
         self.dispatch(account, message, routed.subject, Origin::Route(link), routed.queues);
+    }
+
+    /// Handles a routed message if it requests a trace. Returns false if the caller must deliver it.
+    #[inline(never)]
+    fn trace_from_route(
+        &mut self,
+        account: &Arc<Account>,
+        link: &Link,
+        message: Message<'_>,
+        routed: &peer::Message<'_>,
+    ) -> bool {
+        let is_stored = message.reply.is_some_and(|reply| reply.starts_with(ack_reply::PREFIX));
+        if is_stored || !message_trace::may_request(account, message.headers()) {
+            return false;
+        }
+        match message_trace::start(&self.bus, account, Origin::Route(link), &message) {
+            // A routed message is not forwarded again, so there is nothing to disable.
+            Start::Untraced | Start::Disabled => false,
+            Start::Dropped => true,
+            Start::Traced(trace) => {
+                self.begin_trace(trace);
+                self.dispatch_traced(account, message, Origin::Route(link), routed.queues);
+                self.end_trace();
+                true
+            }
+        }
     }
 
     // Inlined so that the matches on `origin` are resolved at compile time.
@@ -130,6 +189,50 @@ impl Publisher {
         routed_by: &[u8],
         origin: Origin<'_>,
         queues: peer::Queues<'_>,
+    ) -> u32 {
+        self.with_dispatch(
+            account,
+            message,
+            routed_by,
+            origin,
+            #[inline(always)]
+            |plan, random, dispatch| match origin {
+                Origin::Route(_) => deliver::from_route(plan, queues, random, dispatch),
+                Origin::Client(_) | Origin::Internal => deliver::from_client(plan, random, dispatch),
+            },
+        )
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn dispatch_traced(
+        &mut self,
+        account: &Arc<Account>,
+        message: Message<'_>,
+        origin: Origin<'_>,
+        queues: peer::Queues<'_>,
+    ) -> u32 {
+        let mut trace = self.trace.take();
+        let receivers =
+            self.with_dispatch(account, message, message.subject, origin, |plan, random, dispatch| {
+                let mut traced = Crossing::first(dispatch, trace.as_deref_mut());
+                match origin {
+                    Origin::Route(_) => deliver::from_route(plan, queues, random, &mut traced),
+                    Origin::Client(_) | Origin::Internal => deliver::from_client(plan, random, &mut traced),
+                }
+            });
+        self.trace = trace;
+        receivers
+    }
+
+    #[inline(always)]
+    fn with_dispatch(
+        &mut self,
+        account: &Arc<Account>,
+        message: Message<'_>,
+        routed_by: &[u8],
+        origin: Origin<'_>,
+        deliver: impl FnOnce(&Plan<Sink>, &mut Random, &mut Dispatch<'_>) -> u32,
     ) -> u32 {
         self.select(account);
         let plan = self.plans.get(&account.interest, routed_by);
@@ -146,12 +249,7 @@ impl Publisher {
             finished: &mut self.finished,
             stall: &mut self.stall,
         };
-        let receivers = match origin {
-            Origin::Route(_) => deliver::from_route(plan, queues, &mut self.random, &mut dispatch),
-            Origin::Client(_) | Origin::Internal => {
-                deliver::from_client(plan, &mut self.random, &mut dispatch)
-            }
-        };
+        let receivers = deliver(plan, &mut self.random, &mut dispatch);
         if !self.finished.is_empty() {
             remove_finished(account, &mut self.finished);
             self.interest_changed = true;

@@ -68,8 +68,9 @@ impl RateLimits {
         before.values().for_each(|removed| removed.set_rate(Rate::default()));
     }
 
-    /// The throttle for a connection, or `None` if no limit applies to it.
-    pub fn throttle(&self, binding: &Binding) -> Option<Box<Throttle>> {
+    /// The throttle for a connection, or `None` if no limit applies to it. A message that has passed the
+    /// `previous` throttle is not counted again.
+    pub fn throttle(&self, binding: &Binding, previous: Option<&Throttle>) -> Option<Box<Throttle>> {
         let all = self.0.read();
         if all.is_empty() {
             return None;
@@ -77,7 +78,9 @@ impl RateLimits {
         let get = |user| all.get(&Scope { account: binding.account.name().to_owned(), user }).cloned();
         let of_user = binding.user.clone().and_then(|user| get(Some(user)));
         let limiters: Vec<_> = of_user.into_iter().chain(get(None)).collect();
-        (!limiters.is_empty()).then(|| Box::new(Throttle { limiters, passed: 0, pause: None }))
+        let is_paid = previous.is_some_and(|previous| previous.is_paid);
+        (!limiters.is_empty())
+            .then(|| Box::new(Throttle { limiters, bytes: 0, passed: 0, pause: None, is_paid }))
     }
 
     /// The limits in order of their scope.
@@ -166,21 +169,43 @@ impl Drop for Pause {
 #[derive(Debug)]
 pub struct Throttle {
     limiters: Vec<Arc<Limiter>>,
+    /// The size of the message.
+    bytes: usize,
     /// Limiters that the message has passed.
     passed: usize,
     pause: Option<Pause>,
+    /// Whether it has passed them all before its call of [`Self::admit`].
+    is_paid: bool,
 }
 
 impl Throttle {
-    /// Returns how long the message must wait. The caller repeats the call for the same message until it returns
-    /// `None`.
+    /// Whether a message may be published now. If not, offer it again once [`Self::resume`] returns `None`.
     #[inline(never)]
-    pub fn admit(&mut self, bytes: usize) -> Option<Duration> {
+    pub fn admit(&mut self, bytes: usize) -> bool {
+        self.prepay(bytes);
+        std::mem::take(&mut self.is_paid)
+    }
+
+    /// Counts the next message, unless that has already happened.
+    pub fn prepay(&mut self, bytes: usize) {
+        if !self.is_paid && !self.is_paused() {
+            self.bytes = bytes;
+            self.resume();
+        }
+    }
+
+    /// Whether the message has to wait.
+    pub fn is_paused(&self) -> bool {
+        self.pause.is_some()
+    }
+
+    /// Advances the message through the limits. Returns the time to wait, or `None` once it has passed them all.
+    pub fn resume(&mut self) -> Option<Duration> {
         let now = clock::now();
         while let Some(limiter) = self.limiters.get(self.passed) {
             let reserved =
                 self.pause.take().filter(|pause| pause.generation == limiter.generation.load(Relaxed));
-            if let Some(mut pause) = reserved.or_else(|| limiter.reserve(bytes, now)) {
+            if let Some(mut pause) = reserved.or_else(|| limiter.reserve(self.bytes, now)) {
                 pause.count_time(now);
                 if pause.until > now {
                     return Some(self.pause.insert(pause).until - now);
@@ -188,7 +213,7 @@ impl Throttle {
             }
             self.passed += 1;
         }
-        self.passed = 0;
+        (self.passed, self.is_paid) = (0, true);
         None
     }
 }

@@ -6,11 +6,13 @@ use api::event::ClientInfo;
 use bytes::Bytes;
 use engine::{Batch, Engine, Host, Job, Lane, Now, Outbound, RoutedPeer, Routes};
 use hashbrown::HashMap;
+use tokio::sync::oneshot;
 
 use super::threads;
 use super::wal_thread::WalThread;
 use super::workers::Workers;
 use crate::base::clock;
+use crate::bus::message_trace::{Accepted, StreamCheck};
 use crate::bus::{self, Account, Bus, Delivery, Envelope, FrameHandler, InterestObserver, Side};
 
 pub(super) struct BrokerHost {
@@ -109,6 +111,20 @@ struct EngineHandler {
     inner: Arc<dyn engine::Handler>,
 }
 
+impl EngineHandler {
+    #[inline]
+    fn message<'a>(&self, delivery: &Delivery<'a>) -> engine::Message<'a> {
+        // Another account must not choose the subject that a stream stores.
+        let bus::Message { subject, reply, header_len, payload } =
+            if delivery.imported && !self.inner.copies_stream() {
+                delivery.as_routed()
+            } else {
+                delivery.message
+            };
+        engine::Message { to: delivery.routed_by, subject, reply, header_len, payload }
+    }
+}
+
 impl std::fmt::Debug for EngineHandler {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "JetStream handler {}", self.id)
@@ -121,15 +137,21 @@ impl bus::Handler for EngineHandler {
     }
 
     fn deliver(&self, delivery: &Delivery<'_>) -> bool {
-        // Another account must not choose the subject that a stream stores.
-        let bus::Message { subject, reply, header_len, payload } =
-            if delivery.imported && !self.inner.copies_stream() {
-                delivery.as_routed()
-            } else {
-                delivery.message
-            };
-        let message = engine::Message { to: delivery.routed_by, subject, reply, header_len, payload };
-        self.inner.deliver(&message, delivery.origin.client_id())
+        self.inner.deliver(&self.message(delivery), delivery.origin.client_id())
+    }
+
+    fn check(&self, delivery: &Delivery<'_>) -> Option<StreamCheck> {
+        let (sender, verdict) = oneshot::channel();
+        let done = move |result: Result<engine::Preview, api::ApiError>| {
+            let accepted = result.map(|preview| Accepted {
+                subject: preview.subject.to_vec(),
+                no_interest: preview.no_interest,
+            });
+            // The trace may have been sent without waiting.
+            let _ = sender.send(accepted.map_err(|error| error.description));
+        };
+        let stream = self.inner.preview(&self.message(delivery), Box::new(done))?;
+        Some(StreamCheck { stream, verdict })
     }
 
     fn is_congested(&self) -> bool {

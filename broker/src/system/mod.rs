@@ -57,6 +57,7 @@ impl SystemService {
 
     /// Subscribes to requests and starts the periodic events. Does nothing without a system account.
     pub fn start(self: &Arc<Self>) {
+        crate::bus::latency::start(&self.bus);
         let Some(account) = self.bus.accounts.system() else { return };
         let (handler, queue) = queue::QueueHandler::new(self.bus.next_id(), QUEUE_MAX);
         let handler = Arc::new(handler);

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use api::jetstream::consumer::{AckPolicy, ConsumerConfig};
 use bytes::Bytes;
 use jetstream::consumer::AckSubject;
+use jetstream::stream::Publish;
 
 use crate::directory::{AccountEntry, StreamEntry};
-use crate::host::{Handler, Outgoing, Subscription};
+use crate::host::{Handler, Outgoing, Preview, PreviewReply, Subscription};
 use crate::input::{ShardInput, StreamInput};
 use crate::mailbox::Mailbox;
 use crate::message::{Ack, Inbound, Message};
@@ -85,9 +86,21 @@ fn enqueue(
 pub(crate) struct PublishHandler {
     pub(crate) mailbox: Arc<Mailbox<ShardInput>>,
     pub(crate) group: u64,
+    pub(crate) stream: Arc<StreamEntry>,
 }
 
 impl Handler for PublishHandler {
+    fn preview(&self, message: &Message<'_>, done: PreviewReply) -> Option<String> {
+        enqueue(&self.mailbox, self.group, message, |Inbound { subject, reply, headers, payload }| {
+            let publish = Publish { subject, reply, headers, payload };
+            StreamInput::Probe(Box::new(move |stream, outside| {
+                let result = stream.preview(outside, &publish);
+                done(result.map(|(subject, no_interest)| Preview { subject, no_interest }));
+            }))
+        });
+        Some(self.stream.name.to_string())
+    }
+
     fn is_congested(&self) -> bool {
         self.mailbox.is_congested()
     }

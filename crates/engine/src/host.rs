@@ -4,7 +4,9 @@ use std::any::Any;
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::ApiError;
 use api::event::ClientInfo;
+use bytes::Bytes;
 use store::Timestamp;
 
 use crate::message::{Message, Outbound};
@@ -19,12 +21,23 @@ pub struct Now {
     pub wall: Timestamp,
 }
 
+/// How a stream would store a message.
+#[derive(Debug)]
+pub struct Preview {
+    /// The subject after the stream's transform.
+    pub subject: Bytes,
+    /// The stream has interest retention, and no consumer wants the message.
+    pub no_interest: bool,
+}
+
 /// Work that waits for the disk.
 pub type Job = Box<dyn FnOnce() + Send>;
 /// Called when a waiting machine receives input.
 pub type Waker = Box<dyn Fn() + Send + Sync>;
 /// Called with the subject of a subscription that was added or removed.
 pub type InterestObserver = Box<dyn Fn(&[u8]) + Send + Sync>;
+/// Receives the result of [`Handler::preview`].
+pub type PreviewReply = Box<dyn FnOnce(Result<Preview, ApiError>) + Send>;
 /// The host's handle for a subscription.
 pub type Subscription = Box<dyn Any + Send>;
 
@@ -93,6 +106,12 @@ pub trait Handler: Send + Sync {
     /// Returns false if the message has no receiver, so that a requester gets "no responders". `client` is
     /// the local connection that published it.
     fn deliver(&self, message: &Message<'_>, client: Option<u64>) -> bool;
+
+    /// If the handler is a stream, asks it what it would do with the message, and returns its name. `reply` is
+    /// dropped if the stream is overloaded or no longer leads.
+    fn preview(&self, _message: &Message<'_>, _reply: PreviewReply) -> Option<String> {
+        None
+    }
 
     /// Whether publishers should pause, because the handler will soon refuse messages.
     fn is_congested(&self) -> bool {

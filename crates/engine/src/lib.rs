@@ -49,8 +49,8 @@ pub use directory::{AccountEntry, ApiCounters, ConsumerEntry, Directory, StreamE
 pub use handle::{Engine, MachineBuilder, Opened};
 pub use health::{Fault, Health, Progress, Report};
 pub use host::{
-    Handler, Host, InterestObserver, Job, Lane, Machine, Now, Publisher, RoutedPeer, Routes, Subscription,
-    Wait, Waker,
+    Handler, Host, InterestObserver, Job, Lane, Machine, Now, Preview, PreviewReply, Publisher, RoutedPeer,
+    Routes, Subscription, Wait, Waker,
 };
 pub use input::ShardView;
 pub use memory::waiting_max;

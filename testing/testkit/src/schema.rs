@@ -37,6 +37,8 @@ const EXCEPTIONS: &[(&str, &str)] = &[
     ("advisory.v1.consumer_group_", "/server: missing"),
     // What is asked in the system account names no client.
     ("advisory.v1.api_audit", "/client/acc: missing"),
+    // The schema calls this field `error`.
+    ("metric.v1.service_latency", "/description: unexpected"),
     // The schema has an error inside of the error.
     ("api.v1.consumer_unpin_response", "/error/error: missing"),
     // Neither server refuses a negative threshold as the limit of a stream's consumers; both keep it as it came.

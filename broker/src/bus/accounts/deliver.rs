@@ -4,16 +4,20 @@
 //! back. Both use a [`Dispatch`] that shares buffers and counters with the original one.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use api::event::ClientInfo;
-use routing::deliver::{self, Deliver};
-use routing::imports::{Import as RoutingImport, Shadow};
+use routing::deliver::{self, Deliver, Plan};
+use routing::imports::{Import as RoutingImport, Response, Shadow};
 use routing::random::Random;
+use routing::trace::{DESTINATION, headers};
 
 use super::request_info;
 use crate::base::clock;
 use crate::bus::dispatch::Dispatch;
-use crate::bus::{Account, Message, Sink, Subscription};
+use crate::bus::latency::{self, Failure, Measurement};
+use crate::bus::message_trace::{self, Trace};
+use crate::bus::{Account, Message, Origin, Sink, Subscription};
 
 /// An import with the broker's sink type.
 pub type Import = RoutingImport<Sink>;
@@ -24,6 +28,8 @@ type ServiceImport = routing::imports::ServiceImport<Sink>;
 const HOPS_MAX: usize = 16;
 /// Replies of pull consumers have to stay as they are: they name the message that is acknowledged.
 const ACK_PREFIX: &[u8] = b"$JS.ACK.";
+/// Time for which peers can return their traces from an exporting account.
+const TRACE_THRESHOLD: Duration = Duration::from_secs(10);
 
 /// A way from account to account that a message has gone, the last step first.
 struct Hop<'a> {
@@ -52,117 +58,254 @@ impl Hop<'_> {
     }
 }
 
-/// A message in an account that it came into from another one.
-struct Imported<'d, 'a> {
-    dispatch: Dispatch<'d>,
-    hop: Hop<'a>,
+/// The delivery of a message that has crossed a service import, or is traced, or both.
+pub(in crate::bus) struct Crossing<'c, 'd> {
+    dispatch: &'c mut Dispatch<'d>,
+    via: Option<&'c Hop<'c>>,
+    trace: Option<&'c mut Trace>,
 }
 
-impl Deliver<Sink> for Imported<'_, '_> {
-    fn local(&mut self, subscription: &Arc<Subscription>) -> bool {
-        match &subscription.sink {
-            Sink::Import(import) => match &**import {
-                Import::Service(service) => request(&mut self.dispatch, service, Some(&self.hop)),
-                Import::Responses => answer(&mut self.dispatch, Some(&self.hop)),
-                // Imported requests and responses are not forwarded to stream imports.
-                Import::Shadow(_) => false,
+impl<'c, 'd> Crossing<'c, 'd> {
+    /// The delivery in the account where the message arrived.
+    pub(in crate::bus) fn first(dispatch: &'c mut Dispatch<'d>, trace: Option<&'c mut Trace>) -> Self {
+        Self { dispatch, via: None, trace }
+    }
+
+    /// `pattern` is the subject of the import's subscription in this account.
+    fn import(&mut self, import: &Import, pattern: &[u8]) -> bool {
+        match import {
+            Import::Service(service) => self.request(service),
+            Import::Responses => self.answer(),
+            // Imported requests and responses are not forwarded to stream imports.
+            Import::Shadow(shadow) => self.via.is_none() && self.follow(shadow, pattern),
+        }
+    }
+
+    fn is_trace_only(&self) -> bool {
+        self.trace.as_ref().is_some_and(|trace| trace.is_only())
+    }
+
+    /// Forwards a request to the exporting account. False if it has no receiver there.
+    fn request(&mut self, service: &ServiceImport) -> bool {
+        if Hop::ends(self.via, service.export) {
+            return false;
+        }
+        let (Some(importer), Some(exporter)) = (service.importer(), service.exporter()) else { return false };
+        let mut random = Random::new(rand::random());
+        let (message, routed_by, bus) = (self.dispatch.message, self.dispatch.routed_by, self.dispatch.bus);
+        let Some(subject) = service.target(&exporter, routed_by, &mut random) else { return false };
+        if let Some(trace) = &mut self.trace {
+            trace.record_service_import(&exporter, routed_by, &subject);
+        }
+        let (_, plan) = exporter.interest.plan(&subject);
+        let measurement = self.sample(service, (&importer, &exporter), &mut random);
+        if (plan.is_empty() && measurement.is_none()) || (self.is_trace_only() && !service.allow_trace) {
+            return false;
+        }
+        let reply = message.reply.filter(|_| !self.is_trace_only());
+        let mut opened = reply.filter(|reply| !reply.starts_with(ACK_PREFIX)).map(|reply| {
+            exporter.responses.open(&exporter, service, (Arc::downgrade(&importer), reply), clock::now())
+        });
+        match (measurement, &mut opened) {
+            (Some(measurement), Some(opened)) => latency::track(bus, opened, measurement),
+            (Some(measurement), None) => self.dispatch.publish(&measurement.failed(bus, Failure::NoReply)),
+            (None, _) => {}
+        }
+        let share = self.via.map_or(service.share, |hop| hop.share);
+        let asks = request_info::Request {
+            importer: importer.name(),
+            reply: message.reply,
+            shared_first: share,
+            shared_here: service.share,
+            for_system: exporter.is_system(),
+        };
+        let requester = self.dispatch.origin.client().map(|client| request_info::Requester { client, bus });
+        let info = request_info::describe(requester, self.via.and_then(|hop| hop.info), &asks);
+        let (payload, header_len) = request_info::set(&message, &info);
+        let forwarded =
+            Message { reply: opened.as_deref().or(reply), header_len, payload: &payload, ..message };
+        let hop = Hop { export: service.export, share, info: Some(&info), previous: self.via };
+        let mut there = within(self.dispatch, &exporter, &subject, forwarded);
+        let is_delivered = match self.trace.as_deref_mut() {
+            Some(trace) if service.allow_trace => {
+                deliver_traced(&mut there, &plan, &hop, trace, (service, &importer, &exporter))
+            }
+            trace => deliver_untraced(&mut there, &plan, &hop, trace.is_some()),
+        };
+        if !is_delivered && let Some(reply) = &opened {
+            exporter.responses.forget(reply);
+            if latency::is_tracked(reply)
+                && let Some(report) = bus.latency.requests.undelivered(bus, &exporter, reply)
+            {
+                self.dispatch.publish(&report);
+            }
+        }
+        is_delivered
+    }
+
+    /// Starts a latency measurement if the export asks for one of this request.
+    fn sample(
+        &self,
+        service: &ServiceImport,
+        (importer, exporter): (&Arc<Account>, &Arc<Account>),
+        random: &mut Random,
+    ) -> Option<Measurement> {
+        let settings = service.latency.as_ref().filter(|_| !self.is_trace_only())?;
+        let Dispatch { message, origin, bus, .. } = &*self.dispatch;
+        let is_measurable = match message.reply {
+            Some(reply) => service.response == Response::Single && !reply.starts_with(ACK_PREFIX),
+            // A metric that reaches a measured service must not cause another metric.
+            None => !matches!(origin, Origin::Internal),
+        };
+        let headers = settings.sampling.select(message.headers(), random).filter(|_| is_measurable)?;
+        // A client of an earlier account in a chain has not agreed to this import's `share`.
+        let is_shared = service.share && self.via.is_none_or(|hop| hop.share);
+        let requester = match origin.client() {
+            Some(client) if is_shared => request_info::details(bus, client),
+            Some(client) => ClientInfo {
+                account: client
+                    .binding()
+                    .map(|binding| binding.account.name().to_owned())
+                    .unwrap_or_default(),
+                rtt: client.rtt().unwrap_or_default(),
+                ..ClientInfo::default()
             },
-            Sink::Handler(handler) => self.dispatch.offer(&**handler, true),
-            _ => self.dispatch.local(subscription),
+            None => ClientInfo { account: importer.name().to_owned(), ..ClientInfo::default() },
+        };
+        Some(Measurement {
+            exporter: Arc::clone(exporter),
+            importer: Arc::clone(importer),
+            reply: message.reply.unwrap_or_default().into(),
+            settings: Arc::clone(settings),
+            threshold: service.threshold,
+            requester,
+            headers,
+            started: clock::now(),
+        })
+    }
+
+    /// Forwards a response to the requesting account, including its subscribers on other servers. A trace ends here.
+    fn answer(&mut self) -> bool {
+        let Dispatch { message, routed_by: asked, account, origin, bus, .. } = *self.dispatch;
+        let (is_only, now) = (self.is_trace_only(), clock::now());
+        let answer = if is_only {
+            account.responses.peek(asked)
+        } else {
+            account.responses.take(asked, message.payload.is_empty(), now)
+        };
+        let Some(answer) = answer else { return false };
+        let Some(requestor) = answer.requestor.upgrade() else { return false };
+        if let Some(trace) = &mut self.trace {
+            trace.record_service_import(&requestor, asked, &answer.reply);
+        }
+        if is_only {
+            return false;
+        }
+        if latency::is_tracked(asked)
+            && let Some(report) = bus.latency.requests.answered(bus, account, asked, origin)
+        {
+            self.dispatch.publish(&report);
+        }
+        let (_, plan) = requestor.interest.plan(&answer.reply);
+        if plan.is_empty() {
+            account.responses.forget(asked);
+            return false;
+        }
+        let opened = message.reply.filter(|reply| !reply.starts_with(ACK_PREFIX)).and_then(|reply| {
+            requestor.responses.open_again(&requestor, (&account.responses, &answer), reply, now)
+        });
+        let forwarded = Message { reply: opened.as_deref().or(message.reply), ..message };
+        let hop = Hop { export: answer.export, share: false, info: None, previous: self.via };
+        let mut there = within(self.dispatch, &requestor, &answer.reply, forwarded);
+        let is_delivered = deliver_untraced(&mut there, &plan, &hop, self.trace.is_some());
+        if !is_delivered {
+            account.responses.forget(asked);
+            if let Some(reply) = &opened {
+                requestor.responses.forget(reply);
+            }
+        }
+        is_delivered
+    }
+
+    /// Delivers a stream import's message to the importing subscription, under its local subject.
+    fn follow(&mut self, shadow: &Shadow<Sink>, pattern: &[u8]) -> bool {
+        let Some(importer) = shadow.importer() else { return false };
+        let original = shadow.original();
+        let message = self.dispatch.message;
+        let Some(mapped) = shadow.local_subject(self.dispatch.routed_by, &original) else { return false };
+        let mut there = within(self.dispatch, &importer, &mapped, message);
+        let Some(trace) = self.trace.as_deref_mut() else { return there.local(&original) };
+        trace.record_stream_export(&importer, &mapped);
+        if shadow.allows_trace() {
+            return message_trace::local(&mut there, trace, (&original, pattern), false);
+        }
+        trace.is_only() || there.local(&original)
+    }
+}
+
+impl Deliver<Sink> for Crossing<'_, '_> {
+    fn local(&mut self, subscription: &Arc<Subscription>) -> bool {
+        let is_imported = self.via.is_some();
+        match (&subscription.sink, self.trace.as_deref_mut()) {
+            (Sink::Import(import), _) => self.import(import, &subscription.subject),
+            (_, Some(trace)) => {
+                message_trace::local(self.dispatch, trace, (subscription, &subscription.subject), is_imported)
+            }
+            (Sink::Handler(handler), None) => self.dispatch.offer(&**handler, is_imported),
+            (_, None) => self.dispatch.local(subscription),
         }
     }
 
     fn route(&mut self, route: &Sink, queues: &[&[u8]]) -> bool {
-        self.dispatch.route(route, queues)
-    }
-}
-
-/// Delivers a message through an import.
-#[cold]
-pub(in crate::bus) fn import(dispatch: &mut Dispatch<'_>, import: &Import) -> bool {
-    match import {
-        Import::Service(service) => request(dispatch, service, None),
-        Import::Responses => answer(dispatch, None),
-        Import::Shadow(shadow) => follow(dispatch, shadow),
-    }
-}
-
-/// Forwards a request to the exporting account. False if it has no receiver there.
-fn request(dispatch: &mut Dispatch<'_>, service: &ServiceImport, via: Option<&Hop<'_>>) -> bool {
-    if Hop::ends(via, service.export) {
-        return false;
-    }
-    let (Some(importer), Some(exporter)) = (service.importer(), service.exporter()) else { return false };
-    let mut random = Random::new(rand::random());
-    let message = dispatch.message;
-    let Some(subject) = service.target(&exporter, dispatch.routed_by, &mut random) else { return false };
-    let (_, plan) = exporter.interest.plan(&subject);
-    if plan.is_empty() {
-        return false;
-    }
-    let opened = message.reply.filter(|reply| !reply.starts_with(ACK_PREFIX)).map(|reply| {
-        let from = (Arc::downgrade(&importer), reply);
-        exporter.responses.open(&exporter, service, from, clock::now())
-    });
-    let share = via.map_or(service.share, |hop| hop.share);
-    let asks = request_info::Request {
-        importer: importer.name(),
-        reply: message.reply,
-        shared_first: share,
-        shared_here: service.share,
-        for_system: exporter.is_system(),
-    };
-    let requester =
-        dispatch.origin.client().map(|client| request_info::Requester { client, bus: dispatch.bus });
-    let info = request_info::describe(requester, via.and_then(|hop| hop.info), &asks);
-    let (payload, header_len) = request_info::set(&message, &info);
-    let forwarded =
-        Message { reply: opened.as_deref().or(message.reply), header_len, payload: &payload, ..message };
-    let hop = Hop { export: service.export, share, info: Some(&info), previous: via };
-    let mut imported = Imported { dispatch: within(dispatch, &exporter, &subject, forwarded), hop };
-    let receivers = deliver::from_client(&plan, &mut random, &mut imported);
-    if receivers == 0
-        && let Some(reply) = &opened
-    {
-        exporter.responses.forget(reply);
-    }
-    receivers > 0
-}
-
-/// Forwards a response to the requesting account, including its subscribers on other servers.
-fn answer(dispatch: &mut Dispatch<'_>, via: Option<&Hop<'_>>) -> bool {
-    let (message, asked, now) = (dispatch.message, dispatch.routed_by, clock::now());
-    let is_last = message.payload.is_empty();
-    let Some(answer) = dispatch.account.responses.take(asked, is_last, now) else { return false };
-    let Some(requestor) = answer.requestor.upgrade() else { return false };
-    let (_, plan) = requestor.interest.plan(&answer.reply);
-    if plan.is_empty() {
-        dispatch.account.responses.forget(asked);
-        return false;
-    }
-    let opened = message.reply.filter(|reply| !reply.starts_with(ACK_PREFIX)).and_then(|reply| {
-        requestor.responses.open_again(&requestor, (&dispatch.account.responses, &answer), reply, now)
-    });
-    let forwarded = Message { reply: opened.as_deref().or(message.reply), ..message };
-    let hop = Hop { export: answer.export, share: false, info: None, previous: via };
-    let mut imported = Imported { dispatch: within(dispatch, &requestor, &answer.reply, forwarded), hop };
-    let receivers = deliver::from_client(&plan, &mut Random::new(rand::random()), &mut imported);
-    if receivers == 0 {
-        dispatch.account.responses.forget(asked);
-        if let Some(reply) = &opened {
-            requestor.responses.forget(reply);
+        let Sink::Link(link) = route else { return false };
+        match self.trace.as_deref_mut() {
+            Some(trace) => message_trace::route(self.dispatch, trace, link, queues),
+            None => self.dispatch.forward_untraced(link, queues),
         }
     }
-    receivers > 0
 }
 
-/// Delivers a stream import's message to the importing subscription, under its local subject.
-fn follow(dispatch: &mut Dispatch<'_>, shadow: &Shadow<Sink>) -> bool {
-    let Some(importer) = shadow.importer() else { return false };
-    let original = shadow.original();
-    let message = dispatch.message;
-    let Some(mapped) = shadow.local_subject(dispatch.routed_by, &original) else { return false };
-    within(dispatch, &importer, &mapped, message).local(&original)
+/// Delivers an untraced message through an import.
+#[cold]
+pub(in crate::bus) fn import(dispatch: &mut Dispatch<'_>, import: &Import, pattern: &[u8]) -> bool {
+    Crossing::first(dispatch, None).import(import, pattern)
+}
+
+/// Delivers a message on the far side of a service import, where its trace, if any, does not continue.
+fn deliver_untraced(there: &mut Dispatch<'_>, plan: &Plan<Sink>, hop: &Hop<'_>, was_traced: bool) -> bool {
+    let disabled = was_traced.then(|| message_trace::disable(&there.message));
+    let (payload, header_len) = match &disabled {
+        Some((payload, header_len)) => (&payload[..], *header_len),
+        None => (there.message.payload, there.message.header_len),
+    };
+    let dispatch = &mut there.with_payload(payload, header_len);
+    let mut crossing = Crossing { dispatch, via: Some(hop), trace: None };
+    deliver::from_client(plan, &mut Random::new(rand::random()), &mut crossing) > 0
+}
+
+/// Delivers a traced request in the exporting account. The destination becomes a response subject there, through
+/// which peers return their traces to the importing account.
+fn deliver_traced(
+    there: &mut Dispatch<'_>,
+    plan: &Plan<Sink>,
+    hop: &Hop<'_>,
+    trace: &mut Trace,
+    (service, importer, exporter): (&ServiceImport, &Arc<Account>, &Arc<Account>),
+) -> bool {
+    let from = (Arc::downgrade(importer), &trace.return_subject[..]);
+    let many = (Response::Many, TRACE_THRESHOLD);
+    let subject = exporter.responses.open_with(exporter, service, from, many, clock::now());
+    let (payload, header_len) =
+        headers::set(there.message.payload, there.message.header_len, DESTINATION, &subject);
+    let (outer_subject, hops) = (std::mem::replace(&mut trace.return_subject, subject), trace.hops());
+    let dispatch = &mut there.with_payload(&payload, header_len);
+    let mut crossing = Crossing { dispatch, via: Some(hop), trace: Some(&mut *trace) };
+    let receivers = deliver::from_client(plan, &mut Random::new(rand::random()), &mut crossing);
+    let subject = std::mem::replace(&mut trace.return_subject, outer_subject);
+    if trace.hops() == hops {
+        exporter.responses.forget(&subject);
+    }
+    receivers > 0
 }
 
 /// Creates the dispatch for another account, routed by `to`.

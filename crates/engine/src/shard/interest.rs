@@ -24,7 +24,11 @@ impl Shard {
         let (config, is_serving) = (replica.entry.config(), replica.is_serving());
         let subjects = if is_serving { &config.subjects[..] } else { &[] };
         replica.interest.publishes.update(outgoing, &account.name, subjects.to_vec(), None, || {
-            Arc::new(PublishHandler { mailbox: Arc::clone(&self.mailbox), group })
+            Arc::new(PublishHandler {
+                mailbox: Arc::clone(&self.mailbox),
+                group,
+                stream: Arc::clone(&replica.entry),
+            })
         });
         // A standalone server has catch-all subscriptions for the rest.
         if !shared.config.clustered {

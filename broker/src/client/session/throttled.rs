@@ -1,0 +1,70 @@
+//! Pauses a connection that exceeds a publish rate limit.
+//!
+//! The read task waits in front of the message, so nothing is dropped and TCP slows the client down. A paused
+//! connection holds none of the read budget, which all accounts share.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use super::Session;
+use crate::base::clock;
+use crate::transport::Flow;
+use crate::transport::buffer::{ReadBuffer, SIZE_MAX};
+use crate::transport::read_budget::Reservation;
+
+/// Interval at which a paused connection checks whether it was closed or its limit has changed.
+const POLL: Duration = Duration::from_millis(250);
+
+impl Session {
+    /// Looks up the limits of a new binding.
+    pub(super) fn update_throttle(&mut self) {
+        let (limits, previous) = (&self.service.bus.rate_limits, self.throttle.take());
+        self.throttle =
+            self.binding.as_ref().and_then(|binding| limits.throttle(binding, previous.as_deref()));
+    }
+
+    /// Counts a message against the rate limits. If true, it must stay in the buffer until after the pause.
+    #[inline]
+    pub(in crate::client) fn exceeds_rate_limit(&mut self, bytes: usize) -> bool {
+        self.throttle.as_mut().is_some_and(|throttle| !throttle.admit(bytes))
+    }
+
+    /// Whether [`Self::pause_for_rate_limit`] is due. `incomplete` is the size of the message that is arriving; a
+    /// large one is counted before it gets its buffer.
+    #[inline]
+    pub(in crate::client) fn must_pause(&mut self, incomplete: usize) -> bool {
+        let Some(throttle) = &mut self.throttle else { return false };
+        if incomplete > SIZE_MAX {
+            throttle.prepay(incomplete);
+        }
+        throttle.is_paused()
+    }
+
+    /// Waits until the next message may be published, or the connection is closed.
+    pub(in crate::client) async fn pause_for_rate_limit(
+        &mut self,
+        buffer: &mut ReadBuffer,
+        reservation: Option<&mut Reservation>,
+    ) -> Flow {
+        self.publisher.flush();
+        let received = std::mem::take(&mut self.received);
+        self.client.received.messages.fetch_add(received.messages, Relaxed);
+        self.client.received.bytes.fetch_add(received.bytes, Relaxed);
+        self.client.touch();
+        if let Some(reservation) = reservation.filter(|own| own.is_held()) {
+            reservation.adjust(buffer, 0, true).await;
+            reservation.release_unused();
+            buffer.shrink();
+        }
+        while let Some(wait) = self.throttle.as_mut().and_then(|throttle| throttle.resume()) {
+            tokio::time::sleep(wait.min(POLL)).await;
+            if self.client.out.is_closing() {
+                return Flow::Close;
+            }
+        }
+        // The client's PONGs queue up behind its messages, so the pause does not count as silence.
+        self.last_received = clock::now();
+        self.client.count_pings(0);
+        Flow::Continue
+    }
+}
