@@ -4,6 +4,7 @@
 //! with `myelin_`.
 
 mod jetstream;
+mod rate_limits;
 mod replication;
 
 use std::borrow::Cow;
@@ -81,6 +82,7 @@ pub(crate) fn page(reporter: &Reporter, detail: Detail, prefix: &str) -> Result<
         varz.stale_connection_stats,
     );
     peers(&mut text, reporter);
+    rate_limits::show(&mut text, reporter);
     jetstream::show(&mut text, reporter, detail);
     Ok(text.finish())
 }
