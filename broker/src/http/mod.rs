@@ -61,6 +61,11 @@ impl HttpService {
         self.tls.store(Arc::new(tls));
     }
 
+    /// TLS of the listener, if it serves HTTPS.
+    pub fn tls(&self) -> Arc<Option<Acceptor>> {
+        self.tls.load_full()
+    }
+
     /// Stops accepting connections.
     pub fn close(&self) {
         if let Some(task) = self.accept_task.get() {

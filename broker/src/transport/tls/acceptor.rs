@@ -1,7 +1,7 @@
 //! The server side of TLS on one listener.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use config::options::Tls;
@@ -14,10 +14,11 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
+use super::material::{Certificates, Credential};
 use super::rate::{RateLimit, Verdict, WINDOW};
 use super::resumption::SessionCache;
 use super::session::Session;
-use super::{HANDSHAKE_RECORD, TlsError, check_pins, material};
+use super::{HANDSHAKE_RECORD, PeerCheck, TlsError, check_pins, material};
 use crate::base::clock;
 use crate::transport::stream::Socket;
 
@@ -29,6 +30,10 @@ pub struct Acceptor {
     tls: TlsAcceptor,
     /// The CAs of clients, if they must present a certificate.
     trust: Option<Trust>,
+    certificates: Arc<Certificates>,
+    peer_check: OnceLock<Arc<dyn PeerCheck>>,
+    /// With `ocsp_peer`, no client is accepted until the check is attached.
+    needs_peer_check: bool,
     timeout: Duration,
     not_after: Option<i64>,
     pins: BTreeSet<String>,
@@ -44,7 +49,8 @@ impl std::fmt::Debug for Acceptor {
 impl Acceptor {
     /// Loads the material that the options of a client or monitoring listener name.
     pub fn new(options: &Tls) -> Result<Self, TlsError> {
-        Self::build(options, options.verify)
+        let needs_peer_check = options.verify && options.ocsp_peer.is_some();
+        Ok(Self { needs_peer_check, ..Self::build(options, options.verify)? })
     }
 
     /// Creates an acceptor for routes, which always requires a peer certificate.
@@ -54,7 +60,7 @@ impl Acceptor {
 
     fn build(options: &Tls, verify: bool) -> Result<Self, TlsError> {
         let provider = material::provider(options);
-        let certificates = material::certificates(options)?;
+        let certificates = Arc::new(material::certificates(options)?);
         if certificates.is_empty() {
             return Err(TlsError::NoCertificate);
         }
@@ -68,12 +74,15 @@ impl Acceptor {
             .with_protocol_versions(material::versions(options))
             .map_err(TlsError::Settings)?
             .with_client_cert_verifier(verifier)
-            .with_cert_resolver(Arc::new(certificates));
+            .with_cert_resolver(Arc::clone(&certificates) as _);
         config.session_storage = Arc::new(SessionCache(config.session_storage));
         config.ignore_client_order = !options.cipher_suites.is_empty();
         Ok(Self {
             tls: TlsAcceptor::from(Arc::new(config)),
             trust,
+            certificates,
+            peer_check: OnceLock::new(),
+            needs_peer_check: false,
             timeout: options.timeout,
             not_after,
             pins: options.pinned_certs.clone(),
@@ -84,6 +93,21 @@ impl Acceptor {
     /// When the certificate expires, in seconds since 1970.
     pub fn not_after(&self) -> Option<i64> {
         self.not_after
+    }
+
+    /// The certificates that this listener presents.
+    pub fn credentials(&self) -> &[Credential] {
+        &self.certificates.0
+    }
+
+    /// Whether peers must present a certificate.
+    pub fn verifies_peers(&self) -> bool {
+        self.trust.is_some()
+    }
+
+    /// Checks each peer after its handshake from now on. Only the first call has an effect.
+    pub fn set_peer_check(&self, check: Arc<dyn PeerCheck>) {
+        self.peer_check.get_or_init(|| check);
     }
 
     /// Time for a handshake.
@@ -105,9 +129,16 @@ impl Acceptor {
         }
     }
 
-    /// Performs the handshake within the configured timeout.
+    /// Performs the handshake within the configured timeout, and then the peer check.
     pub async fn accept(&self, socket: Socket) -> Result<(TlsStream<Socket>, Session), TlsError> {
-        timeout(self.timeout, self.handshake(socket)).await.unwrap_or(Err(TlsError::Timeout))
+        let handshake = timeout(self.timeout, self.handshake(socket));
+        let (stream, session) = handshake.await.unwrap_or(Err(TlsError::Timeout))?;
+        match self.peer_check.get() {
+            Some(check) => check.check(&session).await?,
+            None if self.needs_peer_check => return Err(TlsError::Ocsp("ocsp_peer is not active".into())),
+            None => {}
+        }
+        Ok((stream, session))
     }
 
     async fn handshake(&self, mut socket: Socket) -> Result<(TlsStream<Socket>, Session), TlsError> {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use config::options::Tls;
-use pki::ServerVerifier;
+use pki::{ServerVerifier, StapleObserver};
 use rustls::ClientConfig;
 use rustls::client::Resumption;
 use rustls::pki_types::ServerName;
@@ -20,6 +20,7 @@ use crate::transport::stream::Socket;
 /// Client side of TLS for the links of one block.
 pub struct Connector {
     tls: TlsConnector,
+    verifier: Arc<ServerVerifier>,
     timeout: Duration,
     pins: BTreeSet<String>,
 }
@@ -43,12 +44,17 @@ impl Connector {
             .with_protocol_versions(material::versions(options))
             .map_err(TlsError::Settings)?
             .dangerous()
-            .with_custom_certificate_verifier(verifier)
+            .with_custom_certificate_verifier(Arc::clone(&verifier) as _)
             .with_client_cert_resolver(Arc::new(certificates));
         // Links live long; a full handshake each time means that trust is always that of now.
         config.resumption = Resumption::disabled();
         let tls = TlsConnector::from(Arc::new(config));
-        Ok(Self { tls, timeout: options.timeout, pins: options.pinned_certs.clone() })
+        Ok(Self { tls, verifier, timeout: options.timeout, pins: options.pinned_certs.clone() })
+    }
+
+    /// From now on, servers must staple a current OCSP response with the status good.
+    pub fn require_staple(&self, observer: Arc<dyn StapleObserver>) {
+        self.verifier.require_staple(observer);
     }
 
     /// Time for a handshake.

@@ -1,6 +1,6 @@
 //! Loads the certificates, keys, CAs and algorithms of a `tls` block.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use config::options::{Certificate, CipherSuite, Curve, Tls, TlsVersion};
 use pki::{KeyError, Trust};
@@ -15,7 +15,7 @@ use rustls::{SignatureScheme, SupportedCipherSuite, SupportedProtocolVersion};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::prelude::FromDer;
 
-use super::TlsError;
+use super::{StapleSource, TlsError};
 
 const CERTIFICATE: &str = "certificate";
 const KEY: &str = "private key";
@@ -113,9 +113,20 @@ pub(super) fn trust(ca_file: Option<&str>) -> Result<Trust, TlsError> {
     Ok(trust)
 }
 
+/// The certificates of `ca_file`, or else the system's roots, as candidates for a certificate's issuer.
+pub fn authorities(ca_file: Option<&str>) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    match ca_file {
+        Some(file) => read_chain(AUTHORITIES, file),
+        None => Ok(rustls_native_certs::load_native_certs().certs),
+    }
+}
+
 /// All certificates of the block with their keys.
 pub(super) fn certificates(options: &Tls) -> Result<Certificates, TlsError> {
-    let load = |certificate| load(certificate).map(Arc::new);
+    let load = |files: &Certificate| {
+        let key = Arc::new(load(files)?);
+        Ok::<_, TlsError>(Credential { file: files.cert_file.clone(), key, staple: OnceLock::new() })
+    };
     Ok(Certificates(options.certificates.iter().map(load).collect::<Result<_, _>>()?))
 }
 
@@ -153,9 +164,40 @@ fn bad_pem(what: &'static str, file: &str, error: &pem::Error) -> TlsError {
     TlsError::Parse { what, file: file.to_owned(), problem }
 }
 
+/// A certificate chain of this server, with its key and OCSP staple.
+#[derive(Debug)]
+pub struct Credential {
+    /// `cert_file`.
+    pub file: String,
+    key: Arc<CertifiedKey>,
+    staple: OnceLock<Arc<dyn StapleSource>>,
+}
+
+impl Credential {
+    /// DER of the server's own certificate.
+    pub fn leaf(&self) -> &[u8] {
+        &self.key.cert[0]
+    }
+
+    /// The other certificates of `cert_file`.
+    pub fn issuers(&self) -> &[CertificateDer<'static>] {
+        &self.key.cert[1..]
+    }
+
+    /// Staples this certificate from now on. Only the first call has an effect.
+    pub fn set_staple(&self, source: Arc<dyn StapleSource>) {
+        self.staple.get_or_init(|| source);
+    }
+
+    fn stapled(&self) -> Option<Arc<CertifiedKey>> {
+        let Some(staple) = self.staple.get() else { return Some(Arc::clone(&self.key)) };
+        Some(Arc::new(CertifiedKey { ocsp: Some(staple.current()?), ..CertifiedKey::clone(&self.key) }))
+    }
+}
+
 /// Certificates with their keys, of which each handshake takes the one that fits.
 #[derive(Debug)]
-pub(super) struct Certificates(Vec<Arc<CertifiedKey>>);
+pub(super) struct Certificates(pub(super) Vec<Credential>);
 
 impl Certificates {
     pub(super) fn is_empty(&self) -> bool {
@@ -164,13 +206,13 @@ impl Certificates {
 
     /// When the first certificate expires, in seconds since 1970.
     pub(super) fn not_after(&self) -> Option<i64> {
-        let leaf = self.0.first()?.end_entity_cert().ok()?;
+        let leaf = self.0.first()?.leaf();
         let (_, leaf) = X509Certificate::from_der(leaf).ok()?;
         Some(leaf.validity().not_after.timestamp())
     }
 
-    fn usable<'a>(&'a self, schemes: &'a [SignatureScheme]) -> impl Iterator<Item = &'a Arc<CertifiedKey>> {
-        self.0.iter().filter(|certified| certified.key.choose_scheme(schemes).is_some())
+    fn usable<'a>(&'a self, schemes: &'a [SignatureScheme]) -> impl Iterator<Item = &'a Credential> {
+        self.0.iter().filter(|credential| credential.key.key.choose_scheme(schemes).is_some())
     }
 }
 
@@ -181,9 +223,10 @@ impl ResolvesServerCert for Certificates {
         let wanted = hello.server_name().and_then(|name| ServerName::try_from(name).ok());
         let mut usable = self.usable(hello.signature_schemes()).peekable();
         let first = usable.peek().copied();
-        let named =
-            wanted.filter(|_| self.0.len() > 1).and_then(|name| usable.find(|key| is_for(key, &name)));
-        named.or(first).cloned()
+        let named = wanted
+            .filter(|_| self.0.len() > 1)
+            .and_then(|name| usable.find(|credential| is_for(&credential.key, &name)));
+        named.or(first)?.stapled()
     }
 }
 
@@ -194,7 +237,7 @@ fn is_for(certified: &CertifiedKey, name: &ServerName<'_>) -> bool {
 
 impl ResolvesClientCert for Certificates {
     fn resolve(&self, _: &[&[u8]], schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
-        self.usable(schemes).next().cloned()
+        self.usable(schemes).next().map(|credential| Arc::clone(&credential.key))
     }
 
     fn has_certs(&self) -> bool {

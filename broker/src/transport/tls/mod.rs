@@ -10,6 +10,7 @@ mod material;
 mod name;
 mod rate;
 mod resumption;
+mod revocation;
 mod session;
 
 use std::collections::BTreeSet;
@@ -17,7 +18,9 @@ use std::io;
 
 pub use acceptor::Acceptor;
 pub use connector::Connector;
-pub use session::{PeerCertificate, Session};
+pub use material::{Credential, authorities};
+pub use revocation::{Checking, PeerCheck, StapleSource};
+pub use session::{PeerCertificate, Session, subject_and_issuer};
 
 /// First byte of a TLS handshake record.
 pub const HANDSHAKE_RECORD: u8 = 0x16;
@@ -85,6 +88,9 @@ pub enum TlsError {
     /// The peer's key is none of the pinned ones.
     #[error("certificate not pinned: public key has sha256 {0}")]
     NotPinned(String),
+    /// The peer failed its revocation check.
+    #[error("{0}")]
+    Ocsp(String),
     /// More handshakes than `connection_rate_limit` were begun within a second.
     #[error("connection throttling is active")]
     Throttled,

@@ -83,7 +83,8 @@ impl Session {
         self.chain().map_or(&[], |chain| &chain.certificates)
     }
 
-    pub(super) fn chain(&self) -> Option<&Chain> {
+    /// The verified path of a client, for revocation checks.
+    pub fn chain(&self) -> Option<&Chain> {
         let client = self.0.client.as_ref()?;
         let (leaf, intermediates) = client.presented.split_first()?;
         let build = || client.trust.chain(leaf, intermediates, Usage::Client, client.verified_at);
@@ -194,6 +195,13 @@ fn suite_name(suite: CipherSuite) -> &'static str {
         CipherSuite::TLS13_CHACHA20_POLY1305_SHA256 => "TLS_CHACHA20_POLY1305_SHA256",
         other => other.as_str().unwrap_or("unknown"),
     }
+}
+
+/// The subject and issuer of a certificate in RFC 2253 form. Both are empty if it is malformed.
+pub fn subject_and_issuer(der: &[u8]) -> (String, String) {
+    let Ok((_, certificate)) = X509Certificate::from_der(der) else { return Default::default() };
+    let text = |name| DistinguishedName::from_certificate(name).to_string();
+    (text(certificate.subject()), text(certificate.issuer()))
 }
 
 fn describe(der: &CertificateDer<'_>) -> Option<PeerCertificate> {

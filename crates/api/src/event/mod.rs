@@ -1,5 +1,6 @@
 //! Events of the system account, and the envelope of its responses.
 
+mod ocsp;
 mod response;
 
 use std::collections::BTreeMap;
@@ -12,6 +13,7 @@ use crate::monitor::{AccountStat, JetStreamVarz, KindCounts};
 use crate::optional::is_zero;
 use crate::time::Time;
 
+pub use ocsp::{CertInfo, OCSP_PEER_LINK_INVALID_TYPE, OCSP_PEER_REJECT_TYPE, OcspPeerEvent};
 pub use response::{ClientRequest, Data, EventFilter, ServerApiResponse, UserInfo, decode_request};
 
 /// `type` of [`ConnectEvent`].

@@ -1,0 +1,183 @@
+//! OCSP stapling for the server's certificates, and revocation checks of clients and routes.
+//!
+//! [`Ocsp::prepare`] attaches staples and checks to new acceptors before they serve a handshake. The refresh tasks
+//! belong to those acceptors, so they end when a reload replaces them or is rejected.
+
+mod cache;
+mod cache_file;
+mod files;
+mod peer;
+mod responder;
+mod staple;
+
+use std::sync::{Arc, Weak};
+
+use api::monitor::OcspCacheVarz;
+use config::options::{OcspCache, OcspMode, Options, Tls};
+use parking_lot::Mutex;
+use tokio::sync::{Notify, broadcast};
+
+use self::cache::Cache;
+pub use self::peer::Rejection;
+use self::peer::{ClientCheck, RouteCheck};
+pub use self::staple::StapleError;
+use self::staple::{Settings, Stapler};
+use super::tls::{Acceptor, Connector, Credential};
+
+/// Rejections that may wait to be published. The oldest are dropped.
+const REJECTIONS_MAX: usize = 256;
+
+/// A TLS listener with the options that it was created from.
+#[derive(Debug, Clone, Copy)]
+pub struct Listener<'a> {
+    /// The listener's name in log lines.
+    pub name: &'static str,
+    /// Its `tls` block.
+    pub options: &'a Tls,
+    /// Its acceptor.
+    pub acceptor: &'a Acceptor,
+    /// For routes only: the connector of the same block.
+    pub connector: Option<&'a Connector>,
+}
+
+/// The result of [`Ocsp::prepare`].
+#[derive(Debug)]
+pub struct Prepared {
+    staplers: Vec<Arc<Stapler>>,
+    cache: Option<Arc<Cache>>,
+}
+
+/// The OCSP state that outlives reloads.
+#[derive(Debug)]
+pub struct Ocsp {
+    staplers: Mutex<Vec<Weak<Stapler>>>,
+    /// `ocsp_cache`, while a listener checks clients.
+    cache: Mutex<Option<Arc<Cache>>>,
+    /// Responses about route peers, in memory only.
+    route_cache: Arc<Cache>,
+    rejections: broadcast::Sender<Arc<Rejection>>,
+    revoked: Arc<Notify>,
+}
+
+impl Default for Ocsp {
+    fn default() -> Self {
+        Self {
+            staplers: Mutex::default(),
+            cache: Mutex::default(),
+            route_cache: Arc::new(Cache::new(OcspCache::default())),
+            rejections: broadcast::Sender::new(REJECTIONS_MAX),
+            revoked: Arc::default(),
+        }
+    }
+}
+
+impl Ocsp {
+    /// Obtains the staples of new listeners and attaches their peer checks. Active listeners are not affected.
+    pub async fn prepare(
+        &self,
+        options: &Options,
+        listeners: &[Listener<'_>],
+    ) -> Result<Prepared, StapleError> {
+        let mut prepared = Prepared { staplers: Vec::new(), cache: None };
+        for listener in listeners {
+            let mut is_stapled = false;
+            for credential in listener.acceptor.credentials() {
+                if needs_staple(credential, options.ocsp.mode) {
+                    credential.set_staple(self.stapler(options, listener, credential, &mut prepared).await?);
+                    is_stapled = true;
+                }
+            }
+            if is_stapled {
+                tracing::info!("OCSP Stapling enabled for {} connections", listener.name);
+            }
+            match (listener.connector, &listener.options.ocsp_peer) {
+                (Some(connector), _) if is_stapled => {
+                    let check = Arc::new(RouteCheck::new(&options.ocsp.urls, Arc::clone(&self.route_cache)));
+                    connector.require_staple(Arc::clone(&check) as _);
+                    listener.acceptor.set_peer_check(check);
+                }
+                (None, Some(peer)) if listener.acceptor.verifies_peers() => {
+                    if prepared.cache.is_none() && options.ocsp_cache.is_enabled {
+                        prepared.cache = Some(self.open_cache(&options.ocsp_cache).await);
+                    }
+                    let check =
+                        ClientCheck::new(peer.clone(), prepared.cache.clone(), self.rejections.clone());
+                    listener.acceptor.set_peer_check(Arc::new(check));
+                }
+                _ => {}
+            }
+        }
+        Ok(prepared)
+    }
+
+    /// Records that the prepared listeners are the active ones.
+    pub fn commit(&self, prepared: Prepared) {
+        *self.staplers.lock() = prepared.staplers.iter().map(Arc::downgrade).collect();
+        *self.cache.lock() = prepared.cache;
+    }
+
+    /// Completes when the server must stop, because a responder no longer reports its certificate as good.
+    pub async fn revoked(&self) {
+        self.revoked.notified().await;
+    }
+
+    /// Receives the clients that `ocsp_peer` rejects from now on.
+    pub fn rejections(&self) -> broadcast::Receiver<Arc<Rejection>> {
+        self.rejections.subscribe()
+    }
+
+    /// Statistics of `ocsp_cache`, if it is in use.
+    pub fn cache_varz(&self) -> Option<OcspCacheVarz> {
+        self.cache.lock().as_ref().map(|cache| cache.varz())
+    }
+
+    /// Writes `ocsp_cache` to disk if it has changed.
+    pub async fn save_cache(&self) {
+        let cache = self.cache.lock().clone();
+        if let Some(cache) = cache {
+            cache_file::save(&cache).await;
+        }
+    }
+
+    async fn open_cache(&self, options: &OcspCache) -> Arc<Cache> {
+        let active = self.cache.lock().clone();
+        if let Some(active) = active.filter(|active| active.options == *options) {
+            return active;
+        }
+        self.save_cache().await;
+        cache_file::open(options.clone()).await
+    }
+
+    /// Listeners that share a certificate share its stapler.
+    async fn stapler(
+        &self,
+        options: &Options,
+        listener: &Listener<'_>,
+        credential: &Credential,
+        prepared: &mut Prepared,
+    ) -> Result<Arc<Stapler>, StapleError> {
+        let is_same = |stapler: &Arc<Stapler>| stapler.is_for(credential);
+        if let Some(shared) = prepared.staplers.iter().find(|stapler| is_same(stapler)) {
+            return Ok(Arc::clone(shared));
+        }
+        let previous = self.staplers.lock().iter().filter_map(Weak::upgrade).find(is_same);
+        let must_be_good = matches!(options.ocsp.mode, OcspMode::Always | OcspMode::Must);
+        let settings = Settings {
+            urls: &options.ocsp.urls,
+            store_dir: options.store_dir.as_deref(),
+            ca_file: listener.options.ca_file.as_deref(),
+            stop: must_be_good.then(|| Arc::clone(&self.revoked)),
+        };
+        let stapler = Stapler::start(credential, settings, previous.as_deref()).await?;
+        prepared.staplers.push(Arc::clone(&stapler));
+        Ok(stapler)
+    }
+}
+
+fn needs_staple(credential: &Credential, mode: OcspMode) -> bool {
+    let must_staple = pki::ocsp::must_staple(credential.leaf());
+    if must_staple && mode == OcspMode::Never {
+        tracing::warn!("Certificate at '{}' has MustStaple but OCSP is disabled", credential.file);
+    }
+    mode == OcspMode::Always || (must_staple && mode != OcspMode::Never)
+}
