@@ -1,206 +1,160 @@
-//! Authenticates clients and assigns their account and permissions.
+//! Authenticates clients and assigns their account, permissions and limits.
 //!
-//! The checks are, in order: mapped certificate names, user and password, token, and `no_auth_user`. All
-//! failures look the same to the client.
+//! An [`Attempt`] goes to exactly one backend: user JWTs in operator mode, OIDC, auth callout, or the
+//! configured users. That backend's refusal is final. In operator mode, a callout follows an accepted JWT.
+//! Trusted proxies and connection types are checked here, for all backends.
 
+mod account_source;
+mod attempt;
+mod callout;
 pub mod oidc;
+mod operator;
 mod password;
+mod permissions;
 mod renew;
+mod restrictions;
+mod signature;
+mod user_jwt;
+mod users;
 
-use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
-use config::options::{Credentials, Options, User};
-use hashbrown::HashMap;
-use password::Password;
+pub use account_source::{AccountSource, Resolved};
+pub use attempt::{Attempt, Grant, Library, Refusal};
+use config::Secret;
+use config::options::{ConnectionType, Options};
+pub use permissions::lower_rules;
 pub use renew::Renewal;
-use routing::permission::{Pattern, Permissions, ResponseLimit, Responses, Rules};
+use users::Users;
 
-use crate::bus::accounts::Registry;
-use crate::bus::{Account, Binding, Presented};
-use crate::transport::tls;
+use crate::bus::Bus;
 
-/// Reason for a failed authentication. The client sees only `Authorization Violation`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
-    /// Wrong, unknown or missing credentials.
-    #[error("authentication failure")]
-    Violation,
-    /// The user may not use this kind of connection.
-    #[error("connection type not allowed")]
-    ConnectionType,
-}
+/// Added to the authentication timeout for the deadline of an attempt. Remote services have their own,
+/// shorter timeouts; this time is for waiting until a core is free to check a bcrypt hash.
+const QUEUE_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// The account, user and permissions of an authenticated client.
-#[derive(Debug)]
-pub struct Grant {
-    account: Arc<Account>,
-    user: Option<String>,
-    permissions: Option<Arc<Permissions>>,
-}
-
-impl Grant {
-    /// The binding of a connection to it.
-    pub fn into_binding(self) -> Binding {
-        let limit = self.permissions.as_ref().and_then(|permissions| permissions.responses);
-        Binding {
-            account: self.account,
-            user: self.user,
-            permissions: self.permissions,
-            responses: limit.map(|limit| Arc::new(Responses::new(limit))),
-        }
-    }
-}
-
-#[derive(Debug)]
-struct UserEntry {
-    password: Password,
-    account: Arc<Account>,
-    permissions: Option<Arc<Permissions>>,
-    standard_allowed: bool,
-}
-
-/// The users of one configuration. Immutable: a reload makes a new one.
+/// The users and trust settings of one configuration. Immutable: a reload makes a new one.
 #[derive(Debug)]
 pub struct Authenticator {
-    users: HashMap<String, UserEntry>,
-    /// The token and the account of those who know it.
-    token: Option<(Password, Arc<Account>)>,
-    /// Account of those who need no credentials at all.
-    open: Option<Arc<Account>>,
-    no_auth_user: Option<String>,
-    map_certificates: bool,
+    options: Arc<Options>,
+    users: Users,
+    proxies: Vec<Arc<str>>,
+    oidc: oidc::Verifier,
+    shared: Arc<Shared>,
+}
+
+/// State that outlives a reload.
+#[derive(Debug)]
+struct Shared {
+    bus: Arc<Bus>,
+    resolver: OnceLock<Arc<dyn AccountSource>>,
+    callouts: callout::Slots,
+    pinned_account_fails: AtomicU64,
 }
 
 impl Authenticator {
-    /// Lowers the options; every account they name is in `accounts`.
-    pub fn new(options: &Options, accounts: &Registry) -> Self {
-        let authorization = &options.authorization;
-        let mut users = HashMap::new();
-        for (account_name, user) in options.users() {
-            let Some(account) = accounts.get(account_name) else { continue };
-            let defaults = options
-                .account(account_name)
-                .map_or(&authorization.default_permissions, |account| &account.default_permissions);
-            let permissions = user.permissions.as_ref().or(defaults.as_ref());
-            users.insert(user.username.clone(), entry(user, account, permissions));
-        }
-        let mut token = None;
-        match &authorization.credentials {
-            Credentials::Open | Credentials::Users(_) => {}
-            Credentials::Token(secret) => token = Some((Password::new(secret), accounts.global())),
-            Credentials::Single { username, password } => {
-                let account = accounts.global();
-                let entry = UserEntry {
-                    password: Password::new(password),
-                    account,
-                    permissions: None,
-                    standard_allowed: true,
-                };
-                users.insert(username.clone(), entry);
-            }
-        }
-        let required = !options.has_open_global_account() && (token.is_some() || !users.is_empty());
-        Self {
-            users,
-            token,
-            open: (!required).then(|| accounts.global()),
-            no_auth_user: options.no_auth_user.clone(),
-            map_certificates: options.tls.as_ref().is_some_and(|tls| tls.map),
-        }
-    }
-
-    /// Whether clients must present credentials.
-    pub fn is_required(&self) -> bool {
-        self.open.is_none()
-    }
-
-    /// Whether `no_auth_user` is configured.
-    pub fn has_no_auth_user(&self) -> bool {
-        self.no_auth_user.is_some()
-    }
-
-    /// Checks what a client presents.
-    pub async fn authenticate(
-        &self,
-        presented: &Presented,
-        tls: Option<&tls::Session>,
-    ) -> Result<Grant, Refusal> {
-        if self.map_certificates {
-            let users = self.users.keys().map(String::as_str);
-            let name = tls.and_then(|session| session.user(|name| self.users.contains_key(name), users));
-            return name.ok_or(Refusal::Violation).and_then(|name| self.grant(name));
-        }
-        if let Some(name) = &presented.user
-            && let Some(user) = self.users.get(name)
-        {
-            let candidate = presented.password.clone().unwrap_or_default();
-            if user.password.matches(candidate).await {
-                return self.grant(name);
-            }
-            return Err(Refusal::Violation);
-        }
-        if let (Some((token, account)), Some(candidate)) = (&self.token, &presented.token)
-            && token.matches(candidate.clone()).await
-        {
-            return Ok(Grant { account: Arc::clone(account), user: None, permissions: None });
-        }
-        if let Some(account) = &self.open {
-            return Ok(Grant { account: Arc::clone(account), user: None, permissions: None });
-        }
-        match &self.no_auth_user {
-            Some(name) if presented.is_empty() => self.grant(name),
-            _ => Err(Refusal::Violation),
-        }
-    }
-
-    fn grant(&self, name: &str) -> Result<Grant, Refusal> {
-        let user = self.users.get(name).ok_or(Refusal::Violation)?;
-        if !user.standard_allowed {
-            return Err(Refusal::ConnectionType);
-        }
-        let permissions = user.permissions.clone();
-        Ok(Grant { account: Arc::clone(&user.account), user: Some(name.to_owned()), permissions })
-    }
-}
-
-fn entry(
-    user: &User,
-    account: Arc<Account>,
-    permissions: Option<&config::options::Permissions>,
-) -> UserEntry {
-    let allowed = &user.allowed_connection_types;
-    UserEntry {
-        password: Password::new(&user.password),
-        account,
-        permissions: permissions.map(|permissions| Arc::new(lower(permissions))),
-        standard_allowed: allowed.is_empty() || allowed.contains(&config::options::ConnectionType::Standard),
-    }
-}
-
-/// Allow and deny lists of one direction in the routing core's form.
-pub fn lower_rules(side: &config::options::SubjectPermission) -> Rules {
-    let rules = |rules: &[config::options::SubjectRule]| -> Vec<Pattern> {
-        let pattern = |rule: &config::options::SubjectRule| Pattern {
-            subject: rule.subject.as_bytes().into(),
-            queue: rule.queue.as_deref().map(|queue| queue.as_bytes().into()),
+    /// An authenticator for the bus's options and accounts.
+    pub fn new(bus: Arc<Bus>) -> Self {
+        let shared = Shared {
+            bus,
+            resolver: OnceLock::new(),
+            callouts: callout::Slots::default(),
+            pinned_account_fails: AtomicU64::new(0),
         };
-        rules.iter().map(pattern).collect()
-    };
-    Rules { allow: side.allow.as_deref().map(rules), deny: rules(&side.deny) }
-}
-
-/// Converts configured permissions to the routing crate's type.
-fn lower(permissions: &config::options::Permissions) -> Permissions {
-    let responses = permissions.responses.map(|responses| ResponseLimit {
-        messages_max: responses.max,
-        expires: responses.expires.unwrap_or_default(),
-    });
-    let mut publish = lower_rules(&permissions.publish);
-    if responses.is_some() && publish.allow.is_none() {
-        // `allow_responses` without an allow list denies all other publishing.
-        publish.allow = Some(Vec::new());
+        Self::build(Arc::new(shared), None)
     }
-    Permissions { publish, subscribe: lower_rules(&permissions.subscribe), responses }
+
+    /// The successor of this authenticator, after the bus was reloaded.
+    pub fn reloaded(&self) -> Self {
+        Self::build(Arc::clone(&self.shared), Some(&self.oidc))
+    }
+
+    fn build(shared: Arc<Shared>, previous: Option<&oidc::Verifier>) -> Self {
+        let options = shared.bus.options();
+        Self {
+            users: Users::new(&options, &shared.bus.accounts),
+            proxies: options.trusted_proxies.iter().map(|key| key.as_str().into()).collect(),
+            oidc: oidc::Verifier::new(&options.oidc, previous),
+            options,
+            shared,
+        }
+    }
+
+    /// Sets the source of account JWTs. Call it once. Operator mode admits no client before that.
+    pub fn set_resolver(&self, resolver: Arc<dyn AccountSource>) {
+        assert!(self.shared.resolver.set(resolver).is_ok(), "a resolver is already set");
+    }
+
+    /// Whether clients of this type must authenticate.
+    pub fn is_required(&self, kind: ConnectionType) -> bool {
+        !self.users.is_open(kind)
+    }
+
+    /// Whether `no_auth_user` applies to clients of this type.
+    pub fn has_no_auth_user(&self, kind: ConnectionType) -> bool {
+        self.users.has_no_auth_user(kind)
+    }
+
+    /// The time that a client of this type has to send CONNECT.
+    pub fn timeout(&self, kind: ConnectionType) -> Duration {
+        match self.options.websocket.as_ref().filter(|_| kind == ConnectionType::Websocket) {
+            Some(websocket) => websocket.effective_auth_timeout(self.options.authorization.timeout),
+            None => self.options.auth_timeout(),
+        }
+    }
+
+    /// The number of logins that `resolver_pinned_accounts` has refused.
+    pub fn pinned_account_fails(&self) -> u64 {
+        self.shared.pinned_account_fails.load(Relaxed)
+    }
+
+    /// Decides whether a client may connect.
+    pub async fn authenticate(&self, attempt: &Attempt) -> Result<Grant, Refusal> {
+        let proxy = signature::proxy(attempt, &self.proxies)?;
+        let deadline = self.options.auth_timeout().saturating_add(QUEUE_TIME_MAX);
+        let decision = tokio::time::timeout(deadline, self.decide(attempt, proxy.as_ref())).await;
+        let grant = decision.map_err(|_| Refusal::Timeout)??.admit(attempt, proxy)?;
+        Ok(self.protect_callout(grant))
+    }
+
+    async fn decide(&self, attempt: &Attempt, proxy: Option<&Arc<str>>) -> Result<Grant, Refusal> {
+        if self.options.trust.is_enabled() {
+            let login = self.check_user_jwt(attempt).await?;
+            let callout = &login.account.claims.nats.authorization;
+            if !callout.is_enabled() || callout.auth_users.contains(&login.claims.subject) {
+                return Ok(login.grant);
+            }
+            login.grant.clone().admit(attempt, proxy.cloned())?;
+            return self.call_out_to_account(&login, attempt).await;
+        }
+        if let Some(token) = self.oidc_token(attempt) {
+            return self.check_oidc(token).await;
+        }
+        let claim = self.users.find(attempt);
+        match self.callout_for(claim) {
+            Some(callout) => self.call_out(callout, attempt, claim).await,
+            None => claim.ok_or(Refusal::Violation)?.verify(attempt).await,
+        }
+    }
+
+    /// The client's token or password, if it is a JWT of a configured OIDC issuer.
+    fn oidc_token<'a>(&self, attempt: &'a Attempt) -> Option<&'a Secret> {
+        let credentials = &attempt.credentials;
+        credentials.token.iter().chain(&credentials.password).find(|token| self.oidc.handles(token.expose()))
+    }
+
+    async fn check_oidc(&self, token: &Secret) -> Result<Grant, Refusal> {
+        let identity = self.oidc.verify(token.expose()).await.map_err(Refusal::token)?;
+        let Some((_, grant)) = self.users.by_token.iter().find(|(rule, _)| identity.matches(rule)) else {
+            let (subject, issuer) = (&identity.subject, &identity.issuer);
+            return Err(Refusal::token(format_args!(
+                "no user matches subject {subject:?} of issuer {issuer:?}"
+            )));
+        };
+        Ok(Grant { expires: Some(identity.expires), ..grant.clone() })
+    }
 }
 
 #[cfg(test)]

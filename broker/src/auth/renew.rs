@@ -1,94 +1,150 @@
-//! Re-authentication of existing connections after a reload.
+//! Re-authentication of existing connections after a reload or an account update.
+//!
+//! Renewal never asks a callout service or fetches an account, so an outage of either closes no connection.
 
 use std::sync::Arc;
 
-use super::{Authenticator, Grant, Presented, Refusal};
+use super::Authenticator;
+use super::attempt::{Attempt, Grant, Refusal};
+use super::operator::is_revoked;
 use crate::bus::Binding;
-use crate::transport::tls;
+use crate::bus::credentials::UserJwt;
 
 /// Result of re-authenticating a connection.
 #[derive(Debug)]
 pub enum Renewal {
     /// Nothing changed.
     Unchanged,
-    /// Same account and user, but different permissions.
+    /// Same account and user, but different permissions or claims.
     Changed(Binding),
-    /// The user was removed or moved to another account.
+    /// The user was removed or moved to another account, or another backend now decides about it.
     Gone,
+    /// The key that signed the user was removed, or its scope changed.
+    SignerChanged,
     /// The credentials are no longer valid.
     Refused(Refusal),
 }
 
 impl Authenticator {
-    /// Re-authenticates a connection that `old` accepted. Unchanged secrets are not hashed again, because
-    /// each hash takes about 100 ms.
-    pub async fn renew(
-        &self,
-        old: &Self,
-        presented: &Presented,
-        tls: Option<&tls::Session>,
-        binding: &Binding,
-    ) -> Renewal {
-        let grant = match self.grant_as_before(old, presented, binding) {
-            Some(grant) => grant,
-            None => self.authenticate(presented, tls).await,
+    /// Re-authenticates a connection that `old` accepted.
+    pub async fn renew(&self, old: &Self, attempt: &Attempt, binding: &Binding) -> Renewal {
+        if binding.proxy.as_ref().is_some_and(|key| !self.proxies.contains(key)) {
+            return Renewal::Refused(Refusal::ProxyNotTrusted);
+        }
+        let grant = match &binding.jwt {
+            Some(jwt) if jwt.account_claims.is_some() => {
+                return match self.check_pinned(binding.account.name()) {
+                    Ok(()) => self.renew_account(binding),
+                    Err(refusal) => Renewal::Refused(refusal),
+                };
+            }
+            Some(jwt) => self.renew_callout(old, attempt, binding, jwt),
+            None => self.renew_configured(old, attempt).await,
         };
-        match grant {
-            Ok(grant) if Arc::ptr_eq(&grant.account, &binding.account) && grant.user == binding.user => {
-                grant.renewed(binding)
-            }
-            Ok(_) => Renewal::Gone,
-            Err(_) if binding.user.as_ref().is_some_and(|user| !self.has_user(user, binding)) => {
-                Renewal::Gone
-            }
-            Err(refusal) => Renewal::Refused(refusal),
+        let is_same =
+            |grant: &Grant| Arc::ptr_eq(&grant.account, &binding.account) && grant.user == binding.user;
+        let is_removed = || {
+            let user = binding.user.as_ref().filter(|_| binding.jwt.is_none());
+            user.is_some_and(|name| !self.users.grant(attempt.connection_type, name).is_some_and(is_same))
+        };
+        match grant.map(|grant| grant?.admit(attempt, binding.proxy.clone())) {
+            Some(Ok(grant)) if is_same(&grant) => self.protect_callout(grant).renewed(binding),
+            Some(Err(refusal)) if !is_removed() => Renewal::Refused(refusal),
+            _ => Renewal::Gone,
         }
     }
 
-    fn has_user(&self, name: &str, binding: &Binding) -> bool {
-        self.users.get(name).is_some_and(|user| Arc::ptr_eq(&user.account, &binding.account))
-    }
-
-    /// The grant for a connection whose secret is unchanged. `None` if a full check is needed.
-    fn grant_as_before(
-        &self,
-        old: &Self,
-        presented: &Presented,
-        binding: &Binding,
-    ) -> Option<Result<Grant, Refusal>> {
-        if self.map_certificates || old.map_certificates {
+    /// `None` if the callout now decides about this client. Unchanged secrets are not hashed again, because
+    /// each hash takes about 100 ms.
+    async fn renew_configured(&self, old: &Self, attempt: &Attempt) -> Option<Result<Grant, Refusal>> {
+        if let Some(token) = self.oidc_token(attempt) {
+            return Some(self.check_oidc(token).await);
+        }
+        let claim = self.users.find(attempt);
+        if self.callout_for(claim).is_some() {
             return None;
         }
-        match (&binding.user, &presented.user) {
-            (Some(bound), Some(claimed)) if bound == claimed => {
-                let (before, now) = (old.users.get(bound)?, self.users.get(bound)?);
-                (before.password.secret == now.password.secret).then(|| self.grant(bound))
+        let Some(mut claim) = claim else { return Some(Err(Refusal::Violation)) };
+        let verified =
+            old.users.find(attempt).filter(|before| !before.is_proven && old.oidc_token(attempt).is_none());
+        claim.is_proven |= verified.is_some_and(|before| {
+            before.entry.grant.user == claim.entry.grant.user && before.has_same_proof(&claim)
+        });
+        Some(claim.verify(attempt).await)
+    }
+
+    /// The service's decision stands while the same service is responsible for the client.
+    fn renew_callout(
+        &self,
+        old: &Self,
+        attempt: &Attempt,
+        binding: &Binding,
+        jwt: &UserJwt,
+    ) -> Option<Result<Grant, Refusal>> {
+        let claim = self.users.find(attempt);
+        let (before, now) = (old.options.authorization.callout.as_ref()?, self.callout_for(claim)?);
+        if now.issuer != jwt.claims.issuer
+            || now.account != before.account
+            || self.oidc_token(attempt).is_some()
+        {
+            return None;
+        }
+        let mut grant = self.configured_user(&jwt.claims).ok()?.grant("");
+        grant.proxy_required |= claim.is_some_and(|claim| claim.entry.grant.proxy_required);
+        Some(Ok(Grant { user: binding.user.clone(), ..grant }))
+    }
+
+    /// Checks a connection against the current JWT of its account. Other connections are unchanged.
+    pub fn renew_account(&self, binding: &Binding) -> Renewal {
+        let Some(jwt) = &binding.jwt else { return Renewal::Unchanged };
+        let (Some(before), Some(resolver)) = (&jwt.account_claims, self.shared.resolver.get()) else {
+            return Renewal::Unchanged;
+        };
+        let Some(now) = resolver.current(binding.account.name()) else {
+            return Renewal::Refused(Refusal::AccountExpired);
+        };
+        if Arc::ptr_eq(before, &now.claims) {
+            return Renewal::Unchanged;
+        }
+        if is_revoked(&jwt.claims, &now.claims) {
+            return Renewal::Refused(Refusal::Revoked);
+        }
+        let signer = &jwt.claims.issuer;
+        let [old_scope, scope] = [before, &now.claims].map(|account| account.nats.signing_keys.scope(signer));
+        if !self.is_signer(&now.claims, signer) || old_scope != scope {
+            return Renewal::SignerChanged;
+        }
+        match self.trust_user(&jwt.claims, &now, jwt.is_from_callout) {
+            // Always a new binding, so that a concurrent renewal with older claims cannot replace it.
+            Ok(user) => {
+                Renewal::Changed(self.protect_callout(user.grant(&jwt.profile.jwt)).replacing(binding))
             }
-            (None, None) if presented.token.is_some() => {
-                let ((before, _), (now, account)) = (old.token.as_ref()?, self.token.as_ref()?);
-                let grant = || Ok(Grant { account: Arc::clone(account), user: None, permissions: None });
-                (before.secret == now.secret).then(grant)
-            }
-            _ => None,
+            Err(refusal) => Renewal::Refused(refusal),
         }
     }
 }
 
 impl Grant {
-    /// Compares with the existing binding. Pending response permissions are kept if their limits are
-    /// unchanged.
     fn renewed(self, binding: &Binding) -> Renewal {
         if self.permissions == binding.permissions {
             return Renewal::Unchanged;
         }
-        let limit = |permissions: &Option<Arc<routing::permission::Permissions>>| {
-            permissions.as_ref().and_then(|permissions| permissions.responses)
+        Renewal::Changed(self.replacing(binding))
+    }
+
+    /// The successor of a binding. Pending response permissions are kept if their limits are unchanged.
+    fn replacing(self, old: &Binding) -> Binding {
+        let limit =
+            |binding: &Binding| binding.permissions.as_ref().and_then(|permissions| permissions.responses);
+        let mut new = Binding {
+            user: old.user.clone(),
+            proxy: old.proxy.clone(),
+            expires: old.expires,
+            ..self.into_binding()
         };
-        let same_responses = limit(&self.permissions) == limit(&binding.permissions);
-        let mut renewed = self.into_binding();
-        if same_responses {
-            renewed.responses.clone_from(&binding.responses);
+        if limit(&new) == limit(old) {
+            new.responses.clone_from(&old.responses);
         }
-        Renewal::Changed(renewed)
+        new
     }
 }

@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 
 use config::Secret;
 use config::lang::Source;
+use config::options::ConnectionType::Standard;
 
 use super::*;
+use crate::bus::{Nonce, Presented};
 
 struct NoFiles;
 
@@ -34,19 +36,34 @@ fn options(text: &str) -> Options {
 }
 
 fn authenticator(text: &str) -> Authenticator {
-    let options = options(text);
-    Authenticator::new(&options, &Registry::new(&options))
+    Authenticator::new(Arc::new(Bus::new(options(text))))
 }
 
-fn password(user: &str, password: &str) -> Presented {
-    Presented { user: Some(user.into()), password: Some(Secret::new(password)), token: None }
+fn attempt(credentials: Presented) -> Attempt {
+    Attempt {
+        id: 1,
+        connection_type: Standard,
+        peer: ([127, 0, 0, 1], 1).into(),
+        tls: None,
+        nonce: Nonce::random(),
+        credentials: Arc::new(credentials),
+        library: Library::default(),
+    }
+}
+
+fn password(user: &str, password: &str) -> Attempt {
+    attempt(Presented {
+        user: Some(user.into()),
+        password: Some(Secret::new(password)),
+        ..Presented::default()
+    })
 }
 
 #[tokio::test]
 async fn without_credentials_configured_everybody_is_in_the_global_account() {
     let auth = authenticator("port: 4222");
-    assert!(!auth.is_required());
-    let grant = auth.authenticate(&password("any", "thing"), None).await.unwrap();
+    assert!(!auth.is_required(Standard));
+    let grant = auth.authenticate(&password("any", "thing")).await.unwrap();
     assert_eq!(grant.account.name(), "$G");
 }
 
@@ -56,13 +73,13 @@ async fn a_user_needs_its_password_plain_or_hashed() {
     let auth = authenticator(&format!(
         "authorization {{ users = [ {{user: a, password: pw}}, {{user: b, password: \"{hash}\"}} ] }}"
     ));
-    assert!(auth.is_required());
-    assert!(auth.authenticate(&password("a", "pw"), None).await.is_ok());
-    assert!(auth.authenticate(&password("b", "s3cret"), None).await.is_ok());
+    assert!(auth.is_required(Standard));
+    assert!(auth.authenticate(&password("a", "pw")).await.is_ok());
+    assert!(auth.authenticate(&password("b", "s3cret")).await.is_ok());
     for (user, wrong) in [("a", "pW"), ("a", ""), ("b", "s3creT"), ("b", &hash), ("c", "pw")] {
-        assert_eq!(auth.authenticate(&password(user, wrong), None).await.unwrap_err(), Refusal::Violation);
+        assert_eq!(auth.authenticate(&password(user, wrong)).await.unwrap_err(), Refusal::Violation);
     }
-    assert!(auth.authenticate(&Presented::default(), None).await.is_err());
+    assert!(auth.authenticate(&attempt(Presented::default())).await.is_err());
 }
 
 #[tokio::test]
@@ -70,16 +87,16 @@ async fn a_system_account_alone_makes_no_open_door() {
     let auth = authenticator(
         "authorization { users = [ {user: a, password: pw} ] }, accounts { SYS { users = [ {user: s, password: pw} ] } }, system_account: SYS",
     );
-    assert!(auth.authenticate(&Presented::default(), None).await.is_err());
-    assert_eq!(auth.authenticate(&password("s", "pw"), None).await.unwrap().account.name(), "SYS");
+    assert!(auth.authenticate(&attempt(Presented::default())).await.is_err());
+    assert_eq!(auth.authenticate(&password("s", "pw")).await.unwrap().account.name(), "SYS");
 }
 
 #[tokio::test]
 async fn strangers_are_the_user_configured_for_them() {
     let auth = authenticator("accounts { A { users = [ {user: a, password: pw} ] } }, no_auth_user: a");
-    assert!(auth.has_no_auth_user());
-    assert_eq!(auth.authenticate(&Presented::default(), None).await.unwrap().account.name(), "A");
-    assert!(auth.authenticate(&password("a", "no"), None).await.is_err());
+    assert!(auth.has_no_auth_user(Standard));
+    assert_eq!(auth.authenticate(&attempt(Presented::default())).await.unwrap().account.name(), "A");
+    assert!(auth.authenticate(&password("a", "no")).await.is_err());
 }
 
 #[tokio::test]
@@ -87,20 +104,18 @@ async fn whoever_may_only_answer_may_publish_nothing_else() {
     let auth = authenticator(
         "authorization { users = [ {user: a, password: pw, permissions: {subscribe: foo, allow_responses: true}} ] }",
     );
-    let binding = auth.authenticate(&password("a", "pw"), None).await.unwrap().into_binding();
+    let binding = auth.authenticate(&password("a", "pw")).await.unwrap().into_binding();
     assert!(binding.responses.is_some());
     assert!(!binding.permissions.unwrap().can_publish(b"foo"));
 }
 
 /// What becomes of a connection of user `a` (or with a token) when the first configuration is replaced by the
 /// second.
-async fn renewed(presented: &Presented, before: &str, after: &str) -> Renewal {
-    let (before, after) = (options(before), options(after));
-    let accounts = Registry::new(&before);
-    let old = Authenticator::new(&before, &accounts);
-    let binding = old.authenticate(presented, None).await.unwrap().into_binding();
-    accounts.update(&after);
-    Authenticator::new(&after, &accounts).renew(&old, presented, None, &binding).await
+async fn renewed(attempt: &Attempt, before: &str, after: &str) -> Renewal {
+    let old = authenticator(before);
+    let binding = old.authenticate(attempt).await.unwrap().into_binding();
+    old.shared.bus.reload(Arc::new(options(after)));
+    old.reloaded().renew(&old, attempt, &binding).await
 }
 
 #[tokio::test]
@@ -109,7 +124,7 @@ async fn a_reload_leaves_alone_whom_it_does_not_concern() {
     let users = format!("accounts {{ A {{ users = [ {{user: a, password: \"{hash}\"}} ] }} }}");
     let more = users.replace("users = [", "users = [ {user: b, password: pw}, ");
     assert!(matches!(renewed(&password("a", "pw"), &users, &more).await, Renewal::Unchanged));
-    let token = Presented { token: Some(Secret::new("t")), ..Presented::default() };
+    let token = attempt(Presented { token: Some(Secret::new("t")), ..Presented::default() });
     let text = "authorization { token: t }";
     assert!(matches!(renewed(&token, text, text).await, Renewal::Unchanged));
 }
@@ -126,10 +141,10 @@ async fn a_reload_refuses_what_is_no_longer_good() {
         renewed(&password("a", "pw"), users, &typed).await,
         Renewal::Refused(Refusal::ConnectionType)
     ));
-    let token = Presented { token: Some(Secret::new("t")), ..Presented::default() };
+    let token = attempt(Presented { token: Some(Secret::new("t")), ..Presented::default() });
     let refused = renewed(&token, "authorization { token: t }", "authorization { token: u }").await;
     assert!(matches!(refused, Renewal::Refused(Refusal::Violation)));
-    let refused = renewed(&Presented::default(), "port: 4222", "authorization { token: u }").await;
+    let refused = renewed(&attempt(Presented::default()), "port: 4222", "authorization { token: u }").await;
     assert!(matches!(refused, Renewal::Refused(Refusal::Violation)));
 }
 

@@ -13,3 +13,8 @@ pub fn unix_nanos() -> i64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO);
     i64::try_from(since.as_nanos()).unwrap_or(i64::MAX)
 }
+
+/// Wall clock time in Unix seconds.
+pub fn unix_seconds() -> i64 {
+    unix_nanos() / 1_000_000_000
+}

@@ -16,6 +16,12 @@ pub const COMPATIBLE_VERSION: &str = "2.15.1";
 pub struct Identity {
     /// Public server key, `N…`.
     pub id: String,
+    /// The key pair of `id`. It signs auth callout requests.
+    pub key: nkeys::KeyPair,
+    /// Public curve key, `X…`.
+    pub xkey: String,
+    /// The key pair of `xkey`. It encrypts auth callout requests.
+    pub curve_key: nkeys::XKey,
     /// Configured name, or the key.
     pub name: String,
     /// When it started.
@@ -31,10 +37,14 @@ pub struct Identity {
 impl Identity {
     /// Generates a server ID, which also serves as the name if none is configured.
     pub fn new(name: Option<String>) -> Self {
-        let id = nkeys::KeyPair::new_server().public_key();
+        let (key, curve_key) = (nkeys::KeyPair::new_server(), nkeys::XKey::new());
+        let id = key.public_key();
         Self {
             name: name.unwrap_or_else(|| id.clone()),
             id,
+            key,
+            xkey: curve_key.public_key(),
+            curve_key,
             started: clock::now(),
             started_unix: clock::unix_nanos(),
             seed: rand::random(),

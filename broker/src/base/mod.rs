@@ -9,7 +9,7 @@ pub mod logging;
 pub mod memory_limit;
 mod stats;
 mod syslog;
-mod time_zone;
+pub mod time_zone;
 
 pub use identity::{COMPATIBLE_VERSION, Identity, VERSION};
 pub use life::{Life, Lifecycle};

@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 use jiff::tz::TimeZone;
 
 /// The local zone, or UTC if it is unknown. It is read once.
-pub(super) fn local() -> TimeZone {
+pub fn local() -> TimeZone {
     static LOCAL: LazyLock<TimeZone> = LazyLock::new(|| {
         parse(std::env::var("TZ").as_deref().unwrap_or("/etc/localtime")).unwrap_or(TimeZone::UTC)
     });

@@ -10,6 +10,7 @@ use protocol::error::CloseReason;
 use routing::permission::{Permissions, Responses};
 use routing::session::client::{Settings, Subscriptions};
 
+use super::credentials::{Presented, UserJwt};
 use super::sink::{Account, Sink};
 use crate::base::clock;
 use crate::transport::outbound::Outbound;
@@ -25,6 +26,26 @@ pub struct Binding {
     pub permissions: Option<Arc<Permissions>>,
     /// Reply subjects that `allow_responses` currently permits.
     pub responses: Option<Arc<Responses>>,
+    /// The key of the trusted proxy that the client came through.
+    pub proxy: Option<Arc<str>>,
+    /// When the login expires, in Unix seconds.
+    pub expires: Option<i64>,
+    /// Set if a user JWT admitted the client.
+    pub jwt: Option<Arc<UserJwt>>,
+}
+
+impl Binding {
+    /// The lower of the account's and the user's limit on the size of a message.
+    pub fn payload_max(&self) -> Option<usize> {
+        let own = self.jwt.as_ref().and_then(|jwt| jwt.payload_max);
+        own.into_iter().chain(self.account.limits().payload_max).min()
+    }
+
+    /// The lower of the account's and the user's limit on subscriptions.
+    pub fn subscriptions_max(&self) -> Option<u32> {
+        let own = self.jwt.as_ref().and_then(|jwt| jwt.subscriptions_max);
+        own.into_iter().chain(self.account.limits().subscriptions_max).min()
+    }
 }
 
 /// Details from the client's CONNECT and TLS handshake.
@@ -43,7 +64,7 @@ pub struct Identity {
     /// Set if the client connected over WebSocket.
     pub websocket: Option<Box<super::WebSocketClient>>,
     /// Kept for re-authentication after a reload.
-    pub credentials: super::credentials::Presented,
+    pub credentials: Option<Arc<Presented>>,
 }
 
 /// Random text that a client signs to prove that it holds a key.
@@ -155,6 +176,12 @@ impl Client {
             self.binding_epoch.fetch_add(1, Relaxed);
         }
         current
+    }
+
+    /// Makes the session read its account's limits and mappings again.
+    pub fn refresh(&self) {
+        let _ordered_with_rebind = self.binding.lock();
+        self.binding_epoch.fetch_add(1, Relaxed);
     }
 
     /// Number of the binding.

@@ -8,17 +8,16 @@ use std::time::Duration;
 use api::Time;
 use api::duration::{short_text, uptime_text};
 use api::event::ClientInfo;
-use api::monitor::{ConnInfo, SubDetail, TlsPeerCert};
+use api::monitor::{ConnInfo, Proxy, SubDetail, TlsPeerCert};
 use protocol::error::CloseReason;
 
 use crate::base::convert::{count, signed, text, time};
+use crate::bus::credentials::Profile;
 use crate::bus::{Client, Subscription};
 use crate::transport::tls::Session;
 
 /// Kind of all connections that `/connz` shows.
 pub(crate) const KIND: &str = "Client";
-/// Protocol of those connections.
-pub(crate) const CLIENT_TYPE: &str = "nats";
 /// Subscriptions that are kept of a slow consumer.
 const LOST_MAX: usize = 16;
 
@@ -51,6 +50,11 @@ pub struct Snapshot {
     pub(crate) user: String,
     /// Account it is in; empty before authentication.
     pub(crate) account: String,
+    /// Details of its user JWT, if it has one.
+    pub(crate) profile: Option<Arc<Profile>>,
+    /// Key of the trusted proxy that it came through.
+    pub(crate) proxy: Option<Arc<str>>,
+    pub(crate) is_websocket: bool,
     /// Subscriptions at close. Kept only for slow consumers.
     pub(crate) lost: Box<[SubDetail]>,
 }
@@ -79,6 +83,9 @@ impl Default for Snapshot {
             tls_first: false,
             user: String::new(),
             account: String::new(),
+            profile: None,
+            proxy: None,
+            is_websocket: false,
             lost: Box::default(),
         }
     }
@@ -93,7 +100,7 @@ impl Snapshot {
         let subscriptions = count(client.subscriptions.lock().len());
         let pending = client.out.pending();
         let identity = client.identity.lock();
-        let claimed = || identity.credentials.user().map(ToOwned::to_owned);
+        let claimed = || identity.credentials.as_ref()?.user().map(ToOwned::to_owned);
         Self {
             cid: client.id,
             peer: client.peer,
@@ -110,6 +117,9 @@ impl Snapshot {
             stalls: signed(client.stalls.load(Relaxed)),
             subscriptions,
             user: binding.as_ref().map_or_else(claimed, |binding| binding.user.clone()).unwrap_or_default(),
+            profile: binding.as_ref().and_then(|binding| Some(Arc::clone(&binding.jwt.as_ref()?.profile))),
+            proxy: binding.as_ref().and_then(|binding| binding.proxy.clone()),
+            is_websocket: identity.websocket.is_some(),
             account: binding.map(|binding| binding.account.name().to_owned()).unwrap_or_default(),
             name: identity.name.clone().unwrap_or_default(),
             lang: identity.lang.clone().unwrap_or_default(),
@@ -129,11 +139,12 @@ impl Snapshot {
     /// Converts to a `/connz` entry. User and account are included only with `auth`.
     pub(crate) fn describe(&self, auth: bool, now: Time) -> ConnInfo {
         let end = self.stop.unwrap_or(now);
-        let secret = |text: &String| if auth { text.clone() } else { String::new() };
+        let secret = |text: &str| if auth { text.to_owned() } else { String::new() };
+        let profile = self.profile.as_deref().filter(|_| auth);
         ConnInfo {
             cid: self.cid,
             kind: KIND.to_owned(),
-            client_type: CLIENT_TYPE.to_owned(),
+            client_type: client_type(self.is_websocket).to_owned(),
             ip: self.peer.ip().to_string(),
             port: i32::from(self.peer.port()),
             start: self.start,
@@ -159,10 +170,30 @@ impl Snapshot {
             tls_first: self.tls_first,
             authorized_user: secret(&self.user),
             account: secret(&self.account),
-            name_tag: secret(&self.account),
+            name_tag: secret(self.account_name()),
+            jwt: profile.map(|profile| profile.jwt.clone()).unwrap_or_default(),
+            issuer_key: profile.map(|profile| profile.issuer_key.clone()).unwrap_or_default(),
+            tags: profile.map(|profile| profile.tags.clone()).unwrap_or_default(),
+            proxy: self.proxy.as_deref().map(|key| Proxy { key: key.to_owned() }),
             ..ConnInfo::default()
         }
     }
+
+    /// The name in the account's JWT, or else the account.
+    pub(crate) fn account_name(&self) -> &str {
+        let named = self.profile.as_deref().map(|profile| profile.account_name.as_str());
+        named.filter(|name| !name.is_empty()).unwrap_or(&self.account)
+    }
+
+    /// The name in the user's JWT, if any.
+    pub(crate) fn user_name(&self) -> String {
+        self.profile.as_deref().map(|profile| profile.user_name.clone()).unwrap_or_default()
+    }
+}
+
+/// The protocol of a client, as monitoring names it.
+pub(crate) fn client_type(is_websocket: bool) -> &'static str {
+    if is_websocket { "websocket" } else { "nats" }
 }
 
 /// The subscriptions of a slow consumer, preferring queue subscriptions. Empty for other clients. Call it
@@ -213,6 +244,7 @@ pub(crate) fn describe_subscription(subscription: &Subscription) -> SubDetail {
 
 /// A client as events describe it. The time of its end belongs to some events only.
 pub(crate) fn client_info(snapshot: &Snapshot) -> ClientInfo {
+    let profile = snapshot.profile.as_deref();
     ClientInfo {
         start: snapshot.start,
         host: snapshot.peer.ip().to_string(),
@@ -224,9 +256,18 @@ pub(crate) fn client_info(snapshot: &Snapshot) -> ClientInfo {
         version: snapshot.version.clone(),
         rtt: snapshot.rtt.unwrap_or_default(),
         stop: Time::ZERO,
-        name_tag: snapshot.account.clone(),
+        jwt: profile.map(|profile| profile.jwt.clone()).unwrap_or_default(),
+        issuer_key: profile.map(|profile| profile.issuer_key.clone()).unwrap_or_default(),
+        name_tag: snapshot.account_name().to_owned(),
+        tags: profile.map(|profile| profile.tags.clone()).unwrap_or_default(),
         kind: KIND.to_owned(),
-        client_type: CLIENT_TYPE.to_owned(),
+        client_type: client_type(snapshot.is_websocket).to_owned(),
         ..ClientInfo::default()
     }
+}
+
+/// A client as services see it: `name_tag` is the name of the user rather than of the account.
+pub(crate) fn requester_info(client: &Client) -> ClientInfo {
+    let snapshot = Snapshot::open(client);
+    ClientInfo { name_tag: snapshot.user_name(), ..client_info(&snapshot) }
 }

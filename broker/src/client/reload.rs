@@ -1,13 +1,16 @@
-//! Applies reloaded users, permissions and limits to connected clients.
+//! Applies reloads and account updates to connected clients.
 
-use std::collections::HashMap;
-use std::sync::Arc;
+use std::collections::{HashMap, HashSet};
+use std::sync::{Arc, Weak};
 
+use parking_lot::Mutex;
 use protocol::client::encode;
 use protocol::error::{self, CloseReason};
 use routing::permission::Permissions;
+use tokio::sync::Notify;
 
-use crate::auth::{Authenticator, Renewal};
+use super::login;
+use crate::auth::{AccountSource, Authenticator, Renewal};
 use crate::bus::{Account, Binding, Client};
 use crate::client::ClientService;
 use crate::transport::flush::DirtySet;
@@ -15,52 +18,108 @@ use crate::transport::flush::DirtySet;
 /// Start of the text for a lost subscription; the rest names it.
 const SUBSCRIPTION_VIOLATION: &str = "Permissions Violation for Subscription to ";
 
+/// Names of accounts whose clients have not seen their latest JWT.
+#[derive(Debug, Default)]
+struct Updates {
+    accounts: Mutex<HashSet<String>>,
+    added: Notify,
+}
+
+impl ClientService {
+    /// Enables operator mode with this source of accounts. Call it once, before [`Self::start`].
+    pub fn set_resolver(self: &Arc<Self>, resolver: Arc<dyn AccountSource>) {
+        self.auth().set_resolver(Arc::clone(&resolver));
+        let updates = Arc::new(Updates::default());
+        tokio::spawn(apply_updates(Arc::downgrade(self), Arc::clone(&updates)));
+        resolver.set_observer(Box::new(move |account| {
+            updates.accounts.lock().insert(account.name().to_owned());
+            updates.added.notify_one();
+        }));
+    }
+}
+
+/// Renews the clients of updated accounts, in one pass for all updates that are waiting.
+async fn apply_updates(service: Weak<ClientService>, updates: Arc<Updates>) {
+    loop {
+        updates.added.notified().await;
+        let Some(service) = service.upgrade() else { return };
+        let accounts = std::mem::take(&mut *updates.accounts.lock());
+        let mut clients = service.bus.clients.all();
+        clients.retain(|client| {
+            client.binding().is_some_and(|binding| accounts.contains(binding.account.name()))
+        });
+        for client in &clients {
+            renew_account(&service, client);
+            // The limits and mappings may be newer than the claims that the client logged in with.
+            client.refresh();
+            tokio::task::coop::consume_budget().await;
+        }
+        enforce_account_limits(&service, clients);
+    }
+}
+
+/// Checks a client against the current JWT of its account.
+pub(super) fn renew_account(service: &Arc<ClientService>, client: &Arc<Client>) {
+    while let Some(binding) = client.binding()
+        && !apply(service, client, &binding, service.auth().renew_account(&binding))
+    {}
+}
+
 /// Re-authenticates all bound clients and enforces limits. Sessions that are authenticating concurrently
 /// detect the reload themselves.
 pub(super) async fn sweep(service: &Arc<ClientService>, old: &Authenticator) {
     for client in service.bus.clients.all() {
-        if let Some(binding) = client.binding() {
-            renew(service, &client, &binding, old).await;
+        while let Some(binding) = client.binding() {
+            let credentials = client.identity.lock().credentials.clone().unwrap_or_default();
+            let renewal = service.auth().renew(old, &login::attempt(&client, credentials, 0), &binding).await;
+            if apply(service, &client, &binding, renewal) {
+                break;
+            }
         }
+        client.refresh();
     }
-    enforce_account_limits(service);
+    enforce_account_limits(service, service.bus.clients.all());
     enforce_connection_limit(service);
 }
 
-async fn renew(
+/// Returns false if `binding` was replaced in the meantime, so that the renewal must be repeated.
+fn apply(
     service: &Arc<ClientService>,
     client: &Arc<Client>,
     binding: &Arc<Binding>,
-    old: &Authenticator,
-) {
-    let (presented, tls) = {
-        let identity = client.identity.lock();
-        (identity.credentials.clone(), identity.tls.clone())
-    };
-    match service.auth().renew(old, &presented, tls.as_ref(), binding).await {
-        Renewal::Unchanged => {
-            // Rebinding makes the session pick up changed limits.
-            client.rebind(binding, Arc::clone(binding));
-        }
+    renewal: Renewal,
+) -> bool {
+    if client.out.is_closing() {
+        return true;
+    }
+    match renewal {
+        Renewal::Unchanged => {}
         Renewal::Changed(new) => {
             let new = Arc::new(new);
-            if client.rebind(binding, Arc::clone(&new)) {
-                retain_permitted(service, client, &new);
+            if !client.rebind(binding, Arc::clone(&new)) {
+                return false;
+            }
+            if new.permissions != binding.permissions {
+                retain_permitted(service, client);
             }
         }
         Renewal::Gone => client.out.finish(b"", CloseReason::ClientClosed),
-        Renewal::Refused(refusal) => {
-            service.on_auth_error(client, &refusal);
-            client.refuse(error::AUTHORIZATION_VIOLATION, CloseReason::AuthenticationFailure);
-        }
+        // Without an error, so that client libraries reconnect under the new scope.
+        Renewal::SignerChanged => client.out.finish(b"", CloseReason::AuthenticationFailure),
+        Renewal::Refused(refusal) => service.refuse_login(client, &refusal),
     }
+    true
 }
 
 /// Removes subscriptions that are no longer permitted and reports each to the client.
-fn retain_permitted(service: &Arc<ClientService>, client: &Arc<Client>, binding: &Binding) {
+fn retain_permitted(service: &Arc<ClientService>, client: &Arc<Client>) {
+    // The binding is read under this lock, so that the last of two concurrent renewals applies the newest.
+    let mut subscriptions = client.subscriptions.lock();
+    let Some(binding) = client.binding() else { return };
     let everything = Permissions::default();
     let permissions = binding.permissions.as_deref().unwrap_or(&everything);
-    let lost = client.subscriptions.lock().retain_permitted(&binding.account, permissions);
+    let lost = subscriptions.retain_permitted(&binding.account, permissions);
+    drop(subscriptions);
     let mut dirty = DirtySet::default();
     for text in &lost {
         client.out.append(&encode::err(text));
@@ -75,9 +134,9 @@ fn retain_permitted(service: &Arc<ClientService>, client: &Arc<Client>, binding:
 }
 
 /// Enforces account limits by closing the newest connections and those with too many subscriptions.
-fn enforce_account_limits(service: &Arc<ClientService>) {
+fn enforce_account_limits(service: &Arc<ClientService>, clients: Vec<Arc<Client>>) {
     let mut members: HashMap<String, (Arc<Account>, Vec<Arc<Client>>)> = HashMap::new();
-    for client in service.bus.clients.all().into_iter().filter(|client| !client.out.is_closing()) {
+    for client in clients.into_iter().filter(|client| !client.out.is_closing()) {
         let Some(binding) = client.binding() else { continue };
         let name = binding.account.name().to_owned();
         members.entry(name).or_insert_with(|| (Arc::clone(&binding.account), Vec::new())).1.push(client);
@@ -86,7 +145,8 @@ fn enforce_account_limits(service: &Arc<ClientService>) {
         let limits = account.limits();
         if let Some(max) = limits.subscriptions_max {
             clients.retain(|client| {
-                let keep = client.subscriptions.lock().len() <= max as usize;
+                let is_locked_out = max == 0 && client.binding().is_some_and(|binding| binding.jwt.is_some());
+                let keep = !is_locked_out && client.subscriptions.lock().len() <= max as usize;
                 if !keep {
                     refuse(
                         service,

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
+use config::options::{ConnectionType, Options};
 use protocol::client::{Limits, Op, Publish, encode};
 use protocol::error::{self, CloseReason};
 use protocol::header;
@@ -12,6 +13,8 @@ use routing::account::{Mapped, Mappings};
 
 use routing::session::client::{ConnectError, Denied, PublishGuard, Settings, SubscribeError, Subscribed};
 
+use super::login::{self, Expiry};
+use super::reload;
 use crate::auth::Refusal;
 use crate::base::{Volume, clock};
 use crate::bus::{Binding, Client, Congestion, Message, Presented, Publisher, Sink, Subscription};
@@ -36,6 +39,8 @@ pub(super) struct Session {
     service: Arc<ClientService>,
     client: Arc<Client>,
     phase: Phase,
+    connection_type: ConnectionType,
+    expiry: Option<Expiry>,
     connect: Box<ConnectOptions>,
     settings: Settings,
     limits: Limits,
@@ -61,8 +66,12 @@ impl Session {
     pub(super) fn new(service: Arc<ClientService>, client: Arc<Client>) -> Self {
         let now = clock::now();
         let options = service.bus.options();
-        let auth_required = service.auth().is_required();
-        let wait = if auth_required { options.auth_timeout() } else { options.limits.ping_interval };
+        let (auth, connection_type) = (service.auth(), login::connection_type(&client));
+        let wait = if auth.is_required(connection_type) {
+            auth.timeout(connection_type)
+        } else {
+            ping_interval(&options, connection_type)
+        };
         let limits = Limits {
             control_line_max: options.limits.max_control_line as usize,
             payload_max: Some(options.limits.max_payload as usize),
@@ -74,6 +83,8 @@ impl Session {
             service,
             client,
             phase: Phase::AwaitConnect,
+            connection_type,
+            expiry: None,
             connect: Box::default(),
             settings: Settings::default(),
             limits,
@@ -170,11 +181,11 @@ impl Session {
             return Flow::Continue;
         }
         let auth = self.service.auth();
-        if auth.is_required() && !auth.has_no_auth_user() {
-            self.service.on_auth_error(&self.client, &Refusal::Violation);
-            return self.refuse(error::AUTHORIZATION_VIOLATION, CloseReason::AuthenticationFailure);
+        if auth.is_required(self.connection_type) && !auth.has_no_auth_user(self.connection_type) {
+            self.service.refuse_login(&self.client, &Refusal::Violation);
+            return Flow::Close;
         }
-        self.authenticate(Presented::default()).await
+        Box::pin(self.authenticate(Presented::default())).await
     }
 
     /// CONNECT.
@@ -182,8 +193,7 @@ impl Session {
         if self.connect.update(json).is_err() {
             return self.close(CloseReason::ProtocolViolation);
         }
-        let connect = self.connect.clone();
-        match Settings::from_connect(&connect, !self.service.bus.options().listen.no_header_support) {
+        match Settings::from_connect(&self.connect, !self.service.bus.options().listen.no_header_support) {
             Ok(settings) => self.settings = settings,
             Err(refusal) => return self.refuse_connect(refusal),
         }
@@ -193,16 +203,24 @@ impl Session {
             self.client.set_rtt(self.client.started.elapsed());
         }
         self.leave_account();
-        {
-            let mut identity = self.client.identity.lock();
-            identity.name.clone_from(&connect.name);
-            identity.lang.clone_from(&connect.lang);
-            identity.version.clone_from(&connect.version);
-        }
-        if self.authenticate(Presented::from_connect(&connect)).await == Flow::Close {
+        // Boxed, so that the state of authentication is not part of every idle connection's task.
+        if Box::pin(self.authenticate(self.take_identity())).await == Flow::Close {
             return Flow::Close;
         }
         self.ok()
+    }
+
+    /// Records how the client describes itself, and returns its credentials.
+    fn take_identity(&self) -> Presented {
+        let mut identity = self.client.identity.lock();
+        identity.name.clone_from(&self.connect.name);
+        identity.lang.clone_from(&self.connect.lang);
+        identity.version.clone_from(&self.connect.version);
+        let mut presented = Presented::from_connect(&self.connect);
+        if let Some(cookies) = &identity.websocket {
+            presented.add_cookies(cookies);
+        }
+        presented
     }
 
     fn refuse_connect(&mut self, refusal: ConnectError) -> Flow {
@@ -215,16 +233,18 @@ impl Session {
     }
 
     async fn authenticate(&mut self, presented: Presented) -> Flow {
-        let tls = self.client.identity.lock().tls.clone();
+        let has_credentials = presented != Presented::default();
+        let attempt = login::attempt(&self.client, Arc::new(presented), self.connect.protocol);
         loop {
             let auth = self.service.auth();
-            let result = auth.authenticate(&presented, tls.as_ref()).await;
-            self.client.identity.lock().credentials = presented.clone();
+            let result = auth.authenticate(&attempt).await;
+            self.client.identity.lock().credentials =
+                has_credentials.then(|| Arc::clone(&attempt.credentials));
             let flow = match result {
                 Ok(grant) => self.enter_account(Arc::new(grant.into_binding())),
                 Err(refusal) => {
-                    self.service.on_auth_error(&self.client, &refusal);
-                    self.refuse(error::AUTHORIZATION_VIOLATION, CloseReason::AuthenticationFailure)
+                    self.service.refuse_login(&self.client, &refusal);
+                    Flow::Close
                 }
             };
             // Retry if a concurrent reload may have missed this client.
@@ -236,21 +256,29 @@ impl Session {
     }
 
     fn enter_account(&mut self, binding: Arc<Binding>) -> Flow {
+        let is_locked_out = binding.jwt.is_some() && binding.subscriptions_max() == Some(0);
         if !binding.account.try_connect() {
             return self
                 .refuse(error::ACCOUNT_CONNECTIONS_EXCEEDED, CloseReason::MaximumAccountConnectionsExceeded);
         }
+        self.expiry = binding.expires.map(|at| Expiry::start(&self.client, at));
         self.client.bind(binding);
+        // An account update during authentication has missed this client.
+        reload::renew_account(&self.service, &self.client);
         self.take_binding(self.client.binding_epoch());
         if self.phase == Phase::AwaitConnect {
             self.phase = Phase::Running;
-            let interval = self.service.bus.options().limits.ping_interval;
+            let interval = ping_interval(&self.service.bus.options(), self.connection_type);
             let first = interval.min(FIRST_PING);
             let jitter = first.mul_f64(f64::from(self.publisher.random().below(200)) / 1000.0);
             self.set_deadline(clock::now() + first + jitter);
         }
         self.service.notify(|observer| observer.connected(&self.client));
-        Flow::Continue
+        // As in nats-server, a JWT that allows no subscriptions allows no connection.
+        if is_locked_out {
+            return self.refuse(error::SUBSCRIPTIONS_EXCEEDED, CloseReason::MaximumSubscriptionsExceeded);
+        }
+        if self.client.out.is_closing() { Flow::Close } else { Flow::Continue }
     }
 
     /// Before another CONNECT takes effect the subscriptions of the first are dropped.
@@ -269,8 +297,8 @@ impl Session {
         self.guard.rebind();
         self.mappings = self.binding.as_ref().and_then(|binding| binding.account.mappings());
         let server_max = self.service.bus.options().limits.max_payload as usize;
-        let account_max = self.binding.as_ref().and_then(|binding| binding.account.limits().payload_max);
-        self.limits.payload_max = Some(account_max.map_or(server_max, |max| max.min(server_max)));
+        let own_max = self.binding.as_ref().and_then(|binding| binding.payload_max());
+        self.limits.payload_max = Some(own_max.map_or(server_max, |max| max.min(server_max)));
         self.publisher.set_drop_for_slow(self.service.bus.options().listen.no_fast_producer_stall);
     }
 
@@ -382,11 +410,7 @@ impl Session {
         let Some(binding) = self.binding.as_ref() else { return Flow::Close };
         let subscription = Subscription::local(Sink::Client(Arc::clone(&client)), subject, queue, sid);
         let options = self.service.bus.options();
-        let account_max = binding.account.limits().subscriptions_max;
-        let count_max = match (options.limits.max_subscriptions, account_max) {
-            (Some(service), Some(account)) => Some(service.min(account)),
-            (service, account) => service.or(account),
-        };
+        let count_max = options.limits.max_subscriptions.into_iter().chain(binding.subscriptions_max()).min();
         let tokens_max = options.limits.max_sub_tokens.map(usize::from);
         let permissions = binding.permissions.as_deref();
         let result = subscriptions.add(&binding.account, subscription, permissions, (count_max, tokens_max));
@@ -436,12 +460,12 @@ impl Session {
 
     /// The deadline has come: no CONNECT in time, or a PING is due.
     pub(super) fn on_timer(&mut self) {
-        if self.phase == Phase::AwaitConnect && self.service.auth().is_required() {
+        if self.phase == Phase::AwaitConnect && self.service.auth().is_required(self.connection_type) {
             self.refuse(error::AUTHENTICATION_TIMEOUT, CloseReason::AuthenticationTimeout);
             return;
         }
         let options = self.service.bus.options();
-        let (interval, ping_max) = (options.limits.ping_interval, options.limits.ping_max);
+        let (interval, ping_max) = (ping_interval(&options, self.connection_type), options.limits.ping_max);
         let now = clock::now();
         self.set_deadline(now + interval);
         let quiet = now.saturating_duration_since(self.last_received);
@@ -506,4 +530,9 @@ impl Session {
         self.publisher.flush();
         self.service.on_client_closed(&self.client, lost);
     }
+}
+
+fn ping_interval(options: &Options, connection_type: ConnectionType) -> Duration {
+    let websocket = options.websocket.as_ref().filter(|_| connection_type == ConnectionType::Websocket);
+    websocket.and_then(|websocket| websocket.ping_interval).unwrap_or(options.limits.ping_interval)
 }

@@ -9,6 +9,7 @@ use serde::Serialize;
 
 use super::requests::encode;
 use super::server_info;
+use crate::auth::Refusal;
 use crate::base::convert::now;
 use crate::bus::client_snapshot::{Snapshot, client_info};
 use crate::bus::{Account, Client};
@@ -44,15 +45,20 @@ pub fn client_disconnected(service: &SystemService, client: &Arc<Client>) {
     });
 }
 
-/// A client was refused.
-pub fn auth_failed(service: &SystemService, client: &Arc<Client>) {
-    let Some(system) = service.bus.accounts.system() else { return };
+/// A client was refused. A failed auth callout is also reported in the service's account.
+pub fn auth_failed(service: &SystemService, client: &Arc<Client>, refusal: &Refusal) {
+    let accounts = &service.bus.accounts;
+    let Some(system) = accounts.system() else { return };
+    let event = |account: &str, reason: &str| {
+        disconnect_event(service, &Snapshot::closed(client, now()), account, reason)
+    };
+    if let Refusal::Callout { account, reason } = refusal
+        && let Some(account) = accounts.get(account)
+    {
+        send(service, &account, "$SYS.ACCOUNT.CLIENT.AUTH.ERR", || event(account.name(), reason));
+    }
     let subject = format!("$SYS.SERVER.{}.CLIENT.AUTH.ERR", service.bus.identity.id);
-    send(service, &system, &subject, || {
-        let snapshot = Snapshot::closed(client, now());
-        let reason = protocol::error::CloseReason::AuthenticationFailure.as_str();
-        disconnect_event(service, &snapshot, service.bus.accounts.global().name(), reason)
-    });
+    send(service, &system, &subject, || event(accounts.global().name(), refusal.outcome().1.as_str()));
 }
 
 /// The server is about to stop.
@@ -124,7 +130,7 @@ fn disconnect_event(
         server: info,
         client: ClientInfo {
             account: account.to_owned(),
-            name_tag: account.to_owned(),
+            name_tag: if account == snapshot.account { snapshot.account_name() } else { account }.to_owned(),
             stop: snapshot.stop.unwrap_or_default(),
             ..client_info(snapshot)
         },

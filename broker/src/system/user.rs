@@ -1,5 +1,7 @@
 //! `$SYS.REQ.USER.INFO`: the requester's user, account and permissions.
 
+use std::time::Duration;
+
 use api::event::{ServerApiResponse, UserInfo};
 use routing::permission::{Pattern, Permissions, ResponseLimit, Rules};
 use serde_json::{Map, Value, json};
@@ -7,20 +9,25 @@ use serde_json::{Map, Value, json};
 use super::queue::Delivered;
 use super::requests::encode;
 use super::server_info;
+use crate::base::clock;
 use crate::base::convert::text;
+use crate::bus::client_snapshot::Snapshot;
 use crate::system::SystemService;
 
 /// The answer, if the client is one of this server's: a request that came from a peer is answered there.
 pub(super) fn info(service: &SystemService, message: &Delivered) -> Option<Vec<u8>> {
     let client = service.bus.clients.get(message.publisher?)?;
     let binding = client.binding()?;
-    let account = binding.account.name().to_owned();
+    let snapshot = Snapshot::open(&client);
+    let seconds_left =
+        binding.expires.and_then(|at| u64::try_from(at.saturating_sub(clock::unix_seconds())).ok());
     let user = UserInfo {
-        user: binding.user.clone().unwrap_or_default(),
-        account: account.clone(),
-        account_name: account,
+        account_name: snapshot.account_name().to_owned(),
+        user_name: snapshot.user_name(),
+        user: snapshot.user,
+        account: snapshot.account,
+        expires: Duration::from_secs(seconds_left.unwrap_or(0)),
         permissions: binding.permissions.as_deref().map(permissions),
-        ..UserInfo::default()
     };
     encode(&ServerApiResponse::data(server_info(service), user))
 }
@@ -62,8 +69,6 @@ fn pattern(pattern: &Pattern) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     #[test]

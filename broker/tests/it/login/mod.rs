@@ -1,1 +1,72 @@
-//! Logins with nkeys, user JWTs and auth callout.
+//! Login with nkeys, user JWTs and auth callout.
+
+mod callout;
+mod nkeys;
+mod proxies;
+mod service;
+mod websocket;
+
+use serde_json::{Value, json};
+use testkit::jwt::merged;
+use testkit::{Client, Frame, Server};
+
+const VIOLATION: &str = "Authorization Violation";
+
+/// Sends CONNECT and PING. `fields` sees the client after INFO, so it can sign the nonce.
+async fn attempt(server: &Server, fields: impl FnOnce(&Client) -> Value) -> Client {
+    let mut client = Client::open(server.client_addr()).await;
+    let fields = fields(&client);
+    send_connect(&mut client, fields).await;
+    client
+}
+
+async fn send_connect(client: &mut Client, fields: Value) {
+    let fields = merged(json!({"verbose": false, "headers": true, "protocol": 1}), fields);
+    client.send(format!("CONNECT {fields}\r\nPING\r\n")).await;
+}
+
+async fn admitted(server: &Server, fields: impl FnOnce(&Client) -> Value) -> Client {
+    let mut client = attempt(server, fields).await;
+    client.expect("PONG\r\n").await;
+    client
+}
+
+async fn refused(server: &Server, fields: impl FnOnce(&Client) -> Value) {
+    attempt(server, fields).await.expect_fatal(VIOLATION).await;
+}
+
+/// Requires that the server closes the connection with this error, whatever it sends before.
+async fn expect_end(client: &mut Client, text: &str) {
+    let lines: Vec<String> = client.read_to_end().await.iter().map(Frame::line).collect();
+    assert_eq!(lines.last(), Some(&format!("-ERR '{text}'")), "{lines:?}");
+}
+
+async fn may_publish(client: &mut Client, subject: &str) -> bool {
+    client.publish(subject, "").await;
+    is_permitted(client, &format!("Publish to \"{subject}\"")).await
+}
+
+async fn is_permitted(client: &mut Client, operation: &str) -> bool {
+    let lines: Vec<String> = client.drain().await.iter().map(Frame::line).collect();
+    assert!(
+        lines.is_empty() || lines == [format!("-ERR 'Permissions Violation for {operation}'")],
+        "{lines:?}"
+    );
+    lines.is_empty()
+}
+
+/// Sends a request and returns the JSON response.
+async fn ask(client: &mut Client, subject: &str, body: &str) -> Value {
+    client.send("SUB _INBOX.login reply\r\nUNSUB reply 1\r\n").await;
+    client.request(subject, "_INBOX.login", body).await;
+    next_json(client).await
+}
+
+async fn next_json(client: &mut Client) -> Value {
+    serde_json::from_str(&client.message().await.payload).unwrap()
+}
+
+/// The client's user, account and permissions.
+async fn user_info(client: &mut Client) -> Value {
+    ask(client, "$SYS.REQ.USER.INFO", "").await["data"].take()
+}

@@ -1,0 +1,205 @@
+//! Auth callout: a service on the bus decides whether a client may connect (NATS ADR-26).
+//!
+//! Each request names a one-time user key, so a response cannot be replayed. Only a valid response in time
+//! admits the client.
+
+mod exchange;
+mod request;
+mod service;
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use config::options::AuthCallout;
+use jwt::{AuthorizationResponseClaims, UserClaims};
+
+use exchange::SUBJECT;
+pub(super) use exchange::Slots;
+use service::Service;
+
+use super::attempt::{Attempt, Grant, Refusal, printable};
+use super::operator::{Login, is_revoked};
+use super::user_jwt::{self, TrustedUser};
+use super::users::Claim;
+use super::{Authenticator, permissions};
+use crate::base::clock;
+use crate::bus::{Account, Presented};
+
+impl Authenticator {
+    /// The configured callout, unless the claimed user bypasses it.
+    pub(super) fn callout_for(&self, claim: Option<Claim<'_>>) -> Option<&AuthCallout> {
+        let callout = self.options.authorization.callout.as_ref()?;
+        let bypasses = |grant: &Grant| {
+            let account = grant.account.name();
+            let is_delegated = account == config::options::GLOBAL_ACCOUNT
+                || callout.allowed_accounts.is_empty()
+                || callout.allowed_accounts.iter().any(|name| name == account);
+            !is_delegated || grant.user.as_ref().is_some_and(|user| callout.auth_users.contains(user))
+        };
+        (!claim.is_some_and(|claim| bypasses(&claim.entry.grant))).then_some(callout)
+    }
+
+    /// Asks the configured service.
+    pub(super) async fn call_out(
+        &self,
+        callout: &AuthCallout,
+        attempt: &Attempt,
+        claim: Option<Claim<'_>>,
+    ) -> Result<Grant, Refusal> {
+        let account = self.shared.bus.accounts.get(&callout.account).ok_or(Refusal::Violation)?;
+        let mut credentials = Presented { jwt: None, ..Presented::clone(&attempt.credentials) };
+        // The service learns the user that a certificate or `no_auth_user` selected.
+        if let Some(claim) = claim.filter(|claim| claim.is_proven) {
+            claim.describe(&mut credentials);
+        }
+        let mut grant = self.ask(Service::Configured(callout), &account, attempt, &credentials).await?;
+        grant.proxy_required |= claim.is_some_and(|claim| claim.entry.grant.proxy_required);
+        Ok(grant)
+    }
+
+    /// Asks the service of the account that a verified user JWT belongs to.
+    pub(super) async fn call_out_to_account(
+        &self,
+        login: &Login<'_>,
+        attempt: &Attempt,
+    ) -> Result<Grant, Refusal> {
+        let credentials =
+            Presented { jwt: Some(login.token.clone()), ..Presented::clone(&attempt.credentials) };
+        self.ask(Service::Account(login), &login.account.account, attempt, &credentials).await
+    }
+
+    async fn ask(
+        &self,
+        service: Service<'_>,
+        account: &Arc<Account>,
+        attempt: &Attempt,
+        credentials: &Presented,
+    ) -> Result<Grant, Refusal> {
+        let answer = async {
+            let claims = self.fetch_user(service, account, attempt, credentials).await?;
+            let mut grant = self.place(service, &claims, attempt).await.map_err(describe)?;
+            let claimed = credentials.user().or_else(|| Some(&service.user()?.subject));
+            grant.user =
+                Some(claims.name.as_str()).filter(|name| !name.is_empty()).or(claimed).map(str::to_owned);
+            Ok(grant)
+        };
+        answer.await.map_err(|reason: String| Refusal::Callout {
+            account: account.name().to_owned(),
+            reason: printable(&reason),
+        })
+    }
+
+    /// Sends the request, and returns the user claims of a valid response.
+    async fn fetch_user(
+        &self,
+        service: Service<'_>,
+        account: &Arc<Account>,
+        attempt: &Attempt,
+        credentials: &Presented,
+    ) -> Result<Arc<UserClaims>, String> {
+        let (bus, timeout) = (&self.shared.bus, self.options.auth_timeout());
+        let exchange = async {
+            let _slot = self.shared.callouts.acquire(account.name()).await;
+            let user_key = nkeys::KeyPair::new_user().public_key();
+            let request = request::encode(bus, service, attempt, credentials, &user_key, timeout)?;
+            let response = exchange::send(bus, account, &request, service.xkey()).await?;
+            Ok::<_, String>((user_key, response))
+        };
+        let (user_key, response) = tokio::time::timeout(timeout, exchange).await.map_err(|_| {
+            format!("Auth callout service did not respond within {} ms", timeout.as_millis())
+        })??;
+
+        let invalid = |reason: &dyn std::fmt::Display| format!("Auth callout response is invalid: {reason}");
+        let claims = AuthorizationResponseClaims::decode(&response.jwt).map_err(|error| invalid(&error))?;
+        claims.validate(clock::unix_seconds()).map_err(|issue| invalid(&issue))?;
+        if claims.subject != user_key || claims.audience != bus.identity.id {
+            return Err(invalid(&"sub must be the request's user_nkey, and aud its server ID"));
+        }
+        // Decryption has already proved the sender.
+        if !response.was_encrypted && !self.is_service_key(service, &claims) {
+            return Err("Auth callout signing key is unknown".to_owned());
+        }
+        if !claims.nats.error.is_empty() {
+            return Err(format!("Auth callout service returned an error: {}", claims.nats.error));
+        }
+        let user = user_jwt::decode(&claims.nats.jwt).map_err(describe)?;
+        if user.subject != user_key {
+            return Err(invalid(&"sub of the user JWT must be the request's user_nkey"));
+        }
+        Ok(user)
+    }
+
+    fn is_service_key(&self, service: Service<'_>, response: &AuthorizationResponseClaims) -> bool {
+        match service {
+            Service::Configured(callout) => response.issuer == callout.issuer,
+            Service::Account(login) => {
+                let (account, named) = (&login.account.claims, &response.nats.issuer_account);
+                (named.is_empty() || *named == account.subject)
+                    && (response.issuer == account.subject || self.is_signer(account, &response.issuer))
+            }
+        }
+    }
+
+    /// Checks that the service may issue this user, and finds the user's account.
+    async fn place(
+        &self,
+        service: Service<'_>,
+        claims: &Arc<UserClaims>,
+        attempt: &Attempt,
+    ) -> Result<Grant, Refusal> {
+        let login = match service {
+            Service::Configured(callout) => {
+                if claims.issuer != callout.issuer || !claims.nats.issuer_account.is_empty() {
+                    let issuer = &callout.issuer;
+                    return Err(Refusal::token(format_args!(
+                        "the user JWT must be signed by {issuer} and have no issuer_account"
+                    )));
+                }
+                return self.configured_user(claims)?.log_in(attempt, "");
+            }
+            Service::Account(login) => login,
+        };
+        let (own, target) = (&login.account.claims, claims.account());
+        let allowed = &own.nats.authorization.allowed_accounts;
+        if target != own.subject && !allowed.iter().any(|key| key == target || key == jwt::ANY_ACCOUNT) {
+            return Err(Refusal::token(format_args!("account {target} is not in allowed_accounts")));
+        }
+        let account = self.look_up(target).await?;
+        if is_revoked(claims, &account.claims) {
+            return Err(Refusal::token(format_args!("account {target} has revoked the user")));
+        }
+        self.trust_user(claims, &account, true)?.log_in(attempt, "")
+    }
+
+    /// A user that the configured service issued. Its audience names the account.
+    pub(super) fn configured_user<'a>(
+        &self,
+        claims: &'a Arc<UserClaims>,
+    ) -> Result<TrustedUser<'a>, Refusal> {
+        let name = &claims.audience;
+        let account = self.shared.bus.accounts.get(name).ok_or_else(|| {
+            Refusal::token(format_args!("aud {name:?} of the user JWT is not a configured account"))
+        })?;
+        let access = Cow::Borrowed(&claims.nats.access);
+        Ok(TrustedUser { claims, access, account, account_claims: None, is_from_callout: true })
+    }
+
+    /// Stops the users of a callout account from forging requests.
+    pub(super) fn protect_callout(&self, mut grant: Grant) -> Grant {
+        let configured = self.options.authorization.callout.as_ref();
+        let claims = grant.jwt.as_ref().and_then(|jwt| jwt.account_claims.as_ref());
+        if configured.is_some_and(|callout| callout.account == grant.account.name())
+            || claims.is_some_and(|account| account.nats.authorization.is_enabled())
+        {
+            permissions::deny_publish(&mut grant.permissions, SUBJECT);
+        }
+        grant
+    }
+}
+
+fn describe(refusal: Refusal) -> String {
+    match refusal {
+        Refusal::Token(reason) => format!("Auth callout response is invalid: {reason}"),
+        other => other.to_string(),
+    }
+}

@@ -1,0 +1,105 @@
+//! Operator mode: clients present a user JWT, and the account's JWT comes from the resolver.
+//!
+//! The chain of trust is operator, account, user, nonce. The resolver checks the first link.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use config::Secret;
+use jwt::{AccountClaims, UserClaims};
+
+use super::account_source::Resolved;
+use super::attempt::{Attempt, Grant, Refusal};
+use super::user_jwt::{self, TrustedUser};
+use super::{Authenticator, signature};
+
+/// A verified user JWT and its account.
+#[derive(Debug)]
+pub(super) struct Login<'a> {
+    pub(super) grant: Grant,
+    pub(super) token: &'a Secret,
+    pub(super) claims: Arc<UserClaims>,
+    pub(super) account: Resolved,
+}
+
+impl Authenticator {
+    /// Verifies the client's user JWT, or `default_sentinel` if it has none.
+    pub(super) async fn check_user_jwt<'a>(&'a self, attempt: &'a Attempt) -> Result<Login<'a>, Refusal> {
+        // A cookie may hold a token of another kind, which is meant for the callout service.
+        let is_user_jwt = |token: &&Secret| UserClaims::decode(token.expose()).is_ok();
+        let presented = attempt.credentials.jwt.as_ref();
+        let token = match &self.options.trust.default_sentinel {
+            Some(sentinel) => presented.filter(is_user_jwt).unwrap_or(sentinel),
+            None => presented.ok_or_else(|| Refusal::token("a user JWT is required"))?,
+        };
+        let claims = user_jwt::decode(token.expose())?;
+        let account = self.look_up(claims.account()).await?;
+        let user = self.trust_user(&claims, &account, false)?;
+        if !user.access.bearer_token && !signature::is_signed_by(attempt, &claims.subject) {
+            return Err(Refusal::token("the nonce is not signed by the subject of the user JWT"));
+        }
+        if is_revoked(&claims, &account.claims) {
+            return Err(Refusal::token(format_args!("user {} is revoked", claims.subject)));
+        }
+        let grant = user.log_in(attempt, token.expose())?;
+        Ok(Login { grant, token, claims, account })
+    }
+
+    /// Resolves an account whose users may connect to this server.
+    pub(super) async fn look_up(&self, key: &str) -> Result<Resolved, Refusal> {
+        self.check_pinned(key)?;
+        let resolver = self.shared.resolver.get().ok_or_else(|| Refusal::token("no account resolver"))?;
+        resolver.lookup(key).await.map_err(|error| Refusal::token(format_args!("account {key}: {error}")))
+    }
+
+    pub(super) fn check_pinned(&self, key: &str) -> Result<(), Refusal> {
+        let pinned = &self.options.trust.pinned_accounts;
+        if pinned.is_empty() || pinned.contains(key) || self.options.system_account_name() == Some(key) {
+            return Ok(());
+        }
+        self.shared.pinned_account_fails.fetch_add(1, Relaxed);
+        Err(Refusal::token(format_args!("account {key} is not in resolver_pinned_accounts")))
+    }
+
+    /// Checks that the account signed the user, and applies the scope of the signing key.
+    pub(super) fn trust_user<'a>(
+        &self,
+        claims: &'a Arc<UserClaims>,
+        resolved: &'a Resolved,
+        is_from_callout: bool,
+    ) -> Result<TrustedUser<'a>, Refusal> {
+        let account = &resolved.claims;
+        if claims.account() != account.subject || !self.is_signer(account, &claims.issuer) {
+            let (issuer, account) = (&claims.issuer, &account.subject);
+            return Err(Refusal::token(format_args!("key {issuer} may not sign users of account {account}")));
+        }
+        let access = match account.nats.signing_keys.scope(&claims.issuer) {
+            None => Cow::Borrowed(&claims.nats.access),
+            Some(_) if !claims.nats.access.is_empty() => {
+                return Err(Refusal::token(
+                    "a user of a scoped signing key must have no permissions or limits",
+                ));
+            }
+            Some(scope) => Cow::Owned(scope.apply(claims, account).map_err(Refusal::token)?),
+        };
+        if access.bearer_token && account.nats.limits.disallow_bearer && !is_from_callout {
+            return Err(Refusal::token(format_args!("account {} disallows bearer tokens", account.subject)));
+        }
+        let account = Arc::clone(&resolved.account);
+        Ok(TrustedUser { claims, access, account, account_claims: Some(&resolved.claims), is_from_callout })
+    }
+
+    /// Whether `key` may sign for the account. Under a strict operator, its identity key may not.
+    pub(super) fn is_signer(&self, account: &AccountClaims, key: &str) -> bool {
+        let is_strict = || {
+            let mut strict = self.options.trust.operators.iter().filter(|one| one.strict_signing_key_usage);
+            strict.any(|operator| operator.signing_keys.contains(&account.issuer))
+        };
+        account.nats.signing_keys.contains(key) || (key == account.subject && !is_strict())
+    }
+}
+
+pub(super) fn is_revoked(user: &UserClaims, account: &AccountClaims) -> bool {
+    account.nats.revocations.is_revoked(&user.subject, user.issued_at)
+}

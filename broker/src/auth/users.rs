@@ -1,0 +1,259 @@
+//! Users, nkeys and tokens from the configuration, and the settings of each listener.
+//!
+//! Finding the user that a client claims to be is separate from checking its proof, because auth callout
+//! takes over the check for most users.
+
+use config::options::{ConnectionType, Credentials, OidcIdentity, Options, User};
+use hashbrown::HashMap;
+
+use super::attempt::{Attempt, Grant, Refusal};
+use super::password::Password;
+use super::{permissions, signature};
+use crate::bus::Presented;
+use crate::bus::accounts::Registry;
+
+/// A configured identity.
+#[derive(Debug)]
+pub(super) struct Entry {
+    pub(super) proof: Proof,
+    pub(super) grant: Grant,
+}
+
+/// How a client proves that it is a configured identity.
+#[derive(Debug)]
+pub(super) enum Proof {
+    Password(Password),
+    Token(Password),
+    /// A signature of the nonce by the key that is the user's name.
+    Signature,
+    /// Nothing in CONNECT proves it: the user has no password and some listener maps certificates to it, or
+    /// the identity is that of an open server.
+    Implicit,
+}
+
+/// The identity that a client claims.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Claim<'a> {
+    pub(super) entry: &'a Entry,
+    /// True for a mapped certificate, `no_auth_user` and an open server, which need no further proof.
+    pub(super) is_proven: bool,
+}
+
+/// The settings that differ between the client port and the WebSocket port.
+#[derive(Debug, Default)]
+struct Listener {
+    /// The only user of an `authorization` block.
+    single: Option<Entry>,
+    token: Option<Entry>,
+    /// Set if clients need no credentials.
+    open: Option<Entry>,
+    no_auth_user: Option<String>,
+    maps_certificates: bool,
+}
+
+/// All identities of one configuration.
+#[derive(Debug)]
+pub(super) struct Users {
+    by_name: HashMap<String, Entry>,
+    by_nkey: HashMap<String, Entry>,
+    /// Users that log in with an OIDC token, in configuration order. They cannot be claimed by name.
+    pub(super) by_token: Vec<(OidcIdentity, Grant)>,
+    standard: Listener,
+    websocket: Listener,
+}
+
+impl Users {
+    /// Every account that the options name must be in `accounts`.
+    pub(super) fn new(options: &Options, accounts: &Registry) -> Self {
+        let mut users = Self {
+            by_name: HashMap::new(),
+            by_nkey: HashMap::new(),
+            by_token: Vec::new(),
+            standard: Listener::new(options, accounts, ConnectionType::Standard),
+            websocket: Listener::new(options, accounts, ConnectionType::Websocket),
+        };
+        for (account_name, user) in options.users() {
+            let Some(account) = accounts.get(account_name) else { continue };
+            let defaults = options
+                .account(account_name)
+                .map_or(&options.authorization.default_permissions, |account| &account.default_permissions);
+            let types = &user.allowed_connection_types;
+            let grant = Grant {
+                user: Some(user.username.clone()),
+                permissions: user.permissions.as_ref().or(defaults.as_ref()).map(permissions::from_config),
+                connection_types: (!types.is_empty()).then(|| types.iter().copied().collect()),
+                proxy_required: user.proxy_required || options.authorization.proxy_required,
+                ..Grant::new(account)
+            };
+            users.add(user, grant);
+        }
+        users
+    }
+
+    fn add(&mut self, user: &User, grant: Grant) {
+        if let Some(rule) = &user.oidc {
+            self.by_token.push((rule.clone(), grant));
+        } else if user.is_nkey {
+            self.by_nkey.insert(user.username.clone(), Entry { proof: Proof::Signature, grant });
+        } else {
+            let is_mapped = [ConnectionType::Standard, ConnectionType::Websocket]
+                .into_iter()
+                .any(|kind| self.listener(kind).maps_certificates && grant.allows(kind));
+            let proof = if is_mapped && user.password.is_empty() {
+                Proof::Implicit
+            } else {
+                Proof::Password(Password::new(&user.password))
+            };
+            self.by_name.insert(user.username.clone(), Entry { proof, grant });
+        }
+    }
+
+    fn listener(&self, kind: ConnectionType) -> &Listener {
+        if kind == ConnectionType::Websocket { &self.websocket } else { &self.standard }
+    }
+
+    pub(super) fn is_open(&self, kind: ConnectionType) -> bool {
+        self.listener(kind).open.is_some()
+    }
+
+    pub(super) fn has_no_auth_user(&self, kind: ConnectionType) -> bool {
+        self.listener(kind).no_auth_user.is_some()
+    }
+
+    /// The grant of the user with this name or nkey.
+    pub(super) fn grant(&self, kind: ConnectionType, name: &str) -> Option<&Grant> {
+        let entry = self.named(self.listener(kind), name).or_else(|| self.by_nkey.get(name));
+        let by_token = || self.by_token.iter().map(|(_, grant)| grant).find(|grant| is_named(grant, name));
+        entry.map(|entry| &entry.grant).or_else(by_token)
+    }
+
+    fn named<'a>(&'a self, listener: &'a Listener, name: &str) -> Option<&'a Entry> {
+        listener
+            .single
+            .as_ref()
+            .filter(|entry| is_named(&entry.grant, name))
+            .or_else(|| self.by_name.get(name))
+    }
+
+    /// Selects an identity by nkey, mapped certificate, user name, token or `no_auth_user`, in that order.
+    pub(super) fn find(&self, attempt: &Attempt) -> Option<Claim<'_>> {
+        let (listener, credentials) = (self.listener(attempt.connection_type), &attempt.credentials);
+        let no_auth_user = listener.no_auth_user.as_deref();
+        let default = no_auth_user.filter(|_| credentials.is_anonymous());
+        let proven = |entry| Claim { entry, is_proven: true };
+        let unproven = |entry| Claim { entry, is_proven: false };
+        if let Some(nkey) = credentials.nkey.as_deref().filter(|_| !self.by_nkey.is_empty()) {
+            return self
+                .by_nkey
+                .get(nkey)
+                .map(|entry| Claim { entry, is_proven: no_auth_user == Some(nkey) });
+        }
+        if let Some(entry) = default.and_then(|name| self.by_nkey.get(name)) {
+            return Some(proven(entry));
+        }
+        if listener.maps_certificates {
+            return self.map_certificate(listener, attempt).map(proven);
+        }
+        let named = credentials.user.as_deref().and_then(|name| self.named(listener, name));
+        let by_token = || listener.token.as_ref().filter(|_| credentials.token.is_some());
+        let implied = || listener.open.as_ref().or_else(|| self.named(listener, default?));
+        match named {
+            // An empty password proves nothing, but this user needs no proof.
+            Some(entry @ Entry { proof: Proof::Implicit, .. }) => {
+                Some(Claim { entry, is_proven: no_auth_user == credentials.user.as_deref() })
+            }
+            _ => named.or_else(by_token).map(unproven).or_else(|| implied().map(proven)),
+        }
+    }
+
+    fn map_certificate<'a>(&'a self, listener: &'a Listener, attempt: &Attempt) -> Option<&'a Entry> {
+        let is_allowed = |entry: &&Entry| entry.grant.allows(attempt.connection_type);
+        let entries = self.by_name.values().chain(&listener.single).filter(is_allowed);
+        let name = attempt.tls.as_ref()?.user(
+            |name| self.named(listener, name).filter(is_allowed).is_some(),
+            entries.filter_map(|entry| entry.grant.user.as_deref()),
+        )?;
+        self.named(listener, name)
+    }
+}
+
+fn is_named(grant: &Grant, name: &str) -> bool {
+    grant.user.as_deref() == Some(name)
+}
+
+impl Listener {
+    fn new(options: &Options, accounts: &Registry, kind: ConnectionType) -> Self {
+        let websocket = options.websocket.as_ref().filter(|_| kind == ConnectionType::Websocket);
+        let tls = websocket.map_or(&options.tls, |websocket| &websocket.tls);
+        let own = websocket.filter(|websocket| {
+            websocket.credentials != Credentials::Open || websocket.no_auth_user.is_some()
+        });
+        let (credentials, no_auth_user) = match own {
+            Some(own) => (&own.credentials, &own.no_auth_user),
+            None => (&options.authorization.credentials, &options.no_auth_user),
+        };
+        let grant =
+            Grant { proxy_required: options.authorization.proxy_required, ..Grant::new(accounts.global()) };
+        let mut listener = Self {
+            no_auth_user: no_auth_user.clone(),
+            maps_certificates: tls.as_ref().is_some_and(|tls| tls.map),
+            ..Self::default()
+        };
+        match credentials {
+            Credentials::Token(token) => {
+                listener.token = Some(Entry { proof: Proof::Token(Password::new(token)), grant });
+            }
+            Credentials::Single { username, password } => {
+                let grant = Grant { user: Some(username.clone()), ..grant };
+                listener.single = Some(Entry { proof: Proof::Password(Password::new(password)), grant });
+            }
+            Credentials::Open | Credentials::Users(_) => {
+                if !options.is_auth_required() && no_auth_user.is_none() {
+                    let grant = Grant::new(accounts.global());
+                    listener.open = Some(Entry { proof: Proof::Implicit, grant });
+                }
+            }
+        }
+        listener
+    }
+}
+
+impl Claim<'_> {
+    /// Checks the client's proof.
+    pub(super) async fn verify(self, attempt: &Attempt) -> Result<Grant, Refusal> {
+        let (credentials, grant) = (&attempt.credentials, &self.entry.grant);
+        let is_proven = self.is_proven
+            || match &self.entry.proof {
+                Proof::Password(own) => own.matches(credentials.password.clone().unwrap_or_default()).await,
+                Proof::Token(own) => own.matches(credentials.token.clone().unwrap_or_default()).await,
+                Proof::Signature => {
+                    grant.user.as_deref().is_some_and(|key| signature::is_signed_by(attempt, key))
+                }
+                Proof::Implicit => false,
+            };
+        if is_proven { Ok(grant.clone()) } else { Err(Refusal::Violation) }
+    }
+
+    /// Fills in the name of a user that needs no proof. A client without credentials also gets its password.
+    pub(super) fn describe(&self, credentials: &mut Presented) {
+        let name = self.entry.grant.user.clone();
+        match &self.entry.proof {
+            Proof::Signature => credentials.nkey = name,
+            Proof::Password(own) if credentials.is_anonymous() => {
+                (credentials.user, credentials.password) = (name, Some(own.secret.clone()));
+            }
+            _ => credentials.user = name,
+        }
+    }
+
+    /// Whether the proof of one claim is a proof of the other, given the same user.
+    pub(super) fn has_same_proof(&self, other: &Self) -> bool {
+        match (&self.entry.proof, &other.entry.proof) {
+            (Proof::Password(one), Proof::Password(other)) | (Proof::Token(one), Proof::Token(other)) => {
+                one.secret == other.secret
+            }
+            (Proof::Signature, Proof::Signature) => true,
+            _ => false,
+        }
+    }
+}
