@@ -99,7 +99,7 @@ stage_local() {
 
 stage_operator() {
   # These tests share one API server and wait for it most of the time.
-  local arguments=() threads=${RUST_TEST_THREADS:-$(($(nproc) * 2 + 12))} excluded=
+  local arguments=() threads=${RUST_TEST_THREADS:-$(($(nproc) * 2 + 8))} excluded=
   if skipped "operator integration tests" "$no_apiserver"; then
     excluded=it
   elif skipped "dashboard and alert rules" "$(missing promtool)"; then
