@@ -29,6 +29,7 @@ use crate::bus::Bus;
 use crate::client::ClientService;
 use crate::jetstream::JetStream;
 use crate::route::RouteService;
+use crate::transport::ocsp::Ocsp;
 
 /// A monitoring request failed.
 #[derive(Debug, thiserror::Error)]
@@ -84,6 +85,8 @@ pub struct Reporter {
     pub health: Arc<Health>,
     /// Address of the monitoring listener, once it is bound.
     pub http_address: OnceLock<SocketAddr>,
+    /// Staples and the cache of OCSP responses.
+    pub ocsp: Ocsp,
     client_service: Arc<ClientService>,
     route_service: Arc<RouteService>,
     requests: Mutex<BTreeMap<&'static str, u64>>,
@@ -104,6 +107,7 @@ impl Reporter {
             jetstream: OnceLock::new(),
             health: Arc::default(),
             http_address: OnceLock::new(),
+            ocsp: Ocsp::default(),
             client_service,
             route_service,
             requests: Mutex::default(),

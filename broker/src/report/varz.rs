@@ -35,6 +35,8 @@ pub fn varz(reporter: &Reporter) -> Varz {
         auth_required: info.auth_required || options.no_auth_user.is_some(),
         tls_required: info.tls_required,
         tls_verify: info.tls_verify,
+        tls_ocsp_peer_verify: options.tls.as_ref().is_some_and(|tls| tls.ocsp_peer.is_some()),
+        ocsp_peer_cache: reporter.ocsp.cache_varz(),
         connect_urls: connect_urls(reporter, Bus::client_urls),
         ws_connect_urls: connect_urls(reporter, Bus::websocket_urls),
         websocket: websocket(reporter, &options),

@@ -3,6 +3,7 @@
 pub mod files;
 pub mod health_check;
 mod lame_duck;
+mod ocsp;
 pub mod reload;
 pub mod signal_sender;
 pub mod signals;
@@ -26,6 +27,7 @@ use crate::report::Reporter;
 use crate::route::RouteService;
 use crate::system::{ReloadRequest, SystemService, events};
 use crate::transport::address::BindError;
+use crate::transport::ocsp::StapleError;
 use crate::transport::tls;
 
 /// Time given to connections to write their last bytes when the server stops.
@@ -46,6 +48,9 @@ pub enum StartError {
     /// TLS material does not load.
     #[error(transparent)]
     Tls(#[from] tls::TlsError),
+    /// A certificate has no OCSP staple.
+    #[error(transparent)]
+    Ocsp(#[from] StapleError),
     /// JetStream does not start.
     #[error(transparent)]
     JetStream(#[from] jetstream::StartError),
@@ -74,6 +79,7 @@ impl Server {
         let (reloads, reload_requests) = mpsc::channel(1);
         let server = Arc::new(Self::build(loaded, reloads)?);
         server.log_identity();
+        ocsp::start(&server).await?;
         server.http.start().await?;
         if let Some(jetstream) = jetstream::start(&server.bus, Arc::clone(&server.reporter.health)).await? {
             server.reporter.jetstream.get_or_init(|| Arc::new(jetstream));
@@ -170,6 +176,7 @@ impl Server {
         self.with_jetstream(JetStream::stop).await;
         self.route_service.shut_down();
         drain(|| self.bus.links.peer_count()).await;
+        self.reporter.ocsp.save_cache().await;
         tracing::info!("Server Exiting..");
     }
 

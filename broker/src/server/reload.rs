@@ -8,14 +8,15 @@ use std::sync::Arc;
 use config::options::{Credentials, Options};
 use config::{Change, Diagnostic, ReloadClass};
 
-use super::Files;
 use super::files::Written;
+use super::{Files, ocsp};
 use crate::base::logging::{self, LogError};
 use crate::bus::info;
 use crate::client::{ClientService, ClientTls};
 use crate::http::HttpService;
 use crate::route::{RouteService, RouteTls};
 use crate::server::Server;
+use crate::transport::ocsp::{Prepared as PreparedOcsp, StapleError};
 use crate::transport::tls::{Acceptor, TlsError};
 
 /// A reload failed and changed nothing.
@@ -38,6 +39,9 @@ pub enum ReloadError {
         /// The cause.
         source: TlsError,
     },
+    /// A certificate has no OCSP staple.
+    #[error(transparent)]
+    Ocsp(#[from] StapleError),
     /// The log file does not open.
     #[error(transparent)]
     Log(#[from] LogError),
@@ -70,7 +74,8 @@ struct Prepared {
 pub async fn reload(server: &Arc<Server>) -> Result<(), ReloadError> {
     let _one_at_a_time = server.reloading.lock().await;
     match prepare(server).await {
-        Ok(prepared) => {
+        Ok((prepared, ocsp)) => {
+            server.reporter.ocsp.commit(ocsp);
             commit(server, prepared).await;
             Ok(())
         }
@@ -82,7 +87,15 @@ pub async fn reload(server: &Arc<Server>) -> Result<(), ReloadError> {
 }
 
 /// The first pass.
-async fn prepare(server: &Arc<Server>) -> Result<Prepared, ReloadError> {
+async fn prepare(server: &Arc<Server>) -> Result<(Prepared, PreparedOcsp), ReloadError> {
+    let prepared = load(server).await?;
+    let Prepared { options, client_tls, monitoring_tls, route_tls, .. } = &prepared;
+    let (monitoring, routes) = (monitoring_tls.as_ref(), route_tls.as_ref());
+    let ocsp = ocsp::prepare(&server.reporter.ocsp, options, client_tls, monitoring, routes).await?;
+    Ok((prepared, ocsp))
+}
+
+async fn load(server: &Arc<Server>) -> Result<Prepared, ReloadError> {
     let (source, old) = (Arc::clone(server), server.bus.options());
     // Files may be on a slow disk, and connections share this thread.
     tokio::task::spawn_blocking(move || {

@@ -5,6 +5,7 @@ mod actions;
 mod demand;
 pub mod events;
 mod heartbeat;
+pub mod ocsp_events;
 mod queue;
 mod requests;
 mod subscribers;

@@ -7,6 +7,7 @@ pub mod flush;
 mod held;
 pub mod http_client;
 pub mod input;
+pub mod ocsp;
 pub mod outbound;
 mod output;
 pub mod proxy;

@@ -9,6 +9,7 @@ pub mod demand;
 pub mod health;
 pub mod jsz;
 pub mod links;
+mod ocsp;
 mod page;
 pub mod raftz;
 pub mod subsz;
@@ -26,6 +27,7 @@ pub use jsz::{
     MetaClusterInfo, MetaSnapshotStats, RaftGroupDetail, StreamDetail, WorkingMemory,
 };
 pub use links::{RouteInfo, Routez, RoutezOptions, SubjectPermission};
+pub use ocsp::OcspCacheVarz;
 pub use page::{LIMIT_DEFAULT, OptionsError, Page};
 pub use raftz::{Raftz, RaftzGroup, RaftzOptions, RaftzPeer};
 pub use subsz::{SublistStats, Subsz, SubszOptions};

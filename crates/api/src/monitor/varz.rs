@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::jsz::JetStreamVarz;
+use super::ocsp::OcspCacheVarz;
 use crate::duration::nanos;
 use crate::optional::is_zero;
 use crate::time::Time;
@@ -109,6 +110,8 @@ pub struct Varz {
     pub system_account: String,
     #[serde(skip_serializing_if = "is_zero")]
     pub pinned_account_fails: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ocsp_peer_cache: Option<OcspCacheVarz>,
     pub slow_consumer_stats: KindCounts,
     pub stale_connection_stats: KindCounts,
     pub disk_io_wait_stats: DiskIoWaitStats,

@@ -23,9 +23,9 @@ fn entries<'a>(field: &Field<'a>, section: Section, report: &mut Report) -> Opti
 /// Decodes `ocsp`.
 pub(super) fn stapling(field: &Field<'_>, report: &mut Report) -> Ocsp {
     let Some(entries) = entries(field, Section::Ocsp, report) else {
-        return Ocsp { mode: OcspMode::Never, urls: Vec::new() };
+        return Ocsp { is_configured: true, mode: OcspMode::Never, urls: Vec::new() };
     };
-    let mut ocsp = Ocsp::default();
+    let mut ocsp = Ocsp { is_configured: true, ..Ocsp::default() };
     for inner in entries {
         if inner.name() == "urls" {
             ocsp.urls = inner.names(report);

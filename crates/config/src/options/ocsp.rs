@@ -5,6 +5,8 @@ use std::time::Duration;
 /// `ocsp`: stapling for the server's own certificates.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Ocsp {
+    /// The option is present. Without it, a missing staple is only a warning.
+    pub is_configured: bool,
     /// `mode`.
     pub mode: OcspMode,
     /// `url` or `urls`, instead of the responders named in the certificate.

@@ -192,7 +192,10 @@ fn ocsp_and_route_compression_are_decoded() {
          tls { cert_file: c, key_file: k, verify: true, ocsp_peer { verify: true, ca_timeout: 0.5 } }\n\
          cluster { compression { mode: s2_auto, rtt_thresholds: [0, '5ms', 0] } }",
     );
-    assert_eq!(loaded.ocsp, Ocsp { mode: OcspMode::Always, urls: vec!["http://ca".into()] });
+    assert_eq!(
+        loaded.ocsp,
+        Ocsp { is_configured: true, mode: OcspMode::Always, urls: vec!["http://ca".into()] }
+    );
     assert!(!loaded.ocsp_cache.is_enabled);
     assert_eq!(loaded.tls.unwrap().ocsp_peer.unwrap().ca_timeout, Duration::from_millis(500));
     assert_eq!(loaded.cluster.unwrap().rtt_thresholds, [Duration::ZERO, Duration::from_millis(5)]);
