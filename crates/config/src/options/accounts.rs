@@ -31,6 +31,16 @@ pub struct Account {
     pub trace: Option<MessageTrace>,
 }
 
+impl Account {
+    /// Looks up an account in a list that is sorted by name.
+    pub(crate) fn find<'a>(accounts: &'a [Self], name: &str) -> Option<&'a Self> {
+        accounts
+            .binary_search_by(|account| account.name.as_str().cmp(name))
+            .ok()
+            .map(|index| &accounts[index])
+    }
+}
+
 /// `msg_trace`: traces for messages with a sampled `traceparent` header.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MessageTrace {

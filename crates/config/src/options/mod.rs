@@ -174,7 +174,7 @@ impl Options {
 
     /// The account of that name, if it is configured.
     pub fn account(&self, name: &str) -> Option<&Account> {
-        self.accounts.iter().find(|account| account.name == name)
+        Account::find(&self.accounts, name)
     }
 
     /// Every user with the name of its account: those of `authorization` (account `$G`), then those of `accounts`.

@@ -1,6 +1,6 @@
 //! Rules of exports and imports between accounts: who may import what, and that nothing goes round in circles.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use subject::Transform;
 use subject::transform::{numbered, pattern};
@@ -12,6 +12,16 @@ const CYCLE_DEPTH_MAX: usize = 1024;
 
 const CYCLE: &str = "import forms a cycle";
 const INVALID_SUBJECT: &str = "invalid subject";
+
+/// The valid imports so far, by importing account. A cycle is the fault of the import that closes it.
+type Accepted<'a> = BTreeMap<&'a str, Vec<&'a Import>>;
+
+fn imports_of<'a, 'b>(
+    accepted: &'b Accepted<'a>,
+    name: &str,
+) -> impl Iterator<Item = &'a Import> + use<'a, 'b> {
+    accepted.get(name).into_iter().flatten().copied()
+}
 
 /// Everything that is wrong, as texts.
 pub(super) fn check(accounts: &[Account]) -> Vec<String> {
@@ -25,14 +35,13 @@ pub(super) fn check(accounts: &[Account]) -> Vec<String> {
     if !errors.is_empty() {
         return errors;
     }
-    // Those that were found right; a cycle is the fault of the import that closes it.
-    let mut accepted: Vec<(&str, &Import)> = Vec::new();
+    let mut accepted = Accepted::new();
     for wants_streams in [true, false] {
         for account in accounts {
             let imports = account.imports.iter();
             for import in imports.filter(|import| (import.kind == ImportKind::Stream) == wants_streams) {
                 match check_import(accounts, account, import, &accepted) {
-                    Ok(()) => accepted.push((&account.name, import)),
+                    Ok(()) => accepted.entry(&account.name).or_default().push(import),
                     Err(error) => errors.push(error),
                 }
             }
@@ -48,7 +57,7 @@ fn name(kind: ExportKind) -> &'static str {
 fn check_export(accounts: &[Account], account: &Account, export: &Export, errors: &mut Vec<String>) {
     let kind = name(export.kind);
     for approved in export.accounts.iter().flatten() {
-        if !accounts.iter().any(|account| account.name == *approved) {
+        if Account::find(accounts, approved).is_none() {
             errors.push(format!("{approved:?} account not defined for {kind} export"));
         }
     }
@@ -72,10 +81,10 @@ fn check_import(
     accounts: &[Account],
     account: &Account,
     import: &Import,
-    accepted: &[(&str, &Import)],
+    accepted: &Accepted<'_>,
 ) -> Result<(), String> {
     let kind = if import.kind == ImportKind::Stream { "stream" } else { "service" };
-    let Some(exporter) = accounts.iter().find(|other| other.name == import.account) else {
+    let Some(exporter) = Account::find(accounts, &import.account) else {
         return Err(format!("{:?} account not defined for {kind} import", import.account));
     };
     let result = if import.kind == ImportKind::Stream {
@@ -105,7 +114,7 @@ fn check_stream(
     account: &Account,
     exporter: &Account,
     import: &Import,
-    accepted: &[(&str, &Import)],
+    accepted: &Accepted<'_>,
 ) -> Result<(), String> {
     if !subject::is_valid(import.subject.as_bytes()) {
         return Err(INVALID_SUBJECT.into());
@@ -135,9 +144,8 @@ fn check_stream(
     } else if subject::has_wildcard(&local) {
         return Err(INVALID_SUBJECT.into());
     }
-    let is_twice = accepted.iter().any(|(name, other)| {
-        *name == account.name
-            && other.kind == ImportKind::Stream
+    let is_twice = imports_of(accepted, &account.name).any(|other| {
+        other.kind == ImportKind::Stream
             && (&other.account, &other.subject) == (&import.account, &import.subject)
     });
     if is_twice { Err("stream import already exists".into()) } else { Ok(()) }
@@ -147,7 +155,7 @@ fn check_service(
     account: &Account,
     exporter: &Account,
     import: &Import,
-    accepted: &[(&str, &Import)],
+    accepted: &Accepted<'_>,
 ) -> Result<(), String> {
     let (local, subject) = (import.local.as_bytes(), import.subject.as_bytes());
     if !subject::is_valid(local) || !subject::is_valid(subject) {
@@ -175,14 +183,13 @@ fn check_service(
 fn visit_services<'a>(
     name: &'a str,
     from: Vec<u8>,
-    accepted: &[(&'a str, &'a Import)],
+    accepted: &Accepted<'a>,
     visited: &mut BTreeSet<&'a str>,
 ) -> Result<(), String> {
     if visited.len() >= CYCLE_DEPTH_MAX {
         return Err("search cycle depth exhausted".into());
     }
-    let own = accepted.iter().filter(|(of, import)| *of == name && import.kind != ImportKind::Stream);
-    for (_, import) in own {
+    for import in imports_of(accepted, name).filter(|import| import.kind != ImportKind::Stream) {
         // The names compared are the ones of the reference. What gets past them does no harm: a message never goes
         // through one export twice.
         if !subject::overlaps(&from, import.subject.as_bytes()) {
@@ -202,7 +209,7 @@ fn visit_services<'a>(
 /// Follows the messages of a stream back to where they come from.
 struct StreamSearch<'a> {
     accounts: &'a [Account],
-    accepted: &'a [(&'a str, &'a Import)],
+    accepted: &'a Accepted<'a>,
 }
 
 impl<'a> StreamSearch<'a> {
@@ -219,9 +226,8 @@ impl<'a> StreamSearch<'a> {
         if !exports.any(|export| subject::is_subset(&to, export.subject.as_bytes())) {
             return Ok(());
         }
-        let own = self.accepted.iter();
-        for (_, import) in
-            own.filter(|(name, import)| *name == account.name && import.kind == ImportKind::Stream)
+        for import in
+            imports_of(self.accepted, &account.name).filter(|import| import.kind == ImportKind::Stream)
         {
             let local = pattern(import.local.as_bytes());
             if !subject::overlaps(&to, &local) {
@@ -231,7 +237,7 @@ impl<'a> StreamSearch<'a> {
                 return Err(CYCLE.into());
             }
             visited.insert(&account.name);
-            let Some(next) = self.accounts.iter().find(|other| other.name == import.account) else {
+            let Some(next) = Account::find(self.accounts, &import.account) else {
                 continue;
             };
             let subject = if subject::is_subset(&local, &to) { local } else { to.clone() };
