@@ -28,6 +28,7 @@ pub fn template(identity: &Identity, options: &Options) -> Info {
         version: COMPATIBLE_VERSION.to_owned(),
         proto: 1,
         go: runtime(),
+        xkey: identity.xkey.clone(),
         jetstream: jetstream.enabled,
         domain: jetstream.domain.clone().filter(|_| jetstream.enabled).unwrap_or_default(),
         api_lvl: if jetstream.enabled { i32::try_from(API_LEVEL).unwrap_or(i32::MAX) } else { 0 },
@@ -108,8 +109,8 @@ impl Bus {
     /// INFO for one client.
     pub fn info_for(&self, client: &Client) -> Info {
         let mut info = self.info_for_peer(client.id, Some(client.peer), client.nonce);
-        let account_max = client.binding().and_then(|binding| binding.account.limits().payload_max);
-        if let Some(max) = account_max.and_then(|max| i64::try_from(max).ok()) {
+        let own_max = client.binding().and_then(|binding| binding.payload_max());
+        if let Some(max) = own_max.and_then(|max| i64::try_from(max).ok()) {
             info.max_payload = info.max_payload.min(max);
         }
         if client.out.is_websocket() {

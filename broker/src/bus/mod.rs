@@ -9,7 +9,7 @@ pub mod client_snapshot;
 mod clients;
 mod closed;
 mod congestion;
-mod credentials;
+pub mod credentials;
 mod dispatch;
 mod frames;
 mod handler;
@@ -177,8 +177,8 @@ impl Bus {
         ClientInfo {
             server: self.identity.name.clone(),
             cluster: self.cluster_name().unwrap_or_default(),
-            name_tag: String::new(),
-            ..client_snapshot::client_info(&client_snapshot::Snapshot::open(&client))
+            jwt: String::new(),
+            ..client_snapshot::requester_info(&client)
         }
     }
 

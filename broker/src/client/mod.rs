@@ -2,6 +2,7 @@
 
 mod connection;
 mod listener;
+mod login;
 mod reload;
 mod session;
 mod websocket;
@@ -35,7 +36,7 @@ pub trait ClientObserver: std::fmt::Debug + Send + Sync {
     /// The client's connection closed.
     fn disconnected(&self, client: &Arc<Client>);
     /// The client failed to authenticate.
-    fn auth_failed(&self, client: &Arc<Client>);
+    fn auth_failed(&self, client: &Arc<Client>, refusal: &Refusal);
 }
 
 /// The TLS acceptors of the client listeners.
@@ -68,7 +69,7 @@ impl ClientService {
     pub fn new(bus: Arc<Bus>) -> Result<Self, TlsError> {
         let options = bus.options();
         Ok(Self {
-            auth: ArcSwap::from_pointee(Authenticator::new(&options, &bus.accounts)),
+            auth: ArcSwap::from_pointee(Authenticator::new(Arc::clone(&bus))),
             tls: ArcSwap::from_pointee(Self::prepare(&options)?),
             read_budget: memory_limit::detect().map(|limit| Arc::new(ReadBudget::new(limit / INBOUND_PART))),
             observer: OnceLock::new(),
@@ -136,7 +137,7 @@ impl ClientService {
     /// Activates the bus's reloaded options, and closes clients that they no longer allow.
     pub async fn commit(self: &Arc<Self>, tls: ClientTls) {
         self.tls.store(Arc::new(tls));
-        let old = self.auth.swap(Arc::new(Authenticator::new(&self.bus.options(), &self.bus.accounts)));
+        let old = self.auth.swap(Arc::new(self.auth().reloaded()));
         reload::sweep(self, &old).await;
     }
 
@@ -191,13 +192,6 @@ impl ClientService {
         }
         let reason = reason.map_or("Client Closed", |reason| reason.as_str());
         tracing::debug!("{} - Client connection closed: {reason}", log_prefix(client));
-    }
-
-    /// A client was refused.
-    fn on_auth_error(&self, client: &Arc<Client>, refusal: &Refusal) {
-        self.notify(|observer| observer.auth_failed(client));
-        let user = client.identity.lock().credentials.user().map(ToOwned::to_owned).unwrap_or_default();
-        tracing::error!("{} - cid:{} - {refusal} - User {user:?}", client.peer, client.id);
     }
 
     /// A client got an `-ERR`.

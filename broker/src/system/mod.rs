@@ -17,6 +17,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use api::event::{ServerInfo, capability};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
+use crate::auth::Refusal;
 use crate::base::COMPATIBLE_VERSION;
 use crate::base::convert::now;
 use crate::bus::{Bus, Client};
@@ -81,8 +82,8 @@ impl ClientObserver for SystemService {
         events::client_disconnected(self, client);
     }
 
-    fn auth_failed(&self, client: &Arc<Client>) {
-        events::auth_failed(self, client);
+    fn auth_failed(&self, client: &Arc<Client>, refusal: &Refusal) {
+        events::auth_failed(self, client, refusal);
     }
 }
 

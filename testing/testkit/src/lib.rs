@@ -13,6 +13,7 @@ pub mod history;
 pub mod http;
 pub mod jetstream;
 pub mod jetstream_cluster;
+pub mod jwt;
 pub mod load;
 mod proxy;
 mod schema;
