@@ -24,13 +24,26 @@ const MIGRATION: &str = "run `nats backup account` against nats-server for each 
 pub enum StoreDirError {
     /// A file operation failed.
     #[error("JetStream storage: {0}")]
-    Disk(#[from] disk::Error),
+    Disk(#[source] disk::Error),
+    /// This process may not write to it.
+    #[error("JetStream storage: {0}; make the directory writable for user {uid}, in Kubernetes with securityContext.fsGroup", uid = rustix::process::geteuid().as_raw())]
+    Denied(disk::Error),
     /// Another process holds the lock.
     #[error("JetStream store {} is in use by another process; stop it or choose another store_dir", .0.display())]
     Locked(PathBuf),
     /// It holds a stream of nats-server, at this path, and no Myelin data.
     #[error("{} is a stream of nats-server, whose files Myelin cannot read; nothing was changed. To migrate, {MIGRATION}", .0.display())]
     Foreign(PathBuf),
+}
+
+impl From<disk::Error> for StoreDirError {
+    fn from(error: disk::Error) -> Self {
+        if error.source.kind() == ErrorKind::PermissionDenied {
+            Self::Denied(error)
+        } else {
+            Self::Disk(error)
+        }
+    }
 }
 
 /// The store directory, locked until this value is dropped or the process ends.
@@ -51,13 +64,9 @@ impl StoreDir {
         tracing::warn!(
             "Temporary storage directory used, data could be lost on system reboot; set store_dir"
         );
-        let is_taken = |error: &StoreDirError| match error {
-            StoreDirError::Locked(_) | StoreDirError::Foreign(_) => true,
-            StoreDirError::Disk(error) => error.source.kind() == ErrorKind::PermissionDenied,
-        };
+        let is_taken = |error: &StoreDirError| !matches!(error, StoreDirError::Disk(_));
         let temporary = std::env::temp_dir();
-        // The default is that of nats-server, where containers mount a volume. The first release used `myelin`.
-        let first = if has_wal(&temporary.join("myelin").join(DIRECTORY)) { "myelin" } else { "nats" };
+        let first = default_name(&temporary);
         let refusal = match Self::open_in(&temporary.join(first)) {
             Err(error) if is_taken(&error) => error,
             result => return result,
@@ -86,6 +95,17 @@ impl StoreDir {
         }
         create(&path)?;
         Ok(Self { _lock: lock(&path)?, path })
+    }
+}
+
+/// The default is `nats`, where containers for nats-server mount a volume. The first release used `myelin`, so
+/// that directory wins if it exists, even as an empty volume, unless only `nats` holds a store.
+fn default_name(temporary: &Path) -> &'static str {
+    let has_store = |name: &str| has_wal(&temporary.join(name).join(DIRECTORY));
+    if temporary.join("myelin").is_dir() && (has_store("myelin") || !has_store("nats")) {
+        "myelin"
+    } else {
+        "nats"
     }
 }
 

@@ -91,6 +91,24 @@ async fn the_default_store_is_an_existing_one_and_never_that_of_nats_server() {
 }
 
 #[tokio::test]
+async fn an_empty_volume_at_the_first_default_is_used_unless_the_store_is_at_the_other() {
+    if !target().is_myelin() {
+        return;
+    }
+    for (has_nats_store, expected) in [(false, "myelin"), (true, "nats")] {
+        let temporary = tempfile::tempdir().unwrap();
+        if has_nats_store {
+            on(&temporary.path().join("nats")).start().await.stop().await;
+        }
+        fs::create_dir(temporary.path().join("myelin")).unwrap();
+        let builder = Builder::new(&target()).args(["-js"]).env("TMPDIR", temporary.path().to_str().unwrap());
+        let server = builder.monitoring().start().await;
+        let store = temporary.path().join(expected).join("jetstream");
+        assert_eq!(server.get_json("/jsz").await["config"]["store_dir"], store.to_str().unwrap());
+    }
+}
+
+#[tokio::test]
 async fn a_store_of_nats_server_is_refused_unless_myelin_data_is_beside_it() {
     if !target().is_myelin() {
         return;
@@ -114,6 +132,18 @@ async fn a_store_of_nats_server_is_refused_unless_myelin_data_is_beside_it() {
     add(&store.path().join("jetstream/$G/streams/S"));
     assert_eq!(after_crash(&mut server).await.publish("OWN", "x").await, 1);
     server.await_log("is a stream of nats-server and is not served").await;
+}
+
+#[tokio::test]
+async fn a_store_dir_without_write_permission_is_refused_with_the_remedy() {
+    if !target().is_myelin() {
+        return;
+    }
+    let store = tempfile::tempdir().unwrap();
+    fs::set_permissions(&store, fs::Permissions::from_mode(0o500)).unwrap();
+    let finished = on(store.path()).obeys_modes().run().await;
+    let message = finished.stdout + &finished.stderr;
+    assert!(message.contains("(os error 13); make the directory writable for user "), "{message}");
 }
 
 #[tokio::test]
