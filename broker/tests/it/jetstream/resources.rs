@@ -106,6 +106,91 @@ async fn the_default_limit_is_reached_before_the_disk_is_full_and_survives_a_res
     assert_eq!(limit(&server).await, 24 * MIB);
 }
 
+/// Publishes in batches until a message is refused, and returns the error's description.
+async fn flood(js: &mut JetStream, message: impl Fn(u64) -> (String, String, String)) -> String {
+    const BATCH: u64 = 100;
+    let inbox = js.new_inbox();
+    for first in (0..1_000_000).step_by(BATCH as usize) {
+        for (subject, headers, body) in (first..first + BATCH).map(&message) {
+            js.send(&subject, &inbox, &headers, &body).await;
+        }
+        let mut refusal = None;
+        for _ in 0..BATCH {
+            let ack = js.client.message().await.payload;
+            refusal = refusal.or(Some(ack).filter(|ack| ack.contains("error")));
+        }
+        if let Some(ack) = refusal {
+            let error = &serde_json::from_str::<Value>(&ack).unwrap()["error"];
+            assert_eq!(error["err_code"], 10023, "{error}");
+            return error["description"].as_str().unwrap().to_owned();
+        }
+    }
+    panic!("no message was refused");
+}
+
+#[tokio::test]
+async fn small_messages_with_ids_reach_the_storage_limit_before_the_disk_is_full() {
+    let Some((_volume, server, mut js)) = on_small_volume("max_file_store: 27MB").await else { return };
+    js.stream(json!({"name": "IDS", "subjects": ["ids.*"], "duplicate_window": 3_600_000_000_000_i64})).await;
+    // Long subjects fill the indexes with fewer messages.
+    let message = |number| {
+        (format!("ids.{number:01000}"), format!("NATS/1.0\r\nNats-Msg-Id: {number}\r\n\r\n"), "x".repeat(100))
+    };
+    let refusal = flood(&mut js, message).await;
+    assert!(refusal.contains("have reached the storage limit"), "{refusal}");
+    assert!(!server.log().contains("is full"), "{}", server.log());
+    let bytes = js.ok("STREAM.INFO.IDS", Value::Null).await["state"]["bytes"].clone();
+    assert_eq!(js.ok("INFO", Value::Null).await["storage"], bytes);
+}
+
+#[tokio::test]
+async fn tiny_messages_and_many_subjects_are_refused_before_the_memory_runs_out() {
+    if !target().is_myelin() {
+        return;
+    }
+    // Streams and their indexes may use 640 KiB.
+    let config = "jetstream { store_dir: \"%DIR%/js\" }";
+    let server = Builder::new(&target()).config(config).env("GOMEMLIMIT", "2MiB").start().await;
+    let mut js = JetStream::connect(&server).await;
+    for (storage, subjects) in [("memory", 1), ("memory", u64::MAX), ("file", u64::MAX)] {
+        js.stream(json!({"name": "S", "subjects": ["s.*"], "storage": storage})).await;
+        let refusal =
+            flood(&mut js, |number| (format!("s.{}", number % subjects), String::new(), "x".into())).await;
+        assert!(refusal.contains("used up the server's memory"), "{refusal}");
+        let messages = js.ok("STREAM.INFO.S", Value::Null).await["state"]["messages"].as_u64().unwrap();
+        assert!((3_500..13_000).contains(&messages), "{storage}: {messages}");
+        js.ok("STREAM.DELETE.S", Value::Null).await;
+    }
+}
+
+#[tokio::test]
+async fn a_stream_that_cannot_replay_on_a_full_disk_can_be_purged() {
+    let Some((volume, mut server, mut js)) = on_small_volume("max_file_store: 8MB").await else { return };
+    js.consumer("S", json!({"durable_name": "c", "ack_policy": "explicit"})).await;
+    publish(&mut js, "S", 2 * BODY_BYTES).await;
+    server.kill().await;
+    // The unsynced blocks are lost and most of the reserve is used, so the replay has no room.
+    let blocks = super::files(&volume.path().join("jetstream/streams"));
+    assert!(blocks.iter().all(|file| file.extension().is_some_and(|end| end == "blk")), "{blocks:?}");
+    blocks.iter().for_each(|block| std::fs::remove_file(block).unwrap());
+    let reserve = std::fs::File::options().write(true).open(volume.path().join("jetstream/reserve"));
+    reserve.unwrap().set_len(3 * MIB / 8).unwrap();
+    volume.fill();
+    server.restart().await;
+    server.await_log("No space left on device").await;
+    let mut js = JetStream::connect(&server).await;
+    let partial = js.request("$JS.API.STREAM.PURGE.S", "", r#"{"keep":1}"#).await.payload;
+    assert!(partial.contains("purge it without filter, seq and keep"), "{partial}");
+    assert_eq!(js.ok("STREAM.PURGE.S", Value::Null).await["purged"], 2);
+    await_health(&server, "/healthz", 200).await;
+    server.kill().await;
+    volume.unfill();
+    server.restart().await;
+    let mut js = JetStream::connect(&server).await;
+    assert_eq!(publish_when_accepted(&mut js).await, 3);
+    assert_eq!(js.ok("CONSUMER.INFO.S.c", Value::Null).await["num_pending"], 1);
+}
+
 #[tokio::test]
 async fn with_a_limit_above_the_volume_publishes_are_refused_until_a_purge() {
     let Some((_volume, server, mut js)) = on_small_volume("max_file_store: 1GB").await else { return };

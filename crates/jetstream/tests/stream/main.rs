@@ -8,6 +8,7 @@ mod consumers;
 mod harness;
 mod inactivity;
 mod model;
+mod overhead;
 mod replicated;
 mod script;
 mod speed;
