@@ -2,6 +2,8 @@
 //!
 //! [`Ocsp::prepare`] attaches staples and checks to new acceptors before they serve a handshake. The refresh tasks
 //! belong to those acceptors, so they end when a reload replaces them or is rejected.
+//!
+//! Without an `ocsp` option, stapling is best effort: no start, reload, handshake or route depends on a responder.
 
 mod cache;
 mod cache_file;
@@ -82,16 +84,23 @@ impl Ocsp {
         for listener in listeners {
             let mut is_stapled = false;
             for credential in listener.acceptor.credentials() {
-                if needs_staple(credential, options.ocsp.mode) {
-                    credential.set_staple(self.stapler(options, listener, credential, &mut prepared).await?);
-                    is_stapled = true;
+                if !needs_staple(credential, options.ocsp.mode) {
+                    continue;
+                }
+                match self.stapler(options, listener, credential, &mut prepared).await {
+                    Ok(stapler) => {
+                        credential.set_staple(stapler);
+                        is_stapled = true;
+                    }
+                    Err(error) if options.ocsp.is_configured => return Err(error),
+                    Err(error) => tracing::warn!("Continuing without a staple: {error}"),
                 }
             }
             if is_stapled {
                 tracing::info!("OCSP Stapling enabled for {} connections", listener.name);
             }
             match (listener.connector, &listener.options.ocsp_peer) {
-                (Some(connector), _) if is_stapled => {
+                (Some(connector), _) if is_stapled && options.ocsp.is_configured => {
                     let check = Arc::new(RouteCheck::new(&options.ocsp.urls, Arc::clone(&self.route_cache)));
                     connector.require_staple(Arc::clone(&check) as _);
                     listener.acceptor.set_peer_check(check);
@@ -166,6 +175,7 @@ impl Ocsp {
             urls: &options.ocsp.urls,
             store_dir: options.store_dir.as_deref(),
             ca_file: listener.options.ca_file.as_deref(),
+            is_required: options.ocsp.is_configured,
             stop: must_be_good.then(|| Arc::clone(&self.revoked)),
         };
         let stapler = Stapler::start(credential, settings, previous.as_deref()).await?;

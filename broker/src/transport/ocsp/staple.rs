@@ -1,6 +1,6 @@
 //! Obtains and refreshes the OCSP staple of one certificate.
 //!
-//! Handshakes never wait for a responder. They use the last verified response, and fail once it has expired.
+//! Handshakes never wait for a responder. They use the last verified response until it expires.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -21,11 +21,14 @@ use crate::transport::tls::{Credential, StapleSource, TlsError, authorities};
 /// Time for one request to a responder.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
+/// The same for an optional staple, which must not hold up a start or reload.
+const TIMEOUT_OPTIONAL: Duration = Duration::from_secs(5);
+
 /// Bounds of the time between refreshes, in seconds.
 const REFRESH_MIN: i64 = 1;
 const REFRESH_MAX: i64 = 24 * 3600;
 
-/// Time between attempts once the staple has expired.
+/// Time between attempts while there is no current staple.
 const RETRY_EXPIRED: Duration = Duration::from_secs(5);
 
 /// Time between refreshes of a response without `nextUpdate`. Route peers accept one for an hour.
@@ -60,6 +63,8 @@ pub(super) struct Settings<'a> {
     pub(super) urls: &'a [String],
     pub(super) store_dir: Option<&'a str>,
     pub(super) ca_file: Option<&'a str>,
+    /// Whether the start and handshakes fail without a current staple.
+    pub(super) is_required: bool,
     /// If set, a status other than good fails the start, and later notifies this.
     pub(super) stop: Option<Arc<Notify>>,
 }
@@ -91,7 +96,8 @@ impl Staple {
 #[derive(Debug)]
 pub(super) struct Stapler {
     source: Arc<Source>,
-    staple: Arc<Mutex<Staple>>,
+    staple: Arc<Mutex<Option<Staple>>>,
+    is_required: bool,
     task: AbortHandle,
 }
 
@@ -104,15 +110,23 @@ impl Stapler {
     ) -> Result<Arc<Self>, StapleError> {
         let failed = |problem| StapleError { file: credential.file.clone(), problem };
         let source = Arc::new(Source::new(credential, &settings).map_err(failed)?);
-        let first =
-            source.first(previous.map(|previous| previous.staple.lock().clone())).await.map_err(failed)?;
-        if settings.stop.is_some() && first.answer.status != Status::Good {
-            return Err(failed(Problem::Status(first.answer.status)));
-        }
-        source.log("Found", &first);
+        let first = match source.first(previous.and_then(|previous| previous.staple.lock().clone())).await {
+            Ok(first) if settings.stop.is_some() && first.answer.status != Status::Good => {
+                return Err(failed(Problem::Status(first.answer.status)));
+            }
+            Ok(first) => {
+                source.log("Found", &first);
+                Some(first)
+            }
+            Err(problem) if settings.is_required => return Err(failed(problem)),
+            Err(problem) => {
+                tracing::warn!("Continuing without a staple: {}", failed(problem));
+                None
+            }
+        };
         let staple = Arc::new(Mutex::new(first));
         let task = tokio::spawn(refresh(Arc::clone(&source), Arc::clone(&staple), settings.stop));
-        Ok(Arc::new(Self { source, staple, task: task.abort_handle() }))
+        Ok(Arc::new(Self { source, staple, is_required: settings.is_required, task: task.abort_handle() }))
     }
 
     pub(super) fn is_for(&self, credential: &Credential) -> bool {
@@ -122,8 +136,11 @@ impl Stapler {
 
 impl StapleSource for Stapler {
     fn current(&self) -> Option<Vec<u8>> {
-        let staple = self.staple.lock();
-        (!staple.is_expired()).then(|| staple.der.to_vec())
+        self.staple.lock().as_ref().filter(|staple| !staple.is_expired()).map(|staple| staple.der.to_vec())
+    }
+
+    fn is_required(&self) -> bool {
+        self.is_required
     }
 }
 
@@ -133,21 +150,21 @@ impl Drop for Stapler {
     }
 }
 
-async fn refresh(source: Arc<Source>, staple: Arc<Mutex<Staple>>, stop: Option<Arc<Notify>>) {
+async fn refresh(source: Arc<Source>, staple: Arc<Mutex<Option<Staple>>>, stop: Option<Arc<Notify>>) {
     loop {
-        let delay = staple.lock().refresh_delay();
+        let delay = staple.lock().as_ref().map_or(RETRY_EXPIRED, Staple::refresh_delay);
         tokio::time::sleep(delay).await;
         match source.fetch().await {
             Ok(new) => {
-                *staple.lock() = new.clone();
+                *staple.lock() = Some(new.clone());
                 source.log("Received", &new);
                 if let Some(stop) = stop.as_ref().filter(|_| new.answer.status != Status::Good) {
                     return stop.notify_one();
                 }
             }
             Err(problem) => {
-                let effect =
-                    if staple.lock().is_expired() { "; TLS handshakes fail until it succeeds" } else { "" };
+                let is_missing = staple.lock().as_ref().is_none_or(Staple::is_expired);
+                let effect = if is_missing { "; there is no current staple" } else { "" };
                 tracing::error!(
                     "Bad OCSP status update for certificate '{}': {problem}{effect}",
                     source.file
@@ -175,12 +192,16 @@ impl Source {
                 Query::with_issuer_among(leaf, &authorities(settings.ca_file)?)
             }
             query => query,
-        };
+        }?;
+        if settings.urls.is_empty() && query.responders().is_empty() {
+            return Err(FetchError::NoResponder.into());
+        }
+        let timeout = if settings.is_required { TIMEOUT } else { TIMEOUT_OPTIONAL };
         let name = format!("{:x}", Sha256::digest(leaf));
         Ok(Self {
             file: credential.file.clone(),
-            query: query?,
-            responders: Responders::new(settings.urls, Method::Post, TIMEOUT),
+            query,
+            responders: Responders::new(settings.urls, Method::Post, timeout),
             path: settings.store_dir.map(|directory| Path::new(directory).join("ocsp").join(name)),
         })
     }

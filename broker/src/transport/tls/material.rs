@@ -191,7 +191,9 @@ impl Credential {
 
     fn stapled(&self) -> Option<Arc<CertifiedKey>> {
         let Some(staple) = self.staple.get() else { return Some(Arc::clone(&self.key)) };
-        Some(Arc::new(CertifiedKey { ocsp: Some(staple.current()?), ..CertifiedKey::clone(&self.key) }))
+        let ocsp = staple.current();
+        (ocsp.is_some() || !staple.is_required())
+            .then(|| Arc::new(CertifiedKey { ocsp, ..CertifiedKey::clone(&self.key) }))
     }
 }
 

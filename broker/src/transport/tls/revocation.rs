@@ -7,8 +7,11 @@ use super::{Session, TlsError};
 
 /// Supplies the OCSP staple of one certificate.
 pub trait StapleSource: Debug + Send + Sync {
-    /// The DER response. `None` means that it has expired, which fails the handshake.
+    /// The DER response. `None` if there is none or it has expired.
     fn current(&self) -> Option<Vec<u8>>;
+
+    /// Whether a handshake fails without a staple.
+    fn is_required(&self) -> bool;
 }
 
 /// A running [`PeerCheck`].
