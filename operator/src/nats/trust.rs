@@ -1,18 +1,20 @@
 //! Which certificates of servers are believed: those of the cluster's authority, and the very ones in its Secrets.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use base64::Engine;
+use pki::{ServerVerifier, Trust};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{WebPkiServerVerifier, verify_server_name};
-use rustls::crypto::{CryptoProvider, ring, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-use rustls::server::ParsedCertificate;
-use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
-use x509_parser::prelude::{FromDer, X509Certificate};
+use rustls::sign::SingleCertAndKey;
+use rustls::{ClientConfig, DigitallySignedStruct, SignatureScheme};
 
 use crate::error::Error;
+
+/// Read once, because every connection without a CA of its own needs them, with or without TLS.
+static SYSTEM_ROOTS: LazyLock<Trust> =
+    LazyLock::new(|| Trust::system(rustls_native_certs::load_native_certs().certs));
 
 fn failed(error: impl std::fmt::Display) -> Error {
     Error::Certificate(error.to_string())
@@ -29,24 +31,9 @@ pub fn client_config(
     chain: &str,
     key: &str,
 ) -> Result<Arc<ClientConfig>, Error> {
-    let provider = Arc::new(ring::default_provider());
-    let chain = certificates(chain)?;
-    let trusted = match authority {
-        Some(pem) => Some(authority_verifier(pem, &provider)?),
-        None => None,
-    };
-    let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(failed)?;
     let mut known = certificates(known)?;
-    known.extend(chain.first().cloned());
-    let verifier = Verifier { known, roots: Vec::new(), trusted, provider: Arc::clone(&provider) };
-    let config = ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
-        .map_err(failed)?
-        .dangerous()
-        .with_custom_certificate_verifier(Arc::new(verifier))
-        .with_client_auth_cert(chain, key)
-        .map_err(failed)?;
-    Ok(Arc::new(config))
+    known.extend(certificates(chain)?.into_iter().next());
+    build(Verifier::new(known, listed(authority.unwrap_or_default())?), Some((chain, key)))
 }
 
 /// Settings of a connection to servers with certificates of the authorities in `roots`, or of the system's when there is no such text.
@@ -55,78 +42,53 @@ pub fn client_config(
 /// # Errors
 /// When a text holds no certificate or no key.
 pub fn with_roots(roots: Option<&str>, pair: Option<(&str, &str)>) -> Result<Arc<ClientConfig>, Error> {
-    let provider = Arc::new(ring::default_provider());
-    let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
+    let trust = match roots {
+        Some(pem) => listed(pem)?,
+        // A system without roots fails at the first handshake, so plain connections still work.
+        None => SYSTEM_ROOTS.clone(),
+    };
+    build(Verifier::new(Vec::new(), trust), pair)
+}
+
+fn build(verifier: Verifier, pair: Option<(&str, &str)>) -> Result<Arc<ClientConfig>, Error> {
+    let builder = ClientConfig::builder_with_provider(Arc::new(pki::provider()))
         .with_safe_default_protocol_versions()
-        .map_err(failed)?;
-    let builder = match roots {
-        Some(pem) => {
-            builder.dangerous().with_custom_certificate_verifier(Arc::new(Verifier::of_roots(pem, provider)?))
-        }
-        // A system without certificates trusts nobody, which shows when somebody has to be trusted.
-        None => {
-            let mut store = RootCertStore::empty();
-            store.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-            builder.with_root_certificates(store)
-        }
-    };
-    let config = match pair {
-        Some((chain, key)) => {
-            let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(failed)?;
-            builder.with_client_auth_cert(certificates(chain)?, key).map_err(failed)?
-        }
-        None => builder.with_no_client_auth(),
-    };
-    Ok(Arc::new(config))
+        .map_err(failed)?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(verifier));
+    let Some((chain, key)) = pair else { return Ok(Arc::new(builder.with_no_client_auth())) };
+    let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(failed)?;
+    let identity = pki::certified_key(certificates(chain)?, &key).map_err(failed)?;
+    Ok(Arc::new(builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity)))))
 }
 
 fn certificates(pem: &str) -> Result<Vec<CertificateDer<'static>>, Error> {
     CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<_, _>>().map_err(failed)
 }
 
-fn authority_verifier(pem: &str, provider: &Arc<CryptoProvider>) -> Result<Arc<WebPkiServerVerifier>, Error> {
-    let mut roots = RootCertStore::empty();
-    for certificate in certificates(pem)? {
-        roots.add(certificate).map_err(failed)?;
+/// Trusts the certificates of a CA bundle. An empty bundle trusts no server.
+fn listed(pem: &str) -> Result<Trust, Error> {
+    let roots = certificates(pem)?;
+    let is_empty = roots.is_empty();
+    let trust = Trust::listed(roots);
+    if !is_empty && trust.anchor_count() == 0 {
+        return Err(failed("the CA bundle holds no valid X.509 certificate"));
     }
-    WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(provider)).build().map_err(failed)
+    Ok(trust)
 }
 
-/// Believes the very certificates that were given to the servers, and what the cluster's authority signed for the name.
-/// The first covers certificates of public authorities and self-signed ones.
+/// Accepts the exact certificates that the servers were given, whatever their issuer and names, and otherwise
+/// verifies as the broker does.
 #[derive(Debug)]
 struct Verifier {
     known: Vec<CertificateDer<'static>>,
-    /// CA certificates that a server may present as its own, as `openssl req -x509` makes them and Go accepts.
-    roots: Vec<CertificateDer<'static>>,
-    trusted: Option<Arc<WebPkiServerVerifier>>,
-    provider: Arc<CryptoProvider>,
+    trusted: ServerVerifier,
 }
 
 impl Verifier {
-    fn of_roots(pem: &str, provider: Arc<CryptoProvider>) -> Result<Self, Error> {
-        let roots = certificates(pem)?;
-        let trusted = if roots.is_empty() { None } else { Some(authority_verifier(pem, &provider)?) };
-        Ok(Self { known: Vec::new(), roots, trusted, provider })
+    fn new(known: Vec<CertificateDer<'static>>, trust: Trust) -> Self {
+        Self { known, trusted: ServerVerifier::new(Some(trust), Vec::new()) }
     }
-}
-
-/// Checks the validity period, usage and name of a certificate that is trusted itself. webpki would reject it as a
-/// server certificate because it has the CA flag.
-fn verify_root(der: &CertificateDer<'_>, name: &ServerName<'_>, now: UnixTime) -> Result<(), rustls::Error> {
-    let (_, certificate) = X509Certificate::from_der(der).map_err(|_| CertificateError::BadEncoding)?;
-    let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
-    if now < certificate.validity().not_before.timestamp() {
-        return Err(CertificateError::NotValidYet.into());
-    }
-    if now > certificate.validity().not_after.timestamp() {
-        return Err(CertificateError::Expired.into());
-    }
-    let usage = certificate.extended_key_usage().map_err(|_| CertificateError::BadEncoding)?;
-    if usage.is_some_and(|usage| !usage.value.server_auth && !usage.value.any) {
-        return Err(CertificateError::InvalidPurpose.into());
-    }
-    verify_server_name(&ParsedCertificate::try_from(der)?, name)
 }
 
 impl ServerCertVerifier for Verifier {
@@ -141,15 +103,7 @@ impl ServerCertVerifier for Verifier {
         if self.known.contains(end_entity) {
             return Ok(ServerCertVerified::assertion());
         }
-        if self.roots.contains(end_entity) {
-            return verify_root(end_entity, server_name, now).map(|()| ServerCertVerified::assertion());
-        }
-        match &self.trusted {
-            Some(trusted) => {
-                trusted.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now)
-            }
-            None => Err(CertificateError::UnknownIssuer.into()),
-        }
+        self.trusted.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now)
     }
 
     fn verify_tls12_signature(
@@ -158,12 +112,7 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls12_signature(
-            message,
-            certificate,
-            signature,
-            &self.provider.signature_verification_algorithms,
-        )
+        self.trusted.verify_tls12_signature(message, certificate, signature)
     }
 
     fn verify_tls13_signature(
@@ -172,16 +121,11 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature(
-            message,
-            certificate,
-            signature,
-            &self.provider.signature_verification_algorithms,
-        )
+        self.trusted.verify_tls13_signature(message, certificate, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.provider.signature_verification_algorithms.supported_schemes()
+        self.trusted.supported_verify_schemes()
     }
 }
 
@@ -216,13 +160,8 @@ mod tests {
     use crate::cluster::tls;
 
     fn verify(config_of: &tls::KeyedCertificate, authority: Option<&str>, shown: &str, name: &str) -> bool {
-        let provider = Arc::new(ring::default_provider());
-        let verifier = Verifier {
-            known: certificates(&config_of.certificate).unwrap(),
-            roots: Vec::new(),
-            trusted: authority.map(|pem| authority_verifier(pem, &provider).unwrap()),
-            provider,
-        };
+        let trust = listed(authority.unwrap_or_default()).unwrap();
+        let verifier = Verifier::new(certificates(&config_of.certificate).unwrap(), trust);
         let shown = certificates(shown).unwrap();
         let name = ServerName::try_from(name.to_owned()).unwrap();
         verifier.verify_server_cert(&shown[0], &[], &name, &[], UnixTime::now()).is_ok()
@@ -254,7 +193,7 @@ mod tests {
             parameters.self_signed(&rcgen::KeyPair::generate().unwrap()).unwrap().pem()
         };
         let accepts = |roots: &str, shown: &str, name: &'static str| {
-            let verifier = Verifier::of_roots(roots, Arc::new(ring::default_provider())).unwrap();
+            let verifier = Verifier::new(Vec::new(), listed(roots).unwrap());
             let (shown, name) = (certificates(shown).unwrap(), ServerName::try_from(name).unwrap());
             verifier.verify_server_cert(&shown[0], &[], &name, &[], UnixTime::now()).is_ok()
         };
@@ -269,6 +208,57 @@ mod tests {
             issue(|it| it.extended_key_usages = vec![rcgen::ExtendedKeyUsagePurpose::ClientAuth]),
         ] {
             assert!(!accepts(&bad, &bad, "nats.example"));
+        }
+    }
+
+    /// A certificate and its key, as OpenSSL wrote them.
+    fn fixture(name: &str) -> String {
+        std::fs::read_to_string(format!(
+            "{}/../crates/pki/tests/testdata/{name}.pem",
+            env!("CARGO_MANIFEST_DIR")
+        ))
+        .unwrap()
+    }
+
+    /// Whether both sides accept a handshake with a server that presents `server` and requires a client certificate.
+    async fn connects(client: Arc<ClientConfig>, server: &str) -> bool {
+        let clients = pki::ClientVerifier::new(listed(&(fixture("ca") + &fixture("p521"))).unwrap()).unwrap();
+        let key = PrivateKeyDer::from_pem_slice(server.as_bytes()).unwrap();
+        let identity = pki::certified_key(certificates(server).unwrap(), &key).unwrap();
+        let config = rustls::ServerConfig::builder_with_provider(Arc::new(pki::provider()))
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_client_cert_verifier(Arc::new(clients))
+            .with_cert_resolver(Arc::new(SingleCertAndKey::from(identity)));
+        let (near, far) = tokio::io::duplex(1 << 16);
+        let (near, far) = tokio::join!(
+            tokio_rustls::TlsConnector::from(client).connect("localhost".try_into().unwrap(), near),
+            tokio_rustls::TlsAcceptor::from(Arc::new(config)).accept(far),
+        );
+        near.is_ok() && far.is_ok()
+    }
+
+    #[tokio::test]
+    async fn version_1_and_p521_certificates_work_and_are_still_verified() {
+        for (roots, server, client, expected) in [
+            ("ca", "server-only", "v1", true),
+            ("ca", "sha512", "p521", true),
+            ("ca", "any-usage", "any-usage", true),
+            ("p521", "by-p521", "by-p521", true),
+            ("p521", "p521", "v1", true),
+            ("ca", "by-p521", "v1", false),
+            ("same-name-ca", "sha512", "v1", false),
+            // A version 1 certificate cannot name a host.
+            ("ca", "v1", "v1", false),
+        ] {
+            let pair = fixture(client);
+            let config = with_roots(Some(&fixture(roots)), Some((&pair, &pair))).unwrap();
+            assert_eq!(connects(config, &fixture(server)).await, expected, "{roots} {server} {client}");
+        }
+        for own in ["v1", "p521"].map(fixture) {
+            let config = client_config(None, "", &own, &own).unwrap();
+            assert!(connects(Arc::clone(&config), &own).await);
+            assert!(!connects(config, &fixture("sha512")).await);
         }
     }
 
