@@ -29,10 +29,15 @@ const STILL: Duration = Duration::from_secs(6);
 
 /// A world with one server that keeps streams.
 pub(super) async fn world() -> World {
+    world_with(json!({})).await
+}
+
+/// The same with changes to the NatsCluster.
+pub(super) async fn world_with(changes: Value) -> World {
     let world = World::with_servers().await;
     world.secret("users", &[("app", "x")]).await;
     let streams = json!({ "jetstream": {}, "storage": { "ephemeral": { "sizeLimit": "1Gi" } } });
-    world.apply("demo", with(spec(1), streams)).await.unwrap();
+    world.apply("demo", with(with(spec(1), streams), changes)).await.unwrap();
     world.until_ready("demo").await;
     world
 }

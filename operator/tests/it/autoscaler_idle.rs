@@ -8,7 +8,7 @@ use operator::autoscaler::idle::COST;
 use serde_json::json;
 
 use crate::autoscaler::{
-    Plain, address, apply, consumer, deploy, make_stream_and_consumer, quick, until_replicas, world,
+    Plain, address, apply, consumer, deploy, make_stream_and_consumer, quick, until_replicas, world_with,
 };
 use crate::support::kubelet::BROKEN;
 use crate::support::until;
@@ -55,7 +55,8 @@ async fn told_of_the_change(world: &World) -> String {
 
 #[tokio::test]
 async fn pods_with_nothing_on_its_way_to_them_are_the_cheapest() {
-    let world = world().await;
+    // The busy client never reads, and must stay connected however long the operator takes.
+    let world = world_with(json!({ "clients": { "writeDeadline": "1h" } })).await;
     let server = address(&world).await;
     make_stream_and_consumer(&world).await;
     let account = serde_json::from_value(json!({ "metadata": { "name": "workers" } })).unwrap();

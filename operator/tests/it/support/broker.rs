@@ -152,8 +152,10 @@ impl Broker {
         let folder = TempDir::new().unwrap();
         let key = KeyPair::new_user();
         let more = more(folder.path(), &key);
+        // A test shares its thread with the operator, so on a busy machine a login can miss the default timeout.
         let config = format!(
             "listen: \"127.0.0.1:{port}\"\nserver_name: broker-{port}\njetstream {{ store_dir: \"{}\" }}\n\
+             authorization {{ timeout: 60 }}\n\
              accounts {{\n\
                A {{ jetstream: enabled, users: [ {{ user: a, password: secret-a }}{} ] }}\n\
                B {{ jetstream: enabled, users: [ {{ user: b, password: secret-b }}{} ] }}\n\
