@@ -124,7 +124,8 @@ async fn killed_between_any_two_writes_of_creation_the_end_is_the_same() {
 }
 
 #[tokio::test]
-async fn killed_between_any_two_writes_of_a_change_that_needs_a_restart_the_restart_is_not_lost() {
+#[ignore = "long"]
+async fn long_killed_between_any_two_writes_of_a_change_that_needs_a_restart_the_restart_is_not_lost() {
     for number in 1..WRITES_MAX {
         let world = prepared().await;
         converge(&world).await;

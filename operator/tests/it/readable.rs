@@ -124,8 +124,8 @@ struct Tally {
     unreadable: Vec<String>,
 }
 
-/// Asks the API server about each variant of a spec that is fine without it.
-async fn try_all<K: Object + CustomResourceExt>(world: &World, base: Value) -> Tally {
+/// Asks the API server about every `stride`-th variant of a spec that is fine without it.
+async fn try_all<K: Object + CustomResourceExt>(world: &World, base: Value, stride: usize) -> Tally {
     let definition = serde_json::to_value(K::crd()).unwrap();
     let schema = definition.pointer("/spec/versions/0/schema/openAPIV3Schema/properties/spec").unwrap();
     let mut specs = Vec::new();
@@ -136,6 +136,7 @@ async fn try_all<K: Object + CustomResourceExt>(world: &World, base: Value) -> T
             specs.push((path, spec));
         }
     }
+    let specs: Vec<_> = specs.into_iter().step_by(stride).collect();
     let resource = ApiResource::erase::<K>(&());
     let api: Api<DynamicObject> = Api::namespaced_with(world.client.clone(), &world.namespace, &resource);
     let ask = async |(path, spec): (String, Value)| {
@@ -166,7 +167,17 @@ async fn try_all<K: Object + CustomResourceExt>(world: &World, base: Value) -> T
 }
 
 #[tokio::test]
-async fn whatever_is_let_in_can_be_read() {
+async fn a_sample_of_what_is_let_in_can_be_read() {
+    check_every(7).await;
+}
+
+#[tokio::test]
+#[ignore = "long"]
+async fn long_whatever_is_let_in_can_be_read() {
+    check_every(1).await;
+}
+
+async fn check_every(stride: usize) {
     let world = World::empty().await;
     let consumer = json!({ "backlogPerReplica": { "target": 5 }, "stream": "s", "consumer": "c" });
     let scaler = json!({
@@ -174,13 +185,13 @@ async fn whatever_is_let_in_can_be_read() {
         "sources": [{ "clusterRef": { "name": "c" }, "consumer": consumer }],
     });
     let all = [
-        try_all::<Stream>(&world, json!({ "name": "s" })).await,
-        try_all::<Consumer>(&world, json!({ "streamName": "s", "durableName": "c" })).await,
-        try_all::<KeyValue>(&world, json!({ "bucket": "b" })).await,
-        try_all::<ObjectStore>(&world, json!({ "bucket": "b" })).await,
-        try_all::<Account>(&world, json!({ "name": "a" })).await,
-        try_all::<NatsCluster>(&world, spec(1)).await,
-        try_all::<NatsAutoscaler>(&world, scaler).await,
+        try_all::<Stream>(&world, json!({ "name": "s" }), stride).await,
+        try_all::<Consumer>(&world, json!({ "streamName": "s", "durableName": "c" }), stride).await,
+        try_all::<KeyValue>(&world, json!({ "bucket": "b" }), stride).await,
+        try_all::<ObjectStore>(&world, json!({ "bucket": "b" }), stride).await,
+        try_all::<Account>(&world, json!({ "name": "a" }), stride).await,
+        try_all::<NatsCluster>(&world, spec(1), stride).await,
+        try_all::<NatsAutoscaler>(&world, scaler, stride).await,
     ];
     let unreadable: Vec<&String> = all.iter().flat_map(|tally| &tally.unreadable).collect();
     assert!(unreadable.is_empty(), "{} cannot be read:\n{unreadable:#?}", unreadable.len());

@@ -126,7 +126,8 @@ async fn a_rollout_and_the_deletion_of_every_pvc_proceed_one_server_at_a_time() 
 }
 
 #[tokio::test]
-async fn a_cluster_recreated_with_fewer_replicas_scales_down_from_its_retained_volumes() {
+#[ignore = "long"]
+async fn long_a_cluster_recreated_with_fewer_replicas_scales_down_from_its_retained_volumes() {
     let (world, _) = start(servers(3)).await;
     orders(&world, 3, &[]).await;
     publish(&world).await;

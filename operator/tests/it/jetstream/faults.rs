@@ -89,7 +89,8 @@ async fn a_server_that_never_comes_back_does_not_hold_up_the_end_for_ever() {
 }
 
 #[tokio::test]
-async fn an_operator_that_is_killed_between_any_two_writes_is_followed_by_one_that_finishes() {
+#[ignore = "long"]
+async fn long_an_operator_that_is_killed_between_any_two_writes_is_followed_by_one_that_finishes() {
     let broker = Broker::start().await;
     let person = broker.person("a");
     for stop_before in 1.. {
@@ -317,10 +318,20 @@ async fn cluster_with_streams(world: &World, name: &str) {
 }
 
 #[tokio::test]
-async fn a_cluster_an_account_and_a_stream_go_in_every_order_and_with_their_namespace() {
+async fn a_cluster_goes_before_its_account_and_stream_and_with_its_namespace() {
+    delete_clusters_with_streams(&[vec![0, 1, 2]]).await;
+}
+
+#[tokio::test]
+#[ignore = "long"]
+async fn long_a_cluster_an_account_and_a_stream_go_in_every_order_and_with_their_namespace() {
+    delete_clusters_with_streams(&orders(3)).await;
+}
+
+/// Deletes a cluster (0), its Account (1) and its Stream (2) in each order, and one more set with the namespace.
+async fn delete_clusters_with_streams(orders: &[Vec<usize>]) {
     let mut world = World::with_servers().await;
     world.secret("users", &[("app", "x")]).await;
-    let orders = orders(3);
     let names: Vec<String> = (0..=orders.len()).map(|number| format!("x{number}")).collect();
     for name in &names {
         cluster_with_streams(&world, name).await;

@@ -156,7 +156,8 @@ async fn a_stream_survives_every_death_of_its_operator() {
 }
 
 #[tokio::test]
-async fn a_stream_that_is_retained_survives_every_death_of_its_operator() {
+#[ignore = "long"]
+async fn long_a_stream_that_is_retained_survives_every_death_of_its_operator() {
     let broker = Broker::start().await;
     let spec = |text: &str| stream("s", json!({ "description": text, "deletionPolicy": "Retain" }));
     let life = Life {
@@ -191,7 +192,8 @@ async fn a_consumer_that_is_made_anew_survives_every_death_of_its_operator() {
 }
 
 #[tokio::test]
-async fn buckets_survive_every_death_of_their_operator() {
+#[ignore = "long"]
+async fn long_buckets_survive_every_death_of_their_operator() {
     let broker = Broker::start().await;
     let spec = |text: &str| json!({ "bucket": "b", "description": text, "account": "main" });
     let life = |name| Life {
