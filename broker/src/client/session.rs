@@ -1,5 +1,8 @@
 //! The session of one client: the operations of the protocol, in the order of checks that clients observe.
 
+mod throttled;
+mod traced;
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
@@ -50,6 +53,8 @@ pub(super) struct Session {
     binding_epoch: u32,
     /// Mappings of the account, if it has any.
     mappings: Option<Arc<Mappings>>,
+    /// Publish rate limits, if any apply.
+    throttle: Option<Box<crate::bus::rate_limit::Throttle>>,
     /// Messages received in the current read.
     received: Volume,
     deadline: Instant,
@@ -91,6 +96,7 @@ impl Session {
             binding: None,
             binding_epoch: 0,
             mappings: None,
+            throttle: None,
             received: Volume::default(),
             deadline: now + wait,
             deadline_changed: false,
@@ -295,6 +301,7 @@ impl Session {
         self.binding_epoch = epoch;
         self.binding = self.client.binding();
         self.guard.rebind();
+        self.update_throttle();
         self.mappings = self.binding.as_ref().and_then(|binding| binding.account.mappings());
         let server_max = self.service.bus.options().limits.max_payload as usize;
         let own_max = self.binding.as_ref().and_then(|binding| binding.payload_max());
@@ -309,6 +316,9 @@ impl Session {
         if self.settings.pedantic && !subject::is_literal(publish.subject) {
             self.client.out.append(&encode::err(error::INVALID_PUBLISH_SUBJECT));
             self.publisher.mark_dirty(&self.client.out);
+        }
+        if publish.header_len > 0 && self.may_request_trace(publish) {
+            return self.publish_traced(publish);
         }
         if self.mappings.is_some() { self.publish_mapped(publish) } else { self.send(publish) }
     }
@@ -365,6 +375,7 @@ impl Session {
             }
         };
         self.violation(kind, subject);
+        self.publisher.trace_refusal(&text);
         self.send_error(&text);
         Flow::Continue
     }
