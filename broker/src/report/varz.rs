@@ -35,6 +35,7 @@ pub fn varz(reporter: &Reporter) -> Varz {
         auth_required: info.auth_required || options.no_auth_user.is_some(),
         tls_required: info.tls_required,
         tls_verify: info.tls_verify,
+        pinned_account_fails: reporter.client_service.pinned_account_fails(),
         tls_ocsp_peer_verify: options.tls.as_ref().is_some_and(|tls| tls.ocsp_peer.is_some()),
         ocsp_peer_cache: reporter.ocsp.cache_varz(),
         connect_urls: connect_urls(reporter, Bus::client_urls),
