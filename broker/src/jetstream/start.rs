@@ -81,6 +81,7 @@ pub async fn start(bus: &Arc<Bus>, health: Arc<Health>) -> Result<Option<JetStre
         tokio::time::sleep(PROGRESS_POLL).await;
     }
     engine.serve();
+    bus.accounts.observe(Arc::new(settings::ResolvedAccounts(Arc::clone(&engine))));
     tracing::info!("  JetStream recovered {} streams in {:?}", engine.health().streams(), began.elapsed());
     Ok(Some(JetStream { engine, host, capacity, _store_dir: store_dir, machines: machines.into() }))
 }

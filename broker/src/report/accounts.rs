@@ -6,14 +6,16 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use api::event::{DataStats, MsgBytes};
 use api::monitor::{
-    AccountDetail, AccountStat, Accountz, AccountzOptions, Accstatz, AccstatzOptions, SublistStats,
+    AccountDetail, AccountStat, Accountz, AccountzOptions, Accstatz, AccstatzOptions, ClaimIssue,
+    SublistStats,
 };
-use config::options::GLOBAL_ACCOUNT;
 use routing::account::Traffic;
 use subject::Stats;
 
 use super::{PageError, count, now, signed, time};
+use crate::base::clock;
 use crate::bus::Account;
+use crate::bus::accounts::{AccountJwt, Entry};
 use crate::report::Reporter;
 
 /// `/accountz`: all names, or one account in detail.
@@ -39,31 +41,46 @@ pub fn accountz(reporter: &Reporter, options: &AccountzOptions) -> Result<Accoun
 
 /// One account in detail.
 pub fn detail(reporter: &Reporter, name: &str) -> Result<AccountDetail, PageError> {
-    let account =
-        reporter.bus.accounts.get(name).ok_or_else(|| PageError::UnknownAccount(name.to_owned()))?;
+    let Entry { account, spec } =
+        reporter.bus.accounts.entry(name).ok_or_else(|| PageError::UnknownAccount(name.to_owned()))?;
     let stats = account.interest.stats();
-    let options = reporter.bus.options();
-    let configured = options.account(name);
-    let mappings = match configured {
-        Some(configured) => &configured.mappings,
-        None if name == GLOBAL_ACCOUNT => &options.mappings,
-        None => &Vec::new(),
-    };
-    Ok(AccountDetail {
+    let errors = reporter.bus.accounts.import_errors(name);
+    let mut detail = AccountDetail {
         account_name: name.to_owned(),
         update_time: time(reporter.config_loaded().0),
         is_system: account.is_system(),
-        complete: true,
+        complete: errors.is_empty(),
         jetstream_enabled: has_jetstream(reporter, name),
         client_connections: i64::from(account.connections()),
         subscriptions: count(stats.len),
-        mappings: links::mappings(mappings),
-        exports: configured.map(|configured| links::exports(&configured.exports)).unwrap_or_default(),
-        imports: configured.map(|configured| links::imports(&configured.imports)).unwrap_or_default(),
-        name_tag: name.to_owned(),
+        mappings: links::mappings(&spec.mappings),
+        exports: links::exports(&spec),
+        imports: links::imports(&spec.imports, |index| errors.contains_key(&index)),
+        name_tag: account.name_tag(),
         sublist_stats: Some(sublist_stats(stats)),
         ..AccountDetail::default()
-    })
+    };
+    if let Some(jwt) = &spec.jwt {
+        add_claims(&mut detail, jwt);
+    }
+    Ok(detail)
+}
+
+fn add_claims(detail: &mut AccountDetail, jwt: &AccountJwt) {
+    let (claims, now) = (&jwt.claims, clock::unix_seconds());
+    let issue = |issue: jwt::Issue| ClaimIssue {
+        blocking: issue.severity == jwt::Severity::Error,
+        time_check: issue.severity == jwt::Severity::Time,
+        description: issue.description,
+    };
+    detail.update_time = time(jwt.loaded);
+    detail.expired = claims.is_expired(now);
+    detail.jwt = jwt.token.to_string();
+    detail.issuer_key.clone_from(&claims.issuer);
+    detail.tags.clone_from(&claims.nats.tags);
+    detail.decoded_jwt = Some(claims.to_json());
+    detail.validation_result_jwt = claims.issues(now).into_iter().map(issue).collect();
+    detail.revoked_user = links::revocations(&claims.nats.revocations);
 }
 
 fn has_jetstream(reporter: &Reporter, name: &str) -> bool {
@@ -94,7 +111,7 @@ pub fn stat(account: &Account) -> AccountStat {
     let (sent, received) = traffic(&account.traffic);
     AccountStat {
         account: account.name().to_owned(),
-        name: account.name().to_owned(),
+        name: account.name_tag(),
         conns: connections,
         total_conns: connections,
         num_subscriptions: count(account.interest.len()),

@@ -59,7 +59,7 @@ fn list(accounts: &[Arc<Account>], test: &[u8], page: Range<usize>) -> (usize, V
     // Formatted outside the interest lock, which publishers need.
     let describe = |(account, subscription): (&Arc<Account>, Arc<Subscription>)| SubDetail {
         account: account.name().to_owned(),
-        account_tag: account.name().to_owned(),
+        account_tag: account.name_tag(),
         ..describe_subscription(&subscription)
     };
     (total, found.into_iter().map(describe).collect())

@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize};
 
 use api::jetstream::account::{self, AccountStats, ApiStats};
 use api::jetstream::consumer::{AckPolicy, ConsumerConfig};
+use api::jetstream::limits::tier_name;
 use api::jetstream::stream::{Storage, StreamConfig};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
@@ -129,7 +130,7 @@ pub struct ApiCounters {
     pub inflight: AtomicU64,
 }
 
-/// An account. The entry and its streams remain when a reload disables JetStream for it.
+/// An account. The entry and its streams remain when it is removed or loses JetStream.
 #[derive(Debug, Default)]
 pub struct AccountEntry {
     /// Its name.
@@ -143,6 +144,8 @@ pub struct AccountEntry {
     /// Its API requests.
     pub api: ApiCounters,
     pub(crate) is_system: bool,
+    /// The account's settings have not arrived from the resolver.
+    pub(crate) is_unresolved: AtomicBool,
     pub(crate) requests: AccountRequests,
     /// Deliver subjects of push consumers, each with the groups to notify when interest changes.
     pub(crate) watched: Mutex<BTreeMap<Bytes, Vec<u64>>>,
@@ -268,8 +271,36 @@ impl AccountEntry {
                 errors: self.api.errors.load(Relaxed),
                 inflight: self.api.inflight.load(Relaxed).saturating_sub(1),
             },
-            tiers: BTreeMap::new(),
+            tiers: self.tier_stats(),
         }
+    }
+
+    /// Usage and limits of each tier that has limits or streams. Empty if the limits are not tiered.
+    fn tier_stats(&self) -> BTreeMap<String, account::Tier> {
+        let limits = &self.limits.load().account;
+        let AccountLimits::Tiered(configured) = limits else { return BTreeMap::new() };
+        let mut tiers: BTreeMap<i64, account::Tier> = BTreeMap::new();
+        for (limits, replicas) in configured.iter().zip(1..) {
+            if let Some(limits) = limits {
+                tiers.entry(replicas).or_default().limits = api_limits(limits);
+            }
+        }
+        for config in self.streams.read().values().map(|stream| stream.config()) {
+            let replicas = config.num_replicas.max(1);
+            let tier = tiers.entry(replicas).or_default();
+            tier.streams += 1;
+            let reserved = match config.storage {
+                Storage::Memory => &mut tier.reserved_memory,
+                Storage::File => &mut tier.reserved_storage,
+            };
+            *reserved = reserved.saturating_add(u64::try_from(config.max_bytes).unwrap_or(0));
+        }
+        let with_usage = |(replicas, tier): (i64, account::Tier)| {
+            let usage = self.usage.tier(usize::try_from(replicas).unwrap_or(usize::MAX));
+            let (memory, storage) = (usage.bytes(Storage::Memory), usage.bytes(Storage::File));
+            (tier_name(replicas), account::Tier { memory, storage, consumers: usage.all_consumers(), ..tier })
+        };
+        tiers.into_iter().map(with_usage).collect()
     }
 }
 

@@ -1,6 +1,5 @@
 //! The driver's handle to the engine.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 
@@ -11,21 +10,21 @@ use jetstream::{Request, Response};
 use parking_lot::Mutex;
 use store::stream::Cache;
 
+use crate::accounts::{self, Accounts};
+use crate::advisory;
 use crate::api::Api;
 use crate::cluster::ClusterView;
 use crate::directory::{Directory, StreamEntry};
-use crate::handlers::Subscriptions;
 use crate::health::{Health, Progress};
 use crate::host::{Host, Machine};
 use crate::input::{ApiInput, MetaInput, ShardInput, ShardView, StreamInput};
 use crate::meta::Meta;
 use crate::recovery::{self, StartError};
-use crate::settings::{Config, Settings};
+use crate::settings::{AccountSettings, Config, Settings};
 use crate::shard::Shard;
 use crate::shared::{Counters, Shared};
 use crate::wal_batch::WalStats;
 use crate::wal_writer::WalWriter;
-use crate::{accounts, advisory};
 
 /// Creates a machine on the thread that will run it.
 pub type MachineBuilder = Box<dyn FnOnce() -> Box<dyn Machine> + Send>;
@@ -43,7 +42,7 @@ pub struct Opened {
 /// One server's JetStream.
 pub struct Engine {
     shared: Arc<Shared>,
-    api_subscriptions: Mutex<BTreeMap<Arc<str>, Subscriptions>>,
+    accounts: Mutex<Accounts>,
 }
 
 impl Engine {
@@ -58,7 +57,8 @@ impl Engine {
         let shared = Arc::new(Shared::new(host, config, settings, health));
         let (wal, recovered) =
             recovery::recover(&shared.config, &shared.storage, &*shared.host, &shared.health)?;
-        accounts::configure(&shared);
+        let accounts = Accounts::default();
+        accounts.configure(&shared);
         let (for_meta, for_api) = (Arc::clone(&shared), Arc::clone(&shared));
         let mut machines: Vec<(String, MachineBuilder)> = vec![
             ("meta".to_owned(), Box::new(|| Box::new(Meta::new(for_meta, recovered)))),
@@ -70,7 +70,7 @@ impl Engine {
                 .push((format!("shard-{number}"), Box::new(move || Box::new(Shard::new(number, shared)))));
         }
         let wal = WalWriter::new(wal, Arc::clone(&shared));
-        Ok(Opened { engine: Self { shared, api_subscriptions: Mutex::default() }, wal, machines })
+        Ok(Opened { engine: Self { shared, accounts: Mutex::new(accounts) }, wal, machines })
     }
 
     /// Whether all local streams are open. This never depends on other servers.
@@ -84,7 +84,7 @@ impl Engine {
     /// Subscribes to the API, and publishes advisories for the faults that recovery found.
     pub fn serve(&self) {
         let mut outgoing = self.shared.host.publisher();
-        accounts::subscribe(&self.shared, &mut *outgoing, &mut self.api_subscriptions.lock());
+        self.accounts.lock().subscribe(&self.shared, &mut *outgoing);
         self.shared.health.started();
         advisory::new_faults(&self.shared, &mut *outgoing);
         outgoing.flush();
@@ -94,13 +94,21 @@ impl Engine {
     pub fn reload(&self, settings: Settings) {
         self.shared.memory.resize(settings.working_memory);
         self.shared.settings.store(Arc::new(settings));
-        accounts::configure(&self.shared);
+        self.accounts.lock().configure(&self.shared);
         self.serve();
+    }
+
+    /// Adds, updates or removes accounts of a serving engine, apart from those of [`Settings::accounts`]. A
+    /// removed account keeps its streams, unused.
+    pub fn change_accounts(&self, changes: Vec<(&str, Option<AccountSettings>)>) {
+        let mut outgoing = self.shared.host.publisher();
+        self.accounts.lock().change(&self.shared, &mut *outgoing, changes);
+        outgoing.flush();
     }
 
     /// Takes a frame from another server.
     pub fn receive_frame(&self, server_id: &str, frame: Bytes) {
-        self.shared.receive(server_id, frame);
+        self.shared.receive(server_id, frame, |name| drop(accounts::entry(&self.shared, name)));
     }
 
     /// Reports that [`Host::routes`] has changed.

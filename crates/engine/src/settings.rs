@@ -99,6 +99,9 @@ pub struct Settings {
     pub limits: ServerLimits,
     /// All configured accounts.
     pub accounts: Vec<AccountSettings>,
+    /// Whether further accounts arrive through [`crate::Engine::change_accounts`]. Requests of an unknown
+    /// account then wait for it.
+    pub resolves_accounts: bool,
     /// Whether unknown fields in requests are errors.
     pub strict: bool,
     /// `max_payload`, which also limits restored messages.
@@ -122,6 +125,7 @@ impl Default for Settings {
         Self {
             limits: ServerLimits::default(),
             accounts: Vec::new(),
+            resolves_accounts: false,
             strict: true,
             payload_max: 1 << 20,
             working_memory: 256 << 20,

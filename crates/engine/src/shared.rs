@@ -226,8 +226,9 @@ impl Shared {
         }
     }
 
-    /// Passes a frame from another server to the machines that it concerns.
-    pub(crate) fn receive(&self, server_id: &str, frame: Bytes) {
+    /// Passes a frame from another server to the machines that it concerns. `add_account` creates the entry
+    /// of an account if it is missing.
+    pub(crate) fn receive(&self, server_id: &str, frame: Bytes, add_account: impl FnOnce(&str)) {
         let Some((Header { cluster, from, position }, body, data)) = frame::decode(frame) else {
             return tracing::debug!("JetStream ignored an unreadable frame from server {server_id}");
         };
@@ -242,6 +243,13 @@ impl Shared {
         };
         contact.is_heard.store(true, Relaxed);
         contact.position.fetch_max(position, Relaxed);
+        if let Some(Body::Api(frame)) = &body
+            && let ApiFrame::Forward { account, .. } = &**frame
+            && self.settings.load().resolves_accounts
+        {
+            // The request may be the first sign of an account that the sender has just resolved.
+            add_account(account);
+        }
         match body {
             Some(body) => self.dispatch(from, body, data),
             None if view.is_stalled => {}

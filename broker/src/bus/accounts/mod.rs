@@ -1,92 +1,193 @@
-//! The accounts of this server, and what they give to each other.
+//! The accounts of this server, with their imports and exports.
+//!
+//! An account keeps its identity for the life of the process: a removed one becomes dormant, and is the same
+//! object if it returns. A new account becomes visible only after its imports and JetStream are set up.
 
+mod claims;
+mod cycles;
 pub mod deliver;
 mod imports;
 pub(super) mod request_info;
+mod spec;
+mod system_imports;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
+pub use claims::{AccountJwt, check_mappings};
 use config::options::{GLOBAL_ACCOUNT, Options};
+pub use imports::ImportError;
 use imports::Imports;
 use parking_lot::{Mutex, RwLock};
 use routing::account::Limits;
+pub use spec::AccountSpec;
 
+use crate::base::clock;
 use crate::bus::Account;
 
 /// Maximum number of accounts that only peers know.
 const DORMANT_MAX: usize = 65_536;
 
+/// New specs by account name. `None` removes the account.
+pub type Changes = BTreeMap<String, Option<Arc<AccountSpec>>>;
+
+/// An active account.
+#[derive(Debug, Clone)]
+pub struct Entry {
+    /// Its subscriptions, limits and counters.
+    pub account: Arc<Account>,
+    /// Its definition.
+    pub spec: Arc<AccountSpec>,
+}
+
+/// Receives changes of resolved accounts, in order. It must not change accounts itself.
+pub trait AccountObserver: std::fmt::Debug + Send + Sync {
+    /// Runs before added accounts become visible.
+    fn changed(&self, changes: &Changes);
+}
+
+/// Loads accounts on demand.
+pub trait AccountLoader: std::fmt::Debug + Send + Sync {
+    /// A peer or a stored stream has named an unknown account. This runs in a route's read loop, so it must
+    /// not block.
+    fn request(&self, name: &str);
+}
+
 /// All accounts by name.
 #[derive(Debug)]
 pub struct Registry {
-    accounts: RwLock<BTreeMap<String, Arc<Account>>>,
-    /// Accounts that peers use but that are not configured here. Their interest is kept in case a reload adds
-    /// them, because peers announce it only once.
-    dormant: RwLock<BTreeMap<String, Arc<Account>>>,
+    accounts: RwLock<BTreeMap<Box<str>, Entry>>,
+    /// Accounts that are not active here. Their peers' interest is kept in case they become active, because
+    /// peers announce it only once.
+    dormant: RwLock<BTreeMap<Box<str>, Arc<Account>>>,
     global: Arc<Account>,
     system: Option<Arc<Account>>,
-    imports: Mutex<Imports>,
+    /// Held for the whole of a change, and taken before the other locks.
+    state: Mutex<State>,
+    loader: OnceLock<Arc<dyn AccountLoader>>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    imports: Imports,
+    /// The configured cluster name, which selects the destinations of mappings.
+    cluster: Option<String>,
+    observers: Vec<Arc<dyn AccountObserver>>,
 }
 
 impl Registry {
     /// The accounts that the options name, with the global and the system account.
     pub fn new(options: &Options) -> Self {
-        let global = Arc::new(Account::new(GLOBAL_ACCOUNT, false, Limits::default()));
-        let system_name = options.system_account_name();
-        let system = system_name.map(|name| Arc::new(Account::new(name, true, limits(options, name))));
+        let create = |name, is_system| Arc::new(Account::new(name, is_system, Limits::default()));
+        let global = create(GLOBAL_ACCOUNT, false);
+        let system = options.system_account_name().map(|name| create(name, true));
+        let built_in = system.iter().chain([&global]);
         let registry = Self {
             accounts: RwLock::default(),
-            dormant: RwLock::default(),
+            dormant: RwLock::new(
+                built_in.map(|account| (account.name().into(), Arc::clone(account))).collect(),
+            ),
             global,
             system,
-            imports: Mutex::default(),
+            state: Mutex::default(),
+            loader: OnceLock::new(),
         };
         registry.update(options);
         registry
     }
 
-    /// Applies new options. Returns the accounts that were removed.
+    /// Applies new options, and leaves resolved accounts in place. Returns the accounts that were removed.
     pub fn update(&self, options: &Options) -> Vec<Arc<Account>> {
-        let mut accounts = self.accounts.write();
-        let mut next: BTreeMap<String, Arc<Account>> = BTreeMap::new();
-        for account in std::iter::once(&self.global).chain(&self.system) {
-            account.set_limits(limits(options, account.name()));
-            next.insert(account.name().to_owned(), Arc::clone(account));
-        }
-        for configured in &options.accounts {
-            let name = &configured.name;
-            if next.contains_key(name) {
-                continue;
+        let mut state = self.state.lock();
+        state.cluster = options.cluster.as_ref().and_then(|cluster| cluster.name.clone());
+        let mut changes = spec::from_options(options, self.system.as_deref().map(Account::name));
+        let mut gone = Vec::new();
+        for (name, Entry { account, spec }) in self.accounts.read().iter() {
+            if spec.jwt.is_some() {
+                changes.insert(name.to_string(), Some(Arc::clone(spec)));
+            } else if !changes.contains_key(&**name) {
+                changes.insert(name.to_string(), None);
+                gone.push(Arc::clone(account));
             }
-            let known = accounts.get(name).cloned().or_else(|| self.dormant.write().remove(name));
-            let account = known.unwrap_or_else(|| Arc::new(Account::new(name, false, Limits::default())));
-            account.set_limits(limits(options, name));
-            next.insert(name.clone(), account);
         }
-        let gone = accounts.iter().filter(|(name, _)| !next.contains_key(*name));
-        let gone: Vec<_> = gone.map(|(_, account)| Arc::clone(account)).collect();
-        self.imports.lock().update(options, &next);
-        for account in &gone {
-            account.set_streams(Vec::new());
-            self.dormant.write().insert(account.name().to_owned(), Arc::clone(account));
-        }
-        *accounts = next;
+        let accounts = self.prepare(&mut state, &changes);
+        self.publish(&accounts, changes);
         gone
     }
 
-    /// The account of that name.
+    /// Adds, updates or removes resolved accounts, and returns them. An unchanged spec checks the expiry of
+    /// the account's imports and exports again.
+    pub(super) fn change(&self, changes: Changes) -> Vec<Arc<Account>> {
+        let mut state = self.state.lock();
+        let accounts = self.prepare(&mut state, &changes);
+        state.observers.iter().for_each(|observer| observer.changed(&changes));
+        self.publish(&accounts, changes);
+        accounts
+    }
+
+    /// Applies the specs to their accounts, and returns the accounts in the same order.
+    fn prepare(&self, state: &mut State, changes: &Changes) -> Vec<Arc<Account>> {
+        let mut accounts = Vec::with_capacity(changes.len());
+        for (name, spec) in changes {
+            let account = self.get(name).unwrap_or_else(|| {
+                let create = || Arc::new(Account::new(name, false, Limits::default()));
+                Arc::clone(self.dormant.write().entry(name.as_str().into()).or_insert_with(create))
+            });
+            if let Some(spec) = spec {
+                spec.apply(&account, state.cluster.as_deref());
+                if let Some(system) = self.system.as_ref().filter(|_| !account.is_system()) {
+                    system_imports::add(&account, system);
+                }
+            }
+            accounts.push(account);
+        }
+        state.imports.update(accounts.iter().zip(changes.values()), clock::unix_seconds());
+        accounts
+    }
+
+    fn publish(&self, accounts: &[Arc<Account>], changes: Changes) {
+        let (mut active, mut dormant) = (self.accounts.write(), self.dormant.write());
+        for (account, (name, spec)) in accounts.iter().cloned().zip(changes) {
+            if let Some(spec) = spec {
+                dormant.remove(name.as_str());
+                active.insert(name.into(), Entry { account, spec });
+            } else {
+                active.remove(name.as_str());
+                dormant.insert(name.into(), account);
+            }
+        }
+    }
+
+    /// Registers an observer, and passes it the accounts that are already resolved.
+    pub fn observe(&self, observer: Arc<dyn AccountObserver>) {
+        let mut state = self.state.lock();
+        let resolved = self.entries().into_iter().filter(|entry| entry.spec.jwt.is_some());
+        observer
+            .changed(&resolved.map(|entry| (entry.account.name().to_owned(), Some(entry.spec))).collect());
+        state.observers.push(observer);
+    }
+
+    /// Sets the loader of unknown accounts. Call it once, before JetStream and routes start.
+    pub fn set_loader(&self, loader: Arc<dyn AccountLoader>) {
+        assert!(self.loader.set(loader).is_ok(), "an account loader is already set");
+    }
+
+    /// The active account of that name.
     pub fn get(&self, name: &str) -> Option<Arc<Account>> {
+        self.accounts.read().get(name).map(|entry| Arc::clone(&entry.account))
+    }
+
+    /// The active account of that name, with its spec.
+    pub fn entry(&self, name: &str) -> Option<Entry> {
         self.accounts.read().get(name).cloned()
     }
 
-    /// Looks up an account, creating a dormant one if it is not configured. `None` at the limit of dormant
-    /// accounts.
+    /// Looks up an account, creating a dormant one if it is unknown. `None` at the limit of dormant accounts.
     pub fn for_peer(&self, name: &str) -> Option<Arc<Account>> {
-        // The lock is held to the end, so that a concurrent reload cannot create the same account.
+        // Both locks are held, so that a concurrent change cannot create the same account.
         let accounts = self.accounts.read();
-        if let Some(account) = accounts.get(name) {
-            return Some(Arc::clone(account));
+        if let Some(entry) = accounts.get(name) {
+            return Some(Arc::clone(&entry.account));
         }
         let mut dormant = self.dormant.write();
         if let Some(account) = dormant.get(name) {
@@ -96,15 +197,32 @@ impl Registry {
             return None;
         }
         let account = Arc::new(Account::new(name, false, Limits::default()));
-        dormant.insert(name.to_owned(), Arc::clone(&account));
+        dormant.insert(name.into(), Arc::clone(&account));
+        drop((accounts, dormant));
+        if let Some(loader) = self.loader.get() {
+            loader.request(name);
+        }
         Some(account)
     }
 
-    /// All accounts, those that only peers know included.
+    /// Whether the server needs this account even without a login: it is the system account, a peer or a
+    /// stream has named it, or another account imports from it.
+    pub fn is_needed(&self, name: &str) -> bool {
+        let is_dormant = self.dormant.read().contains_key(name);
+        is_dormant
+            || self.system.as_ref().is_some_and(|system| system.name() == name)
+            || self.state.lock().imports.has_importers(name)
+    }
+
+    /// The account's imports that are not active, by their position in its spec.
+    pub fn import_errors(&self, name: &str) -> BTreeMap<usize, ImportError> {
+        self.state.lock().imports.errors(name)
+    }
+
+    /// All accounts, including dormant ones.
     pub fn everywhere(&self) -> Vec<Arc<Account>> {
-        let mut all = self.all();
-        all.extend(self.dormant.read().values().cloned());
-        all
+        let (active, dormant) = (self.accounts.read(), self.dormant.read());
+        active.values().map(|entry| &entry.account).chain(dormant.values()).cloned().collect()
     }
 
     /// The account of clients that authenticate into no other.
@@ -117,52 +235,16 @@ impl Registry {
         self.system.clone()
     }
 
-    /// All accounts, by name.
+    /// All active accounts, by name.
     pub fn all(&self) -> Vec<Arc<Account>> {
+        self.accounts.read().values().map(|entry| Arc::clone(&entry.account)).collect()
+    }
+
+    /// All active accounts with their specs, by name.
+    pub fn entries(&self) -> Vec<Entry> {
         self.accounts.read().values().cloned().collect()
     }
 }
 
-fn limits(options: &Options, name: &str) -> Limits {
-    let Some(limits) = options.account(name).map(|account| account.limits) else { return Limits::default() };
-    Limits {
-        connections_max: limits.max_connections,
-        subscriptions_max: limits.max_subscriptions,
-        payload_max: limits.max_payload.map(|max| max as usize),
-    }
-}
-
 #[cfg(test)]
-mod tests {
-    use config::options::DEFAULT_SYSTEM_ACCOUNT;
-
-    use super::*;
-
-    fn options(accounts: &[(&str, Option<u32>)]) -> Options {
-        let account = |(name, max_connections): &(&str, Option<u32>)| config::options::Account {
-            name: (*name).to_owned(),
-            limits: config::options::AccountLimits {
-                max_connections: *max_connections,
-                ..Default::default()
-            },
-            ..Default::default()
-        };
-        Options { accounts: accounts.iter().map(account).collect(), ..Options::default() }
-    }
-
-    #[test]
-    fn an_account_that_stays_is_the_same_account_with_new_limits() {
-        let registry = Registry::new(&options(&[("A", None), ("B", None)]));
-        let before = registry.get("A").unwrap();
-        let gone = registry.update(&options(&[("A", Some(3)), ("C", None)]));
-        assert!(Arc::ptr_eq(&before, &registry.get("A").unwrap()));
-        assert_eq!(before.limits().connections_max, Some(3));
-        assert_eq!(gone.iter().map(|account| account.name()).collect::<Vec<_>>(), ["B"]);
-        assert!(
-            !registry.all().iter().any(|account| Arc::ptr_eq(account, &gone[0]))
-                && registry.get("B").is_none()
-        );
-        let names: Vec<_> = registry.all().iter().map(|account| account.name().to_owned()).collect();
-        assert_eq!(names, ["$G", DEFAULT_SYSTEM_ACCOUNT, "A", "C"]);
-    }
-}
+mod tests;

@@ -1,16 +1,24 @@
-//! Configured exports, imports and mappings for `/accountz`.
+//! Exports, imports and mappings for `/accountz`.
 
 use std::collections::BTreeMap;
 
+use api::Time;
 use api::monitor::{AccountExport, AccountImport, AccountMapping};
-use config::options::{Destination, Export, ExportKind, Import, ImportKind, Mapping, ResponseType};
+use config::options::{Destination, Export, ExportKind, Import, ImportKind, Mapping, ResponseType, Sampling};
+use serde_json::json;
+
+use crate::bus::accounts::AccountSpec;
 
 const STREAM: &str = "stream";
 const SERVICE: &str = "service";
 
 /// Exports: services first.
-pub(super) fn exports(exports: &[Export]) -> Vec<AccountExport> {
-    let mut shown: Vec<_> = exports.iter().map(export).collect();
+pub(super) fn exports(spec: &AccountSpec) -> Vec<AccountExport> {
+    let mut shown: Vec<_> = spec.exports.iter().map(export).collect();
+    for (shown, claim) in shown.iter_mut().zip(spec.jwt.iter().flat_map(|jwt| &jwt.claims.nats.exports)) {
+        shown.token_req = claim.token_req;
+        shown.revoked_activations = revocations(&claim.revocations);
+    }
     shown.sort_by_key(|export| export.kind == STREAM);
     shown
 }
@@ -27,12 +35,24 @@ fn export(export: &Export) -> AccountExport {
         kind: kind.to_owned(),
         response_type: response_type.to_owned(),
         approved_accounts: export.accounts.clone().unwrap_or_default(),
+        service_latency: export.latency.as_ref().map(|latency| match latency.sampling {
+            Sampling::Percent(percent) => json!({"sampling": percent, "results": latency.subject}),
+            Sampling::Headers => json!({"sampling": "headers", "results": latency.subject}),
+        }),
+        ..AccountExport::default()
     }
 }
 
-/// Imports: streams first. A server does not start with one that is not allowed.
-pub(super) fn imports(imports: &[Import]) -> Vec<AccountImport> {
-    let mut shown: Vec<_> = imports.iter().map(import).collect();
+/// A revocation list with its Unix seconds as times.
+pub(super) fn revocations(list: &jwt::Revocations) -> BTreeMap<String, Time> {
+    let time = |seconds: i64| crate::report::time(seconds.saturating_mul(1_000_000_000));
+    list.0.iter().map(|(key, seconds)| (key.clone(), time(*seconds))).collect()
+}
+
+/// Imports: streams first. `is_invalid` takes a position in `imports`.
+pub(super) fn imports(imports: &[Import], is_invalid: impl Fn(usize) -> bool) -> Vec<AccountImport> {
+    let describe = |(index, one)| AccountImport { invalid: is_invalid(index), ..import(one) };
+    let mut shown: Vec<_> = imports.iter().enumerate().map(describe).collect();
     shown.sort_by_key(|import| import.kind == SERVICE);
     shown
 }

@@ -60,7 +60,25 @@ pub struct AccountDetail {
     #[serde(skip_serializing_if = "is_zero")]
     pub tags: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    pub decoded_jwt: Option<serde_json::Value>,
+    #[serde(skip_serializing_if = "is_zero")]
+    pub validation_result_jwt: Vec<ClaimIssue>,
+    #[serde(skip_serializing_if = "is_zero")]
+    pub revoked_user: BTreeMap<String, Time>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub sublist_stats: Option<SublistStats>,
+}
+
+/// A finding of the validation of an account's JWT.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ClaimIssue {
+    /// The finding.
+    pub description: String,
+    /// It makes the JWT invalid.
+    pub blocking: bool,
+    /// The JWT has expired or is not valid yet.
+    pub time_check: bool,
 }
 
 /// Where a mapping leads.
@@ -91,6 +109,15 @@ pub struct AccountExport {
     /// Accounts that may import it; empty if all may.
     #[serde(skip_serializing_if = "is_zero")]
     pub approved_accounts: Vec<String>,
+    /// Importers need an activation token.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub token_req: bool,
+    /// For each importer, the time up to which its activation tokens are revoked.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub revoked_activations: BTreeMap<String, Time>,
+    /// Latency tracking: `sampling` and `results`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub service_latency: Option<serde_json::Value>,
 }
 
 /// What an account takes from another one.

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 
 use api::jetstream::stream::Storage;
+use jetstream::limits::REPLICAS_MAX;
 
 use super::Meta;
 use crate::accounts;
@@ -36,7 +37,7 @@ impl Meta {
         self.sweep_orphans();
         for account in self.shared.directory.entries().iter().filter(|account| !account.is_enabled()) {
             let streams = account.streams.read().len();
-            if streams > 0 {
+            if streams > 0 && !account.is_unresolved.load(SeqCst) {
                 tracing::warn!(
                     "account {:?} has no JetStream: its {streams} streams stay on disk, unused",
                     account.name
@@ -208,17 +209,20 @@ impl Meta {
         if !std::mem::take(&mut self.is_usage_stale) {
             return;
         }
-        let mut sums: BTreeMap<&str, (u64, u64, i64)> = BTreeMap::new();
+        let mut sums: BTreeMap<(&str, usize), (u64, u64, i64)> = BTreeMap::new();
         for known in self.streams.values().filter(|known| !known.is_hosted) {
-            let (memory, storage, consumers) = sums.entry(&known.account.name).or_default();
-            let bytes =
-                if known.entry.asset.load().config.storage == Storage::Memory { memory } else { storage };
-            *bytes += known.remote_usage.0;
+            let config = known.entry.config();
+            let replicas = usize::try_from(config.num_replicas).unwrap_or(1).clamp(1, REPLICAS_MAX);
+            let (memory, storage, consumers) = sums.entry((&known.account.name, replicas)).or_default();
+            *if config.storage == Storage::Memory { memory } else { storage } += known.remote_usage.0;
             *consumers += known.remote_usage.1;
         }
         for account in self.shared.directory.entries() {
-            let (memory, storage, consumers) = sums.get(&*account.name).copied().unwrap_or_default();
-            account.usage.set_remote(memory, storage, consumers);
+            for replicas in 1..=REPLICAS_MAX {
+                let sum = sums.get(&(&*account.name, replicas)).copied();
+                let (memory, storage, consumers) = sum.unwrap_or_default();
+                account.usage.tier(replicas).set_remote(memory, storage, consumers);
+            }
         }
     }
 }

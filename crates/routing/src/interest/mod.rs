@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
 use hashbrown::HashMap;
-use parking_lot::RwLock;
+use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use subject::{InvalidSubject, Stats, Sublist, Visitor};
 
 use crate::deliver::{CounterBuilder, Plan, PlanBuilder};
@@ -192,6 +192,17 @@ pub trait InterestObserver: Send + Sync {
     fn changed(&self, subject: &[u8], queue: Option<&[u8]>, side: Side);
 }
 
+/// Service subscriptions that are created when a matching subject is first looked up. Every account has the
+/// system services, and most never use them.
+pub struct Deferred<S> {
+    /// The start of every subject that the subscriptions match.
+    pub prefix: &'static [u8],
+    /// The number of subscriptions, for monitoring.
+    pub count: usize,
+    /// Creates them. It runs under the interest lock.
+    pub create: Box<dyn FnOnce() -> Vec<Subscription<S>> + Send + Sync>,
+}
+
 /// Interest of one account.
 pub struct Interest<S> {
     generation: AtomicU64,
@@ -207,6 +218,8 @@ struct Inner<S> {
     queue_members: HashMap<QueueKey, u32>,
     peers: Vec<Arc<dyn Announce>>,
     observers: Vec<Arc<dyn InterestObserver>>,
+    deferred: Option<Deferred<S>>,
+    has_deferred: bool,
 }
 
 #[derive(Debug, PartialEq, Eq, Hash, Clone)]
@@ -229,6 +242,8 @@ impl<S> Default for Interest<S> {
             queue_members: HashMap::new(),
             peers: Vec::new(),
             observers: Vec::new(),
+            deferred: None,
+            has_deferred: false,
         };
         // Generation 0 is left to mean "no plan made yet".
         Self { generation: AtomicU64::new(1), streams: Streams::default(), inner: RwLock::new(inner) }
@@ -384,6 +399,39 @@ impl<S: Clone + PartialEq> Interest<S> {
         self.inner.write().observers.push(observer);
     }
 
+    /// Sets the deferred subscriptions. Only the first call has an effect.
+    pub fn defer(&self, deferred: Deferred<S>) {
+        let mut inner = self.inner.write();
+        if !std::mem::replace(&mut inner.has_deferred, true) {
+            inner.deferred = Some(deferred);
+            self.generation.fetch_add(1, Ordering::Release);
+        }
+    }
+
+    /// Locks the subscriptions for a lookup of this subject.
+    #[inline]
+    fn read_for(&self, literal: &[u8]) -> RwLockReadGuard<'_, Inner<S>> {
+        let inner = self.inner.read();
+        if inner.deferred.as_ref().is_some_and(|deferred| literal.starts_with(deferred.prefix)) {
+            drop(inner);
+            return self.create_deferred();
+        }
+        inner
+    }
+
+    /// The generation stays, because no current plan is for a subject with the prefix.
+    #[cold]
+    fn create_deferred(&self) -> RwLockReadGuard<'_, Inner<S>> {
+        let mut inner = self.inner.write();
+        for subscription in inner.deferred.take().map(|deferred| (deferred.create)()).unwrap_or_default() {
+            assert!(subscription.side == Side::Service, "peers would not learn of a deferred subscription");
+            let subscription = Arc::new(subscription);
+            let inserted = inner.subscriptions.insert(&subscription.subject, None, Arc::clone(&subscription));
+            assert!(inserted.is_ok(), "a deferred subscription has an invalid subject");
+        }
+        RwLockWriteGuard::downgrade(inner)
+    }
+
     /// Stops telling a peer.
     pub fn detach(&self, id: u64) {
         self.inner.write().peers.retain(|peer| peer.id() != id);
@@ -398,7 +446,7 @@ impl<S: Clone + PartialEq> Interest<S> {
     /// The same into a plan that is there, whatever it was before.
     pub fn plan_into(&self, literal: &[u8], plan: &mut Plan<S>) -> u64 {
         plan.clear();
-        let inner = self.inner.read();
+        let inner = self.read_for(literal);
         // Read under the lock: a change after it is a new generation.
         let generation = self.generation();
         inner.subscriptions.matching(literal, &mut PlanBuilder::new(plan));
@@ -408,7 +456,7 @@ impl<S: Clone + PartialEq> Interest<S> {
 
     /// Does anybody, here or on a peer, want this literal subject?
     pub fn has_interest(&self, literal: &[u8]) -> bool {
-        self.inner.read().subscriptions.has_match(literal)
+        self.read_for(literal).subscriptions.has_match(literal)
     }
 
     /// Whether a subscription on exactly this subject, local or of a peer, satisfies `accept`. Wildcard
@@ -417,13 +465,13 @@ impl<S: Clone + PartialEq> Interest<S> {
         let accept =
             |subscription: &Subscription<S>| *subscription.subject == *literal && accept(subscription);
         let mut search = Search { accept, is_found: false };
-        self.inner.read().subscriptions.matching(literal, &mut search);
+        self.read_for(literal).subscriptions.matching(literal, &mut search);
         search.is_found
     }
 
     /// Number of subscriptions, local and of peers.
     pub fn len(&self) -> usize {
-        self.inner.read().subscriptions.len()
+        self.stats().len
     }
 
     /// Is there no interest at all?
@@ -433,7 +481,10 @@ impl<S: Clone + PartialEq> Interest<S> {
 
     /// Counters of the trie, for monitoring.
     pub fn stats(&self) -> Stats {
-        self.inner.read().subscriptions.stats()
+        let inner = self.inner.read();
+        let stats = inner.subscriptions.stats();
+        let deferred = inner.deferred.as_ref().map_or(0, |deferred| deferred.count);
+        Stats { len: stats.len + deferred, inserts: stats.inserts + deferred as u64, ..stats }
     }
 
     /// Visits every subscription, in the trie's order. The lock is held meanwhile: copy out, act later.

@@ -121,3 +121,25 @@ fn a_counter_is_in_plans_and_is_no_interest() {
     assert!(interest.count(b"foo..a").is_err());
     assert!(heard.take().is_empty());
 }
+
+#[test]
+fn deferred_subscriptions_are_counted_and_created_once_on_first_use() {
+    let interest = Interest::<u32>::default();
+    let deferred = |sink| Deferred {
+        prefix: b"sys.",
+        count: 1,
+        create: Box::new(move || vec![Subscription::service(sink, b"sys.a")]),
+    };
+    interest.defer(deferred(1));
+    let stored = || {
+        let mut count = 0;
+        interest.for_each(|_| count += 1);
+        count
+    };
+    assert!(interest.plan(b"other").1.is_empty());
+    assert_eq!((interest.len(), stored()), (1, 0));
+    assert!(interest.has_interest(b"sys.a"));
+    interest.defer(deferred(2));
+    let sinks: Vec<_> = interest.plan(b"sys.a").1.services.iter().map(|service| service.sink).collect();
+    assert_eq!((sinks, interest.len(), stored()), (vec![1], 1, 1));
+}

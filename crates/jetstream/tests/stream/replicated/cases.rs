@@ -202,7 +202,7 @@ fn usage_moves_to_a_reloaded_account_and_is_refunded_silently() {
     {
         let old = std::mem::take(&mut replica.world.limits.account_usage);
         let new = replica.world.limits.account_usage.clone();
-        new.set_remote(0, 1_000, 5);
+        new.tier(1).set_remote(0, 1_000, 5);
         replica.settle();
         assert_eq!(
             (old.used(Storage::File), new.used(Storage::File), new.consumers()),

@@ -1,0 +1,304 @@
+//! Resolves account JWTs in operator mode: from the configuration, an account server, a directory or peers.
+//!
+//! An account is loaded on first use and then stays in the bus's registry, which is the only record of its
+//! current claims. Fetches run concurrently. Their results, updates and deletions pass through one installer
+//! thread in order, so a slow fetch cannot undo a later update.
+
+mod changes;
+mod connections;
+mod directory;
+mod fetch;
+mod flights;
+mod inbox;
+mod installer;
+mod key;
+mod sync;
+mod verify;
+
+use std::collections::HashSet;
+use std::pin::Pin;
+use std::sync::{Arc, OnceLock, Weak, mpsc};
+use std::time::Duration;
+
+use arc_swap::ArcSwapOption;
+use config::options::{Options, RESOLVER_TIMEOUT_DEFAULT, Resolver as Kind};
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, timeout_at};
+
+pub use changes::{DeleteError, UpdateError};
+pub use directory::DirectoryError;
+pub use inbox::{Inbox, Received};
+pub use sync::{PACK_QUEUE, PACK_SUBJECT};
+pub use verify::TokenError;
+
+use self::directory::Directory;
+use self::flights::{Cause, Flights};
+use self::installer::Job;
+use self::key::AccountKey;
+use super::account_source::{AccountSource, Resolved};
+use crate::base::clock;
+use crate::bus::accounts::{AccountLoader, Entry};
+use crate::bus::{Account, Bus, PeerInfo};
+use crate::transport::http_client::{HttpClient, Limits};
+use crate::transport::tls::TlsError;
+
+/// Concurrent requests to an account server or to peers.
+const REMOTE_MAX: usize = 64;
+/// Threads that read files and check signatures at one time.
+const BLOCKING_MAX: usize = 4;
+const INTEREST_POLL: Duration = Duration::from_millis(2);
+
+type Observer = Box<dyn Fn(&Arc<Account>) + Send + Sync>;
+
+/// The resolver cannot start, or cannot use reloaded options.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    /// The directory is not usable.
+    #[error(transparent)]
+    Directory(#[from] DirectoryError),
+    /// The certificates do not load.
+    #[error("resolver_tls: {0}")]
+    Tls(#[from] TlsError),
+    /// The installer thread does not start.
+    #[error("resolver thread: {0}")]
+    Thread(#[from] std::io::Error),
+}
+
+/// An account is not available.
+#[derive(Debug, Clone, thiserror::Error)]
+enum LookupError {
+    #[error("not a public account key")]
+    Key,
+    #[error("account JWT not found")]
+    NotFound,
+    #[error("the account has expired or is not valid yet")]
+    Expired,
+    #[error("no answer from the resolver in time")]
+    Timeout,
+    #[error("too many accounts are being fetched")]
+    Busy,
+    #[error(transparent)]
+    Token(#[from] TokenError),
+    /// The account server or the disk failed.
+    #[error("{0}")]
+    Source(String),
+}
+
+/// The part of a reload that can fail.
+#[derive(Debug)]
+pub struct Prepared(Option<Arc<HttpClient>>);
+
+/// The account resolver.
+pub struct Resolver {
+    this: Weak<Self>,
+    bus: Arc<Bus>,
+    runtime: Handle,
+    /// The files of a full or cache resolver.
+    directory: Option<Directory>,
+    /// The client of a URL resolver.
+    http: ArcSwapOption<HttpClient>,
+    flights: Flights,
+    /// Each sender waits for its job or belongs to a flight, which bounds the queue.
+    jobs: mpsc::Sender<Job>,
+    /// Held from a write to the directory until its job is queued, so that both have the same order.
+    writes: Mutex<changes::Recent>,
+    remote: Semaphore,
+    blocking: Semaphore,
+    observer: OnceLock<Observer>,
+}
+
+impl Resolver {
+    /// Starts the resolver and loads the system account. `None` outside operator mode.
+    pub async fn start(bus: &Arc<Bus>) -> Result<Option<Arc<Self>>, StartError> {
+        let options = bus.options();
+        if !options.trust.is_enabled() {
+            return Ok(None);
+        }
+        let Prepared(http) = Self::prepare(&options)?;
+        let directory = match &options.trust.resolver {
+            Some(Kind::Full(full)) => Some(Directory::create(&full.directory)?),
+            Some(Kind::Cache(cache)) => Some(Directory::create(&cache.directory)?),
+            Some(Kind::Memory | Kind::Url(_)) | None => None,
+        };
+        let (jobs, queue) = mpsc::channel();
+        let resolver = Arc::new_cyclic(|this| Self {
+            this: this.clone(),
+            bus: Arc::clone(bus),
+            runtime: Handle::current(),
+            directory,
+            http: ArcSwapOption::new(http),
+            flights: Flights::default(),
+            jobs,
+            writes: Mutex::default(),
+            remote: Semaphore::new(REMOTE_MAX),
+            blocking: Semaphore::new(BLOCKING_MAX),
+            observer: OnceLock::new(),
+        });
+        installer::spawn(Arc::clone(&resolver), queue)?;
+        resolver.run_blocking(Self::open_directory).await?;
+        bus.accounts.set_loader(Arc::clone(&resolver) as _);
+        if let Some(system) = bus.accounts.system() {
+            resolver.request(system.name());
+            resolver.settle().await;
+            connections::start(&resolver, &system);
+            sync::start(&resolver, system);
+        }
+        Ok(Some(resolver))
+    }
+
+    /// Loads the certificates of a URL resolver.
+    pub fn prepare(options: &Options) -> Result<Prepared, TlsError> {
+        let Some(Kind::Url(_)) = &options.trust.resolver else { return Ok(Prepared(None)) };
+        let limits = Limits { timeout: RESOLVER_TIMEOUT_DEFAULT, body_bytes_max: jwt::TOKEN_BYTES_MAX };
+        Ok(Prepared(Some(Arc::new(HttpClient::new(options.trust.resolver_tls.as_ref(), limits)?))))
+    }
+
+    /// Applies the bus's reloaded options, and files that were changed in the directory.
+    pub async fn commit(&self, old: Arc<Options>, prepared: Prepared) {
+        self.http.store(prepared.0);
+        for installed in self.run_blocking(move |resolver| resolver.reload(&old)).await {
+            installed.wait().await;
+        }
+        self.settle().await;
+    }
+
+    /// Waits for the accounts that are being loaded, such as the owners of recovered streams. Each fetch has
+    /// its own timeout.
+    pub async fn settle(&self) {
+        for key in self.flights.first_attempts() {
+            self.wait_for_imports(key, None).await;
+        }
+    }
+
+    async fn find(&self, name: &str) -> Result<Resolved, LookupError> {
+        let known = self.loaded(name).filter(|entry| entry.spec.is_valid(clock::unix_seconds()));
+        if let Some(entry) = &known
+            && (entry.spec.imports.is_empty() || self.flights.is_empty())
+        {
+            return resolved(entry).ok_or(LookupError::NotFound);
+        }
+        let key = AccountKey::parse(name).ok_or(LookupError::Key)?;
+        let deadline = Instant::now() + self.timeout();
+        let mut failure = None;
+        if known.is_none() {
+            failure = self.load(key, Cause::Login)?.finished().await;
+        }
+        self.wait_for_imports(key, Some(deadline)).await;
+        if let Some(entry) = self.loaded(name).filter(|_| known.is_none()) {
+            let deadline = deadline.min(Instant::now() + self.timeout() / 2);
+            // The login goes ahead without JetStream if the peers are slow.
+            let _ = timeout_at(deadline, self.wait_for_jetstream(&entry)).await;
+        }
+        match (self.current(name), failure) {
+            (Some(resolved), _) => Ok(resolved),
+            (None, _) if self.loaded(name).is_some() => Err(LookupError::Expired),
+            (None, failure) => Err(failure.unwrap_or(LookupError::NotFound)),
+        }
+    }
+
+    /// Waits for the first attempts to load an account and, transitively, its exporters. An import whose
+    /// exporter arrives later becomes active then.
+    async fn wait_for_imports(&self, key: AccountKey, deadline: Option<Instant>) {
+        let (mut open, mut seen) = (vec![key], HashSet::from([key]));
+        while let Some(key) = open.pop().filter(|_| !self.flights.is_empty()) {
+            if let Some(flight) = self.flights.first_attempt(key) {
+                match deadline {
+                    Some(deadline) => drop(timeout_at(deadline, flight.finished()).await),
+                    None => drop(flight.finished().await),
+                }
+            }
+            let Some(entry) = self.loaded(key.as_str()) else { continue };
+            let exporters = entry.spec.imports.iter().filter_map(|import| AccountKey::parse(&import.account));
+            open.extend(exporters.filter(|exporter| seen.insert(*exporter)));
+        }
+    }
+
+    /// On a server without JetStream, waits until a peer serves the account's API. Peers load an account when
+    /// they learn of a subscription in it.
+    async fn wait_for_jetstream(&self, entry: &Entry) {
+        let has_engine = |peer: &PeerInfo| peer.jetstream && peer.frame_version.is_some();
+        let is_remote =
+            !self.bus.options().jetstream.enabled && self.bus.links.peers().iter().any(has_engine);
+        if is_remote && entry.spec.jetstream.is_some() {
+            let _announcement = Inbox::new(&self.bus, &entry.account, &[&self.reply_subject()], None, 0);
+            while !entry.account.interest.has_interest(b"$JS.API.STREAM.NAMES") {
+                tokio::time::sleep(INTEREST_POLL).await;
+            }
+        }
+    }
+
+    /// An account that has a JWT, which may have expired.
+    fn loaded(&self, name: &str) -> Option<Entry> {
+        self.bus.accounts.entry(name).filter(|entry| entry.spec.jwt.is_some())
+    }
+
+    fn is_memory(&self) -> bool {
+        self.directory.is_none() && self.http.load().is_none()
+    }
+
+    fn timeout(&self) -> Duration {
+        match &self.bus.options().trust.resolver {
+            Some(Kind::Full(full)) => full.timeout,
+            Some(Kind::Cache(cache)) => cache.timeout,
+            _ => RESOLVER_TIMEOUT_DEFAULT,
+        }
+    }
+
+    fn shared(&self) -> Arc<Self> {
+        self.this.upgrade().unwrap_or_else(|| unreachable!("a resolver exists only in an Arc"))
+    }
+
+    /// Runs file access and signature checks off the threads that serve connections.
+    async fn run_blocking<T: Send + 'static>(&self, work: impl FnOnce(&Self) -> T + Send + 'static) -> T {
+        let _permit = self.blocking.acquire().await;
+        let resolver = self.shared();
+        match tokio::task::spawn_blocking(move || work(&resolver))
+            .await
+            .map_err(|error| error.try_into_panic())
+        {
+            Ok(result) => result,
+            Err(Ok(panic)) => std::panic::resume_unwind(panic),
+            // The runtime is shutting down, and drops this task too.
+            Err(Err(_)) => std::future::pending().await,
+        }
+    }
+}
+
+fn resolved(entry: &Entry) -> Option<Resolved> {
+    let claims = Arc::clone(&entry.spec.jwt.as_ref()?.claims);
+    Some(Resolved { account: Arc::clone(&entry.account), claims })
+}
+
+impl AccountSource for Resolver {
+    fn lookup<'a>(
+        &'a self,
+        key: &'a str,
+    ) -> Pin<Box<dyn Future<Output = Result<Resolved, String>> + Send + 'a>> {
+        Box::pin(async move { self.find(key).await.map_err(|error| error.to_string()) })
+    }
+
+    fn current(&self, key: &str) -> Option<Resolved> {
+        resolved(&self.loaded(key).filter(|entry| entry.spec.is_valid(clock::unix_seconds()))?)
+    }
+
+    fn set_observer(&self, observer: Observer) {
+        assert!(self.observer.set(observer).is_ok(), "the resolver already has an observer");
+    }
+}
+
+impl AccountLoader for Resolver {
+    fn request(&self, name: &str) {
+        if let Some(key) = AccountKey::parse(name) {
+            // Only logins are refused.
+            drop(self.load(key, Cause::Needed));
+        }
+    }
+}
+
+impl std::fmt::Debug for Resolver {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Resolver").finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,173 @@
+//! Converts account claims to an [`AccountSpec`].
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::jetstream::limits::tier_name;
+use config::options::{
+    Destination, Export, ExportKind, Import, ImportKind, Latency, Mapping, MessageTrace,
+    RESPONSE_THRESHOLD_DEFAULT, ResponseType, Sampling,
+};
+use jetstream::limits::{AccountLimits, TierLimits};
+use jwt::{AccountClaims, ActivationClaims, ExportType, WeightedMapping};
+use routing::account::{Limits, Mappings};
+use subject::Transform;
+
+use super::AccountSpec;
+use crate::base::clock;
+
+/// The JWT of a resolved account. Its imports and exports have the same positions as those of the spec.
+#[derive(Debug)]
+pub struct AccountJwt {
+    /// The encoded token.
+    pub token: Box<str>,
+    /// Its claims.
+    pub claims: Arc<AccountClaims>,
+    /// When this server read the token, in Unix nanoseconds.
+    pub loaded: i64,
+    /// The activation token of each import.
+    pub(super) activations: Box<[Option<Box<ActivationClaims>>]>,
+}
+
+impl AccountJwt {
+    /// The next time after `now` at which the account or one of its activation tokens starts or expires.
+    pub fn next_deadline(&self, now: i64) -> Option<i64> {
+        let activations = self.activations.iter().flatten().map(|token| (token.not_before, token.expires));
+        let periods = activations.chain([(self.claims.not_before, self.claims.expires)]);
+        periods.flat_map(|(start, end)| [start, end.saturating_add(1)]).filter(|time| *time > now).min()
+    }
+}
+
+impl AccountSpec {
+    /// The spec of claims that passed validation. Mappings that fail [`check_mappings`] are left out.
+    pub fn from_claims(token: &str, claims: AccountClaims) -> Self {
+        let account = &claims.nats;
+        let limit = |limit: i64| (limit >= 0).then(|| u32::try_from(limit).unwrap_or(u32::MAX));
+        let mappings = account.mappings.iter().filter_map(|(source, destinations)| {
+            let warn = |error: &String| tracing::warn!("Account {}: ignoring {error}", claims.subject);
+            mapping(source, destinations).inspect_err(warn).ok()
+        });
+        let mut spec = Self {
+            limits: Limits {
+                connections_max: limit(account.limits.conn),
+                subscriptions_max: limit(account.limits.nats.subs),
+                payload_max: limit(account.limits.nats.payload).map(|max| max as usize),
+            },
+            jetstream: jetstream(&account.limits),
+            imports: account.imports.iter().map(import).collect(),
+            mappings: mappings.collect(),
+            trace: account.trace.as_ref().map(|trace| MessageTrace {
+                destination: trace.dest.clone(),
+                sampling: percent(trace.sampling),
+            }),
+            ..Self::with_exports(account.exports.iter().map(export).collect())
+        };
+        let activation = |import: &jwt::Import| ActivationClaims::decode(&import.token).ok().map(Box::new);
+        spec.jwt = Some(Box::new(AccountJwt {
+            activations: account.imports.iter().map(activation).collect(),
+            token: token.into(),
+            claims: Arc::new(claims),
+            loaded: clock::unix_nanos(),
+        }));
+        spec
+    }
+}
+
+/// Checks the transforms of the account's mappings, which the validation of claims does not cover.
+pub fn check_mappings(claims: &AccountClaims) -> Result<(), String> {
+    claims.nats.mappings.iter().try_for_each(|(source, destinations)| mapping(source, destinations).map(drop))
+}
+
+fn mapping(source: &str, destinations: &[WeightedMapping]) -> Result<Mapping, String> {
+    let invalid = |problem: &dyn std::fmt::Display| format!("mapping {source:?}: {problem}");
+    if !subject::is_valid(source.as_bytes()) {
+        return Err(invalid(&"invalid subject"));
+    }
+    // Any cluster may need the mapping of the source to itself.
+    Mappings::new([(source.as_bytes(), Vec::new())]).map_err(|error| invalid(&error))?;
+    let mut seen = BTreeSet::new();
+    for WeightedMapping { subject, cluster, .. } in destinations {
+        if !seen.insert((subject, cluster)) {
+            return Err(invalid(&format_args!("duplicate entry for {subject:?}")));
+        }
+        Transform::new(source.as_bytes(), subject.as_bytes()).map_err(|error| invalid(&error))?;
+    }
+    let destination = |one: &WeightedMapping| Destination {
+        subject: one.subject.clone(),
+        weight: one.percent(),
+        cluster: (!one.cluster.is_empty()).then(|| one.cluster.clone()),
+    };
+    Ok(Mapping { source: source.to_owned(), destinations: destinations.iter().map(destination).collect() })
+}
+
+fn export(export: &jwt::Export) -> Export {
+    let response = match export.response_type.as_str() {
+        "Stream" => ResponseType::Stream,
+        "Chunked" => ResponseType::Chunked,
+        _ => ResponseType::Singleton,
+    };
+    let threshold = u64::try_from(export.response_threshold).ok().filter(|nanos| *nanos > 0);
+    let threshold = threshold.map_or(RESPONSE_THRESHOLD_DEFAULT, Duration::from_nanos);
+    let position = u32::try_from(export.account_token_position).unwrap_or(u32::MAX);
+    Export {
+        kind: match export.kind {
+            ExportType::Service => ExportKind::Service { response, threshold },
+            ExportType::Stream | ExportType::Missing => ExportKind::Stream,
+        },
+        subject: export.subject.clone(),
+        accounts: None,
+        account_token_position: (position > 0).then_some(position),
+        latency: export.service_latency.as_ref().map(|latency| Latency {
+            subject: latency.results.clone(),
+            sampling: match latency.sampling {
+                jwt::Sampling::Headers => Sampling::Headers,
+                jwt::Sampling::Percent(share) => Sampling::Percent(percent(share)),
+            },
+        }),
+        allow_trace: export.allow_trace,
+    }
+}
+
+fn import(import: &jwt::Import) -> Import {
+    Import {
+        kind: match import.kind {
+            ExportType::Service => ImportKind::Service { share: import.share },
+            ExportType::Stream | ExportType::Missing => ImportKind::Stream,
+        },
+        account: import.account.clone(),
+        subject: import.remote().to_owned(),
+        local: import.local(),
+        allow_trace: import.allow_trace,
+    }
+}
+
+/// A sampling rate, in which 0 means all.
+fn percent(share: i64) -> u8 {
+    u8::try_from(share).ok().filter(|share| (1..=100).contains(share)).unwrap_or(100)
+}
+
+fn jetstream(limits: &jwt::AccountLimits) -> Option<AccountLimits> {
+    if !limits.has_jetstream() {
+        return None;
+    }
+    if limits.tiered_limits.is_empty() {
+        return Some(AccountLimits::Flat(tier(&limits.jetstream)));
+    }
+    let of = |index: usize| limits.tiered_limits.get(&tier_name(i64::try_from(index + 1).ok()?)).map(tier);
+    Some(AccountLimits::Tiered(Box::new(std::array::from_fn(of))))
+}
+
+fn tier(limits: &jwt::JetStreamLimits) -> TierLimits {
+    let positive = |limit: i64| if limit > 0 { limit } else { jwt::NO_LIMIT };
+    TierLimits {
+        memory_bytes_max: limits.mem_storage,
+        storage_bytes_max: limits.disk_storage,
+        streams_max: limits.streams,
+        consumers_max: limits.consumer,
+        ack_pending_max: positive(limits.max_ack_pending),
+        memory_stream_bytes_max: positive(limits.mem_max_stream_bytes),
+        storage_stream_bytes_max: positive(limits.disk_max_stream_bytes),
+        bytes_required: limits.max_bytes_required,
+    }
+}

@@ -1,0 +1,109 @@
+//! The real `nsc` manages a cluster.
+
+use std::path::{Path, PathBuf};
+
+use serde_json::json;
+use testkit::jwt::payload;
+use testkit::{Client, Cluster, Member, Server, eventually, tools};
+
+use crate::target;
+
+struct Nsc {
+    program: PathBuf,
+    home: tempfile::TempDir,
+}
+
+impl Nsc {
+    /// `nsc` is built together with the `nats` tool.
+    fn find() -> Option<Self> {
+        let program = tools::nats().map(|nats| nats.with_file_name("nsc")).filter(|path| path.is_file());
+        assert!(
+            program.is_some() || std::env::var_os("CI").is_none(),
+            "the full run needs nsc in MYELIN_TOOLS"
+        );
+        Some(Self { program: program?, home: tempfile::tempdir().unwrap() })
+    }
+
+    /// Runs a command line, requires success, and returns the output.
+    async fn run(&self, line: &str) -> String {
+        let mut command = tokio::process::Command::new(&self.program);
+        command.env_clear().env("HOME", self.home.path()).current_dir(self.home.path()).kill_on_drop(true);
+        let output = command.args(line.split(' ')).output().await.unwrap();
+        let text = [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap()).concat();
+        assert!(output.status.success(), "nsc {line}: {text}");
+        text
+    }
+
+    async fn creds(&self, account: &str, user: &str) -> String {
+        self.run(&format!("generate creds -a {account} -n {user}")).await
+    }
+}
+
+/// Sends CONNECT with a credentials file. `None` if the server refuses.
+async fn login(server: &Server, creds: &str) -> Option<Client> {
+    let mut client = Client::open(server.client_addr()).await;
+    let nonce = client.info()["nonce"].as_str().unwrap();
+    let signature = jwt::creds::key_pair(creds).unwrap().sign(nonce.as_bytes()).unwrap();
+    let signature = base64::Engine::encode(&base64::prelude::BASE64_URL_SAFE_NO_PAD, signature);
+    let fields = json!({"jwt": jwt::creds::jwt(creds), "sig": signature, "verbose": false, "headers": true});
+    client.send(format!("CONNECT {fields}\r\nPING\r\n")).await;
+    client.read_until_pong().await.then_some(client)
+}
+
+fn has_account(directory: &Path, creds: &str) -> bool {
+    let account = payload(jwt::creds::jwt(creds))["iss"].as_str().unwrap().to_owned();
+    directory.join(format!("jwt/{account}.jwt")).exists()
+}
+
+#[tokio::test]
+async fn nsc_pushes_accounts_to_three_servers_and_revokes_a_connected_user() {
+    let Some(nsc) = Nsc::find() else { return eprintln!("skipped: nsc is not in MYELIN_TOOLS") };
+    nsc.run("add operator --name acme --generate-signing-key --sys").await;
+    let config = nsc.run("generate config --nats-resolver").await;
+    let config =
+        config.replace("'./jwt'", "'%DIR%/jwt'").replace("allow_delete: false", "allow_delete: true");
+    assert!(config.contains("%DIR%"), "{config}");
+    let cluster = Cluster::start((0..3).map(|_| Member::new(&target()).top(&config)).collect()).await;
+    for line in [
+        "add account --name shop",
+        "add account --name billing",
+        "add user -a shop --name ann",
+        "add user -a shop --name bob",
+        "add user -a billing --name worker",
+        "add export -a billing --service --private --subject invoice",
+    ] {
+        nsc.run(line).await;
+    }
+    let (ann, bob) = (nsc.creds("shop", "ann").await, nsc.creds("shop", "bob").await);
+    let worker = nsc.creds("billing", "worker").await;
+    let shop = payload(jwt::creds::jwt(&ann))["iss"].as_str().unwrap().to_owned();
+    nsc.run(&format!("generate activation -a billing --subject invoice -t {shop} -o activation.jwt")).await;
+    nsc.run("add import -a shop --token activation.jwt").await;
+    let url = format!("-u nats://{}", cluster[0].client_addr());
+    nsc.run(&format!("push --all {url}")).await;
+    for server in cluster.servers() {
+        let has_both = || has_account(server.dir(), &ann) && has_account(server.dir(), &worker);
+        eventually("the accounts are stored", async || has_both().then_some(())).await;
+    }
+
+    let mut service = login(&cluster[2], &worker).await.unwrap();
+    service.subscribe("invoice", "1").await;
+    let (mut revoked, mut stays) =
+        (login(&cluster[1], &ann).await.unwrap(), login(&cluster[1], &bob).await.unwrap());
+    eventually("the import crosses a route", async || {
+        stays.publish("invoice", "").await;
+        service.drain().await.pop()
+    })
+    .await;
+
+    nsc.run("revocations add-user -a shop -n ann").await;
+    nsc.run(&format!("push -a shop {url}")).await;
+    revoked.expect_fatal("User Authentication Revoked").await;
+    stays.flush().await;
+    for server in cluster.servers() {
+        eventually("the user is refused", async || login(server, &ann).await.is_none().then_some(())).await;
+    }
+
+    nsc.run(&format!("push --account-removal {shop} {url}")).await;
+    stays.expect_fatal(super::EXPIRED).await;
+}
