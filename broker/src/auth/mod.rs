@@ -12,6 +12,7 @@ mod operator;
 mod password;
 mod permissions;
 mod renew;
+pub mod resolver;
 mod restrictions;
 mod signature;
 mod user_jwt;

@@ -135,6 +135,14 @@ impl Bus {
         self.flush_interest();
     }
 
+    /// Adds, updates or removes resolved accounts, and announces their interest to peers. Returns them.
+    pub fn change_accounts(&self, changes: accounts::Changes) -> Vec<Arc<Account>> {
+        let changed = self.accounts.change(changes);
+        changed.iter().for_each(|account| self.links.attach_account(account));
+        self.flush_interest();
+        changed
+    }
+
     /// The current lifecycle state.
     pub fn life(&self) -> Life {
         self.lifecycle.get()

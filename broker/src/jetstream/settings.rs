@@ -1,12 +1,15 @@
 //! Derives the engine's settings from the options, with defaults from the machine.
 
+use std::sync::Arc;
+
 use api::jetstream::feature::Features;
-use config::options::{GLOBAL_ACCOUNT, ImportKind, JetStreamAccountLimits, Options};
-use engine::{AccountSettings, Settings};
-use jetstream::limits::{AccountLimits, BatchLimits, ServerLimits, TierLimits};
+use config::options::Options;
+use engine::{AccountSettings, Engine, Settings};
+use jetstream::limits::{BatchLimits, ServerLimits};
 
 use super::capacity::Capacity;
 use crate::bus::Bus;
+use crate::bus::accounts::{AccountObserver, AccountSpec, Changes};
 
 /// Options of the block that a server without a cluster has no use for, and that are set all the same.
 pub(super) fn without_effect(options: &Options) -> Vec<&'static str> {
@@ -22,9 +25,11 @@ pub(super) fn without_effect(options: &Options) -> Vec<&'static str> {
 
 pub(super) fn from_options(bus: &Bus, options: &Options, capacity: Capacity) -> Settings {
     let jetstream = &options.jetstream;
+    let configured = bus.accounts.entries().into_iter().filter(|entry| entry.spec.jwt.is_none());
     Settings {
         limits: of_server(options, capacity),
-        accounts: bus.accounts.all().iter().map(|account| of_account(options, account.name())).collect(),
+        accounts: configured.map(|entry| of_account(entry.account.name(), &entry.spec)).collect(),
+        resolves_accounts: options.trust.is_enabled(),
         strict: jetstream.strict,
         payload_max: options.limits.max_payload as usize,
         working_memory: capacity.working_memory(jetstream),
@@ -36,28 +41,24 @@ pub(super) fn from_options(bus: &Bus, options: &Options, capacity: Capacity) -> 
     }
 }
 
-fn of_account(options: &Options, name: &str) -> AccountSettings {
-    let configured = options.account(name).and_then(|account| account.jetstream).unwrap_or_default();
+fn of_account(account: &str, spec: &AccountSpec) -> AccountSettings {
     AccountSettings {
-        name: name.to_owned(),
-        limits: has_jetstream(options, name).then(|| AccountLimits::Flat(flat(&configured))),
-        imports_api: imports_api(options, name),
+        name: account.to_owned(),
+        limits: spec.jetstream.clone(),
+        imports_api: spec.imports_jetstream_api(),
     }
 }
 
-/// An account has JetStream if it enables it. The global account has it if it is the only one.
-fn has_jetstream(options: &Options, name: &str) -> bool {
-    if options.accounts.iter().any(|account| account.jetstream.is_some()) {
-        return options.account(name).is_some_and(|account| account.jetstream.is_some());
-    }
-    let system = options.system_account_name();
-    name == GLOBAL_ACCOUNT && options.accounts.iter().all(|account| Some(account.name.as_str()) == system)
-}
+/// Passes changes of resolved accounts to the engine.
+#[derive(Debug)]
+pub(super) struct ResolvedAccounts(pub(super) Arc<Engine>);
 
-fn imports_api(options: &Options, name: &str) -> bool {
-    let imports = options.account(name).map(|account| &account.imports[..]).unwrap_or_default();
-    let mut services = imports.iter().filter(|import| matches!(import.kind, ImportKind::Service { .. }));
-    services.any(|import| subject::overlaps(import.local.as_bytes(), b"$JS.API.>"))
+impl AccountObserver for ResolvedAccounts {
+    fn changed(&self, changes: &Changes) {
+        let settings =
+            changes.iter().map(|(name, spec)| (&**name, spec.as_ref().map(|spec| of_account(name, spec))));
+        self.0.change_accounts(settings.collect());
+    }
 }
 
 fn of_server(options: &Options, capacity: Capacity) -> ServerLimits {
@@ -76,7 +77,8 @@ fn of_server(options: &Options, capacity: Capacity) -> ServerLimits {
         waiting_bytes_max: engine::waiting_max(capacity.working_memory(&options.jetstream)),
         id_allowance: capacity.id_allowance(&options.jetstream),
         queue_bytes_max: capacity.queue_bytes(options.limits.max_payload.into()),
-        is_shared: options.accounts.iter().filter(|account| account.jetstream.is_some()).count() > 1,
+        is_shared: options.trust.is_enabled()
+            || options.accounts.iter().filter(|account| account.jetstream.is_some()).count() > 1,
         ack_domain: options
             .js_ack_fc_v2
             .then(|| options.jetstream.domain.as_deref().unwrap_or("_").to_owned()),
@@ -95,26 +97,17 @@ fn of_server(options: &Options, capacity: Capacity) -> ServerLimits {
     }
 }
 
-fn flat(configured: &JetStreamAccountLimits) -> TierLimits {
-    let bytes = |limit: Option<u64>| limit.map_or(-1, |limit| i64::try_from(limit).unwrap_or(i64::MAX));
-    let count = |limit: Option<u32>| limit.map_or(-1, i64::from);
-    TierLimits {
-        memory_bytes_max: bytes(configured.max_memory),
-        storage_bytes_max: bytes(configured.max_store),
-        streams_max: count(configured.max_streams),
-        consumers_max: count(configured.max_consumers),
-        ack_pending_max: count(configured.max_ack_pending),
-        memory_stream_bytes_max: bytes(configured.memory_max_stream_bytes),
-        storage_stream_bytes_max: bytes(configured.disk_max_stream_bytes),
-        bytes_required: configured.max_bytes_required,
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use config::options::Account;
+    use config::options::{Account, GLOBAL_ACCOUNT, ImportKind, JetStreamAccountLimits};
+    use jetstream::limits::{AccountLimits, TierLimits};
 
     use super::*;
+    use crate::bus::accounts::Registry;
+
+    fn settings(options: &Options, name: &str) -> AccountSettings {
+        of_account(name, &Registry::new(options).entry(name).unwrap().spec)
+    }
 
     #[test]
     fn options_that_do_nothing_here_are_named_if_they_are_set() {
@@ -129,7 +122,7 @@ mod tests {
     fn an_account_without_limits_is_bounded_by_the_server_alone() {
         let options = Options::default();
         assert_eq!(
-            of_account(&options, GLOBAL_ACCOUNT).limits,
+            settings(&options, GLOBAL_ACCOUNT).limits,
             Some(AccountLimits::Flat(TierLimits::default()))
         );
     }
@@ -145,7 +138,7 @@ mod tests {
 
     #[test]
     fn the_global_account_has_jetstream_only_where_there_is_no_other() {
-        let has = |accounts: &[(&str, bool)], name| has_jetstream(&options(accounts), name);
+        let has = |accounts: &[(&str, bool)], name| settings(&options(accounts), name).limits.is_some();
         assert!(has(&[], GLOBAL_ACCOUNT));
         assert!(has(&[("$SYS", false)], GLOBAL_ACCOUNT));
         assert!(!has(&[("A", false)], GLOBAL_ACCOUNT) && !has(&[("A", false)], "A"));
@@ -156,7 +149,7 @@ mod tests {
     #[test]
     fn an_account_that_imports_the_api_leaves_the_answers_to_the_other() {
         let mut options = options(&[("A", true), ("B", false)]);
-        assert!(!imports_api(&options, "B"));
+        assert!(!settings(&options, "B").imports_api);
         options.accounts[1].imports.push(config::options::Import {
             allow_trace: false,
             kind: ImportKind::Service { share: false },
@@ -164,6 +157,6 @@ mod tests {
             subject: "$JS.API.STREAM.INFO.S".to_owned(),
             local: "$JS.API.STREAM.INFO.S".to_owned(),
         });
-        assert!(imports_api(&options, "B"));
+        assert!(settings(&options, "B").imports_api);
     }
 }

@@ -9,7 +9,7 @@ pub mod signal_sender;
 pub mod signals;
 mod source;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -18,6 +18,7 @@ use tokio::sync::{Notify, mpsc};
 
 pub use source::{Files, Loaded};
 
+use crate::auth::resolver::{self, Resolver};
 use crate::base::{COMPATIBLE_VERSION, Life, VERSION, clock};
 use crate::bus::Bus;
 use crate::client::ClientService;
@@ -51,6 +52,9 @@ pub enum StartError {
     /// A certificate has no OCSP staple.
     #[error(transparent)]
     Ocsp(#[from] StapleError),
+    /// The account resolver does not start.
+    #[error(transparent)]
+    Resolver(#[from] resolver::StartError),
     /// JetStream does not start.
     #[error(transparent)]
     JetStream(#[from] jetstream::StartError),
@@ -67,6 +71,8 @@ pub struct Server {
     reporter: Arc<Reporter>,
     http: Arc<HttpService>,
     system: Arc<SystemService>,
+    /// Set in operator mode.
+    resolver: OnceLock<Arc<Resolver>>,
     source: source::Origin,
     /// Held for the duration of a reload.
     reloading: tokio::sync::Mutex<()>,
@@ -81,10 +87,18 @@ impl Server {
         server.log_identity();
         ocsp::start(&server).await?;
         server.http.start().await?;
+        let resolver = Resolver::start(&server.bus).await?;
         if let Some(jetstream) = jetstream::start(&server.bus, Arc::clone(&server.reporter.health)).await? {
             server.reporter.jetstream.get_or_init(|| Arc::new(jetstream));
         }
         server.system.start();
+        if let Some(resolver) = resolver {
+            // Recovery has requested the accounts that own streams.
+            resolver.settle().await;
+            server.system.serve_claims(Arc::clone(&resolver));
+            server.client_service.set_resolver(Arc::clone(&resolver) as _);
+            server.resolver.get_or_init(|| resolver);
+        }
         let listener = server.client_service.bind().await?;
         server.route_service.start().await?;
         server.bus.lifecycle.advance(Life::Running);
@@ -116,6 +130,7 @@ impl Server {
             reporter,
             http,
             system,
+            resolver: OnceLock::new(),
             source: source::Origin { path, overrides },
             reloading: tokio::sync::Mutex::new(()),
             stop_requested: Notify::new(),

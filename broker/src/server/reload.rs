@@ -10,6 +10,7 @@ use config::{Change, Diagnostic, ReloadClass};
 
 use super::files::Written;
 use super::{Files, ocsp};
+use crate::auth::resolver::{self, Resolver};
 use crate::base::logging::{self, LogError};
 use crate::bus::info;
 use crate::client::{ClientService, ClientTls};
@@ -68,6 +69,7 @@ struct Prepared {
     client_tls: ClientTls,
     monitoring_tls: Option<Acceptor>,
     route_tls: Option<RouteTls>,
+    resolver: resolver::Prepared,
 }
 
 /// Reloads the configuration. The outcome is also in the log.
@@ -125,12 +127,15 @@ fn check(old: &Options, loaded: config::Loaded) -> Result<Prepared, ReloadError>
     let monitoring_tls = monitoring_tls.map_err(|source| ReloadError::Tls { section: "tls", source })?;
     let route_tls = RouteService::prepare(&options);
     let route_tls = route_tls.map_err(|source| ReloadError::Tls { section: "cluster tls", source })?;
-    Ok(Prepared { options, digest, changes, log, client_tls, monitoring_tls, route_tls })
+    let resolver = Resolver::prepare(&options);
+    let resolver = resolver.map_err(|source| ReloadError::Tls { section: "resolver_tls", source })?;
+    Ok(Prepared { options, digest, changes, log, client_tls, monitoring_tls, route_tls, resolver })
 }
 
 /// The second pass.
 async fn commit(server: &Arc<Server>, prepared: Prepared) {
-    let Prepared { options, digest, changes, log, client_tls, monitoring_tls, route_tls } = prepared;
+    let Prepared { options, digest, changes, log, client_tls, monitoring_tls, route_tls, resolver } =
+        prepared;
     let old = server.bus.options();
     if let Some(log) = log {
         log.commit();
@@ -138,6 +143,9 @@ async fn commit(server: &Arc<Server>, prepared: Prepared) {
     report(&old, &options, &changes);
     let options = Arc::new(options);
     server.bus.reload(Arc::clone(&options));
+    if let Some(running) = server.resolver.get() {
+        running.commit(Arc::clone(&old), resolver).await;
+    }
     server.http.commit(monitoring_tls);
     server.client_service.commit(client_tls).await;
     announce(server, &old, &options);

@@ -303,15 +303,34 @@ pub struct TierUsage {
     pub streams: AtomicI64,
     /// Consumers.
     pub consumers: AtomicI64,
+    /// Usage of the streams without a replica on this server.
+    remote_bytes: Bytes,
+    remote_consumers: AtomicI64,
+}
+
+impl TierUsage {
+    /// Replaces the usage of the streams that have no replica on this server.
+    pub fn set_remote(&self, memory: u64, storage: u64, consumers: i64) {
+        self.remote_bytes.memory.store(memory, Relaxed);
+        self.remote_bytes.storage.store(storage, Relaxed);
+        self.remote_consumers.store(consumers, Relaxed);
+    }
+
+    /// Bytes held in the whole cluster.
+    pub fn bytes(&self, storage: Storage) -> u64 {
+        self.used.get(storage).saturating_add(self.remote_bytes.get(storage))
+    }
+
+    /// Consumers in the whole cluster.
+    pub fn all_consumers(&self) -> i64 {
+        self.consumers.load(Relaxed).saturating_add(self.remote_consumers.load(Relaxed))
+    }
 }
 
 /// What one account uses. Bytes are counted once for each replica.
 #[derive(Debug, Default)]
 pub struct AccountUsage {
     tiers: [TierUsage; REPLICAS_MAX],
-    /// Usage of streams without a replica on this server. It counts in the totals, not in a tier.
-    remote_bytes: Bytes,
-    remote_consumers: AtomicI64,
     /// Bytes of the account's deduplication windows on this server.
     pub(crate) id_bytes: AtomicU64,
     /// Memory of the account's indexes on this server.
@@ -321,13 +340,6 @@ pub struct AccountUsage {
 }
 
 impl AccountUsage {
-    /// Replaces the usage of the account's streams that have no replica on this server.
-    pub fn set_remote(&self, memory: u64, storage: u64, consumers: i64) {
-        self.remote_bytes.memory.store(memory, Relaxed);
-        self.remote_bytes.storage.store(storage, Relaxed);
-        self.remote_consumers.store(consumers, Relaxed);
-    }
-
     /// The part of streams with this many replicas.
     pub fn tier(&self, replicas: usize) -> &TierUsage {
         &self.tiers[replicas.clamp(1, REPLICAS_MAX) - 1]
@@ -335,8 +347,7 @@ impl AccountUsage {
 
     /// Bytes held, over all tiers.
     pub fn used(&self, storage: Storage) -> u64 {
-        let local: u64 = self.tiers.iter().map(|tier| tier.used.get(storage)).sum();
-        local.saturating_add(self.remote_bytes.get(storage))
+        self.tiers.iter().map(|tier| tier.bytes(storage)).fold(0, u64::saturating_add)
     }
 
     /// Bytes promised, over all tiers.
@@ -351,8 +362,7 @@ impl AccountUsage {
 
     /// Consumers, over all tiers.
     pub fn consumers(&self) -> i64 {
-        let local: i64 = self.tiers.iter().map(|tier| tier.consumers.load(Relaxed)).sum();
-        local.saturating_add(self.remote_consumers.load(Relaxed))
+        self.tiers.iter().map(TierUsage::all_consumers).fold(0, i64::saturating_add)
     }
 }
 
@@ -362,7 +372,7 @@ impl Limits {
         let Some(tier) = self.account.tier(replicas) else { return true };
         let Ok(max) = u64::try_from(tier.bytes_max(storage)) else { return false };
         let used = if self.account.is_tiered() {
-            self.account_usage.tier(replicas).used.get(storage)
+            self.account_usage.tier(replicas).bytes(storage)
         } else {
             self.account_usage.used(storage)
         };

@@ -17,7 +17,7 @@ pub mod varz;
 
 pub use account::{
     AccountDetail, AccountExport, AccountImport, AccountMapping, AccountStat, Accountz, AccountzOptions,
-    Accstatz, AccstatzOptions,
+    Accstatz, AccstatzOptions, ClaimIssue,
 };
 pub use connz::{ConnInfo, ConnSort, ConnState, Connz, ConnzOptions, Proxy, SubDetail, TlsPeerCert};
 pub use demand::{Demandz, DemandzOptions, SubjectDemand};

@@ -9,7 +9,7 @@ use api::error::jetstream::ErrorCode;
 use super::context::find_stream;
 use crate::catalogue::Node;
 use crate::cluster::ClusterView;
-use crate::directory::StreamEntry;
+use crate::directory::{AccountEntry, StreamEntry};
 use crate::frame::{ApiFrame, Body};
 use crate::host::{Lane, Outgoing};
 use crate::message::Inbound;
@@ -42,8 +42,8 @@ pub(super) fn patience(request: &ApiRequest, code: ErrorCode) -> Duration {
 
 pub(super) fn route(shared: &Shared, request: &mut ApiRequest) -> Route {
     let ApiRequest { account, itinerary, .. } = &*request;
-    if !shared.config.clustered || !account.is_enabled() && !account.is_system {
-        return Route::Here;
+    if let Some(route) = never_forwarded(shared, account) {
+        return route;
     }
     if shared.meta_index.load(SeqCst) < itinerary.meta_index {
         return UNAVAILABLE;
@@ -108,6 +108,14 @@ pub(super) fn route(shared: &Shared, request: &mut ApiRequest) -> Route {
         ["STREAM", _, name] | ["CONSUMER", _, name, ..] => to_stream(name),
         _ => Route::Here,
     }
+}
+
+/// The route of an account's requests if they all stay on this server.
+fn never_forwarded(shared: &Shared, account: &AccountEntry) -> Option<Route> {
+    if account.is_unresolved.load(SeqCst) {
+        return Some(Route::Wait(ErrorCode::NOT_ENABLED_FOR_ACCOUNT));
+    }
+    (!shared.config.clustered || !account.is_enabled() && !account.is_system).then_some(Route::Here)
 }
 
 /// `here` is the route if this server is the meta leader.

@@ -51,7 +51,7 @@ pub struct Traffic {
     pub slow_consumers: AtomicU64,
 }
 
-/// One account on this server. Lives as long as the configuration names it; shared by all its connections.
+/// One account on this server. It is shared by all its connections.
 #[derive(Debug)]
 pub struct Account<S> {
     name: Box<str>,
@@ -65,11 +65,13 @@ pub struct Account<S> {
     /// Destination of `traceparent` traces.
     pub trace: AccountTrace,
     connections: AtomicU32,
+    remote_connections: AtomicU32,
     connections_total: AtomicU64,
     connections_max: AtomicI64,
     subscriptions_max: AtomicI64,
     payload_max: AtomicI64,
     mappings: RwLock<Option<Arc<Mappings>>>,
+    name_tag: RwLock<Box<str>>,
 }
 
 /// How an absent limit is kept in an atomic.
@@ -87,11 +89,13 @@ impl<S> Account<S> {
             traffic: Traffic::default(),
             trace: AccountTrace::default(),
             connections: AtomicU32::new(0),
+            remote_connections: AtomicU32::new(0),
             connections_total: AtomicU64::new(0),
             connections_max: AtomicI64::new(UNLIMITED),
             subscriptions_max: AtomicI64::new(UNLIMITED),
             payload_max: AtomicI64::new(UNLIMITED),
             mappings: RwLock::default(),
+            name_tag: RwLock::default(),
         };
         account.set_limits(limits);
         account
@@ -100,6 +104,17 @@ impl<S> Account<S> {
     /// Name as configured.
     pub fn name(&self) -> &str {
         &self.name
+    }
+
+    /// The name in the account's JWT, or else [`Self::name`].
+    pub fn name_tag(&self) -> String {
+        let tag = self.name_tag.read();
+        if tag.is_empty() { self.name.to_string() } else { tag.to_string() }
+    }
+
+    /// Sets the name from the account's JWT.
+    pub fn set_name_tag(&self, tag: &str) {
+        *self.name_tag.write() = tag.into();
     }
 
     /// Is this the server's system account?
@@ -115,10 +130,17 @@ impl<S> Account<S> {
         self.payload_max.store(payload, Relaxed);
     }
 
-    /// The limits in force.
+    /// Sets the number of connections on other servers, which count towards the limit.
+    pub fn set_remote_connections(&self, count: u32) {
+        self.remote_connections.store(count, Relaxed);
+    }
+
+    /// The active limits. That of connections is the part that other servers leave to this one.
     pub fn limits(&self) -> Limits {
+        let connections_max = u32::try_from(self.connections_max.load(Relaxed)).ok();
         Limits {
-            connections_max: u32::try_from(self.connections_max.load(Relaxed)).ok(),
+            connections_max: connections_max
+                .map(|max| max.saturating_sub(self.remote_connections.load(Relaxed))),
             subscriptions_max: u32::try_from(self.subscriptions_max.load(Relaxed)).ok(),
             payload_max: usize::try_from(self.payload_max.load(Relaxed)).ok(),
         }
@@ -144,10 +166,10 @@ impl<S> Account<S> {
 
     /// Counts a new connection in, unless the account is full.
     pub fn try_connect(&self) -> bool {
-        let max = self.connections_max.load(Relaxed);
-        let admitted = self.connections.fetch_update(Relaxed, Relaxed, |count| {
-            (max == UNLIMITED || i64::from(count) < max).then_some(count + 1)
-        });
+        let max = self.limits().connections_max;
+        let admitted = self
+            .connections
+            .fetch_update(Relaxed, Relaxed, |count| max.is_none_or(|max| count < max).then_some(count + 1));
         if admitted.is_ok() {
             self.connections_total.fetch_add(1, Relaxed);
         }
