@@ -116,7 +116,12 @@ async fn what_no_server_takes_may_be_refused_at_once() {
     apply::<Stream>(&world, "old", stream("old", json!({ "discardPerSubject": true }))).await.unwrap();
     let values = json!({ "admission": { "enabled": true }, "watch": { "namespaces": [world.namespace] } });
     install(&world.client, rendered("admission", values).unwrap()).await;
+    // The API server loads each policy on its own.
     until("the policies to be in force", async || {
+        let two = json!({ "name": "s", "streamName": "s", "clusterRef": { "name": "c" }, "account": "a" });
+        refusal::<Stream>(&world, &two).await?;
+        refusal::<Consumer>(&world, &two).await?;
+        refusal::<KeyValue>(&world, &json!({ "bucket": "a b" })).await?;
         refusal::<ObjectStore>(&world, &json!({ "bucket": "a b" })).await
     })
     .await;
