@@ -52,11 +52,20 @@ spec:
                 pattern: ^[^.*>]*$
                 type: string
               accountRef:
-                description: Account to connect with, possibly in another namespace that allows it. Alternative to account.
+                description: |-
+                  Account or NatsAccount to connect with, possibly in another namespace that allows it. Alternative to
+                  account.
                 nullable: true
                 properties:
+                  kind:
+                    description: The kind of resource that an account reference names.
+                    enum:
+                    - Account
+                    - NatsAccount
+                    nullable: true
+                    type: string
                   name:
-                    description: Name of the Account.
+                    description: Name of the resource.
                     maxLength: 253
                     minLength: 1
                     type: string
@@ -85,7 +94,9 @@ spec:
                 nullable: true
                 properties:
                   account:
-                    description: Account in the NatsCluster. Optional if it has only one.
+                    description: |-
+                      Account in the NatsCluster: one of auth.accounts, the status.accountName of a NatsAccount, or an account
+                      in the auth.jwt Secret. Optional if auth.accounts has only one.
                     maxLength: 128
                     type: string
                   name:

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Secret};
 use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
 use kube::api::{
     ApiResource, DeleteParams, DynamicObject, ObjectMeta, Patch, PatchParams, PostParams, Preconditions,
@@ -18,6 +18,7 @@ use serde_json::json;
 
 use crate::error::Error;
 use crate::objects::identity::Identity;
+use crd::nats_user::USER_LABEL;
 use crd::{CLUSTER_FINALIZER, CLUSTER_LABEL, FIELD_MANAGER, NatsCluster, NatsClusterStatus};
 
 /// How often an apply is repeated because another controller changed the object in between.
@@ -120,6 +121,25 @@ impl Writer {
                 result => return Ok(result?),
             }
         }
+    }
+
+    /// Server-side applies a NatsUser's Secret. Returns false, and writes nothing, if a Secret of that name belongs
+    /// to something else. One with the user's label and no owner, as a restore leaves it, is adopted.
+    pub async fn apply_user_secret(&self, namespace: &str, mut secret: Secret) -> Result<bool, Error> {
+        self.pass()?;
+        let (api, name) = (self.api::<Secret>(namespace), secret.name_any());
+        if let Some(live) = api.get_metadata_opt(&name).await? {
+            let is_ours = match live.owner_references() {
+                [] => live.labels().get(USER_LABEL) == secret.labels().get(USER_LABEL),
+                owners => owners.iter().any(|owner| secret.owner_references().contains(owner)),
+            };
+            if !is_ours {
+                return Ok(false);
+            }
+            secret.metadata.resource_version = live.resource_version();
+        }
+        api.patch(&name, &PatchParams::apply(FIELD_MANAGER).force(), &Patch::Apply(&secret)).await?;
+        Ok(true)
     }
 
     /// Writes an object only if there is none: generated secrets are never generated twice.

@@ -82,6 +82,19 @@ pub enum Error {
     /// Certificates could not be made or read.
     #[error("certificates: {0}")]
     Certificate(String),
+    /// The spec asks for a cert-manager certificate, and its API is not served.
+    #[error("certManager is set, but cert-manager is not installed: install it, or use builtin or secret")]
+    CertManagerMissing,
+    /// cert-manager has not written a Secret yet.
+    #[error(
+        "waiting for cert-manager to issue Certificate `{0}`: `kubectl describe certificate {0}` shows why"
+    )]
+    CertificatePending(String),
+    /// The keys that sign ServiceAccount tokens are unknown.
+    #[error(
+        "auth.serviceAccounts: cannot read the token signing keys from the API server: {0}; the operator needs the ClusterRole system:service-account-issuer-discovery"
+    )]
+    TokenKeys(String),
     /// A password could not be hashed.
     #[error("password of `{user}`: {problem}")]
     Password {
@@ -120,7 +133,10 @@ impl Error {
             Self::Secret { .. } => Some("SecretMissing"),
             Self::BadSecret { .. } => Some("SecretInvalid"),
             Self::OwnedByOther { .. } => Some("OwnedByOther"),
+            Self::CertManagerMissing => Some("CertManagerMissing"),
             Self::Kube(_)
+            | Self::CertificatePending(_)
+            | Self::TokenKeys(_)
             | Self::Certificate(_)
             | Self::Incomplete(_)
             | Self::Timeout
@@ -136,6 +152,7 @@ impl Error {
             Self::Kube(kube::Error::Api(status)) if status.code == 409 => "Conflict",
             Self::Kube(_) => "ApiError",
             Self::Timeout => "Timeout",
+            Self::CertificatePending(_) => "CertificatePending",
             _ => self.stalled_reason().unwrap_or("Failed"),
         }
     }

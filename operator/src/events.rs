@@ -1,6 +1,5 @@
 //! One event per transition of a condition, never per pass.
 
-use crd::NatsCluster;
 use crd::conditions::{Finding, Status};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::Resource;
@@ -64,8 +63,8 @@ pub fn event(type_: EventType, reason: &str, action: &str, mut note: String) -> 
 }
 
 /// Publishes an event. An event that is lost changes nothing, so it is only logged.
-pub async fn publish(context: &Context, cluster: &NatsCluster, event: &Event) {
-    if let Err(error) = context.recorder.publish(event, &cluster.object_ref(&())).await {
+pub async fn publish(context: &Context, object: &impl Resource<DynamicType = ()>, event: &Event) {
+    if let Err(error) = context.recorder.publish(event, &object.object_ref(&())).await {
         tracing::warn!(
             error = crate::error::describe(&error),
             reason = event.reason,

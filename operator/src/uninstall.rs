@@ -1,7 +1,7 @@
 //! What Helm runs before it removes the operator: stop while objects wait for it, or let them go.
 
 use crd::jetstream::{Account, Consumer, KeyValue, ObjectStore, Stream, finalizer};
-use crd::{CLUSTER_FINALIZER, NatsCluster, annotation};
+use crd::{CLUSTER_FINALIZER, NatsAccount, NatsCluster, annotation, nats_account};
 use kube::api::{ListParams, PartialObjectMeta};
 use kube::{Api, Client, ResourceExt};
 
@@ -21,6 +21,7 @@ pub async fn run(client: Client, settings: &Settings, release_finalizers: bool) 
     let work =
         Work { writer: Writer::new(client.clone(), None), client, settings, release: release_finalizers };
     names.extend(work.of::<NatsCluster>(CLUSTER_FINALIZER, crd::FIELD_MANAGER).await?);
+    names.extend(work.of::<NatsAccount>(nats_account::FINALIZER, crd::FIELD_MANAGER).await?);
     if settings.jetstream_kinds {
         let manager = crd::jetstream::FIELD_MANAGER;
         names.extend(work.of::<Stream>(finalizer::STREAM, manager).await?);

@@ -23,7 +23,7 @@ for release in myelin myelin-crds; do
   "${helm[@]}" uninstall "$release" --namespace "$operator_namespace" --ignore-not-found --wait
 done
 # Helm keeps the CRDs. Deleting a CRD deletes its resources, so only unused ones are deleted here.
-for kind in natsclusters.myelin.dev natsautoscalers.myelin.dev {streams,consumers,keyvalues,objectstores,accounts}.jetstream.nats.io; do
+for kind in nats{clusters,autoscalers,accounts,users}.myelin.dev {streams,consumers,keyvalues,objectstores,accounts}.jetstream.nats.io; do
   others=$("${kubectl[@]}" get "$kind" --all-namespaces --output=name --ignore-not-found 2> /dev/null || true)
   if [ -n "$others" ]; then
     echo "Keeping the CRD $kind: it has resources that the demo did not create"

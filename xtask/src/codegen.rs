@@ -13,7 +13,6 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, bail};
 use crd::rbac;
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
-use kube::CustomResourceExt;
 use serde_yaml::Value;
 
 /// First line of each generated file.
@@ -64,8 +63,7 @@ struct Definition {
 
 /// All definitions that are installed.
 fn definitions() -> Vec<Definition> {
-    let own = [crd::NatsCluster::crd(), crd::NatsAutoscaler::crd()];
-    let own = own.into_iter().map(|value| Definition { value, switch: None });
+    let own = crd::definitions().into_iter().map(|value| Definition { value, switch: None });
     let group = crd::jetstream::definitions();
     own.chain(group.into_iter().map(|value| Definition { value, switch: Some("jetstreamGroup") })).collect()
 }

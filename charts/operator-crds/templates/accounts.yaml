@@ -140,7 +140,9 @@ spec:
                 nullable: true
                 properties:
                   account:
-                    description: Account in the NatsCluster. Optional if it has only one.
+                    description: |-
+                      Account in the NatsCluster: one of auth.accounts, the status.accountName of a NatsAccount, or an account
+                      in the auth.jwt Secret. Optional if auth.accounts has only one.
                     maxLength: 128
                     type: string
                   name:

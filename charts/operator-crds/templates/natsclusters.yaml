@@ -585,7 +585,9 @@ spec:
                 description: Lets additionalConfig replace options that the operator sets.
                 type: boolean
               allowedNamespaces:
-                description: Other namespaces whose resources may refer to this cluster. None if omitted.
+                description: |-
+                  Other namespaces that may create NatsAccounts on this cluster, and streams and autoscalers in the accounts
+                  of auth.accounts. None if omitted.
                 nullable: true
                 properties:
                   from:
@@ -817,15 +819,87 @@ spec:
                     default: false
                     description: Confirms that clients may connect without credentials. Required for mode None and clients.noAuthUser.
                     type: boolean
+                  callout:
+                    description: Settings for mode Callout.
+                    nullable: true
+                    properties:
+                      account:
+                        description: |-
+                          The account in auth.accounts that the service connects to. Its users see the credentials of clients, so
+                          use it for nothing else.
+                        maxLength: 64
+                        minLength: 1
+                        type: string
+                      issuer:
+                        description: Public account NKey that signs the service's responses.
+                        pattern: ^A[A-Z2-7]{55}$
+                        type: string
+                      timeout:
+                        description: How long a login may take. Defaults to 2s.
+                        maxLength: 32
+                        nullable: true
+                        pattern: ^([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h|d|w))+$
+                        type: string
+                      xkey:
+                        description: Public curve key of the service. Encrypts requests and responses.
+                        nullable: true
+                        pattern: ^X[A-Z2-7]{55}$
+                        type: string
+                    required:
+                    - account
+                    - issuer
+                    type: object
+                  jwt:
+                    description: Settings for mode Jwt.
+                    nullable: true
+                    properties:
+                      allowDelete:
+                        default: false
+                        description: Lets `nsc push --prune` delete accounts from a Full resolver.
+                        type: boolean
+                      resolver:
+                        default: Full
+                        description: Full stores the account JWTs that `nsc push` sends. Memory knows only those in the Secret.
+                        enum:
+                        - Full
+                        - Memory
+                        type: string
+                      secretName:
+                        description: |-
+                          Secret with the operator JWT in `operator.jwt`, account JWTs to preload in `<account>.jwt`, and the user
+                          credentials that Myelin's operator connects with in `<account>.creds`. Both are required for the system
+                          account.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                    required:
+                    - secretName
+                    type: object
                   mode:
                     default: Config
                     description: |-
-                      Config authenticates clients as the users in accounts. None admits every client and requires
+                      Config authenticates clients as the users in accounts and as NatsUsers. Callout passes all other clients to
+                      an auth callout service. Jwt trusts a NATS operator JWT. None admits every client and requires
                       allowAnonymous.
                     enum:
                     - None
                     - Config
+                    - Callout
+                    - Jwt
                     type: string
+                  serviceAccounts:
+                    description: Lets NatsUsers log in with ServiceAccount tokens. Adding or removing it restarts the servers.
+                    nullable: true
+                    properties:
+                      audience:
+                        description: |-
+                          The audience that tokens must have. Defaults to `<name>.<namespace>.svc`. Do not use the API server's
+                          audience: the tokens would be valid there too.
+                        maxLength: 253
+                        minLength: 1
+                        nullable: true
+                        type: string
+                    type: object
                   systemAccount:
                     default: SYS
                     description: Name of the system account.
@@ -943,8 +1017,33 @@ spec:
                   rule: self.mode != 'None' || !has(self.accounts)
                 - message: auth.systemUsers requires auth.mode Config
                   rule: self.mode != 'None' || !has(self.systemUsers)
+                - message: 'auth.mode Callout and auth.callout go together: set both or neither'
+                  rule: (self.mode == 'Callout') == has(self.callout)
+                - message: 'auth.mode Jwt and auth.jwt go together: set both or neither'
+                  rule: (self.mode == 'Jwt') == has(self.jwt)
+                - message: 'in auth.mode Jwt, accounts and users are JWTs: remove auth.accounts and auth.systemUsers'
+                  rule: self.mode != 'Jwt' || (!has(self.accounts) && !has(self.systemUsers))
+                - message: 'auth.mode cannot change to or from Jwt, because every account would get another identity: create a new NatsCluster'
+                  rule: (self.mode == 'Jwt') == (oldSelf.mode == 'Jwt')
+                - message: auth.serviceAccounts requires auth.mode Config or Callout
+                  rule: '!has(self.serviceAccounts) || self.mode in [''Config'', ''Callout'']'
                 - message: 'the system account cannot be listed in auth.accounts: use auth.systemUsers, or give the account in auth.accounts another name'
                   rule: '!has(self.accounts) || self.accounts.all(a, a.name != self.systemAccount)'
+              caRotation:
+                description: |-
+                  Replacement of the built-in CA, which starts a year before it expires or when the annotation
+                  `myelin.dev/rotate-ca-at` changes.
+                nullable: true
+                properties:
+                  overlap:
+                    description: |-
+                      How long clients have to load the new CA bundle before the servers switch to the new CA. Defaults to 24h,
+                      or to 0s if only routes use the built-in CA.
+                    maxLength: 32
+                    nullable: true
+                    pattern: ^([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h|d|w))+$
+                    type: string
+                type: object
               clients:
                 default:
                   port: 4222
@@ -1016,6 +1115,51 @@ spec:
                         description: 'Uses a certificate from the operator''s built-in CA. Write `builtin: {}`.'
                         nullable: true
                         type: object
+                      certManager:
+                        description: Requests a certificate from cert-manager.
+                        nullable: true
+                        properties:
+                          issuerRef:
+                            description: The issuer.
+                            properties:
+                              group:
+                                description: API group of the issuer. Defaults to cert-manager.io.
+                                maxLength: 253
+                                minLength: 1
+                                nullable: true
+                                type: string
+                              kind:
+                                description: Kind of the issuer, such as ClusterIssuer. Defaults to Issuer.
+                                maxLength: 63
+                                minLength: 1
+                                nullable: true
+                                type: string
+                              name:
+                                description: Name of the issuer.
+                                maxLength: 253
+                                minLength: 1
+                                type: string
+                            required:
+                            - name
+                            type: object
+                          publicNamesOnly:
+                            default: false
+                            description: |-
+                              Leaves out the Service and pod names, which a public CA does not sign. Requires dnsNames or
+                              externalAccess, and is not allowed for routes.
+                            type: boolean
+                        required:
+                        - issuerRef
+                        type: object
+                      dnsNames:
+                        description: Additional names for a builtin or certManager certificate.
+                        items:
+                          maxLength: 253
+                          minLength: 1
+                          pattern: ^(\*\.)?[a-z0-9.-]*[a-z]$
+                          type: string
+                        maxItems: 32
+                        type: array
                       handshakeFirst:
                         default: false
                         description: Performs the TLS handshake before the server sends INFO.
@@ -1029,7 +1173,7 @@ spec:
                         nullable: true
                         type: string
                       secret:
-                        description: Uses the certificate in a Secret, such as one issued by cert-manager.
+                        description: Uses the certificate in a Secret.
                         nullable: true
                         properties:
                           caKey:
@@ -1070,8 +1214,8 @@ spec:
                         type: boolean
                     type: object
                     x-kubernetes-validations:
-                    - message: 'name exactly one source of the certificate in clients.tls: builtin: {} or secret'
-                      rule: has(self.builtin) != has(self.secret)
+                    - message: 'name exactly one source of the certificate in clients.tls: builtin: {}, secret or certManager'
+                      rule: '[has(self.builtin), has(self.secret), has(self.certManager)].filter(x, x).size() == 1'
                   writeDeadline:
                     description: How long a write to a client may take.
                     maxLength: 32
@@ -1223,6 +1367,40 @@ spec:
                     - Static
                     - Off
                     type: string
+                type: object
+              externalAccess:
+                description: A LoadBalancer Service for each server. Clients learn all their addresses from any one.
+                nullable: true
+                properties:
+                  annotations:
+                    additionalProperties:
+                      type: string
+                    description: Annotations for each Service.
+                    maxProperties: 64
+                    type: object
+                  domain:
+                    description: |-
+                      Each server advertises `<pod>.<domain>` to clients. Its Service is annotated with that name for
+                      ExternalDNS.
+                    maxLength: 200
+                    minLength: 1
+                    pattern: ^[a-z0-9][a-z0-9.-]*[a-z]$
+                    type: string
+                  externalTrafficPolicy:
+                    description: External traffic policy. Requires type NodePort or LoadBalancer.
+                    enum:
+                    - Cluster
+                    - Local
+                    nullable: true
+                    type: string
+                  loadBalancerClass:
+                    description: Load balancer class.
+                    maxLength: 253
+                    minLength: 1
+                    nullable: true
+                    type: string
+                required:
+                - domain
                 type: object
               hibernate:
                 description: Stops all servers and keeps their volumes and other objects.
@@ -1527,6 +1705,278 @@ spec:
                     minimum: 1.0
                     type: integer
                 type: object
+              networkPolicy:
+                description: Restricts connections to the server pods. No NetworkPolicy is created if omitted.
+                nullable: true
+                properties:
+                  clientsFrom:
+                    description: |-
+                      Peers that may use the client and WebSocket ports. Defaults to this namespace and allowedNamespaces, or to
+                      every address if the cluster has a load balancer or node port.
+                    items:
+                      description: NetworkPolicyPeer describes a peer to allow traffic to/from. Only certain combinations of fields are allowed
+                      properties:
+                        ipBlock:
+                          description: ipBlock defines policy on a particular IPBlock. If this field is set then neither of the other fields can be.
+                          properties:
+                            cidr:
+                              description: cidr is a string representing the IPBlock Valid examples are "192.168.1.0/24" or "2001:db8::/64"
+                              type: string
+                            except:
+                              description: except is a slice of CIDRs that should not be included within an IPBlock Valid examples are "192.168.1.0/24" or "2001:db8::/64" Except values will be rejected if they are outside the cidr range
+                              items:
+                                type: string
+                              type: array
+                          required:
+                          - cidr
+                          type: object
+                        namespaceSelector:
+                          description: |-
+                            namespaceSelector selects namespaces using cluster-scoped labels. This field follows standard label selector semantics; if present but empty, it selects all namespaces.
+
+                            If podSelector is also set, then the NetworkPolicyPeer as a whole selects the pods matching podSelector in the namespaces selected by namespaceSelector. Otherwise it selects all pods in the namespaces selected by namespaceSelector.
+                          properties:
+                            matchExpressions:
+                              description: matchExpressions is a list of label selector requirements. The requirements are ANDed.
+                              items:
+                                description: A label selector requirement is a selector that contains values, a key, and an operator that relates the key and values.
+                                properties:
+                                  key:
+                                    description: key is the label key that the selector applies to.
+                                    type: string
+                                  operator:
+                                    description: operator represents a key's relationship to a set of values. Valid operators are In, NotIn, Exists and DoesNotExist.
+                                    type: string
+                                  values:
+                                    description: values is an array of string values. If the operator is In or NotIn, the values array must be non-empty. If the operator is Exists or DoesNotExist, the values array must be empty. This array is replaced during a strategic merge patch.
+                                    items:
+                                      type: string
+                                    type: array
+                                required:
+                                - key
+                                - operator
+                                type: object
+                              type: array
+                            matchLabels:
+                              additionalProperties:
+                                type: string
+                              description: matchLabels is a map of {key,value} pairs. A single {key,value} in the matchLabels map is equivalent to an element of matchExpressions, whose key field is "key", the operator is "In", and the values array contains only "value". The requirements are ANDed.
+                              type: object
+                          type: object
+                        podSelector:
+                          description: |-
+                            podSelector is a label selector which selects pods. This field follows standard label selector semantics; if present but empty, it selects all pods.
+
+                            If namespaceSelector is also set, then the NetworkPolicyPeer as a whole selects the pods matching podSelector in the Namespaces selected by NamespaceSelector. Otherwise it selects the pods matching podSelector in the policy's own namespace.
+                          properties:
+                            matchExpressions:
+                              description: matchExpressions is a list of label selector requirements. The requirements are ANDed.
+                              items:
+                                description: A label selector requirement is a selector that contains values, a key, and an operator that relates the key and values.
+                                properties:
+                                  key:
+                                    description: key is the label key that the selector applies to.
+                                    type: string
+                                  operator:
+                                    description: operator represents a key's relationship to a set of values. Valid operators are In, NotIn, Exists and DoesNotExist.
+                                    type: string
+                                  values:
+                                    description: values is an array of string values. If the operator is In or NotIn, the values array must be non-empty. If the operator is Exists or DoesNotExist, the values array must be empty. This array is replaced during a strategic merge patch.
+                                    items:
+                                      type: string
+                                    type: array
+                                required:
+                                - key
+                                - operator
+                                type: object
+                              type: array
+                            matchLabels:
+                              additionalProperties:
+                                type: string
+                              description: matchLabels is a map of {key,value} pairs. A single {key,value} in the matchLabels map is equivalent to an element of matchExpressions, whose key field is "key", the operator is "In", and the values array contains only "value". The requirements are ANDed.
+                              type: object
+                          type: object
+                      type: object
+                    maxItems: 64
+                    nullable: true
+                    type: array
+                  monitoringFrom:
+                    description: Peers that may use the monitoring port, such as Prometheus.
+                    items:
+                      description: NetworkPolicyPeer describes a peer to allow traffic to/from. Only certain combinations of fields are allowed
+                      properties:
+                        ipBlock:
+                          description: ipBlock defines policy on a particular IPBlock. If this field is set then neither of the other fields can be.
+                          properties:
+                            cidr:
+                              description: cidr is a string representing the IPBlock Valid examples are "192.168.1.0/24" or "2001:db8::/64"
+                              type: string
+                            except:
+                              description: except is a slice of CIDRs that should not be included within an IPBlock Valid examples are "192.168.1.0/24" or "2001:db8::/64" Except values will be rejected if they are outside the cidr range
+                              items:
+                                type: string
+                              type: array
+                          required:
+                          - cidr
+                          type: object
+                        namespaceSelector:
+                          description: |-
+                            namespaceSelector selects namespaces using cluster-scoped labels. This field follows standard label selector semantics; if present but empty, it selects all namespaces.
+
+                            If podSelector is also set, then the NetworkPolicyPeer as a whole selects the pods matching podSelector in the namespaces selected by namespaceSelector. Otherwise it selects all pods in the namespaces selected by namespaceSelector.
+                          properties:
+                            matchExpressions:
+                              description: matchExpressions is a list of label selector requirements. The requirements are ANDed.
+                              items:
+                                description: A label selector requirement is a selector that contains values, a key, and an operator that relates the key and values.
+                                properties:
+                                  key:
+                                    description: key is the label key that the selector applies to.
+                                    type: string
+                                  operator:
+                                    description: operator represents a key's relationship to a set of values. Valid operators are In, NotIn, Exists and DoesNotExist.
+                                    type: string
+                                  values:
+                                    description: values is an array of string values. If the operator is In or NotIn, the values array must be non-empty. If the operator is Exists or DoesNotExist, the values array must be empty. This array is replaced during a strategic merge patch.
+                                    items:
+                                      type: string
+                                    type: array
+                                required:
+                                - key
+                                - operator
+                                type: object
+                              type: array
+                            matchLabels:
+                              additionalProperties:
+                                type: string
+                              description: matchLabels is a map of {key,value} pairs. A single {key,value} in the matchLabels map is equivalent to an element of matchExpressions, whose key field is "key", the operator is "In", and the values array contains only "value". The requirements are ANDed.
+                              type: object
+                          type: object
+                        podSelector:
+                          description: |-
+                            podSelector is a label selector which selects pods. This field follows standard label selector semantics; if present but empty, it selects all pods.
+
+                            If namespaceSelector is also set, then the NetworkPolicyPeer as a whole selects the pods matching podSelector in the Namespaces selected by NamespaceSelector. Otherwise it selects the pods matching podSelector in the policy's own namespace.
+                          properties:
+                            matchExpressions:
+                              description: matchExpressions is a list of label selector requirements. The requirements are ANDed.
+                              items:
+                                description: A label selector requirement is a selector that contains values, a key, and an operator that relates the key and values.
+                                properties:
+                                  key:
+                                    description: key is the label key that the selector applies to.
+                                    type: string
+                                  operator:
+                                    description: operator represents a key's relationship to a set of values. Valid operators are In, NotIn, Exists and DoesNotExist.
+                                    type: string
+                                  values:
+                                    description: values is an array of string values. If the operator is In or NotIn, the values array must be non-empty. If the operator is Exists or DoesNotExist, the values array must be empty. This array is replaced during a strategic merge patch.
+                                    items:
+                                      type: string
+                                    type: array
+                                required:
+                                - key
+                                - operator
+                                type: object
+                              type: array
+                            matchLabels:
+                              additionalProperties:
+                                type: string
+                              description: matchLabels is a map of {key,value} pairs. A single {key,value} in the matchLabels map is equivalent to an element of matchExpressions, whose key field is "key", the operator is "In", and the values array contains only "value". The requirements are ANDed.
+                              type: object
+                          type: object
+                      type: object
+                    maxItems: 64
+                    type: array
+                  routesFrom:
+                    description: Additional peers that may use the route port, for routes.extraRoutes.
+                    items:
+                      description: NetworkPolicyPeer describes a peer to allow traffic to/from. Only certain combinations of fields are allowed
+                      properties:
+                        ipBlock:
+                          description: ipBlock defines policy on a particular IPBlock. If this field is set then neither of the other fields can be.
+                          properties:
+                            cidr:
+                              description: cidr is a string representing the IPBlock Valid examples are "192.168.1.0/24" or "2001:db8::/64"
+                              type: string
+                            except:
+                              description: except is a slice of CIDRs that should not be included within an IPBlock Valid examples are "192.168.1.0/24" or "2001:db8::/64" Except values will be rejected if they are outside the cidr range
+                              items:
+                                type: string
+                              type: array
+                          required:
+                          - cidr
+                          type: object
+                        namespaceSelector:
+                          description: |-
+                            namespaceSelector selects namespaces using cluster-scoped labels. This field follows standard label selector semantics; if present but empty, it selects all namespaces.
+
+                            If podSelector is also set, then the NetworkPolicyPeer as a whole selects the pods matching podSelector in the namespaces selected by namespaceSelector. Otherwise it selects all pods in the namespaces selected by namespaceSelector.
+                          properties:
+                            matchExpressions:
+                              description: matchExpressions is a list of label selector requirements. The requirements are ANDed.
+                              items:
+                                description: A label selector requirement is a selector that contains values, a key, and an operator that relates the key and values.
+                                properties:
+                                  key:
+                                    description: key is the label key that the selector applies to.
+                                    type: string
+                                  operator:
+                                    description: operator represents a key's relationship to a set of values. Valid operators are In, NotIn, Exists and DoesNotExist.
+                                    type: string
+                                  values:
+                                    description: values is an array of string values. If the operator is In or NotIn, the values array must be non-empty. If the operator is Exists or DoesNotExist, the values array must be empty. This array is replaced during a strategic merge patch.
+                                    items:
+                                      type: string
+                                    type: array
+                                required:
+                                - key
+                                - operator
+                                type: object
+                              type: array
+                            matchLabels:
+                              additionalProperties:
+                                type: string
+                              description: matchLabels is a map of {key,value} pairs. A single {key,value} in the matchLabels map is equivalent to an element of matchExpressions, whose key field is "key", the operator is "In", and the values array contains only "value". The requirements are ANDed.
+                              type: object
+                          type: object
+                        podSelector:
+                          description: |-
+                            podSelector is a label selector which selects pods. This field follows standard label selector semantics; if present but empty, it selects all pods.
+
+                            If namespaceSelector is also set, then the NetworkPolicyPeer as a whole selects the pods matching podSelector in the Namespaces selected by NamespaceSelector. Otherwise it selects the pods matching podSelector in the policy's own namespace.
+                          properties:
+                            matchExpressions:
+                              description: matchExpressions is a list of label selector requirements. The requirements are ANDed.
+                              items:
+                                description: A label selector requirement is a selector that contains values, a key, and an operator that relates the key and values.
+                                properties:
+                                  key:
+                                    description: key is the label key that the selector applies to.
+                                    type: string
+                                  operator:
+                                    description: operator represents a key's relationship to a set of values. Valid operators are In, NotIn, Exists and DoesNotExist.
+                                    type: string
+                                  values:
+                                    description: values is an array of string values. If the operator is In or NotIn, the values array must be non-empty. If the operator is Exists or DoesNotExist, the values array must be empty. This array is replaced during a strategic merge patch.
+                                    items:
+                                      type: string
+                                    type: array
+                                required:
+                                - key
+                                - operator
+                                type: object
+                              type: array
+                            matchLabels:
+                              additionalProperties:
+                                type: string
+                              description: matchLabels is a map of {key,value} pairs. A single {key,value} in the matchLabels map is equivalent to an element of matchExpressions, whose key field is "key", the operator is "In", and the values array contains only "value". The requirements are ANDed.
+                              type: object
+                          type: object
+                      type: object
+                    maxItems: 64
+                    type: array
+                type: object
               nodeSelector:
                 additionalProperties:
                   type: string
@@ -1784,7 +2234,7 @@ spec:
                     x-kubernetes-list-type: set
                   noAdvertise:
                     default: true
-                    description: Does not advertise the other servers' addresses to clients.
+                    description: Does not advertise the other servers' addresses to clients. Ignored with externalAccess.
                     type: boolean
                   poolSize:
                     default: 3
@@ -1810,6 +2260,42 @@ spec:
                       builtin:
                         description: 'Uses a certificate from the operator''s built-in CA. Write `builtin: {}`.'
                         nullable: true
+                        type: object
+                      certManager:
+                        description: Requests a certificate from cert-manager. The issuer must fill ca.crt, as a CA issuer does.
+                        nullable: true
+                        properties:
+                          issuerRef:
+                            description: The issuer.
+                            properties:
+                              group:
+                                description: API group of the issuer. Defaults to cert-manager.io.
+                                maxLength: 253
+                                minLength: 1
+                                nullable: true
+                                type: string
+                              kind:
+                                description: Kind of the issuer, such as ClusterIssuer. Defaults to Issuer.
+                                maxLength: 63
+                                minLength: 1
+                                nullable: true
+                                type: string
+                              name:
+                                description: Name of the issuer.
+                                maxLength: 253
+                                minLength: 1
+                                type: string
+                            required:
+                            - name
+                            type: object
+                          publicNamesOnly:
+                            default: false
+                            description: |-
+                              Leaves out the Service and pod names, which a public CA does not sign. Requires dnsNames or
+                              externalAccess, and is not allowed for routes.
+                            type: boolean
+                        required:
+                        - issuerRef
                         type: object
                       disabled:
                         default: false
@@ -1847,8 +2333,8 @@ spec:
                         type: object
                     type: object
                     x-kubernetes-validations:
-                    - message: 'choose exactly one of builtin: {}, secret and disabled: true in routes.tls'
-                      rule: '[has(self.builtin), has(self.secret), self.disabled].filter(x, x).size() == 1'
+                    - message: 'choose exactly one of builtin: {}, secret, certManager and disabled: true in routes.tls'
+                      rule: '[has(self.builtin), has(self.secret), has(self.certManager), self.disabled].filter(x, x).size() == 1'
                   useFqdn:
                     default: false
                     description: Appends the Kubernetes cluster domain to route host names.
@@ -2185,14 +2671,158 @@ spec:
                     - Immediate
                     type: string
                 type: object
+              websocket:
+                description: WebSocket listener. Disabled if omitted.
+                nullable: true
+                properties:
+                  advertise:
+                    description: Address advertised to WebSocket clients, as `host:port`.
+                    maxLength: 255
+                    minLength: 1
+                    nullable: true
+                    type: string
+                  allowedOrigins:
+                    description: Origins that browsers may connect from, such as `https://app.example.com`. All if omitted.
+                    items:
+                      maxLength: 512
+                      minLength: 1
+                      type: string
+                    maxItems: 64
+                    type: array
+                  compression:
+                    default: false
+                    description: Offers per-message compression.
+                    type: boolean
+                  handshakeTimeout:
+                    description: How long the HTTP upgrade may take.
+                    maxLength: 32
+                    nullable: true
+                    pattern: ^([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h|d|w))+$
+                    type: string
+                  jwtCookie:
+                    description: Name of the cookie that holds a user JWT. Requires auth.mode Jwt.
+                    maxLength: 128
+                    minLength: 1
+                    nullable: true
+                    type: string
+                  noTls:
+                    default: false
+                    description: Serves unencrypted WebSocket, for use behind a proxy that terminates TLS.
+                    type: boolean
+                  port:
+                    default: 8080
+                    description: WebSocket port.
+                    format: int32
+                    maximum: 65535.0
+                    minimum: 1.0
+                    type: integer
+                  sameOrigin:
+                    default: false
+                    description: Requires a browser's Origin header to match the Host header.
+                    type: boolean
+                  tls:
+                    description: TLS for WebSocket connections.
+                    nullable: true
+                    properties:
+                      builtin:
+                        description: 'Uses a certificate from the operator''s built-in CA. Write `builtin: {}`.'
+                        nullable: true
+                        type: object
+                      certManager:
+                        description: Requests a certificate from cert-manager.
+                        nullable: true
+                        properties:
+                          issuerRef:
+                            description: The issuer.
+                            properties:
+                              group:
+                                description: API group of the issuer. Defaults to cert-manager.io.
+                                maxLength: 253
+                                minLength: 1
+                                nullable: true
+                                type: string
+                              kind:
+                                description: Kind of the issuer, such as ClusterIssuer. Defaults to Issuer.
+                                maxLength: 63
+                                minLength: 1
+                                nullable: true
+                                type: string
+                              name:
+                                description: Name of the issuer.
+                                maxLength: 253
+                                minLength: 1
+                                type: string
+                            required:
+                            - name
+                            type: object
+                          publicNamesOnly:
+                            default: false
+                            description: |-
+                              Leaves out the Service and pod names, which a public CA does not sign. Requires dnsNames or
+                              externalAccess, and is not allowed for routes.
+                            type: boolean
+                        required:
+                        - issuerRef
+                        type: object
+                      dnsNames:
+                        description: Additional names for a builtin or certManager certificate.
+                        items:
+                          maxLength: 253
+                          minLength: 1
+                          pattern: ^(\*\.)?[a-z0-9.-]*[a-z]$
+                          type: string
+                        maxItems: 32
+                        type: array
+                      secret:
+                        description: Uses the certificate in a Secret.
+                        nullable: true
+                        properties:
+                          caKey:
+                            default: ca.crt
+                            description: Secret key that holds the CA certificates used to verify peers.
+                            maxLength: 253
+                            minLength: 1
+                            type: string
+                          certKey:
+                            default: tls.crt
+                            description: Secret key that holds the certificate chain.
+                            maxLength: 253
+                            minLength: 1
+                            type: string
+                          keyKey:
+                            default: tls.key
+                            description: Secret key that holds the private key.
+                            maxLength: 253
+                            minLength: 1
+                            type: string
+                          name:
+                            description: Name of the Secret.
+                            maxLength: 253
+                            minLength: 1
+                            type: string
+                        required:
+                        - name
+                        type: object
+                    type: object
+                    x-kubernetes-validations:
+                    - message: 'name exactly one source of the certificate in websocket.tls: builtin: {}, secret or certManager'
+                      rule: '[has(self.builtin), has(self.secret), has(self.certManager)].filter(x, x).size() == 1'
+                type: object
+                x-kubernetes-validations:
+                - message: set websocket.tls, or set websocket.noTls to true if an Ingress terminates TLS, but not both
+                  rule: has(self.tls) != self.noTls
             type: object
             x-kubernetes-validations:
             - message: 'clusterName cannot change once the cluster exists: restore the old value, or create a new NatsCluster'
               rule: has(self.clusterName) == has(oldSelf.clusterName) && (!has(self.clusterName) || self.clusterName == oldSelf.clusterName)
             - message: give clients.port, routes.port and monitoring.port three different numbers
               rule: self.clients.port != self.routes.port && self.clients.port != self.monitoring.port && self.routes.port != self.monitoring.port
-            - message: 'no client could connect: add an account with a user to auth.accounts, or disable authentication with auth.mode None and auth.allowAnonymous true'
-              rule: self.auth.mode != 'Config' || (has(self.auth.accounts) && self.auth.accounts.exists(a, has(a.users) && size(a.users) > 0))
+            - message: 'no client could connect: add an account with a user to auth.accounts, set allowedNamespaces to use only NatsAccounts, or disable authentication with auth.mode None and auth.allowAnonymous true'
+              rule: self.auth.mode != 'Config' || has(self.allowedNamespaces) || (has(self.auth.accounts) && self.auth.accounts.exists(a, has(a.users) && size(a.users) > 0))
+            - message: give websocket.port a number that no other listener uses
+              rule: '!has(self.websocket) || !(self.websocket.port in [self.clients.port, self.routes.port, self.monitoring.port])'
+            - message: 'externalAccess gives each server its own advertised address: remove clients.advertise'
+              rule: '!has(self.externalAccess) || !has(self.clients.advertise)'
             - message: 'clients.noAuthUser lets clients in without a password: set auth.allowAnonymous to true as well, or remove noAuthUser'
               rule: '!has(self.clients.noAuthUser) || self.auth.allowAnonymous'
             - message: 'storage cannot change between volume and ephemeral while JetStream is configured, because messages would be lost: remove jetstream first, or create a new NatsCluster'
@@ -2205,13 +2835,22 @@ spec:
             description: Observed state of the cluster.
             nullable: true
             properties:
+              accounts:
+                additionalProperties:
+                  type: string
+                description: 'The NatsAccounts in the configuration: `<namespace>/<name>` by NATS account name.'
+                type: object
+              caRotation:
+                description: 'The step of a running replacement of the built-in CA: Announcing or Switching.'
+                nullable: true
+                type: string
               certificates:
                 description: Certificates in use.
                 items:
                   description: A certificate in use.
                   properties:
                     listener:
-                      description: 'Listener that uses the certificate: clients or routes.'
+                      description: 'Listener that uses the certificate: clients, routes or websocket.'
                       type: string
                     notAfter:
                       description: Expiry time.
@@ -2312,13 +2951,17 @@ spec:
                     description: Client URL inside the Kubernetes cluster.
                     type: string
                   external:
-                    description: Client URLs of the load balancer.
+                    description: Client URLs of the load balancer, and of each server with externalAccess.
                     items:
                       type: string
-                    maxItems: 16
+                    maxItems: 64
                     type: array
                   monitoring:
                     description: Monitoring URL inside the Kubernetes cluster.
+                    type: string
+                  websocket:
+                    description: WebSocket URL inside the Kubernetes cluster.
+                    nullable: true
                     type: string
                 required:
                 - client

@@ -22,6 +22,30 @@
   verbs:
   - update
 - apiGroups:
+  - myelin.dev
+  resources:
+  - natsaccounts
+  verbs:
+  - get
+  - list
+  - patch
+  - watch
+- apiGroups:
+  - myelin.dev
+  resources:
+  - natsusers
+  verbs:
+  - get
+  - list
+  - watch
+- apiGroups:
+  - myelin.dev
+  resources:
+  - natsaccounts/status
+  - natsusers/status
+  verbs:
+  - patch
+- apiGroups:
   - jetstream.nats.io
   resources:
   - accounts
@@ -116,6 +140,24 @@
   - list
   - patch
   - watch
+- apiGroups:
+  - networking.k8s.io
+  resources:
+  - networkpolicies
+  verbs:
+  - create
+  - delete
+  - get
+  - patch
+- apiGroups:
+  - cert-manager.io
+  resources:
+  - certificates
+  verbs:
+  - create
+  - delete
+  - get
+  - patch
 - apiGroups:
   - myelin.dev
   resources:

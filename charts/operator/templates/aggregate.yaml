@@ -12,7 +12,15 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
   - apiGroups: [myelin.dev]
-    resources: [natsautoscalers, natsautoscalers/status, natsclusters, natsclusters/status]
+    resources:
+      - natsaccounts
+      - natsaccounts/status
+      - natsautoscalers
+      - natsautoscalers/status
+      - natsclusters
+      - natsclusters/status
+      - natsusers
+      - natsusers/status
     verbs: [get, list, watch]
   - apiGroups: [jetstream.nats.io]
     resources:
@@ -38,7 +46,7 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
   - apiGroups: [myelin.dev]
-    resources: [natsautoscalers]
+    resources: [natsautoscalers, natsusers]
     verbs: [create, delete, deletecollection, get, list, patch, update, watch]
   - apiGroups: [jetstream.nats.io]
     resources: [consumers, keyvalues, objectstores, streams]
@@ -46,6 +54,7 @@ rules:
 ---
 # An Account sends what a Secret holds to servers of its choice, so changing one is as good as reading the Secrets.
 # A NatsCluster may name any image and service account, so changing one is for admins of a namespace.
+# A NatsAccount sets its own limits and grants access to other namespaces.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -55,7 +64,7 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
   - apiGroups: [myelin.dev]
-    resources: [natsclusters, natsclusters/scale]
+    resources: [natsaccounts, natsclusters, natsclusters/scale]
     verbs: [create, delete, deletecollection, get, list, patch, update, watch]
   - apiGroups: [jetstream.nats.io]
     resources: [accounts]

@@ -10,12 +10,19 @@
 pub mod common;
 pub mod conditions;
 pub mod jetstream;
+pub mod nats_account;
 pub mod nats_autoscaler;
 pub mod nats_cluster;
+pub mod nats_user;
 pub mod rbac;
 
+use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
+use kube::CustomResourceExt;
+
+pub use nats_account::NatsAccount;
 pub use nats_autoscaler::{NatsAutoscaler, NatsAutoscalerSpec, NatsAutoscalerStatus};
 pub use nats_cluster::{NatsCluster, NatsClusterSpec, NatsClusterStatus};
+pub use nats_user::NatsUser;
 
 /// API group of every kind of ours.
 pub const GROUP: &str = "myelin.dev";
@@ -32,6 +39,12 @@ pub const CLUSTER_FINALIZER: &str = "myelin.dev/cluster";
 /// Label on every child object: the name of the cluster it belongs to.
 pub const CLUSTER_LABEL: &str = "myelin.dev/cluster";
 
+/// The CRDs of [`GROUP`].
+#[must_use]
+pub fn definitions() -> Vec<CustomResourceDefinition> {
+    vec![NatsCluster::crd(), NatsAutoscaler::crd(), NatsAccount::crd(), NatsUser::crd()]
+}
+
 /// Annotations that a person sets on an object of ours, and those that we set on children.
 pub mod annotation {
     /// `"true"`: no writes for this object, status only.
@@ -40,6 +53,10 @@ pub mod annotation {
     pub const RECONCILE_AT: &str = "myelin.dev/reconcile-at";
     /// Any new value: gated restart of all pods.
     pub const RESTART_AT: &str = "myelin.dev/restart-at";
+    /// On a NatsUser, any new value: rotate its credentials.
+    pub const ROTATE_AT: &str = "myelin.dev/rotate-at";
+    /// On a NatsCluster, any new value: replace the built-in CA.
+    pub const ROTATE_CA_AT: &str = "myelin.dev/rotate-ca-at";
     /// Name of one pod: restart it once without asking the gate.
     pub const FORCE_ROLLOUT: &str = "myelin.dev/force-rollout";
     /// `"true"`: say in the status what would be written, and write nothing.

@@ -20,6 +20,14 @@ pub const WATCHED: &[Access] = &[
     Access { group: crate::GROUP, resources: &["natsclusters"], verbs: &["get", "list", "patch", "watch"] },
     Access { group: crate::GROUP, resources: &["natsclusters/status"], verbs: &["patch"] },
     Access { group: crate::GROUP, resources: &["natsclusters/finalizers"], verbs: &["update"] },
+    // Only accounts have a finalizer, so users are never patched.
+    Access { group: crate::GROUP, resources: &["natsaccounts"], verbs: &["get", "list", "patch", "watch"] },
+    Access { group: crate::GROUP, resources: &["natsusers"], verbs: &["get", "list", "watch"] },
+    Access {
+        group: crate::GROUP,
+        resources: &["natsaccounts/status", "natsusers/status"],
+        verbs: &["patch"],
+    },
     Access {
         group: crate::jetstream::GROUP,
         resources: &["accounts", "consumers", "keyvalues", "objectstores", "streams"],
@@ -70,6 +78,16 @@ pub const WATCHED: &[Access] = &[
         group: "policy",
         resources: &["poddisruptionbudgets"],
         verbs: &["create", "delete", "get", "list", "patch", "watch"],
+    },
+    Access {
+        group: "networking.k8s.io",
+        resources: &["networkpolicies"],
+        verbs: &["create", "delete", "get", "patch"],
+    },
+    Access {
+        group: "cert-manager.io",
+        resources: &["certificates"],
+        verbs: &["create", "delete", "get", "patch"],
     },
     Access { group: crate::GROUP, resources: &["natsautoscalers"], verbs: &["get", "list", "watch"] },
     Access { group: crate::GROUP, resources: &["natsautoscalers/status"], verbs: &["patch"] },

@@ -19,6 +19,7 @@ use super::groups::{self, Account, Accounts};
 use super::idle::Pending;
 use super::lists::Lists;
 use super::need::{Counts, Published, Reading, Sample};
+use crate::cluster::jwts;
 use crate::cluster::observe::{self, Access};
 use crate::context::Context;
 use crate::jetstream::api::Js;
@@ -211,12 +212,11 @@ async fn system(
         return Err(starting());
     }
     let auth = &cluster.spec.auth;
-    let account = match (auth.mode, reference.account.as_str()) {
-        (AuthMode::None, _) => GLOBAL_ACCOUNT.to_owned(),
-        (AuthMode::Config, "") => {
-            auth.accounts.first().map(|account| account.name.clone()).unwrap_or_default()
-        }
-        (AuthMode::Config, named) => named.to_owned(),
+    let account = match (&auth.jwt, reference.account.as_str()) {
+        _ if auth.mode == AuthMode::None => GLOBAL_ACCOUNT.to_owned(),
+        (Some(jwt), named) => jwts::user(jwt, observed.jwts.as_ref(), named)?.account,
+        (None, "") => auth.accounts.first().map(|account| account.name.clone()).unwrap_or_default(),
+        (None, named) => named.to_owned(),
     };
     Ok((targets, context.sources.accounts.of(&identity.uid, &account)))
 }

@@ -4,8 +4,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crd::nats_account::Key;
 use crd::{CLUSTER_LABEL, NatsCluster};
 use futures::StreamExt;
+use futures::channel::mpsc;
 use futures::future::{Shared, join_all};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Secret, Service};
@@ -15,8 +17,9 @@ use kube::runtime::reflector::{ObjectRef, Store};
 use kube::runtime::watcher;
 use kube::{Resource, ResourceExt};
 
-use super::reconcile;
+use super::{files, reconcile, tenancy};
 use crate::context::Context;
+use crate::objects::identity::Identity;
 use crate::scope::{api, scopes};
 use crate::undecodable;
 
@@ -33,12 +36,34 @@ where
     F: Future<Output = ()> + Send + Sync + 'static,
     F::Output: Clone + Send + Sync,
 {
-    let scopes = scopes(&context.settings);
-    join_all(scopes.into_iter().map(|scope| run_in(Arc::clone(&context), scope, stop.clone()))).await;
+    let (mut senders, mut controllers) = (Vec::new(), Vec::new());
+    for scope in scopes(&context.settings) {
+        let (sender, woken) = mpsc::unbounded();
+        senders.push((scope.clone(), sender));
+        controllers.push(run_in(Arc::clone(&context), scope, woken, stop.clone()));
+    }
+    // An account may be in another scope than its cluster.
+    let wake = move |cluster: &Key| {
+        let is_watching =
+            |scope: &Option<String>| scope.as_ref().is_none_or(|name| *name == cluster.namespace);
+        for (_, sender) in senders.iter().filter(|(scope, _)| is_watching(scope)) {
+            if sender.unbounded_send(ObjectRef::new(&cluster.name).within(&cluster.namespace)).is_err() {
+                tracing::debug!(%cluster, "the controller has stopped");
+            }
+        }
+    };
+    tokio::select! {
+        _ = join_all(controllers) => {}
+        () = Box::pin(tenancy::watch::run(context, wake)) => {}
+    }
 }
 
-async fn run_in<F>(context: Arc<Context>, scope: Option<String>, stop: Shared<F>)
-where
+async fn run_in<F>(
+    context: Arc<Context>,
+    scope: Option<String>,
+    woken: mpsc::UnboundedReceiver<ObjectRef<Guarded>>,
+    stop: Shared<F>,
+) where
     F: Future<Output = ()> + Send + Sync + 'static,
     F::Output: Clone + Send + Sync,
 {
@@ -56,6 +81,7 @@ where
         .watches(api::<PartialObjectMeta<Secret>>(client, scope), everything, move |secret| {
             of_secret(&clusters, &secret)
         })
+        .reconcile_on(woken)
         .graceful_shutdown_on(stop)
         .run(
             |object, context| {
@@ -92,10 +118,18 @@ fn of_secret(clusters: &Store<Guarded>, secret: &PartialObjectMeta<Secret>) -> V
         .filter(|cluster| cluster.namespace() == namespace)
         .filter(|cluster| {
             labelled.as_ref() == Some(&cluster.name_any())
-                || cluster.0.as_ref().is_ok_and(|cluster| named_secrets(cluster).contains(name.as_str()))
+                || cluster.0.as_ref().is_ok_and(|cluster| {
+                    named_secrets(cluster).contains(name.as_str()) || mounts(cluster, &name)
+                })
         })
         .map(|cluster| ObjectRef::from_obj(cluster.as_ref()))
         .collect()
+}
+
+/// Whether the pods mount a Secret, which may be one that cert-manager writes.
+fn mounts(cluster: &NatsCluster, secret: &str) -> bool {
+    Identity::of(cluster)
+        .is_ok_and(|identity| files::tls(&identity, cluster).iter().any(|files| files.secret == secret))
 }
 
 /// Secrets that a spec names.
@@ -109,11 +143,8 @@ fn named_secrets(cluster: &NatsCluster) -> BTreeSet<&str> {
         names.extend(encryption.previous_key_secret_ref.as_ref().map(|reference| reference.name.as_str()));
     }
     names.extend(cluster.operator_certificate());
-    let tls = [
-        spec.clients.tls.as_ref().and_then(|tls| tls.secret.as_ref()),
-        spec.routes.tls.as_ref().and_then(|tls| tls.secret.as_ref()),
-    ];
-    names.extend(tls.into_iter().flatten().map(|secret| secret.name.as_str()));
+    names.extend(spec.auth.jwt.as_ref().map(|jwt| jwt.secret_name.as_str()));
+    names.extend(files::sources(cluster).filter_map(|(_, source)| Some(source.secret?.name.as_str())));
     names
 }
 

@@ -14,6 +14,9 @@ use crate::error::Error;
 
 /// Name of the operator's user in the system account.
 pub const OPERATOR_USER: &str = "myelin-operator";
+/// The bcrypt cost of generated passwords. They have at least 190 random bits, so a higher cost adds no protection
+/// and slows every login.
+pub const GENERATED_COST: u32 = 4;
 /// Characters of a generated password: more than 190 bits.
 const GENERATED_LENGTH: usize = 32;
 /// bcrypt looks at no more bytes than these.
@@ -30,8 +33,32 @@ pub fn manager_user(account: &str) -> String {
 /// Its password, which follows from the operator's own one: nothing more has to be kept, and one account's says nothing of another's.
 #[must_use]
 pub fn manager_password(operator_password: &str, account: &str) -> String {
-    let mut text = String::new();
-    for byte in digest(&["manager", operator_password, account]) {
+    hex(&digest(&["manager", operator_password, account]))
+}
+
+/// The cluster's secrets from which all generated credentials are derived.
+#[derive(Clone)]
+pub struct Seeds {
+    /// The operator's own password.
+    pub password: String,
+    /// The seed of bcrypt salts.
+    pub salt: String,
+}
+
+impl Seeds {
+    /// The key material of one set of credentials of a NatsUser. Deriving it means that the operator never trusts
+    /// the content of a Secret in a tenant's namespace, and can restore that Secret.
+    #[must_use]
+    pub fn user_key(&self, uid: &str, id: &str) -> [u8; 32] {
+        digest(&["user", &self.password, uid, id])
+    }
+}
+
+/// Lower-case hexadecimal digits.
+#[must_use]
+pub fn hex(bytes: &[u8]) -> String {
+    let mut text = String::with_capacity(bytes.len() * 2);
+    for byte in bytes {
         text.push_str(&format!("{byte:02x}"));
     }
     text

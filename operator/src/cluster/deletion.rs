@@ -71,7 +71,9 @@ async fn delete_children(pass: &Pass<'_>) -> Result<(), Error> {
     }
     writer.delete::<ConfigMap>(identity, &identity.authority_bundle()).await?;
     let mut names = vec![identity.config()];
-    names.extend([files::CLIENTS, files::ROUTES].map(|listener| identity.certificate(listener)));
+    names.extend(
+        [files::CLIENTS, files::ROUTES, files::WEBSOCKET].map(|listener| identity.certificate(listener)),
+    );
     if !identity.retains() {
         names.extend([identity.authority(), identity.operator()]);
     }

@@ -1,7 +1,7 @@
 //! Where configuration and certificates lie inside a pod, and which Secrets they come from.
 
 use crd::NatsCluster;
-use crd::nats_cluster::listeners::TlsSecret;
+use crd::nats_cluster::listeners::CertificateSource;
 use k8s_openapi::api::core::v1::PodSpec;
 
 use crate::objects::identity::Identity;
@@ -16,6 +16,10 @@ pub const SERVER_CONFIG: &str = "server.conf";
 pub const CLIENTS: &str = "clients";
 /// Listener of routes.
 pub const ROUTES: &str = "routes";
+/// Listener of WebSocket clients.
+pub const WEBSOCKET: &str = "websocket";
+/// The keys that sign ServiceAccount tokens: the key in the configuration Secret, and the file below [`FOLDER`].
+pub const TOKEN_KEYS: &str = "jwks.json";
 
 /// The certificate of one listener: which Secret, and which of its keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,19 +61,25 @@ impl TlsFiles {
     }
 }
 
+/// The listeners that use TLS, in a fixed order, with the source of each certificate.
+pub fn sources(cluster: &NatsCluster) -> impl Iterator<Item = (&'static str, CertificateSource<'_>)> {
+    let spec = &cluster.spec;
+    [
+        (CLIENTS, spec.client_certificate()),
+        (ROUTES, spec.route_certificate()),
+        (WEBSOCKET, spec.websocket_certificate()),
+    ]
+    .into_iter()
+    .filter_map(|(listener, source)| Some((listener, source?)))
+}
+
 /// Certificates that the servers of a cluster need, in a fixed order.
 #[must_use]
 pub fn tls(identity: &Identity, cluster: &NatsCluster) -> Vec<TlsFiles> {
-    let mut files = Vec::new();
-    if let Some(tls) = &cluster.spec.clients.tls {
-        // Without verification the authority is not needed, and a Secret need not hold one.
-        files.push(listener(identity, CLIENTS, tls.secret.as_ref(), tls.verify));
-    }
-    let routes = cluster.spec.routes.tls.as_ref();
-    if !routes.is_some_and(|tls| tls.disabled) {
-        files.push(listener(identity, ROUTES, routes.and_then(|tls| tls.secret.as_ref()), true));
-    }
-    files
+    let verifies_clients = cluster.spec.clients.tls.as_ref().is_some_and(|tls| tls.verify);
+    // Without verification the CA is not needed, and a Secret need not hold one.
+    let verifies = |name| name == ROUTES || (name == CLIENTS && verifies_clients);
+    sources(cluster).map(|(name, source)| listener(identity, name, source, verifies(name))).collect()
 }
 
 /// The certificate and key that a pod mounts for a listener. The CA is omitted.
@@ -100,10 +110,10 @@ fn file(listener: &str, name: &str) -> String {
 fn listener(
     identity: &Identity,
     listener: &'static str,
-    secret: Option<&TlsSecret>,
+    source: CertificateSource<'_>,
     verify: bool,
 ) -> TlsFiles {
-    match secret {
+    match source.secret {
         Some(secret) => TlsFiles {
             listener,
             secret: secret.name.clone(),
@@ -114,8 +124,11 @@ fn listener(
         },
         None => TlsFiles {
             listener,
-            secret: identity.certificate(listener),
-            builtin: true,
+            secret: match source.cert_manager {
+                Some(_) => identity.managed_certificate(listener),
+                None => identity.certificate(listener),
+            },
+            builtin: source.cert_manager.is_none(),
             cert_key: "tls.crt".to_owned(),
             key_key: "tls.key".to_owned(),
             ca_key: verify.then(|| "ca.crt".to_owned()),

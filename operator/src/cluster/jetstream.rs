@@ -6,7 +6,7 @@ use crd::common::Size;
 use crd::nats_cluster::jetstream::{AccountJetStream, Limits};
 use crd::nats_cluster::sizes::{Sizes, bytes};
 
-use super::render::duration;
+use super::entries::duration;
 use crate::error::Error;
 use crate::objects::storage::FOLDER;
 

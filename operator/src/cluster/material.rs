@@ -4,25 +4,22 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crd::NatsCluster;
-use crd::nats_cluster::auth::AuthMode;
 use k8s_openapi::api::core::v1::Secret;
 use k8s_openapi::jiff::Timestamp;
 use kube::{Api, ResourceExt};
 
-use super::credentials::{self, OPERATOR_USER, manager_password, manager_user, without_line_end};
-use super::files::{self, TlsFiles};
+use super::credentials::{
+    self, GENERATED_COST, OPERATOR_USER, Seeds, manager_password, manager_user, without_line_end,
+};
+use super::files::TlsFiles;
 use super::observe::Observed;
 use super::render::{self, Login, RouteLogin};
-use super::tls::{self, KeyedCertificate};
+use super::{auth, certificates, jwts, token_keys};
 use crate::context::Context;
 use crate::error::Error;
 use crate::nats::trust;
 use crate::objects::identity::{Identity, prune_protection};
 use crate::objects::secrets::{self, text};
-
-/// The bcrypt cost for the operator's own users. Their passwords have 190 random bits, so a higher cost adds no
-/// protection, and every reconcile logs in to every server.
-const GENERATED_PASSWORD_COST: u32 = 4;
 
 /// Everything secret that the configuration needs.
 pub struct Material {
@@ -30,13 +27,19 @@ pub struct Material {
     pub operator: Login,
     /// bcrypt of each user's password.
     pub passwords: BTreeMap<String, String>,
+    /// The secrets from which generated credentials are derived.
+    pub seeds: Seeds,
+    /// JWTs and the token issuer. The NatsAccounts are added once they are planned.
+    pub auth: auth::Sources,
+    /// The keys that sign ServiceAccount tokens, as a JWKS.
+    pub token_keys: Option<String>,
     /// Login of routes.
     pub routes: Option<RouteLogin>,
     /// Where certificates lie.
     pub tls: Vec<TlsFiles>,
-    /// Hash of the certificates' content.
+    /// Hash of the certificates and token keys.
     pub certificates_hash: String,
-    /// The authority's certificate, when there is an authority.
+    /// The certificates of the built-in CA, if a listener uses it.
     pub authority: Option<String>,
     /// Keys of encryption at rest: the present one and the one before.
     pub store_keys: (Option<String>, Option<String>),
@@ -54,24 +57,32 @@ pub async fn gather(
     now: Timestamp,
 ) -> Result<Material, Error> {
     let operator = operator_secret(context, identity, observed).await?;
-    let authority = issue_certificates(context, identity, observed, now).await?;
+    let authority = certificates::issue(context, identity, cluster, observed, now).await?;
     let field = |key: &str| text(&operator, key).ok_or_else(|| missing(&operator.name_any(), key));
     let (user, password, seed) = (field("username")?, field("password")?, field("salt")?);
     let mut plain = user_passwords(context, identity, cluster).await?;
-    if cluster.spec.auth.mode == AuthMode::Config {
-        for account in &cluster.spec.auth.accounts {
-            plain.insert(manager_user(&account.name), manager_password(&password, &account.name));
-        }
+    for account in auth::inline_accounts(cluster) {
+        plain.insert(manager_user(account), manager_password(&password, account));
     }
+    let seeds = Seeds { password: password.clone(), salt: seed.clone() };
     plain.insert(user.clone(), password);
     let mut passwords = hash_all(context, seed, plain).await?;
     let hash = passwords.remove(&user).ok_or(Error::Incomplete("the operator's password"))?;
     check_operator_certificate(cluster, observed)?;
     protect_retained(context, identity, observed).await?;
-    let certificates_hash = certificates_hash(observed)?;
+    let keys = token_keys::current(context, cluster, observed).await?;
+    let certificates_hash = files_hash(observed, keys.as_ref().map(|keys| keys.text.as_str()))?;
+    let auth = auth::Sources {
+        jwt: jwts::trust(cluster, observed.jwts.as_ref())?,
+        issuer: keys.as_ref().map(|keys| keys.issuer.clone()),
+        ..auth::Sources::default()
+    };
     Ok(Material {
         operator: Login { user, hash },
         passwords,
+        seeds,
+        auth,
+        token_keys: keys.map(|keys| keys.text),
         routes: route_login(context, identity, cluster).await?,
         tls: observed.certificates.iter().map(|(files, _)| files.clone()).collect(),
         certificates_hash,
@@ -127,76 +138,6 @@ async fn operator_secret(
     Ok(created)
 }
 
-/// Makes the authority and the certificates that it has to issue. Returns the authority's certificate.
-async fn issue_certificates(
-    context: &Context,
-    identity: &Identity,
-    observed: &mut Observed,
-    now: Timestamp,
-) -> Result<Option<String>, Error> {
-    if !observed.certificates.iter().any(|(files, _)| files.builtin) {
-        return Ok(None);
-    }
-    let authority = authority(context, identity, observed, now).await?;
-    let domain = &context.settings.cluster_domain;
-    for (files, secret) in observed.certificates.iter_mut().filter(|(files, _)| files.builtin) {
-        let names = names(identity, files.listener, domain);
-        let current = secret.as_ref().and_then(|secret| text(secret, "tls.crt"));
-        let signed_by = secret.as_ref().and_then(|secret| text(secret, "ca.crt"));
-        let keep = current.is_some_and(|pem| !tls::needs_renewal(&pem, &names, now))
-            && signed_by.as_deref() == Some(authority.certificate.as_str());
-        if keep {
-            continue;
-        }
-        let issued = tls::issue(&authority, &names, now)?;
-        let wanted = secrets::certificate(
-            identity,
-            files.listener,
-            &issued.certificate,
-            &issued.key,
-            &authority.certificate,
-        );
-        *secret = Some(context.writer.apply(&identity.namespace, &wanted).await?);
-    }
-    Ok(Some(authority.certificate))
-}
-
-async fn authority(
-    context: &Context,
-    identity: &Identity,
-    observed: &mut Observed,
-    now: Timestamp,
-) -> Result<KeyedCertificate, Error> {
-    if observed.authority.is_none() {
-        let made = tls::new_authority(&identity.name, now)?;
-        let fresh = secrets::authority(identity, &made.certificate, &made.key);
-        observed.authority = Some(context.writer.create(&identity.namespace, &fresh).await?);
-    }
-    let secret = observed.authority.as_ref().ok_or(Error::Incomplete("certificate authority"))?;
-    let field = |key: &str| text(secret, key).ok_or_else(|| missing(&identity.authority(), key));
-    Ok(KeyedCertificate { certificate: field("tls.crt")?, key: field("tls.key")? })
-}
-
-/// Names that the certificate of a listener is for.
-#[must_use]
-pub fn names(identity: &Identity, listener: &str, domain: &str) -> Vec<String> {
-    let namespace = &identity.namespace;
-    let headless = identity.headless();
-    let mut names =
-        vec![format!("*.{headless}.{namespace}.svc"), format!("*.{headless}.{namespace}.svc.{domain}")];
-    if listener == files::CLIENTS {
-        let name = &identity.name;
-        names.extend([
-            name.clone(),
-            format!("{name}.{namespace}"),
-            format!("{name}.{namespace}.svc"),
-            format!("{name}.{namespace}.svc.{domain}"),
-            "localhost".to_owned(),
-        ]);
-    }
-    names
-}
-
 /// The passwords of all users, as they lie in their Secrets.
 async fn user_passwords(
     context: &Context,
@@ -204,7 +145,7 @@ async fn user_passwords(
     cluster: &NatsCluster,
 ) -> Result<BTreeMap<String, String>, Error> {
     let mut passwords = BTreeMap::new();
-    if cluster.spec.auth.mode != AuthMode::Config {
+    if !cluster.spec.auth.mode.has_users() {
         return Ok(passwords);
     }
     let api: Api<Secret> = Api::namespaced(context.client.clone(), &identity.namespace);
@@ -240,7 +181,7 @@ async fn hash_all(
         plain
             .into_iter()
             .map(|(user, password)| {
-                let cost = if user.starts_with(OPERATOR_USER) { GENERATED_PASSWORD_COST } else { cost };
+                let cost = if user.starts_with(OPERATOR_USER) { GENERATED_COST } else { cost };
                 let hash = hasher.hash(&seed, &user, &password, cost)?;
                 Ok((user, hash))
             })
@@ -297,7 +238,7 @@ async fn store_keys(
 }
 
 /// Hash of every file that servers read beside the configuration itself.
-fn certificates_hash(observed: &Observed) -> Result<String, Error> {
+fn files_hash(observed: &Observed, token_keys: Option<&str>) -> Result<String, Error> {
     let mut parts = Vec::new();
     for (files, secret) in &observed.certificates {
         let Some(secret) = secret else {
@@ -315,6 +256,6 @@ fn certificates_hash(observed: &Observed) -> Result<String, Error> {
         parts.extend([chain, key]);
         parts.extend(authority);
     }
-    let parts: Vec<&str> = parts.iter().map(String::as_str).collect();
+    let parts: Vec<&str> = parts.iter().map(String::as_str).chain(token_keys).collect();
     Ok(render::hash(&parts))
 }

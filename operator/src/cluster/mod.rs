@@ -1,15 +1,21 @@
 //! The controller of `NatsCluster`: observe, decide, apply, report.
 
 pub mod additional;
+pub mod auth;
+pub mod ca;
+pub mod certificates;
 pub mod config_check;
 pub mod controller;
 pub mod credentials;
 pub mod deletion;
+pub mod entries;
 pub mod facts;
 pub mod files;
 pub mod jetstream;
+pub mod jwts;
 pub mod limits;
 pub mod material;
+pub mod network;
 pub mod observe;
 pub mod pass;
 pub mod raft;
@@ -23,6 +29,8 @@ pub mod rollout;
 pub mod scale;
 pub mod status;
 pub mod storage;
+pub mod tenancy;
 pub mod tls;
+pub mod token_keys;
 pub mod verdict;
 pub mod zones;

@@ -15,6 +15,7 @@ use rustls::pki_types::ServerName;
 
 use super::facts::Server;
 use super::files::{self, TlsFiles};
+use super::jwts;
 use super::raft::health::Health;
 use super::rejection;
 use super::storage::Claim;
@@ -67,6 +68,10 @@ pub struct Observed {
     pub claims: Vec<Claim>,
     /// The Secret with the operator's own client certificate, if the spec names one and it exists.
     pub operator_certificate: Option<Secret>,
+    /// The Secret that `auth.jwt` names, if it exists.
+    pub jwts: Option<Secret>,
+    /// The ServiceAccount token keys that were last written.
+    pub token_keys: Option<String>,
     /// Raft health, once the servers of a replicated JetStream cluster have been queried.
     pub raft: Option<Health>,
     /// Why a missing pod cannot be created.
@@ -98,6 +103,14 @@ impl Observed {
     pub fn claims_in_use(&self, wanted: i32) -> Vec<Claim> {
         let is_used = |claim: &&Claim| claim.ordinal().is_some_and(|at| at < wanted.max(self.size()));
         self.claims.iter().filter(is_used).cloned().collect()
+    }
+
+    /// The CA certificates that clients should trust, if the client listener's Secret has them.
+    #[must_use]
+    pub fn client_ca(&self, cluster: &NatsCluster) -> Option<String> {
+        let key = cluster.spec.client_certificate()?.secret.map_or("ca.crt", |secret| &secret.ca_key);
+        let (_, secret) = self.certificates.iter().find(|(files, _)| files.listener == files::CLIENTS)?;
+        text(secret.as_ref()?, key).filter(|pem| !pem.is_empty())
     }
 
     /// The certificate chain of the client listener, when it is encrypted.
@@ -152,11 +165,13 @@ pub async fn objects(client: &Client, identity: &Identity, cluster: &NatsCluster
         Some(name) => secrets.get_opt(name).await?,
         None => None,
     };
+    let jwts = match &cluster.spec.auth.jwt {
+        Some(jwt) => secrets.get_opt(&jwt.secret_name).await?,
+        None => None,
+    };
+    let token_keys = config.as_ref().and_then(|secret| text(secret, files::TOKEN_KEYS));
     let config = config.as_ref().and_then(stored);
-    let prefix = format!("{VOLUME}-{}-", identity.name);
-    let mut claims: Vec<Claim> =
-        claims.items.iter().map(Claim::of).filter(|claim| claim.name.starts_with(&prefix)).collect();
-    claims.sort_by(|one, other| one.name.cmp(&other.name));
+    let claims = claims_of(identity, &claims.items);
     for server in &mut servers {
         server.name.insert_str(0, &cluster.spec.server_name_prefix);
         // A pod that was never scheduled does not hold its PVC back.
@@ -175,8 +190,18 @@ pub async fn objects(client: &Client, identity: &Identity, cluster: &NatsCluster
         service,
         claims,
         operator_certificate,
+        jwts,
+        token_keys,
         raft: None,
     })
+}
+
+fn claims_of(identity: &Identity, listed: &[PersistentVolumeClaim]) -> Vec<Claim> {
+    let prefix = format!("{VOLUME}-{}-", identity.name);
+    let mut claims: Vec<Claim> =
+        listed.iter().map(Claim::of).filter(|claim| claim.name.starts_with(&prefix)).collect();
+    claims.sort_by(|one, other| one.name.cmp(&other.name));
+    claims
 }
 
 async fn retired_certificates(
@@ -214,8 +239,7 @@ fn stored(secret: &Secret) -> Option<Stored> {
 pub struct Access {
     identity: Identity,
     port: u16,
-    user: String,
-    password: String,
+    login: Login,
     tls: Option<Arc<ClientConfig>>,
     /// For the pods that mount a retired certificate. The rollout cannot replace them without their reports.
     retired: Vec<(TlsFiles, Arc<ClientConfig>)>,
@@ -237,6 +261,10 @@ impl Access {
         };
         let (Some(user), Some(password)) = (text(operator, "username"), text(operator, "password")) else {
             return Ok(None);
+        };
+        let login = match &cluster.spec.auth.jwt {
+            Some(jwt) => jwts::user(jwt, observed.jwts.as_ref(), &cluster.spec.auth.system_account)?.login,
+            None => Login::Password { user, password },
         };
         let own = observed.operator_certificate.as_ref();
         let own = own.and_then(|own| text(own, "tls.crt").zip(text(own, "tls.key")));
@@ -266,8 +294,7 @@ impl Access {
         Ok(Some(Self {
             identity: identity.clone(),
             port: u16::try_from(cluster.spec.clients.port).unwrap_or_default(),
-            user,
-            password,
+            login,
             tls,
             retired: retired.collect(),
             restart_hash: config.restart_hash.clone(),
@@ -291,7 +318,7 @@ impl Access {
         Some(Target {
             address: SocketAddr::new(ip, server.client_port.unwrap_or(self.port)),
             tls,
-            login: Login::Password { user: self.user.clone(), password: self.password.clone() },
+            login: self.login.clone(),
             timeout: REQUEST_TIMEOUT,
         })
     }

@@ -1,5 +1,7 @@
 //! The input and the result of one reconcile of a NatsCluster.
 
+use std::collections::BTreeMap;
+
 use crd::NatsCluster;
 use crd::nats_cluster::jetstream::Volume;
 use k8s_openapi::api::core::v1::ObjectReference;
@@ -91,6 +93,10 @@ pub struct Outcome {
     pub growth: Option<storage::Growth>,
     /// Whether the StatefulSet is being recreated.
     pub recreating: bool,
+    /// The NatsAccounts in the configuration that was written, by NATS account name.
+    pub accounts: Option<BTreeMap<String, String>>,
+    /// When a credential rotation needs the next reconcile.
+    pub wake_at: Option<Timestamp>,
     /// Why the reconcile ended early.
     pub error: Option<Error>,
 }

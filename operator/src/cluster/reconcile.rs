@@ -20,6 +20,8 @@ use super::raft::membership::Change;
 use super::render::{self, Rendered};
 use super::rollout::plan::{self, Rollout, Step};
 use super::scale::{self, Scale};
+use super::tenancy::{self, plan::Plan};
+use super::{ca, network};
 use super::{config_check, deletion, jetstream, reload, replication, status, storage, zones};
 use super::{facts, files, limits};
 use crate::context::Context;
@@ -34,6 +36,8 @@ use crate::objects::{policies, secrets, services, stateful_set};
 const IDLE: Duration = Duration::from_secs(30);
 /// Pause between passes while something is under way that no watch reports.
 const BUSY: Duration = Duration::from_secs(2);
+/// The shortest pause between two steps of a credential rotation.
+const ROTATION_STEP: Duration = Duration::from_millis(500);
 /// Interval at which a blocked scale-down checks whether the streams fit now.
 const BLOCKED: Duration = Duration::from_secs(10);
 
@@ -91,8 +95,9 @@ async fn run(cached: &NatsCluster, context: &Context) -> Result<Action, Error> {
     ask(&pass, &mut observed).await;
     observed.raft = replication::assess(&pass, &observed);
     let mut outcome = Outcome::default();
+    let mut tenants = None;
     if !cluster.paused()
-        && let Err(error) = advance(&pass, &mut observed, &mut outcome).await
+        && let Err(error) = Box::pin(advance(&pass, &mut observed, &mut outcome, &mut tenants)).await
     {
         if matches!(error, Error::Stopped(_)) {
             return Err(error);
@@ -105,6 +110,7 @@ async fn run(cached: &NatsCluster, context: &Context) -> Result<Action, Error> {
             });
         }
     }
+    Box::pin(tenancy::report::publish(&pass, &observed, tenants, &mut outcome)).await?;
     report(&pass, &observed, outcome).await
 }
 
@@ -120,12 +126,20 @@ async fn ask(pass: &Pass<'_>, observed: &mut Observed) {
     }
 }
 
-/// Brings the cluster one step closer to its spec.
-async fn advance(pass: &Pass<'_>, observed: &mut Observed, outcome: &mut Outcome) -> Result<(), Error> {
+/// Brings the cluster one step closer to its spec. Sets `tenants` once their configuration is written.
+async fn advance(
+    pass: &Pass<'_>,
+    observed: &mut Observed,
+    outcome: &mut Outcome,
+    tenants: &mut Option<Plan>,
+) -> Result<(), Error> {
     let spec = &pass.cluster.spec;
     validate::validate(spec)?;
     outcome.growth = grow(pass, observed).await?;
-    let material = material::gather(pass.context, pass.identity, pass.cluster, observed, pass.now).await?;
+    let mut material =
+        material::gather(pass.context, pass.identity, pass.cluster, observed, pass.now).await?;
+    let plan = tenancy::prepare(pass, observed, &material.seeds).await?;
+    material.auth.accounts = plan.blocks();
     let (mut size, mut change) = replication::plan(pass, observed);
     // A founding server must not wait for routes to pods that will only be created once it has founded.
     let planned = if change == Some(Change::Bootstrap) { size } else { spec.replicas.max(size) };
@@ -147,6 +161,8 @@ async fn advance(pass: &Pass<'_>, observed: &mut Observed, outcome: &mut Outcome
     outcome.membership = change;
     budget(pass, observed, size, shrinking).await?;
     let applied = apply(pass, observed, &material, (&rendered, &wanted, &scale)).await?;
+    *tenants = Some(plan);
+    network::apply(pass, spec.replicas.max(scale.replicas)).await?;
     outcome.revision = applied.as_ref().and_then(current_revision);
     outcome.recreating = applied.is_none();
     outcome.scale = Some(scale);
@@ -163,7 +179,8 @@ async fn advance(pass: &Pass<'_>, observed: &mut Observed, outcome: &mut Outcome
     {
         return Ok(());
     }
-    reload_servers(pass, observed, &wanted, outcome).await
+    reload_servers(pass, observed, &wanted, outcome).await?;
+    ca::advance(pass, observed, &wanted.hash).await
 }
 
 /// Renders the configuration and finds out whether the change to it needs new processes.
@@ -180,6 +197,7 @@ fn configuration(
         cluster_domain: &pass.context.settings.cluster_domain,
         operator: &material.operator,
         passwords: &material.passwords,
+        auth: &material.auth,
         routes: material.routes.as_ref(),
         tls: &material.tls,
         certificates_hash: &material.certificates_hash,
@@ -188,6 +206,7 @@ fn configuration(
     let options = config_check::load(&rendered.text)?;
     let mut layout = files::layout(&material.tls);
     layout.extend(pass.cluster.zone_tag().map(|_| files::SERVER_CONFIG));
+    layout.extend(material.token_keys.as_ref().map(|_| files::TOKEN_KEYS));
     let (restart_fields, base) = match &observed.config {
         // Stored next to the text it belongs to, so that a pass that dies in between loses nothing.
         Some(stored) => {
@@ -265,7 +284,11 @@ async fn apply(
         Some(chain) => trust::remember(&chain, known)?,
         None => String::new(),
     };
-    let config = secrets::config(identity, &rendered.text, &known, (&wanted.hash, &wanted.restart_hash));
+    let mut config = secrets::config(identity, &rendered.text, &known, (&wanted.hash, &wanted.restart_hash));
+    // Outdated pods still mount the keys after ServiceAccount login is turned off.
+    if let Some(keys) = material.token_keys.as_ref().or(observed.token_keys.as_ref()) {
+        config.data.get_or_insert_default().extend(secrets::data([(files::TOKEN_KEYS, keys)]));
+    }
     writer.apply(namespace, &config).await?;
     writer.apply(namespace, &services::headless(identity, cluster)).await?;
     writer.apply(namespace, &services::client(identity, cluster)).await?;
@@ -457,6 +480,9 @@ async fn report(pass: &Pass<'_>, observed: &Observed, outcome: Outcome) -> Resul
             events::publish(pass.context, pass.cluster, &event).await;
         }
     }
+    let idle = outcome.wake_at.map_or(IDLE, |at| {
+        Duration::try_from(at.duration_since(pass.now)).unwrap_or_default().clamp(ROTATION_STEP, IDLE)
+    });
     match outcome.error {
         Some(error) if error.stalled_reason().is_none() => Err(error),
         Some(_) => Ok(Action::requeue(IDLE)),
@@ -471,7 +497,7 @@ async fn report(pass: &Pass<'_>, observed: &Observed, outcome: Outcome) -> Resul
             Ok(Action::requeue(BLOCKED))
         }
         None if outcome.membership.is_some() => Ok(Action::requeue(BUSY)),
-        None if status::is_settled(&status) => Ok(Action::requeue(IDLE)),
+        None if status::is_settled(&status) => Ok(Action::requeue(idle)),
         None => Ok(Action::requeue(BUSY)),
     }
 }

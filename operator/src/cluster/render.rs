@@ -4,42 +4,20 @@ use std::collections::BTreeMap;
 
 use config::lang::{self, Value};
 use crd::NatsCluster;
-use crd::common::{Duration, Size};
-use crd::nats_cluster::auth::{Account, AuthMode, Permissions, SubjectRules, User};
-use crd::nats_cluster::validate::{SpecError, bytes};
+use crd::common::Size;
+use crd::nats_cluster::validate::bytes;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use sha2::{Digest, Sha256};
 
-use super::credentials::manager_user;
-use super::files::{CLIENTS, ROUTES, SERVER_CONFIG, TlsFiles};
-use super::{additional, jetstream};
+use super::entries::duration;
+use super::files::{CLIENTS, ROUTES, SERVER_CONFIG, TlsFiles, WEBSOCKET};
+use super::{additional, auth, jetstream};
 use crate::error::Error;
-use crate::nats::system::{self, HASH_KEY, INBOX_PREFIX};
+use crate::nats::system::HASH_KEY;
 use crate::objects::identity::Identity;
 
 /// Hex digits of a hash that are kept: enough that two configurations of one cluster never meet.
 const HASH_LENGTH: usize = 16;
-/// Where the operator's requests go.
-const SYSTEM_REQUESTS: &str = "$SYS.REQ.SERVER.>";
-/// What the operator's user of an account may ask.
-const MANAGER_REQUESTS: [&str; 16] = [
-    "$JS.API.INFO",
-    "$JS.API.STREAM.CREATE.*",
-    "$JS.API.STREAM.UPDATE.*",
-    "$JS.API.STREAM.INFO.*",
-    "$JS.API.STREAM.DELETE.*",
-    "$JS.API.STREAM.NAMES",
-    "$JS.API.STREAM.LIST",
-    "$JS.API.STREAM.LEADER.STEPDOWN.*",
-    "$JS.API.CONSUMER.CREATE.>",
-    "$JS.API.CONSUMER.DURABLE.CREATE.>",
-    "$JS.API.CONSUMER.INFO.>",
-    "$JS.API.CONSUMER.DELETE.>",
-    "$JS.API.CONSUMER.LIST.*",
-    "$JS.API.CONSUMER.NAMES.*",
-    "$JS.API.CONSUMER.PAUSE.>",
-    "$SRV.STATS.>",
-];
 
 /// A user name and its password as it may stand in a configuration.
 #[derive(Clone, PartialEq, Eq)]
@@ -69,6 +47,8 @@ pub struct Inputs<'a> {
     pub operator: &'a Login,
     /// bcrypt of each user's password by user name, the operator's own among them.
     pub passwords: &'a BTreeMap<String, String>,
+    /// NatsAccounts, JWTs and the token issuer.
+    pub auth: &'a auth::Sources,
     /// Login of routes.
     pub routes: Option<&'a RouteLogin>,
     /// Where each listener's certificate lies.
@@ -100,7 +80,14 @@ pub fn render(identity: &Identity, cluster: &NatsCluster, inputs: &Inputs<'_>) -
     if let Some(block) = jetstream::block(cluster, inputs.jetstream)? {
         root.insert("jetstream", block);
     }
-    accounts(&mut root, cluster, inputs)?;
+    let logins = auth::Inputs {
+        operator: (&inputs.operator.user, &inputs.operator.hash),
+        passwords: inputs.passwords,
+        is_replicated: inputs.jetstream.is_some() && inputs.servers > 1,
+        sources: inputs.auth,
+    };
+    auth::render(&mut root, cluster, &logins)?;
+    websocket(&mut root, cluster, inputs)?;
     lame_duck(&mut root, cluster)?;
     if let Some(extra) = &cluster.spec.additional_config {
         additional::merge(&mut root, extra, cluster.spec.allow_overrides)?;
@@ -159,6 +146,37 @@ fn listeners(root: &mut Value, cluster: &NatsCluster, inputs: &Inputs<'_>) -> Re
         tls.insert("handshake_first", true);
     }
     root.insert("tls", tls);
+    Ok(())
+}
+
+fn websocket(root: &mut Value, cluster: &NatsCluster, inputs: &Inputs<'_>) -> Result<(), Error> {
+    let Some(settings) = &cluster.spec.websocket else { return Ok(()) };
+    let mut block = Value::from([("port", settings.port)]);
+    match find(inputs.tls, WEBSOCKET) {
+        Some(files) => block.insert("tls", certificate(files)),
+        None => block.insert("no_tls", true),
+    };
+    for (name, is_set) in [("same_origin", settings.same_origin), ("compression", settings.compression)] {
+        if is_set {
+            block.insert(name, true);
+        }
+    }
+    if !settings.allowed_origins.is_empty() {
+        block.insert("allowed_origins", settings.allowed_origins.clone());
+    }
+    if let Some(name) = &settings.jwt_cookie {
+        block.insert("jwt_cookie", name);
+    }
+    if let Some(timeout) = &settings.handshake_timeout {
+        block.insert("handshake_timeout", duration("websocket.handshakeTimeout", timeout)?);
+    }
+    // External access turns advertising on, and browsers cannot reach the pod addresses that are the default.
+    let external = cluster.spec.external_access.as_ref();
+    let public = external.map(|external| format!("{}:{}", external.domain, settings.port));
+    if let Some(address) = settings.advertise.clone().or(public) {
+        block.insert("advertise", address);
+    }
+    root.insert("websocket", block);
     Ok(())
 }
 
@@ -232,7 +250,7 @@ fn routes(identity: &Identity, cluster: &NatsCluster, inputs: &Inputs<'_>) -> Re
     block.insert("name", cluster.cluster_name());
     block.insert("port", settings.port);
     block.insert("pool_size", settings.pool_size);
-    if settings.no_advertise {
+    if settings.no_advertise && cluster.spec.external_access.is_none() {
         block.insert("no_advertise", true);
     }
     if !settings.accounts.is_empty() {
@@ -274,146 +292,9 @@ fn percent_encode(text: &str) -> String {
     utf8_percent_encode(text, ESCAPED).to_string()
 }
 
-fn accounts(root: &mut Value, cluster: &NatsCluster, inputs: &Inputs<'_>) -> Result<(), Error> {
-    let auth = &cluster.spec.auth;
-    root.insert("system_account", &auth.system_account);
-    let mut block = Value::map();
-    block.insert(auth.system_account.clone(), system_account(&auth.system_users, inputs)?);
-    // Without users outside the system account a server asks nobody for a password: that is what None means.
-    if auth.mode == AuthMode::Config {
-        for account in &auth.accounts {
-            block.insert(account.name.clone(), self::account(cluster, account, inputs)?);
-        }
-    }
-    root.insert("accounts", block);
-    if let Some(user) = &cluster.spec.clients.no_auth_user {
-        root.insert("no_auth_user", user);
-    }
-    Ok(())
-}
-
-/// An account with its users, and the one by which the operator looks after its streams.
-fn account(cluster: &NatsCluster, account: &Account, inputs: &Inputs<'_>) -> Result<Value, Error> {
-    let mut users =
-        account.users.iter().map(|user| user_entry(user, inputs)).collect::<Result<Vec<_>, _>>()?;
-    users.push(manager(&account.name, inputs)?);
-    let mut block = Value::from([("users", users)]);
-    if cluster.jetstream().is_some()
-        && let Some(jetstream) = jetstream::account(account.jetstream.as_ref())?
-    {
-        block.insert("jetstream", jetstream);
-    }
-    Ok(block)
-}
-
-/// The operator's user in an account: it may look after streams and consumers and ask services for their figures, and neither
-/// read nor write a message.
-fn manager(account: &str, inputs: &Inputs<'_>) -> Result<Value, Error> {
-    let user = manager_user(account);
-    let Some(hash) = inputs.passwords.get(&user) else {
-        return Err(Error::Password { user, problem: "was not generated".to_owned() });
-    };
-    let mut permissions = Value::map();
-    permissions.insert("publish", Value::from([("allow", MANAGER_REQUESTS.to_vec())]));
-    let subscribe = vec!["$JS.EVENT.ADVISORY.>".to_owned(), format!("{INBOX_PREFIX}.>")];
-    permissions.insert("subscribe", Value::from([("allow", subscribe)]));
-    let mut entry = Value::map();
-    entry.insert("user", user);
-    entry.insert("password", hash.as_str());
-    entry.insert("permissions", permissions);
-    Ok(entry)
-}
-
-/// The system account, with the operator's restricted user and the users from the spec.
-fn system_account(others: &[User], inputs: &Inputs<'_>) -> Result<Value, Error> {
-    let operator = inputs.operator;
-    let mut requests = vec![SYSTEM_REQUESTS];
-    if inputs.jetstream.is_some() && inputs.servers > 1 {
-        requests.extend([system::EVACUATE, system::REMOVE, system::STEP_DOWN, system::RESCUE]);
-    }
-    let mut permissions = Value::map();
-    permissions.insert("publish", Value::from([("allow", requests)]));
-    permissions.insert("subscribe", Value::from([("allow", vec![format!("{INBOX_PREFIX}.>")])]));
-    let mut user = Value::map();
-    user.insert("user", operator.user.as_str());
-    user.insert("password", operator.hash.as_str());
-    user.insert("permissions", permissions);
-    let mut users = vec![user];
-    for other in others {
-        users.push(user_entry(other, inputs)?);
-    }
-    Ok(Value::from([("users", users)]))
-}
-
-fn user_entry(user: &User, inputs: &Inputs<'_>) -> Result<Value, Error> {
-    let Some(hash) = inputs.passwords.get(&user.name) else {
-        return Err(Error::Password { user: user.name.clone(), problem: "was not read".to_owned() });
-    };
-    let mut entry = Value::map();
-    entry.insert("user", user.name.as_str());
-    entry.insert("password", hash.as_str());
-    if let Some(granted) = &user.permissions {
-        entry.insert("permissions", permissions(granted)?);
-    }
-    Ok(entry)
-}
-
-fn permissions(granted: &Permissions) -> Result<Value, Error> {
-    let mut block = Value::map();
-    if let Some(rules) = &granted.publish {
-        block.insert("publish", subject_rules(rules));
-    }
-    if let Some(rules) = &granted.subscribe {
-        block.insert("subscribe", subject_rules(rules));
-    }
-    if let Some(responses) = &granted.allow_responses {
-        let mut limits = Value::map();
-        limits.insert("max", responses.max.unwrap_or(1));
-        if let Some(ttl) = &responses.ttl {
-            limits.insert("expires", duration("permissions.allowResponses.ttl", ttl)?);
-        }
-        block.insert("allow_responses", limits);
-    }
-    Ok(block)
-}
-
-fn subject_rules(rules: &SubjectRules) -> Value {
-    let mut block = Value::map();
-    if !rules.allow.is_empty() {
-        block.insert("allow", rules.allow.iter().collect::<Value>());
-    }
-    if !rules.deny.is_empty() {
-        block.insert("deny", rules.deny.iter().collect::<Value>());
-    }
-    block
-}
-
-/// A duration in the units that the servers know: no days, no weeks.
-///
-/// # Errors
-/// When the text is no duration.
-pub fn duration(field: &'static str, text: &Duration) -> Result<String, Error> {
-    let nanos = text.parse().map_err(|source| SpecError::Duration { field, source })?.as_nanos();
-    for (unit, size) in [("h", 3_600_000_000_000), ("s", 1_000_000_000), ("ms", 1_000_000), ("us", 1_000)] {
-        if nanos % size == 0 {
-            return Ok(format!("{}{unit}", nanos / size));
-        }
-    }
-    Ok(format!("{nanos}ns"))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn durations_use_units_that_servers_know() {
-        for (text, expected) in
-            [("1d", "24h"), ("30s", "30s"), ("90m", "5400s"), ("1.5s", "1500ms"), ("7ns", "7ns")]
-        {
-            assert_eq!(duration("f", &Duration(text.to_owned())).unwrap(), expected);
-        }
-    }
 
     #[test]
     fn logins_survive_in_a_url() {

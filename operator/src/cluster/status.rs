@@ -13,7 +13,7 @@ use super::pass::{Outcome, Pass};
 use super::raft::membership::Change;
 use super::rollout::plan::Step;
 use super::storage::Claim;
-use super::{tls, verdict};
+use super::{ca, tls, verdict};
 use crate::nats::system::JetStreamReport;
 use crate::objects::secrets::text;
 
@@ -65,6 +65,8 @@ pub fn build(
         jetstream: jetstream(pass, &observed.servers),
         volumes: volumes(pass, observed),
         certificates,
+        ca_rotation: ca::step(observed).map(|step| step.as_str().to_owned()),
+        accounts: outcome.accounts.clone().unwrap_or_else(|| old.accounts.clone()),
         last_handled_reconcile_at: pass.cluster.annotation(crd::annotation::RECONCILE_AT).map(str::to_owned),
         conditions,
         servers,
@@ -154,15 +156,24 @@ fn endpoints(pass: &Pass<'_>, observed: &Observed) -> report::Endpoints {
         .and_then(|service| service.status.as_ref())
         .and_then(|status| status.load_balancer.as_ref())
         .and_then(|balancer| balancer.ingress.as_ref());
+    let servers = spec.external_access.iter().flat_map(|external| {
+        (0..spec.replicas).map(|ordinal| format!("{}.{}", identity.pod(ordinal), external.domain))
+    });
     let external = ingress
         .into_iter()
         .flatten()
         .filter_map(|entry| entry.hostname.as_ref().or(entry.ip.as_ref()))
         .take(16)
-        .map(|host| url(scheme, host, spec.clients.port))
+        .cloned()
+        .chain(servers)
+        .map(|host| url(scheme, &host, spec.clients.port))
         .collect();
     report::Endpoints {
-        client: format!("{scheme}://{}.{}.svc:{}", identity.name, identity.namespace, spec.clients.port),
+        client: pass.cluster.client_url(),
+        websocket: spec.websocket.as_ref().map(|websocket| {
+            let scheme = if websocket.tls.is_some() { "wss" } else { "ws" };
+            url(scheme, &pass.cluster.service_host(), websocket.port)
+        }),
         monitoring: format!(
             "http://{}.{}.svc:{}",
             identity.headless(),

@@ -124,7 +124,8 @@ fn source(metric: Metric, labels: &BTreeMap<String, String>) -> Result<Source, S
             source.cluster_ref = Some(ClusterRef { name: cluster.clone(), namespace, account });
         }
         (None, Some(account)) if labels.contains_key("namespace") => {
-            source.account_ref = Some(AccountRef { name: account.clone(), namespace: label("namespace") });
+            source.account_ref =
+                Some(AccountRef { kind: None, name: account.clone(), namespace: label("namespace") });
         }
         (None, Some(account)) => source.account = Some(account.clone()),
         (None, None) => {

@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crd::NatsCluster;
 use crd::jetstream::account::{AllowedNamespaces, CaFrom, NamespaceFacts};
-use crd::jetstream::options::{AssetOptions, ClusterRef, SERVERS_MAX};
+use crd::jetstream::options::{AccountRef, AssetOptions, ClusterRef, SERVERS_MAX};
 use crd::jetstream::{Account, AccountSpec};
 use crd::nats_cluster::auth::AuthMode;
+use crd::{NatsAccount, NatsCluster};
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace, Secret};
 use kube::{Api, Client, ResourceExt};
 use rustls::ClientConfig;
@@ -24,7 +24,8 @@ use super::owner::is_object_name;
 use super::problem::Problem;
 use crate::cluster::credentials::{manager_password, manager_user, without_line_end};
 use crate::cluster::facts::Server;
-use crate::cluster::observe::{self, Access};
+use crate::cluster::jwts;
+use crate::cluster::observe::{self, Access, Observed};
 use crate::nats::address::Address;
 use crate::nats::link::When;
 use crate::nats::login::Login;
@@ -158,6 +159,10 @@ impl<'a> Resolver<'a> {
             }
             return self.of_cluster(reference, self.namespace).await.map(Some);
         }
+        if let Some(reference) = options.account_ref.as_ref().filter(|reference| reference.is_nats_account())
+        {
+            return self.of_nats_account(reference).await.map(Some);
+        }
         let named = match &options.account_ref {
             Some(reference) => {
                 Some((namespace_or(&reference.namespace, self.namespace).to_owned(), reference.name.clone()))
@@ -251,6 +256,37 @@ impl<'a> Resolver<'a> {
                 format!("Account `{name}` not found: create it or correct the name"),
             )
         })
+    }
+
+    /// A NatsAccount, if the object may use it.
+    async fn nats_account(&mut self, namespace: &str, name: &str) -> Result<NatsAccount, Problem> {
+        check_name("NatsAccount", namespace, name)?;
+        self.depends.push(Dependency::nats_account(namespace, name));
+        let api: Api<NatsAccount> = Api::namespaced(self.client.clone(), namespace);
+        let account = found(api.get_opt(name).await, namespace != self.namespace)?;
+        if namespace != self.namespace {
+            let grant = account.as_ref().and_then(|account| account.spec.allowed_namespaces.as_ref());
+            self.admit(grant, namespace, &format!("NatsAccount `{name}`")).await?;
+        }
+        account.ok_or_else(|| {
+            let text = format!("NatsAccount `{name}` not found: create it or correct the name");
+            Problem::stalled("AccountMissing", text)
+        })
+    }
+
+    async fn of_nats_account(&mut self, reference: &AccountRef) -> Result<Source, Problem> {
+        let namespace = namespace_or(&reference.namespace, self.namespace);
+        let account = self.nats_account(namespace, &reference.name).await?;
+        let key = account.cluster();
+        let cluster = self.cluster(&key.namespace, &key.name).await?;
+        // The name alone could be that of another account, with which this one conflicts.
+        let name = account.account_name();
+        if resource_of(&cluster, &name) != Some((namespace, &reference.name)) {
+            let text =
+                format!("NatsAccount `{}` is not configured yet: see its Ready condition", reference.name);
+            return Err(Problem::transient("AccountNotReady", text));
+        }
+        self.connect_to(&cluster, Some(&name)).await
     }
 
     /// Whether the namespace of the object is among those that a grant names.
@@ -396,30 +432,47 @@ impl<'a> Resolver<'a> {
 
     /// A NatsCluster by the operator's own user in one of its accounts.
     async fn of_cluster(&mut self, reference: &ClusterRef, asking: &str) -> Result<Source, Problem> {
-        let namespace = namespace_or(&reference.namespace, asking).to_owned();
-        check_name("NatsCluster", &namespace, &reference.name)?;
-        self.depends.push(Dependency::cluster(&namespace, &reference.name));
-        let api: Api<NatsCluster> = Api::namespaced(self.client.clone(), &namespace);
-        let cluster = found(api.get_opt(&reference.name).await, namespace != self.namespace)?;
+        let cluster = self.cluster(namespace_or(&reference.namespace, asking), &reference.name).await?;
+        let account = match resource_of(&cluster, &reference.account) {
+            Some((namespace, name)) => {
+                self.nats_account(namespace, name).await?;
+                Some(reference.account.clone())
+            }
+            None => account_of(&cluster, &reference.account)?,
+        };
+        self.connect_to(&cluster, account.as_deref()).await
+    }
+
+    /// A NatsCluster, if the object may use it.
+    async fn cluster(&mut self, namespace: &str, name: &str) -> Result<NatsCluster, Problem> {
+        check_name("NatsCluster", namespace, name)?;
+        self.depends.push(Dependency::cluster(namespace, name));
+        let api: Api<NatsCluster> = Api::namespaced(self.client.clone(), namespace);
+        let cluster = found(api.get_opt(name).await, namespace != self.namespace)?;
         if namespace != self.namespace {
             let grant = cluster.as_ref().and_then(|cluster| cluster.spec.allowed_namespaces.as_ref());
-            self.admit(grant, &namespace, &format!("NatsCluster `{}`", reference.name)).await?;
+            self.admit(grant, namespace, &format!("NatsCluster `{name}`")).await?;
         }
-        let cluster = cluster.ok_or_else(|| {
-            let text = format!("NatsCluster `{}` not found: create it or correct the name", reference.name);
+        cluster.ok_or_else(|| {
+            let text = format!("NatsCluster `{name}` not found: create it or correct the name");
             Problem::stalled("ClusterMissing", text)
-        })?;
-        let account = account_of(&cluster, &reference.account)?;
-        let identity = Identity::of(&cluster).map_err(Problem::Operator)?;
-        self.depends.push(Dependency::secret(&namespace, &identity.operator()));
-        self.depends.extend(cluster.operator_certificate().map(|name| Dependency::secret(&namespace, name)));
+        })
+    }
+
+    /// The ready servers of a cluster, and the operator's login to an account that the object may use.
+    async fn connect_to(&mut self, cluster: &NatsCluster, account: Option<&str>) -> Result<Source, Problem> {
+        let identity = Identity::of(cluster).map_err(Problem::Operator)?;
+        let operator = identity.operator();
+        let jwts = cluster.spec.auth.jwt.as_ref().map(|jwt| jwt.secret_name.as_str());
+        let secrets = [Some(operator.as_str()), cluster.operator_certificate(), jwts].into_iter().flatten();
+        self.depends.extend(secrets.map(|name| Dependency::secret(&identity.namespace, name)));
         let observed =
-            Box::pin(observe::objects(self.client, &identity, &cluster)).await.map_err(Problem::Operator)?;
+            Box::pin(observe::objects(self.client, &identity, cluster)).await.map_err(Problem::Operator)?;
         let starting = || {
-            Problem::transient("Unreachable", format!("NatsCluster `{}` has no ready server", reference.name))
+            Problem::transient("Unreachable", format!("NatsCluster `{}` has no ready server", identity.name))
         };
         let access =
-            Access::new(&identity, &cluster, &observed).map_err(Problem::Operator)?.ok_or_else(starting)?;
+            Access::new(&identity, cluster, &observed).map_err(Problem::Operator)?.ok_or_else(starting)?;
         let password =
             observed.operator.as_ref().and_then(|secret| text(secret, "password")).ok_or_else(starting)?;
         let targets: Vec<_> = observed
@@ -448,16 +501,13 @@ impl<'a> Resolver<'a> {
             certificate_name: Some(identity.pod_host(&server.pod)),
         };
         Ok(Source {
-            home: namespace,
+            home: identity.namespace.clone(),
             uid: identity.uid.clone(),
             addresses: targets.iter().map(address).collect(),
             tls: Trust { ready, ..Trust::default() },
             tls_required: false,
             tls_first: false,
-            login: account.map_or(Login::Anonymous, |account| Login::Password {
-                user: manager_user(&account),
-                password: manager_password(&password, &account),
-            }),
+            login: login(cluster, &observed, account, &password)?,
             inbox_prefix: system::INBOX_PREFIX.to_owned(),
             domain: String::new(),
         })
@@ -567,11 +617,51 @@ fn addresses(servers: &[String]) -> Result<Vec<Address>, Problem> {
     all.into_iter().map(|text| Address::parse(text).map_err(Problem::from)).collect()
 }
 
+/// The namespace and name of the NatsAccount that a cluster has configured under an account name.
+fn resource_of<'c>(cluster: &'c NatsCluster, account: &str) -> Option<(&'c str, &'c str)> {
+    // The status can lag behind a spec that has just taken the name for an inline account.
+    if cluster.spec.auth.accounts.iter().any(|inline| inline.name == account) {
+        return None;
+    }
+    cluster.status.as_ref()?.accounts.get(account)?.split_once('/')
+}
+
+/// The operator's login to an account of a cluster.
+fn login(
+    cluster: &NatsCluster,
+    observed: &Observed,
+    account: Option<&str>,
+    password: &str,
+) -> Result<Login, Problem> {
+    let Some(account) = account else { return Ok(Login::Anonymous) };
+    let Some(jwt) = &cluster.spec.auth.jwt else {
+        return Ok(Login::Password {
+            user: manager_user(account),
+            password: manager_password(password, account),
+        });
+    };
+    jwts::user(jwt, observed.jwts.as_ref(), account).map(|user| user.login).map_err(|_| {
+        let text = format!(
+            "the auth.jwt Secret of NatsCluster `{}` has no valid key `{account}.creds`: add it, or correct clusterRef.account",
+            cluster.name_any()
+        );
+        Problem::stalled("SecretMissing", text)
+    })
+}
+
 /// The account of a cluster that is meant; `None` when the cluster asks nobody who they are.
 fn account_of(cluster: &NatsCluster, named: &str) -> Result<Option<String>, Problem> {
     let auth = &cluster.spec.auth;
     if auth.mode == AuthMode::None {
         return Ok(None);
+    }
+    if auth.mode == AuthMode::Jwt {
+        if named.is_empty() || named == auth.system_account {
+            let text =
+                "clusterRef.account must name an account other than the system account in auth.mode Jwt";
+            return Err(Problem::stalled("InvalidSpec", text));
+        }
+        return Ok(Some(named.to_owned()));
     }
     let names: Vec<&str> = auth.accounts.iter().map(|account| account.name.as_str()).collect();
     let problem = match (named, names.as_slice()) {

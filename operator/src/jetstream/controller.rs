@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crd::NatsCluster;
 use crd::jetstream::{Account, Consumer, FIELD_MANAGER, KeyValue, ObjectStore, Stream};
+use crd::{NatsAccount, NatsCluster};
 use futures::future::{BoxFuture, Shared, join_all};
 use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt};
@@ -262,7 +262,7 @@ fn users_of<K: Asset>(store: &Store<DeserializeGuard<K>>, namespace: &str, name:
         let by_name = own == namespace && options.account == name;
         let by_reference = options.account_ref.as_ref().is_some_and(|reference| {
             let there = if reference.namespace.is_empty() { own.as_str() } else { &reference.namespace };
-            reference.name == name && there == namespace
+            !reference.is_nats_account() && reference.name == name && there == namespace
         });
         by_name || by_reference
     };
@@ -297,11 +297,14 @@ async fn dependencies(state: Arc<State>, scope: Option<String>) {
         watcher(api::<PartialObjectMeta<Account>>(client, scope), everything()).default_backoff().boxed();
     let clusters =
         watcher(api::<DeserializeGuard<NatsCluster>>(client, scope), everything()).default_backoff().boxed();
+    let tenants =
+        watcher(api::<PartialObjectMeta<NatsAccount>>(client, scope), everything()).default_backoff().boxed();
+    let tenants = changes(&state, tenants, Dependency::nats_account, generation);
     let secrets = changes(&state, secrets, Dependency::secret, ResourceExt::resource_version);
     let config_maps = changes(&state, config_maps, Dependency::config_map, ResourceExt::resource_version);
     let accounts = changes(&state, accounts, Dependency::account, generation);
     let clusters = changes(&state, clusters, Dependency::cluster, servers);
-    tokio::join!(secrets, config_maps, accounts, clusters);
+    tokio::join!(secrets, config_maps, accounts, tenants, clusters);
 }
 
 /// Statuses change all the time and say nothing about how to connect.
@@ -316,10 +319,11 @@ fn servers(cluster: &DeserializeGuard<NatsCluster>) -> Option<String> {
     let cluster = cluster.0.as_ref().ok()?;
     let status = cluster.status.as_ref();
     let applied = status.and_then(|status| status.config.as_ref()?.applied_hash.as_ref());
+    let accounts = status.map(|status| &status.accounts);
     let meta = status.and_then(|status| status.meta_group.as_ref()).map(|meta| (&meta.leader, meta.size));
     let ready = cluster.status.iter().flat_map(|status| &status.servers).filter(|server| server.ready);
     let ready: Vec<_> = ready.map(|server| (&server.pod, &server.server_id)).collect();
-    generation(cluster).map(|generation| format!("{generation} {ready:?} {applied:?} {meta:?}"))
+    generation(cluster).map(|generation| format!("{generation} {ready:?} {applied:?} {meta:?} {accounts:?}"))
 }
 
 /// Passes on what changed, once for each version.

@@ -49,6 +49,12 @@ impl Dependency {
         Self::new("Account", namespace, name)
     }
 
+    /// A NatsAccount.
+    #[must_use]
+    pub fn nats_account(namespace: &str, name: &str) -> Self {
+        Self::new("NatsAccount", namespace, name)
+    }
+
     /// A NatsCluster.
     #[must_use]
     pub fn cluster(namespace: &str, name: &str) -> Self {

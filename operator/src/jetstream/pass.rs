@@ -402,7 +402,8 @@ impl<K: Asset> Pass<'_, K> {
             named.push(Dependency::account(own, &options.account));
         }
         if let Some(reference) = &options.account_ref {
-            named.push(Dependency::account(&or_own(&reference.namespace), &reference.name));
+            let of = if reference.is_nats_account() { Dependency::nats_account } else { Dependency::account };
+            named.push(of(&or_own(&reference.namespace), &reference.name));
         }
         if let Some(reference) = &options.cluster_ref {
             named.push(Dependency::cluster(&or_own(&reference.namespace), &reference.name));

@@ -143,6 +143,18 @@ pub async fn replicas(target: &Target) -> Result<Vec<Replica>, Error> {
     streams(&mut connection, JszOptions { config: true, ..JszOptions::default() }, replica).await
 }
 
+/// Lists the account and the name of every stream that has a replica on a server.
+///
+/// # Errors
+/// If the server does not answer.
+pub async fn stream_names(target: &Target) -> Result<Vec<(String, String)>, Error> {
+    let mut connection = Connection::open(target, INBOX_PREFIX).await?;
+    streams(&mut connection, JszOptions::default(), |account, stream| {
+        (account.to_owned(), stream.name.clone())
+    })
+    .await
+}
+
 async fn streams<T>(
     connection: &mut Connection,
     options: JszOptions,

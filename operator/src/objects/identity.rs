@@ -80,6 +80,12 @@ impl Identity {
         format!("{}-{listener}-tls", self.name)
     }
 
+    /// Name of a listener's cert-manager Certificate, and of its Secret.
+    #[must_use]
+    pub fn managed_certificate(&self, listener: &str) -> String {
+        format!("{}-{listener}-cert", self.name)
+    }
+
     /// Name of the Secret with the operator's own password.
     #[must_use]
     pub fn operator(&self) -> String {

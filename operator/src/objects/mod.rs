@@ -1,6 +1,8 @@
 //! Pure builders of the child objects of a cluster: the same cluster and facts always give the same object.
 
+pub mod certificate;
 pub mod identity;
+pub mod network_policy;
 pub mod policies;
 pub mod secrets;
 pub mod services;

@@ -85,7 +85,9 @@ pub fn operator(identity: &Identity, username: &str, password: &str, salt: &str)
     }
 }
 
-fn data<const N: usize>(entries: [(&str, &str); N]) -> BTreeMap<String, ByteString> {
+/// The `data` of a Secret.
+#[must_use]
+pub fn data<const N: usize>(entries: [(&str, &str); N]) -> BTreeMap<String, ByteString> {
     entries.map(|(key, value)| (key.to_owned(), ByteString(value.as_bytes().to_vec()))).into()
 }
 

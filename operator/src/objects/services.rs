@@ -1,4 +1,4 @@
-//! The two Services and the service account of a cluster.
+//! The Services and the service account of a cluster.
 
 use crd::NatsCluster;
 use crd::nats_cluster::listeners::{ServiceType, TrafficPolicy};
@@ -13,6 +13,10 @@ pub const CLIENT_PORT: &str = "client";
 pub const CLUSTER_PORT: &str = "cluster";
 /// Port of health and figures.
 pub const MONITOR_PORT: &str = "monitor";
+/// Port of WebSocket clients.
+pub const WEBSOCKET_PORT: &str = "websocket";
+/// Label on the per-server Services of external access.
+pub const EXTERNAL_LABEL: &str = "myelin.dev/external";
 
 fn port(name: &str, number: i32, protocol: &str) -> ServicePort {
     ServicePort {
@@ -35,11 +39,16 @@ pub fn headless(identity: &Identity, cluster: &NatsCluster) -> Service {
             cluster_ip: Some("None".to_owned()),
             publish_not_ready_addresses: Some(true),
             selector: Some(identity.selector()),
-            ports: Some(vec![
-                port(CLIENT_PORT, spec.clients.port, client_protocol(cluster)),
-                port(CLUSTER_PORT, spec.routes.port, "tcp"),
-                port(MONITOR_PORT, spec.monitoring.port, "http"),
-            ]),
+            ports: Some(
+                [
+                    port(CLIENT_PORT, spec.clients.port, client_protocol(cluster)),
+                    port(CLUSTER_PORT, spec.routes.port, "tcp"),
+                    port(MONITOR_PORT, spec.monitoring.port, "http"),
+                ]
+                .into_iter()
+                .chain(websocket_port(cluster))
+                .collect(),
+            ),
             ..ServiceSpec::default()
         }),
         ..Service::default()
@@ -64,22 +73,57 @@ pub fn client(identity: &Identity, cluster: &NatsCluster) -> Service {
         ServiceType::NodePort => "NodePort",
         ServiceType::LoadBalancer => "LoadBalancer",
     };
-    let policy = settings.external_traffic_policy.map(|policy| match policy {
-        TrafficPolicy::Cluster => "Cluster".to_owned(),
-        TrafficPolicy::Local => "Local".to_owned(),
-    });
+    let client = port(CLIENT_PORT, cluster.spec.clients.port, client_protocol(cluster));
     Service {
         metadata,
         spec: Some(ServiceSpec {
             type_: Some(type_.to_owned()),
             selector: Some(identity.selector()),
             load_balancer_class: settings.load_balancer_class.clone(),
-            external_traffic_policy: policy,
-            ports: Some(vec![port(CLIENT_PORT, cluster.spec.clients.port, client_protocol(cluster))]),
+            external_traffic_policy: settings.external_traffic_policy.map(traffic_policy),
+            ports: Some([client].into_iter().chain(websocket_port(cluster)).collect()),
             ..ServiceSpec::default()
         }),
         ..Service::default()
     }
+}
+
+/// A LoadBalancer Service for each of `servers` pods, if external access is enabled.
+#[must_use]
+pub fn external(identity: &Identity, cluster: &NatsCluster, servers: i32) -> Vec<Service> {
+    let Some(settings) = &cluster.spec.external_access else { return Vec::new() };
+    let service = |pod: String| {
+        let mut metadata = identity.owned(format!("{pod}-external"));
+        metadata.labels.get_or_insert_default().insert(EXTERNAL_LABEL.to_owned(), "true".to_owned());
+        let host = format!("{pod}.{}", settings.domain);
+        let annotations = metadata.annotations.insert(settings.annotations.clone());
+        annotations.insert("external-dns.alpha.kubernetes.io/hostname".to_owned(), host);
+        let mut selector = identity.selector();
+        selector.insert("statefulset.kubernetes.io/pod-name".to_owned(), pod);
+        let spec = ServiceSpec {
+            type_: Some("LoadBalancer".to_owned()),
+            selector: Some(selector),
+            load_balancer_class: settings.load_balancer_class.clone(),
+            external_traffic_policy: settings.external_traffic_policy.map(traffic_policy),
+            ports: Some(vec![port(CLIENT_PORT, cluster.spec.clients.port, client_protocol(cluster))]),
+            ..ServiceSpec::default()
+        };
+        Service { metadata, spec: Some(spec), ..Service::default() }
+    };
+    (0..servers).map(|ordinal| service(identity.pod(ordinal))).collect()
+}
+
+fn traffic_policy(policy: TrafficPolicy) -> String {
+    match policy {
+        TrafficPolicy::Cluster => "Cluster".to_owned(),
+        TrafficPolicy::Local => "Local".to_owned(),
+    }
+}
+
+fn websocket_port(cluster: &NatsCluster) -> Option<ServicePort> {
+    let settings = cluster.spec.websocket.as_ref()?;
+    let protocol = if settings.tls.is_some() { "kubernetes.io/wss" } else { "kubernetes.io/ws" };
+    Some(port(WEBSOCKET_PORT, settings.port, protocol))
 }
 
 fn client_protocol(cluster: &NatsCluster) -> &'static str {

@@ -22,7 +22,7 @@ use kube::api::ObjectMeta;
 
 use super::identity::Identity;
 use super::secrets::CONFIG_KEY;
-use super::services::{CLIENT_PORT, CLUSTER_PORT, MONITOR_PORT, service_account_name};
+use super::services::{CLIENT_PORT, CLUSTER_PORT, MONITOR_PORT, WEBSOCKET_PORT, service_account_name};
 use super::storage;
 use crate::cluster::files::{self, TlsFiles};
 
@@ -136,12 +136,6 @@ fn grace_period(cluster: &NatsCluster) -> i64 {
 
 fn container(cluster: &NatsCluster, inputs: &Inputs<'_>) -> Container {
     let spec = &cluster.spec;
-    let port = |name: &str, number: i32| ContainerPort {
-        name: Some(name.to_owned()),
-        container_port: number,
-        protocol: Some("TCP".to_owned()),
-        ..ContainerPort::default()
-    };
     let field = |name: &str, path: &str| EnvVar {
         name: name.to_owned(),
         value_from: Some(EnvVarSource {
@@ -165,22 +159,13 @@ fn container(cluster: &NatsCluster, inputs: &Inputs<'_>) -> Container {
         name: CONTAINER.to_owned(),
         image: Some(inputs.image.to_owned()),
         image_pull_policy: Some(pull_policy.as_str().to_owned()),
-        args: Some(vec![
-            "--config".to_owned(),
-            files::CONFIG_PATH.to_owned(),
-            "--name".to_owned(),
-            format!("{}$(POD_NAME)", spec.server_name_prefix),
-        ]),
+        args: Some(arguments(cluster)),
         env: Some(vec![
             field("POD_NAME", "metadata.name"),
             field("POD_NAMESPACE", "metadata.namespace"),
             field("POD_IP", "status.podIP"),
         ]),
-        ports: Some(vec![
-            port(CLIENT_PORT, spec.clients.port),
-            port(CLUSTER_PORT, spec.routes.port),
-            port(MONITOR_PORT, spec.monitoring.port),
-        ]),
+        ports: Some(ports(cluster)),
         // An hour to start: recovery may take long and must not end in a restart loop.
         startup_probe: Some(probe("/healthz?js-server-only=true", (5, 720, 3))),
         readiness_probe: Some(probe("/healthz?js-enabled-only=true", (5, 3, 3))),
@@ -199,6 +184,31 @@ fn container(cluster: &NatsCluster, inputs: &Inputs<'_>) -> Container {
         ),
         ..Container::default()
     }
+}
+
+fn arguments(cluster: &NatsCluster) -> Vec<String> {
+    let spec = &cluster.spec;
+    let name = format!("{}$(POD_NAME)", spec.server_name_prefix);
+    let mut arguments = vec!["--config".to_owned(), files::CONFIG_PATH.to_owned(), "--name".to_owned(), name];
+    if let Some(external) = &spec.external_access {
+        let address = format!("$(POD_NAME).{}:{}", external.domain, spec.clients.port);
+        arguments.extend(["--client_advertise".to_owned(), address]);
+    }
+    arguments
+}
+
+fn ports(cluster: &NatsCluster) -> Vec<ContainerPort> {
+    let spec = &cluster.spec;
+    [(CLIENT_PORT, spec.clients.port), (CLUSTER_PORT, spec.routes.port), (MONITOR_PORT, spec.monitoring.port)]
+        .into_iter()
+        .chain(spec.websocket.as_ref().map(|websocket| (WEBSOCKET_PORT, websocket.port)))
+        .map(|(name, container_port)| ContainerPort {
+            name: Some(name.to_owned()),
+            container_port,
+            protocol: Some("TCP".to_owned()),
+            ..ContainerPort::default()
+        })
+        .collect()
 }
 
 /// A probe of the monitoring port: seconds between, failures allowed, seconds to answer.
@@ -247,7 +257,9 @@ fn volumes(identity: &Identity, cluster: &NatsCluster, tls: &[TlsFiles]) -> Vec<
         }),
         ..VolumeProjection::default()
     };
-    let mut sources = vec![secret(identity.config(), vec![(CONFIG_KEY.to_owned(), CONFIG_KEY.to_owned())])];
+    let keys = [CONFIG_KEY].into_iter().chain(cluster.token_audience().map(|_| files::TOKEN_KEYS));
+    let mut sources =
+        vec![secret(identity.config(), keys.map(|key| (key.to_owned(), key.to_owned())).collect())];
     sources.extend(tls.iter().map(|listener| secret(listener.secret.clone(), listener.items())));
     sources.extend(cluster.zone_tag().map(|_| server_config()));
     let empty = |name: &str| Volume {

@@ -6,15 +6,22 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use ::crd::NatsCluster;
 use ::crd::nats_cluster::sizes::sizes;
-use operator::cluster::credentials::manager_user;
+use k8s_openapi::jiff::Timestamp;
+use kube::Resource;
+use operator::cluster::credentials::{Seeds, manager_user};
 use operator::cluster::render::{self, Inputs, Login, RouteLogin};
-use operator::cluster::{config_check, files, jetstream};
+use operator::cluster::tenancy::listing::Tenants;
+use operator::cluster::tenancy::plan;
+use operator::cluster::{auth, config_check, files, jetstream};
 use operator::objects::identity::Identity;
-use operator::objects::{policies, services, stateful_set};
-use serde::Serialize;
+use operator::objects::{network_policy, policies, services, stateful_set};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 fn folder() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/testdata")
@@ -30,9 +37,36 @@ fn compare(name: &str, text: &str) {
     assert_eq!(text, expected, "{} differs; UPDATE=1 writes it again", path.display());
 }
 
-fn sample(name: &str) -> (Identity, NatsCluster) {
+/// The objects of one kind in a sample file.
+fn objects<K: Resource<DynamicType = ()> + DeserializeOwned>(name: &str) -> Vec<K> {
     let text = std::fs::read_to_string(folder().join(format!("{name}.yaml"))).unwrap();
-    let mut cluster: NatsCluster = serde_yaml::from_str(&text).unwrap();
+    let documents =
+        serde_yaml::Deserializer::from_str(&text).map(|document| Value::deserialize(document).unwrap());
+    let of_kind = documents.filter(|document| document["kind"] == *K::kind(&()));
+    of_kind.map(|document| serde_json::from_value(document).unwrap()).collect()
+}
+
+/// The sample's NatsAccounts and NatsUsers, which must all be valid.
+fn sources(name: &str, cluster: &NatsCluster) -> auth::Sources {
+    let facts = plan::Facts {
+        cluster: cluster.clone(),
+        labels: BTreeMap::new(),
+        seeds: Seeds { password: "password".to_owned(), salt: "salt".to_owned() },
+        hasher: Arc::default(),
+        now: Timestamp::UNIX_EPOCH,
+    };
+    let plan = plan::build(&facts, Tenants { accounts: objects(name), users: objects(name) });
+    let accounts = plan.accounts.iter().map(|account| &account.failure);
+    assert_eq!(accounts.chain(plan.users.iter().map(|user| &user.failure)).flatten().next(), None);
+    auth::Sources {
+        accounts: plan.blocks(),
+        jwt: None,
+        issuer: Some("https://kubernetes.default.svc".to_owned()),
+    }
+}
+
+fn sample(name: &str) -> (Identity, NatsCluster) {
+    let mut cluster: NatsCluster = objects(name).remove(0);
     cluster.metadata.namespace = Some("prod".to_owned());
     cluster.metadata.uid = Some("uid-1".to_owned());
     (Identity::of(&cluster).unwrap(), cluster)
@@ -41,7 +75,7 @@ fn sample(name: &str) -> (Identity, NatsCluster) {
 fn check(name: &str) {
     let (identity, cluster) = sample(name);
     let users = cluster.spec.auth.accounts.iter().flat_map(|account| &account.users);
-    let managers = cluster.spec.auth.accounts.iter().map(|account| manager_user(&account.name));
+    let managers = auth::inline_accounts(&cluster).into_iter().map(manager_user);
     let passwords: BTreeMap<String, String> = users
         .map(|user| user.name.clone())
         .chain(managers)
@@ -71,6 +105,7 @@ fn check(name: &str) {
                 hash: "bcrypt of the operator".to_owned(),
             },
             passwords: &passwords,
+            auth: &sources(name, &cluster),
             routes: routes.as_ref(),
             tls: &tls,
             certificates_hash: "c",
@@ -80,13 +115,17 @@ fn check(name: &str) {
     .unwrap();
     config_check::load(&rendered.text).unwrap();
     compare(&format!("{name}.conf"), &rendered.text);
+    check_objects(name, &tls);
+}
 
+fn check_objects(name: &str, tls: &[files::TlsFiles]) {
+    let (identity, cluster) = sample(name);
     let image = cluster.spec.image.as_ref().and_then(|image| image.reference());
     let inputs = stateful_set::Inputs {
         replicas: cluster.spec.replicas,
         image: image.as_deref().unwrap_or("myelin/broker:test"),
         restart_hash: "r",
-        tls: &tls,
+        tls,
         claim_size: None,
         openshift: false,
     };
@@ -96,6 +135,12 @@ fn check(name: &str) {
     document(&mut text, &services::client(&identity, &cluster));
     document(&mut text, &services::service_account(&identity, &cluster));
     document(&mut text, &policies::disruption_budget(&identity, &cluster, true));
+    for service in services::external(&identity, &cluster, cluster.spec.replicas) {
+        document(&mut text, &service);
+    }
+    if let Some(policy) = network_policy::build(&identity, &cluster, "myelin-system") {
+        document(&mut text, &policy);
+    }
     compare(&format!("{name}.objects.yaml"), &text);
 }
 
@@ -127,6 +172,16 @@ fn a_server_with_streams() {
 #[test]
 fn a_server_with_streams_and_all_their_settings() {
     check("streams-everything");
+}
+
+#[test]
+fn accounts_users_and_a_callout() {
+    check("tenants");
+}
+
+#[test]
+fn an_exposed_cluster_without_inline_accounts() {
+    check("external");
 }
 
 #[test]

@@ -1,10 +1,8 @@
 //! The YAML examples of the README and the guides, applied to a real API server.
 
-use k8s_openapi::jiff::Timestamp;
-use operator::cluster::tls;
-use serde_json::Value;
-
+use crate::accounts::{cert_manager, jwts};
 use crate::chart::rendered;
+use crate::support::Backoff;
 use crate::support::manual::{Example, INSTALL_GUIDE, examples, follow, repository};
 use crate::support::world::World;
 
@@ -25,20 +23,14 @@ async fn apply(world: &World, page: &str, example: &Example) {
         Example::ChartValues(values) => {
             rendered("deployment", values.clone()).unwrap_or_else(|error| panic!("{page}: {error}"));
         }
-        Example::Manifest(object) if object["kind"] == "Certificate" => issue(world, &object["spec"]).await,
         _ => example.apply(world).await.unwrap_or_else(|error| panic!("{page}: {error}")),
     }
-}
-
-/// Stands in for cert-manager: writes the Secret that a Certificate asks for.
-async fn issue(world: &World, spec: &Value) {
-    let names = spec["dnsNames"].as_array().unwrap().iter();
-    let names: Vec<_> =
-        names.map(|name| name.as_str().unwrap().replace("default", &world.namespace)).collect();
-    let ca = tls::new_authority("internal-ca", Timestamp::now()).unwrap();
-    let leaf = tls::issue(&ca, &names, Timestamp::now()).unwrap();
-    let entries = [("ca.crt", &*ca.certificate), ("tls.crt", &*leaf.certificate), ("tls.key", &*leaf.key)];
-    world.secret(spec["secretName"].as_str().unwrap(), &entries).await;
+    // The guides create this Secret with nsc.
+    if let Example::Manifest(object) = example
+        && let Some(name) = object["spec"]["auth"]["jwt"]["secretName"].as_str()
+    {
+        jwts::create(world, name).await;
+    }
 }
 
 #[tokio::test]
@@ -50,6 +42,7 @@ async fn the_readme_creates_a_replicated_stream() {
 
 #[tokio::test]
 async fn kubernetes_and_helm_accept_every_example() {
+    cert_manager::install(&World::empty().await).await;
     for (page, examples) in guides() {
         let world = World::empty().await;
         for example in &examples {
@@ -64,9 +57,23 @@ async fn long_every_step_of_every_guide_becomes_ready() {
     for (page, examples) in guides() {
         eprintln!("following {page}");
         let world = World::with_servers().await;
-        for example in &examples {
-            apply(&world, &page, example).await;
-            example.until_ready(&world).await;
+        cert_manager::install(&world).await;
+        let issuer = async {
+            let mut ticks = Backoff::new();
+            loop {
+                ticks.tick().await;
+                cert_manager::issue(&world).await;
+            }
+        };
+        let reader = async {
+            for example in &examples {
+                apply(&world, &page, example).await;
+                example.until_ready(&world).await;
+            }
+        };
+        tokio::select! {
+            () = reader => {}
+            () = issuer => {}
         }
     }
 }

@@ -6,6 +6,7 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+mod accounts;
 mod admission;
 mod autoscaler;
 mod autoscaler_activation;

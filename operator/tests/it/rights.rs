@@ -138,10 +138,12 @@ async fn people_get_rights_by_the_roles_that_every_cluster_has() {
     .await;
     let all = ["streams", "consumers", "keyvalues", "objectstores", "accounts"]
         .map(|kind| format!("{kind}.jetstream.nats.io"));
-    let own = ["natsclusters", "natsautoscalers"].map(|kind| format!("{kind}.myelin.dev"));
+    let own = ["natsclusters", "natsautoscalers", "natsaccounts", "natsusers"]
+        .map(|kind| format!("{kind}.myelin.dev"));
     for resource in all.iter().chain(&own) {
         // Who changes an Account can send what a Secret holds anywhere, and who changes a NatsCluster can run any image.
-        let for_admins = resource.starts_with("accounts") || resource.starts_with("natsclusters");
+        let for_admins =
+            ["accounts", "natsaccounts", "natsclusters"].iter().any(|kind| resource.starts_with(kind));
         for (user, verb, expected) in [
             ("viewer", "list", true),
             ("viewer", "create", false),

@@ -24,7 +24,8 @@ pub struct AssetOptions {
     #[serde(default, skip_serializing_if = "String::is_empty")]
     #[schemars(regex(pattern = r"^[^.*>]*$"))]
     pub account: String,
-    /// Account to connect with, possibly in another namespace that allows it. Alternative to account.
+    /// Account or NatsAccount to connect with, possibly in another namespace that allows it. Alternative to
+    /// account.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub account_ref: Option<AccountRef>,
     /// NatsCluster to connect to. Alternative to servers and credentials.
@@ -85,17 +86,37 @@ pub struct AssetOptions {
     pub request_timeout: Span,
 }
 
-/// A reference to an Account.
+/// A reference to an Account or a NatsAccount.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct AccountRef {
-    /// Name of the Account.
+    /// Account or NatsAccount. Defaults to Account.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kind: Option<AccountKind>,
+    /// Name of the resource.
     #[schemars(length(min = 1, max = 253))]
     pub name: String,
     /// Namespace of the referenced resource. Defaults to this namespace.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     #[schemars(length(max = 63))]
     pub namespace: String,
+}
+
+impl AccountRef {
+    /// Whether the reference is to a NatsAccount.
+    #[must_use]
+    pub fn is_nats_account(&self) -> bool {
+        self.kind == Some(AccountKind::NatsAccount)
+    }
+}
+
+/// The kind of resource that an account reference names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum AccountKind {
+    /// Connection settings and credentials.
+    Account,
+    /// An account of a NatsCluster.
+    NatsAccount,
 }
 
 /// A reference to a NatsCluster and one of its accounts.
@@ -109,7 +130,8 @@ pub struct ClusterRef {
     #[serde(default, skip_serializing_if = "String::is_empty")]
     #[schemars(length(max = 63))]
     pub namespace: String,
-    /// Account in the NatsCluster. Optional if it has only one.
+    /// Account in the NatsCluster: one of auth.accounts, the status.accountName of a NatsAccount, or an account
+    /// in the auth.jwt Secret. Optional if auth.accounts has only one.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     #[schemars(length(max = 128))]
     pub account: String,

@@ -12,9 +12,21 @@ use crate::common::{Duration, SecretKeyRef};
 pub enum AuthMode {
     /// They do not: everybody may do everything.
     None,
-    /// By the users listed under `accounts`.
+    /// By the users listed under `accounts`, and by NatsUsers.
     #[default]
     Config,
+    /// As in Config, and all other clients by an auth callout service.
+    Callout,
+    /// By user JWTs that descend from a trusted NATS operator.
+    Jwt,
+}
+
+impl AuthMode {
+    /// Whether accounts and users are written into the server configuration.
+    #[must_use]
+    pub const fn has_users(self) -> bool {
+        matches!(self, Self::Config | Self::Callout)
+    }
 }
 
 /// Authentication settings.
@@ -27,11 +39,22 @@ pub enum AuthMode {
         .message("auth.accounts has no effect in auth.mode None: remove accounts, or use mode Config"),
     validation = Rule::new("self.mode != 'None' || !has(self.systemUsers)")
         .message("auth.systemUsers requires auth.mode Config"),
+    validation = Rule::new("(self.mode == 'Callout') == has(self.callout)")
+        .message("auth.mode Callout and auth.callout go together: set both or neither"),
+    validation = Rule::new("(self.mode == 'Jwt') == has(self.jwt)")
+        .message("auth.mode Jwt and auth.jwt go together: set both or neither"),
+    validation = Rule::new("self.mode != 'Jwt' || (!has(self.accounts) && !has(self.systemUsers))")
+        .message("in auth.mode Jwt, accounts and users are JWTs: remove auth.accounts and auth.systemUsers"),
+    validation = Rule::new("(self.mode == 'Jwt') == (oldSelf.mode == 'Jwt')")
+        .message("auth.mode cannot change to or from Jwt, because every account would get another identity: create a new NatsCluster"),
+    validation = Rule::new("!has(self.serviceAccounts) || self.mode in ['Config', 'Callout']")
+        .message("auth.serviceAccounts requires auth.mode Config or Callout"),
     validation = Rule::new("!has(self.accounts) || self.accounts.all(a, a.name != self.systemAccount)")
         .message("the system account cannot be listed in auth.accounts: use auth.systemUsers, or give the account in auth.accounts another name")
 )]
 pub struct Auth {
-    /// Config authenticates clients as the users in accounts. None admits every client and requires
+    /// Config authenticates clients as the users in accounts and as NatsUsers. Callout passes all other clients to
+    /// an auth callout service. Jwt trusts a NATS operator JWT. None admits every client and requires
     /// allowAnonymous.
     #[serde(default)]
     pub mode: AuthMode,
@@ -52,6 +75,73 @@ pub struct Auth {
     #[schemars(length(max = 64))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
     pub accounts: Vec<Account>,
+    /// Lets NatsUsers log in with ServiceAccount tokens. Adding or removing it restarts the servers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub service_accounts: Option<ServiceAccountLogin>,
+    /// Settings for mode Callout.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub callout: Option<Callout>,
+    /// Settings for mode Jwt.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub jwt: Option<Jwt>,
+}
+
+/// Login with projected ServiceAccount tokens.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ServiceAccountLogin {
+    /// The audience that tokens must have. Defaults to `<name>.<namespace>.svc`. Do not use the API server's
+    /// audience: the tokens would be valid there too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253))]
+    pub audience: Option<String>,
+}
+
+/// Delegates authentication to a NATS service. Users in auth.accounts and NatsUsers bypass it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Callout {
+    /// Public account NKey that signs the service's responses.
+    #[schemars(regex(pattern = r"^A[A-Z2-7]{55}$"))]
+    pub issuer: String,
+    /// The account in auth.accounts that the service connects to. Its users see the credentials of clients, so
+    /// use it for nothing else.
+    #[schemars(length(min = 1, max = 64))]
+    pub account: String,
+    /// Public curve key of the service. Encrypts requests and responses.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(regex(pattern = r"^X[A-Z2-7]{55}$"))]
+    pub xkey: Option<String>,
+    /// How long a login may take. Defaults to 2s.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub timeout: Option<Duration>,
+}
+
+/// Decentralized JWT authentication.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Jwt {
+    /// Secret with the operator JWT in `operator.jwt`, account JWTs to preload in `<account>.jwt`, and the user
+    /// credentials that Myelin's operator connects with in `<account>.creds`. Both are required for the system
+    /// account.
+    #[schemars(length(min = 1, max = 253))]
+    pub secret_name: String,
+    /// Full stores the account JWTs that `nsc push` sends. Memory knows only those in the Secret.
+    #[serde(default)]
+    pub resolver: Resolver,
+    /// Lets `nsc push --prune` delete accounts from a Full resolver.
+    #[serde(default)]
+    pub allow_delete: bool,
+}
+
+/// Where servers find account JWTs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum Resolver {
+    /// In a directory that the servers keep synchronized.
+    #[default]
+    Full,
+    /// In the configuration.
+    Memory,
 }
 
 impl Auth {
@@ -69,6 +159,9 @@ impl Default for Auth {
             system_account: default_system_account(),
             accounts: Vec::new(),
             system_users: Vec::new(),
+            service_accounts: None,
+            callout: None,
+            jwt: None,
         }
     }
 }

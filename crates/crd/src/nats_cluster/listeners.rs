@@ -112,18 +112,68 @@ fn default_ca_key() -> String {
     "ca.crt".to_owned()
 }
 
+/// A certificate that the operator requests from cert-manager.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct CertManager {
+    /// The issuer.
+    pub issuer_ref: IssuerRef,
+    /// Leaves out the Service and pod names, which a public CA does not sign. Requires dnsNames or
+    /// externalAccess, and is not allowed for routes.
+    #[serde(default)]
+    pub public_names_only: bool,
+}
+
+/// A cert-manager issuer.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct IssuerRef {
+    /// Name of the issuer.
+    #[schemars(length(min = 1, max = 253))]
+    pub name: String,
+    /// Kind of the issuer, such as ClusterIssuer. Defaults to Issuer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 63))]
+    pub kind: Option<String>,
+    /// API group of the issuer. Defaults to cert-manager.io.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253))]
+    pub group: Option<String>,
+}
+
+/// The certificate settings that all listeners have.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct CertificateSource<'a> {
+    /// An existing Secret.
+    pub secret: Option<&'a TlsSecret>,
+    /// A cert-manager issuer. The built-in CA is used if there is neither.
+    pub cert_manager: Option<&'a CertManager>,
+    /// Additional names.
+    pub dns_names: &'a [String],
+}
+
 /// TLS for client connections.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
-#[x_kube(validation = Rule::new("has(self.builtin) != has(self.secret)")
-    .message("name exactly one source of the certificate in clients.tls: builtin: {} or secret"))]
+#[x_kube(validation = Rule::new("[has(self.builtin), has(self.secret), has(self.certManager)].filter(x, x).size() == 1")
+    .message("name exactly one source of the certificate in clients.tls: builtin: {}, secret or certManager"))]
 pub struct ClientTls {
     /// Uses a certificate from the operator's built-in CA. Write `builtin: {}`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub builtin: Option<Empty>,
-    /// Uses the certificate in a Secret, such as one issued by cert-manager.
+    /// Uses the certificate in a Secret.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret: Option<TlsSecret>,
+    /// Requests a certificate from cert-manager.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cert_manager: Option<CertManager>,
+    /// Additional names for a builtin or certManager certificate.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(
+        length(max = 32),
+        inner(length(min = 1, max = 253), regex(pattern = r"^(\*\.)?[a-z0-9.-]*[a-z]$"))
+    )]
+    pub dns_names: Vec<String>,
     /// Requires a client certificate signed by the CA (mutual TLS).
     #[serde(default)]
     pub verify: bool,
@@ -143,8 +193,8 @@ pub struct ClientTls {
 /// Mutual TLS for routes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
-#[x_kube(validation = Rule::new("[has(self.builtin), has(self.secret), self.disabled].filter(x, x).size() == 1")
-    .message("choose exactly one of builtin: {}, secret and disabled: true in routes.tls"))]
+#[x_kube(validation = Rule::new("[has(self.builtin), has(self.secret), has(self.certManager), self.disabled].filter(x, x).size() == 1")
+    .message("choose exactly one of builtin: {}, secret, certManager and disabled: true in routes.tls"))]
 pub struct RouteTls {
     /// Uses a certificate from the operator's built-in CA. Write `builtin: {}`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -152,6 +202,9 @@ pub struct RouteTls {
     /// Uses the certificate in a Secret. It needs both the serverAuth and clientAuth usages.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret: Option<TlsSecret>,
+    /// Requests a certificate from cert-manager. The issuer must fill ca.crt, as a CA issuer does.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cert_manager: Option<CertManager>,
     /// Disables TLS on routes.
     #[serde(default)]
     pub disabled: bool,
@@ -182,6 +235,16 @@ fn default_password_key() -> String {
     "password".to_owned()
 }
 
+/// Replacement of the built-in CA.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct CaRotation {
+    /// How long clients have to load the new CA bundle before the servers switch to the new CA. Defaults to 24h,
+    /// or to 0s if only routes use the built-in CA.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub overlap: Option<Duration>,
+}
+
 /// The route listener.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
@@ -203,7 +266,7 @@ pub struct Routes {
     #[schemars(length(max = 64), inner(length(min = 1, max = 64)))]
     #[x_kube(merge_strategy = ListMerge::Set)]
     pub accounts: Vec<String>,
-    /// Does not advertise the other servers' addresses to clients.
+    /// Does not advertise the other servers' addresses to clients. Ignored with externalAccess.
     #[serde(default = "default_no_advertise")]
     pub no_advertise: bool,
     /// User and password that servers use with each other.

@@ -6,6 +6,7 @@
 pub mod auth;
 pub mod jetstream;
 pub mod listeners;
+pub mod network;
 pub mod pod;
 pub mod sizes;
 pub mod status;
@@ -16,7 +17,7 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::{
     Affinity, PodSecurityContext, SecurityContext, Toleration, TopologySpreadConstraint,
 };
-use kube::{CustomResource, KubeSchema};
+use kube::{CustomResource, KubeSchema, ResourceExt};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -25,7 +26,8 @@ use crate::common::Resources;
 use crate::jetstream::account::AllowedNamespaces;
 use auth::Auth;
 use jetstream::{JetStream, Storage, ZoneTag};
-use listeners::{Clients, Monitoring, Routes, Service};
+use listeners::{CaRotation, CertificateSource, Clients, Monitoring, Routes, Service};
+use network::{ExternalAccess, NetworkPolicy, WebSocket};
 use pod::{DeletionPolicy, Disruption, Image, LameDuck, Metadata, ServiceAccount, Update};
 pub use status::NatsClusterStatus;
 
@@ -76,8 +78,12 @@ pub const REPLICAS_MAX: i32 = 35;
         .message("clusterName cannot change once the cluster exists: restore the old value, or create a new NatsCluster"),
     validation = Rule::new("self.clients.port != self.routes.port && self.clients.port != self.monitoring.port && self.routes.port != self.monitoring.port")
         .message("give clients.port, routes.port and monitoring.port three different numbers"),
-    validation = Rule::new("self.auth.mode != 'Config' || (has(self.auth.accounts) && self.auth.accounts.exists(a, has(a.users) && size(a.users) > 0))")
-        .message("no client could connect: add an account with a user to auth.accounts, or disable authentication with auth.mode None and auth.allowAnonymous true"),
+    validation = Rule::new("self.auth.mode != 'Config' || has(self.allowedNamespaces) || (has(self.auth.accounts) && self.auth.accounts.exists(a, has(a.users) && size(a.users) > 0))")
+        .message("no client could connect: add an account with a user to auth.accounts, set allowedNamespaces to use only NatsAccounts, or disable authentication with auth.mode None and auth.allowAnonymous true"),
+    validation = Rule::new("!has(self.websocket) || !(self.websocket.port in [self.clients.port, self.routes.port, self.monitoring.port])")
+        .message("give websocket.port a number that no other listener uses"),
+    validation = Rule::new("!has(self.externalAccess) || !has(self.clients.advertise)")
+        .message("externalAccess gives each server its own advertised address: remove clients.advertise"),
     validation = Rule::new("!has(self.clients.noAuthUser) || self.auth.allowAnonymous")
         .message("clients.noAuthUser lets clients in without a password: set auth.allowAnonymous to true as well, or remove noAuthUser"),
     validation = Rule::new("!has(oldSelf.jetstream) || !has(self.jetstream) || has(self.storage.ephemeral) == has(oldSelf.storage.ephemeral)")
@@ -116,6 +122,15 @@ pub struct NatsClusterSpec {
     #[serde(default)]
     pub routes: Routes,
 
+    /// WebSocket listener. Disabled if omitted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub websocket: Option<WebSocket>,
+
+    /// Replacement of the built-in CA, which starts a year before it expires or when the annotation
+    /// `myelin.dev/rotate-ca-at` changes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ca_rotation: Option<CaRotation>,
+
     /// HTTP monitoring endpoint.
     #[serde(default)]
     pub monitoring: Monitoring,
@@ -132,13 +147,22 @@ pub struct NatsClusterSpec {
     #[serde(default)]
     pub auth: Auth,
 
-    /// Other namespaces whose resources may refer to this cluster. None if omitted.
+    /// Other namespaces that may create NatsAccounts on this cluster, and streams and autoscalers in the accounts
+    /// of auth.accounts. None if omitted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub allowed_namespaces: Option<AllowedNamespaces>,
 
     /// The Service for client connections.
     #[serde(default)]
     pub service: Service,
+
+    /// A LoadBalancer Service for each server. Clients learn all their addresses from any one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub external_access: Option<ExternalAccess>,
+
+    /// Restricts connections to the server pods. No NetworkPolicy is created if omitted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub network_policy: Option<NetworkPolicy>,
 
     /// Labels and annotations for the pods.
     #[serde(default, skip_serializing_if = "Metadata::is_empty")]
@@ -265,7 +289,53 @@ const fn is_false(value: &bool) -> bool {
     !*value
 }
 
+impl NatsClusterSpec {
+    /// The certificate of the client listener; `None` without TLS.
+    #[must_use]
+    pub fn client_certificate(&self) -> Option<CertificateSource<'_>> {
+        let tls = self.clients.tls.as_ref()?;
+        let (secret, cert_manager) = (tls.secret.as_ref(), tls.cert_manager.as_ref());
+        Some(CertificateSource { secret, cert_manager, dns_names: &tls.dns_names })
+    }
+
+    /// The certificate of the route listener; `None` without TLS.
+    #[must_use]
+    pub fn route_certificate(&self) -> Option<CertificateSource<'_>> {
+        let Some(tls) = &self.routes.tls else { return Some(CertificateSource::default()) };
+        let (secret, cert_manager) = (tls.secret.as_ref(), tls.cert_manager.as_ref());
+        (!tls.disabled).then_some(CertificateSource { secret, cert_manager, dns_names: &[] })
+    }
+
+    /// The certificate of the WebSocket listener; `None` without TLS.
+    #[must_use]
+    pub fn websocket_certificate(&self) -> Option<CertificateSource<'_>> {
+        let tls = self.websocket.as_ref()?.tls.as_ref()?;
+        let (secret, cert_manager) = (tls.secret.as_ref(), tls.cert_manager.as_ref());
+        Some(CertificateSource { secret, cert_manager, dns_names: &tls.dns_names })
+    }
+}
+
 impl NatsCluster {
+    /// The audience of ServiceAccount tokens; `None` unless that login is enabled.
+    #[must_use]
+    pub fn token_audience(&self) -> Option<String> {
+        let login = self.spec.auth.service_accounts.as_ref()?;
+        Some(login.audience.clone().unwrap_or_else(|| self.service_host()))
+    }
+
+    /// The client URL inside the Kubernetes cluster.
+    #[must_use]
+    pub fn client_url(&self) -> String {
+        let scheme = if self.spec.clients.tls.is_some() { "tls" } else { "nats" };
+        format!("{scheme}://{}:{}", self.service_host(), self.spec.clients.port)
+    }
+
+    /// The host name of the client Service.
+    #[must_use]
+    pub fn service_host(&self) -> String {
+        format!("{}.{}.svc", self.name_any(), self.namespace().unwrap_or_default())
+    }
+
     /// Name that the servers give each other.
     #[must_use]
     pub fn cluster_name(&self) -> &str {

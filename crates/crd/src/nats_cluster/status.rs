@@ -72,6 +72,12 @@ pub struct NatsClusterStatus {
     #[schemars(length(max = 8))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["listener".into()]))]
     pub certificates: Vec<Certificate>,
+    /// The step of a running replacement of the built-in CA: Announcing or Switching.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ca_rotation: Option<String>,
+    /// The NatsAccounts in the configuration: `<namespace>/<name>` by NATS account name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub accounts: BTreeMap<String, String>,
     /// The last value of the annotation `myelin.dev/reconcile-at` that was acted on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_handled_reconcile_at: Option<String>,
@@ -110,9 +116,12 @@ pub struct Endpoints {
     pub client: String,
     /// Monitoring URL inside the Kubernetes cluster.
     pub monitoring: String,
-    /// Client URLs of the load balancer.
+    /// WebSocket URL inside the Kubernetes cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub websocket: Option<String>,
+    /// Client URLs of the load balancer, and of each server with externalAccess.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[schemars(length(max = 16))]
+    #[schemars(length(max = 64))]
     pub external: Vec<String>,
 }
 
@@ -227,7 +236,7 @@ pub struct ConfigStatus {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Certificate {
-    /// Listener that uses the certificate: clients or routes.
+    /// Listener that uses the certificate: clients, routes or websocket.
     pub listener: String,
     /// Secret that holds the certificate.
     pub secret: String,

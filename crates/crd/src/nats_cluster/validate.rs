@@ -61,7 +61,7 @@ pub enum SpecError {
     },
     /// A server without any user would let everybody in.
     #[error(
-        "auth.accounts has no user: add one, or disable authentication with auth.mode None and auth.allowAnonymous true"
+        "auth.accounts has no user: add one, set allowedNamespaces to use only NatsAccounts, or disable authentication with auth.mode None and auth.allowAnonymous true"
     )]
     NoUsers,
     /// Anonymous access has to be said twice.
@@ -95,6 +95,22 @@ pub enum SpecError {
         /// Size of the volume.
         volume: i64,
     },
+    /// The callout service has no user to connect with.
+    #[error(
+        "auth.callout.account: auth.accounts has no account `{account}` with a user for the service: add one"
+    )]
+    CalloutAccount {
+        /// The name.
+        account: String,
+    },
+    /// A certificate would have no usable names.
+    #[error(
+        "{listener}.tls.certManager.publicNamesOnly needs dnsNames or externalAccess, and routes cannot use it: add names or remove it"
+    )]
+    NoCertificateNames {
+        /// The listener's field.
+        listener: &'static str,
+    },
     /// The operator has users of its own.
     #[error(
         "auth.accounts: `{user}`: names that begin with {RESERVED_USER} are reserved: choose another name"
@@ -124,10 +140,27 @@ pub fn validate(spec: &NatsClusterSpec) -> Result<(), SpecError> {
     check_durations(spec)?;
     check_sizes(spec)?;
     check_users(spec)?;
+    check_certificates(spec)?;
     sizes::validate(spec)?;
     for account in &spec.routes.accounts {
-        if !spec.auth.accounts.iter().any(|a| a.name == *account) {
+        if spec.auth.mode != AuthMode::Jwt && !spec.auth.accounts.iter().any(|a| a.name == *account) {
             return Err(SpecError::UnknownRouteAccount { account: account.clone() });
+        }
+    }
+    Ok(())
+}
+
+fn check_certificates(spec: &NatsClusterSpec) -> Result<(), SpecError> {
+    let external = spec.external_access.is_some();
+    for (listener, source, has_external_names) in [
+        ("clients", spec.client_certificate(), external),
+        ("websocket", spec.websocket_certificate(), external),
+        ("routes", spec.route_certificate(), false),
+    ] {
+        let source = source.unwrap_or_default();
+        let is_public = source.cert_manager.is_some_and(|settings| settings.public_names_only);
+        if is_public && source.dns_names.is_empty() && !has_external_names {
+            return Err(SpecError::NoCertificateNames { listener });
         }
     }
     Ok(())
@@ -144,6 +177,7 @@ fn check_durations(spec: &NatsClusterSpec) -> Result<(), SpecError> {
     for (field, text) in [
         ("clients.writeDeadline", &spec.clients.write_deadline),
         ("clients.pingInterval", &spec.clients.ping_interval),
+        ("caRotation.overlap", &spec.ca_rotation.as_ref().and_then(|rotation| rotation.overlap.clone())),
         ("clients.tls.timeout", &spec.clients.tls.as_ref().and_then(|tls| tls.timeout.clone())),
     ] {
         if let Some(text) = text {
@@ -181,8 +215,19 @@ fn check_users(spec: &NatsClusterSpec) -> Result<(), SpecError> {
     let has_users = spec.auth.accounts.iter().any(|account| !account.users.is_empty());
     match spec.auth.mode {
         AuthMode::None if !spec.auth.allow_anonymous => return Err(SpecError::AnonymousNotAllowed),
-        AuthMode::Config if !has_users => return Err(SpecError::NoUsers),
-        AuthMode::None | AuthMode::Config => {}
+        AuthMode::Config if !has_users && spec.allowed_namespaces.is_none() => {
+            return Err(SpecError::NoUsers);
+        }
+        AuthMode::None | AuthMode::Config | AuthMode::Callout | AuthMode::Jwt => {}
+    }
+    if let Some(callout) = &spec.auth.callout
+        && !spec
+            .auth
+            .accounts
+            .iter()
+            .any(|account| account.name == callout.account && !account.users.is_empty())
+    {
+        return Err(SpecError::CalloutAccount { account: callout.account.clone() });
     }
     let mut names = BTreeSet::new();
     for user in spec.auth.users() {
@@ -204,23 +249,24 @@ fn check_users(spec: &NatsClusterSpec) -> Result<(), SpecError> {
     }
 }
 
-fn check_permissions(user: &str, permissions: &Permissions) -> Result<(), SpecError> {
-    let refused = |subject: &String| SpecError::Subject { user: user.to_owned(), subject: subject.clone() };
-    let all = |rules: &Option<SubjectRules>| -> Vec<String> {
-        rules.iter().flat_map(|r| r.allow.iter().chain(&r.deny)).cloned().collect()
-    };
-    for subject in all(&permissions.publish) {
-        if !is_subject(&subject) {
-            return Err(refused(&subject));
-        }
+/// The first entry of `permissions` that is not a valid subject.
+#[must_use]
+pub fn invalid_subject(permissions: &Permissions) -> Option<&String> {
+    fn all(rules: Option<&SubjectRules>) -> impl Iterator<Item = &String> {
+        rules.into_iter().flat_map(|rules| rules.allow.iter().chain(&rules.deny))
     }
-    for entry in all(&permissions.subscribe) {
-        // A queue group may follow the subject; the server decides whether its name is a pattern.
+    // A queue group may follow the subject; the server decides whether its name is a pattern.
+    let is_subscription = |entry: &str| {
         let mut words = entry.split_whitespace();
-        let valid = words.next().is_some_and(is_subject) && words.nth(1).is_none();
-        if !valid {
-            return Err(refused(&entry));
-        }
+        words.next().is_some_and(is_subject) && words.nth(1).is_none()
+    };
+    let publish = all(permissions.publish.as_ref()).find(|subject| !is_subject(subject));
+    publish.or_else(|| all(permissions.subscribe.as_ref()).find(|entry| !is_subscription(entry)))
+}
+
+fn check_permissions(user: &str, permissions: &Permissions) -> Result<(), SpecError> {
+    if let Some(subject) = invalid_subject(permissions) {
+        return Err(SpecError::Subject { user: user.to_owned(), subject: subject.clone() });
     }
     if let Some(ttl) = permissions.allow_responses.as_ref().and_then(|r| r.ttl.as_ref()) {
         ttl.parse()
@@ -276,6 +322,14 @@ mod tests {
             (serde_json::json!({"lameDuck": {"duration": "20s"}}), "at least 30s"),
             (serde_json::json!({"lameDuck": {"duration": "1d", "gracePeriod": "1d"}}), "shorter"),
             (serde_json::json!({"terminationGracePeriodSeconds": 30}), "must exceed lameDuck.duration"),
+            (
+                serde_json::json!({"auth": {"mode": "Callout", "callout": {"issuer": "A", "account": "AUTH"}}}),
+                "no account `AUTH` with a user",
+            ),
+            (
+                serde_json::json!({"allowedNamespaces": {}, "routes": {"tls": {"certManager": {"issuerRef": {"name": "i"}, "publicNamesOnly": true}}}}),
+                "routes cannot use it",
+            ),
             (serde_json::json!({"clients": {"maxPayload": "lots"}}), "write a whole number"),
             (
                 serde_json::json!({"clients": {"noAuthUser": "x"}, "auth": {"accounts": [{"name": "A", "users": [user("u")]}]}}),

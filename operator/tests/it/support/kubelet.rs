@@ -19,7 +19,7 @@ use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::{Child, Command};
 
-use super::polls;
+use super::Backoff;
 
 /// Last parts of loopback addresses given out.
 static ADDRESSES: AtomicU32 = AtomicU32::new(1);
@@ -80,11 +80,12 @@ impl Kubelet {
             let pods = watcher(kubelet.pods(), watcher::Config::default()).default_backoff();
             let claims = watcher(kubelet.claims(), watcher::Config::default()).default_backoff();
             let mut changes = stream::select(pods.map(drop), claims.map(drop)).ready_chunks(1000).boxed();
-            let mut ticks = polls();
+            let mut ticks = Backoff::new();
             loop {
                 ticks.tick().await;
                 if kubelet.sync().await && kubelet.running.values().all(|running| running.ready) {
                     changes.next().await;
+                    ticks = Backoff::new();
                 }
             }
         })
@@ -304,6 +305,10 @@ impl Kubelet {
             .map_or(8222, |port| port.container_port);
         let address = format!("{}:{port}", running.ip);
         running.ready = answers(&address, &readiness(pod)).await.is_some_and(|ready| ready);
+        // Every status change wakes the operator.
+        if !running.ready && pod.status.as_ref().is_some_and(|status| status.pod_ip.is_some()) {
+            return Ok(());
+        }
         let (ready, ip, image) =
             (running.ready, running.ip.clone(), pod.spec.as_ref().unwrap().containers[0].image.clone());
         let status = json!({ "status": {
@@ -382,12 +387,15 @@ fn localised(text: &str, folder: &Path, data: &Path, ip: &str) -> String {
     let folder = folder.display().to_string();
     let text = text.replace("/etc/nats", &folder).replace("/var/run/nats", &folder);
     let text = text.replace("\"/data\"", &format!("{:?}", data.display().to_string()));
+    let text = text.replace("\"/data/jwt\"", &format!("{:?}", data.join("jwt").display().to_string()));
+    let text = text.replacen("\nwebsocket: {\n", &format!("\nwebsocket: {{\n  host: \"{ip}\"\n"), 1);
     let text = text.replacen("cluster: {\n", &format!("cluster: {{\n  host: \"{ip}\"\n"), 1);
     format!("host: \"{ip}\"\n{text}")
 }
 
 fn new_address() -> String {
-    format!("127.77.{}.{}", std::process::id() % 250, ADDRESSES.fetch_add(1, Ordering::SeqCst) % 250 + 1)
+    let number = ADDRESSES.fetch_add(1, Ordering::SeqCst);
+    format!("127.{}.{}.{}", 77 + number / 250 % 100, std::process::id() % 250, number % 250 + 1)
 }
 
 /// Replaces the pod host names in the routes of a JetStream cluster by addresses. The route certificates are not

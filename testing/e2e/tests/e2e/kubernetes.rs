@@ -218,7 +218,8 @@ impl Kubernetes {
 
     /// Prints what helps to understand a failure.
     pub(crate) fn explain(&self) {
-        let ours = "natsclusters,streams,consumers,keyvalues,objectstores,natsautoscalers";
+        let ours =
+            "natsclusters,natsaccounts,natsusers,streams,consumers,keyvalues,objectstores,natsautoscalers";
         let everything = format!("{ours},statefulsets,pods,deployments,jobs,leases");
         for arguments in [
             &["get", &everything, "--all-namespaces", "--output=wide"][..],

@@ -12,6 +12,7 @@ mod replicated;
 mod roll;
 mod scale;
 mod stored;
+mod tenants;
 mod walkthrough;
 
 use std::collections::BTreeSet;
@@ -27,9 +28,11 @@ use crate::kubernetes::Kubernetes;
 /// Where the operator is installed.
 pub(crate) const OPERATOR_NAMESPACE: &str = "myelin-system";
 /// The definitions that the charts bring.
-pub(crate) const DEFINITIONS: [&str; 7] = [
+pub(crate) const DEFINITIONS: [&str; 9] = [
     "natsclusters.myelin.dev",
     "natsautoscalers.myelin.dev",
+    "natsaccounts.myelin.dev",
+    "natsusers.myelin.dev",
     "streams.jetstream.nats.io",
     "consumers.jetstream.nats.io",
     "keyvalues.jetstream.nats.io",
@@ -88,7 +91,13 @@ pub(crate) const LANES: [&[Scenario]; 4] = [
         Scenario { name: "a_broken_image_stops_the_rollout_at_one_server", run: roll::broken_image },
         Scenario { name: "long_resizing_1_3_5_3_loses_no_acknowledged_message", run: replicated::resize },
     ],
-    &[Scenario { name: "the_walkthrough_prints_what_is_documented", run: walkthrough::as_documented }],
+    &[
+        Scenario { name: "the_walkthrough_prints_what_is_documented", run: walkthrough::as_documented },
+        Scenario {
+            name: "tenants_share_a_service_rotate_and_log_in_with_tokens",
+            run: tenants::share_a_cluster,
+        },
+    ],
 ];
 
 /// These run alone, after the lanes: they use all CPU time, or restart or remove the operator.

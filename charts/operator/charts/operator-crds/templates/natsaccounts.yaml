@@ -1,0 +1,484 @@
+# Written by `cargo run -p xtask -- codegen` from crates/crd. Change it there.
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+{{- if .Values.keep }}
+  annotations:
+    helm.sh/resource-policy: keep
+{{- end }}
+  name: natsaccounts.myelin.dev
+  labels:
+    app.kubernetes.io/part-of: myelin
+spec:
+  group: myelin.dev
+  names:
+    categories:
+    - nats
+    kind: NatsAccount
+    plural: natsaccounts
+    shortNames:
+    - nacct
+    singular: natsaccount
+  scope: Namespaced
+  versions:
+  - additionalPrinterColumns:
+    - jsonPath: .status.conditions[?(@.type=="Ready")].status
+      name: Ready
+      type: string
+    - jsonPath: .status.conditions[?(@.type=="Ready")].reason
+      name: Status
+      type: string
+    - jsonPath: .spec.clusterRef.name
+      name: Cluster
+      type: string
+    - jsonPath: .status.accountName
+      name: Account
+      type: string
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      type: date
+    name: v1alpha1
+    schema:
+      openAPIV3Schema:
+        description: An account of a NatsCluster, with its own subjects, streams and limits.
+        properties:
+          spec:
+            description: An account of a NatsCluster, with its own subjects, streams and limits.
+            properties:
+              accountName:
+                description: |-
+                  Name of the account in NATS. Defaults to `<namespace>_<name>`. Outside the cluster's namespace it must
+                  start with `<namespace>_`. Immutable.
+                maxLength: 128
+                minLength: 1
+                nullable: true
+                pattern: ^[A-Za-z0-9_-]+$
+                type: string
+              allowedNamespaces:
+                description: Other namespaces whose users, streams and autoscalers may use this account. None if omitted.
+                nullable: true
+                properties:
+                  from:
+                    default: Same
+                    description: |-
+                      Same allows only this namespace, All allows every namespace, and Selector allows those that match
+                      selector.
+                    enum:
+                    - Same
+                    - All
+                    - Selector
+                    type: string
+                  names:
+                    description: Additional allowed namespaces.
+                    items:
+                      type: string
+                    maxItems: 256
+                    type: array
+                  selector:
+                    description: 'Namespace label selector, used with from: Selector.'
+                    nullable: true
+                    properties:
+                      matchExpressions:
+                        description: matchExpressions is a list of label selector requirements. The requirements are ANDed.
+                        items:
+                          description: A label selector requirement is a selector that contains values, a key, and an operator that relates the key and values.
+                          properties:
+                            key:
+                              description: key is the label key that the selector applies to.
+                              type: string
+                            operator:
+                              description: operator represents a key's relationship to a set of values. Valid operators are In, NotIn, Exists and DoesNotExist.
+                              type: string
+                            values:
+                              description: values is an array of string values. If the operator is In or NotIn, the values array must be non-empty. If the operator is Exists or DoesNotExist, the values array must be empty. This array is replaced during a strategic merge patch.
+                              items:
+                                type: string
+                              type: array
+                          required:
+                          - key
+                          - operator
+                          type: object
+                        type: array
+                      matchLabels:
+                        additionalProperties:
+                          type: string
+                        description: matchLabels is a map of {key,value} pairs. A single {key,value} in the matchLabels map is equivalent to an element of matchExpressions, whose key field is "key", the operator is "In", and the values array contains only "value". The requirements are ANDed.
+                        type: object
+                    type: object
+                type: object
+              clusterRef:
+                description: The NatsCluster. In another namespace, it must list this one in allowedNamespaces. Immutable.
+                properties:
+                  name:
+                    description: Name of the resource.
+                    maxLength: 63
+                    minLength: 1
+                    type: string
+                  namespace:
+                    description: Namespace of the resource. Defaults to this namespace.
+                    maxLength: 63
+                    minLength: 1
+                    nullable: true
+                    type: string
+                required:
+                - name
+                type: object
+              defaultPermissions:
+                description: Permissions of users that have none of their own.
+                nullable: true
+                properties:
+                  allowResponses:
+                    description: Lets the user answer requests that it receives.
+                    nullable: true
+                    properties:
+                      max:
+                        description: Maximum number of replies per request. Defaults to 1.
+                        format: int64
+                        maximum: 1000000.0
+                        minimum: 1.0
+                        nullable: true
+                        type: integer
+                      ttl:
+                        description: How long the user may reply to a request. Defaults to 2m.
+                        maxLength: 32
+                        nullable: true
+                        pattern: ^([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h|d|w))+$
+                        type: string
+                    type: object
+                  publish:
+                    description: Subjects the user may publish to.
+                    nullable: true
+                    properties:
+                      allow:
+                        description: Allowed subjects, with wildcards. All when unset.
+                        items:
+                          maxLength: 512
+                          minLength: 1
+                          type: string
+                        maxItems: 256
+                        type: array
+                      deny:
+                        description: Denied subjects, with wildcards.
+                        items:
+                          maxLength: 512
+                          minLength: 1
+                          type: string
+                        maxItems: 256
+                        type: array
+                    type: object
+                  subscribe:
+                    description: Subjects the user may subscribe to. An entry may name a queue group after a space.
+                    nullable: true
+                    properties:
+                      allow:
+                        description: Allowed subjects, with wildcards. All when unset.
+                        items:
+                          maxLength: 512
+                          minLength: 1
+                          type: string
+                        maxItems: 256
+                        type: array
+                      deny:
+                        description: Denied subjects, with wildcards.
+                        items:
+                          maxLength: 512
+                          minLength: 1
+                          type: string
+                        maxItems: 256
+                        type: array
+                    type: object
+                type: object
+              deletionPolicy:
+                default: Protect
+                description: |-
+                  Protect blocks deletion while the account has streams. Retain removes the account and leaves its streams
+                  on disk, where a new account of the same name finds them.
+                enum:
+                - Protect
+                - Retain
+                type: string
+              exports:
+                description: Subjects offered to other accounts.
+                items:
+                  description: A subject offered to other accounts.
+                  properties:
+                    accounts:
+                      description: NatsAccounts that may import it.
+                      items:
+                        description: A reference to a resource, possibly in another namespace.
+                        properties:
+                          name:
+                            description: Name of the resource.
+                            maxLength: 63
+                            minLength: 1
+                            type: string
+                          namespace:
+                            description: Namespace of the resource. Defaults to this namespace.
+                            maxLength: 63
+                            minLength: 1
+                            nullable: true
+                            type: string
+                        required:
+                        - name
+                        type: object
+                      maxItems: 256
+                      type: array
+                    public:
+                      default: false
+                      description: Lets every NatsAccount of the cluster import it.
+                      type: boolean
+                    responseThreshold:
+                      description: How long the service may take to reply. Defaults to 2m.
+                      maxLength: 32
+                      nullable: true
+                      pattern: ^([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h|d|w))+$
+                      type: string
+                    responseType:
+                      description: How many replies a service sends.
+                      enum:
+                      - Singleton
+                      - Stream
+                      - Chunked
+                      nullable: true
+                      type: string
+                    subject:
+                      description: The subject, with wildcards.
+                      maxLength: 512
+                      minLength: 1
+                      type: string
+                    type:
+                      description: Stream sends messages to the importers. Service receives their requests.
+                      enum:
+                      - Stream
+                      - Service
+                      type: string
+                  required:
+                  - subject
+                  - type
+                  type: object
+                  x-kubernetes-validations:
+                  - message: 'say who may import: list accounts, or set public to true, but not both'
+                    rule: self.public != (has(self.accounts) && size(self.accounts) > 0)
+                  - message: responseType and responseThreshold need type Service
+                    rule: self.type == 'Service' || (!has(self.responseType) && !has(self.responseThreshold))
+                maxItems: 64
+                type: array
+              imports:
+                description: Subjects taken from other accounts.
+                items:
+                  description: A subject taken from another account.
+                  properties:
+                    accountRef:
+                      description: The exporting NatsAccount.
+                      properties:
+                        name:
+                          description: Name of the resource.
+                          maxLength: 63
+                          minLength: 1
+                          type: string
+                        namespace:
+                          description: Namespace of the resource. Defaults to this namespace.
+                          maxLength: 63
+                          minLength: 1
+                          nullable: true
+                          type: string
+                      required:
+                      - name
+                      type: object
+                    share:
+                      default: false
+                      description: Tells the service which client sent each request.
+                      type: boolean
+                    subject:
+                      description: The subject in the exporting account.
+                      maxLength: 512
+                      minLength: 1
+                      type: string
+                    to:
+                      description: The subject in this account, with `$1` for the first wildcard. Defaults to subject.
+                      maxLength: 512
+                      minLength: 1
+                      nullable: true
+                      type: string
+                    type:
+                      description: The type of the export.
+                      enum:
+                      - Stream
+                      - Service
+                      type: string
+                  required:
+                  - accountRef
+                  - subject
+                  - type
+                  type: object
+                  x-kubernetes-validations:
+                  - message: share needs type Service
+                    rule: self.type == 'Service' || !self.share
+                maxItems: 64
+                type: array
+              jetstream:
+                description: JetStream limits. Unlimited if omitted.
+                nullable: true
+                properties:
+                  enabled:
+                    default: true
+                    description: Whether the account may have streams.
+                    type: boolean
+                  fileMaxStreamBytes:
+                    description: Maximum size of one file stream.
+                    nullable: true
+                    x-kubernetes-int-or-string: true
+                  maxAckPending:
+                    description: Maximum number of unacknowledged messages per consumer.
+                    format: int32
+                    maximum: 1000000000.0
+                    minimum: 1.0
+                    nullable: true
+                    type: integer
+                  maxBytesRequired:
+                    description: Requires every stream to set maxBytes.
+                    type: boolean
+                  maxConsumers:
+                    description: Maximum number of consumers per stream.
+                    format: int32
+                    maximum: 1000000.0
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                  maxFile:
+                    description: Maximum total size of file streams.
+                    nullable: true
+                    x-kubernetes-int-or-string: true
+                  maxMemory:
+                    description: Maximum total size of memory streams.
+                    nullable: true
+                    x-kubernetes-int-or-string: true
+                  maxStreams:
+                    description: Maximum number of streams.
+                    format: int32
+                    maximum: 1000000.0
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                  memoryMaxStreamBytes:
+                    description: Maximum size of one memory stream.
+                    nullable: true
+                    x-kubernetes-int-or-string: true
+                type: object
+              limits:
+                description: Connection and traffic limits. Unlimited if omitted.
+                nullable: true
+                properties:
+                  maxConnections:
+                    description: Maximum number of connections. The operator's own connection counts as one.
+                    format: int64
+                    maximum: 10000000.0
+                    minimum: 1.0
+                    nullable: true
+                    type: integer
+                  maxPayload:
+                    description: Maximum message size, in bytes or as a quantity.
+                    nullable: true
+                    x-kubernetes-int-or-string: true
+                  maxSubscriptions:
+                    description: Maximum number of subscriptions per connection.
+                    format: int64
+                    maximum: 100000000.0
+                    minimum: 1.0
+                    nullable: true
+                    type: integer
+                  rateLimit:
+                    description: Publish rate of the whole account, on each server.
+                    nullable: true
+                    properties:
+                      bytes:
+                        description: Bytes per second, as a number or a quantity.
+                        nullable: true
+                        x-kubernetes-int-or-string: true
+                      messages:
+                        description: Messages per second.
+                        format: int64
+                        maximum: 1000000000.0
+                        minimum: 1.0
+                        nullable: true
+                        type: integer
+                    type: object
+                type: object
+            required:
+            - clusterRef
+            type: object
+            x-kubernetes-validations:
+            - message: 'clusterRef cannot change, because the streams would stay behind: create another NatsAccount'
+              rule: self.clusterRef == oldSelf.clusterRef
+            - message: 'accountName cannot change, because streams are stored under it: create another NatsAccount'
+              rule: has(self.accountName) == has(oldSelf.accountName) && (!has(self.accountName) || self.accountName == oldSelf.accountName)
+          status:
+            description: Observed state of the account.
+            nullable: true
+            properties:
+              acceptedSpec:
+                description: The last valid spec, as JSON. It stays in effect while the spec is invalid.
+                nullable: true
+                type: string
+              accountName:
+                description: Name of the account in NATS. Absent unless the cluster has accepted the account.
+                nullable: true
+                type: string
+              appliedHash:
+                description: Hash of the account's configuration when the servers last confirmed it.
+                nullable: true
+                type: string
+              conditions:
+                description: Status conditions.
+                items:
+                  description: Condition contains details for one aspect of the current state of this API Resource.
+                  properties:
+                    lastTransitionTime:
+                      description: lastTransitionTime is the last time the condition transitioned from one status to another. This should be when the underlying condition changed.  If that is not known, then using the time when the API field changed is acceptable.
+                      format: date-time
+                      type: string
+                    message:
+                      description: message is a human readable message indicating details about the transition. This may be an empty string.
+                      type: string
+                    observedGeneration:
+                      description: observedGeneration represents the .metadata.generation that the condition was set based upon. For instance, if .metadata.generation is currently 12, but the .status.conditions[x].observedGeneration is 9, the condition is out of date with respect to the current state of the instance.
+                      format: int64
+                      type: integer
+                    reason:
+                      description: reason contains a programmatic identifier indicating the reason for the condition's last transition. Producers of specific condition types may define expected values and meanings for this field, and whether the values are considered a guaranteed API. The value should be a CamelCase string. This field may not be empty.
+                      type: string
+                    status:
+                      description: status of the condition, one of True, False, Unknown.
+                      type: string
+                    type:
+                      description: type of condition in CamelCase or in foo.example.com/CamelCase.
+                      type: string
+                  required:
+                  - lastTransitionTime
+                  - message
+                  - reason
+                  - status
+                  - type
+                  type: object
+                maxItems: 32
+                type: array
+                x-kubernetes-list-map-keys:
+                - type
+                x-kubernetes-list-type: map
+              observedGeneration:
+                description: The generation that this status describes.
+                format: int64
+                nullable: true
+                type: integer
+            type: object
+        required:
+        - spec
+        title: NatsAccount
+        type: object
+        x-kubernetes-validations:
+        - message: 'choose a metadata.name of at most 63 lower-case letters, digits and dashes: the NATS account is named after it'
+          rule: self.metadata.name.matches('^[a-z0-9-]{1,63}$')
+    served: true
+    storage: true
+    subresources:
+      status: {}

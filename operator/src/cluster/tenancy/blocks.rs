@@ -1,0 +1,185 @@
+//! Renders and validates the configuration of one account or one user. Pure.
+
+use config::lang::{self, Value};
+use crd::NatsUser;
+use crd::nats_account::{Export, Import, NatsAccountSpec, RateLimit, ResponseType};
+use crd::nats_cluster::auth::Permissions;
+use crd::nats_cluster::sizes::bytes;
+use crd::nats_cluster::validate::invalid_subject;
+use crd::nats_user::{AuthType, ConnectionType, NatsUserSpec};
+use kube::ResourceExt;
+use nkeys::{KeyPair, KeyPairType};
+
+use super::failure::Failure;
+use crate::cluster::credentials::{Seeds, hex};
+use crate::cluster::{config_check, entries, jetstream};
+use crate::error::Error;
+
+/// The deepest indentation of an account or user in the configuration.
+const INDENT_BYTES: usize = 8;
+
+/// One set of generated credentials.
+pub enum Credential {
+    /// A user name and password.
+    Password {
+        /// The user name. It includes the credential id, because a name can have only one password.
+        user: String,
+        /// The password.
+        password: String,
+    },
+    /// An NKey.
+    NKey {
+        /// The public key.
+        key: String,
+        /// The seed.
+        seed: String,
+    },
+}
+
+impl Credential {
+    /// Derives the credentials with this id.
+    ///
+    /// # Errors
+    /// If no NKey can be made.
+    pub fn derive(seeds: &Seeds, user: &NatsUser, id: &str) -> Result<Self, Error> {
+        let material = seeds.user_key(&user.uid().ok_or(Error::Incomplete("uid"))?, id);
+        if user.spec.auth != AuthType::NKey {
+            return Ok(Self::Password { user: user_name(user, id), password: hex(&material) });
+        }
+        let failed = |error: nkeys::error::Error| Error::Password {
+            user: user.name_any(),
+            problem: error.to_string(),
+        };
+        let pair = KeyPair::new_from_raw(KeyPairType::User, material).map_err(failed)?;
+        Ok(Self::NKey { key: pair.public_key(), seed: pair.seed().map_err(failed)? })
+    }
+}
+
+/// A user's name in NATS. It has three dot-separated parts, and the operator's own users have at most two.
+#[must_use]
+pub fn user_name(user: &NatsUser, suffix: &str) -> String {
+    format!("{}.{}.{suffix}", user.namespace().unwrap_or_default(), user.name_any())
+}
+
+/// An account's own settings, without users, exports and imports.
+///
+/// # Errors
+/// If a value is invalid.
+pub fn account(spec: &NatsAccountSpec, has_jetstream: bool) -> Result<Value, Failure> {
+    let mut block = Value::map();
+    if let Some(limits) = jetstream::account(spec.jetstream.as_ref())?.filter(|_| has_jetstream) {
+        block.insert("jetstream", limits);
+    }
+    if let Some(granted) = &spec.default_permissions {
+        block.insert("default_permissions", permissions("defaultPermissions", granted)?);
+    }
+    let Some(settings) = &spec.limits else { return Ok(block) };
+    let mut limits = Value::map();
+    let payload = settings.max_payload.as_ref().map(|size| bytes("limits.maxPayload", size)).transpose()?;
+    for (name, number) in [
+        ("max_connections", settings.max_connections),
+        ("max_subscriptions", settings.max_subscriptions),
+        ("max_payload", payload),
+    ] {
+        if let Some(number) = number {
+            limits.insert(name, number);
+        }
+    }
+    if let Some(rate) = &settings.rate_limit {
+        limits.insert("rate_limit", rate_limit("limits.rateLimit.bytes", rate)?);
+    }
+    block.insert("limits", limits);
+    Ok(block)
+}
+
+/// An export for `importers`. The server treats an empty list as public.
+///
+/// # Errors
+/// If a duration is invalid.
+pub fn export(export: &Export, importers: Vec<&str>) -> Result<Value, Failure> {
+    let mut entry = Value::from([(export.type_.as_str(), &export.subject)]);
+    if !importers.is_empty() {
+        entry.insert("accounts", importers);
+    }
+    if let Some(response) = export.response_type {
+        let name = match response {
+            ResponseType::Singleton => "singleton",
+            ResponseType::Stream => "stream",
+            ResponseType::Chunked => "chunked",
+        };
+        entry.insert("response_type", name);
+    }
+    if let Some(threshold) = &export.response_threshold {
+        entry.insert("response_threshold", entries::duration("exports.responseThreshold", threshold)?);
+    }
+    Ok(entry)
+}
+
+/// An import from the account named `exporter`.
+#[must_use]
+pub fn import(import: &Import, exporter: &str) -> Value {
+    let source = Value::from([("account", exporter), ("subject", import.subject.as_str())]);
+    let mut entry = Value::from([(import.type_.as_str(), source)]);
+    if let Some(to) = &import.to {
+        entry.insert("to", to);
+    }
+    if import.share {
+        entry.insert("share", true);
+    }
+    entry
+}
+
+/// Adds a user's permissions and limits to the entry that identifies it.
+///
+/// # Errors
+/// If a value is invalid.
+pub fn user(mut entry: Value, spec: &NatsUserSpec) -> Result<Value, Failure> {
+    if let Some(granted) = &spec.permissions {
+        entry.insert("permissions", permissions("permissions", granted)?);
+    }
+    if !spec.connection_types.is_empty() {
+        let names = spec.connection_types.iter().map(|type_| match type_ {
+            ConnectionType::Standard => "STANDARD",
+            ConnectionType::WebSocket => "WEBSOCKET",
+        });
+        entry.insert("allowed_connection_types", names.collect::<Value>());
+    }
+    if let Some(rate) = &spec.rate_limit {
+        entry.insert("rate_limit", rate_limit("rateLimit.bytes", rate)?);
+    }
+    Ok(entry)
+}
+
+/// Checks a set of accounts with the server's own configuration reader.
+///
+/// # Errors
+/// If a server would refuse them.
+pub fn check(accounts: Value) -> Result<(), Failure> {
+    config_check::load(&lang::render(&Value::from([("accounts", accounts)])))?;
+    Ok(())
+}
+
+/// An upper bound for the bytes that a block takes in the configuration.
+#[must_use]
+pub fn size(block: &Value) -> usize {
+    lang::render(block).lines().map(|line| line.len() + INDENT_BYTES + 1).sum()
+}
+
+fn permissions(field: &str, granted: &Permissions) -> Result<Value, Failure> {
+    if let Some(subject) = invalid_subject(granted) {
+        let message = format!("{field}: `{subject}` is not a valid subject: correct it");
+        return Err(Failure::new("InvalidSpec", message));
+    }
+    Ok(entries::permissions(granted)?)
+}
+
+fn rate_limit(field: &'static str, rate: &RateLimit) -> Result<Value, Failure> {
+    let mut block = Value::map();
+    if let Some(messages) = rate.messages {
+        block.insert("messages", messages);
+    }
+    if let Some(size) = &rate.bytes {
+        block.insert("bytes", bytes(field, size)?);
+    }
+    Ok(block)
+}

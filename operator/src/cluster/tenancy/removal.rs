@@ -1,0 +1,107 @@
+//! The deletion of a NatsAccount. It never deletes a stream.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crd::nats_account::{DeletionPolicy, FINALIZER, Key};
+use crd::{FIELD_MANAGER, NatsAccount};
+use kube::ResourceExt;
+use kube::runtime::events::EventType;
+
+use super::failure::Failure;
+use crate::cluster::observe::{Access, Observed};
+use crate::cluster::pass::Pass;
+use crate::context::Context;
+use crate::error::Error;
+use crate::events;
+use crate::nats::system;
+
+/// Streams that a message names.
+const NAMED_MAX: usize = 5;
+
+/// Stream names by account.
+type Streams = BTreeMap<String, BTreeSet<String>>;
+
+/// Takes the deleted accounts that may go out of `accounts`. Returns why each of the others must stay.
+///
+/// # Errors
+/// If a finalizer cannot be removed.
+pub async fn release(
+    pass: &Pass<'_>,
+    observed: &Observed,
+    accounts: &mut Vec<NatsAccount>,
+) -> Result<BTreeMap<Key, Failure>, Error> {
+    let mut blocked = BTreeMap::new();
+    let mut listed = None;
+    for account in accounts.iter().filter(|account| account.metadata.deletion_timestamp.is_some()) {
+        let is_held = account.finalizers().iter().any(|finalizer| finalizer == FINALIZER);
+        // The servers do not list the streams of an account that is not configured.
+        let name = account.status.as_ref().and_then(|status| status.account_name.as_ref());
+        let protected = name.filter(|_| is_held && account.spec.deletion_policy == DeletionPolicy::Protect);
+        let mut is_empty = false;
+        if let Some(name) = protected.filter(|_| pass.cluster.jetstream().is_some()) {
+            if listed.is_none() {
+                listed = Some(streams(pass, observed).await);
+            }
+            if let Some(failure) = obstacle(listed.as_ref().and_then(Option::as_ref), name) {
+                blocked.insert(Key::of(account), failure);
+                continue;
+            }
+            is_empty = true;
+        }
+        match let_go(pass.context, account, is_empty).await {
+            // The account has just changed, which wakes another reconcile.
+            Err(Error::Kube(kube::Error::Api(status))) if status.code == 409 => {
+                blocked.insert(Key::of(account), Failure::new("Progressing", "the account is being deleted"));
+            }
+            result => result?,
+        }
+    }
+    accounts.retain(|account| {
+        account.metadata.deletion_timestamp.is_none() || blocked.contains_key(&Key::of(account))
+    });
+    Ok(blocked)
+}
+
+/// Removes the finalizer. Unless the account is known to be empty, an event says that its streams remain.
+///
+/// # Errors
+/// If the API server refuses.
+pub async fn let_go(context: &Context, account: &NatsAccount, is_empty: bool) -> Result<(), Error> {
+    if context.writer.set_finalizer_of(account, FINALIZER, FIELD_MANAGER, false).await? && !is_empty {
+        let note =
+            format!("removed account {}; any streams stay on the servers' volumes", account.account_name());
+        events::publish(context, account, &events::event(EventType::Warning, "Retained", "Delete", note))
+            .await;
+    }
+    Ok(())
+}
+
+/// The streams on all servers; `None` unless every server answered.
+async fn streams(pass: &Pass<'_>, observed: &Observed) -> Option<Streams> {
+    let access = Access::new(pass.identity, pass.cluster, observed).ok()??;
+    let mut streams = Streams::new();
+    for ordinal in 0..observed.size().max(1) {
+        let server = observed.servers.iter().find(|server| server.ordinal == ordinal && server.is_ready())?;
+        let names = system::stream_names(&access.target(server)?).await;
+        let names =
+            names.inspect_err(|error| tracing::warn!(pod = server.pod, %error, "cannot list streams"));
+        for (account, stream) in names.ok()? {
+            streams.entry(account).or_default().insert(stream);
+        }
+    }
+    Some(streams)
+}
+
+fn obstacle(streams: Option<&Streams>, account: &str) -> Option<Failure> {
+    let cause = match streams {
+        None => "not every server can be asked for the account's streams: wait for the cluster".to_owned(),
+        Some(streams) => {
+            let names = streams.get(account)?;
+            let shown: Vec<&str> = names.iter().take(NAMED_MAX).map(String::as_str).collect();
+            format!("the account has {} stream(s), including {}: delete them", names.len(), shown.join(", "))
+        }
+    };
+    let message =
+        format!("deletion is blocked because {cause}, or set deletionPolicy to Retain to leave them on disk");
+    Some(Failure::new("Protected", message))
+}

@@ -1,0 +1,263 @@
+//! Writes the finalizers, Secrets and statuses of a cluster's accounts and users once the servers were reloaded.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use config::lang;
+use crd::nats_account::{FINALIZER, Key, NatsAccountStatus};
+use crd::nats_user::{AuthType, Credentials, NatsUserStatus, USER_LABEL};
+use crd::{FIELD_MANAGER, NatsAccount, NatsUser};
+use futures::future::join_all;
+use k8s_openapi::api::core::v1::Secret;
+use k8s_openapi::jiff::Timestamp;
+use kube::api::{ListParams, ObjectMeta};
+use kube::runtime::events::{Event, EventType};
+use kube::{Api, Resource, ResourceExt};
+use serde::Serialize;
+
+use super::blocks::Credential;
+use super::failure::Failure;
+use super::plan::{self, Account, Decision, Plan, User};
+use super::{listing, rotation, status};
+use crate::apply::Object;
+use crate::cluster::observe::Observed;
+use crate::cluster::pass::{Outcome, Pass};
+use crate::cluster::render::hash;
+use crate::error::Error;
+use crate::events;
+use crate::objects::secrets;
+
+/// Users that are written concurrently.
+const CONCURRENCY: usize = 8;
+/// Every key that a user's Secret can have.
+const SECRET_KEYS: [&str; 5] = ["url", "ca.crt", "username", "password", "user.nk"];
+
+/// Reports on the tenants and fills in their part of `outcome`. `plan` is `None` if no configuration was written.
+///
+/// # Errors
+/// If a test stopped the operator. Other errors concern one object and do not fail the cluster.
+pub async fn publish(
+    pass: &Pass<'_>,
+    observed: &Observed,
+    plan: Option<Plan>,
+    outcome: &mut Outcome,
+) -> Result<(), Error> {
+    let Some((plan, wanted)) = plan.zip(outcome.config.as_ref()) else {
+        let is_lasting = outcome.error.as_ref().is_none_or(|error| error.stalled_reason().is_some());
+        return status::contain(waiting(pass, is_lasting).await);
+    };
+    // A server that is not ready takes no clients, and reads the new file when it starts.
+    let ready: Vec<_> = observed.servers.iter().filter(|server| server.is_ready()).collect();
+    let reporter = Reporter {
+        pass,
+        is_applied: !ready.is_empty() && ready.iter().all(|server| server.runs(&wanted.hash)),
+        ca: observed.client_ca(pass.cluster),
+        secrets: user_secrets(pass, &plan).await,
+    };
+    outcome.accounts = Some(plan.owners());
+    for account in &plan.accounts {
+        status::contain(reporter.account(account).await)?;
+    }
+    for users in plan.users.chunks(CONCURRENCY) {
+        for result in join_all(users.iter().map(|user| reporter.user(user)).collect::<Vec<_>>()).await {
+            status::contain(result.map(|at| outcome.wake_at = outcome.wake_at.into_iter().chain(at).min()))?;
+        }
+    }
+    Ok(())
+}
+
+/// Tells new and changed tenants that their cluster is paused or failing. If that state lasts, it also replaces
+/// the outdated reasons of tenants that are not running.
+async fn waiting(pass: &Pass<'_>, is_lasting: bool) -> Result<(), Error> {
+    let tenants = listing::of_cluster(pass.context, pass.cluster).await?;
+    let failure = Failure::new("ClusterNotReady", "the NatsCluster is paused or failing: see its conditions");
+    for account in &tenants.accounts {
+        let old = account.status.clone().unwrap_or_default();
+        if old.observed_generation != account.metadata.generation
+            || (is_lasting && old.applied_hash.is_none())
+        {
+            status::contain(status::fail(pass.context, account, &old.conditions, &failure).await)?;
+        }
+    }
+    for user in &tenants.users {
+        let old = user.status.clone().unwrap_or_default();
+        if old.observed_generation != user.metadata.generation || (is_lasting && old.applied_hash.is_none()) {
+            status::contain(status::fail(pass.context, user, &old.conditions, &failure).await)?;
+        }
+    }
+    Ok(())
+}
+
+/// The users' existing Secrets, with one request per namespace. They serve only to skip needless writes.
+async fn user_secrets(pass: &Pass<'_>, plan: &Plan) -> BTreeMap<Key, Secret> {
+    let admitted = plan.users.iter().filter(|user| user.admitted.is_some());
+    let namespaces: BTreeSet<String> = admitted.filter_map(|user| user.object.namespace()).collect();
+    let mut secrets = BTreeMap::new();
+    for namespace in namespaces {
+        let api: Api<Secret> = Api::namespaced(pass.context.client.clone(), &namespace);
+        match api.list(&ListParams::default().labels(USER_LABEL)).await {
+            Ok(list) => secrets.extend(list.into_iter().map(|secret| (Key::of(&secret), secret))),
+            Err(error) => {
+                tracing::warn!(namespace, error = crate::error::describe(&error), "cannot list Secrets")
+            }
+        }
+    }
+    secrets
+}
+
+struct Reporter<'a> {
+    pass: &'a Pass<'a>,
+    /// Whether the servers run the planned configuration.
+    is_applied: bool,
+    ca: Option<String>,
+    secrets: BTreeMap<Key, Secret>,
+}
+
+impl Reporter<'_> {
+    async fn account(&self, decision: &Decision<NatsAccount, Account>) -> Result<(), Error> {
+        let (object, admitted) = (&decision.object, decision.admitted.as_ref());
+        if admitted.is_some() && object.metadata.deletion_timestamp.is_none() {
+            self.pass.context.writer.set_finalizer_of(object, FINALIZER, FIELD_MANAGER, true).await?;
+        }
+        let old = object.status.clone().unwrap_or_default();
+        let applied_hash = admitted
+            .and_then(|account| self.confirm(&lang::render(&account.block), old.applied_hash.as_ref()));
+        let failure = decision.failure.clone().or_else(|| applied_hash.is_none().then(progressing));
+        let mut status = NatsAccountStatus {
+            observed_generation: object.metadata.generation,
+            conditions: old.conditions.clone(),
+            account_name: admitted.map(|account| account.name.clone()),
+            accepted_spec: admitted.map(|account| plan::record(&account.spec)),
+            applied_hash,
+        };
+        let generation = object.metadata.generation.unwrap_or_default();
+        let events = status::merge(&mut status.conditions, failure.as_ref(), generation, self.pass.now);
+        self.write(object, (&old, &status), &events).await
+    }
+
+    /// Returns when the user's credentials next need attention.
+    async fn user(&self, decision: &Decision<NatsUser, User>) -> Result<Option<Timestamp>, Error> {
+        let (object, cluster, now) = (&decision.object, self.pass.cluster, self.pass.now);
+        let old = object.status.clone().unwrap_or_default();
+        let mut status = NatsUserStatus {
+            observed_generation: object.metadata.generation,
+            conditions: old.conditions.clone(),
+            credentials: old.credentials.clone(),
+            ..NatsUserStatus::default()
+        };
+        let (mut failure, mut events, mut wake_at) = (decision.failure.clone(), Vec::new(), None);
+        if let Some(user) = &decision.admitted {
+            let spec = plan::record(&user.spec);
+            status.applied_hash =
+                self.confirm(&format!("{} {spec}", user.account), old.applied_hash.as_ref());
+            status.accepted_spec = Some(spec);
+            status.url = Some(cluster.client_url());
+            status.audience = cluster.token_audience().filter(|_| user.spec.auth == AuthType::ServiceAccount);
+            status.credentials = user.credentials.clone();
+            // The id must be stored first, or a failed status write would orphan the credentials in the Secret.
+            let is_stored = user.credentials.pending == old.credentials.pending;
+            let credentials = match user.credentials.pending {
+                Some(_) if self.is_applied && is_stored => rotation::promote(&user.credentials, now),
+                _ => user.credentials.clone(),
+            };
+            match self.secret(object, user, &credentials).await? {
+                Ok(name) => (status.secret_name, status.credentials) = (name, credentials),
+                Err(refusal) => failure = failure.or(Some(refusal)),
+            }
+            if old.credentials.current.is_some() && status.credentials.current != old.credentials.current {
+                let note =
+                    "the Secret has new credentials; the old ones stay valid for the overlap".to_owned();
+                events.push(events::event(EventType::Normal, "CredentialsRotated", "Rotate", note));
+            }
+            let is_issued =
+                status.credentials.current.is_some() || user.spec.auth == AuthType::ServiceAccount;
+            failure = failure.or_else(|| (status.applied_hash.is_none() || !is_issued).then(progressing));
+            wake_at = match status.credentials.pending {
+                Some(_) => (!is_stored).then_some(now),
+                None => user.schedule.next_step(&status.credentials),
+            };
+        }
+        let generation = object.metadata.generation.unwrap_or_default();
+        events.extend(status::merge(&mut status.conditions, failure.as_ref(), generation, now));
+        self.write(object, (&old, &status), &events).await?;
+        Ok(wake_at)
+    }
+
+    /// The hash of an object's configuration if the servers run it. An earlier confirmation still counts, so that
+    /// one tenant's pending change does not make the others unready.
+    fn confirm(&self, text: &str, confirmed: Option<&String>) -> Option<String> {
+        let hash = hash(&[&self.pass.identity.uid, text]);
+        (self.is_applied || confirmed == Some(&hash)).then_some(hash)
+    }
+
+    /// Writes the user's Secret and returns its name; `None` if it has none or nothing to put in it yet.
+    async fn secret(
+        &self,
+        object: &NatsUser,
+        user: &User,
+        credentials: &Credentials,
+    ) -> Result<Result<Option<String>, Failure>, Error> {
+        let Some(name) = object.secret_name() else { return Ok(Ok(None)) };
+        let mut data = secrets::data([("url", &self.pass.cluster.client_url())]);
+        data.extend(self.ca.iter().flat_map(|ca| secrets::data([("ca.crt", ca)])));
+        match credentials
+            .current
+            .as_ref()
+            .map(|id| Credential::derive(&user.seeds, object, id))
+            .transpose()?
+        {
+            Some(Credential::Password { user, password }) => {
+                data.extend(secrets::data([("username", &user), ("password", &password)]))
+            }
+            Some(Credential::NKey { seed, .. }) => data.extend(secrets::data([("user.nk", &seed)])),
+            None if user.spec.auth == AuthType::ServiceAccount => {}
+            None => return Ok(Ok(None)),
+        }
+        let key = Key { name: name.clone(), ..Key::of(object) };
+        let owner = object.controller_owner_ref(&()).ok_or(Error::Incomplete("name and uid"))?;
+        let is_current = self.secrets.get(&key).is_some_and(|live| {
+            let value = |key: &str| live.data.as_ref()?.get(key);
+            live.owner_references().contains(&owner)
+                && SECRET_KEYS.iter().all(|key| value(key) == data.get(*key))
+        });
+        if is_current {
+            return Ok(Ok(Some(name)));
+        }
+        let metadata = ObjectMeta {
+            name: Some(name.clone()),
+            labels: Some([(USER_LABEL.to_owned(), object.name_any())].into()),
+            owner_references: Some(vec![owner]),
+            ..ObjectMeta::default()
+        };
+        let secret = Secret { metadata, data: Some(data), ..Secret::default() };
+        match self.pass.context.writer.apply_user_secret(&key.namespace, secret).await {
+            Ok(true) => Ok(Ok(Some(name))),
+            Ok(false) => {
+                let message = format!(
+                    "Secret `{name}` exists and belongs to something else: delete it, or recreate the NatsUser with another secretName"
+                );
+                Ok(Err(Failure::new("OwnedByOther", message)))
+            }
+            Err(error @ Error::Stopped(_)) => Err(error),
+            Err(error) => Ok(Err(error.into())),
+        }
+    }
+
+    async fn write<K: Object, S: PartialEq + Serialize>(
+        &self,
+        object: &K,
+        (old, new): (&S, &S),
+        events: &[Event],
+    ) -> Result<(), Error> {
+        if old != new {
+            self.pass.context.writer.status_of(object, FIELD_MANAGER, new).await?;
+        }
+        for event in events {
+            events::publish(self.pass.context, object, event).await;
+        }
+        Ok(())
+    }
+}
+
+fn progressing() -> Failure {
+    Failure::new("Progressing", "waiting for the servers to load the configuration")
+}

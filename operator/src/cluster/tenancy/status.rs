@@ -1,0 +1,79 @@
+//! The conditions of accounts and users.
+
+use crd::conditions::{self, finding};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
+use k8s_openapi::jiff::Timestamp;
+use kube::Api;
+use kube::ResourceExt;
+use kube::api::{ApiResource, DynamicObject};
+use kube::runtime::events::Event;
+use serde_json::json;
+
+use super::failure::Failure;
+use crate::apply::Object;
+use crate::context::Context;
+use crate::error::Error;
+use crate::events;
+
+/// Sets `Ready` and `Stalled`. Returns the events for their transitions.
+pub fn merge(
+    conditions: &mut Vec<Condition>,
+    failure: Option<&Failure>,
+    generation: i64,
+    now: Timestamp,
+) -> Vec<Event> {
+    let ready = match failure {
+        None => finding("Ready", true, "Ready", "the servers run this configuration"),
+        Some(failure) => finding("Ready", false, failure.reason, &failure.message),
+    };
+    let stalled = match failure.filter(|failure| failure.is_stalled()) {
+        None => finding("Stalled", false, "Progressing", "reconciliation is not blocked"),
+        Some(failure) => finding("Stalled", true, failure.reason, &failure.message),
+    };
+    let changed = conditions::merge(conditions, &[ready, stalled], generation, &Time(now));
+    changed.iter().filter_map(|finding| events::of_transition(None, finding)).collect()
+}
+
+/// Reports a failure and leaves the rest of the status alone. Writes nothing if the object has changed since it
+/// was read, because its cluster may have reported on it meanwhile.
+///
+/// # Errors
+/// If the API server refuses.
+pub async fn fail<K: Object>(
+    context: &Context,
+    object: &K,
+    old: &[Condition],
+    failure: &Failure,
+) -> Result<(), Error> {
+    let generation = object.meta().generation.unwrap_or_default();
+    let mut conditions = old.to_vec();
+    let events = merge(&mut conditions, Some(failure), generation, Timestamp::now());
+    if conditions == old {
+        return Ok(());
+    }
+    let change = json!({
+        "metadata": { "resourceVersion": object.resource_version() },
+        "status": { "observedGeneration": generation, "conditions": conditions, "appliedHash": null },
+    });
+    let namespace = object.namespace().unwrap_or_default();
+    let api: Api<DynamicObject> =
+        Api::namespaced_with(context.client.clone(), &namespace, &ApiResource::erase::<K>(&()));
+    context.writer.merge_status(&api, &object.name_any(), &change).await?;
+    for event in &events {
+        events::publish(context, object, event).await;
+    }
+    Ok(())
+}
+
+/// Logs an error that concerns one object, so that the others go on.
+///
+/// # Errors
+/// If a test stopped the operator.
+pub fn contain(result: Result<(), Error>) -> Result<(), Error> {
+    match result {
+        Err(error @ Error::Stopped(_)) => return Err(error),
+        Err(error) => tracing::warn!(%error, "failed to update a NatsAccount or NatsUser"),
+        Ok(()) => {}
+    }
+    Ok(())
+}

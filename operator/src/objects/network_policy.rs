@@ -1,0 +1,84 @@
+//! The NetworkPolicy of the server pods. It restricts ingress only.
+//!
+//! Ports are named, so the policy fits old and new pods while a rollout changes a port number.
+
+use crd::NatsCluster;
+use crd::jetstream::account::From;
+use crd::nats_cluster::listeners::ServiceType;
+use k8s_openapi::api::networking::v1::{
+    NetworkPolicy, NetworkPolicyIngressRule, NetworkPolicyPeer, NetworkPolicyPort, NetworkPolicySpec,
+};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+
+use super::identity::{Identity, Labels};
+use super::services::{CLIENT_PORT, CLUSTER_PORT, MONITOR_PORT, WEBSOCKET_PORT};
+
+/// The NetworkPolicy, if the spec asks for one.
+#[must_use]
+pub fn build(identity: &Identity, cluster: &NatsCluster, operator_namespace: &str) -> Option<NetworkPolicy> {
+    let settings = cluster.spec.network_policy.as_ref()?;
+    let own = NetworkPolicyPeer { pod_selector: Some(matching(identity.selector())), ..Default::default() };
+    let operator_labels = [("app.kubernetes.io/name".to_owned(), "myelin-operator".to_owned())];
+    let operator = NetworkPolicyPeer {
+        pod_selector: Some(matching(operator_labels.into())),
+        ..namespace(operator_namespace)
+    };
+    let client_ports =
+        [CLIENT_PORT].into_iter().chain(cluster.spec.websocket.as_ref().map(|_| WEBSOCKET_PORT));
+    let rules = [
+        (vec![CLUSTER_PORT], Some([vec![own], settings.routes_from.clone()].concat())),
+        (vec![CLIENT_PORT], Some(vec![operator])),
+        (
+            client_ports.collect(),
+            settings.clients_from.clone().or_else(|| default_clients(identity, cluster)),
+        ),
+        (vec![MONITOR_PORT], Some(settings.monitoring_from.clone())),
+    ];
+    let port = |name: &str| NetworkPolicyPort {
+        port: Some(IntOrString::String(name.to_owned())),
+        protocol: Some("TCP".to_owned()),
+        end_port: None,
+    };
+    // To Kubernetes, a rule with an empty list of peers admits everyone.
+    let ingress = rules.into_iter().filter(|(_, from)| from.as_ref().is_none_or(|peers| !peers.is_empty()));
+    let ingress = ingress.map(|(ports, from)| NetworkPolicyIngressRule {
+        from,
+        ports: Some(ports.into_iter().map(port).collect()),
+    });
+    Some(NetworkPolicy {
+        metadata: identity.owned(identity.name.clone()),
+        spec: Some(NetworkPolicySpec {
+            pod_selector: Some(matching(identity.selector())),
+            policy_types: Some(vec!["Ingress".to_owned()]),
+            ingress: Some(ingress.collect()),
+            egress: None,
+        }),
+    })
+}
+
+/// The namespaces that may use the cluster; `None`, which admits every address, if it is exposed.
+fn default_clients(identity: &Identity, cluster: &NatsCluster) -> Option<Vec<NetworkPolicyPeer>> {
+    if cluster.spec.external_access.is_some() || cluster.spec.service.type_ != ServiceType::ClusterIP {
+        return None;
+    }
+    let grant = cluster.spec.allowed_namespaces.clone().unwrap_or_default();
+    let selector = match grant.from {
+        From::Same => None,
+        From::All => Some(LabelSelector::default()),
+        From::Selector => grant.selector,
+    };
+    let selected = selector
+        .map(|selector| NetworkPolicyPeer { namespace_selector: Some(selector), ..Default::default() });
+    let names = [&identity.namespace].into_iter().chain(&grant.names);
+    Some(names.map(|name| namespace(name)).chain(selected).collect())
+}
+
+fn namespace(name: &str) -> NetworkPolicyPeer {
+    let labels = [("kubernetes.io/metadata.name".to_owned(), name.to_owned())];
+    NetworkPolicyPeer { namespace_selector: Some(matching(labels.into())), ..Default::default() }
+}
+
+fn matching(labels: Labels) -> LabelSelector {
+    LabelSelector { match_labels: Some(labels), match_expressions: None }
+}

@@ -1,0 +1,449 @@
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  labels:
+    app.kubernetes.io/component: server
+    app.kubernetes.io/instance: external
+    app.kubernetes.io/managed-by: myelin-operator
+    app.kubernetes.io/name: nats
+    myelin.dev/cluster: external
+  name: external
+  namespace: prod
+  ownerReferences:
+  - apiVersion: myelin.dev/v1alpha1
+    blockOwnerDeletion: true
+    controller: true
+    kind: NatsCluster
+    name: external
+    uid: uid-1
+spec:
+  podManagementPolicy: Parallel
+  replicas: 2
+  revisionHistoryLimit: 5
+  selector:
+    matchLabels:
+      app.kubernetes.io/component: server
+      app.kubernetes.io/instance: external
+      app.kubernetes.io/name: nats
+  serviceName: external-headless
+  template:
+    metadata:
+      annotations:
+        myelin.dev/restart-hash: r
+      labels:
+        app.kubernetes.io/component: server
+        app.kubernetes.io/instance: external
+        app.kubernetes.io/managed-by: myelin-operator
+        app.kubernetes.io/name: nats
+        myelin.dev/cluster: external
+    spec:
+      automountServiceAccountToken: false
+      containers:
+      - args:
+        - --config
+        - /etc/nats/nats.conf
+        - --name
+        - $(POD_NAME)
+        - --client_advertise
+        - $(POD_NAME).nats.example.com:4222
+        env:
+        - name: POD_NAME
+          valueFrom:
+            fieldRef:
+              apiVersion: v1
+              fieldPath: metadata.name
+        - name: POD_NAMESPACE
+          valueFrom:
+            fieldRef:
+              apiVersion: v1
+              fieldPath: metadata.namespace
+        - name: POD_IP
+          valueFrom:
+            fieldRef:
+              apiVersion: v1
+              fieldPath: status.podIP
+        image: myelin/broker:test
+        imagePullPolicy: IfNotPresent
+        livenessProbe:
+          failureThreshold: 6
+          httpGet:
+            path: /healthz?js-server-only=true
+            port: monitor
+            scheme: HTTP
+          periodSeconds: 30
+          timeoutSeconds: 5
+        name: nats
+        ports:
+        - containerPort: 4222
+          name: client
+          protocol: TCP
+        - containerPort: 6222
+          name: cluster
+          protocol: TCP
+        - containerPort: 8222
+          name: monitor
+          protocol: TCP
+        - containerPort: 8080
+          name: websocket
+          protocol: TCP
+        readinessProbe:
+          failureThreshold: 3
+          httpGet:
+            path: /healthz?js-enabled-only=true
+            port: monitor
+            scheme: HTTP
+          periodSeconds: 5
+          timeoutSeconds: 3
+        resources:
+          limits:
+            cpu: '1'
+            memory: 1Gi
+          requests:
+            cpu: '1'
+            memory: 1Gi
+        securityContext:
+          allowPrivilegeEscalation: false
+          capabilities:
+            drop:
+            - ALL
+          readOnlyRootFilesystem: true
+        startupProbe:
+          failureThreshold: 720
+          httpGet:
+            path: /healthz?js-server-only=true
+            port: monitor
+            scheme: HTTP
+          periodSeconds: 5
+          timeoutSeconds: 3
+        volumeMounts:
+        - mountPath: /etc/nats
+          name: config
+          readOnly: true
+        - mountPath: /var/run/nats
+          name: run
+        - mountPath: /tmp
+          name: tmp
+      enableServiceLinks: false
+      securityContext:
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 65532
+        runAsNonRoot: true
+        runAsUser: 65532
+        seccompProfile:
+          type: RuntimeDefault
+      serviceAccountName: external
+      terminationGracePeriodSeconds: 60
+      topologySpreadConstraints:
+      - labelSelector:
+          matchLabels:
+            app.kubernetes.io/component: server
+            app.kubernetes.io/instance: external
+            app.kubernetes.io/name: nats
+        maxSkew: 1
+        topologyKey: kubernetes.io/hostname
+        whenUnsatisfiable: ScheduleAnyway
+      - labelSelector:
+          matchLabels:
+            app.kubernetes.io/component: server
+            app.kubernetes.io/instance: external
+            app.kubernetes.io/name: nats
+        maxSkew: 1
+        topologyKey: topology.kubernetes.io/zone
+        whenUnsatisfiable: ScheduleAnyway
+      volumes:
+      - name: config
+        projected:
+          defaultMode: 288
+          sources:
+          - secret:
+              items:
+              - key: nats.conf
+                path: nats.conf
+              name: external-config
+          - secret:
+              items:
+              - key: tls.crt
+                path: tls/clients/tls.crt
+              - key: tls.key
+                path: tls/clients/tls.key
+              name: external-clients-cert
+          - secret:
+              items:
+              - key: tls.crt
+                path: tls/routes/tls.crt
+              - key: tls.key
+                path: tls/routes/tls.key
+              - key: ca.crt
+                path: tls/routes/ca.crt
+              name: external-routes-tls
+          - secret:
+              items:
+              - key: tls.crt
+                path: tls/websocket/tls.crt
+              - key: tls.key
+                path: tls/websocket/tls.key
+              name: external-websocket-tls
+      - emptyDir: {}
+        name: run
+      - emptyDir: {}
+        name: tmp
+  updateStrategy:
+    type: OnDelete
+---
+apiVersion: v1
+kind: Service
+metadata:
+  labels:
+    app.kubernetes.io/component: server
+    app.kubernetes.io/instance: external
+    app.kubernetes.io/managed-by: myelin-operator
+    app.kubernetes.io/name: nats
+    myelin.dev/cluster: external
+  name: external-headless
+  namespace: prod
+  ownerReferences:
+  - apiVersion: myelin.dev/v1alpha1
+    blockOwnerDeletion: true
+    controller: true
+    kind: NatsCluster
+    name: external
+    uid: uid-1
+spec:
+  clusterIP: None
+  ports:
+  - appProtocol: tcp
+    name: client
+    port: 4222
+    protocol: TCP
+    targetPort: client
+  - appProtocol: tcp
+    name: cluster
+    port: 6222
+    protocol: TCP
+    targetPort: cluster
+  - appProtocol: http
+    name: monitor
+    port: 8222
+    protocol: TCP
+    targetPort: monitor
+  - appProtocol: kubernetes.io/wss
+    name: websocket
+    port: 8080
+    protocol: TCP
+    targetPort: websocket
+  publishNotReadyAddresses: true
+  selector:
+    app.kubernetes.io/component: server
+    app.kubernetes.io/instance: external
+    app.kubernetes.io/name: nats
+---
+apiVersion: v1
+kind: Service
+metadata:
+  labels:
+    app.kubernetes.io/component: server
+    app.kubernetes.io/instance: external
+    app.kubernetes.io/managed-by: myelin-operator
+    app.kubernetes.io/name: nats
+    myelin.dev/cluster: external
+  name: external
+  namespace: prod
+  ownerReferences:
+  - apiVersion: myelin.dev/v1alpha1
+    blockOwnerDeletion: true
+    controller: true
+    kind: NatsCluster
+    name: external
+    uid: uid-1
+spec:
+  ports:
+  - appProtocol: tcp
+    name: client
+    port: 4222
+    protocol: TCP
+    targetPort: client
+  - appProtocol: kubernetes.io/wss
+    name: websocket
+    port: 8080
+    protocol: TCP
+    targetPort: websocket
+  selector:
+    app.kubernetes.io/component: server
+    app.kubernetes.io/instance: external
+    app.kubernetes.io/name: nats
+  type: ClusterIP
+---
+apiVersion: v1
+kind: ServiceAccount
+automountServiceAccountToken: false
+metadata:
+  labels:
+    app.kubernetes.io/component: server
+    app.kubernetes.io/instance: external
+    app.kubernetes.io/managed-by: myelin-operator
+    app.kubernetes.io/name: nats
+    myelin.dev/cluster: external
+  name: external
+  namespace: prod
+  ownerReferences:
+  - apiVersion: myelin.dev/v1alpha1
+    blockOwnerDeletion: true
+    controller: true
+    kind: NatsCluster
+    name: external
+    uid: uid-1
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  labels:
+    app.kubernetes.io/component: server
+    app.kubernetes.io/instance: external
+    app.kubernetes.io/managed-by: myelin-operator
+    app.kubernetes.io/name: nats
+    myelin.dev/cluster: external
+  name: external
+  namespace: prod
+  ownerReferences:
+  - apiVersion: myelin.dev/v1alpha1
+    blockOwnerDeletion: true
+    controller: true
+    kind: NatsCluster
+    name: external
+    uid: uid-1
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      app.kubernetes.io/component: server
+      app.kubernetes.io/instance: external
+      app.kubernetes.io/name: nats
+  unhealthyPodEvictionPolicy: AlwaysAllow
+---
+apiVersion: v1
+kind: Service
+metadata:
+  annotations:
+    example.com/scheme: public
+    external-dns.alpha.kubernetes.io/hostname: external-0.nats.example.com
+  labels:
+    app.kubernetes.io/component: server
+    app.kubernetes.io/instance: external
+    app.kubernetes.io/managed-by: myelin-operator
+    app.kubernetes.io/name: nats
+    myelin.dev/cluster: external
+    myelin.dev/external: 'true'
+  name: external-0-external
+  namespace: prod
+  ownerReferences:
+  - apiVersion: myelin.dev/v1alpha1
+    blockOwnerDeletion: true
+    controller: true
+    kind: NatsCluster
+    name: external
+    uid: uid-1
+spec:
+  externalTrafficPolicy: Local
+  ports:
+  - appProtocol: tcp
+    name: client
+    port: 4222
+    protocol: TCP
+    targetPort: client
+  selector:
+    app.kubernetes.io/component: server
+    app.kubernetes.io/instance: external
+    app.kubernetes.io/name: nats
+    statefulset.kubernetes.io/pod-name: external-0
+  type: LoadBalancer
+---
+apiVersion: v1
+kind: Service
+metadata:
+  annotations:
+    example.com/scheme: public
+    external-dns.alpha.kubernetes.io/hostname: external-1.nats.example.com
+  labels:
+    app.kubernetes.io/component: server
+    app.kubernetes.io/instance: external
+    app.kubernetes.io/managed-by: myelin-operator
+    app.kubernetes.io/name: nats
+    myelin.dev/cluster: external
+    myelin.dev/external: 'true'
+  name: external-1-external
+  namespace: prod
+  ownerReferences:
+  - apiVersion: myelin.dev/v1alpha1
+    blockOwnerDeletion: true
+    controller: true
+    kind: NatsCluster
+    name: external
+    uid: uid-1
+spec:
+  externalTrafficPolicy: Local
+  ports:
+  - appProtocol: tcp
+    name: client
+    port: 4222
+    protocol: TCP
+    targetPort: client
+  selector:
+    app.kubernetes.io/component: server
+    app.kubernetes.io/instance: external
+    app.kubernetes.io/name: nats
+    statefulset.kubernetes.io/pod-name: external-1
+  type: LoadBalancer
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  labels:
+    app.kubernetes.io/component: server
+    app.kubernetes.io/instance: external
+    app.kubernetes.io/managed-by: myelin-operator
+    app.kubernetes.io/name: nats
+    myelin.dev/cluster: external
+  name: external
+  namespace: prod
+  ownerReferences:
+  - apiVersion: myelin.dev/v1alpha1
+    blockOwnerDeletion: true
+    controller: true
+    kind: NatsCluster
+    name: external
+    uid: uid-1
+spec:
+  ingress:
+  - from:
+    - podSelector:
+        matchLabels:
+          app.kubernetes.io/component: server
+          app.kubernetes.io/instance: external
+          app.kubernetes.io/name: nats
+    ports:
+    - port: cluster
+      protocol: TCP
+  - from:
+    - namespaceSelector:
+        matchLabels:
+          kubernetes.io/metadata.name: myelin-system
+      podSelector:
+        matchLabels:
+          app.kubernetes.io/name: myelin-operator
+    ports:
+    - port: client
+      protocol: TCP
+  - ports:
+    - port: client
+      protocol: TCP
+    - port: websocket
+      protocol: TCP
+  podSelector:
+    matchLabels:
+      app.kubernetes.io/component: server
+      app.kubernetes.io/instance: external
+      app.kubernetes.io/name: nats
+  policyTypes:
+  - Ingress
