@@ -1,7 +1,8 @@
 //! Delivery across accounts through imports.
 //!
 //! A request is republished in the exporting account with a generated reply subject, which maps the response
-//! back. Both use a [`Dispatch`] that shares buffers and counters with the original one.
+//! back. Both use a [`Dispatch`] that shares buffers and counters with the original one. Latency is measured here,
+//! and a message trace continues only where the receiving account allows it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -239,7 +240,14 @@ impl<'c, 'd> Crossing<'c, 'd> {
         if shadow.allows_trace() {
             return message_trace::local(&mut there, trace, (&original, pattern), false);
         }
-        trace.is_only() || there.local(&original)
+        if trace.is_only() {
+            return true;
+        }
+        if !matches!(original.sink, Sink::Handler(_)) {
+            return there.local(&original);
+        }
+        let (payload, header_len) = message_trace::disable(&there.message);
+        there.with_payload(&payload, header_len).local(&original)
     }
 }
 
