@@ -6,7 +6,7 @@ use std::borrow::Cow;
 
 use api::event::ClientInfo;
 
-use crate::bus::client_snapshot::{Snapshot, client_info};
+use crate::bus::client_snapshot::requester_info;
 use crate::bus::{Bus, Client, Message};
 
 /// Name of the header.
@@ -72,7 +72,7 @@ fn first(requester: Option<Requester<'_>>, request: &Request<'_>) -> ClientInfo 
 
 /// The full description of a local client.
 pub(in crate::bus) fn details(bus: &Bus, client: &Client) -> ClientInfo {
-    let mut info = ClientInfo { name_tag: String::new(), ..client_info(&Snapshot::open(client)) };
+    let mut info = requester_info(client);
     add_server(&mut info, Some(Requester { client, bus }));
     info
 }
