@@ -6,13 +6,13 @@ use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use ::crd::{FIELD_MANAGER, NatsAutoscaler, NatsCluster};
+use ::crd::FIELD_MANAGER;
 use k8s_openapi::api::rbac::v1::{ClusterRole, ClusterRoleBinding, RoleRef, Subject};
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use kube::api::{ObjectMeta, Patch, PatchParams};
 use kube::client::{Body, ClientBuilder};
 use kube::config::{KubeConfigOptions, Kubeconfig};
-use kube::{Api, Client, Config, CustomResourceExt, ResourceExt};
+use kube::{Api, Client, Config, ResourceExt};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -175,7 +175,7 @@ pub(crate) async fn admin() -> Client {
 async fn prepare(client: &Client) {
     let parameters = PatchParams::apply(FIELD_MANAGER).force();
     let definitions: Api<CustomResourceDefinition> = Api::all(client.clone());
-    let own = [NatsCluster::crd(), NatsAutoscaler::crd()];
+    let own = ::crd::definitions();
     let all: Vec<_> = ::crd::jetstream::definitions().into_iter().chain(own).collect();
     for definition in &all {
         definitions.patch(&definition.name_any(), &parameters, &Patch::Apply(definition)).await.unwrap();
