@@ -60,7 +60,7 @@ pub(super) async fn serve(service: Arc<ClientService>, client: Arc<Client>, mut 
             }
         }
         let bytes = buffer.filled().len();
-        let (flow, incomplete) = work(&mut session, &mut buffer).await;
+        let (flow, incomplete) = work_within_limits(&mut session, &mut buffer, &mut reservation).await;
         let stall = session.end_read();
         if flow == Flow::Close || client.out.is_closing() {
             break session.end(CloseReason::ClientClosed);
@@ -100,6 +100,23 @@ async fn pause(congestion: Option<Box<Congestion>>, bytes: usize) {
     }
 }
 
+/// Runs [`work`], with the pauses that publish rate limits require.
+async fn work_within_limits(
+    session: &mut Session,
+    buffer: &mut ReadBuffer,
+    reservation: &mut Option<Reservation>,
+) -> (Flow, usize) {
+    loop {
+        let (flow, incomplete) = work(session, buffer).await;
+        if flow == Flow::Close || !session.must_pause(incomplete) {
+            return (flow, incomplete);
+        }
+        if Box::pin(session.pause_for_rate_limit(buffer, reservation.as_mut())).await == Flow::Close {
+            return (Flow::Close, 0);
+        }
+    }
+}
+
 /// Handles every whole operation in the buffer. Also returns the full size of an incomplete message, or zero.
 async fn work(session: &mut Session, buffer: &mut ReadBuffer) -> (Flow, usize) {
     session.begin_read(buffer.filled().len());
@@ -112,6 +129,11 @@ async fn work(session: &mut Session, buffer: &mut ReadBuffer) -> (Flow, usize) {
             return (Flow::Close, 0);
         }
         let parsed = parse(bytes, session.limits());
+        if let Ok(Step::Op { op: Op::Publish(publish), .. }) = &parsed
+            && session.exceeds_rate_limit(publish.payload.len())
+        {
+            return (Flow::Continue, 0);
+        }
         if trace::is_on()
             && let Ok(Step::Op { consumed, .. }) = &parsed
         {
