@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use testkit::jwt::{Key, merged};
 use testkit::{Client, Server};
 
-use super::{VIOLATION, admitted, refused};
+use super::{Tenant, VIOLATION, admitted, refused};
 use crate::monitored;
 
 const USERS: &str =
@@ -59,4 +59,16 @@ async fn removing_a_proxy_closes_only_its_connections() {
     closed.expect_fatal(VIOLATION).await;
     await_close_reason(&server, "Proxy Not Trusted").await;
     open.expect_silence().await;
+}
+
+#[tokio::test]
+async fn a_user_jwt_may_require_a_proxy() {
+    let proxy = Key::user();
+    let tenant = Tenant::start_with(Key::account(), json!({}), &trusting(&[&proxy])).await;
+    let user = tenant.account.issue_user(json!({"nats": {"proxy_required": true}}));
+    refused(&tenant.server, |client| user.fields(client)).await;
+    admitted(&tenant.server, |client| {
+        merged(user.fields(client), json!({"proxy_sig": proxy.sign_nonce(client)}))
+    })
+    .await;
 }

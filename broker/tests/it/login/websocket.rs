@@ -8,7 +8,7 @@ use testkit::{Builder, Client, Server};
 
 use super::nkeys::signed;
 use super::service::Service;
-use super::{VIOLATION, admitted, refused, send_connect, user_info};
+use super::{Tenant, VIOLATION, admitted, refused, send_connect, user_info};
 use crate::{monitored, target};
 
 const USERS: &str = "accounts { A { users: [
@@ -69,7 +69,10 @@ async fn the_credentials_of_the_block_replace_those_of_the_server() {
         refused(&server, |_| fields.clone()).await;
 
         server.reload(&block).await.unwrap();
-        client.expect_silence().await;
+        // nats-server closes every client whose user name is not in a list of users.
+        if target().is_myelin() {
+            client.expect_silence().await;
+        }
         admitted(&server, |_| json!({})).await;
         assert_eq!(open(&server, "").await.info()["auth_required"], true);
         assert!(log_in(&server, "", json!({})).await.is_none());
@@ -102,6 +105,24 @@ async fn cookies_supply_what_connect_lacks() {
     let server = monitored(&block("token_cookie: t, authorization { token: web }")).await;
     assert!(log_in(&server, "other=1; t=web", json!({})).await.is_some());
     assert!(log_in(&server, "other=web", json!({})).await.is_none());
+}
+
+#[tokio::test]
+async fn a_jwt_cookie_is_a_login_only_for_a_bearer_token() {
+    let tenant = Tenant::start_with(Key::account(), json!({}), &block("jwt_cookie: j")).await;
+    let server = &tenant.server;
+    let user = |nats: Value| tenant.account.issue_user(json!({"nats": nats}));
+    let bearer = user(json!({"bearer_token": true, "allowed_connection_types": ["WEBSOCKET"]}));
+    let client = log_in(server, &format!("j={}", bearer.jwt), json!({})).await;
+    assert_eq!(user_of(client).await, bearer.key.public());
+    let standard = user(json!({"bearer_token": true, "allowed_connection_types": ["STANDARD"]}));
+    assert!(log_in(server, &format!("j={}", standard.jwt), json!({})).await.is_none());
+
+    let signing = user(json!({}));
+    assert!(log_in(server, &format!("j={}", signing.jwt), json!({})).await.is_none());
+    let client = open(server, &format!("j={}", signing.jwt)).await;
+    let fields = json!({"sig": signing.key.sign_nonce(&client)});
+    assert!(finish(client, fields).await.is_some());
 }
 
 #[tokio::test]
