@@ -113,11 +113,35 @@ impl Authenticator {
 
     /// Decides whether a client may connect.
     pub async fn authenticate(&self, attempt: &Attempt) -> Result<Grant, Refusal> {
+        // A reload may have removed the pin since the handshake.
+        if !self.is_pinned(attempt) {
+            return Err(Refusal::Violation);
+        }
         let proxy = signature::proxy(attempt, &self.proxies)?;
+        self.check_proxy(proxy.as_ref())?;
         let deadline = self.options.auth_timeout().saturating_add(QUEUE_TIME_MAX);
         let decision = tokio::time::timeout(deadline, self.decide(attempt, proxy.as_ref())).await;
         let grant = decision.map_err(|_| Refusal::Timeout)??.admit(attempt, proxy)?;
         Ok(self.protect_callout(grant))
+    }
+
+    /// Applies `authorization.proxy_required`, which covers every client.
+    fn check_proxy(&self, proxy: Option<&Arc<str>>) -> Result<(), Refusal> {
+        match proxy {
+            None if self.options.authorization.proxy_required => Err(Refusal::ProxyRequired),
+            Some(key) if !self.proxies.contains(key) => Err(Refusal::ProxyNotTrusted),
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether the `pinned_certs` of the client's listener allow its TLS session, if it has one.
+    fn is_pinned(&self, attempt: &Attempt) -> bool {
+        let is_websocket = attempt.connection_type == ConnectionType::Websocket;
+        let websocket = self.options.websocket.as_ref().filter(|_| is_websocket);
+        let tls = websocket.map_or(&self.options.tls, |websocket| &websocket.tls);
+        let (Some(tls), Some(session)) = (tls, &attempt.tls) else { return true };
+        let leaf = session.peer_certificates().first();
+        tls.pinned_certs.is_empty() || leaf.is_some_and(|leaf| tls.pinned_certs.contains(&leaf.spki_sha256))
     }
 
     async fn decide(&self, attempt: &Attempt, proxy: Option<&Arc<str>>) -> Result<Grant, Refusal> {

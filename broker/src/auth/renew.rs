@@ -21,6 +21,8 @@ pub enum Renewal {
     Gone,
     /// The key that signed the user was removed, or its scope changed.
     SignerChanged,
+    /// The client's certificate is no longer in `pinned_certs`.
+    Unpinned,
     /// The credentials are no longer valid.
     Refused(Refusal),
 }
@@ -28,8 +30,11 @@ pub enum Renewal {
 impl Authenticator {
     /// Re-authenticates a connection that `old` accepted.
     pub async fn renew(&self, old: &Self, attempt: &Attempt, binding: &Binding) -> Renewal {
-        if binding.proxy.as_ref().is_some_and(|key| !self.proxies.contains(key)) {
-            return Renewal::Refused(Refusal::ProxyNotTrusted);
+        if !self.is_pinned(attempt) {
+            return Renewal::Unpinned;
+        }
+        if let Err(refusal) = self.check_proxy(binding.proxy.as_ref()) {
+            return Renewal::Refused(refusal);
         }
         let grant = match &binding.jwt {
             Some(jwt) if jwt.account_claims.is_some() => {

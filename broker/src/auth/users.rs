@@ -82,7 +82,7 @@ impl Users {
                 user: Some(user.username.clone()),
                 permissions: user.permissions.as_ref().or(defaults.as_ref()).map(permissions::from_config),
                 connection_types: (!types.is_empty()).then(|| types.iter().copied().collect()),
-                proxy_required: user.proxy_required || options.authorization.proxy_required,
+                proxy_required: user.proxy_required,
                 ..Grant::new(account)
             };
             users.add(user, grant);
@@ -192,8 +192,7 @@ impl Listener {
             Some(own) => (&own.credentials, &own.no_auth_user),
             None => (&options.authorization.credentials, &options.no_auth_user),
         };
-        let grant =
-            Grant { proxy_required: options.authorization.proxy_required, ..Grant::new(accounts.global()) };
+        let grant = Grant::new(accounts.global());
         let mut listener = Self {
             no_auth_user: no_auth_user.clone(),
             maps_certificates: tls.as_ref().is_some_and(|tls| tls.map),
@@ -209,7 +208,6 @@ impl Listener {
             }
             Credentials::Open | Credentials::Users(_) => {
                 if !options.is_auth_required() && no_auth_user.is_none() {
-                    let grant = Grant::new(accounts.global());
                     listener.open = Some(Entry { proof: Proof::Implicit, grant });
                 }
             }

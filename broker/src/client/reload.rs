@@ -106,6 +106,7 @@ fn apply(
         Renewal::Gone => client.out.finish(b"", CloseReason::ClientClosed),
         // Without an error, so that client libraries reconnect under the new scope.
         Renewal::SignerChanged => client.out.finish(b"", CloseReason::AuthenticationFailure),
+        Renewal::Unpinned => client.out.finish(b"", CloseReason::TlsHandshakeFailure),
         Renewal::Refused(refusal) => service.refuse_login(client, &refusal),
     }
     true

@@ -5,6 +5,7 @@ mod callout;
 mod callout_operator;
 mod monitoring;
 mod nkeys;
+mod pinned_certificates;
 mod proxies;
 mod scopes;
 mod service;

@@ -4,8 +4,9 @@ use serde_json::{Value, json};
 use testkit::jwt::{Key, merged};
 use testkit::{Client, Server};
 
-use super::{Tenant, VIOLATION, admitted, refused};
-use crate::monitored;
+use super::service::Service;
+use super::{Tenant, VIOLATION, admitted, attempt, refused};
+use crate::{monitored, target};
 
 const USERS: &str =
     "authorization { users: [{user: ann, password: a, proxy_required: true}, {user: bob, password: b}] }";
@@ -71,4 +72,31 @@ async fn a_user_jwt_may_require_a_proxy() {
         merged(user.fields(client), json!({"proxy_sig": proxy.sign_nonce(client)}))
     })
     .await;
+}
+
+#[tokio::test]
+async fn proxy_required_applies_to_clients_of_a_callout_service() {
+    let (proxy, issuer) = (Key::user(), Key::account());
+    let authorization = format!(
+        "authorization {{
+            timeout: 10, proxy_required: true, user: auth, password: a
+            auth_callout {{ issuer: {}, auth_users: [auth] }}
+        }}",
+        issuer.public()
+    );
+    let server = monitored(&(trusting(&[&proxy]) + &authorization)).await;
+    let mut service = Service::new(admitted(&server, through(&proxy, "auth")).await, &issuer, None).await;
+    let mut proxied = attempt(&server, through(&proxy, "bob")).await;
+    let request = service.next().await;
+    service.allow(&request, &issuer, json!({"aud": "$G"})).await;
+    proxied.expect("PONG\r\n").await;
+
+    let mut direct = attempt(&server, |_| json!({"auth_token": "t0k"})).await;
+    // nats-server asks the service before it refuses.
+    if !target().is_myelin() {
+        let request = service.next().await;
+        service.allow(&request, &issuer, json!({"aud": "$G"})).await;
+    }
+    direct.expect_fatal(VIOLATION).await;
+    await_close_reason(&server, "Proxy Required").await;
 }
