@@ -39,9 +39,13 @@ async fn removing_a_pin_closes_its_clients_on_that_listener() {
     let mut server = builder.start().await;
     let (mut ann_standard, mut ann_websocket) = connect(&server, &authority, &ann).await;
     let (mut bob_standard, mut bob_websocket) = connect(&server, &authority, &bob).await;
-    server.reload(&config(&[&ann], &[&bob])).await.unwrap();
+    server.reload(&config(&[&ann], &[&ann, &bob])).await.unwrap();
     bob_standard.read_until_lost().await;
-    ann_websocket.read_until_lost().await;
+    // nats-server needs a restart for the pins of the WebSocket listener.
+    if target().is_myelin() {
+        server.reload(&config(&[&ann], &[&bob])).await.unwrap();
+        ann_websocket.read_until_lost().await;
+    }
     ann_standard.expect_silence().await;
     bob_websocket.expect_silence().await;
 }
