@@ -1,12 +1,13 @@
 //! A plain blocking connection to a server: handshake, lines, and the counting of a flood of messages.
 
-use std::io::{ErrorKind, Read, Write};
+use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 
 use crate::frames::Expected;
+use crate::stream::Stream;
 
 /// No server answer takes longer than this; a case that waits longer has failed.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
@@ -24,9 +25,19 @@ const CONNECT: &str = concat!(
     "\r\nPING\r\n"
 );
 
+/// Opens a socket with timeouts.
+pub(crate) fn dial(address: SocketAddr) -> Result<TcpStream> {
+    let socket = TcpStream::connect_timeout(&address, PATIENCE)
+        .with_context(|| format!("cannot connect to {address}"))?;
+    socket.set_nodelay(true)?;
+    socket.set_read_timeout(Some(PATIENCE))?;
+    socket.set_write_timeout(Some(PATIENCE))?;
+    Ok(socket)
+}
+
 /// A connection that has finished its handshake.
 pub(crate) struct Client {
-    stream: TcpStream,
+    stream: Stream,
     buffer: Vec<u8>,
     consumed: usize,
 }
@@ -34,14 +45,27 @@ pub(crate) struct Client {
 impl Client {
     /// Connects, sends CONNECT and PING, and waits for PONG.
     pub(crate) fn connect(address: SocketAddr) -> Result<Self> {
-        let stream = TcpStream::connect_timeout(&address, PATIENCE)
-            .with_context(|| format!("cannot connect to {address}"))?;
-        stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(PATIENCE))?;
-        stream.set_write_timeout(Some(PATIENCE))?;
+        Self::over(Stream::Tcp(dial(address)?))
+    }
+
+    /// Sends CONNECT and PING on an open stream, and waits for PONG.
+    pub(crate) fn over(stream: Stream) -> Result<Self> {
         let mut client = Self { stream, buffer: Vec::with_capacity(2048), consumed: 0 };
         client.send(CONNECT.as_bytes())?;
         client.await_pong().context("handshake")?;
+        Ok(client)
+    }
+
+    /// Connects with the CONNECT document that `credentials` builds from the server's nonce.
+    pub(crate) fn log_in(
+        address: SocketAddr,
+        credentials: impl FnOnce(&str) -> Result<String>,
+    ) -> Result<Self> {
+        let mut client = Self { stream: Stream::Tcp(dial(address)?), buffer: Vec::new(), consumed: 0 };
+        let info: serde_json::Value = serde_json::from_str(client.line()?.trim_start_matches("INFO "))?;
+        let connect = credentials(info["nonce"].as_str().context("INFO has no nonce")?)?;
+        client.send(format!("CONNECT {connect}\r\nPING\r\n").as_bytes())?;
+        client.await_pong().context("login")?;
         Ok(client)
     }
 
@@ -132,18 +156,18 @@ impl Client {
 
     /// Gives the connection up to the caller as a bare socket, without a buffer.
     pub(crate) fn into_stream(self) -> TcpStream {
-        self.stream
+        self.stream.into_socket()
     }
 
     /// A second handle, by which another thread can end a blocked read.
     pub(crate) fn handle(&self) -> Result<TcpStream> {
-        Ok(self.stream.try_clone()?)
+        Ok(self.stream.socket().try_clone()?)
     }
 }
 
 /// A connection that only counts messages of one fixed form.
 pub(crate) struct Counter {
-    stream: TcpStream,
+    stream: Stream,
     expected: Expected,
     buffer: Box<[u8]>,
     filled: usize,
@@ -154,8 +178,8 @@ impl Counter {
     pub(crate) fn new(client: Client, expected: Expected) -> Result<Self> {
         let unread = client.buffer.len() - client.consumed;
         ensure!(unread == 0, "{unread} bytes unread before the case began");
-        let stream = client.into_stream();
-        stream.set_read_timeout(Some(READ_SLICE))?;
+        let stream = client.stream;
+        stream.socket().set_read_timeout(Some(READ_SLICE))?;
         let buffer = vec![0; FLOOD_BYTES.max(2 * expected.length())].into_boxed_slice();
         Ok(Self { stream, expected, buffer, filled: 0 })
     }

@@ -95,7 +95,8 @@ impl Drop for Cluster {
     }
 }
 
-fn free_addresses(count: usize) -> Result<Vec<SocketAddr>> {
+/// Unused loopback addresses for servers to listen on.
+pub(crate) fn free_addresses(count: usize) -> Result<Vec<SocketAddr>> {
     let listeners = (0..count).map(|_| TcpListener::bind((HOST, 0))).collect::<Result<Vec<_>, _>>()?;
     Ok(listeners.iter().map(TcpListener::local_addr).collect::<Result<_, _>>()?)
 }

@@ -13,6 +13,7 @@ mod report;
 mod script;
 mod server;
 mod session;
+mod stream;
 mod sync;
 
 use std::io::{Write, stderr, stdout};
@@ -113,7 +114,7 @@ fn run(options: &Options, target: Target) -> Result<String> {
 
 /// Servers inherit the limit of open files, so it is raised before the first is started.
 fn prepare(options: &Options) -> Result<()> {
-    if options.cases.iter().any(|(_, case)| *case == Case::Connections) {
+    if options.cases.iter().any(|(_, case)| case.holds_connections()) {
         raise_descriptors(options.settings.connections as u64 + DESCRIPTORS_SPARE)?;
     }
     Ok(())

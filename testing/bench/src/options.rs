@@ -23,6 +23,7 @@ Options:
   --seconds N         measured time of each case (default 3, fractions allowed, at most 60)
   --connections N     idle connections (default 10000)
   --subscriptions N   subscriptions of one connection (default 100000)
+  --accounts N        JWT accounts, and users that log in (default 10000)
   --messages N        stored messages that are read, deleted, restarted on (default 1000000)
   --subjects N        subjects of one stream (default 1000000)
   --keys N            keys of a bucket (default 100000)
@@ -35,8 +36,9 @@ Options:
 
 Groups and their cases (default: all; run leaves out cases that start or stop servers):
   core       publish-16 publish-128 publish-1024 deliver-16 deliver-128 deliver-1024 deliver-16k deliver-256k
-             lagging-1k lagging-16k lagging-256k cli-1k cli-16k cli-256k fan-out-5 request connections
-             subscriptions
+             lagging-1k lagging-16k lagging-256k cli-1k cli-16k cli-256k fan-out-5 fan-out-100 queue-8
+             request connections subscriptions
+  access     websocket-128 tls-128 route-128 websocket-connections jwt-logins jwt-accounts
   jetstream  js-publish-1 js-publish-256 js-publish-4000 js-spread-4000 (these four also with -synced)
              js-memory-4000 js-fetch js-ordered js-ordered-pull js-push js-work-queue kv-put-1 kv-put-256
              kv-get-1 kv-get-256 kv-watch js-last-per-subject js-multi-last js-start js-start-killed
@@ -77,6 +79,7 @@ const DEFAULTS: Settings = Settings {
     duration: Duration::from_secs(3),
     connections: 10_000,
     subscriptions: 100_000,
+    accounts: 10_000,
     messages: 1_000_000,
     subjects: 1_000_000,
     keys: 100_000,
@@ -105,6 +108,7 @@ pub(crate) fn parse(mut arguments: impl Iterator<Item = String>) -> Result<Optio
             "--seconds" => options.settings.duration = seconds(&value()?)?,
             "--connections" => options.settings.connections = number(&name, &value()?)?,
             "--subscriptions" => options.settings.subscriptions = number(&name, &value()?)?,
+            "--accounts" => options.settings.accounts = count(&name, &value()?)?,
             "--messages" => options.settings.messages = count(&name, &value()?)?,
             "--subjects" => options.settings.subjects = count(&name, &value()?)?,
             "--keys" => options.settings.keys = count(&name, &value()?)?,
@@ -188,7 +192,7 @@ mod tests {
         assert!(options.pin);
         assert_eq!(
             read("run --server 127.0.0.1:4222").unwrap().cases.len(),
-            all().count() - 4 - crate::cases::CLUSTER.len()
+            all().count() - 4 - crate::cases::CLUSTER.len() - crate::cases::ACCESS.len()
         );
         assert_eq!(read("compare --ours a --reference b").unwrap().cases.len(), all().count());
         assert!(matches!(read("sync --directory /x").unwrap().command, Command::Sync { .. }));

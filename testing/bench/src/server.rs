@@ -70,6 +70,20 @@ pub(crate) enum Stop {
     Kill,
 }
 
+/// Starts servers without JetStream for a case that writes its own configuration.
+#[derive(Clone, Copy)]
+pub(crate) struct Launcher<'a> {
+    pub(crate) program: &'a Path,
+    pub(crate) pinning: Option<Pinning>,
+}
+
+impl Launcher<'_> {
+    /// Starts a server on `address` with `config` appended to its configuration.
+    pub(crate) fn start_at(self, address: SocketAddr, config: &str) -> Result<Server> {
+        Server::start_at(self.program, Setup::Plain, self.pinning, address, config)
+    }
+}
+
 /// A running server. Dropping it ends the process.
 pub(crate) struct Server {
     child: Child,
@@ -164,6 +178,10 @@ impl Server {
                 bail!("ended with {status}; its log: {}", self.log_tail());
             }
             let Err(error) = Client::connect(self.address) else { return Ok(()) };
+            // A refused login is an answer too.
+            if format!("{error:#}").contains("Authorization Violation") {
+                return Ok(());
+            }
             if started.elapsed() > patience {
                 return Err(error).with_context(|| format!("no answer; its log: {}", self.log_tail()));
             }

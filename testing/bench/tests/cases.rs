@@ -36,6 +36,7 @@ fn compare(cases: &str) -> Vec<Value> {
         ["--seconds", "0.2"],
         ["--connections", "200"],
         ["--subscriptions", "2000"],
+        ["--accounts", "100"],
         ["--messages", "3000"],
         ["--subjects", "1500"],
         ["--keys", "300"],
@@ -91,6 +92,8 @@ fn compare_measures_every_case_without_streams() {
         "cli-16k",
         "cli-256k",
         "fan-out-5",
+        "fan-out-100",
+        "queue-8",
         "request",
         "connections",
         "subscriptions",
@@ -104,6 +107,18 @@ fn compare_measures_every_case_without_streams() {
     assert!(figure(&results, "request", "latency p50") <= figure(&results, "request", "latency p99"));
     assert!(figure(&results, "connections", "RSS per connection") > 0.0);
     assert!(figure(&results, "subscriptions", "subscribe rate") > 0.0);
+}
+
+#[test]
+fn compare_measures_other_transports_and_logins() {
+    let results = compare("access");
+    for case in
+        ["websocket-128", "tls-128", "route-128", "websocket-connections", "jwt-logins", "jwt-accounts"]
+    {
+        assert!(figure(&results, case, "rate") > 0.0, "rate of {case}");
+    }
+    figure(&results, "websocket-connections", "RSS per connection");
+    figure(&results, "jwt-accounts", "RSS per account");
 }
 
 #[test]

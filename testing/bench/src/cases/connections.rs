@@ -8,12 +8,16 @@ use super::Settings;
 use crate::client::Client;
 use crate::measure::{Measure, Meter, Target, memory, memory_at_end, memory_growth};
 
-pub(super) fn run(target: Target, settings: &Settings) -> Result<Vec<Measure>> {
+pub(super) fn run(
+    target: Target,
+    settings: &Settings,
+    connect: impl Fn() -> Result<Client>,
+) -> Result<Vec<Measure>> {
     let before = target.process.map(memory).transpose()?;
     let meter = Meter::start(target)?;
     let mut held = Vec::with_capacity(settings.connections);
     for number in 0..settings.connections {
-        let client = Client::connect(target.address).with_context(|| format!("connection {number}"))?;
+        let client = connect().with_context(|| format!("connection {number}"))?;
         held.push(client.into_stream());
     }
     let mut measures = meter.finish(settings.connections as u64)?;

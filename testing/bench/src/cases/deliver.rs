@@ -16,40 +16,61 @@ use crate::measure::{Measure, Meter, Target, memory_at_end};
 
 /// Bytes on their way to the slowest subscriber.
 const LEAD_BYTES: u64 = 8 * 1024 * 1024;
+/// Bytes on their way to all subscribers together.
+const LEAD_TOTAL_BYTES: u64 = 64 * 1024 * 1024;
 /// A pause of the publisher at the end of its lead: far shorter than the lead lasts.
 const PAUSE: Duration = Duration::from_micros(100);
 
+/// Which subscribers receive a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Audience {
+    /// Each of this many.
+    All(usize),
+    /// One of a queue group of this many.
+    Queue(usize),
+}
+
+/// Runs the case on connections that `connect` opens.
 pub(super) fn run(
     target: Target,
     settings: &Settings,
     size: usize,
-    subscribers: usize,
+    audience: Audience,
+    connect: impl Fn() -> Result<Client>,
 ) -> Result<Vec<Measure>> {
-    let counters = (0..subscribers).map(|_| {
-        let mut client = Client::connect(target.address)?;
-        client.send(format!("SUB {SUBJECT} 1\r\n").as_bytes())?;
+    let (count, queue) = match audience {
+        Audience::All(count) => (count, ""),
+        Audience::Queue(count) => (count, "workers "),
+    };
+    let counters = (0..count).map(|_| {
+        let mut client = connect()?;
+        client.send(format!("SUB {SUBJECT} {queue}1\r\n").as_bytes())?;
         client.round_trip()?;
         Counter::new(client, Expected::one(SUBJECT, "1", size))
     });
     let mut traffic = Traffic {
-        publisher: Client::connect(target.address)?,
+        publisher: connect()?,
         subscribers: counters.collect::<Result<_>>()?,
         load: Load::repeated(SUBJECT, size),
+        is_queue: !queue.is_empty(),
     };
     let mut measures = traffic.measure(target, settings)?;
     measures.extend(memory_at_end(target)?);
     Ok(measures)
 }
 
-/// A publisher, its load, and the connections that each receive all of it.
+/// A publisher, its load and its subscribers.
 pub(super) struct Traffic {
     pub(super) publisher: Client,
     pub(super) subscribers: Vec<Counter>,
     pub(super) load: Load,
+    /// The subscribers share the load instead of each receiving all of it.
+    pub(super) is_queue: bool,
 }
 
 /// What publisher and subscribers tell each other.
 struct Progress {
+    /// One count per subscriber, or one for a queue group.
     received: Vec<AtomicU64>,
     /// Messages each subscriber shall receive; unknown until the publisher has ended.
     total: AtomicU64,
@@ -67,11 +88,12 @@ impl Traffic {
 
     /// Publishes for a time; returns the deliveries and the time from the first write to the last of them.
     fn flow(&mut self, duration: Duration) -> Result<(u64, Duration)> {
-        let Self { publisher, subscribers, load } = self;
-        let lead =
-            LEAD_BYTES / subscribers.iter().map(Counter::frame_length).max().context("no subscriber")? as u64;
+        let Self { publisher, subscribers, load, is_queue } = self;
+        let counts = if *is_queue { 1 } else { subscribers.len() };
+        let frame = subscribers.iter().map(Counter::frame_length).max().context("no subscriber")?;
+        let lead = LEAD_BYTES.min(LEAD_TOTAL_BYTES / counts as u64) / frame as u64;
         let progress = Progress {
-            received: subscribers.iter().map(|_| AtomicU64::new(0)).collect(),
+            received: (0..counts).map(|_| AtomicU64::new(0)).collect(),
             total: AtomicU64::new(u64::MAX),
             failed: AtomicBool::new(false),
         };
@@ -80,7 +102,7 @@ impl Traffic {
             let progress = &progress;
             let readers: Vec<_> = subscribers
                 .iter_mut()
-                .zip(&progress.received)
+                .zip(progress.received.iter().cycle())
                 .map(|(counter, received)| scope.spawn(move || receive(counter, received, progress)))
                 .collect();
             let published = publish(publisher, load, lead, duration, progress);
@@ -137,9 +159,9 @@ fn receive(counter: &mut Counter, received: &AtomicU64, progress: &Progress) -> 
 }
 
 fn receive_all(counter: &mut Counter, received: &AtomicU64, progress: &Progress) -> Result<Instant> {
-    let mut count = 0;
     let mut last = Instant::now();
     loop {
+        let count = received.load(Ordering::Acquire);
         let total = progress.total.load(Ordering::Acquire);
         ensure!(count <= total, "{count} messages received, {total} published");
         if count == total || progress.failed.load(Ordering::Acquire) {
@@ -147,8 +169,7 @@ fn receive_all(counter: &mut Counter, received: &AtomicU64, progress: &Progress)
         }
         match counter.read()? {
             Some(messages) => {
-                count += messages;
-                received.store(count, Ordering::Release);
+                received.fetch_add(messages, Ordering::AcqRel);
                 last = Instant::now();
             }
             None => {

@@ -5,19 +5,25 @@ mod connections;
 mod deliver;
 mod jetstream;
 mod lagging;
+mod operator_mode;
 mod publish;
 mod request;
 mod subscriptions;
+mod transports;
 
 use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 
+use self::deliver::Audience::{self, All, Queue};
 use self::jetstream::{JetStream, Replicated, Storage};
+use self::operator_mode::OperatorMode;
+use self::transports::Transport;
+use crate::client::Client;
 use crate::cluster::Cluster;
 use crate::measure::{Measure, Target};
-use crate::server::{Pinning, Server, Setup, Stop};
+use crate::server::{Launcher, Pinning, Server, Setup, Stop};
 
 /// The subject of the plain cases: three tokens, as applications have them.
 const SUBJECT: &str = "bench.sensor.42";
@@ -33,6 +39,8 @@ pub(crate) struct Settings {
     pub(crate) connections: usize,
     /// Subscriptions of the one connection that has many.
     pub(crate) subscriptions: usize,
+    /// Accounts of a server that has very many, and users that take turns logging in.
+    pub(crate) accounts: u64,
     /// Messages of the stream that is read, deleted from, or restarted on.
     pub(crate) messages: u64,
     /// Subjects of a stream that has very many.
@@ -62,7 +70,7 @@ pub(crate) enum Case {
     /// One connection publishes, nobody listens.
     Publish { size: usize },
     /// One connection publishes to so many others.
-    Deliver { size: usize, subscribers: usize },
+    Deliver { size: usize, audience: Audience },
     /// One subscriber that falls far behind and catches up, repeatedly.
     Lagging { size: usize },
     /// One publisher and one subscriber of the official CLI.
@@ -73,6 +81,10 @@ pub(crate) enum Case {
     Connections,
     /// Very many subscriptions on one connection.
     Subscriptions,
+    /// Another transport than plain TCP to one server.
+    Transport(Transport),
+    /// JWT users and accounts.
+    OperatorMode(OperatorMode),
     /// Something with streams.
     JetStream(JetStream),
     /// R3 streams on three servers.
@@ -90,25 +102,37 @@ const fn spread(window: usize, setup: Setup) -> Case {
 }
 
 /// Cases that have nothing to do with streams, by name, in the order of the table.
-pub(crate) const CORE: [(&str, Case); 18] = [
+pub(crate) const CORE: [(&str, Case); 20] = [
     ("publish-16", Case::Publish { size: 16 }),
     ("publish-128", Case::Publish { size: 128 }),
     ("publish-1024", Case::Publish { size: 1024 }),
-    ("deliver-16", Case::Deliver { size: 16, subscribers: 1 }),
-    ("deliver-128", Case::Deliver { size: 128, subscribers: 1 }),
-    ("deliver-1024", Case::Deliver { size: 1024, subscribers: 1 }),
-    ("deliver-16k", Case::Deliver { size: 16 * 1024, subscribers: 1 }),
-    ("deliver-256k", Case::Deliver { size: 256 * 1024, subscribers: 1 }),
+    ("deliver-16", Case::Deliver { size: 16, audience: All(1) }),
+    ("deliver-128", Case::Deliver { size: 128, audience: All(1) }),
+    ("deliver-1024", Case::Deliver { size: 1024, audience: All(1) }),
+    ("deliver-16k", Case::Deliver { size: 16 * 1024, audience: All(1) }),
+    ("deliver-256k", Case::Deliver { size: 256 * 1024, audience: All(1) }),
     ("lagging-1k", Case::Lagging { size: 1024 }),
     ("lagging-16k", Case::Lagging { size: 16 * 1024 }),
     ("lagging-256k", Case::Lagging { size: 256 * 1024 }),
     ("cli-1k", Case::Cli { size: 1024 }),
     ("cli-16k", Case::Cli { size: 16 * 1024 }),
     ("cli-256k", Case::Cli { size: 256 * 1024 }),
-    ("fan-out-5", Case::Deliver { size: 128, subscribers: 5 }),
+    ("fan-out-5", Case::Deliver { size: 128, audience: All(5) }),
+    ("fan-out-100", Case::Deliver { size: 128, audience: All(100) }),
+    ("queue-8", Case::Deliver { size: 128, audience: Queue(8) }),
     ("request", Case::Request),
     ("connections", Case::Connections),
     ("subscriptions", Case::Subscriptions),
+];
+
+/// Cases with other transports and logins, by name, in the order of the table.
+pub(crate) const ACCESS: [(&str, Case); 6] = [
+    ("websocket-128", Case::Transport(Transport::WebSocket)),
+    ("tls-128", Case::Transport(Transport::Tls)),
+    ("route-128", Case::Transport(Transport::Route)),
+    ("websocket-connections", Case::Transport(Transport::WebSocketConnections)),
+    ("jwt-logins", Case::OperatorMode(OperatorMode::Logins)),
+    ("jwt-accounts", Case::OperatorMode(OperatorMode::Accounts)),
 ];
 
 /// Cases with streams, by name, in the order of the table.
@@ -174,29 +198,35 @@ pub(crate) const CLUSTER: [(&str, Case); 13] = [
 
 /// All cases.
 pub(crate) fn all() -> impl Iterator<Item = (&'static str, Case)> {
-    CORE.into_iter().chain(JETSTREAM).chain(CLUSTER)
+    CORE.into_iter().chain(ACCESS).chain(JETSTREAM).chain(CLUSTER)
 }
 
-/// The cases of this name: `core`, `jetstream` and `cluster` are groups.
+/// The cases of this name: `core`, `access`, `jetstream` and `cluster` are groups.
 pub(crate) fn find(name: &str) -> Result<Vec<(&'static str, Case)>> {
     match name {
         "core" => return Ok(CORE.to_vec()),
+        "access" => return Ok(ACCESS.to_vec()),
         "jetstream" => return Ok(JETSTREAM.to_vec()),
         "cluster" => return Ok(CLUSTER.to_vec()),
         _ => {}
     }
     let names = || all().map(|(name, _)| name).collect::<Vec<_>>().join(", ");
     let found = all().find(|(known, _)| *known == name);
-    Ok(vec![
-        found
-            .with_context(|| format!("unknown case {name}; known: core, jetstream, cluster, {}", names()))?,
-    ])
+    Ok(vec![found.with_context(|| {
+        format!("unknown case {name}; known: core, access, jetstream, cluster, {}", names())
+    })?])
 }
 
 impl Case {
     /// Whether the case starts or stops servers, and so cannot use one that is already running.
     pub(crate) fn controls_servers(self) -> bool {
-        matches!(self, Self::Replicated(_)) || matches!(self, Self::JetStream(case) if case.restarts())
+        matches!(self, Self::Replicated(_) | Self::Transport(_) | Self::OperatorMode(_))
+            || matches!(self, Self::JetStream(case) if case.restarts())
+    }
+
+    /// Whether the case keeps `Settings::connections` connections open.
+    pub(crate) fn holds_connections(self) -> bool {
+        matches!(self, Self::Connections | Self::Transport(Transport::WebSocketConnections))
     }
 
     /// Runs the case on fresh processes of `program`.
@@ -211,6 +241,8 @@ impl Case {
                 let mut cluster = Cluster::start(program, case.setup(), pinning)?;
                 return case.run(&mut cluster, settings).with_context(|| cluster.log_tails());
             }
+            Self::Transport(case) => return case.run(Launcher { program, pinning }, settings),
+            Self::OperatorMode(case) => return case.run(Launcher { program, pinning }, settings),
             Self::JetStream(case) => case.setup(),
             _ => Setup::Plain,
         };
@@ -224,14 +256,17 @@ impl Case {
 
     /// Runs the case against a server that answers.
     pub(crate) fn run(self, target: Target, settings: &Settings) -> Result<Vec<Measure>> {
+        let connect = || Client::connect(target.address);
         match self {
             Self::Publish { size } => publish::run(target, settings, size),
-            Self::Deliver { size, subscribers } => deliver::run(target, settings, size, subscribers),
+            Self::Deliver { size, audience } => deliver::run(target, settings, size, audience, connect),
             Self::Lagging { size } => lagging::run(target, settings, size),
             Self::Cli { size } => cli::run(target, settings, size),
-            Self::Replicated(_) => anyhow::bail!("the case starts its own cluster: use bench compare"),
+            Self::Replicated(_) | Self::Transport(_) | Self::OperatorMode(_) => {
+                anyhow::bail!("the case starts its own servers: use bench compare")
+            }
             Self::Request => request::run(target, settings),
-            Self::Connections => connections::run(target, settings),
+            Self::Connections => connections::run(target, settings, connect),
             Self::Subscriptions => subscriptions::run(target, settings),
             Self::JetStream(case) => case.run(target, settings),
         }

@@ -37,7 +37,8 @@ pub(super) fn run(target: Target, settings: &Settings) -> Result<Vec<Measure>> {
     // Between prefix and size stand the number in the subject, a blank, and the number as subscription id.
     let expected = Expected::varying("MSG bench.unit.", DIGITS + 1 + DIGITS, SIZE);
     let load = Load::each(shuffled(count).into_iter().map(|number| format!("bench.unit.{number}")), SIZE)?;
-    let mut traffic = Traffic { publisher, subscribers: vec![Counter::new(subscriber, expected)?], load };
+    let mut traffic =
+        Traffic { publisher, subscribers: vec![Counter::new(subscriber, expected)?], load, is_queue: false };
     measures.extend(traffic.measure(target, settings)?);
     measures.extend(memory_at_end(target)?);
     Ok(measures)
