@@ -36,8 +36,9 @@ pub fn sent(client: &Client, subject: &[u8], sid: &[u8], reply: Option<&[u8]>, s
 }
 
 fn without_secrets(line: &str) -> String {
-    let Some((verb, json)) = line.split_once(' ').filter(|(verb, _)| verb.eq_ignore_ascii_case("connect"))
-    else {
+    // The document may follow the verb after a tab, or directly.
+    let parts = line.split_at_checked("connect".len());
+    let Some((verb, json)) = parts.filter(|(verb, _)| verb.eq_ignore_ascii_case("connect")) else {
         return line.to_owned();
     };
     let Ok(mut connect) = serde_json::from_str::<serde_json::Value>(json) else {
@@ -65,6 +66,10 @@ mod tests {
         assert!(!line.contains("hush"), "{line}");
         assert!(line.contains(r#""user":"u""#), "{line}");
         assert_eq!(without_secrets("connect hush"), "connect [not JSON]");
+        for gap in ["", "\t"] {
+            let line = without_secrets(&format!(r#"CONNECT{gap}{{"pass":"hush"}}"#));
+            assert_eq!(line, r#"CONNECT {"pass":"[REDACTED]"}"#);
+        }
         assert_eq!(without_secrets("PUB foo 5"), "PUB foo 5");
     }
 }
