@@ -5,7 +5,7 @@
 
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
-use api::jetstream::stream::Storage;
+use api::jetstream::stream::{Discard, Storage};
 
 use super::Stream;
 use crate::limits::Limits;
@@ -16,9 +16,9 @@ const IN_FLIGHT_BYTES: u64 = 96;
 const SUBJECTS_FREE: u64 = 128;
 
 const NO_MEMORY: &str = "stream indexes and memory streams have used up the server's memory; remove messages, \
-                         use fewer subjects, or raise the memory limit";
+                         lower max_bytes, use fewer subjects, or raise the memory limit";
 const NO_SPACE: &str = "messages, indexes and message ids have reached the storage limit; remove messages, \
-                        shorten duplicate_window, or enlarge the volume";
+                        lower max_bytes, shorten duplicate_window, or enlarge the volume";
 
 impl Stream {
     /// Checks a message of `size` bytes, as the API counts them.
@@ -42,12 +42,40 @@ impl Stream {
             }
             _ => return Ok(()),
         };
+        if self.replaces_a_message(subject, size) {
+            return Ok(());
+        }
         let error = ApiError::from(ErrorCode::INSUFFICIENT_RESOURCES);
         Err(ApiError { description: format!("{}: {reason}", error.description), ..error })
+    }
+
+    /// Whether the stream's own limits remove an older message for this one, so that its indexes do not grow.
+    fn replaces_a_message(&self, subject: &[u8], size: u64) -> bool {
+        let (config, state) = (&self.facts.config, self.store.state());
+        // Ids outlive their messages. They expire, so a refusal because of them ends.
+        if state.messages == 0 || config.storage == Storage::File && self.dedupe.disk_bytes() > 0 {
+            return false;
+        }
+        let reaches = |count: u64, limit: i64| limit > 0 && count >= limit.unsigned_abs();
+        let known = self.store.subject_state(subject);
+        if known.as_ref().is_some_and(|known| reaches(known.messages, config.max_msgs_per_subject)) {
+            return true;
+        }
+        let is_full = reaches(state.messages, config.max_msgs)
+            // Much smaller messages would replace each old one with several.
+            || reaches(state.bytes + size - 1, config.max_bytes) && is_most_of(size, state.bytes / state.messages);
+        // A new subject replaces another only if few messages share one.
+        config.discard == Discard::Old
+            && is_full
+            && (known.is_some() || is_most_of(state.subjects, state.messages))
     }
 
     /// In a file stream, only new subjects and TTLs take memory.
     fn grows_index(&self, subject: &[u8], has_ttl: bool) -> bool {
         has_ttl || self.store.state().subjects >= SUBJECTS_FREE && self.store.subject_state(subject).is_none()
     }
+}
+
+fn is_most_of(part: u64, whole: u64) -> bool {
+    part >= whole - whole / 4
 }

@@ -50,3 +50,17 @@ fn message_ids_take_disk_space_until_they_expire() {
     bench.pass(7_000_000_000);
     assert!(!is_refused(&mut bench, "s.a", &["Nats-Msg-Id: new"], "storage limit"));
 }
+
+#[test]
+fn a_stream_at_its_own_limit_keeps_replacing_messages_without_room() {
+    for limit in [r#""max_msgs":3"#, r#""max_bytes":100"#, r#""max_msgs_per_subject":3"#] {
+        let mut bench = Bench::with(limit);
+        for _ in 0..3 {
+            assert!(!is_refused(&mut bench, "s.a", &[], "storage limit"));
+        }
+        bench.world.limits.server.indexed_storage_bytes_max = 1;
+        assert!(!is_refused(&mut bench, "s.a", &[], "storage limit"), "{limit}");
+        assert_eq!(bench.stream.state().last_sequence, 4, "{limit}");
+        assert!(is_refused(&mut bench, "s.b", &[], "storage limit"), "{limit}: another subject");
+    }
+}
