@@ -216,7 +216,10 @@ pub(crate) fn optional_quantity<'de, D: Deserializer<'de>>(
 
 /// The schema of a volume's size.
 pub(crate) fn volume_size(_: &mut SchemaGenerator) -> Schema {
-    json_schema!({ "x-kubernetes-int-or-string": true, "minimum": 1, "maxLength": 24, "pattern": QUANTITY })
+    // The API server drops a null that is not allowed, so the default applies.
+    json_schema!({
+        "x-kubernetes-int-or-string": true, "nullable": false, "minimum": 1, "maxLength": 24, "pattern": QUANTITY,
+    })
 }
 
 /// A structural schema has no type for "number or string", and int-or-string refuses `cpu: 0.5`. The values are

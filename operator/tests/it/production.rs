@@ -395,6 +395,8 @@ async fn quantities_may_be_unquoted_and_other_types_are_refused() {
     volume(json!("5Gi")).await.unwrap();
     assert!(volume(json!(5_000_000_000_u64)).await.unwrap_err().to_string().contains("cannot shrink"));
     volume(json!(6_000_000_000_u64)).await.unwrap();
+    let unset = world.apply("unset", storage(json!({ "volume": { "size": null } }))).await;
+    assert_eq!(unset.unwrap().spec.storage.volume.unwrap().size, "10Gi");
     let ephemeral = world.apply("empty-dir", storage(json!({ "ephemeral": { "sizeLimit": 1e9 } }))).await;
     assert_eq!(ephemeral.unwrap().spec.storage.ephemeral.unwrap().size_limit.unwrap(), "1000000000");
 }
