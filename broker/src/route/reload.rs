@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use config::options::{Cluster, Options, RouteUrl};
+use config::options::{Cluster, Options, RouteUrl, Tls};
 use protocol::client::encode;
 use protocol::error::CloseReason;
 
@@ -57,6 +57,13 @@ fn needs_renegotiation(old: &Cluster, new: &Cluster) -> bool {
         || old.pinned_accounts != new.pinned_accounts
         || credentials(old) != credentials(new)
         || old.tls.is_some() != new.tls.is_some()
+        || old.tls.as_ref().zip(new.tls.as_ref()).is_some_and(|(old, new)| unpins_a_key(old, new))
+}
+
+/// Whether a key that was accepted before is now refused. An empty list accepts all.
+fn unpins_a_key(old: &Tls, new: &Tls) -> bool {
+    let (old, new) = (&old.pinned_certs, &new.pinned_certs);
+    !new.is_empty() && (old.is_empty() || !old.is_subset(new))
 }
 
 fn advertised_addresses_changed(old: &Options, new: &Options) -> bool {

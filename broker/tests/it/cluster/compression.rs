@@ -1,7 +1,9 @@
 //! Route compression, also between Myelin and nats-server.
 
 use serde_json::{Value, json};
-use testkit::{Client, Cluster, Member, Server, Target};
+use testkit::certs::Authority;
+use testkit::jetstream_cluster::{ACCOUNTS, CONFIG, JetStreamCluster, recovers};
+use testkit::{Client, Cluster, Member, Server, Target, Wire};
 
 use super::peer::{Peer, alone, connect_line, info_line};
 use super::settle;
@@ -118,6 +120,49 @@ async fn a_reload_reconnects_only_to_start_or_stop_compressing() {
         cluster.await_mesh().await;
         exchange(&cluster).await;
     }
+}
+
+#[tokio::test]
+async fn compression_works_inside_tls() {
+    let authority = Authority::new("ca");
+    let identity = authority.server("node");
+    let tls = "tls { cert_file: \"%DIR%/cert.pem\", key_file: \"%DIR%/key.pem\", ca_file: \"%DIR%/ca.pem\" }";
+    let members = [target(), reference().unwrap_or_else(target)].map(|target| {
+        member(&target, &format!("s2_fast\n{tls}"))
+            .file("ca.pem", authority.pem())
+            .file("cert.pem", identity.pem())
+            .file("key.pem", &identity.key_pem())
+    });
+    let cluster = Cluster::start(members.into()).await;
+    await_mode(&cluster[0], "s2_fast").await;
+    exchange(&cluster).await;
+}
+
+#[tokio::test]
+async fn streams_replicate_over_compressed_routes() {
+    let myelin = Target::myelin(env!("CARGO_BIN_EXE_myelin"));
+    let mut cluster = JetStreamCluster::start(&myelin, 3).await;
+    cluster.api(0, "STREAM.CREATE.S", &json!({"name": "S", "num_replicas": 3})).await;
+    for (at, mode) in ["s2_fast", "s2_best", "s2_uncompressed"].into_iter().enumerate() {
+        let config = cluster.config(at, &format!("{CONFIG}{ACCOUNTS}"));
+        cluster[at]
+            .reload(&config.replace("name: c1", &format!("name: c1, compression: {mode}")))
+            .await
+            .unwrap();
+        let is_compressed = |routez: &Value| fields(routez, "compression") == [mode; 8];
+        cluster[at].await_json("/routez", mode, is_compressed).await;
+    }
+    let text: String = (0..30_000).map(|number| format!("{number},")).collect();
+    for via in 0..3 {
+        recovers("the stream stores a message", async || {
+            let mut wire = Wire::login(cluster[via].client_addr(), None).await.map_err(|e| e.to_string())?;
+            let headers = format!("NATS/1.0\r\nNats-Msg-Id: {via}\r\n\r\n");
+            let ack = wire.request("S", &headers, &text).await.map_err(|e| e.to_string())?;
+            if ack["seq"] == via + 1 { Ok(()) } else { Err(ack.to_string()) }
+        })
+        .await;
+    }
+    cluster.assert_same_digest("S", &[0, 1, 2]).await;
 }
 
 #[tokio::test]

@@ -142,3 +142,17 @@ async fn gossiped_routes_connect_with_certificates_that_have_only_dns_names() {
         server.await_json("/varz", "a full mesh", |varz| varz["remotes"] == 2).await;
     }
 }
+
+#[tokio::test]
+async fn a_reload_that_unpins_a_peer_closes_its_routes() {
+    let authority = Authority::new("ca");
+    let (peer, other) = (authority.server("peer"), authority.server("other").pin());
+    let pinned = format!("pinned_certs: [\"{}\"]", peer.pin());
+    let dialling = member(&target(), &authority, "")
+        .file("server-cert.pem", peer.pem())
+        .file("server-key.pem", &peer.key_pem());
+    let mut cluster = Cluster::start(vec![member(&target(), &authority, &pinned), dialling]).await;
+    let config = std::fs::read_to_string(cluster[0].dir().join("server.conf")).unwrap();
+    cluster[0].reload(&config.replace(&peer.pin(), &other)).await.unwrap();
+    cluster[0].await_json("/routez", "no routes", |routez| routez["num_routes"] == 0).await;
+}
