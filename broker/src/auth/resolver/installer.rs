@@ -209,8 +209,12 @@ impl Installer {
     /// Keeps trying to fetch an account that is missing or expired, for as long as the server needs it.
     fn schedule_retry(&mut self, key: AccountKey, failure: Option<&LookupError>) {
         let is_valid = |entry: crate::bus::accounts::Entry| entry.spec.is_valid(clock::unix_seconds());
-        let is_missing = !self.resolver.loaded(key.as_str()).is_some_and(is_valid)
-            && self.resolver.bus.accounts.is_needed(key.as_str());
+        let is_missing = if self.resolver.loaded(key.as_str()).is_some_and(is_valid) {
+            // A cache has dropped the file, so only a retry refreshes the account.
+            failure.is_some() && self.resolver.is_cache()
+        } else {
+            self.resolver.bus.accounts.is_needed(key.as_str())
+        };
         let earlier = self.retries.remove(&key);
         if let Some(failure) = failure.filter(|_| is_missing && earlier.is_none()) {
             tracing::warn!("Cannot load account {key}: {failure}");

@@ -238,6 +238,10 @@ impl Resolver {
         self.directory.is_none() && self.http.load().is_none()
     }
 
+    fn is_cache(&self) -> bool {
+        matches!(self.bus.options().trust.resolver, Some(Kind::Cache(_)))
+    }
+
     fn timeout(&self) -> Duration {
         match &self.bus.options().trust.resolver {
             Some(Kind::Full(full)) => full.timeout,

@@ -182,6 +182,33 @@ async fn a_cluster_recovers_the_streams_of_resolved_accounts() {
 }
 
 #[tokio::test]
+async fn a_server_that_cannot_load_an_account_does_not_keep_leading_its_streams() {
+    if !target().is_myelin() {
+        return;
+    }
+    let (issuer, key) = (Issuer::new(), Key::account());
+    let token = issuer.account(&key, unlimited());
+    let config = |accounts: &[&str]| format!("{CONFIG}{}", issuer.config("MEMORY", accounts));
+    let mut cluster = JetStreamCluster::start_with(&target(), 3, |_| config(&[&token])).await;
+    let mut client = requester(&cluster[0], &key).await;
+    client.stream(json!({"name": "S", "num_replicas": 3})).await;
+    client.publish("S", "one").await;
+    let leader = client.ok("STREAM.INFO.S", Value::Null).await["cluster"]["leader"].take();
+    let at = (0..3).find(|at| leader == format!("n{at}")).unwrap();
+    let without = cluster.config(at, &config(&[]));
+    cluster[at].reload(&without).await.unwrap();
+
+    let other = &cluster[(at + 1) % 3];
+    recovers("another server leads", async || {
+        let jsz = other.get_json("/jsz?streams=true").await;
+        let now = &jsz["account_details"][0]["stream_detail"][0]["cluster"]["leader"];
+        if now.is_string() && *now != leader { Ok(()) } else { Err(jsz.to_string()) }
+    })
+    .await;
+    assert_eq!(messages(other, &key).await, 1);
+}
+
+#[tokio::test]
 async fn a_server_without_jetstream_reaches_a_peer_that_has_not_loaded_the_account() {
     let (issuer, key) = (Issuer::new(), Key::account());
     let config = issuer.config("MEMORY", &[&issuer.account(&key, unlimited())]);

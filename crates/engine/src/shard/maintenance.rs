@@ -29,14 +29,21 @@ const USAGE_ROUNDS: u32 = 30;
 const BALANCE_ROUNDS: Range<u32> = 10..300;
 /// Handovers per round for balancing.
 const BALANCE_MAX: u64 = 32;
+/// Handovers of a stream whose account is not loaded here. They are limited because no server may have it.
+const UNRESOLVED_HANDOVERS_MAX: u8 = 5;
 
 #[derive(Default)]
 pub(super) struct Maintenance {
     pub(super) due: Duration,
-    /// Rounds since a server came online.
-    rounds: u32,
     reports: BTreeSet<u64>,
     usage: BTreeSet<u64>,
+    /// Rounds since a server came online.
+    rounds: u32,
+    /// Groups handed over for balancing since then. One that returns stays, since its successor may be unable
+    /// to serve it.
+    balanced: BTreeSet<u64>,
+    /// Handovers since then of groups whose account is not loaded.
+    unresolved: BTreeMap<u64, u8>,
 }
 
 impl Maintenance {
@@ -55,6 +62,8 @@ impl Maintenance {
     pub(super) fn peer_changed(&mut self, event: PeerEvent) {
         if matches!(event, PeerEvent::Up) {
             self.rounds = 0;
+            self.balanced.clear();
+            self.unresolved.clear();
         }
     }
 }
@@ -93,8 +102,14 @@ impl Shard {
         let has_lost_quorum =
             replica.role == Role::Following && rounds > 0 && rounds % QUORUM_LOST_ROUNDS == 0;
         let is_stuck = replica.role == Role::Installing && rounds >= STUCK_ROUNDS;
+        let is_unresolved = replica.is_replicated
+            && replica.role == Role::Leading
+            && replica.account.is_unresolved.load(Relaxed);
         if replica.repair_attempts > 0 {
             self.advance_repair(group);
+        }
+        if is_unresolved {
+            self.hand_over_unresolved(group);
         }
         if has_lost_quorum {
             self.announce_quorum_lost(group);
@@ -105,6 +120,14 @@ impl Shard {
         self.trim_retained(group);
         self.update_fallback_interest(group);
         self.maintenance.report_soon(group);
+    }
+
+    /// A leader cannot serve an account that its resolver has not loaded, but another replica may be able to.
+    fn hand_over_unresolved(&mut self, group: u64) {
+        let count = self.maintenance.unresolved.get(&group).copied().unwrap_or(0);
+        if count < UNRESOLVED_HANDOVERS_MAX && self.step_down(group, None).is_ok() {
+            self.maintenance.unresolved.insert(group, count + 1);
+        }
     }
 
     /// A replica that waits for a snapshot cannot campaign, yet refuses its vote to a shorter log. With two
@@ -230,6 +253,9 @@ impl Shard {
             replica.is_counted && replica.is_serving() && replica.asset.assignment.is_settled
         };
         for group in self.groups_where(is_movable) {
+            if self.maintenance.balanced.contains(&group) {
+                continue;
+            }
             let Some(status) = self.raft.status(GroupId(group)).filter(|status| status.hibernates) else {
                 continue;
             };
@@ -241,6 +267,7 @@ impl Shard {
                 continue;
             };
             (server.leaders, own) = (server.leaders + 1, own - 1);
+            self.maintenance.balanced.insert(group);
             self.set_role(group, Role::Draining { since: self.now.monotonic, to });
             if before - own >= BALANCE_MAX {
                 break;
