@@ -215,7 +215,7 @@ async fn system(
     let account = match (&auth.jwt, reference.account.as_str()) {
         _ if auth.mode == AuthMode::None => GLOBAL_ACCOUNT.to_owned(),
         (Some(jwt), named) => jwts::user(jwt, observed.jwts.as_ref(), named)?.account,
-        (None, "") => auth.accounts.first().map(|account| account.name.clone()).unwrap_or_default(),
+        (None, "") => auth.managed_accounts().next().unwrap_or_default().to_owned(),
         (None, named) => named.to_owned(),
     };
     Ok((targets, context.sources.accounts.of(&identity.uid, &account)))

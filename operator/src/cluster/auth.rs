@@ -134,12 +134,17 @@ fn callout(settings: &Callout, accounts: &Value) -> Result<Value, Error> {
     Ok(authorization)
 }
 
-/// An inline account with its users and the operator's.
+/// An inline account with its users and the operator's. The callout account gets no operator user, and JetStream
+/// only on request.
 fn account(cluster: &NatsCluster, account: &Account, inputs: &Inputs<'_>) -> Result<Value, Error> {
     let mut users = account.users.iter().map(|entry| user(entry, inputs)).collect::<Result<Vec<_>, _>>()?;
-    users.push(manager(&account.name, inputs)?);
+    let is_managed = cluster.spec.auth.managed_accounts().any(|name| name == account.name);
+    if is_managed {
+        users.push(manager(&account.name, inputs)?);
+    }
     let mut block = Value::from([("users", users)]);
     if cluster.jetstream().is_some()
+        && (is_managed || account.jetstream.is_some())
         && let Some(jetstream) = jetstream::account(account.jetstream.as_ref())?
     {
         block.insert("jetstream", jetstream);

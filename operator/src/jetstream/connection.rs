@@ -286,7 +286,14 @@ impl<'a> Resolver<'a> {
                 format!("NatsAccount `{}` is not configured yet: see its Ready condition", reference.name);
             return Err(Problem::transient("AccountNotReady", text));
         }
-        self.connect_to(&cluster, Some(&name)).await
+        self.connect_as_tenant(&cluster, &name).await
+    }
+
+    /// A connection to a NatsAccount counts towards the limit of the namespace that uses it. Otherwise all tenants of
+    /// a cluster would share one limit.
+    async fn connect_as_tenant(&mut self, cluster: &NatsCluster, account: &str) -> Result<Source, Problem> {
+        let source = self.connect_to(cluster, Some(account)).await?;
+        Ok(Source { home: self.namespace.to_owned(), ..source })
     }
 
     /// Whether the namespace of the object is among those that a grant names.
@@ -433,13 +440,11 @@ impl<'a> Resolver<'a> {
     /// A NatsCluster by the operator's own user in one of its accounts.
     async fn of_cluster(&mut self, reference: &ClusterRef, asking: &str) -> Result<Source, Problem> {
         let cluster = self.cluster(namespace_or(&reference.namespace, asking), &reference.name).await?;
-        let account = match resource_of(&cluster, &reference.account) {
-            Some((namespace, name)) => {
-                self.nats_account(namespace, name).await?;
-                Some(reference.account.clone())
-            }
-            None => account_of(&cluster, &reference.account)?,
-        };
+        if let Some((namespace, name)) = resource_of(&cluster, &reference.account) {
+            self.nats_account(namespace, name).await?;
+            return self.connect_as_tenant(&cluster, &reference.account).await;
+        }
+        let account = account_of(&cluster, &reference.account)?;
         self.connect_to(&cluster, account.as_deref()).await
     }
 
@@ -663,7 +668,7 @@ fn account_of(cluster: &NatsCluster, named: &str) -> Result<Option<String>, Prob
         }
         return Ok(Some(named.to_owned()));
     }
-    let names: Vec<&str> = auth.accounts.iter().map(|account| account.name.as_str()).collect();
+    let names: Vec<&str> = auth.managed_accounts().collect();
     let problem = match (named, names.as_slice()) {
         ("", [only]) => return Ok(Some((*only).to_owned())),
         ("", _) => "clusterRef.account must name one of the accounts".to_owned(),
@@ -775,6 +780,11 @@ mod tests {
         assert!(account_of(&two, "").is_err());
         let message = account_of(&two, "a").unwrap_err().to_string();
         assert_eq!(message, "clusterRef: account `a` not found in NatsCluster `c` (accounts: A, B)");
+        let callout = cluster(
+            r#"{"mode":"Callout","callout":{"issuer":"A","account":"AUTH"},"accounts":[{"name":"AUTH"},{"name":"B"}]}"#,
+        );
+        assert!(account_of(&callout, "AUTH").is_err());
+        assert_eq!(account_of(&callout, "").unwrap().as_deref(), Some("B"));
         assert_eq!(account_of(&two, "B").unwrap().as_deref(), Some("B"));
         assert_eq!(account_of(&cluster(r#"{"mode":"None","allowAnonymous":true}"#), "").unwrap(), None);
     }

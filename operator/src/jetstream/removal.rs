@@ -6,7 +6,7 @@ use std::time::Duration;
 use crd::annotation;
 use crd::jetstream::FIELD_MANAGER;
 use crd::jetstream::metadata::OWNER;
-use crd::jetstream::options::{DeletionPolicy, DeletionProtection};
+use crd::jetstream::options::{AccountRef, DeletionPolicy, DeletionProtection};
 use k8s_openapi::api::core::v1::Namespace;
 use kube::runtime::controller::Action;
 use kube::runtime::events::EventType;
@@ -224,9 +224,14 @@ async fn give_up<K: Asset>(pass: &Pass<'_, K>, problem: Problem) -> Result<End, 
     {
         return release(format!("this resource never created anything: {problem}"));
     }
+    let account = pass.object.options().account_ref.as_ref();
     match problem.stalled_reason() {
         Some("GrantMissing") => return release(format!("the server was left unchanged: {problem}")),
         Some("ClusterMissing") => return release(format!("the NatsCluster no longer exists: {problem}")),
+        // A NatsAccount goes only when it has no streams or was told to leave them on disk.
+        Some("AccountMissing") if account.is_some_and(AccountRef::is_nats_account) => {
+            return release(format!("the NatsAccount no longer exists: {problem}"));
+        }
         Some("SecretMissing" | "ConfigMapMissing" | "AccountMissing")
             if namespace_is_ending(pass).await? =>
         {

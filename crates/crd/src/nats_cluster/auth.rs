@@ -145,6 +145,13 @@ pub enum Resolver {
 }
 
 impl Auth {
+    /// The inline accounts that streams and autoscalers may use. The callout account is not among them, because a
+    /// stream there could capture the credentials of clients.
+    pub fn managed_accounts(&self) -> impl Iterator<Item = &str> {
+        let callout = self.callout.as_ref().map(|callout| callout.account.as_str());
+        self.accounts.iter().map(|account| account.name.as_str()).filter(move |name| Some(*name) != callout)
+    }
+
     /// The users of all accounts, including the system account.
     pub fn users(&self) -> Vec<&User> {
         self.accounts.iter().flat_map(|account| &account.users).chain(&self.system_users).collect()

@@ -1,8 +1,8 @@
 //! Decides which accounts and users go into a cluster's configuration. Pure, apart from new credential ids.
 //!
 //! Each object is validated alone, so its failure cannot affect another. An object whose spec turns invalid keeps
-//! its last accepted one. Grants are always taken from the current specs. In a conflict, the object that is already
-//! configured wins, and otherwise the older one.
+//! its last accepted one, except for `allowedNamespaces`. In a conflict, the object that is already configured wins,
+//! then the one in the cluster's namespace, and then the older one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -36,6 +36,8 @@ pub const USERS_BYTES_MAX: usize = 512 * 1024;
 pub const OBJECT_BYTES_MAX: usize = 64 * 1024;
 /// The longest account name, which stands in for names that are resolved later.
 const NAME_BYTES_MAX: usize = 128;
+/// Room for a password hash, an NKey, or the block around a token subject.
+const LOGIN_BYTES: usize = 64;
 
 /// The inputs beside the accounts and users.
 pub struct Facts {
@@ -141,7 +143,8 @@ pub fn build(facts: &Facts, Tenants { mut accounts, mut users }: Tenants) -> Pla
         service_accounts: BTreeMap::new(),
         free_bytes: ACCOUNTS_BYTES_MAX,
     };
-    accounts.sort_by_cached_key(|account| (standing(&account.spec, accepted_account(account)), age(account)));
+    let is_guest = |account: &NatsAccount| account.namespace() != facts.cluster.namespace();
+    accounts.sort_by_cached_key(|it| (standing(&it.spec, accepted_account(it)), is_guest(it), age(it)));
     let mut accounts: Vec<_> = accounts.into_iter().map(|account| planner.account(account)).collect();
     accounts.sort_by_cached_key(|account| age(&account.object));
     link(&mut accounts);
@@ -326,6 +329,7 @@ impl Planner<'_> {
         let schedule = Schedule::parse(spec.rotation.as_ref())?;
         // Any password user validates the same settings, and needs no issuer in the configuration.
         let sample = blocks::user(entries::password_user("user", "password"), spec)?;
+        let sample_bytes = blocks::size(&sample);
         blocks::check(Value::from([(account, Value::from([("users", vec![sample])]))]))?;
         let namespace = object.namespace().unwrap_or_default();
         let subject = spec
@@ -337,11 +341,13 @@ impl Planner<'_> {
         let identities = if let Some(subject) = &subject {
             vec![self.token_user(object, subject)?]
         } else {
-            credentials = schedule.stage(&credentials, object.rotate_at(), self.facts.now);
-            rotation::valid(&credentials)
-                .into_iter()
-                .map(|id| self.generated_user(object, id))
-                .collect::<Result<_, _>>()?
+            let stored = credentials.clone();
+            credentials = schedule.stage(&stored, object.rotate_at(), self.facts.now);
+            // A new id is random. If it were configured before it is stored, one user whose status cannot be written
+            // would change the configuration at every reconcile.
+            let ids =
+                rotation::valid(&credentials).into_iter().filter(|id| rotation::valid(&stored).contains(id));
+            ids.map(|id| self.generated_user(object, id)).collect::<Result<_, _>>()?
         };
         let mut names = identities.iter().filter_map(|entry| entry.get("user")?.as_str());
         if let Some(name) = names.find(|name| self.user_names.contains(*name)) {
@@ -355,7 +361,8 @@ impl Planner<'_> {
         // Space for a rotation is reserved up front. A callout repeats each name.
         let copies = if subject.is_some() { 1 } else { 2 };
         let name_bytes = blocks::user_name(object, "0123456789").len();
-        self.reserve("NatsUsers", copies * (entries.first().map_or(0, blocks::size) + name_bytes))?;
+        let login_bytes = LOGIN_BYTES + subject.as_ref().map_or(0, String::len);
+        self.reserve("NatsUsers", copies * (sample_bytes + 2 * name_bytes + login_bytes))?;
         self.service_accounts.extend(subject.map(|subject| (subject, object.name_any())));
         let seeds = self.facts.seeds.clone();
         Ok(User { account: account.to_owned(), spec: spec.clone(), credentials, schedule, seeds, entries })

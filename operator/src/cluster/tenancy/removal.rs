@@ -24,7 +24,7 @@ type Streams = BTreeMap<String, BTreeSet<String>>;
 /// Takes the deleted accounts that may go out of `accounts`. Returns why each of the others must stay.
 ///
 /// # Errors
-/// If a finalizer cannot be removed.
+/// If a test stopped the operator.
 pub async fn release(
     pass: &Pass<'_>,
     observed: &Observed,
@@ -49,11 +49,10 @@ pub async fn release(
             is_empty = true;
         }
         match let_go(pass.context, account, is_empty).await {
-            // The account has just changed, which wakes another reconcile.
-            Err(Error::Kube(kube::Error::Api(status))) if status.code == 409 => {
-                blocked.insert(Key::of(account), Failure::new("Progressing", "the account is being deleted"));
-            }
-            result => result?,
+            Ok(()) => {}
+            Err(error @ Error::Stopped(_)) => return Err(error),
+            // An admission policy may refuse this one object, which must not stop the cluster.
+            Err(error) => _ = blocked.insert(Key::of(account), error.into()),
         }
     }
     accounts.retain(|account| {

@@ -115,13 +115,18 @@ struct Reporter<'a> {
 impl Reporter<'_> {
     async fn account(&self, decision: &Decision<NatsAccount, Account>) -> Result<(), Error> {
         let (object, admitted) = (&decision.object, decision.admitted.as_ref());
+        let mut failure = decision.failure.clone();
         if admitted.is_some() && object.metadata.deletion_timestamp.is_none() {
-            self.pass.context.writer.set_finalizer_of(object, FINALIZER, FIELD_MANAGER, true).await?;
+            match self.pass.context.writer.set_finalizer_of(object, FINALIZER, FIELD_MANAGER, true).await {
+                Ok(_) => {}
+                Err(error @ Error::Stopped(_)) => return Err(error),
+                Err(error) => failure = Some(error.into()),
+            }
         }
         let old = object.status.clone().unwrap_or_default();
         let applied_hash = admitted
             .and_then(|account| self.confirm(&lang::render(&account.block), old.applied_hash.as_ref()));
-        let failure = decision.failure.clone().or_else(|| applied_hash.is_none().then(progressing));
+        let failure = failure.or_else(|| applied_hash.is_none().then(progressing));
         let mut status = NatsAccountStatus {
             observed_generation: object.metadata.generation,
             conditions: old.conditions.clone(),
@@ -153,7 +158,7 @@ impl Reporter<'_> {
             status.url = Some(cluster.client_url());
             status.audience = cluster.token_audience().filter(|_| user.spec.auth == AuthType::ServiceAccount);
             status.credentials = user.credentials.clone();
-            // The id must be stored first, or a failed status write would orphan the credentials in the Secret.
+            // Pending credentials are configured only once their id is stored.
             let is_stored = user.credentials.pending == old.credentials.pending;
             let credentials = match user.credentials.pending {
                 Some(_) if self.is_applied && is_stored => rotation::promote(&user.credentials, now),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use config::Options;
 use config::lang::{self, Value as Config};
 use crd::nats_account::NatsAccountStatus;
-use crd::nats_user::NatsUserStatus;
+use crd::nats_user::{Credentials, NatsUserStatus};
 use crd::{NatsAccount, NatsUser};
 use k8s_openapi::jiff::Timestamp;
 use serde::de::DeserializeOwned;
@@ -37,7 +37,9 @@ fn account(key: &str, mut spec: Value) -> NatsAccount {
 
 fn user(key: &str, account: &str, mut spec: Value) -> NatsUser {
     spec["accountRef"] = reference(account);
-    object("NatsUser", key, &spec)
+    let credentials = Credentials { current: Some("0123456789".to_owned()), ..Credentials::default() };
+    let status = Some(NatsUserStatus { credentials, ..NatsUserStatus::default() });
+    NatsUser { status, ..object("NatsUser", key, &spec) }
 }
 
 fn open() -> Value {
@@ -126,6 +128,21 @@ fn an_account_name_cannot_be_taken_over() {
         [conflict, conflict, conflict, conflict, OK, (false, "InvalidSpec"), OK]
     );
     assert_eq!(plan.owners()["red_shop"], "red/shop");
+
+    let plan = build(&open(), vec![account("blue/shop", json!({})), named("nats/f", "blue_shop")], vec![]);
+    assert_eq!(plan.owners()["blue_shop"], "nats/f");
+}
+
+#[test]
+fn new_credentials_are_configured_only_once_their_id_is_stored() {
+    let plan = |user: &NatsUser| build(&open(), vec![account("nats/a", json!({}))], vec![user.clone()]);
+    let mut new = NatsUser { status: None, ..user("nats/u", "nats/a", json!({})) };
+    let first = plan(&new);
+    assert_eq!(text(&first), text(&plan(&new)));
+    let credentials = first.users[0].admitted.as_ref().unwrap().credentials.clone();
+    let name = format!("nats.u.{}", credentials.pending.as_ref().unwrap());
+    new.status = Some(NatsUserStatus { credentials, ..NatsUserStatus::default() });
+    assert!(text(&plan(&new)).contains(&name));
 }
 
 #[test]
@@ -137,7 +154,7 @@ fn an_invalid_spec_fails_alone_and_keeps_the_last_valid_one() {
     let publish = |subject: &str| json!({"permissions": {"publish": {"allow": [subject]}}});
     let mut loosened = user("nats/u", "nats/a", publish("a.>.b"));
     let accepted_spec = Some(plan::record(&user("nats/u", "nats/a", publish("before")).spec));
-    loosened.status = Some(NatsUserStatus { accepted_spec, ..NatsUserStatus::default() });
+    loosened.status.as_mut().unwrap().accepted_spec = accepted_spec;
     let users =
         vec![loosened, user("nats/v", "nats/a", publish("a b")), user("nats/w", "nats/a", publish("$x.\"{"))];
 

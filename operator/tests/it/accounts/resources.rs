@@ -1,10 +1,11 @@
 //! NatsAccounts and NatsUsers on a running server.
 
-use ::crd::jetstream::Stream;
+use ::crd::jetstream::{Consumer, Stream};
 use ::crd::{NatsAccount, NatsCluster, NatsUser};
 use k8s_openapi::api::authentication::v1::{TokenRequest, TokenRequestSpec};
 use k8s_openapi::api::core::v1::{Secret, ServiceAccount};
-use kube::api::{DeleteParams, ObjectMeta, PostParams};
+use kube::api::{DeleteParams, ObjectMeta, Patch, PatchParams, PostParams};
+use operator::jetstream::connection::Resolver;
 use operator::nats::login::Login;
 use operator::objects::secrets::text;
 use serde_json::{Value, json};
@@ -12,9 +13,10 @@ use serde_json::{Value, json};
 use super::client::{Client, login_of};
 use super::{cluster, merge, server_id, until_reason};
 use crate::jetstream::{apply, delete, until_gone, until_ready, until_says};
+use crate::rights::install;
 use crate::support::objects::with;
 use crate::support::until;
-use crate::support::world::{World, context};
+use crate::support::world::{World, context, settings};
 
 /// A namespace with the cluster `demo`, and a tenant's namespace that it does not allow yet.
 async fn two_namespaces() -> (World, World) {
@@ -159,6 +161,10 @@ async fn an_account_with_streams_is_not_deleted_and_its_streams_survive_retain()
         .unwrap();
     until_says::<Stream>(&home, "spy", ("Stalled", "True", "GrantMissing")).await;
 
+    let reference = json!({ "kind": "NatsAccount", "name": "shop" });
+    let consumer = json!({ "streamName": "orders", "durableName": "worker", "accountRef": reference });
+    apply::<Consumer>(&tenant, "worker", consumer).await.unwrap();
+    until_ready::<Consumer>(&tenant, "worker").await;
     delete::<Stream>(&tenant, "orders").await;
     tenant.api::<NatsAccount>().delete("shop", &DeleteParams::default()).await.unwrap();
     let message = until_reason::<NatsAccount>(&tenant, "shop", "Protected").await["message"].to_string();
@@ -168,6 +174,8 @@ async fn an_account_with_streams_is_not_deleted_and_its_streams_survive_retain()
     until_gone::<NatsAccount>(&tenant, "shop").await;
     while !web.line().await.is_empty() {}
     until_reason::<NatsUser>(&tenant, "web", "AccountMissing").await;
+    // Resources that outlive their account can still be deleted.
+    delete::<Consumer>(&tenant, "worker").await;
 
     account(&tenant, "shop", &home, json!({})).await;
     let mut web = connect(&home, &tenant, "web").await;
@@ -192,6 +200,56 @@ async fn an_account_reports_a_missing_or_failing_cluster_and_outlives_a_deleted_
     until_reason::<NatsAccount>(&world, "shop", "Protected").await;
     delete::<NatsCluster>(&world, "demo").await;
     until_gone::<NatsAccount>(&world, "shop").await;
+}
+
+#[tokio::test]
+async fn connections_to_an_account_count_for_the_namespace_that_uses_it() {
+    let (home, tenant) = two_namespaces().await;
+    merge::<NatsCluster>(&home, "demo", json!({ "spec": { "allowedNamespaces": { "from": "All" } } })).await;
+    account(&tenant, "shop", &home, json!({})).await;
+    let name = until_reason::<NatsAccount>(&tenant, "shop", "Ready").await["accountName"].take();
+    home.until_ready("demo").await;
+    let settings = settings(&tenant.namespace);
+    for options in [
+        json!({ "accountRef": { "kind": "NatsAccount", "name": "shop" } }),
+        json!({ "clusterRef": with(at(&home, "demo"), json!({ "account": name })) }),
+    ] {
+        let mut resolver = Resolver::new(&tenant.client, &settings, &tenant.namespace);
+        let connection = Box::pin(resolver.resolve(&serde_json::from_value(options).unwrap())).await.unwrap();
+        assert_eq!(connection.home, tenant.namespace);
+    }
+}
+
+#[tokio::test]
+async fn an_account_whose_finalizer_cannot_be_removed_does_not_stop_its_cluster() {
+    let mut world = World::empty().await;
+    world.start_operator().await;
+    world.apply("demo", cluster(json!({}))).await.unwrap();
+    account(&world, "shop", &world, json!({ "deletionPolicy": "Retain" })).await;
+    until_reason::<NatsAccount>(&world, "shop", "Progressing").await;
+    let rule = json!({ "apiGroups": ["myelin.dev"], "apiVersions": ["*"], "operations": ["UPDATE"], "resources": ["natsaccounts"] });
+    let selector = json!({ "matchLabels": { "kubernetes.io/metadata.name": world.namespace } });
+    let policy = json!({
+        "matchConstraints": { "resourceRules": [rule], "namespaceSelector": selector },
+        "validations": [{ "expression": "false", "message": "frozen" }],
+    });
+    let binding = json!({ "policyName": world.namespace, "validationActions": ["Deny"] });
+    let objects = [("ValidatingAdmissionPolicy", policy), ("ValidatingAdmissionPolicyBinding", binding)].map(|(kind, spec)| {
+        json!({ "apiVersion": "admissionregistration.k8s.io/v1", "kind": kind, "metadata": { "name": world.namespace }, "spec": spec })
+    });
+    install(&world.client, objects.to_vec()).await;
+    let (accounts, label) =
+        (world.api::<NatsAccount>(), Patch::Merge(json!({ "metadata": { "labels": { "a": "b" } } })));
+    until("the policy", async || {
+        accounts.patch("shop", &PatchParams::default().dry_run(), &label).await.err()
+    })
+    .await;
+
+    accounts.delete("shop", &DeleteParams::default()).await.unwrap();
+    let message = until_reason::<NatsAccount>(&world, "shop", "ApiError").await["message"].to_string();
+    assert!(message.contains("frozen"), "{message}");
+    world.apply("demo", cluster(json!({ "replicas": 2 }))).await.unwrap();
+    world.until_condition("demo", "Reconciled", "True", "Success").await;
 }
 
 async fn token(world: &World, service_account: &str, audience: &str) -> Login {
