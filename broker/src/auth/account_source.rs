@@ -16,6 +16,9 @@ pub struct Resolved {
     pub claims: Arc<AccountClaims>,
 }
 
+/// Receives each account that has changed.
+pub type Observer = Box<dyn Fn(&Arc<Account>) + Send + Sync>;
+
 /// Provides accounts by their public key.
 pub trait AccountSource: std::fmt::Debug + Send + Sync {
     /// Finds an account, fetching its JWT if necessary. The error is for the server log.
@@ -28,5 +31,5 @@ pub trait AccountSource: std::fmt::Debug + Send + Sync {
     fn current(&self, key: &str) -> Option<Resolved>;
 
     /// Registers a function that is called after each change to the result of [`Self::current`].
-    fn set_observer(&self, observer: Box<dyn Fn(&Arc<Account>) + Send + Sync>);
+    fn set_observer(&self, observer: Observer);
 }

@@ -3,8 +3,6 @@
 //! Accounts refer to each other by namespace and resource name, never by NATS account name, so a grant cannot be
 //! claimed by choosing a name.
 
-#![expect(clippy::duplicated_attributes, reason = "printer columns share the names of their attributes")]
-
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::{CustomResource, KubeSchema, ResourceExt};
 use schemars::JsonSchema;

@@ -1,7 +1,5 @@
 //! `NatsUser`: a user of a NatsAccount, with generated credentials or a ServiceAccount login.
 
-#![expect(clippy::duplicated_attributes, reason = "printer columns share the names of their attributes")]
-
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::{CustomResource, KubeSchema, ResourceExt};
 use schemars::JsonSchema;

@@ -17,7 +17,7 @@ static KEYS: LazyLock<[(&str, KeyPair); 3]> = LazyLock::new(|| {
 /// A fuzzer cannot forge signatures, so JSON input is also signed, to reach the checks behind the signature.
 pub(crate) fn check(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
-    drop(jwt::creds::key_pair(&text));
+    let _ = jwt::creds::key_pair(&text);
     drop(jwt::UserClaims::decode(jwt::creds::jwt(&text)));
     if serde_json::from_str::<serde_json::Value>(&text).is_err() {
         return;

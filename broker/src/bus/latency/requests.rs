@@ -20,9 +20,11 @@ const REMOTE_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Debug, Default)]
 pub(in crate::bus) struct Requests(Mutex<State>);
 
+type ByReply = HashMap<Box<[u8]>, Box<Open>>;
+
 #[derive(Debug, Default)]
 struct State {
-    accounts: HashMap<Box<str>, HashMap<Box<[u8]>, Box<Open>>>,
+    accounts: HashMap<Box<str>, ByReply>,
     is_sweeping: bool,
 }
 

@@ -117,7 +117,7 @@ async fn flood(js: &mut JetStream, message: impl Fn(u64) -> (String, String, Str
         let mut refusal = None;
         for _ in 0..BATCH {
             let ack = js.client.message().await.payload;
-            refusal = refusal.or(Some(ack).filter(|ack| ack.contains("error")));
+            refusal = refusal.or_else(|| Some(ack).filter(|ack| ack.contains("error")));
         }
         if let Some(ack) = refusal {
             let error = &serde_json::from_str::<Value>(&ack).unwrap()["error"];

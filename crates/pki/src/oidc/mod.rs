@@ -133,7 +133,7 @@ impl<'a> Token<'a> {
 
     fn check_audience(&self, accepted: &[String]) -> Result<(), Error> {
         let claim = self.claims.get("aud").ok_or(Error::Claim("aud"))?;
-        let audiences = claim.as_array().map_or(std::slice::from_ref(claim), Vec::as_slice);
+        let audiences = claim.as_array().map_or_else(|| std::slice::from_ref(claim), Vec::as_slice);
         if audiences.iter().any(|audience| accepted.iter().any(|accepted| audience == accepted)) {
             Ok(())
         } else {
