@@ -2436,7 +2436,7 @@ spec:
                         description: Size limit of the emptyDir. If omitted, JetStream uses up to 75% of the node's free space.
                         maxLength: 24
                         minimum: 1.0
-                        nullable: true
+                        nullable: false
                         pattern: ^\+?([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]{1,2})?$
                         x-kubernetes-int-or-string: true
                     type: object
@@ -2497,7 +2497,7 @@ spec:
                         description: Size of each PVC. It can be increased if the storage class allows expansion, but never decreased.
                         maxLength: 24
                         minimum: 1.0
-                        nullable: true
+                        nullable: false
                         pattern: ^\+?([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]{1,2})?$
                         x-kubernetes-int-or-string: true
                       storageClassName:

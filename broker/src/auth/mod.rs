@@ -22,7 +22,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-pub use account_source::{AccountSource, Resolved};
+pub use account_source::{AccountSource, Observer, Resolved};
 pub use attempt::{Attempt, Grant, Library, Refusal};
 use config::Secret;
 use config::options::{ConnectionType, Options};
