@@ -225,7 +225,7 @@ impl StreamHistory {
                 || contents.messages.contains_key(&sequence)
                 || self.removed.contains(&sequence)
                 || self.published[&operation].is_schedule
-                || self.consumers.values().any(|any| any.acked.contains(&sequence))
+                || self.consumers.values().any(|any| any.may_have_discarded(sequence))
                 || self.may_be_deleted(operation, sequence);
             ensure!(is_explained, LetterLost, "{}: {sequence} is gone without a dead letter", self.name);
         }
