@@ -28,6 +28,8 @@ const SCRUB_PAUSE_ROUNDS: u32 = 3600;
 pub(super) struct Scrub {
     /// The groups left in this pass. The last one is being read.
     remaining: Vec<u64>,
+    /// Groups that could not be read in their turn. They are read as soon as they can be.
+    skipped: Vec<u64>,
     cursor: u64,
     pause_rounds: u32,
 }
@@ -111,6 +113,12 @@ impl Shard {
         self.scrub.pause_rounds = self.scrub.pause_rounds.saturating_sub(1);
         if self.scrub.remaining.is_empty() && self.scrub.pause_rounds == 0 {
             self.scrub.remaining = self.groups_where(|replica| replica.is_replicated);
+            self.scrub.skipped.clear();
+        }
+        if self.scrub.remaining.is_empty() {
+            let is_due =
+                |group: &mut u64| self.replicas.get(group).is_none_or(|replica| replica.is_readable());
+            self.scrub.remaining.extend(self.scrub.skipped.extract_if(.., is_due));
         }
         let mut budget = SCRUB_BYTES;
         for _ in 0..SCRUB_STREAMS {
@@ -123,6 +131,8 @@ impl Shard {
                 }
                 budget = budget.saturating_sub(replica.stream.state().bytes);
                 self.send_digest(group);
+            } else if self.replicas.contains_key(&group) {
+                self.scrub.skipped.push(group);
             }
             self.scrub.remaining.pop();
             self.scrub.cursor = 0;

@@ -38,6 +38,12 @@ fn long_the_engine_keeps_its_promises() {
     assert_pass(12..500, &["repairs", "rollbacks", "outdated catalogues", "shed batches"]);
 }
 
+/// A replica restarts with a damaged block and waits for a snapshot while the scrub passes.
+#[test]
+fn a_replica_that_the_scrub_skipped_is_repaired() {
+    assert_eq!(Scenario { servers: 5, ..Scenario::new(7542) }.run().violation, None);
+}
+
 /// The outcome includes a checksum of all traffic. Each run hashes its maps with other keys.
 #[test]
 fn a_seed_determines_the_run() {
