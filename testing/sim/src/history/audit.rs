@@ -213,6 +213,7 @@ impl StreamHistory {
     }
 
     fn check_letters(&self, consumer: &ConsumerHistory, contents: &Contents, clock: Clock) -> Checked {
+        let is_work_queue = self.config.retention == Retention::WorkQueue;
         for (&sequence, _) in consumer.terminated.iter().filter(|(_, is_confirmed)| **is_confirmed) {
             let Some(&operation) = self.stored.get(&sequence) else { continue };
             // Limits spare a message once its dead letter is due.
@@ -225,7 +226,7 @@ impl StreamHistory {
                 || contents.messages.contains_key(&sequence)
                 || self.removed.contains(&sequence)
                 || self.published[&operation].is_schedule
-                || self.consumers.values().any(|any| any.may_have_discarded(sequence))
+                || self.consumers.values().any(|any| any.may_have_discarded(sequence, is_work_queue))
                 || self.may_be_deleted(operation, sequence);
             ensure!(is_explained, LetterLost, "{}: {sequence} is gone without a dead letter", self.name);
         }

@@ -59,9 +59,11 @@ pub(crate) struct ConsumerHistory {
 impl ConsumerHistory {
     /// Whether it gave up the message without owing a dead letter. Filters on a work queue can overlap after an
     /// update, as in nats-server, so this removes the message for other consumers too.
-    pub(super) fn may_have_discarded(&self, sequence: u64) -> bool {
+    pub(super) fn may_have_discarded(&self, sequence: u64, is_work_queue: bool) -> bool {
         self.acked.contains(&sequence)
-            || self.kind != ConsumerKind::DeadLetters && self.terminated.contains_key(&sequence)
+            || is_work_queue
+                && self.kind != ConsumerKind::DeadLetters
+                && self.terminated.contains_key(&sequence)
     }
 
     pub(super) fn matches(&self, subject: &str) -> bool {
