@@ -101,7 +101,7 @@ spec:
                     type: object
                 type: object
               clusterRef:
-                description: The NatsCluster. In another namespace, it must list this one in allowedNamespaces. Immutable.
+                description: The NatsCluster. In another namespace, it must list this namespace in allowedNamespaces. Immutable.
                 properties:
                   name:
                     description: Name of the resource.

@@ -158,7 +158,7 @@ impl Users {
         let by_token = || listener.token.as_ref().filter(|_| credentials.token.is_some());
         let implied = || listener.open.as_ref().or_else(|| self.named(listener, default?));
         match named {
-            // An empty password proves nothing, but this user needs no proof.
+            // A certificate-mapped user without a password can be claimed by name only if it is `no_auth_user`.
             Some(entry @ Entry { proof: Proof::Implicit, .. }) => {
                 Some(Claim { entry, is_proven: no_auth_user == credentials.user.as_deref() })
             }

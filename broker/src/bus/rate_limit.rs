@@ -174,7 +174,7 @@ pub struct Throttle {
     /// Limiters that the message has passed.
     passed: usize,
     pause: Option<Pause>,
-    /// Whether it has passed them all before its call of [`Self::admit`].
+    /// The next message has passed every limiter, so [`Self::admit`] does not count it again.
     is_paid: bool,
 }
 

@@ -59,7 +59,7 @@ impl ReadBuffer {
         self.read_decoded(count, count);
     }
 
-    /// A read used `used` bytes of `space`, and decoding left `count` of them. The former decides on growth.
+    /// Records `count` decoded bytes from a read that filled `used` bytes of `space`. `used` decides on growth.
     pub fn read_decoded(&mut self, count: usize, used: usize) {
         let reached = self.end + used;
         self.end += count;

@@ -3,6 +3,9 @@
 //! At most one task writes at a time, so bytes leave in order. The lock is never held for a system call. A socket
 //! that would block, and every compressed connection, gets a writer task that ends when the queue is empty. An idle
 //! connection therefore has neither a buffer nor a task.
+//!
+//! Only a WebSocket pong or close holds the lock while it waits for a write in progress. The lock order is `state`,
+//! then the WebSocket writer.
 
 use std::io::{self, ErrorKind, IoSlice};
 use std::sync::Arc;

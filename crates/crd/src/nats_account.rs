@@ -45,7 +45,7 @@ pub const FINALIZER: &str = "myelin.dev/account";
         .message("accountName cannot change, because streams are stored under it: create another NatsAccount")
 )]
 pub struct NatsAccountSpec {
-    /// The NatsCluster. In another namespace, it must list this one in allowedNamespaces. Immutable.
+    /// The NatsCluster. In another namespace, it must list this namespace in allowedNamespaces. Immutable.
     pub cluster_ref: Reference,
     /// Name of the account in NATS. Defaults to `<namespace>_<name>`. Outside the cluster's namespace it must
     /// start with `<namespace>_`. Immutable.

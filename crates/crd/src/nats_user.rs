@@ -46,7 +46,7 @@ pub const USER_LABEL: &str = "myelin.dev/user";
         .message("Kubernetes rotates ServiceAccount tokens itself: remove rotation")
 )]
 pub struct NatsUserSpec {
-    /// The NatsAccount. In another namespace, it and its cluster must list this one in allowedNamespaces.
+    /// The NatsAccount. In another namespace, it and its cluster must list this namespace in allowedNamespaces.
     /// Immutable.
     pub account_ref: Reference,
     /// How the user logs in: with a generated Password, a generated NKey, or the token of a ServiceAccount.

@@ -14,7 +14,7 @@ const V2_UNSPECIFIED_STREAM: u8 = 0x01;
 const V2_TCP4: u8 = 0x11;
 const V2_TCP6: u8 = 0x21;
 
-/// The input always suffices for a result at this length.
+/// An input of this length is never incomplete.
 pub const PREFIX_BYTES_MAX: usize = V1_BYTES_MAX;
 
 /// What the first bytes of a connection are.

@@ -150,7 +150,8 @@ impl Resolver {
         if writer == Writer::Peer && recent.0.get(&key).is_some_and(is_outdated) {
             return Ok(None);
         }
-        // A stored JWT that is unreadable or not trusted is replaced. A cache may have only the loaded one.
+        // A stored JWT that is unreadable or not trusted is replaced. If a cache has evicted the file,
+        // the loaded JWT is compared instead.
         let stored =
             directory.read(key).ok().flatten().and_then(|text| Verified::decode(&options, key, &text).ok());
         let loaded =

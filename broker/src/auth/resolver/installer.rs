@@ -57,7 +57,7 @@ impl Resolver {
 pub(super) fn spawn(resolver: Arc<Resolver>, jobs: mpsc::Receiver<Job>) -> std::io::Result<()> {
     let run = move || {
         let runtime = resolver.runtime.clone();
-        // A flush leaves blocked sockets to tasks.
+        // Flushing a blocked socket spawns a task, which needs the runtime.
         let _runtime = runtime.enter();
         let routes = resolver.bus.links.changes();
         let installer = Installer { resolver, routes, deadlines: HashMap::new(), retries: HashMap::new() };

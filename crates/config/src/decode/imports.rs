@@ -105,6 +105,7 @@ fn export_parts<'a>(map: &'a Map, report: &mut Report) -> ExportParts<'a> {
             "latency" => {
                 parts.latency = sampling::latency(&field, report).map(|latency| (latency, field.position));
             }
+            // `Report::fields` has already dropped `false`.
             "allow_trace" => parts.allow_trace = field.boolean(report).map(|_| field.position),
             _ => parts.threshold = threshold(&field, report).map(|time| (time, field.position)),
         }
@@ -216,6 +217,7 @@ fn import(map: &Map, place: &Position, report: &mut Report) -> Option<Import> {
                 parts.prefix = prefix.map(|prefix| (prefix, &field.value.position));
             }
             "to" => parts.to = field.string(report).filter(|to| !to.is_empty()),
+            // `Report::fields` has already dropped `false`.
             "allow_trace" => parts.allow_trace = field.boolean(report).map(|_| field.position),
             _ => parts.share = field.boolean(report).unwrap_or_default(),
         }

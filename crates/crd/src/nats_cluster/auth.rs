@@ -38,7 +38,7 @@ impl AuthMode {
     validation = Rule::new("self.mode != 'None' || !has(self.accounts)")
         .message("auth.accounts has no effect in auth.mode None: remove accounts, or use mode Config"),
     validation = Rule::new("self.mode != 'None' || !has(self.systemUsers)")
-        .message("auth.systemUsers requires auth.mode Config"),
+        .message("auth.systemUsers requires auth.mode Config or Callout"),
     validation = Rule::new("(self.mode == 'Callout') == has(self.callout)")
         .message("auth.mode Callout and auth.callout go together: set both or neither"),
     validation = Rule::new("(self.mode == 'Jwt') == has(self.jwt)")

@@ -239,8 +239,8 @@ fn default_password_key() -> String {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct CaRotation {
-    /// How long clients have to load the new CA bundle before the servers switch to the new CA. Defaults to 24h,
-    /// or to 0s if only routes use the built-in CA.
+    /// Minimum duration of each rotation step, Announcing and Switching. Clients must load the new CA bundle
+    /// during the first. Defaults to 24h, or to 0s if only routes use the built-in CA.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub overlap: Option<Duration>,
 }

@@ -112,8 +112,8 @@ impl Shard {
         self.reconcile(group);
     }
 
-    /// `old_files` lists the files of a copy that is no longer a member. A crash during its deletion explains
-    /// missing files, and whatever a missing checkpoint leads to, but no damage in the files that remain.
+    /// `old_files` lists the files of a removed replica. An interrupted deletion explains a missing file, and any
+    /// damage if the checkpoint is missing. Other damage is reported.
     fn report_found_damage(&mut self, asset: &Asset, found: Vec<Damage>, old_files: Option<&[String]>) {
         let is_deleted = |file: &str| {
             !file.is_empty() && old_files.is_some_and(|files| files.iter().all(|own| own != file))

@@ -39,10 +39,10 @@ pub(super) struct Maintenance {
     usage: BTreeSet<u64>,
     /// Rounds since a server came online.
     rounds: u32,
-    /// Groups handed over for balancing since then. One that returns stays, since its successor may be unable
-    /// to serve it.
+    /// Groups handed over for balancing since a server came online. Each is balanced only once, because its
+    /// successor hands it back if it cannot load the account.
     balanced: BTreeSet<u64>,
-    /// Handovers since then of groups whose account is not loaded.
+    /// Handovers per group in the same period, made because its account is not loaded here.
     unresolved: BTreeMap<u64, u8>,
 }
 

@@ -52,7 +52,7 @@ impl Stream {
     /// Whether the stream's own limits remove an older message for this one, so that its indexes do not grow.
     fn replaces_a_message(&self, subject: &[u8], size: u64) -> bool {
         let (config, state) = (&self.facts.config, self.store.state());
-        // Ids outlive their messages. They expire, so a refusal because of them ends.
+        // Message ids outlive their messages, so replacing a message does not free their disk space.
         if state.messages == 0 || config.storage == Storage::File && self.dedupe.disk_bytes() > 0 {
             return false;
         }

@@ -135,7 +135,7 @@ impl<S> Account<S> {
         self.remote_connections.store(count, Relaxed);
     }
 
-    /// The active limits. That of connections is the part that other servers leave to this one.
+    /// The active limits. `connections_max` is the configured limit minus the connections on other servers.
     pub fn limits(&self) -> Limits {
         let connections_max = u32::try_from(self.connections_max.load(Relaxed)).ok();
         Limits {

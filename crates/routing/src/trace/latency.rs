@@ -22,7 +22,7 @@ pub type SampledHeaders = BTreeMap<String, Vec<String>>;
 /// How requests are selected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Sampling {
-    /// This share of all requests. Below 100, also the others that `Headers` selects.
+    /// This percentage of requests, plus any that tracing headers mark as sampled.
     Percent(u8),
     /// Requests that their Jaeger, Zipkin or W3C headers mark as sampled.
     Headers,

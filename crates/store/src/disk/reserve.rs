@@ -1,8 +1,9 @@
 //! A disk that keeps space in reserve, so that a full volume still allows recovery, purges and deletes.
 //!
 //! The reserve is a preallocated file. When an operation fails for lack of space, the file shrinks and the
-//! operation is repeated. Syncs are never repeated. The last quarter is kept for the WAL, because every
-//! deletion has to be logged. Checkpoints may use half of that, because only they free a stream's blocks. On a file system that cannot preallocate, the reserve has no effect.
+//! operation is repeated. Syncs are never repeated. The last quarter is kept for the WAL, which logs every
+//! deletion. Checkpoints may use half of that quarter, because blocks are freed only after a checkpoint. On a
+//! file system that cannot preallocate, the reserve has no effect.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};

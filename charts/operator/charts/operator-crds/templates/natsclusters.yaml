@@ -1015,7 +1015,7 @@ spec:
                   rule: self.mode != 'None' || self.allowAnonymous
                 - message: 'auth.accounts has no effect in auth.mode None: remove accounts, or use mode Config'
                   rule: self.mode != 'None' || !has(self.accounts)
-                - message: auth.systemUsers requires auth.mode Config
+                - message: auth.systemUsers requires auth.mode Config or Callout
                   rule: self.mode != 'None' || !has(self.systemUsers)
                 - message: 'auth.mode Callout and auth.callout go together: set both or neither'
                   rule: (self.mode == 'Callout') == has(self.callout)
@@ -1037,8 +1037,8 @@ spec:
                 properties:
                   overlap:
                     description: |-
-                      How long clients have to load the new CA bundle before the servers switch to the new CA. Defaults to 24h,
-                      or to 0s if only routes use the built-in CA.
+                      Minimum duration of each rotation step, Announcing and Switching. Clients must load the new CA bundle
+                      during the first. Defaults to 24h, or to 0s if only routes use the built-in CA.
                     maxLength: 32
                     nullable: true
                     pattern: ^([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h|d|w))+$

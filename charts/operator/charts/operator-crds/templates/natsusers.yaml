@@ -50,7 +50,7 @@ spec:
             properties:
               accountRef:
                 description: |-
-                  The NatsAccount. In another namespace, it and its cluster must list this one in allowedNamespaces.
+                  The NatsAccount. In another namespace, it and its cluster must list this namespace in allowedNamespaces.
                   Immutable.
                 properties:
                   name:
