@@ -31,6 +31,7 @@ pub use renew::Renewal;
 use users::Users;
 
 use crate::bus::Bus;
+use crate::transport::tls::check_pins;
 
 /// Added to the authentication timeout for the deadline of an attempt. Remote services have their own,
 /// shorter timeouts; this time is for waiting until a core is free to check a bcrypt hash.
@@ -140,8 +141,7 @@ impl Authenticator {
         let websocket = self.options.websocket.as_ref().filter(|_| is_websocket);
         let tls = websocket.map_or(&self.options.tls, |websocket| &websocket.tls);
         let (Some(tls), Some(session)) = (tls, &attempt.tls) else { return true };
-        let leaf = session.peer_certificates().first();
-        tls.pinned_certs.is_empty() || leaf.is_some_and(|leaf| tls.pinned_certs.contains(&leaf.spki_sha256))
+        check_pins(&tls.pinned_certs, session).is_ok()
     }
 
     async fn decide(&self, attempt: &Attempt, proxy: Option<&Arc<str>>) -> Result<Grant, Refusal> {

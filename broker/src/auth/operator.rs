@@ -27,13 +27,14 @@ impl Authenticator {
     /// Verifies the client's user JWT, or `default_sentinel` if it has none.
     pub(super) async fn check_user_jwt<'a>(&'a self, attempt: &'a Attempt) -> Result<Login<'a>, Refusal> {
         // A cookie may hold a token of another kind, which is meant for the callout service.
-        let is_user_jwt = |token: &&Secret| UserClaims::decode(token.expose()).is_ok();
-        let presented = attempt.credentials.jwt.as_ref();
-        let token = match &self.options.trust.default_sentinel {
-            Some(sentinel) => presented.filter(is_user_jwt).unwrap_or(sentinel),
-            None => presented.ok_or_else(|| Refusal::token("a user JWT is required"))?,
-        };
-        let claims = user_jwt::decode(token.expose())?;
+        let decode = |token: &'a Secret| (token, UserClaims::decode(token.expose()));
+        let (token, claims) =
+            match (attempt.credentials.jwt.as_ref().map(decode), &self.options.trust.default_sentinel) {
+                (None | Some((_, Err(_))), Some(sentinel)) => decode(sentinel),
+                (Some(presented), _) => presented,
+                (None, None) => return Err(Refusal::token("a user JWT is required")),
+            };
+        let claims = user_jwt::validate(claims.map_err(Refusal::token)?)?;
         let account = self.look_up(claims.account()).await?;
         let user = self.trust_user(&claims, &account, false)?;
         if !user.access.bearer_token && !signature::is_signed_by(attempt, &claims.subject) {

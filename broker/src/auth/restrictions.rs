@@ -68,18 +68,8 @@ fn period_end(range: &TimeRange, zone: &TimeZone, now: i64) -> Option<i64> {
 
 /// `allowed_connection_types`, or `None` for all. Unknown names allow nothing.
 pub(super) fn connection_types(access: &UserAccess) -> Option<Vec<ConnectionType>> {
-    let parse = |name: &String| match name.to_ascii_uppercase().as_str() {
-        "STANDARD" => Some(ConnectionType::Standard),
-        "WEBSOCKET" => Some(ConnectionType::Websocket),
-        "LEAFNODE" => Some(ConnectionType::Leafnode),
-        "LEAFNODE_WS" => Some(ConnectionType::LeafnodeWebsocket),
-        "MQTT" => Some(ConnectionType::Mqtt),
-        "MQTT_WS" => Some(ConnectionType::MqttWebsocket),
-        "IN_PROCESS" => Some(ConnectionType::InProcess),
-        _ => None,
-    };
     let names = &access.allowed_connection_types;
-    (!names.is_empty()).then(|| names.iter().filter_map(parse).collect())
+    (!names.is_empty()).then(|| names.iter().filter_map(|name| ConnectionType::from_name(name)).collect())
 }
 
 #[cfg(test)]

@@ -24,7 +24,11 @@ pub(super) struct TrustedUser<'a> {
 
 /// Decodes a user JWT and checks its signature, contents and validity period.
 pub(super) fn decode(token: &str) -> Result<Arc<UserClaims>, Refusal> {
-    let claims = UserClaims::decode(token).map_err(Refusal::token)?;
+    validate(UserClaims::decode(token).map_err(Refusal::token)?)
+}
+
+/// Checks the contents and validity period of a decoded user JWT.
+pub(super) fn validate(claims: UserClaims) -> Result<Arc<UserClaims>, Refusal> {
     claims
         .validate(clock::unix_seconds())
         .map_err(|issue| Refusal::token(format_args!("user JWT: {issue}")))?;

@@ -130,11 +130,11 @@ pub struct Client {
 
 impl Client {
     /// A connection that was just accepted.
-    pub fn new(id: u64, peer: SocketAddr, out: Outbound) -> Self {
+    pub fn new(id: u64, peer: SocketAddr, nonce: Nonce, out: Outbound) -> Self {
         Self {
             id,
             peer,
-            nonce: Nonce::random(),
+            nonce,
             started: clock::now(),
             started_unix: clock::unix_nanos(),
             out: Arc::new(out),

@@ -83,6 +83,7 @@ mod tests {
         Arc::new(Client::new(
             id,
             peer,
+            crate::bus::Nonce::random(),
             Outbound::new(write, limits, Lease::budgeted(&Arc::new(ChunkPool::new(1)))),
         ))
     }

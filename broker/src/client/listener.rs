@@ -223,9 +223,7 @@ impl Handshake<'_> {
     }
 
     fn client(&self, out: Outbound) -> Client {
-        let mut client = Client::new(self.id, self.peer, out);
-        client.nonce = self.nonce;
-        client
+        Client::new(self.id, self.peer, self.nonce, out)
     }
 
     fn log(&self, error: &dyn std::error::Error, is_noise: bool) {

@@ -11,6 +11,9 @@ use crate::transport::ocsp::Rejection;
 
 /// Publishes two events for each rejection from now on.
 pub fn start(service: &Arc<SystemService>) {
+    if service.bus.accounts.system().is_none() {
+        return;
+    }
     let (service, mut rejections) = (Arc::clone(service), service.reporter.ocsp.rejections());
     tokio::spawn(async move {
         loop {

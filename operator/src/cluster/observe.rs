@@ -17,7 +17,6 @@ use super::facts::Server;
 use super::files::{self, TlsFiles};
 use super::jwts;
 use super::raft::health::Health;
-use super::rejection;
 use super::storage::Claim;
 use crate::error::Error;
 use crate::metrics::Metrics;
@@ -74,7 +73,7 @@ pub struct Observed {
     pub token_keys: Option<String>,
     /// Raft health, once the servers of a replicated JetStream cluster have been queried.
     pub raft: Option<Health>,
-    /// Why a missing pod cannot be created.
+    /// Why a missing pod cannot be created. Only the cluster's reconcile looks it up.
     pub rejection: Option<String>,
 }
 
@@ -179,7 +178,7 @@ pub async fn objects(client: &Client, identity: &Identity, cluster: &NatsCluster
             && claims.iter().any(|claim| claim.ordinal() == Some(server.ordinal) && claim.deleting);
     }
     Ok(Observed {
-        rejection: rejection::cause(client, stateful_set.as_ref(), &servers).await,
+        rejection: None,
         servers,
         stateful_set,
         config,

@@ -21,7 +21,7 @@ use super::render::{self, Rendered};
 use super::rollout::plan::{self, Rollout, Step};
 use super::scale::{self, Scale};
 use super::tenancy::{self, plan::Plan};
-use super::{ca, network};
+use super::{ca, network, rejection};
 use super::{config_check, deletion, jetstream, reload, replication, status, storage, zones};
 use super::{facts, files, limits};
 use crate::context::Context;
@@ -92,6 +92,8 @@ async fn run(cached: &NatsCluster, context: &Context) -> Result<Action, Error> {
         context.writer.set_finalizer(cluster, true).await?;
     }
     let mut observed = Box::pin(observe::objects(&context.client, &identity, cluster)).await?;
+    observed.rejection =
+        rejection::cause(&context.client, observed.stateful_set.as_ref(), &observed.servers).await;
     ask(&pass, &mut observed).await;
     observed.raft = replication::assess(&pass, &observed);
     let mut outcome = Outcome::default();

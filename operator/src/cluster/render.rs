@@ -7,7 +7,6 @@ use crd::NatsCluster;
 use crd::common::Size;
 use crd::nats_cluster::validate::bytes;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use sha2::{Digest, Sha256};
 
 use super::entries::duration;
 use super::files::{CLIENTS, ROUTES, SERVER_CONFIG, TlsFiles, WEBSOCKET};
@@ -104,16 +103,7 @@ pub fn render(identity: &Identity, cluster: &NatsCluster, inputs: &Inputs<'_>) -
 /// Hash of some texts, in order.
 #[must_use]
 pub fn hash(parts: &[&str]) -> String {
-    let mut hasher = Sha256::new();
-    for part in parts {
-        hasher.update(u64::try_from(part.len()).unwrap_or(u64::MAX).to_be_bytes());
-        hasher.update(part.as_bytes());
-    }
-    let mut text = String::with_capacity(HASH_LENGTH);
-    for byte in &hasher.finalize()[..HASH_LENGTH / 2] {
-        text.push_str(&format!("{byte:02x}"));
-    }
-    text
+    super::credentials::hex(&super::credentials::digest(parts)[..HASH_LENGTH / 2])
 }
 
 /// Writes the hash where a running server shows it.

@@ -337,7 +337,7 @@ fn check_kept(kept: &[Change]) -> Result<(), Problem> {
 /// A hash of what is asked for, to tell a changed spec from a change by others.
 fn hash(config: &impl serde::Serialize) -> String {
     let text = serde_json::to_vec(&fields(config)).unwrap_or_default();
-    Sha256::digest(text).iter().take(8).map(|byte| format!("{byte:02x}")).collect()
+    crate::cluster::credentials::hex(&Sha256::digest(text)[..8])
 }
 
 fn consumer_hash(consumer: &DesiredConsumer) -> String {

@@ -57,7 +57,7 @@ const ROOMS: &[Room] = &[
         uses: &["subject", "api", "jwt", "pki", "config", "crd"],
         tests_use: &["testkit"],
     },
-    Room { name: "testkit", uses: &["api", "protocol", "jwt"], tests_use: &[] },
+    Room { name: "testkit", uses: &["api", "protocol"], tests_use: &[] },
     Room { name: "bench", uses: &["subject", "api", "protocol", "jwt", "routing"], tests_use: &["testkit"] },
     Room {
         name: "sim",

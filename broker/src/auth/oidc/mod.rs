@@ -87,7 +87,7 @@ impl Issuer {
         let OidcIssuer { issuer, audiences, clock_skew, .. } = &self.options;
         let keys = self.keys.get().ok_or_else(|| Error::NoKeys(issuer.clone()))?;
         let policy = Policy { issuer, audiences, clock_skew: *clock_skew };
-        let verified = token.verify(policy, &keys, clock::unix_nanos() / 1_000_000_000)?;
+        let verified = token.verify(policy, &keys, clock::unix_seconds())?;
         Ok(Identity::new(issuer.clone(), verified))
     }
 }

@@ -37,10 +37,10 @@ use self::directory::Directory;
 use self::flights::{Cause, Flights};
 use self::installer::Job;
 use self::key::AccountKey;
-use super::account_source::{AccountSource, Resolved};
+use super::account_source::{AccountSource, Observer, Resolved};
 use crate::base::clock;
 use crate::bus::accounts::{AccountLoader, Entry};
-use crate::bus::{Account, Bus, PeerInfo};
+use crate::bus::{Bus, PeerInfo};
 use crate::transport::http_client::{HttpClient, Limits};
 use crate::transport::tls::TlsError;
 
@@ -49,8 +49,6 @@ const REMOTE_MAX: usize = 64;
 /// Threads that read files and check signatures at one time.
 const BLOCKING_MAX: usize = 4;
 const INTEREST_POLL: Duration = Duration::from_millis(2);
-
-type Observer = Box<dyn Fn(&Arc<Account>) + Send + Sync>;
 
 /// The resolver cannot start, or cannot use reloaded options.
 #[derive(Debug, thiserror::Error)]
@@ -295,7 +293,7 @@ impl AccountSource for Resolver {
 impl AccountLoader for Resolver {
     fn request(&self, name: &str) {
         if let Some(key) = AccountKey::parse(name) {
-            // Only logins are refused.
+            // `load` fails only for `Cause::Login`.
             drop(self.load(key, Cause::Needed));
         }
     }

@@ -198,6 +198,5 @@ impl Trace {
 
 /// Cuts a text to [`TEXT_BYTES_MAX`].
 pub(super) fn short(text: &str) -> String {
-    let end = (0..=TEXT_BYTES_MAX.min(text.len())).rfind(|end| text.is_char_boundary(*end));
-    text[..end.unwrap_or(0)].to_owned()
+    text[..text.floor_char_boundary(TEXT_BYTES_MAX)].to_owned()
 }

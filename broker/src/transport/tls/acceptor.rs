@@ -22,9 +22,6 @@ use super::{HANDSHAKE_RECORD, PeerCheck, TlsError, check_pins, material};
 use crate::base::clock;
 use crate::transport::stream::Socket;
 
-/// Nanoseconds of a second.
-const NANOS: i64 = 1_000_000_000;
-
 /// Server side of TLS on one listener.
 pub struct Acceptor {
     tls: TlsAcceptor,
@@ -154,7 +151,7 @@ impl Acceptor {
         let stream = self.tls.accept(socket).await?;
         let session = Session::new(stream.get_ref().1, self.trust.as_ref())?;
         // rustls does not verify the certificate of a resumed session again.
-        if session.is_expired(clock::unix_nanos() / NANOS) {
+        if session.is_expired(clock::unix_seconds()) {
             return Err(TlsError::Handshake(CertificateError::Expired.into()));
         }
         check_pins(&self.pins, &session)?;

@@ -123,8 +123,8 @@ impl From<io::Error> for TlsError {
     }
 }
 
-/// Holds a finished session to the pinned keys, if there are any.
-fn check_pins(pins: &BTreeSet<String>, session: &Session) -> Result<(), TlsError> {
+/// Checks the peer's key against `pinned_certs`. An empty list accepts every peer.
+pub(crate) fn check_pins(pins: &BTreeSet<String>, session: &Session) -> Result<(), TlsError> {
     if pins.is_empty() {
         return Ok(());
     }

@@ -16,7 +16,7 @@ pub(super) struct SessionCache(pub(super) Arc<dyn StoresServerSessions>);
 /// acceptor checks expiry again after the handshake, so security does not depend on the search.
 fn is_current(session: &[u8]) -> bool {
     const DER_SEQUENCE: u8 = 0x30;
-    let now = clock::unix_nanos() / 1_000_000_000;
+    let now = clock::unix_seconds();
     let mut starts = (0..session.len()).filter(|start| session[*start] == DER_SEQUENCE);
     let leaf = starts.find_map(|start| parse_x509_certificate(&session[start..]).ok());
     leaf.is_none_or(|(_, leaf)| now <= leaf.validity().not_after.timestamp())

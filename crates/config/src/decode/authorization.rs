@@ -155,20 +155,12 @@ fn connection_types(field: &Field<'_>, report: &mut Report) -> BTreeSet<Connecti
     let mut types = BTreeSet::new();
     let mut unknown = Vec::new();
     for (written, _) in field.strings(report).unwrap_or_default() {
-        let upper = written.to_ascii_uppercase();
-        types.extend(match upper.as_str() {
-            "STANDARD" => Some(ConnectionType::Standard),
-            "WEBSOCKET" => Some(ConnectionType::Websocket),
-            "LEAFNODE" => Some(ConnectionType::Leafnode),
-            "LEAFNODE_WS" => Some(ConnectionType::LeafnodeWebsocket),
-            "MQTT" => Some(ConnectionType::Mqtt),
-            "MQTT_WS" => Some(ConnectionType::MqttWebsocket),
-            "IN_PROCESS" => Some(ConnectionType::InProcess),
-            _ => {
-                unknown.push(format!("{upper:?}"));
-                None
+        match ConnectionType::from_name(written) {
+            Some(known) => {
+                types.insert(known);
             }
-        });
+            None => unknown.push(format!("{:?}", written.to_ascii_uppercase())),
+        }
     }
     if !unknown.is_empty() {
         report.error(&field.value.position, format!("invalid connection types [{}]", unknown.join(" ")));

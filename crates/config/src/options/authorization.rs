@@ -115,6 +115,22 @@ pub enum ConnectionType {
     InProcess,
 }
 
+impl ConnectionType {
+    /// The type with this name in a configuration or a JWT, in any case.
+    pub fn from_name(name: &str) -> Option<Self> {
+        Some(match name.to_ascii_uppercase().as_str() {
+            "STANDARD" => Self::Standard,
+            "WEBSOCKET" => Self::Websocket,
+            "LEAFNODE" => Self::Leafnode,
+            "LEAFNODE_WS" => Self::LeafnodeWebsocket,
+            "MQTT" => Self::Mqtt,
+            "MQTT_WS" => Self::MqttWebsocket,
+            "IN_PROCESS" => Self::InProcess,
+            _ => return None,
+        })
+    }
+}
+
 /// Permissions of a user.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Permissions {
