@@ -23,7 +23,7 @@
 //! | `replication::faults` | fails some scenarios, see `docs/durability.md` | must pass all |
 //! | `monitor::metrics` | no such path | Prometheus text |
 //! | `system::demand` | no such request | counts of what is published, whether anybody listens or not |
-//! | `cli::config`, features that do not exist yet | accepted | refused by name |
+//! | `cli::config`, options that need Windows | accepted | refused by name |
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 

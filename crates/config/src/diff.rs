@@ -1,5 +1,6 @@
 //! What changed between two sets of options, and what each change asks for.
 
+mod links;
 mod login;
 
 use std::fmt::Debug;
@@ -50,6 +51,15 @@ pub fn diff(old: &Options, new: &Options) -> Vec<Change> {
     differ.accounts(old, new);
     differ.login(old, new);
     differ.websocket(old.websocket.as_ref(), new.websocket.as_ref());
+    differ.mqtt(old.mqtt.as_ref(), new.mqtt.as_ref());
+    differ.gateway(old.gateway.as_ref(), new.gateway.as_ref());
+    differ.leafnodes(&old.leafnodes, &new.leafnodes);
+    differ.compare_block(
+        "default_js_domain",
+        "JsAccDefaultDomain",
+        &old.default_js_domain,
+        &new.default_js_domain,
+    );
     differ.compare_block("ocsp", "OCSPConfig", &old.ocsp, &new.ocsp);
     differ.compare_block("ocsp_cache", "OCSPCacheConfig", &old.ocsp_cache, &new.ocsp_cache);
     differ.jetstream(old, new);
@@ -269,6 +279,12 @@ impl Differ {
             "JetStreamOldKey",
             &from.previous_encryption_key,
             &to.previous_encryption_key,
+        );
+        self.compare_block(
+            "jetstream.extension_hint",
+            "JetStreamExtHint",
+            &from.extension_hint,
+            &to.extension_hint,
         );
         self.compare("jetstream.cipher", "JetStreamCipher", &from.cipher, &to.cipher);
         self.compare("jetstream.unique_tag", "JetStreamUniqueTag", &from.unique_tag, &to.unique_tag);

@@ -77,6 +77,9 @@ fn finish(
 ) -> Result<Loaded, Vec<Diagnostic>> {
     let Decoded { mut options, places, mut report } = decoded;
     overrides.apply(&mut options, &mut report.errors);
+    if let (Some(cluster), Some(gateway)) = (&mut options.cluster, &options.gateway) {
+        cluster.name.get_or_insert_with(|| gateway.name.clone());
+    }
     if overrides.profile {
         report.warnings.push(Diagnostic::general("--profile is specific to nats-server and has no effect"));
     }

@@ -59,7 +59,8 @@ mod tests {
             ("jetstream.limits.batch", Some(ReloadClass::Hot)),
             ("jetstream.domain", Some(ReloadClass::Restart)),
             ("jetstream.tpm", Some(ReloadClass::Refused)),
-            ("mqtt.port", Some(ReloadClass::Refused)),
+            ("mqtt.port", Some(ReloadClass::Restart)),
+            ("leafnodes.remotes.url", Some(ReloadClass::Hot)),
             ("nonsense", None),
             ("nonsense.port", None),
         ] {

@@ -1,6 +1,7 @@
 //! Rules that span sections, with the texts of the reference server.
 
 mod imports;
+mod links;
 mod login;
 
 use crate::decode::{Places, Report, check_advertise};
@@ -27,6 +28,10 @@ pub(crate) fn check(options: &Options, places: &Places, report: &mut Report) {
     checker.callout();
     checker.oidc();
     checker.websocket();
+    checker.mqtt();
+    checker.gateway();
+    checker.leafnodes();
+    checker.default_domains();
     checker.system_account();
     checker.monitoring();
     checker.tls();
@@ -187,7 +192,11 @@ impl Checker<'_> {
     /// A listener with TLS cannot greet anyone without a certificate.
     fn tls(&mut self) {
         let cluster = self.options.cluster.as_ref().filter(|cluster| cluster.listen.is_some());
+        let leafnodes = &self.options.leafnodes;
         for (path, tls) in [
+            ("gateway.tls", self.options.gateway.as_ref().and_then(|gateway| gateway.tls.as_ref())),
+            ("leafnodes.tls", leafnodes.tls.as_ref().filter(|_| leafnodes.listen.is_some())),
+            ("mqtt.tls", self.options.mqtt.as_ref().and_then(|mqtt| mqtt.tls.as_ref())),
             ("tls", self.options.tls.as_ref()),
             ("websocket.tls", self.options.websocket.as_ref().and_then(|websocket| websocket.tls.as_ref())),
             ("cluster.tls", cluster.and_then(|cluster| cluster.tls.as_ref())),
@@ -195,8 +204,10 @@ impl Checker<'_> {
             if tls.is_some_and(|tls| tls.certificates.is_empty()) {
                 self.error(path, "missing 'cert_file' and 'key_file' in TLS configuration");
             }
-            // Routes always verify their peers.
-            if path != "cluster.tls" && tls.is_some_and(|tls| tls.ocsp_peer.is_some() && !tls.verify) {
+            // Routes and gateways always verify their peers.
+            if !matches!(path, "cluster.tls" | "gateway.tls")
+                && tls.is_some_and(|tls| tls.ocsp_peer.is_some() && !tls.verify)
+            {
                 self.error(
                     path,
                     "OCSP peer verification for client connections requires TLS verify (mTLS) to be enabled",

@@ -12,11 +12,12 @@ const BROKER_LAYERS: &[&[&str]] = &[
     &["allocator", "base"],
     &["transport"],
     &["bus"],
-    &["auth"],
-    &["client", "route", "jetstream"],
+    &["auth", "peer"],
+    &["client", "route", "gateway", "leafnode", "jetstream"],
+    &["mqtt"],
     &["report"],
     &["http", "system"],
-    &["server"],
+    &["server", "migrate"],
 ];
 
 /// Source directories whose top-level modules must not form a cycle.

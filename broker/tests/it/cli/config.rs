@@ -135,9 +135,8 @@ async fn a_file_that_asks_for_what_this_version_lacks_is_refused_by_name() {
         return;
     }
     for (text, name) in [
-        ("port: 4333\nleafnodes { listen: \"127.0.0.1:-1\" }", "leafnodes"),
-        ("gateway { name: a, listen: \"127.0.0.1:-1\" }", "gateway"),
-        ("mqtt { listen: \"127.0.0.1:-1\" }", "mqtt"),
+        ("port: 4333\njetstream { tpm { keys_file: k } }", "tpm"),
+        ("tls { cert_store: WindowsCurrentUser }", "cert_store"),
     ] {
         let finished = check(text).await;
         assert_eq!(finished.code, Some(1), "{text}: {finished:?}");
@@ -151,12 +150,12 @@ async fn an_unsupported_option_is_refused_by_name_with_file_and_line() {
     if !target().is_myelin() {
         return;
     }
-    let finished = check("port: 4333\ndefault_js_domain { A: hub }").await;
+    let finished = check("port: 4333\njetstream { tpm { pcr: 1 } }").await;
     assert_eq!(finished.code, Some(1), "{finished:?}");
-    assert!(finished.stderr.contains("server.conf:2:1: "), "{finished:?}");
-    assert!(finished.stderr.contains("default_js_domain"), "{finished:?}");
+    assert!(finished.stderr.contains("server.conf:2:13: "), "{finished:?}");
+    assert!(finished.stderr.contains("tpm"), "{finished:?}");
     assert!(finished.stderr.contains("not supported in this version"), "{finished:?}");
     // What is switched off asks for nothing.
-    let finished = check("port: 4333\ndefault_js_domain {}").await;
+    let finished = check("port: 4333\njetstream { tpm {} }").await;
     assert_eq!(finished.code, Some(0), "{finished:?}");
 }

@@ -31,6 +31,15 @@ impl AddressParts {
         }
     }
 
+    /// Takes the `listen`, `host` or `port` key of a block.
+    pub(super) fn read_key(&mut self, field: &Field<'_>, report: &mut Report) {
+        match field.name() {
+            "host" => super::set(&mut self.host, field.optional_string(report)),
+            "port" => self.port = field.port(report),
+            _ => self.read(field, report),
+        }
+    }
+
     /// The address if there is a port other than 0.
     pub(super) fn address(self, host_default: &str) -> Option<Address> {
         let port = self.port.flatten()?;
@@ -80,6 +89,11 @@ pub(crate) fn check_advertise(name: &str, text: &str) -> Result<(), String> {
 
 /// Reads a route URL; `None` if it is none.
 pub(crate) fn parse_route_url(text: &str) -> Option<RouteUrl> {
+    parse_url(text, None).map(|(url, _)| url)
+}
+
+/// Parses a URL into its address and path. Without `default_port`, the URL must name a port.
+pub(super) fn parse_url(text: &str, default_port: Option<u16>) -> Option<(RouteUrl, &str)> {
     let text = text.trim();
     if text.chars().any(|character| character.is_whitespace() || character.is_control()) {
         return None;
@@ -92,8 +106,15 @@ pub(crate) fn parse_route_url(text: &str) -> Option<RouteUrl> {
         Some((user_info, host_port)) => (Some(user_info), host_port),
         None => (None, authority),
     };
-    let (host, port) = split_port(host_port)?;
-    let port = port.parse::<u16>().ok().filter(|port| *port > 0)?;
+    let path = rest[authority.len()..].split(['?', '#']).next()?;
+    let (host, port) = match host_port.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
+        Some(host) => (host, default_port?),
+        None if !host_port.contains(':') => (host_port, default_port?),
+        None => {
+            let (host, port) = split_port(host_port)?;
+            (host, port.parse::<u16>().ok().filter(|port| *port > 0)?)
+        }
+    };
     if !is_scheme || host.is_empty() {
         return None;
     }
@@ -108,7 +129,15 @@ pub(crate) fn parse_route_url(text: &str) -> Option<RouteUrl> {
                 (Some(percent_decode(user)?), password)
             }
         };
-    Some(RouteUrl { scheme: scheme.into(), username, password, host: host.into(), port })
+    Some((RouteUrl { scheme: scheme.into(), username, password, host: host.into(), port }, path))
+}
+
+/// An invalid URL for an error message, without its password or token.
+pub(super) fn hide_credentials(text: &str) -> String {
+    let start = text.find("://").map_or(0, |index| index + 3);
+    let Some(at) = text.rfind('@').filter(|at| *at > start) else { return text.into() };
+    let secret = text[start..at].find(':').map_or(start, |colon| start + colon + 1);
+    format!("{}xxxxx{}", &text[..secret], &text[at..])
 }
 
 fn percent_decode(text: &str) -> Option<String> {

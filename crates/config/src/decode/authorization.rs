@@ -1,6 +1,7 @@
 //! `authorization`, users and permissions.
 
 use std::collections::{BTreeSet, HashSet};
+use std::time::Duration;
 
 use super::field::Field;
 use super::{Report, callout, described, is_public_key, oidc, rate_limit, set, shown_key};
@@ -66,6 +67,36 @@ pub(super) fn decode(field: &Field<'_>, report: &mut Report) -> Option<Authoriza
         None => Credentials::Open,
     };
     Some(authorization)
+}
+
+/// Decodes `authorization` of the WebSocket or MQTT listener to its credentials and timeout.
+pub(super) fn listener_credentials(
+    field: &Field<'_>,
+    report: &mut Report,
+) -> (Credentials, Option<Duration>) {
+    let Some(map) = field.map(report) else { return (Credentials::Open, None) };
+    let (mut username, mut password, mut token) = (String::new(), Secret::default(), Secret::default());
+    let mut timeout = None;
+    for inner in report.fields(Section::ListenerAuthorization, map) {
+        match inner.name() {
+            "user" => set(&mut username, inner.string(report)),
+            "password" => set(&mut password, inner.text(report).map(Secret::new)),
+            "token" => set(&mut token, inner.text(report).map(Secret::new)),
+            _ => timeout = inner.timeout("authorization", report).filter(|time| !time.is_zero()),
+        }
+    }
+    if username.is_empty() && !password.is_empty() {
+        report.warn(field.position, "a password without a user does not enable authentication");
+    }
+    // As in nats-server, a token takes precedence.
+    let credentials = if !token.is_empty() {
+        Credentials::Token(token)
+    } else if !username.is_empty() {
+        Credentials::Single { username, password }
+    } else {
+        Credentials::Open
+    };
+    (credentials, timeout)
 }
 
 /// Decodes `proxies` to the public keys of the trusted ones.

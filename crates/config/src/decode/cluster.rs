@@ -3,7 +3,7 @@
 use std::num::NonZeroU32;
 use std::time::Duration;
 
-use super::address::AddressParts;
+use super::address::{AddressParts, hide_credentials};
 use super::authorization::decode_permissions;
 use super::field::Field;
 use super::{Report, parse_route_url, set, tls};
@@ -11,7 +11,7 @@ use crate::Secret;
 use crate::lang::{Kind, Value};
 use crate::options::{
     Cluster, Compression, HOST_DEFAULT, PING_INTERVAL_MAX, POOL_SIZE_DEFAULT, RTT_THRESHOLDS_DEFAULT,
-    RoutePermissions, RoutePool,
+    RouteAuthorization, RoutePermissions, RoutePool,
 };
 use crate::schema::Section;
 
@@ -51,9 +51,7 @@ fn network(
             }
             set(&mut cluster.name, name);
         }
-        "listen" => address.read(field, report),
-        "host" => set(&mut address.host, field.optional_string(report)),
-        "port" => address.port = field.port(report),
+        "listen" | "host" | "port" => address.read_key(field, report),
         "authorization" => authorization(field, cluster, report),
         "permissions" => set(&mut cluster.permissions, permissions(field.value, field, report).map(Some)),
         "tls" => cluster.tls = tls::decode(field, tls::Use::Cluster, report),
@@ -88,11 +86,8 @@ fn links(field: &Field<'_>, cluster: &mut Cluster, report: &mut Report) -> bool 
             cluster.pinned_accounts = names.into_iter().map(|(name, _)| name.into()).collect();
         }
         "compression" => {
-            let mut thresholds = RTT_THRESHOLDS_DEFAULT.to_vec();
-            set(&mut cluster.compression, compression(field, &mut thresholds, report));
-            if cluster.compression == Compression::S2Auto {
-                cluster.rtt_thresholds = thresholds;
-            }
+            (cluster.compression, cluster.rtt_thresholds) =
+                compression(field, [Compression::Accept, Compression::S2Fast], report);
         }
         _ => return false,
     }
@@ -122,25 +117,40 @@ fn times(field: &Field<'_>, cluster: &mut Cluster, report: &mut Report) -> bool 
 }
 
 fn authorization(field: &Field<'_>, cluster: &mut Cluster, report: &mut Report) {
-    let Some(map) = field.map(report) else { return };
-    let authorization = &mut cluster.authorization;
+    if let Some(inner) = peer_authorization(field, "Cluster", &mut cluster.authorization, report) {
+        let message = "invalid use of field \"authorization\": setting \"permissions\" within cluster \
+                       authorization block is deprecated";
+        report.warn(field.position, message);
+        cluster.permissions = permissions(inner.value, &inner, report);
+    }
+}
+
+/// Decodes `authorization` of routes or gateways. Returns its `permissions` entry for the caller to handle.
+pub(super) fn peer_authorization<'a>(
+    field: &Field<'a>,
+    block: &str,
+    authorization: &mut RouteAuthorization,
+    report: &mut Report,
+) -> Option<Field<'a>> {
+    let map = field.map(report)?;
+    let mut permissions = None;
     for inner in report.fields(Section::ClusterAuthorization, map) {
+        let mut refuse =
+            |text: &str| report.error(inner.position, format!("{block} authorization does not {text}"));
         match inner.name() {
+            "token" => refuse("support tokens"),
+            "users" => refuse("allow multiple users"),
+            "auth_callout" => refuse("support callouts"),
             "user" => set(&mut authorization.username, inner.string(report)),
             "password" => set(&mut authorization.password, inner.text(report).map(Secret::new)),
             "timeout" => {
                 authorization.timeout = inner.timeout("authorization", report).filter(|time| !time.is_zero())
             }
-            "token" => report.error(inner.position, "Cluster authorization does not support tokens"),
-            "users" => report.error(inner.position, "Cluster authorization does not allow multiple users"),
-            _ => {
-                let message = "invalid use of field \"authorization\": setting \"permissions\" within cluster \
-                               authorization block is deprecated";
-                report.warn(field.position, message);
-                cluster.permissions = permissions(inner.value, &inner, report);
-            }
+            "proxy_required" => report.warn(inner.position, "proxy_required has no effect between servers"),
+            _ => permissions = Some(inner),
         }
     }
+    permissions
 }
 
 fn permissions(value: &Value, field: &Field<'_>, report: &mut Report) -> Option<RoutePermissions> {
@@ -156,7 +166,8 @@ fn routes(field: &Field<'_>, cluster: &mut Cluster, report: &mut Report) {
     for value in field.array(report).unwrap_or_default() {
         let Some(url) = value.as_str().and_then(parse_route_url) else {
             let shown = value.as_str().unwrap_or_else(|| value.kind.name());
-            report.error(&value.position, format!("error parsing route url [\"{}\"]", hide_password(shown)));
+            report
+                .error(&value.position, format!("error parsing route url [\"{}\"]", hide_credentials(shown)));
             continue;
         };
         if cluster.routes.contains(&url) {
@@ -168,20 +179,23 @@ fn routes(field: &Field<'_>, cluster: &mut Cluster, report: &mut Report) {
     }
 }
 
-/// A text that is no URL may still hold a password.
-fn hide_password(text: &str) -> String {
-    let start = text.find("://").map_or(0, |index| index + 3);
-    match text.rfind('@') {
-        Some(at) if at > start => match text[start..at].find(':') {
-            Some(colon) => format!("{}:xxxxx{}", &text[..start + colon], &text[at..]),
-            None => text.into(),
-        },
-        _ => text.into(),
-    }
+/// The default mode, and the mode that `true` selects.
+type Modes = [Compression; 2];
+
+/// Decodes `compression` to its mode and, for `s2_auto`, its thresholds.
+pub(super) fn compression(
+    field: &Field<'_>,
+    modes: Modes,
+    report: &mut Report,
+) -> (Compression, Vec<Duration>) {
+    let mut thresholds = RTT_THRESHOLDS_DEFAULT.to_vec();
+    let mode = compression_value(field, modes, &mut thresholds, report).unwrap_or(modes[0]);
+    (mode, if mode == Compression::S2Auto { thresholds } else { Vec::new() })
 }
 
-fn compression(
+fn compression_value(
     field: &Field<'_>,
+    modes: Modes,
     thresholds: &mut Vec<Duration>,
     report: &mut Report,
 ) -> Option<Compression> {
@@ -194,13 +208,13 @@ fn compression(
                     continue;
                 }
                 compression = match inner.value.kind {
-                    Kind::Bool(_) | Kind::String(_) => compression_mode(&inner, report),
+                    Kind::Bool(_) | Kind::String(_) => compression_mode(&inner, modes, report),
                     _ => inner.text(report).and(None),
                 };
             }
             compression
         }
-        Kind::Bool(_) | Kind::String(_) => compression_mode(field, report),
+        Kind::Bool(_) | Kind::String(_) => compression_mode(field, modes, report),
         kind => {
             let message =
                 format!("field \"compression\" should be a boolean or a structure, got {}", kind.name());
@@ -210,18 +224,24 @@ fn compression(
     }
 }
 
-fn compression_mode(field: &Field<'_>, report: &mut Report) -> Option<Compression> {
+fn compression_mode(
+    field: &Field<'_>,
+    [default, enabled]: Modes,
+    report: &mut Report,
+) -> Option<Compression> {
     let mode = match &field.value.kind {
         Kind::Bool(false) => "off",
-        Kind::Bool(true) => "s2_fast",
+        Kind::Bool(true) => "on",
         _ => field.text(report)?,
     };
     Some(match mode.to_ascii_lowercase().as_str() {
-        "accept" | "" => Compression::Accept,
+        "" => default,
+        "on" | "enabled" | "enable" | "true" => enabled,
+        "accept" => Compression::Accept,
         "off" | "disabled" | "disable" | "false" => Compression::Off,
         "not supported" | "not_supported" => Compression::NotSupported,
         "s2_uncompressed" => Compression::S2Uncompressed,
-        "s2_fast" | "fast" | "on" | "enabled" | "enable" | "true" => Compression::S2Fast,
+        "s2_fast" | "fast" => Compression::S2Fast,
         "s2_better" | "better" => Compression::S2Better,
         "s2_best" | "best" => Compression::S2Best,
         "s2_auto" | "auto" => Compression::S2Auto,

@@ -140,6 +140,11 @@ impl<'a> Field<'a> {
         self.strict_duration(report)
     }
 
+    /// As [`Self::duration`], but zero is `None`.
+    pub(super) fn nonzero_duration(&self, report: &mut Report) -> Option<Duration> {
+        self.duration(report).filter(|duration| !duration.is_zero())
+    }
+
     /// A duration as text, not negative.
     pub(super) fn strict_duration(&self, report: &mut Report) -> Option<Duration> {
         match self.signed_duration(report)? {

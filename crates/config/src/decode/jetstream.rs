@@ -8,7 +8,9 @@ use crate::Secret;
 use crate::diagnostic::Position;
 use crate::duration;
 use crate::lang::{Kind, Map, Value};
-use crate::options::{BatchLimits, Cipher, JetStream, JetStreamAccountLimits, JetStreamLimits, SyncMode};
+use crate::options::{
+    BatchLimits, Cipher, ExtensionHint, JetStream, JetStreamAccountLimits, JetStreamLimits, SyncMode,
+};
 use crate::schema::Section;
 
 /// What the block gives beside its options.
@@ -149,6 +151,15 @@ fn queues(
 fn placement(field: &Field<'_>, options: &mut JetStream, report: &mut Report) -> bool {
     match field.name() {
         "domain" => set(&mut options.domain, field.optional_string(report)),
+        "extension_hint" => match field.text(report).map(str::to_ascii_lowercase).as_deref() {
+            Some("will_extend") => options.extension_hint = Some(ExtensionHint::WillExtend),
+            Some("no_extend") => options.extension_hint = Some(ExtensionHint::NoExtend),
+            Some(text) => report.error(
+                &field.value.position,
+                format!("expected 'no_extend' or 'will_extend' for string value, got '{text}'"),
+            ),
+            None => {}
+        },
         "cluster_id" => options.cluster_id = cluster_id(field, report),
         "unique_tag" => {
             let tag = field.text(report).map(|text| text.trim().to_lowercase());
@@ -237,13 +248,14 @@ pub(super) fn decode_account(field: &Field<'_>, report: &mut Report) -> Option<J
     Some(limits)
 }
 
-/// Replicas speak in the system account; the account's own is not to be had.
+/// Checks the value. Replication uses peer frames, so neither choice has an effect.
 fn cluster_traffic(field: &Field<'_>, report: &mut Report) {
     let written = field.written;
     let message = match &field.value.kind {
         Kind::String(text) if text == "system" || text.is_empty() => return,
         Kind::String(text) if text == "owner" => {
-            format!("\"{written}\" of 'owner' is not supported in this version")
+            let message = format!("{written:?} has no effect: replication does not use an account");
+            return report.warn(field.position, message);
         }
         Kind::String(text) => {
             format!("Expected 'system' or 'owner' string value for {written:?}, got {text}")

@@ -6,8 +6,11 @@ mod authorization;
 mod callout;
 mod cluster;
 mod field;
+mod gateway;
 mod imports;
 mod jetstream;
+mod leafnodes;
+mod mqtt;
 mod ocsp;
 mod oidc;
 mod rate_limit;
@@ -60,7 +63,7 @@ impl Report {
                 Some(_) => {
                     self.error(
                         &entry.key_position,
-                        format!("\"{written}\" is not supported in this version"),
+                        format!("\"{written}\" is not supported in this version: it needs Windows"),
                     );
                 }
                 // A key that holds the value of a variable needs no other meaning.
@@ -97,6 +100,9 @@ pub(crate) fn decode(root: &Value, source: &dyn Source) -> Decoded {
             "cluster" => Section::Cluster,
             "jetstream" => Section::JetStream,
             "websocket" => Section::WebSocket,
+            "gateway" => Section::Gateway,
+            "leafnodes" => Section::Leafnodes,
+            "mqtt" => Section::Mqtt,
             _ => continue,
         };
         let Kind::Map(inner) = &entry.value.kind else { continue };
@@ -142,7 +148,7 @@ fn unknown_text(section: Section, written: &str) -> String {
 }
 
 /// Whether `text` is a public nkey whose prefix letter is `kind`, such as `U` for a user.
-fn is_public_key(text: &str, kind: char) -> bool {
+pub(crate) fn is_public_key(text: &str, kind: char) -> bool {
     let is_valid = match kind {
         'X' => nkeys::XKey::from_public_key(text).is_ok(),
         _ => nkeys::KeyPair::from_public_key(text).is_ok(),

@@ -3,6 +3,7 @@
 mod compatibility;
 mod imports;
 mod jetstream;
+mod links;
 mod login;
 
 use std::num::NonZeroU32;
@@ -199,7 +200,7 @@ fn errors_have_their_texts_and_places() {
         ("write_timeout: foo", ":1:16: write_timeout must be 'default', 'close' or 'retry'"),
         ("log_format: xml", ":1:13: log_format must be 'text' or 'json'"),
         ("client_advertise: 'x:y'", ":1:1: invalid client_advertise \"x:y\": expected host or host:port"),
-        ("Leaf { port: 1 }", ":1:1: \"Leaf\" is not supported in this version"),
+        ("jetstream { TPM { pin: 1 } }", ":1:13: \"TPM\" is not supported in this version: it needs Windows"),
         ("$foo: 3", ":1:1: unknown field \"$foo\""),
     ] {
         assert_eq!(errors(text), [expected], "{text}");
@@ -272,7 +273,7 @@ fn all_errors_are_reported_in_the_order_of_their_places() {
             ":3:1: unknown field \"aaa\"",
             ":4:17: expected \"port\" to be an integer, got a string",
             ":4:20: unknown field \"qqq\"",
-            ":5:1: \"mqtt\" is not supported in this version",
+            ":5:7: expected \"mqtt\" to be a map, got a boolean",
         ]
     );
 }
@@ -283,22 +284,12 @@ fn every_absent_feature_is_refused_and_may_be_switched_off() {
         let place = |value: &str| {
             let entry = format!("{}: {value}", key.name);
             match key.section {
-                Section::Top => entry,
-                Section::Authorization => format!("authorization {{ {entry} }}"),
-                Section::User => format!("authorization {{ users: [{{ user: u, {entry} }}] }}"),
-                Section::Account => format!("accounts {{ A {{ {entry} }} }}"),
-                Section::Export => format!("accounts {{ A {{ exports: [{{ service: s, {entry} }}] }} }}"),
-                Section::Import => format!(
-                    "accounts {{ A {{ exports: [{{stream: s}}] }}, B {{ imports: [{{ stream: {{account: A, subject: s}}, {entry} }}] }} }}"
-                ),
                 Section::JetStream => format!("jetstream {{ {entry} }}"),
                 Section::Tls => format!("tls {{ cert_file: c, key_file: k, {entry} }}"),
-                Section::ClusterAuthorization => format!("cluster {{ authorization {{ {entry} }} }}"),
-                Section::Compression => format!("cluster {{ compression {{ mode: accept, {entry} }} }}"),
                 section => panic!("no example for {section:?}"),
             }
         };
-        let refusal = format!("\"{}\" is not supported in this version", key.name);
+        let refusal = format!("\"{}\" is not supported in this version: it needs Windows", key.name);
         assert!(errors(&place("x"))[0].ends_with(&refusal), "{}", key.name);
         assert!(errors(&place("{ a: 1 }"))[0].ends_with(&refusal), "{}", key.name);
         try_load(&place("false")).unwrap_or_else(|errors| panic!("{} off: {errors:?}", key.name));

@@ -13,7 +13,9 @@ use crate::schema::Section;
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Use {
     Clients,
+    /// Routes and gateways.
     Cluster,
+    Leafnodes,
 }
 
 /// Cipher suites by their registry names.
@@ -67,6 +69,12 @@ pub(super) fn decode(field: &Field<'_>, place: Use, report: &mut Report) -> Opti
             "connection_rate_limit" => {
                 set(&mut tls.connection_rate_limit, inner.optional_count(u32::MAX, report));
             }
+            "allow_insecure_cipher_suites" => {
+                report.warn(
+                    inner.position,
+                    "allow_insecure_cipher_suites has no effect: no insecure suite is available",
+                );
+            }
             "cipher_suites" => tls.cipher_suites = cipher_suites(&inner, report),
             "curve_preferences" => tls.curve_preferences = curves(&inner, report),
             "min_version" => set(&mut tls.min_version, min_version(&inner, report)),
@@ -114,7 +122,7 @@ fn switch(field: &Field<'_>, tls: &mut Tls, place: Use, report: &mut Report) {
             tls.map = value;
             tls.verify |= value;
         }
-        "verify_cert_and_check_known_urls" if value && place == Use::Clients => {
+        "verify_cert_and_check_known_urls" if value && place != Use::Cluster => {
             report.error(field.position, "verify_cert_and_check_known_urls not supported in this context");
         }
         "verify_cert_and_check_known_urls" => {

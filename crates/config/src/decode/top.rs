@@ -5,7 +5,8 @@ use std::time::Duration;
 use super::address::AddressParts;
 use super::field::Field;
 use super::{
-    Report, accounts, authorization, cluster, imports, jetstream, ocsp, oidc, set, tls, trust, websocket,
+    Report, accounts, authorization, cluster, gateway, imports, jetstream, leafnodes, mqtt, ocsp, oidc, set,
+    tls, trust, websocket,
 };
 use crate::diagnostic::Position;
 use crate::duration::format_duration;
@@ -41,6 +42,7 @@ pub(super) fn decode(map: &Map, source: &dyn Source, report: &mut Report) -> Opt
             || limits(&field, &mut options, &mut parts, report)
             || times(&field, &mut options, report)
             || trust::decode(&field, source, &mut options.trust, report)
+            || links(&field, source, &mut options, report)
             || blocks(&field, &mut options, &mut parts, report);
         assert!(is_taken, "key {} is in the table of options but is not decoded", field.name());
     }
@@ -253,6 +255,17 @@ fn times(field: &Field<'_>, options: &mut Options, report: &mut Report) -> bool 
     true
 }
 
+fn links(field: &Field<'_>, source: &dyn Source, options: &mut Options, report: &mut Report) -> bool {
+    match field.name() {
+        "cluster" => options.cluster = cluster::decode(field, report),
+        "gateway" => options.gateway = gateway::decode(field, report),
+        "leafnodes" => options.leafnodes = leafnodes::decode(field, source, report),
+        "default_js_domain" => set(&mut options.default_js_domain, field.string_map(report)),
+        _ => return false,
+    }
+    true
+}
+
 fn blocks(field: &Field<'_>, options: &mut Options, parts: &mut Parts, report: &mut Report) -> bool {
     match field.name() {
         "tls" => options.tls = tls::decode(field, tls::Use::Clients, report),
@@ -270,7 +283,7 @@ fn blocks(field: &Field<'_>, options: &mut Options, parts: &mut Parts, report: &
             None => report.error(&field.value.position, "system account name must be a string"),
         },
         "no_system_account" => set(&mut options.no_system_account, field.boolean(report)),
-        "cluster" => options.cluster = cluster::decode(field, report),
+        "mqtt" => options.mqtt = mqtt::decode(field, report),
         "jetstream" => {
             let block = jetstream::decode(field, report);
             options.jetstream = block.options;

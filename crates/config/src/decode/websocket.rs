@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use super::address::AddressParts;
+use super::authorization::listener_credentials;
 use super::field::Field;
 use super::{Report, set, tls};
-use crate::Secret;
-use crate::options::{Address, Credentials, HOST_DEFAULT, Origin, Port, WebSocket};
+use crate::options::{Address, HOST_DEFAULT, Origin, Port, WebSocket};
 use crate::schema::Section;
 
 /// Headers of the upgrade response that `headers` may not set.
@@ -19,9 +19,7 @@ pub(super) fn decode(field: &Field<'_>, report: &mut Report) -> Option<WebSocket
     let mut address = AddressParts::default();
     for inner in report.fields(Section::WebSocket, map) {
         match inner.name() {
-            "listen" => address.read(&inner, report),
-            "host" => set(&mut address.host, inner.optional_string(report)),
-            "port" => address.port = inner.port(report),
+            "listen" | "host" | "port" => address.read_key(&inner, report),
             "advertise" => set(&mut block.advertise, inner.optional_string(report)),
             "tls" => block.tls = tls::decode(&inner, tls::Use::Clients, report),
             "no_tls" => set(&mut block.no_tls, inner.boolean(report)),
@@ -31,7 +29,7 @@ pub(super) fn decode(field: &Field<'_>, report: &mut Report) -> Option<WebSocket
                 block.handshake_timeout = inner.seconds(report).filter(|time| !time.is_zero());
             }
             "compression" => set(&mut block.compression, inner.boolean(report)),
-            "authorization" => authorization(&inner, &mut block, report),
+            "authorization" => (block.credentials, block.auth_timeout) = listener_credentials(&inner, report),
             "no_auth_user" => set(&mut block.no_auth_user, inner.optional_string(report)),
             "jwt_cookie" => set(&mut block.cookies.jwt, inner.optional_string(report)),
             "user_cookie" => set(&mut block.cookies.user, inner.optional_string(report)),
@@ -60,28 +58,6 @@ fn origins(field: &Field<'_>, report: &mut Report) -> Vec<Origin> {
         }
     }
     origins
-}
-
-fn authorization(field: &Field<'_>, block: &mut WebSocket, report: &mut Report) {
-    let Some(map) = field.map(report) else { return };
-    let (mut username, mut password, mut token) = (String::new(), Secret::default(), Secret::default());
-    for inner in report.fields(Section::WebSocketAuthorization, map) {
-        match inner.name() {
-            "user" => set(&mut username, inner.string(report)),
-            "password" => set(&mut password, inner.text(report).map(Secret::new)),
-            "token" => set(&mut token, inner.text(report).map(Secret::new)),
-            _ => block.auth_timeout = inner.timeout("authorization", report).filter(|time| !time.is_zero()),
-        }
-    }
-    if username.is_empty() && !password.is_empty() {
-        report.warn(field.position, "a password without a user does not enable authentication");
-    }
-    // As in nats-server, a token takes precedence.
-    if !token.is_empty() {
-        block.credentials = Credentials::Token(token);
-    } else if !username.is_empty() {
-        block.credentials = Credentials::Single { username, password };
-    }
 }
 
 fn headers(field: &Field<'_>, report: &mut Report) -> BTreeMap<String, String> {

@@ -1,12 +1,13 @@
 //! Changes of operator mode, auth callout, OIDC and the WebSocket listener.
 
 use super::Differ;
+use super::links::maps_users;
 use crate::options::{AuthCallout, Options, Resolver, WebSocket};
 use crate::reload_class::ReloadClass;
 
 impl Differ {
     /// Records a change without its values, which are long or secret.
-    fn compare_hidden<T: PartialEq>(&mut self, path: &str, field: &'static str, old: &T, new: &T) {
+    pub(super) fn compare_hidden<T: PartialEq>(&mut self, path: &str, field: &'static str, old: &T, new: &T) {
         if old != new {
             self.push(path, field, String::new(), "changed".into());
             self.amend(|change| change.refused = Some(field));
@@ -60,10 +61,7 @@ impl Differ {
     /// Only the contents of the `tls` block can be reloaded.
     pub(super) fn websocket(&mut self, old: Option<&WebSocket>, new: Option<&WebSocket>) {
         let [from, to] = [old, new].map(|block| {
-            block.map(|block| {
-                let maps_users = block.tls.as_ref().map(|tls| tls.map);
-                (maps_users, WebSocket { tls: None, ..block.clone() })
-            })
+            block.map(|block| (maps_users(block.tls.as_ref()), WebSocket { tls: None, ..block.clone() }))
         });
         self.compare_hidden("websocket", "Websocket", &from, &to);
         if from == to {

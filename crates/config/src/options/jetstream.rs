@@ -47,6 +47,8 @@ pub struct JetStream {
     pub sync: SyncMode,
     /// `domain`.
     pub domain: Option<String>,
+    /// `extension_hint`.
+    pub extension_hint: Option<ExtensionHint>,
     /// `encryption_key`; `None` stores in clear.
     pub encryption_key: Option<Secret>,
     /// `prev_encryption_key`: what is stored under this key is read, and written anew under the other one.
@@ -82,6 +84,7 @@ impl Default for JetStream {
             max_file_store: None,
             sync: SyncMode::Always,
             domain: None,
+            extension_hint: None,
             encryption_key: None,
             previous_encryption_key: None,
             cipher: Cipher::ChaCha,
@@ -96,6 +99,15 @@ impl Default for JetStream {
             limits: JetStreamLimits::default(),
         }
     }
+}
+
+/// Whether a server with a leafnode remote in the system account joins the hub's JetStream cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ExtensionHint {
+    /// `will_extend`.
+    WillExtend,
+    /// `no_extend`.
+    NoExtend,
 }
 
 /// `limits` of the block; `None` is no limit, or the default where one is named.

@@ -5,10 +5,13 @@
 mod accounts;
 mod authorization;
 mod cluster;
+mod gateway;
 mod jetstream;
+mod leafnodes;
 mod limits;
 mod listen;
 mod logging;
+mod mqtt;
 mod ocsp;
 mod oidc;
 mod tls;
@@ -31,11 +34,19 @@ pub use cluster::{
     Cluster, Compression, RTT_THRESHOLDS_DEFAULT, RouteAuthorization, RoutePermissions, RoutePool, RouteUrl,
 };
 pub(crate) use cluster::{PING_INTERVAL_MAX, POOL_SIZE_DEFAULT};
-pub use jetstream::{BatchLimits, Cipher, JetStream, JetStreamAccountLimits, JetStreamLimits, SyncMode};
+pub use gateway::{Gateway, RemoteGateway};
+pub use jetstream::{
+    BatchLimits, Cipher, ExtensionHint, JetStream, JetStreamAccountLimits, JetStreamLimits, SyncMode,
+};
+pub use leafnodes::{
+    HttpProxy, LEAFNODE_PORT_DEFAULT, LeafAuthorization, LeafCompression, LeafRemote, LeafUrl, LeafUser,
+    Leafnodes,
+};
 pub use limits::{LameDuck, Limits, RateLimit, WriteTimeout};
 pub use listen::{Address, Listen, Monitoring, Port};
 pub(crate) use listen::{HOST_DEFAULT, PORT_DEFAULT};
 pub use logging::{LogFormat, Logging, SyslogAddress};
+pub use mqtt::Mqtt;
 pub use ocsp::{Ocsp, OcspCache, OcspMode, OcspPeer};
 pub use oidc::{OidcIdentity, OidcIssuer};
 pub(crate) use tls::HANDSHAKE_FIRST_FALLBACK_DEFAULT;
@@ -92,6 +103,14 @@ pub struct Options {
     pub no_system_account: bool,
     /// The `cluster` block; `None` without one.
     pub cluster: Option<Cluster>,
+    /// The `gateway` block, if it has a name and a port.
+    pub gateway: Option<Gateway>,
+    /// The `leafnodes` block.
+    pub leafnodes: Leafnodes,
+    /// `default_js_domain`: the domain by account name. A domain may be empty.
+    pub default_js_domain: BTreeMap<String, String>,
+    /// The `mqtt` block, if it has a port.
+    pub mqtt: Option<Mqtt>,
     /// The `jetstream` block; see `enabled`.
     pub jetstream: JetStream,
     /// Log destination, level and form.
@@ -137,6 +156,10 @@ impl Default for Options {
             system_account: None,
             no_system_account: false,
             cluster: None,
+            gateway: None,
+            leafnodes: Leafnodes::default(),
+            default_js_domain: BTreeMap::new(),
+            mqtt: None,
             jetstream: JetStream::default(),
             logging: Logging::default(),
             monitoring: Monitoring::default(),
@@ -160,6 +183,17 @@ impl Options {
             None if self.no_system_account => None,
             None => Some(DEFAULT_SYSTEM_ACCOUNT),
         }
+    }
+
+    /// Whether the server accepts routes.
+    pub fn has_route_listener(&self) -> bool {
+        self.cluster.as_ref().is_some_and(|cluster| cluster.listen.is_some())
+    }
+
+    /// The configured cluster name: `cluster.name`, else `gateway.name`.
+    pub fn cluster_name(&self) -> Option<&str> {
+        let own = self.cluster.as_ref().and_then(|cluster| cluster.name.as_deref());
+        own.or_else(|| Some(&self.gateway.as_ref()?.name))
     }
 
     /// Is there a password or token that is kept in clear? Whoever reads the file then knows it.

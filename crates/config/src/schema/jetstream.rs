@@ -1,6 +1,6 @@
 //! Keys of `jetstream`, of the server and of an account.
 
-use super::{BLOCK, HOT, Key, RESTART, Section, absent, key};
+use super::{BLOCK, HOT, Key, RESTART, Section, absent, key, optional};
 
 #[rustfmt::skip]
 pub(super) const KEYS: &[Key] = &[
@@ -12,7 +12,7 @@ pub(super) const KEYS: &[Key] = &[
     key(Section::AccountJetStream, "memory_max_stream_bytes", &["mem_max_stream_bytes"], BLOCK, ["size", "-1", "Maximum size of one memory stream."]),
     key(Section::AccountJetStream, "disk_max_stream_bytes", &["store_max_stream_bytes"], BLOCK, ["size", "-1", "Maximum size of one file stream."]),
     key(Section::AccountJetStream, "max_bytes_required", &["max_stream_bytes", "max_bytes"], BLOCK, ["boolean", "false", "Require `max_bytes` on every stream."]),
-    key(Section::AccountJetStream, "cluster_traffic", &[], BLOCK, ["`system`", "system", "Account for replication traffic; `owner` is not supported in this version."]),
+    key(Section::AccountJetStream, "cluster_traffic", &[], BLOCK, ["`system` or `owner`", "system", "`owner` is ignored with a warning: replication does not use an account."]),
     key(Section::JetStream, "enabled", &["enable"], RESTART, ["boolean", "true", "Enable JetStream."]),
     key(Section::JetStream, "strict", &[], RESTART, ["boolean", "true", "Refuse requests with unknown fields."]),
     key(Section::JetStream, "store_dir", &["store", "storedir"], RESTART, ["directory", "", "Same as the top-level `store_dir`."]),
@@ -32,7 +32,7 @@ pub(super) const KEYS: &[Key] = &[
     key(Section::JetStream, "request_queue_limit", &[], RESTART, ["integer", "10000", "Maximum queued API requests."]),
     key(Section::JetStream, "info_queue_limit", &[], RESTART, ["integer", "as `request_queue_limit`", "Maximum queued info requests."]),
     key(Section::JetStream, "limits", &[], HOT, ["map", "", "Limits of streams and consumers, checked on create and update."]),
-    absent(Section::JetStream, "extension_hint", &[]),
+    optional(Section::JetStream, "extension_hint", &[], RESTART, ["`will_extend` or `no_extend`", "", "Whether a leafnode that shares the hub's system account and domain joins the hub's JetStream cluster."]),
     key(Section::JetStream, "meta_compact", &[], HOT, ["integer", "", "Tunes the storage engine of nats-server. Ignored with a warning."]),
     key(Section::JetStream, "meta_compact_size", &[], HOT, ["size", "", "Tunes the storage engine of nats-server. Ignored with a warning."]),
     key(Section::JetStream, "meta_compact_sync", &[], HOT, ["boolean", "", "Tunes the storage engine of nats-server. Ignored with a warning."]),

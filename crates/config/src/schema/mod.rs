@@ -2,8 +2,11 @@
 //!
 //! Decoding takes names and aliases from here, `reload_class` the classes, and the option reference all of it.
 
+mod gateway;
 mod jetstream;
+mod leafnodes;
 mod login;
+mod mqtt;
 mod ocsp;
 mod reference;
 mod websocket;
@@ -53,14 +56,32 @@ pub enum Section {
     JetStreamBatch,
     /// `cluster`.
     Cluster,
-    /// `authorization` of the cluster.
+    /// `authorization` of `cluster` or `gateway`.
     ClusterAuthorization,
     /// `compression`, as a map.
     Compression,
     /// `websocket`.
     WebSocket,
-    /// `authorization` of `websocket`.
-    WebSocketAuthorization,
+    /// `authorization` of `websocket` or `mqtt`.
+    ListenerAuthorization,
+    /// `gateway`.
+    Gateway,
+    /// An entry of `gateways`.
+    RemoteGateway,
+    /// `leafnodes`.
+    Leafnodes,
+    /// `authorization` of `leafnodes`.
+    LeafAuthorization,
+    /// An entry of `users` in that block.
+    LeafUser,
+    /// An entry of `remotes`.
+    LeafRemote,
+    /// `jetstream_cluster_migrate` of a remote, as a map.
+    LeafMigrate,
+    /// `proxy` of a remote.
+    LeafProxy,
+    /// `mqtt`.
+    Mqtt,
     /// `auth_callout`.
     AuthCallout,
     /// `resolver`, as a map.
@@ -144,6 +165,9 @@ pub(crate) fn by_path(path: &str) -> Option<&'static Key> {
         Some(("jetstream", name)) => (Section::JetStream, name),
         Some(("authorization", name)) => (Section::Authorization, name),
         Some(("websocket", name)) => (Section::WebSocket, name),
+        Some(("gateway", name)) => (Section::Gateway, name),
+        Some(("leafnodes", name)) => (Section::Leafnodes, name),
+        Some(("mqtt", name)) => (Section::Mqtt, name),
         Some(("tls", name)) => (Section::Tls, name),
         Some(_) => return None,
     };
@@ -152,13 +176,15 @@ pub(crate) fn by_path(path: &str) -> Option<&'static Key> {
 
 const KEYS: &[&[Key]] = &[
     TOP,
-    TOP_ABSENT,
     AUTHORIZATION,
     ACCOUNTS,
     jetstream::KEYS,
     TLS,
     CLUSTER,
+    gateway::KEYS,
+    leafnodes::KEYS,
     websocket::KEYS,
+    mqtt::KEYS,
     login::KEYS,
     ocsp::KEYS,
 ];
@@ -182,7 +208,7 @@ const fn key(
     Key { section, name, aliases, kind, default, class, is_supported: true, is_optional: false, summary }
 }
 
-/// A key this version refuses.
+/// A key that needs Windows, and is refused.
 const fn absent(section: Section, name: &'static str, aliases: Aliases) -> Key {
     Key { is_supported: false, ..optional(section, name, aliases, None, ["", "", ""]) }
 }
@@ -274,14 +300,6 @@ const TOP: &[Key] = &[
 ];
 
 #[rustfmt::skip]
-const TOP_ABSENT: &[Key] = &[
-    absent(Section::Top, "default_js_domain", &[]),
-    absent(Section::Top, "gateway", &[]),
-    absent(Section::Top, "leafnodes", &["leaf"]),
-    absent(Section::Top, "mqtt", &[]),
-];
-
-#[rustfmt::skip]
 const AUTHORIZATION: &[Key] = &[
     key(Section::Authorization, "user", &["username"], BLOCK, ["string", "", "User name shared by all clients."]),
     key(Section::Authorization, "password", &["pass"], BLOCK, ["string", "", "Its password, plain or bcrypt."]),
@@ -362,7 +380,7 @@ const TLS: &[Key] = &[
     key(Section::Tls, "min_version", &[], BLOCK, ["`\"1.2\"` or `\"1.3\"`", "1.2", "Lowest protocol version."]),
     key(Section::Tls, "pinned_certs", &[], BLOCK, ["list of hex", "", "SHA-256 of the public keys that are accepted."]),
     key(Section::Tls, "handshake_first", &["first", "immediate"], BLOCK, ["boolean, `auto` or duration", "false", "Handshake before INFO."]),
-    absent(Section::Tls, "allow_insecure_cipher_suites", &[]),
+    optional(Section::Tls, "allow_insecure_cipher_suites", &[], BLOCK, ["boolean", "false", "Ignored with a warning: insecure suites are not available."]),
     absent(Section::Tls, "cert_store", &[]),
     absent(Section::Tls, "cert_match_by", &[]),
     absent(Section::Tls, "cert_match", &[]),
@@ -393,16 +411,16 @@ const CLUSTER: &[Key] = &[
     key(Section::Cluster, "ping_max", &[], HOT, ["integer", "as clients", "Unanswered PINGs before a route is stale."]),
     key(Section::Cluster, "write_deadline", &[], HOT, ["duration", "as clients", "Timeout for one socket write."]),
     key(Section::Cluster, "write_timeout", &[], HOT, ["`default`, `close` or `retry`", "retry", "Action when `write_deadline` is exceeded."]),
-    key(Section::ClusterAuthorization, "user", &["username"], BLOCK, ["string", "", "User name for routes."]),
+    key(Section::ClusterAuthorization, "user", &["username"], BLOCK, ["string", "", "User name."]),
     key(Section::ClusterAuthorization, "password", &["pass"], BLOCK, ["string", "", "Its password, plain or bcrypt."]),
     key(Section::ClusterAuthorization, "timeout", &[], BLOCK, ["seconds or duration", "2s, or 1s more than the TLS timeout", "Authentication timeout."]),
     key(Section::ClusterAuthorization, "permissions", &["default_permissions", "default_permission"], BLOCK, ["map", "", "Deprecated form of `cluster.permissions`."]),
-    // These two have texts of their own.
+    optional(Section::ClusterAuthorization, "proxy_required", &[], BLOCK, ["boolean", "false", "Ignored with a warning."]),
+    // These have error texts of their own.
     key(Section::ClusterAuthorization, "token", &[], BLOCK, ["", "", "Refused."]),
     key(Section::ClusterAuthorization, "users", &[], BLOCK, ["", "", "Refused."]),
-    absent(Section::ClusterAuthorization, "auth_callout", &["auth_hook"]),
-    absent(Section::ClusterAuthorization, "proxy_required", &[]),
-    key(Section::Compression, "mode", &[], BLOCK, ["string", "accept", "As `compression`."]),
+    optional(Section::ClusterAuthorization, "auth_callout", &["auth_hook"], BLOCK, ["", "", "Refused."]),
+    key(Section::Compression, "mode", &[], BLOCK, ["string", "as `compression`", "The mode."]),
     optional(Section::Compression, "rtt_thresholds", &["thresholds", "rtts", "rtt"], BLOCK, ["list of durations", "10ms, 50ms, 100ms", "For `s2_auto`: highest round-trip times for no, fast, better and best compression."]),
 ];
 

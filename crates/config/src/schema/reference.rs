@@ -37,10 +37,19 @@ const SECTIONS: &[(Section, &str)] = &[
     (Section::Ocsp, "`ocsp` as a map"),
     (Section::OcspCache, "`ocsp_cache` as a map"),
     (Section::WebSocket, "`websocket`"),
-    (Section::WebSocketAuthorization, "`authorization` of `websocket`"),
+    (Section::ListenerAuthorization, "`authorization` of `websocket` or `mqtt`"),
+    (Section::Mqtt, "`mqtt`"),
     (Section::Cluster, "`cluster`"),
-    (Section::ClusterAuthorization, "`authorization` of the cluster"),
-    (Section::Compression, "`compression` of the cluster, as a map"),
+    (Section::ClusterAuthorization, "`authorization` of `cluster` or `gateway`"),
+    (Section::Compression, "`compression` of routes or leafnodes, as a map"),
+    (Section::Gateway, "`gateway`"),
+    (Section::RemoteGateway, "An entry of `gateways`"),
+    (Section::Leafnodes, "`leafnodes`"),
+    (Section::LeafAuthorization, "`authorization` of `leafnodes`"),
+    (Section::LeafUser, "An entry of its `users`"),
+    (Section::LeafRemote, "An entry of `remotes`"),
+    (Section::LeafMigrate, "`jetstream_cluster_migrate` as a map"),
+    (Section::LeafProxy, "`proxy` of a remote"),
 ];
 
 const PREFACE: &str = "\
@@ -73,8 +82,11 @@ pub fn reference() -> String {
             .map(|key| format!("`{}`", key.name))
             .collect();
         if !absent.is_empty() {
-            let _ =
-                writeln!(page, "\nNot supported; rejected unless disabled or empty: {}.", absent.join(", "));
+            let _ = writeln!(
+                page,
+                "\nSpecific to Windows; rejected unless disabled or empty: {}.",
+                absent.join(", ")
+            );
         }
     }
     page

@@ -23,8 +23,8 @@ pub(super) const KEYS: &[Key] = &[
     key(Section::WebSocket, "token_cookie", &[], RESTART, ["string", "", "Cookie with the token."]),
     key(Section::WebSocket, "headers", &[], RESTART, ["map of strings", "", "Headers to add to the upgrade response."]),
     key(Section::WebSocket, "ping_interval", &[], RESTART, ["duration", "as clients", "Time between PINGs."]),
-    key(Section::WebSocketAuthorization, "user", &["username"], BLOCK, ["string", "", "User name."]),
-    key(Section::WebSocketAuthorization, "password", &["pass"], BLOCK, ["string", "", "Password, plain or bcrypt."]),
-    key(Section::WebSocketAuthorization, "token", &[], BLOCK, ["string", "", "Token, plain or bcrypt."]),
-    key(Section::WebSocketAuthorization, "timeout", &[], BLOCK, ["seconds or duration", "as clients", "Authentication timeout."]),
+    key(Section::ListenerAuthorization, "user", &["username"], BLOCK, ["string", "", "User name."]),
+    key(Section::ListenerAuthorization, "password", &["pass"], BLOCK, ["string", "", "Password, plain or bcrypt."]),
+    key(Section::ListenerAuthorization, "token", &[], BLOCK, ["string", "", "Token, plain or bcrypt."]),
+    key(Section::ListenerAuthorization, "timeout", &[], BLOCK, ["seconds or duration", "as clients", "Authentication timeout."]),
 ];

@@ -62,17 +62,14 @@ impl Checker<'_> {
     pub(super) fn callout(&mut self) {
         let options = self.options;
         let Some(callout) = &options.authorization.callout else { return };
-        let exists = |name: &str| {
-            name == GLOBAL_ACCOUNT
-                || options.account(name).is_some()
-                || options.system_account_name() == Some(name)
-        };
-        if !exists(&callout.account) {
+        if !self.is_configured_account(&callout.account) {
             let message =
                 format!("auth_callout account {:?} not found in configured accounts", callout.account);
             self.error("authorization", message);
         }
-        for name in callout.allowed_accounts.iter().filter(|name| !exists(name)) {
+        let unknown: Vec<_> =
+            callout.allowed_accounts.iter().filter(|name| !self.is_configured_account(name)).collect();
+        for name in unknown {
             let message = format!("auth_callout allowed account {name:?} not found in configured accounts");
             self.error("authorization", message);
         }
@@ -96,25 +93,34 @@ impl Checker<'_> {
         }
     }
 
+    /// Checks the own login settings of the `websocket` or `mqtt` block.
+    pub(super) fn listener_credentials(
+        &mut self,
+        block: &str,
+        credentials: &Credentials,
+        no_auth_user: Option<&str>,
+    ) {
+        if let Some(name) = no_auth_user {
+            self.no_auth_user(&format!("{block}.no_auth_user"), name);
+        }
+        let own = match credentials {
+            Credentials::Single { .. } => "username",
+            Credentials::Token(_) => "token",
+            Credentials::Open | Credentials::Users(_) => return,
+        };
+        if self.options.users().next().is_some() {
+            let message = format!("{block} authentication {own} not compatible with presence of users/nkeys");
+            self.error(&format!("{block}.authorization"), message);
+        }
+    }
+
     pub(super) fn websocket(&mut self) {
         let options = self.options;
         let Some(websocket) = &options.websocket else { return };
         if websocket.tls.is_none() && !websocket.no_tls {
             self.error("websocket", "websocket requires TLS configuration: add a tls block, or set no_tls");
         }
-        if let Some(name) = &websocket.no_auth_user {
-            self.no_auth_user("websocket.no_auth_user", name);
-        }
-        let own = match websocket.credentials {
-            Credentials::Single { .. } => Some("username"),
-            Credentials::Token(_) => Some("token"),
-            Credentials::Open | Credentials::Users(_) => None,
-        };
-        if let Some(own) = own.filter(|_| options.users().next().is_some()) {
-            let message =
-                format!("websocket authentication {own} not compatible with presence of users/nkeys");
-            self.error("websocket.authorization", message);
-        }
+        self.listener_credentials("websocket", &websocket.credentials, websocket.no_auth_user.as_deref());
         if let Some(cookie) = websocket.cookies.jwt.as_ref().filter(|_| !options.trust.is_enabled()) {
             let message = format!(
                 "trusted operators or trusted keys configuration is required for JWT authentication via cookie \

@@ -41,6 +41,7 @@ fn every_key_of_the_block_is_decoded() {
     );
     assert_eq!(options.store_dir.as_deref(), Some("/d"));
     let expected = JetStream {
+        extension_hint: None,
         enabled: true,
         strict: false,
         max_memory_store: Some(2 << 30),
@@ -167,7 +168,10 @@ fn errors_have_the_texts_of_the_reference() {
             "jetstream { domain: '>' }",
             ":1:13: invalid domain name: derived \"$JS.>.API.>\" is not a valid subject",
         ),
-        ("jetstream { tpm { keys_file: a } }", ":1:13: \"tpm\" is not supported in this version"),
+        (
+            "jetstream { tpm { keys_file: a } }",
+            ":1:13: \"tpm\" is not supported in this version: it needs Windows",
+        ),
         (
             "jetstream: true, cluster { name: c, port: 1 }",
             ":1:1: jetstream cluster requires `server_name` to be set",
@@ -220,7 +224,6 @@ fn accounts_have_limits_of_their_own() {
             "{ cluster_traffic: x }",
             "Expected 'system' or 'owner' string value for \"cluster_traffic\", got x",
         ),
-        ("{ cluster_traffic: owner }", "\"cluster_traffic\" of 'owner' is not supported in this version"),
         ("{ foo: 1 }", "unknown field \"foo\""),
     ] {
         let errors = errors(&format!("accounts {{ A {{ jetstream: {text} }} }}"));

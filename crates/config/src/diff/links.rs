@@ -1,0 +1,77 @@
+//! Changes of leafnodes, gateways and MQTT.
+
+use super::Differ;
+use crate::options::{
+    Address, Gateway, LeafAuthorization, LeafCompression, Leafnodes, Mqtt, Port, RemoteGateway, Tls,
+};
+
+impl Differ {
+    pub(super) fn leafnodes(&mut self, old: &Leafnodes, new: &Leafnodes) {
+        let [from, to] = [old, new].map(|block| {
+            let rest = Leafnodes {
+                listen: None,
+                authorization: LeafAuthorization::default(),
+                tls: None,
+                compression: LeafCompression::default(),
+                remotes: Vec::new(),
+                ..block.clone()
+            };
+            (maps_users(block.tls.as_ref()), rest)
+        });
+        let is_same = from == to && is_same_address(old.listen.as_ref(), new.listen.as_ref());
+        self.compare_hidden("leafnodes", "LeafNode", &true, &is_same);
+        self.compare_hidden("leafnodes.authorization", "LeafNode", &old.authorization, &new.authorization);
+        self.compare_hidden("leafnodes.tls", "LeafNode", &old.tls, &new.tls);
+        self.compare_hidden("leafnodes.compression", "LeafNode", &old.compression, &new.compression);
+        self.compare_hidden("leafnodes.remotes", "LeafNode", &old.remotes, &new.remotes);
+    }
+
+    /// Only the contents of the `tls` blocks can be reloaded.
+    pub(super) fn gateway(&mut self, old: Option<&Gateway>, new: Option<&Gateway>) {
+        let (Some(old), Some(new)) = (old, new) else {
+            return self.compare_hidden("gateway", "Gateway", &old, &new);
+        };
+        let [from, to] = [old, new].map(|block| {
+            let remotes =
+                block.remotes.iter().map(|remote| RemoteGateway { tls: None, ..remote.clone() }).collect();
+            (block.tls.is_some(), Gateway { listen: old.listen.clone(), tls: None, remotes, ..block.clone() })
+        });
+        if from != to || !is_same_address(Some(&old.listen), Some(&new.listen)) {
+            return self.compare_hidden("gateway", "Gateway", old, new);
+        }
+        self.compare_hidden("gateway.tls", "Gateway", &(&old.tls, &old.remotes), &(&new.tls, &new.remotes));
+    }
+
+    pub(super) fn mqtt(&mut self, old: Option<&Mqtt>, new: Option<&Mqtt>) {
+        let [from, to] = [old, new].map(|block| {
+            block.map(|block| {
+                let login = (&block.credentials, block.auth_timeout, &block.no_auth_user);
+                let store = (block.js_api_timeout, &block.js_domain);
+                let qos2 = (block.reject_qos2_publish, block.downgrade_qos2_subscribe);
+                (maps_users(block.tls.as_ref()), login, store, qos2)
+            })
+        });
+        let is_same = from == to && is_same_address(old.map(|old| &old.listen), new.map(|new| &new.listen));
+        self.compare_hidden("mqtt", "MQTT", &true, &is_same);
+        let (Some(old), Some(new)) = (old, new) else { return };
+        self.compare_hidden("mqtt.tls", "MQTT", &old.tls, &new.tls);
+        self.compare("mqtt.ack_wait", "MQTT", &old.ack_wait, &new.ack_wait);
+        self.compare_block("mqtt.max_ack_pending", "MQTT", &old.max_ack_pending, &new.max_ack_pending);
+        self.compare("mqtt.stream_replicas", "MQTT", &old.stream_replicas, &new.stream_replicas);
+        let [from, to] = [old, new].map(|block| block.consumer_memory_storage);
+        self.compare("mqtt.consumer_memory_storage", "MQTT", &from, &to);
+        let [from, to] = [old, new].map(|block| block.consumer_inactive_threshold);
+        self.compare("mqtt.consumer_inactive_threshold", "MQTT", &from, &to);
+    }
+}
+
+/// The part of a listener's TLS settings that needs a restart: whether there are any, and `verify_and_map`.
+pub(super) fn maps_users(tls: Option<&Tls>) -> Option<bool> {
+    tls.map(|tls| tls.map)
+}
+
+/// A random port matches any other, as for the client listener.
+fn is_same_address(old: Option<&Address>, new: Option<&Address>) -> bool {
+    let (Some(old), Some(new)) = (old, new) else { return old == new };
+    old.host == new.host && (old.port == new.port || old.port == Port::Random || new.port == Port::Random)
+}
