@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 
 use crate::frames::Expected;
+use crate::mqtt;
 use crate::stream::Stream;
 
 /// No server answer takes longer than this; a case that waits longer has failed.
@@ -40,9 +41,53 @@ pub(crate) struct Client {
     stream: Stream,
     buffer: Vec<u8>,
     consumed: usize,
+    is_mqtt: bool,
 }
 
 impl Client {
+    fn new(stream: Stream) -> Self {
+        Self { stream, buffer: Vec::with_capacity(2048), consumed: 0, is_mqtt: false }
+    }
+
+    /// Connects as a leafnode with this server name and no subscriptions.
+    pub(crate) fn leafnode(address: SocketAddr, name: &str) -> Result<Self> {
+        let mut client = Self::new(Stream::Tcp(dial(address)?));
+        let connect =
+            serde_json::json!({"name": name, "server_id": name, "version": "2.10.0", "headers": true});
+        client.send(format!("CONNECT {connect}\r\nPING\r\n").as_bytes())?;
+        client.await_pong().context("handshake")?;
+        Ok(client)
+    }
+
+    /// Connects as an MQTT client with a clean session.
+    pub(crate) fn mqtt(address: SocketAddr, id: &str) -> Result<Self> {
+        let mut client = Self { is_mqtt: true, ..Self::new(Stream::Tcp(dial(address)?)) };
+        client.exchange(&mqtt::connect(id), &mqtt::CONNACK).context("handshake")?;
+        Ok(client)
+    }
+
+    /// Sends a packet and checks that exactly `answer` comes back.
+    pub(crate) fn exchange(&mut self, packet: &[u8], answer: &[u8]) -> Result<()> {
+        self.send(packet)?;
+        let received = self.bytes(answer.len())?;
+        ensure!(received == answer, "received {received:?} instead of {answer:?}");
+        Ok(())
+    }
+
+    /// The next `size` bytes.
+    pub(crate) fn bytes(&mut self, size: usize) -> Result<&[u8]> {
+        while self.unread() < size {
+            self.fill()?;
+        }
+        self.consumed += size;
+        Ok(&self.buffer[self.consumed - size..self.consumed])
+    }
+
+    /// The number of bytes that can be read without waiting.
+    pub(crate) fn unread(&self) -> usize {
+        self.buffer.len() - self.consumed
+    }
+
     /// Connects, sends CONNECT and PING, and waits for PONG.
     pub(crate) fn connect(address: SocketAddr) -> Result<Self> {
         Self::over(Stream::Tcp(dial(address)?))
@@ -50,7 +95,7 @@ impl Client {
 
     /// Sends CONNECT and PING on an open stream, and waits for PONG.
     pub(crate) fn over(stream: Stream) -> Result<Self> {
-        let mut client = Self { stream, buffer: Vec::with_capacity(2048), consumed: 0 };
+        let mut client = Self::new(stream);
         client.send(CONNECT.as_bytes())?;
         client.await_pong().context("handshake")?;
         Ok(client)
@@ -61,7 +106,7 @@ impl Client {
         address: SocketAddr,
         credentials: impl FnOnce(&str) -> Result<String>,
     ) -> Result<Self> {
-        let mut client = Self { stream: Stream::Tcp(dial(address)?), buffer: Vec::new(), consumed: 0 };
+        let mut client = Self::new(Stream::Tcp(dial(address)?));
         let info: serde_json::Value = serde_json::from_str(client.line()?.trim_start_matches("INFO "))?;
         let connect = credentials(info["nonce"].as_str().context("INFO has no nonce")?)?;
         client.send(format!("CONNECT {connect}\r\nPING\r\n").as_bytes())?;
@@ -83,6 +128,9 @@ impl Client {
 
     /// Sends PING and waits for PONG: the server has then read all that was sent before.
     pub(crate) fn round_trip(&mut self) -> Result<()> {
+        if self.is_mqtt {
+            return self.exchange(&mqtt::PINGREQ, &mqtt::PINGRESP);
+        }
         self.send(b"PING\r\n")?;
         self.await_pong()
     }
@@ -91,7 +139,7 @@ impl Client {
         loop {
             match self.line()?.as_str() {
                 "PONG" => return Ok(()),
-                line if line.starts_with("INFO ") => {}
+                line if line.starts_with("INFO ") || line.starts_with("LS+ ") => {}
                 "PING" => self.send(b"PONG\r\n")?,
                 line => bail!("unexpected answer: {line}"),
             }
@@ -138,20 +186,11 @@ impl Client {
                         _ => bail!("malformed line: {line}"),
                     };
                     let size: usize = size.parse().with_context(|| format!("size in {line}"))?;
-                    return Ok((reply, self.take(size)?));
+                    return Ok((reply, self.bytes(size + 2)?[..size].to_vec()));
                 }
                 _ => bail!("unexpected line: {line}"),
             }
         }
-    }
-
-    fn take(&mut self, size: usize) -> Result<Vec<u8>> {
-        while self.buffer.len() - self.consumed < size + 2 {
-            self.fill()?;
-        }
-        let payload = self.buffer[self.consumed..self.consumed + size].to_vec();
-        self.consumed += size + 2;
-        Ok(payload)
     }
 
     /// Gives the connection up to the caller as a bare socket, without a buffer.
@@ -176,7 +215,7 @@ pub(crate) struct Counter {
 impl Counter {
     /// Takes over a client that has subscribed and has nothing unread.
     pub(crate) fn new(client: Client, expected: Expected) -> Result<Self> {
-        let unread = client.buffer.len() - client.consumed;
+        let unread = client.unread();
         ensure!(unread == 0, "{unread} bytes unread before the case began");
         let stream = client.stream;
         stream.socket().set_read_timeout(Some(READ_SLICE))?;

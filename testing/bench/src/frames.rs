@@ -33,7 +33,11 @@ pub(crate) struct Load {
 impl Load {
     /// One write full of the same frame.
     pub(crate) fn repeated(subject: &str, size: usize) -> Self {
-        let frame = publish(subject, None, &payload(size));
+        Self::of(&publish(subject, None, &payload(size)))
+    }
+
+    /// One write full of this frame, of any protocol.
+    pub(crate) fn of(frame: &[u8]) -> Self {
         let count = (WRITE_BYTES / frame.len()).max(1);
         Self { bytes: frame.repeat(count), frame: frame.len() }
     }
@@ -83,6 +87,11 @@ impl Expected {
         Self::varying(&format!("MSG {subject} {sid}"), 0, size)
     }
 
+    /// Copies of this frame, of any protocol.
+    pub(crate) fn exactly(frame: Vec<u8>) -> Self {
+        Self { length: frame.len(), prefix: frame, suffix: Vec::new() }
+    }
+
     /// Frames that begin with `start`, go on with `varying` unchecked bytes, and end with the payload.
     pub(crate) fn varying(start: &str, varying: usize, size: usize) -> Self {
         let mut suffix = format!(" {size}\r\n").into_bytes();
@@ -104,7 +113,7 @@ impl Expected {
         let mut last = None;
         while let Some(&first) = buffer.get(found.consumed) {
             let rest = &buffer[found.consumed..];
-            if first == b'M' {
+            if first == self.prefix[0] {
                 let Some(frame) = rest.get(..self.length) else { break };
                 if found.messages == 0 {
                     self.verify(frame)?;

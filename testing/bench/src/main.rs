@@ -8,6 +8,7 @@ mod client;
 mod cluster;
 mod frames;
 mod measure;
+mod mqtt;
 mod options;
 mod report;
 mod script;

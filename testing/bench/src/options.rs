@@ -39,6 +39,7 @@ Groups and their cases (default: all; run leaves out cases that start or stop se
              lagging-1k lagging-16k lagging-256k cli-1k cli-16k cli-256k fan-out-5 fan-out-100 queue-8
              request connections subscriptions
   access     websocket-128 tls-128 route-128 websocket-connections jwt-logins jwt-accounts
+  edge       leafnode-128 gateway-128 mqtt-qos0 mqtt-qos1-100 leafnode-connections mqtt-connections
   jetstream  js-publish-1 js-publish-256 js-publish-4000 js-spread-4000 (these four also with -synced)
              js-memory-4000 js-fetch js-ordered js-ordered-pull js-push js-work-queue kv-put-1 kv-put-256
              kv-get-1 kv-get-256 kv-watch js-last-per-subject js-multi-last js-start js-start-killed
@@ -192,7 +193,11 @@ mod tests {
         assert!(options.pin);
         assert_eq!(
             read("run --server 127.0.0.1:4222").unwrap().cases.len(),
-            all().count() - 4 - crate::cases::CLUSTER.len() - crate::cases::ACCESS.len()
+            all().count()
+                - 4
+                - crate::cases::CLUSTER.len()
+                - crate::cases::ACCESS.len()
+                - crate::cases::EDGE.len()
         );
         assert_eq!(read("compare --ours a --reference b").unwrap().cases.len(), all().count());
         assert!(matches!(read("sync --directory /x").unwrap().command, Command::Sync { .. }));

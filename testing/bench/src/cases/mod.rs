@@ -5,6 +5,7 @@ mod connections;
 mod deliver;
 mod jetstream;
 mod lagging;
+mod mqtt;
 mod operator_mode;
 mod publish;
 mod request;
@@ -18,6 +19,7 @@ use anyhow::{Context, Result};
 
 use self::deliver::Audience::{self, All, Queue};
 use self::jetstream::{JetStream, Replicated, Storage};
+use self::mqtt::Mqtt;
 use self::operator_mode::OperatorMode;
 use self::transports::Transport;
 use crate::client::Client;
@@ -83,6 +85,8 @@ pub(crate) enum Case {
     Subscriptions,
     /// Another transport than plain TCP to one server.
     Transport(Transport),
+    /// MQTT clients.
+    Mqtt(Mqtt),
     /// JWT users and accounts.
     OperatorMode(OperatorMode),
     /// Something with streams.
@@ -133,6 +137,16 @@ pub(crate) const ACCESS: [(&str, Case); 6] = [
     ("websocket-connections", Case::Transport(Transport::WebSocketConnections)),
     ("jwt-logins", Case::OperatorMode(OperatorMode::Logins)),
     ("jwt-accounts", Case::OperatorMode(OperatorMode::Accounts)),
+];
+
+/// Leafnode, gateway and MQTT cases by name, in the order of the table.
+pub(crate) const EDGE: [(&str, Case); 6] = [
+    ("leafnode-128", Case::Transport(Transport::Leafnode)),
+    ("gateway-128", Case::Transport(Transport::Gateway)),
+    ("mqtt-qos0", Case::Mqtt(Mqtt::Qos0)),
+    ("mqtt-qos1-100", Case::Mqtt(Mqtt::Qos1)),
+    ("leafnode-connections", Case::Transport(Transport::LeafnodeConnections)),
+    ("mqtt-connections", Case::Mqtt(Mqtt::Connections)),
 ];
 
 /// Cases with streams, by name, in the order of the table.
@@ -198,14 +212,15 @@ pub(crate) const CLUSTER: [(&str, Case); 13] = [
 
 /// All cases.
 pub(crate) fn all() -> impl Iterator<Item = (&'static str, Case)> {
-    CORE.into_iter().chain(ACCESS).chain(JETSTREAM).chain(CLUSTER)
+    CORE.into_iter().chain(ACCESS).chain(EDGE).chain(JETSTREAM).chain(CLUSTER)
 }
 
-/// The cases of this name: `core`, `access`, `jetstream` and `cluster` are groups.
+/// The cases of this name: `core`, `access`, `edge`, `jetstream` and `cluster` are groups.
 pub(crate) fn find(name: &str) -> Result<Vec<(&'static str, Case)>> {
     match name {
         "core" => return Ok(CORE.to_vec()),
         "access" => return Ok(ACCESS.to_vec()),
+        "edge" => return Ok(EDGE.to_vec()),
         "jetstream" => return Ok(JETSTREAM.to_vec()),
         "cluster" => return Ok(CLUSTER.to_vec()),
         _ => {}
@@ -213,20 +228,25 @@ pub(crate) fn find(name: &str) -> Result<Vec<(&'static str, Case)>> {
     let names = || all().map(|(name, _)| name).collect::<Vec<_>>().join(", ");
     let found = all().find(|(known, _)| *known == name);
     Ok(vec![found.with_context(|| {
-        format!("unknown case {name}; known: core, access, jetstream, cluster, {}", names())
+        format!("unknown case {name}; known: core, access, edge, jetstream, cluster, {}", names())
     })?])
 }
 
 impl Case {
     /// Whether the case starts or stops servers, and so cannot use one that is already running.
     pub(crate) fn controls_servers(self) -> bool {
-        matches!(self, Self::Replicated(_) | Self::Transport(_) | Self::OperatorMode(_))
+        matches!(self, Self::Replicated(_) | Self::Transport(_) | Self::Mqtt(_) | Self::OperatorMode(_))
             || matches!(self, Self::JetStream(case) if case.restarts())
     }
 
     /// Whether the case keeps `Settings::connections` connections open.
     pub(crate) fn holds_connections(self) -> bool {
-        matches!(self, Self::Connections | Self::Transport(Transport::WebSocketConnections))
+        matches!(
+            self,
+            Self::Connections
+                | Self::Transport(Transport::WebSocketConnections | Transport::LeafnodeConnections)
+                | Self::Mqtt(Mqtt::Connections)
+        )
     }
 
     /// Runs the case on fresh processes of `program`.
@@ -242,6 +262,7 @@ impl Case {
                 return case.run(&mut cluster, settings).with_context(|| cluster.log_tails());
             }
             Self::Transport(case) => return case.run(Launcher { program, pinning }, settings),
+            Self::Mqtt(case) => return case.run(Launcher { program, pinning }, settings),
             Self::OperatorMode(case) => return case.run(Launcher { program, pinning }, settings),
             Self::JetStream(case) => case.setup(),
             _ => Setup::Plain,
@@ -262,7 +283,7 @@ impl Case {
             Self::Deliver { size, audience } => deliver::run(target, settings, size, audience, connect),
             Self::Lagging { size } => lagging::run(target, settings, size),
             Self::Cli { size } => cli::run(target, settings, size),
-            Self::Replicated(_) | Self::Transport(_) | Self::OperatorMode(_) => {
+            Self::Replicated(_) | Self::Transport(_) | Self::Mqtt(_) | Self::OperatorMode(_) => {
                 anyhow::bail!("the case starts its own servers: use bench compare")
             }
             Self::Request => request::run(target, settings),

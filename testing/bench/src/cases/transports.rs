@@ -1,6 +1,8 @@
-//! Delivery over WebSocket, over TLS and across a route, and idle WebSocket connections.
+//! Delivery over WebSocket, over TLS and between two servers, and idle WebSocket and leafnode connections.
 
+use std::cell::Cell;
 use std::fs;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread;
@@ -28,13 +30,32 @@ pub(crate) enum Transport {
     WebSocketConnections,
     Tls,
     Route,
+    Leafnode,
+    LeafnodeConnections,
+    Gateway,
 }
 
 impl Transport {
     pub(super) fn run(self, launcher: Launcher<'_>, settings: &Settings) -> Result<Vec<Measure>> {
         match self {
             Self::Tls => tls(launcher, settings),
-            Self::Route => route(launcher, settings),
+            Self::Route => across(launcher, settings, |near, far| {
+                let routes = format!("routes: [\"nats://{near}\"]");
+                [(near, ""), (far, &routes)].map(|(listen, rest)| {
+                    format!("cluster {{ name: bench, listen: \"{listen}\", {rest} }}\n")
+                })
+            }),
+            Self::Leafnode => across(launcher, settings, |hub, _| {
+                [format!("listen: \"{hub}\""), format!("remotes: [{{ url: \"nats://{hub}\" }}]")]
+                    .map(|entry| format!("leafnodes {{ {entry} }}\n"))
+            }),
+            Self::Gateway => across(launcher, settings, |near, far| {
+                let gateways = format!("gateways: [{{ name: near, url: \"nats://{near}\" }}]");
+                [("near", near), ("far", far)].map(|(name, listen)| {
+                    format!("gateway {{ name: {name}, listen: \"{listen}\", {gateways} }}\n")
+                })
+            }),
+            Self::LeafnodeConnections => idle_leafnodes(launcher, settings),
             Self::WebSocket | Self::WebSocketConnections => {
                 let [clients, address] = free_addresses(2)?[..] else { unreachable!("two addresses") };
                 let config = format!("websocket {{ listen: \"{address}\", no_tls: true }}\n");
@@ -76,14 +97,25 @@ fn tls(launcher: Launcher<'_>, settings: &Settings) -> Result<Vec<Measure>> {
         .with_context(|| format!("server log: {}", server.log_tail()))
 }
 
-/// The publisher and the subscriber are on different servers. CPU and memory are those of both.
-fn route(launcher: Launcher<'_>, settings: &Settings) -> Result<Vec<Measure>> {
-    let [near, far, near_route, far_route] = free_addresses(4)?[..] else { unreachable!("four addresses") };
-    let cluster = |listen, rest: &str| format!("cluster {{ name: bench, listen: \"{listen}\"{rest} }}\n");
-    let servers = [
-        launcher.start_at(near, &cluster(near_route, ""))?,
-        launcher.start_at(far, &cluster(far_route, &format!(", routes: [\"nats://{near_route}\"]")))?,
-    ];
+fn idle_leafnodes(launcher: Launcher<'_>, settings: &Settings) -> Result<Vec<Measure>> {
+    let [clients, address] = free_addresses(2)?[..] else { unreachable!("two addresses") };
+    let server = launcher.start_at(clients, &format!("leafnodes {{ listen: \"{address}\" }}\n"))?;
+    let count = Cell::new(0);
+    let connect = || Client::leafnode(address, &format!("leaf{}", count.replace(count.get() + 1)));
+    connections::run(server.target(), settings, connect)
+        .with_context(|| format!("server log: {}", server.log_tail()))
+}
+
+/// The publisher and the subscriber are on different servers. CPU and memory are those of both. `link` makes
+/// their configurations from an address for each.
+fn across(
+    launcher: Launcher<'_>,
+    settings: &Settings,
+    link: impl Fn(SocketAddr, SocketAddr) -> [String; 2],
+) -> Result<Vec<Measure>> {
+    let [near, far, near_link, far_link] = free_addresses(4)?[..] else { unreachable!("four addresses") };
+    let [near_config, far_config] = link(near_link, far_link);
+    let servers = [launcher.start_at(near, &near_config)?, launcher.start_at(far, &far_config)?];
     let process = Some(Processes::of(servers.iter().map(|server| server.process_id())));
     let target = Target { address: near, process, replicas: 1 };
     let (mut publisher, mut subscriber) = (Client::connect(near)?, Client::connect(far)?);
@@ -110,7 +142,7 @@ fn await_interest(publisher: &mut Client, subscriber: &mut Client, probe: &str) 
                 thread::sleep(PROBE_INTERVAL);
             }
         });
-        let received = subscriber.message().context("no message crossed the route");
+        let received = subscriber.message().context("no message reached the other server");
         is_done.store(true, Relaxed);
         received.map(drop)
     })
