@@ -30,7 +30,8 @@ const RELOAD_FAILED: &str = "Failed to reload server configuration: ";
 /// How a server is to be started.
 ///
 /// In the configuration text and the arguments, `%DIR%` stands for the server's directory, `%CLUSTER_PORT%` for its
-/// route port: random at first, the same one again after a restart.
+/// route port: random at first, the same one again after a restart. `%GATEWAY_PORT%`, `%LEAFNODE_PORT%` and
+/// `%MQTT_PORT%` work the same way.
 #[derive(Clone)]
 pub struct Builder {
     target: Target,
@@ -75,6 +76,9 @@ struct Ports {
     monitoring: Option<SocketAddr>,
     cluster: Option<SocketAddr>,
     websocket: Option<SocketAddr>,
+    gateway: Option<SocketAddr>,
+    leafnode: Option<SocketAddr>,
+    mqtt: Option<SocketAddr>,
 }
 
 impl Builder {
@@ -273,6 +277,21 @@ impl Server {
         known(self.ports.cluster, "cluster")
     }
 
+    /// Where gateways connect.
+    pub fn gateway_addr(&self) -> SocketAddr {
+        known(self.ports.gateway, "gateway")
+    }
+
+    /// Where leafnodes connect.
+    pub fn leafnode_addr(&self) -> SocketAddr {
+        known(self.ports.leafnode, "leafnode")
+    }
+
+    /// Where MQTT clients connect.
+    pub fn mqtt_addr(&self) -> SocketAddr {
+        known(self.ports.mqtt, "MQTT")
+    }
+
     /// The server's own directory.
     pub fn dir(&self) -> &Path {
         self.dir.path()
@@ -463,11 +482,20 @@ impl Server {
             let port: u16 = address.rsplit_once(':')?.1.trim_end_matches('/').parse().ok()?;
             Some(SocketAddr::from(([127, 0, 0, 1], port)))
         };
+        // The ports file does not list these listeners. They are logged before it is written.
+        let log = self.log();
+        let logged = |text: &str| {
+            let line = log.lines().find(|line| line.contains(text))?;
+            Some(SocketAddr::from(([127, 0, 0, 1], line.rsplit_once(':')?.1.trim().parse::<u16>().ok()?)))
+        };
         let ports = Ports {
             client: first("nats"),
             monitoring: first("monitoring"),
             cluster: first("cluster"),
             websocket: first("websocket"),
+            gateway: logged("Listening for gateways connections on"),
+            leafnode: logged("Listening for leafnode connections on"),
+            mqtt: logged("Listening for MQTT clients on"),
         };
         ports.client.is_some().then_some(ports)
     }
@@ -493,8 +521,13 @@ fn outcomes(log: &str) -> Vec<Result<(), String>> {
 }
 
 fn fill(text: &str, dir: &TempDir, ports: &Ports) -> String {
-    let cluster = ports.cluster.map_or_else(|| "-1".to_owned(), |address| address.port().to_string());
-    text.replace("%DIR%", &dir.path().to_string_lossy()).replace("%CLUSTER_PORT%", &cluster)
+    let port =
+        |address: Option<SocketAddr>| address.map_or_else(|| "-1".to_owned(), |at| at.port().to_string());
+    text.replace("%DIR%", &dir.path().to_string_lossy())
+        .replace("%CLUSTER_PORT%", &port(ports.cluster))
+        .replace("%GATEWAY_PORT%", &port(ports.gateway))
+        .replace("%LEAFNODE_PORT%", &port(ports.leafnode))
+        .replace("%MQTT_PORT%", &port(ports.mqtt))
 }
 
 fn known(address: Option<SocketAddr>, what: &str) -> SocketAddr {
