@@ -1,0 +1,61 @@
+//! Which gateways and leafnodes share this server's JetStream, as far as the configuration decides that.
+
+use config::options::{ExtensionHint, LeafRemote, Options};
+use protocol::info::Info;
+
+/// Subjects that do not cross a connection between two separate JetStreams.
+pub const BOUNDARY_SUBJECTS: [&str; 5] = ["$JS.API.>", "$KV.>", "$OBJ.>", "$NRG.>", "$JSC.>"];
+
+/// Whether the remote can carry replication: it is bound to the system account and does not deny `$NRG.>`.
+fn carries_replication(options: &Options, remote: &LeafRemote) -> bool {
+    let mut denied = remote.deny_imports.iter().chain(&remote.deny_exports);
+    !remote.disabled
+        && options.system_account_name() == Some(&remote.account)
+        && !denied.any(|pattern| subject::is_subset(b"$NRG.MY.>", pattern.as_bytes()))
+}
+
+fn has_system_remote(options: &Options) -> bool {
+    options.leafnodes.remotes.iter().any(|remote| carries_replication(options, remote))
+}
+
+fn will_extend(options: &Options) -> bool {
+    options.jetstream.extension_hint == Some(ExtensionHint::WillExtend)
+}
+
+/// Whether JetStream, if enabled, can have peers.
+pub fn is_clustered(options: &Options) -> bool {
+    // A leafnode may have a `cluster` block only to name itself.
+    let has_routes = options.cluster.as_ref().is_some_and(|cluster| {
+        cluster.listen.is_some() || !cluster.routes.is_empty() || options.leafnodes.remotes.is_empty()
+    });
+    has_routes || options.gateway.is_some() || will_extend(options)
+}
+
+/// Whether servers of other clusters can connect, or be connected to.
+pub fn is_linked(options: &Options) -> bool {
+    options.gateway.is_some() || options.leafnodes.listen.is_some() || !options.leafnodes.remotes.is_empty()
+}
+
+/// Whether leafnodes may extend this server's domain. A server without JetStream can pass them on to its cluster.
+pub fn is_offered(options: &Options) -> bool {
+    let jetstream = &options.jetstream;
+    options.system_account_name().is_some()
+        && if jetstream.enabled {
+            is_clustered(options)
+        } else {
+            jetstream.domain.is_some() || will_extend(options)
+        }
+}
+
+/// Whether this server extends the domain of a hub that offers it and has the same domain name.
+pub fn is_wanted(options: &Options) -> bool {
+    is_offered(options)
+        && has_system_remote(options)
+        && options.jetstream.extension_hint != Some(ExtensionHint::NoExtend)
+}
+
+/// Whether the gateway that sent `info` has a JetStream of its own, which would answer the same requests.
+pub fn is_boundary(options: &Options, info: &Info) -> bool {
+    let is_same_domain = options.jetstream.domain.as_deref().unwrap_or_default() == info.domain;
+    options.jetstream.enabled && info.jetstream && !(is_same_domain && info.myelin_frames.is_some())
+}
