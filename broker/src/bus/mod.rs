@@ -11,6 +11,7 @@ mod closed;
 mod congestion;
 pub mod credentials;
 mod dispatch;
+pub mod extension;
 mod frames;
 mod handler;
 pub mod info;
