@@ -1,4 +1,5 @@
-//! Peer frames: opaque server-to-server messages on route connections, used for replication.
+//! Peer frames: opaque server-to-server messages on route connections, used for replication. Other
+//! clusters are reached through the system account instead; see `engine::tunnel`.
 //!
 //! Frames bypass accounts, interest, permissions and `max_payload`. Delivery is best effort. Frames of one
 //! lane arrive in order, except that they may be lost or reordered when a connection to the peer opens or

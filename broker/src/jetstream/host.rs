@@ -4,13 +4,14 @@ use std::sync::Arc;
 
 use api::event::ClientInfo;
 use bytes::Bytes;
-use engine::{Batch, Engine, Host, Job, Lane, Now, Outbound, RoutedPeer, Routes};
+use engine::{Batch, Engine, Host, Job, Lane, Now, Outbound, Routes};
 use hashbrown::HashMap;
 use tokio::sync::oneshot;
 
-use super::threads;
+use super::tunnel::TunnelDriver;
 use super::wal_thread::WalThread;
 use super::workers::Workers;
+use super::{peers, threads};
 use crate::base::clock;
 use crate::bus::message_trace::{Accepted, StreamCheck};
 use crate::bus::{self, Account, Bus, Delivery, Envelope, FrameHandler, InterestObserver, Side};
@@ -19,6 +20,8 @@ pub(super) struct BrokerHost {
     pub(super) bus: Arc<Bus>,
     pub(super) wal: Arc<WalThread>,
     pub(super) workers: Workers,
+    /// Absent without clustering or without a system account.
+    pub(super) tunnel: Option<Arc<TunnelDriver>>,
 }
 
 impl Host for BrokerHost {
@@ -32,7 +35,12 @@ impl Host for BrokerHost {
 
     fn publisher(&self) -> Box<dyn engine::Publisher> {
         let bus = Arc::clone(&self.bus);
-        Box::new(BusPublisher { inner: bus::Publisher::new(Arc::clone(&bus)), accounts: HashMap::new(), bus })
+        Box::new(BusPublisher {
+            inner: bus::Publisher::new(Arc::clone(&bus)),
+            accounts: HashMap::new(),
+            tunnel: self.tunnel.clone(),
+            bus,
+        })
     }
 
     fn watch_interest(&self, account: &str, observer: engine::InterestObserver) {
@@ -47,28 +55,7 @@ impl Host for BrokerHost {
     }
 
     fn routes(&self) -> Routes {
-        let options = self.bus.options();
-        // Counted first, so that every reached server is among the peers.
-        let (reached, own, configured) = self.bus.links.configured_routes();
-        let peers = self.bus.links.peers().into_iter();
-        let peers =
-            peers.filter(|peer| peer.jetstream && peer.domain == options.jetstream.domain).map(|peer| {
-                RoutedPeer {
-                    server_id: peer.server_id.into(),
-                    name: peer.name,
-                    speaks_frames: peer.frame_version.is_some(),
-                }
-            });
-        // The engine starts before the routes are dialled.
-        let is_dialling =
-            configured > 0 || options.cluster.as_ref().is_none_or(|cluster| cluster.routes.is_empty());
-        let configured = if is_dialling { configured - own } else { 1 };
-        Routes {
-            cluster_name: self.bus.cluster_name().unwrap_or_default(),
-            peers: peers.collect(),
-            configured,
-            reached,
-        }
+        peers::routes(&self.bus, self.tunnel.as_deref())
     }
 
     fn write_wal(&self, batch: Batch) {
@@ -167,6 +154,7 @@ struct BusPublisher {
     bus: Arc<Bus>,
     inner: bus::Publisher,
     accounts: HashMap<Box<str>, Arc<Account>>,
+    tunnel: Option<Arc<TunnelDriver>>,
 }
 
 impl BusPublisher {
@@ -231,13 +219,14 @@ impl engine::Publisher for BusPublisher {
     }
 
     fn send_frame(&mut self, server_id: &str, lane: Lane<'_>, parts: &[&[u8]]) -> bool {
-        let lane = match lane {
+        let route_lane = match lane {
             Lane::Control => bus::Lane::Control,
             Lane::Append => bus::Lane::Append,
             Lane::Bulk => bus::Lane::Bulk,
             Lane::Account(name) => bus::Lane::Account(name),
         };
-        self.inner.send_frame(server_id, lane, parts)
+        self.inner.send_frame(server_id, route_lane, parts)
+            || self.tunnel.as_ref().is_some_and(|tunnel| tunnel.send(&mut self.inner, server_id, lane, parts))
     }
 
     fn random(&mut self) -> u64 {

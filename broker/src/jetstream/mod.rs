@@ -4,10 +4,12 @@ mod capacity;
 mod entropy;
 mod host;
 mod linger;
+mod peers;
 mod settings;
 mod start;
 mod store_dir;
 mod threads;
+mod tunnel;
 mod wal_thread;
 mod workers;
 
@@ -72,6 +74,7 @@ impl JetStream {
         self.host.workers.hurry();
         self.engine.stop();
         self.machines.lock().drain(..).for_each(threads::join);
+        self.host.tunnel.iter().for_each(|tunnel| tunnel.close());
         self.host.workers.stop();
         self.host.wal.stop();
     }

@@ -15,10 +15,11 @@ use super::capacity::Capacity;
 use super::entropy::SystemEntropy;
 use super::host::{BrokerHost, Frames};
 use super::store_dir::{StoreDir, StoreDirError, WAL_DIR, os_disk};
+use super::tunnel::TunnelDriver;
 use super::workers::Workers;
 use super::{JetStream, settings, threads};
 use crate::base::{COMPATIBLE_VERSION, clock, descriptors};
-use crate::bus::Bus;
+use crate::bus::{Bus, extension};
 
 /// There is one shard per core, up to this number.
 const SHARDS_MAX: usize = 16;
@@ -54,7 +55,13 @@ pub async fn start(bus: &Arc<Bus>, health: Arc<Health>) -> Result<Option<JetStre
     let config = engine_config(bus, &options, &store_dir.path, capacity)?;
     let settings = settings::from_options(bus, &options, capacity);
     announce(&config, &options, capacity);
-    let host = Arc::new(BrokerHost { bus: Arc::clone(bus), wal: Arc::default(), workers: Workers::start()? });
+    let tunnel = TunnelDriver::new(bus, &config);
+    let host = Arc::new(BrokerHost {
+        bus: Arc::clone(bus),
+        wal: Arc::default(),
+        workers: Workers::start()?,
+        tunnel,
+    });
     let for_engine = Arc::clone(&host);
     // Monitoring keeps answering while the WAL is read.
     let opened =
@@ -81,6 +88,7 @@ pub async fn start(bus: &Arc<Bus>, health: Arc<Health>) -> Result<Option<JetStre
         tokio::time::sleep(PROGRESS_POLL).await;
     }
     engine.serve();
+    host.tunnel.iter().for_each(|tunnel| tunnel.open(&engine));
     bus.accounts.observe(Arc::new(settings::ResolvedAccounts(Arc::clone(&engine))));
     tracing::info!("  JetStream recovered {} streams in {:?}", engine.health().streams(), began.elapsed());
     Ok(Some(JetStream { engine, host, capacity, _store_dir: store_dir, machines: machines.into() }))
@@ -118,7 +126,8 @@ fn engine_config(
         server_id: bus.identity.id.clone(),
         version: COMPATIBLE_VERSION,
         domain: jetstream.domain.clone(),
-        clustered: options.cluster.is_some(),
+        clustered: extension::is_clustered(options),
+        is_linked: extension::is_linked(options),
         system_account: bus.accounts.system().map(|account| account.name().to_owned()),
         sync: interval.map_or(SyncPolicy::BeforeAck, SyncPolicy::Every),
         sync_interval_text: interval.map(config::format_duration),
@@ -150,6 +159,9 @@ fn announce(config: &Config, options: &Options, capacity: Capacity) {
                 "the store is encrypted, but replication uses routes without TLS; add `tls` to `cluster`"
             );
         }
+    }
+    if config.clustered && options.gateway.is_some() && config.system_account.is_none() {
+        tracing::warn!("JetStream cannot span gateways without a system account; remove no_system_account");
     }
     match config.sync {
         SyncPolicy::BeforeAck => tracing::info!("  Publish Acks:    after the disk sync"),

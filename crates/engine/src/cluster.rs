@@ -12,7 +12,7 @@ use api::jetstream::consumer::ConsumerConfig;
 use api::jetstream::stream::{Placement, Retention, StreamConfig};
 use multiraft::{Membership, Progress, Status};
 
-use crate::catalogue::{Node, ReplicaId};
+use crate::catalogue::{Assignment, Node, ReplicaId};
 use crate::placement;
 
 /// The id by which the API knows a server: a hash of its name.
@@ -47,6 +47,13 @@ pub struct ServerView {
     pub name: String,
     /// Whether it is reachable in both directions and able to store.
     pub is_online: bool,
+    /// Its cluster's name.
+    pub cluster: String,
+    /// It is reached through gateways or leafnodes.
+    pub(crate) is_remote: bool,
+    pub(crate) is_extension: bool,
+    /// Accounts whose streams it should not lead.
+    pub(crate) unlinked_accounts: Vec<String>,
     pub(crate) is_leaving: bool,
     pub(crate) tags: Vec<String>,
     pub(crate) silent_for: Duration,
@@ -56,6 +63,23 @@ pub struct ServerView {
     pub(crate) meta_log: (u64, u64),
     /// Present once frames may be exchanged with it.
     pub(crate) contact: Option<Arc<Contact>>,
+}
+
+impl ServerView {
+    pub(crate) fn is_unlinked(&self, account: &str) -> bool {
+        self.unlinked_accounts.iter().any(|own| own == account)
+    }
+
+    /// Whether a stepdown request allows this server as the next leader.
+    pub(crate) fn is_wanted(&self, wanted: Option<&Placement>) -> bool {
+        match wanted {
+            Some(wanted) if !wanted.preferred.is_empty() => self.name == wanted.preferred,
+            _ => {
+                wanted.is_none_or(|wanted| wanted.cluster.is_empty() || wanted.cluster == self.cluster)
+                    && placement::matches_tags(wanted, &self.tags)
+            }
+        }
+    }
 }
 
 /// A snapshot of the cluster's state.
@@ -81,7 +105,7 @@ pub struct ClusterView {
     pub is_meta_voter: bool,
     /// Conflicts that an administrator has to resolve, each with its remedy.
     pub problems: Vec<String>,
-    /// Another cluster on the same routes takes precedence, so this server serves no streams.
+    /// Another reachable cluster takes precedence, so this server serves no streams.
     pub is_fenced: bool,
     /// The servers whose votes count in the meta group.
     pub(crate) meta_voters: Vec<Node>,
@@ -151,6 +175,20 @@ impl ClusterView {
         self.servers.get(&node).map_or("", |server| &server.name)
     }
 
+    pub(crate) fn cluster_of(&self, node: Node) -> &str {
+        self.servers.get(&node).map_or(&self.name, |server| &server.cluster)
+    }
+
+    /// The cluster that a stream is in, or is moving to.
+    pub(crate) fn cluster_of_stream(&self, assignment: &Assignment) -> &str {
+        assignment.target.first().map_or(&self.name, |id| self.cluster_of(id.node()))
+    }
+
+    /// Whether the server should not lead the account's streams.
+    pub(crate) fn is_unlinked(&self, node: Node, account: &str) -> bool {
+        self.servers.get(&node).is_some_and(|server| server.is_unlinked(account))
+    }
+
     /// Describes a group. `replicas` are its assigned members, and `voters` those that should vote.
     pub(crate) fn describe(
         &self,
@@ -159,6 +197,7 @@ impl ClusterView {
         replicas: &[ReplicaId],
         voters: &[ReplicaId],
     ) -> ClusterInfo {
+        let spans_clusters = replicas.iter().any(|id| self.cluster_of(id.node()) != self.name);
         let describe = |id: &ReplicaId| {
             let node = id.node();
             let progress = group.progress.iter().find(|progress| progress.peer == id.peer());
@@ -175,6 +214,7 @@ impl ClusterView {
                     .zip(group.status)
                     .map_or(0, |(own, all)| all.commit.saturating_sub(own.matched)),
                 peer: peer_id(self.server_name(node)),
+                cluster: if spans_clusters { self.cluster_of(node).to_owned() } else { String::new() },
                 pending,
             }
         };
@@ -199,10 +239,11 @@ impl ClusterView {
     }
 
     /// Chooses the next leader of a group that this server leads: the current voter with the fewest
-    /// leaderships that satisfies `wanted`.
+    /// leaderships that satisfies `wanted`. Servers whose leafnode remote for `account` is down come last.
     pub(crate) fn successor(
         &self,
         group: &GroupView<'_>,
+        account: &str,
         wanted: Option<&Placement>,
     ) -> Result<ReplicaId, ApiError> {
         let refuse = |text: String| ErrorCode::CLUSTER_NO_PEERS.because(text);
@@ -215,23 +256,14 @@ impl ClusterView {
                 return Err(refuse(format!("preferred server {name:?} not known")));
             }
         }
-        let is_wanted = |server: &ServerView| match preferred {
-            Some(name) => server.name == name,
-            None => {
-                wanted.is_none_or(|wanted| wanted.cluster.is_empty() || wanted.cluster == self.name)
-                    && placement::matches_tags(wanted, &server.tags)
-            }
-        };
         let candidates = group.progress.iter().filter_map(|progress| {
             let id = ReplicaId(progress.peer.0);
             let server = self.servers.get(&id.node()).filter(|_| id.node() != self.node)?;
             let is_able =
                 server.is_online && !server.is_leaving && group.is_voter(id) && !progress.needs_snapshot;
-            (is_able && is_wanted(server)).then(|| (!group.is_current(progress), server.leaders, id))
+            (is_able && server.is_wanted(wanted))
+                .then(|| (server.is_unlinked(account), !group.is_current(progress), server.leaders, id))
         });
-        candidates
-            .min()
-            .map(|(_, _, id)| id)
-            .ok_or_else(|| refuse("no replacement peer connected".to_owned()))
+        candidates.min().map(|(.., id)| id).ok_or_else(|| refuse("no replacement peer connected".to_owned()))
     }
 }

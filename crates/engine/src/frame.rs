@@ -24,10 +24,12 @@ use crate::catalogue::{Amnesia, Node, Profile, ReplicaId};
 use crate::identity::Boot;
 use crate::request::Itinerary;
 
-/// The version in use.
+/// The version in the header.
 pub(crate) const VERSION: u8 = 1;
+/// The version that added servers of other clusters. Its frames have the same form, so its header says 1.
+pub(crate) const SUPER_CLUSTER_VERSION: u8 = 2;
 /// The lowest and highest version that this release supports.
-pub(crate) const VERSIONS: (u8, u8) = (1, 1);
+pub(crate) const VERSIONS: (u8, u8) = (VERSION, SUPER_CLUSTER_VERSION);
 const HEADER_BYTES: usize = 25;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -96,6 +98,12 @@ pub(crate) struct Hello {
     pub(crate) is_populated: bool,
     /// The store that should found the cluster, in the sender's opinion.
     pub(crate) founder: u64,
+    /// It has no cluster, and too few of its routes and gateways are connected to rule out an existing one.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) lacks_connections: bool,
+    /// Accounts whose streams it should not lead, because their leafnode remote is down.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) unlinked_accounts: Vec<String>,
     pub(crate) amnesia: Amnesia,
     /// A meta replica id that the sender can no longer use.
     pub(crate) retired_meta_replica: Option<ReplicaId>,
@@ -217,6 +225,9 @@ pub(crate) enum ApiFrame {
     Forward { account: Arc<str>, itinerary: Itinerary, lengths: [usize; 3] },
     /// The answer to a `Stage::ListItem`.
     ListItem { list: u64, name: String, info: Result<Box<StreamInfo>, ApiError> },
+    /// The answer to a request that the receiver has forwarded to another cluster. The data is reply subject,
+    /// headers and body. `lengths` are those of the first two.
+    Answer { account: Arc<str>, awaited: Vec<String>, lengths: [usize; 2] },
 }
 
 #[cfg(test)]

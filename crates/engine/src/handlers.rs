@@ -183,8 +183,8 @@ impl ApiHandler {
         let path = subject.strip_prefix(API.as_bytes()).or(in_domain)?;
         message.reply?;
         if self.account.is_system {
-            // A standalone server answers only its own clients in the system account.
-            if client.is_none() && !self.shared.config.clustered {
+            // A standalone server answers only its own clients in the system account, or those that name its domain.
+            if client.is_none() && in_domain.is_none() && !self.shared.config.clustered {
                 return None;
             }
         } else if let Some(rest) = path.strip_prefix(NEXT) {
@@ -237,7 +237,7 @@ impl ApiHandler {
     fn direct_get(&self, rest: &[u8], message: &Message<'_>) -> Option<()> {
         let name = subject::tokens(rest).next()?;
         let own = self.account.stream(name).filter(|stream| stream.asset.load().config.allow_direct);
-        let stream = own.or_else(|| self.account.mirror_of(name))?;
+        let stream = own.filter(|stream| stream.is_local()).or_else(|| self.account.mirror_of(name))?;
         self.pass(&stream, message, StreamInput::DirectGet)
     }
 

@@ -53,7 +53,7 @@ pub trait Host: Send + Sync {
     fn watch_interest(&self, account: &str, observer: InterestObserver);
     /// Describes a client connection for advisories.
     fn client(&self, id: u64) -> ClientInfo;
-    /// The current state of the routes.
+    /// The current state of the connections to other servers.
     fn routes(&self) -> Routes;
     /// Queues a batch for `WalWriter::write`. Batches keep their order.
     fn write_wal(&self, batch: Batch);
@@ -138,21 +138,63 @@ pub enum Lane<'a> {
     Append,
     /// Snapshots and repairs.
     Bulk,
-    /// In order with the messages of this account.
+    /// Within a cluster, in order with the messages of this account.
     Account(&'a str),
 }
 
-/// The state of a server's routes.
+/// The state of a server's routes, gateways and leafnode remotes.
 #[derive(Debug, Clone, Default)]
 pub struct Routes {
     /// Name of the cluster.
     pub cluster_name: String,
-    /// Connected servers that have JetStream enabled in this server's domain.
+    /// The name was generated, and may change with every restart.
+    pub is_name_generated: bool,
+    /// Reachable servers that have JetStream enabled in this server's domain.
     pub peers: Vec<RoutedPeer>,
     /// Number of configured routes, without those that lead to this server.
     pub configured: usize,
     /// How many of them are connected.
     pub reached: usize,
+    /// The other clusters that are configured or connected as gateways.
+    pub gateways: Vec<Gateway>,
+    /// Whether this server extends the domain of a leafnode hub.
+    pub extension: Extension,
+    /// Accounts whose leafnode remote is down and has `jetstream_cluster_migrate`.
+    pub unlinked_accounts: Vec<String>,
+}
+
+/// Another cluster of the super-cluster.
+#[derive(Debug, Clone)]
+pub struct Gateway {
+    /// Its name.
+    pub name: String,
+    /// What is known about it.
+    pub state: GatewayState,
+}
+
+/// What the server at the other end of a gateway connection has announced.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum GatewayState {
+    /// There is no connection.
+    Down,
+    /// It runs Myelin's JetStream in this domain.
+    SameDomain,
+    /// It has JetStream enabled in this domain, but exchanges no frames.
+    Incompatible,
+    /// It has another domain, or no JetStream. Other servers of its cluster may differ.
+    Unrelated,
+}
+
+/// Whether a leafnode belongs to its hub's meta group.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Extension {
+    /// It does not.
+    #[default]
+    No,
+    /// Its configuration allows that, but it has not reached the hub since it started.
+    Undecided,
+    /// It does.
+    Yes,
 }
 
 /// A connected server.
@@ -164,6 +206,8 @@ pub struct RoutedPeer {
     pub name: String,
     /// Whether it exchanges frames. nats-server does not.
     pub speaks_frames: bool,
+    /// Its cluster, if it is reached through gateways or leafnodes instead of a route.
+    pub remote_cluster: Option<String>,
 }
 
 /// What a machine waits for.

@@ -178,13 +178,15 @@ pub(crate) enum StreamChange {
     Create {
         request: Box<StreamRequest>,
         may_wait: bool,
+        /// The server that took the request. Its cluster is the default place.
+        origin: Node,
     },
     Update(Box<StreamRequest>, Vec<Arc<ConsumerConfig>>),
     Delete,
-    /// Validate a restore and give it a group.
-    Reserve(Box<StreamRequest>),
+    /// Validate a restore and give it a group. The node is the request's origin.
+    Reserve(Box<StreamRequest>, Node),
     /// Add a restored stream.
-    Adopt(Box<StreamRequest>, Box<Draft>),
+    Adopt(Box<StreamRequest>, Box<Draft>, Node),
     /// Replace the replica on the server with this name or peer id.
     RemovePeer(String),
     Move(StreamMove),

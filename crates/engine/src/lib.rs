@@ -33,6 +33,7 @@ mod meta;
 mod placement;
 mod raft_log;
 mod recovery;
+mod relayed_answer;
 mod request;
 mod settings;
 mod shard;
@@ -40,6 +41,7 @@ mod shard_load;
 mod shared;
 mod slow;
 mod storage;
+pub mod tunnel;
 mod validate;
 mod wal_batch;
 mod wal_writer;
@@ -49,8 +51,8 @@ pub use directory::{AccountEntry, ApiCounters, ConsumerEntry, Directory, StreamE
 pub use handle::{Engine, MachineBuilder, Opened};
 pub use health::{Fault, Health, Progress, Report};
 pub use host::{
-    Handler, Host, InterestObserver, Job, Lane, Machine, Now, Preview, PreviewReply, Publisher, RoutedPeer,
-    Routes, Subscription, Wait, Waker,
+    Extension, Gateway, GatewayState, Handler, Host, InterestObserver, Job, Lane, Machine, Now, Preview,
+    PreviewReply, Publisher, RoutedPeer, Routes, Subscription, Wait, Waker,
 };
 pub use input::ShardView;
 pub use memory::waiting_max;

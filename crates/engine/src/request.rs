@@ -59,6 +59,9 @@ pub(crate) struct Itinerary {
     pub(crate) meta_index: u64,
     /// Times forwarded in this stage.
     pub(crate) hops: u8,
+    /// The server that took the request from its client, once it has been forwarded.
+    #[serde(default)]
+    pub(crate) origin: Option<Node>,
     /// The requesting client, if it is connected to another server.
     pub(crate) client: Option<Box<ClientInfo>>,
 }

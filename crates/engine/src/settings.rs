@@ -29,8 +29,10 @@ pub struct Config {
     pub version: &'static str,
     /// The JetStream domain.
     pub domain: Option<String>,
-    /// Whether the server accepts routes.
+    /// Whether the server can have JetStream peers.
     pub clustered: bool,
+    /// Whether gateways or leafnodes are configured, so that other clusters may join.
+    pub is_linked: bool,
     /// Name of the system account.
     pub system_account: Option<String>,
     /// The file system.
@@ -73,6 +75,7 @@ impl Config {
             version: "",
             domain: None,
             clustered: false,
+            is_linked: false,
             system_account: None,
             disk,
             reserve: None,

@@ -20,6 +20,7 @@ use crate::input::{ApiInput, MetaInput, ShardInput, StreamInput, WalEvent};
 use crate::mailbox::Mailbox;
 use crate::memory::WorkingMemory;
 use crate::message::Inbound;
+use crate::relayed_answer::RelayedAnswer;
 use crate::request::{ApiRequest, Quota, Stage};
 use crate::settings::{Config, Settings};
 use crate::shard_load::ShardLoad;
@@ -292,6 +293,10 @@ impl Shared {
             Body::Api(frame) => match *frame {
                 ApiFrame::ListItem { list, name, info } => {
                     self.api.push(ApiInput::ListItem { list, name, info })
+                }
+                ApiFrame::Answer { account, awaited, lengths } => {
+                    let answer = RelayedAnswer::new(account, awaited, lengths, data);
+                    self.api.push(ApiInput::Task(Box::new(answer)));
                 }
                 ApiFrame::Forward { account, itinerary, lengths } => {
                     let Some(account) = self.directory.entry(&account) else {

@@ -1,4 +1,4 @@
-//! Deterministic simulation of JetStream. One, three or five servers run the production engine in one thread, on
+//! Deterministic simulation of JetStream. One to nine servers run the production engine in one thread, on
 //! simulated disks, clocks and routes. A seed decides every delay, request and fault.
 //!
 //! | Module | Job |

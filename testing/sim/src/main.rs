@@ -9,7 +9,8 @@ use std::process::ExitCode;
 use sim::Scenario;
 use tracing::Level;
 
-const USAGE: &str = "usage: sim [--seeds FROM..TO | --seed SEED] [--servers 1|3|5] [--log info|debug|trace]";
+const USAGE: &str =
+    "usage: sim [--seeds FROM..TO | --seed SEED] [--servers 1|3|5|6|9] [--log info|debug|trace]";
 /// Seeds between progress lines.
 const PROGRESS_INTERVAL: u64 = 1000;
 
@@ -31,7 +32,9 @@ impl Arguments {
                 let (from, to) = value.split_once("..")?;
                 self.seeds = Some(from.parse().ok()?..to.parse().ok()?).filter(|seeds| !seeds.is_empty())?;
             }
-            "--servers" => self.servers = Some(value.parse().ok().filter(|count| [1, 3, 5].contains(count))?),
+            "--servers" => {
+                self.servers = Some(value.parse().ok().filter(|count| [1, 3, 5, 6, 9].contains(count))?)
+            }
             "--log" => self.log = Some(value.parse().ok()?),
             _ => return None,
         }

@@ -56,6 +56,9 @@ pub struct PeerInfo {
     pub lag: u64,
     /// Identity of the server in groups.
     pub peer: String,
+    /// The server's cluster, in a meta group that spans several. A Myelin extension.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub cluster: String,
     /// It joins or leaves.
     #[serde(skip_serializing_if = "is_zero")]
     pub pending: bool,

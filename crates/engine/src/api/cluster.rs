@@ -186,7 +186,7 @@ fn remove_server(ctx: Ctx, name: String) {
             let body = ServerRemoved {
                 server: server.name.clone(),
                 server_id: server_id.to_owned(),
-                cluster: view.name.clone(),
+                cluster: server.cluster.clone(),
                 domain: ctx.shared.domain(),
             };
             advisory::publish_system(&ctx.shared, outgoing, "ADVISORY.SERVER.REMOVED", body);

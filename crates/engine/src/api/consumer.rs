@@ -124,9 +124,13 @@ fn send_create(
         action: request.action,
         pedantic: request.pedantic,
     };
-    ctx.ask(&stream, request, move |answer| {
+    ctx.ask_then(&stream, request, move |mut ctx, outgoing, result| {
         drop(pending);
-        response::ConsumerCreate { info: info_of(answer) }
+        let result = result.map(|answer| info_of(ctx.with_metadata(answer)));
+        let pulls =
+            |info: &ConsumerInfo| format!("$JS.API.CONSUMER.MSG.NEXT.{}.{}", info.stream_name, info.name);
+        ctx.await_interest(result.iter().flatten().map(pulls));
+        ctx.answer(outgoing, result.map(|info| response::ConsumerCreate { info }));
     });
 }
 

@@ -16,11 +16,13 @@ use jetstream::{Request, Response};
 use serde::de::DeserializeOwned;
 
 use crate::advisory;
-use crate::catalogue::Asset;
+use crate::catalogue::{Asset, Node};
 use crate::directory::StreamEntry;
-use crate::host::Outgoing;
+use crate::frame::{self, ApiFrame};
+use crate::host::{Lane, Outgoing};
 use crate::input::{ApiInput, Change, MetaInput, Respond, ShardInput, StreamChange, StreamInput};
 use crate::message::Outbound;
+use crate::relayed_answer::AWAITED_MAX;
 use crate::request::{ApiRequest, Stage};
 use crate::shared::Shared;
 
@@ -33,6 +35,8 @@ pub(super) struct Ctx {
     pub(super) request: ApiRequest,
     /// Header block of a successful answer.
     headers: Vec<u8>,
+    /// Subjects that a client in another cluster must be able to reach before it gets a successful answer.
+    awaited: Vec<String>,
 }
 
 pub(super) fn encode<T: Body>(result: Result<T, ApiError>) -> Vec<u8> {
@@ -56,7 +60,7 @@ pub(super) fn find_stream(shared: &Shared, request: &ApiRequest, name: &str) -> 
 
 impl Ctx {
     pub(super) fn new(shared: Arc<Shared>, request: ApiRequest) -> Self {
-        let ctx = Self { shared, request, headers: Vec::new() };
+        let ctx = Self { shared, request, headers: Vec::new(), awaited: Vec::new() };
         if ctx.is_counted() {
             ctx.request.account.api.total.fetch_add(1, Relaxed);
             ctx.request.account.api.inflight.fetch_add(1, Relaxed);
@@ -244,6 +248,38 @@ impl Ctx {
         }
     }
 
+    /// The server that took the request from its client.
+    pub(super) fn origin(&self) -> Node {
+        self.request.itinerary.origin.unwrap_or_else(|| self.shared.cluster.load().node)
+    }
+
+    /// That server, if it is online and in another cluster.
+    fn remote_origin(&self) -> Option<Node> {
+        self.request.itinerary.origin.filter(|node| {
+            self.shared.cluster.load().servers.get(node).is_some_and(|own| own.is_remote && own.is_online)
+        })
+    }
+
+    /// Holds the answer back until these subjects have a subscriber in the requester's cluster.
+    pub(super) fn await_interest(&mut self, subjects: impl IntoIterator<Item = String>) {
+        if self.remote_origin().is_some() {
+            self.awaited = subjects.into_iter().take(AWAITED_MAX).collect();
+        }
+    }
+
+    /// Passes the answer to the origin if that is in another cluster. Returns false if it was not sent.
+    fn relay(&self, outgoing: &mut Outgoing, answer: &Outbound<'_>, awaited: &[String]) -> bool {
+        let Some(origin) = self.remote_origin() else { return false };
+        let (account, Outbound { to, headers, payload, .. }) = (&self.request.account.name, *answer);
+        let frame = ApiFrame::Answer {
+            account: Arc::clone(account),
+            awaited: awaited.to_vec(),
+            lengths: [to.len(), headers.len()],
+        };
+        let (frame, data) = (frame::Body::Api(Box::new(frame)), [to, headers, payload].concat());
+        self.shared.send(outgoing, origin, Lane::Account(account), frame, &data)
+    }
+
     pub(super) fn answer<T: Body>(self, outgoing: &mut Outgoing, result: Result<T, ApiError>) {
         let is_error = result.is_err();
         self.answer_raw(outgoing, &encode(result), is_error);
@@ -256,10 +292,10 @@ impl Ctx {
             account.api.errors.fetch_add(is_error.into(), Relaxed);
         }
         let headers = if is_error { &[] } else { self.headers.as_slice() };
-        outgoing.send(
-            &account.name,
-            &Outbound::new(message.reply.as_deref().unwrap_or_default(), headers, payload),
-        );
+        let answer = Outbound::new(message.reply.as_deref().unwrap_or_default(), headers, payload);
+        if !self.relay(outgoing, &answer, if is_error { &[] } else { &self.awaited }) {
+            outgoing.send(&account.name, &answer);
+        }
         let is_audited = self.is_counted() && !itinerary.path.starts_with("STREAM.MSG.GET.");
         if is_audited && outgoing.has_interest(&account.name, b"$JS.EVENT.ADVISORY.API") {
             let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();

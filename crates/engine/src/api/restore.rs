@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use super::context::{Ctx, encode};
 use super::transfers::{Slot, Transfer, Transfers};
 use crate::advisory;
-use crate::catalogue::Asset;
+use crate::catalogue::{Asset, Node};
 use crate::clock::api_time;
 use crate::directory::AccountEntry;
 use crate::draft::{Draft, Isolated};
@@ -48,7 +48,7 @@ pub(super) fn begin(ctx: Ctx, outgoing: &mut Outgoing, name: &str, transfers: &m
         return ctx.answer::<response::StreamRestore>(outgoing, Err(error));
     };
     let request = Box::new(StreamRequest { config, pedantic: false, storage_given: true });
-    let change = ctx.stream_change(name, StreamChange::Reserve(request.clone()));
+    let change = ctx.stream_change(name, StreamChange::Reserve(request.clone(), ctx.origin()));
     ctx.change(change, |ctx, outgoing, result| match result {
         Ok(Some(asset)) => {
             let shared = Arc::clone(&ctx.shared);
@@ -110,6 +110,8 @@ struct Restore {
     inbox: Arc<Inbox>,
     account: Arc<AccountEntry>,
     request: Box<StreamRequest>,
+    /// The server that took the request.
+    origin: Node,
     /// The initial request, until the draft is open.
     ctx: Option<Ctx>,
     /// `None` while a background step runs.
@@ -139,6 +141,7 @@ impl Restore {
                 domain: shared.domain(),
             },
             inbox: Arc::new(Inbox { shared, queue: Mutex::default() }),
+            origin: ctx.origin(),
             ctx: Some(ctx),
             draft: None,
             reply: None,
@@ -168,13 +171,14 @@ impl Restore {
         if let Some(reply) = self.reply.take() {
             outgoing.send(account, &Outbound::new(&reply, b"", b""));
         }
-        let Some(ctx) = self.ctx.take() else { return };
+        let Some(mut ctx) = self.ctx.take() else { return };
         let RestoreComplete { stream, client, domain, .. } = self.advisory.clone();
         let deliver_subject = format!("$JS.SNAPSHOT.RESTORE.{stream}.{}", ctx.shared.unique_id());
         self.subscriptions
             .update(outgoing, account, vec![deliver_subject.clone()], None, || self.inbox.clone());
         let subject = format!("ADVISORY.STREAM.RESTORE_CREATE.{stream}");
         advisory::publish(&ctx.shared, outgoing, account, &subject, RestoreCreate { stream, client, domain });
+        ctx.await_interest([deliver_subject.clone()]);
         ctx.answer(outgoing, Ok(response::StreamRestore { deliver_subject }));
     }
 
@@ -208,8 +212,11 @@ impl Restore {
 
     fn adopt(&self, draft: Box<Draft>) {
         let (account, name) = (Arc::clone(&self.account), self.advisory.stream.clone());
-        let change =
-            Change::Stream { account, name, change: StreamChange::Adopt(self.request.clone(), draft) };
+        let change = Change::Stream {
+            account,
+            name,
+            change: StreamChange::Adopt(self.request.clone(), draft, self.origin),
+        };
         let inbox = Arc::clone(&self.inbox);
         let respond = Box::new(move |_: &mut Outgoing, result: Result<_, ApiError>| {
             inbox.complete(result.map(|_| Step::Committed).map_err(|error| {

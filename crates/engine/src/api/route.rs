@@ -155,7 +155,8 @@ fn to_leader(view: &ClusterView, stream: &StreamEntry, hops: u8) -> Route {
 
 fn to_best_catalogue(view: &ClusterView) -> Route {
     let online = view.servers.iter().filter(|(_, server)| server.is_online);
-    let best = online.max_by_key(|(_, server)| server.meta_log).map(|(node, _)| *node);
+    let best =
+        online.max_by_key(|(_, server)| (!server.is_extension, server.meta_log)).map(|(node, _)| *node);
     best.filter(|node| *node != view.node).map_or(Route::Here, Route::To)
 }
 
@@ -163,6 +164,7 @@ fn to_best_catalogue(view: &ClusterView) -> Route {
 pub(super) fn forward(shared: &Shared, outgoing: &mut Outgoing, request: &ApiRequest, to: Node) -> bool {
     let mut itinerary = request.itinerary.clone();
     itinerary.hops = itinerary.hops.saturating_add(1);
+    itinerary.origin.get_or_insert_with(|| shared.cluster.load().node);
     if let Some(connection) = request.connection {
         itinerary.client = Some(Box::new(shared.host.client(connection)));
     }

@@ -8,7 +8,7 @@ use api::jetstream::advisory::Action;
 use api::jetstream::cluster::ClusterInfo;
 use api::jetstream::request::{MsgDelete, MsgGet, Purge, StreamInfoDetails};
 use api::jetstream::response::{self, Paged, SUBJECTS_LIMIT};
-use api::jetstream::stream::{StreamAlternate, StreamInfo};
+use api::jetstream::stream::{StreamAlternate, StreamConfig, StreamInfo};
 use jetstream::{Request, Response};
 
 use super::context::{Ctx, plain_info};
@@ -35,7 +35,9 @@ pub(super) fn create(ctx: Ctx, outgoing: &mut Outgoing, name: &str) {
     let may_wait =
         ctx.request.waiting_since.is_none_or(|since| ctx.shared.now().monotonic < since + PEERS_WITHIN);
     let change = match ctx.stream_request() {
-        Ok(request) => ctx.stream_change(name, StreamChange::Create { request, may_wait }),
+        Ok(request) => {
+            ctx.stream_change(name, StreamChange::Create { request, may_wait, origin: ctx.origin() })
+        }
         Err(error) => return ctx.answer::<response::StreamCreate>(outgoing, Err(error)),
     };
     let name = name.to_owned();
@@ -47,8 +49,14 @@ pub(super) fn create(ctx: Ctx, outgoing: &mut Outgoing, name: &str) {
     });
 }
 
-pub(super) fn finish_create(ctx: Ctx, outgoing: &mut Outgoing, name: &str, is_restored: bool) {
-    match ctx.stream(name) {
+/// The subjects that the stream's leader subscribes to.
+fn served_subjects(config: &StreamConfig) -> impl Iterator<Item = String> {
+    let direct = config.allow_direct.then_some(&config.name).into_iter();
+    direct.map(|name| format!("$JS.API.DIRECT.GET.{name}.>")).chain(config.subjects.iter().cloned())
+}
+
+pub(super) fn finish_create(mut ctx: Ctx, outgoing: &mut Outgoing, name: &str, is_restored: bool) {
+    match ctx.stream(name).inspect(|stream| ctx.await_interest(served_subjects(&stream.config()))) {
         Err(error) => ctx.answer::<response::StreamCreate>(outgoing, Err(error)),
         Ok(stream) => ctx.ask(&stream, plain_info(), move |response| {
             // nats-server omits the domain in this answer only.
@@ -79,12 +87,13 @@ pub(super) fn update(ctx: Ctx, outgoing: &mut Outgoing, name: &str) {
 }
 
 /// Answers an update, a move or its cancellation on the stream's leader.
-pub(super) fn finish_update(ctx: Ctx, outgoing: &mut Outgoing, name: &str, kind: UpdateKind) {
+pub(super) fn finish_update(mut ctx: Ctx, outgoing: &mut Outgoing, name: &str, kind: UpdateKind) {
     let stream = match ctx.stream(name) {
         Ok(stream) => stream,
         Err(error) => return refuse_path(ctx, outgoing, error),
     };
     let asset = stream.asset.load_full();
+    ctx.await_interest(served_subjects(&asset.config));
     let request =
         Request::UpdateStream { config: Box::new((*asset.config).clone()), version: asset.config_version };
     ctx.ask_then(&stream, request, move |ctx, outgoing, result| match result {
@@ -160,18 +169,23 @@ pub(super) fn info(ctx: Ctx, outgoing: &mut Outgoing, name: &str) {
     });
 }
 
-/// The stream and its mirrors, if it has any in this cluster.
+/// The stream and its mirrors, if it has any in this domain. Those in the requester's cluster come first.
 fn alternates(ctx: &Ctx, stream: &StreamEntry) -> Vec<StreamAlternate> {
     let mirrors = ctx.request.account.mirrors(&stream.name);
     if mirrors.is_empty() || !ctx.shared.config.clustered {
         return Vec::new();
     }
+    let view = ctx.shared.cluster.load();
     let describe = |entry: &StreamEntry| StreamAlternate {
         name: entry.name.to_string(),
         domain: ctx.shared.domain(),
-        cluster: ctx.shared.cluster.load().name.clone(),
+        cluster: view.cluster_of_stream(&entry.asset.load().assignment).to_owned(),
     };
-    std::iter::once(stream).chain(mirrors.iter().map(|mirror| &**mirror)).map(describe).collect()
+    let mut all: Vec<_> =
+        std::iter::once(stream).chain(mirrors.iter().map(|own| &**own)).map(describe).collect();
+    let nearest = view.cluster_of(ctx.origin());
+    all.sort_by_key(|alternate| alternate.cluster != nearest);
+    all
 }
 
 pub(super) fn purge(ctx: Ctx, outgoing: &mut Outgoing, name: &str) {

@@ -81,6 +81,10 @@ pub(crate) enum Command {
     ReadmitServer {
         node: Node,
     },
+    /// Makes a server one of the meta voters. Proposed only if all servers support super-clusters.
+    PromoteServer {
+        node: Node,
+    },
     /// Gives a server a new id in the meta group.
     ReplaceMetaReplica {
         node: Node,

@@ -159,6 +159,11 @@ impl Catalogue {
                 self.change_server(node, |server, _| server.state = ServerState::Active);
                 None
             }
+            Command::PromoteServer { node } => {
+                self.servers.promoted = Some(node);
+                self.servers.version += 1;
+                None
+            }
             Command::ReplaceMetaReplica { node } => {
                 self.change_server(node, |server, fresh_id| server.meta_replica = fresh_id);
                 None

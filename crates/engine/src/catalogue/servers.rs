@@ -18,6 +18,12 @@ pub(crate) struct Profile {
     /// Random id of the store directory.
     pub(crate) store: u64,
     pub(crate) name: String,
+    /// Its cluster. Empty if that has a generated name, or if the record is older than super-clusters.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(crate) cluster: String,
+    /// It is a leafnode that extends its hub's domain.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_extension: bool,
     pub(crate) tags: Vec<String>,
     /// The tag that matches `unique_tag`.
     pub(crate) zone: String,
@@ -93,6 +99,9 @@ pub(crate) struct Servers {
     pub(crate) version: u32,
     /// The highest node number given out.
     pub(crate) last_node: Node,
+    /// The server that was last made a voter, so that it could take over as meta leader.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) promoted: Option<Node>,
 }
 
 impl Servers {
@@ -116,17 +125,28 @@ impl Servers {
         self.get(node).is_some_and(Server::is_active)
     }
 
-    /// The desired voters and learners of the meta group. Voters are spread over zones, oldest server first.
+    /// The server's cluster. One without a name is in the cluster that founded the meta group.
+    pub(crate) fn cluster_of<'a>(&'a self, server: &'a Server) -> &'a str {
+        let hubs = self.active().filter(|own| !own.profile.is_extension);
+        let mut names = std::iter::once(server).chain(hubs).map(|own| own.profile.cluster.as_str());
+        names.find(|name| !name.is_empty()).unwrap_or_default()
+    }
+
+    /// The active servers that may vote in the meta group: all but extending leafnodes.
+    pub(crate) fn electorate(&self) -> Vec<&Server> {
+        let hubs: Vec<_> = self.active().filter(|server| !server.profile.is_extension).collect();
+        // A leafnode cluster with a catalogue of its own keeps its voters.
+        if hubs.is_empty() { self.active().collect() } else { hubs }
+    }
+
+    /// The desired voters and learners of the meta group. Voters are spread over clusters, and within each over
+    /// zones, oldest server first.
     pub(crate) fn meta_target(&self) -> (Vec<ReplicaId>, Vec<ReplicaId>) {
-        let mut per_zone: BTreeMap<&str, usize> = BTreeMap::new();
-        let mut ranked = Vec::new();
-        for server in self.active() {
-            let rank = per_zone.entry(&server.profile.zone).or_default();
-            *rank += 1;
-            ranked.push((*rank, server.node, server.meta_replica));
-        }
-        ranked.sort_unstable();
-        let voters: Vec<_> = ranked.iter().take(META_VOTERS_MAX).map(|(_, _, id)| *id).collect();
+        let mut ranked = self.electorate();
+        ranked.sort_by_key(|server| Some(server.node) != self.promoted);
+        let ranked = interleave(ranked, |server| (self.cluster_of(server), server.profile.zone.as_str()));
+        let ranked = interleave(ranked, |server| self.cluster_of(server));
+        let voters: Vec<_> = ranked.iter().take(META_VOTERS_MAX).map(|server| server.meta_replica).collect();
         let members = self.iter().filter(|server| server.state != ServerState::Replaced);
         let learners = members.map(|server| server.meta_replica).filter(|id| !voters.contains(id)).collect();
         (voters, learners)
@@ -141,4 +161,13 @@ impl Servers {
             self.list.remove(oldest);
         }
     }
+}
+
+/// Orders the servers so that the first of every group comes before the second of any.
+fn interleave<'a, K: Ord>(mut servers: Vec<&'a Server>, group: impl Fn(&'a Server) -> K) -> Vec<&'a Server> {
+    let mut counts = BTreeMap::new();
+    let mut rank = |server| *counts.entry(group(server)).and_modify(|count| *count += 1).or_insert(0_usize);
+    let ranks: BTreeMap<Node, usize> = servers.iter().map(|server| (server.node, rank(*server))).collect();
+    servers.sort_by_key(|server| ranks[&server.node]);
+    servers
 }

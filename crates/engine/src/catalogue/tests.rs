@@ -128,6 +128,35 @@ fn meta_voters_are_spread_over_zones() {
 }
 
 #[test]
+fn meta_voters_are_spread_over_clusters_and_exclude_leafnodes() {
+    let mut catalogue = Catalogue::default();
+    // The first record is older than cluster names.
+    for (node, cluster) in (1..).zip(["", "a", "a", "a", "leaf", "b", "b", "b", "c"]) {
+        let profile =
+            Profile { cluster: cluster.to_owned(), is_extension: cluster == "leaf", ..Profile::default() };
+        register(&mut catalogue, node, profile, None);
+    }
+    let voters =
+        |catalogue: &Catalogue| Vec::from_iter(catalogue.servers.meta_target().0.iter().map(|id| id.node()));
+    assert_eq!(voters(&catalogue), [1, 6, 9, 2, 7]);
+    apply(&mut catalogue, &Command::PromoteServer { node: 8 });
+    assert_eq!(voters(&catalogue), [8, 1, 9, 2, 6]);
+}
+
+#[test]
+fn a_server_record_from_before_super_clusters_is_read_and_written_unchanged() {
+    let old = concat!(
+        r#"{"version":2,"applied":3,"next_group":0,"skipped":[],"servers":{"list":[{"node":1,"profile":{"#,
+        r#""store":7,"name":"n0","tags":[],"zone":"","memory_max":1,"storage_max":2,"boot":8,"started":9,"#,
+        r#""incarnation":0,"versions":[1,1]},"state":"active","meta_replica":1}],"version":1,"last_node":1},"#,
+        r#""raft":null,"streams":[]}"#
+    );
+    let catalogue = Catalogue::decode(old.as_bytes()).unwrap().0;
+    assert_eq!(catalogue.servers.meta_target().0, [ReplicaId::STANDALONE]);
+    assert_eq!(catalogue.encode(None), old);
+}
+
+#[test]
 fn a_rescue_never_deletes_streams_that_the_survivor_missed() {
     let mut catalogue = cluster();
     catalogue.rescue();

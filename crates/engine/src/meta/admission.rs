@@ -2,7 +2,7 @@
 
 use super::Meta;
 use super::peers::Peer;
-use crate::catalogue::{Command, Node, ServerState, Servers};
+use crate::catalogue::{Command, Node, Server, ServerState, Servers};
 use crate::frame::{Admission, Hello};
 
 /// A removed server that keeps running rejoins after this many nanoseconds.
@@ -16,7 +16,7 @@ impl Meta {
         let (hello, own) = (&peer.hello, self.identity.cluster);
         let may_join =
             hello.cluster == 0 && !hello.is_populated && hello.pinned_cluster.is_none_or(|id| id == own);
-        peer.is_verified() && (hello.cluster == own || may_join)
+        peer.is_verified() && (hello.cluster == own || may_join && self.may_adopt(peer))
     }
 
     /// The node of a server and the node that it replaces, or why it cannot be a member.
@@ -40,10 +40,26 @@ impl Meta {
         let is_running = |store| {
             store == self.identity.store || self.peers.heard().any(|own| own.hello.profile.store == store)
         };
+        // Clusters are often named by the same scheme, and one must not take over the replicas of another.
+        let is_elsewhere = |server: &Server| {
+            let names = [&server.profile.cluster, &profile.cluster];
+            let has_other_name = names[0] != names[1] && names.iter().all(|name| !name.is_empty());
+            server.is_active() && (has_other_name || server.profile.is_extension != profile.is_extension)
+        };
+        let is_hub_namesake =
+            |server: &Server| !server.profile.is_extension && server.profile.cluster == profile.cluster;
+        let is_new_leaf = known.is_none() && profile.is_extension && peer.remote_cluster.is_some();
+        let outdated = self.outdated_server().filter(|_| known.is_none() && peer.remote_cluster.is_some());
         if known.map_or(peer.hello.cluster != 0, |server| server.state == ServerState::Replaced) {
             Err("the cluster has replaced or forgotten this store; move it away and start with an empty one"
                 .to_owned())
-        } else if namesake.is_some_and(|server| known.is_some() || is_running(server.profile.store)) {
+        } else if let Some(Server { profile, .. }) = outdated {
+            Err(format!("server {:?} does not support super-clusters; upgrade or remove it", profile.name))
+        } else if is_new_leaf && servers.active().any(is_hub_namesake) {
+            Err(format!("another cluster is named {:?}; give each cluster its own name", profile.cluster))
+        } else if namesake
+            .is_some_and(|own| known.is_some() || is_running(own.profile.store) || is_elsewhere(own))
+        {
             Err(format!("another server is named {name:?}; give each server its own server_name"))
         } else if let Some(server) = known {
             Ok((server.node, None))

@@ -16,7 +16,7 @@ use crate::dead_letter_cycles::{self, PendingGuard};
 use crate::directory::AccountEntry;
 use crate::draft::Draft;
 use crate::input::{Change, StreamChange};
-use crate::placement::{self, Candidate, Rules, Unplaced};
+use crate::placement;
 use crate::shared::Shared;
 use crate::validate;
 
@@ -101,7 +101,8 @@ impl Planner<'_> {
 
     fn remove_server(&self, name: &str) -> Result<Decision, ApiError> {
         let node = self.active_server(name)?;
-        let others = || self.catalogue.servers.active().filter(|server| server.node != node);
+        let electorate = self.catalogue.servers.electorate();
+        let others = || electorate.iter().filter(|server| server.node != node);
         let (online, all) =
             (others().filter(|server| self.view.is_online(server.node)).count(), others().count());
         if self.view.is_online(node) && 2 * online <= all {
@@ -121,13 +122,13 @@ impl Planner<'_> {
     ) -> Result<Decision, ApiError> {
         let existing = self.catalogue.get(&account.name, name).ok_or(ErrorCode::STREAM_NOT_FOUND);
         match change {
-            StreamChange::Create { request, may_wait } => {
+            StreamChange::Create { request, may_wait, origin } => {
                 let config = validate::create(self.catalogue, account, name, &request)?;
                 if let Ok(asset) = existing {
                     return Ok(Decision { asset: Some(Arc::clone(asset)), ..Decision::default() });
                 }
                 let guard = dead_letter_cycles::check_stream(account, &config)?;
-                let nodes = match self.place_new(&config) {
+                let nodes = match self.place_new(&config, origin, may_wait) {
                     Err(unplaced) if may_wait && unplaced.lacks_servers => return Ok(Decision::default()),
                     placed => placed?,
                 };
@@ -148,16 +149,17 @@ impl Planner<'_> {
                 Ok(Decision::announced(existing?, command, Action::Modify, Some(guard)))
             }
             StreamChange::Delete => Ok(Decision::of(existing?, delete(existing?))),
-            StreamChange::Reserve(request) => {
+            StreamChange::Reserve(request, origin) => {
                 let config = self.restorable(account, name, *request)?.0;
-                self.place_new(&config)?;
+                self.place_new(&config, origin, false)?;
                 let asset = self.new_asset(account, config, &[self.view.node]);
                 Ok(Decision::of(&asset, Command::Reserve { group: asset.group }))
             }
-            StreamChange::Adopt(request, draft) => {
+            StreamChange::Adopt(request, draft, origin) => {
                 // The stream was built on this server, and moves to its place like any other.
                 let guard = self.restorable(account, name, *request)?.1;
-                let (mut asset, nodes) = (Arc::clone(&draft.asset), self.place_new(&draft.asset.config)?);
+                let (mut asset, nodes) =
+                    (Arc::clone(&draft.asset), self.place_new(&draft.asset.config, origin, false)?);
                 if nodes != [self.view.node] {
                     Arc::make_mut(&mut asset).assignment = asset.assignment.retarget(&nodes).into();
                 }
@@ -218,93 +220,8 @@ impl Planner<'_> {
         server.map(|server| server.node).ok_or(ErrorCode::CLUSTER_SERVER_NOT_MEMBER)
     }
 
-    /// Extends `kept` to the stream's replica count.
-    pub(super) fn select(&self, config: &StreamConfig, kept: Vec<Node>) -> Result<Vec<Node>, Unplaced> {
-        let servers = self.catalogue.servers.active();
-        let usable =
-            servers.filter(|server| kept.contains(&server.node) || !self.avoided.contains(&server.node));
-        let candidates = usable.map(|server| {
-            let (node, load) = (server.node, self.catalogue.load(server.node));
-            let live = self.view.servers.get(&node);
-            let used = live.map_or(0, |live| {
-                if config.storage == Storage::Memory { live.memory_used } else { live.storage_used }
-            });
-            Candidate {
-                node,
-                tags: &server.profile.tags,
-                is_online: live.is_some_and(|live| live.is_online && !live.is_leaving),
-                available: server
-                    .profile
-                    .bytes_max(config.storage)
-                    .saturating_sub(used.max(load.reserved(config.storage))),
-                load,
-            }
-        });
-        let candidates = candidates.collect();
-        let settings = self.shared.settings.load();
-        let rules = Rules {
-            cluster_name: &self.view.name,
-            unique_tag: settings.unique_tag.as_deref(),
-            ha_assets_max: settings.ha_assets_max,
-        };
-        placement::select(config, kept, candidates, &rules)
-    }
-
-    /// The servers of a new stream, its first leader first.
-    fn place_new(&self, config: &StreamConfig) -> Result<Vec<Node>, Unplaced> {
-        // A lone JetStream server ignores placement, with routes or without.
-        if !self.shared.config.clustered || self.is_alone() && config.num_replicas <= 1 {
-            return Ok(vec![self.view.node]);
-        }
-        let mut nodes = self.select(config, Vec::new())?;
-        nodes.sort_by_key(|node| (!self.view.is_online(*node), self.catalogue.load(*node).founded));
-        Ok(nodes)
-    }
-
-    fn is_alone(&self) -> bool {
-        self.catalogue.servers.iter().count() <= 1
-    }
-
-    /// The new assignment, if the update scales or moves the stream.
-    fn place_update(&self, asset: &Asset, config: &StreamConfig) -> Result<Option<Assignment>, ApiError> {
-        if !self.shared.config.clustered || self.is_alone() && config.num_replicas <= 1 {
-            return Ok(None);
-        }
-        let (old, assignment) = (&asset.config, &asset.assignment);
-        if !assignment.replicas.iter().any(|id| self.view.is_online(id.node())) {
-            return Err(ErrorCode::STREAM_OFFLINE.into());
-        }
-        self.check_growth(asset, config)?;
-        let is_scale = config.num_replicas != old.num_replicas;
-        let is_move = config.placement.is_some() && config.placement != old.placement;
-        let is_moving = assignment.origin.as_ref().map(|origin| origin.placement != old.placement);
-        match (is_move, is_scale, is_moving) {
-            (false, false, _) => return Ok(None),
-            (true, true, _) => return Err(ErrorCode::STREAM_MOVE_AND_SCALE.into()),
-            (_, _, Some(true)) => return Err(ErrorCode::STREAM_MOVE_IN_PROGRESS.into()),
-            (true, _, Some(false)) => return Err(ErrorCode::STREAM_RECONFIGURE_IN_PROGRESS.into()),
-            _ => {}
-        }
-        let mut kept = assignment.target_nodes();
-        kept.retain(|node| {
-            let server = self.catalogue.servers.get(*node).filter(|server| server.is_active());
-            server.is_some_and(|server| {
-                placement::matches_tags(config.placement.as_ref(), &server.profile.tags)
-            })
-        });
-        let entry = self
-            .shared
-            .directory
-            .entry(&asset.account)
-            .and_then(|account| account.stream(old.name.as_bytes()));
-        let leader = entry.and_then(|entry| entry.leader());
-        kept.sort_by_key(|node| (!self.view.is_online(*node), Some(*node) != leader));
-        kept.truncate(usize::try_from(config.num_replicas).unwrap_or(1).max(1));
-        Ok(Some(self.retarget(asset, &self.select(config, kept)?)))
-    }
-
     /// Checks that the stream's servers can reserve a larger `max_bytes`.
-    fn check_growth(&self, asset: &Asset, config: &StreamConfig) -> Result<(), ErrorCode> {
+    pub(super) fn check_growth(&self, asset: &Asset, config: &StreamConfig) -> Result<(), ErrorCode> {
         let growth = u64::try_from(config.max_bytes.max(0) - asset.config.max_bytes.max(0)).unwrap_or(0);
         let mut servers =
             asset.assignment.target.iter().filter_map(|id| self.catalogue.servers.get(id.node()));
@@ -320,7 +237,7 @@ impl Planner<'_> {
     }
 
     /// A requested move, which can be cancelled until it has settled.
-    fn retarget(&self, asset: &Asset, nodes: &[Node]) -> Assignment {
+    pub(super) fn retarget(&self, asset: &Asset, nodes: &[Node]) -> Assignment {
         let mut next = asset.assignment.retarget(nodes);
         next.origin.get_or_insert_with(|| {
             Box::new(Origin {
@@ -337,7 +254,7 @@ impl Planner<'_> {
     fn move_off(&self, asset: &Asset, config: &StreamConfig, node: Node) -> Result<Command, ApiError> {
         let mut kept = asset.assignment.target_nodes();
         kept.retain(|own| *own != node);
-        let nodes = self.select(config, kept.clone())?;
+        let nodes = self.select(config, kept.clone(), self.home(asset))?;
         if !nodes.iter().all(|node| kept.contains(node) || self.view.is_online(*node)) {
             return Err(ErrorCode::CLUSTER_NO_PEERS.because("no suitable peers for placement, peer offline"));
         }
@@ -355,12 +272,12 @@ impl Planner<'_> {
 
     fn move_stream(&mut self, asset: &Arc<Asset>, wanted: StreamMove) -> Result<Decision, ApiError> {
         let is_elsewhere = |given: &str, own: &str| !given.is_empty() && given != own;
-        if is_elsewhere(&wanted.cluster, &self.view.name)
+        if is_elsewhere(&wanted.cluster, self.home(asset))
             || is_elsewhere(&wanted.domain, &self.shared.domain())
         {
             return Err(ErrorCode::CLUSTER_SERVER_NOT_MEMBER.into());
         }
-        let mut config = StreamConfig::clone(&asset.config);
+        let (mut config, has_new_tags) = (StreamConfig::clone(&asset.config), !wanted.tags.is_empty());
         config.placement.get_or_insert_default().tags.extend(wanted.tags);
         let named = (!wanted.server.is_empty()).then(|| self.active_server(&wanted.server)).transpose()?;
         // Without a server name, a replica that lacks the tags goes first.
@@ -378,7 +295,12 @@ impl Planner<'_> {
             return Err(ErrorCode::STREAM_MOVE_IN_PROGRESS.into());
         }
         self.avoided.push(node);
-        Ok(Decision::of(asset, self.move_off(asset, &config, node)?))
+        // Tags that no server of the stream's cluster has take the whole stream to another one.
+        let command = self.move_off(asset, &config, node).or_else(|error| {
+            let nodes = self.select_elsewhere(&config, self.home(asset)).filter(|_| has_new_tags);
+            nodes.map(|nodes| assign(asset, self.retarget(asset, &nodes))).ok_or(error)
+        });
+        Ok(Decision::of(asset, command?))
     }
 
     /// Gives up the offline replicas, and lets the stream continue from the best of the others.

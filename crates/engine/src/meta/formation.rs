@@ -10,6 +10,7 @@ use api::ApiError;
 use api::error::jetstream::ErrorCode;
 use multiraft::HardState;
 
+use super::peers::Peer;
 use super::{GROUP, Meta};
 use crate::catalogue::{Catalogue, Command};
 use crate::frame::{Admission, Hello};
@@ -31,7 +32,8 @@ impl Meta {
 
     /// The store that should found a cluster of empty servers.
     pub(super) fn founder(&self) -> u64 {
-        self.peers.heard().map(|peer| peer.hello.profile.store).fold(self.identity.store, u64::min)
+        let equals = self.peers.heard().filter(|peer| Self::is_equal(peer));
+        equals.map(|peer| peer.hello.profile.store).fold(self.identity.store, u64::min)
     }
 
     pub(super) fn form_cluster(&mut self) {
@@ -46,14 +48,15 @@ impl Meta {
         let members = || self.peers.heard().filter(|peer| peer.hello.cluster == own);
         let is_dispensable = !self.is_populated() && !members().any(|peer| peer.hello.is_populated);
         let has_members = members().next().is_some();
-        let is_preferred =
-            |other: &Hello| other.is_populated || other.pinned_cluster.is_some() || other.cluster < own;
+        let is_preferred = |peer: &Peer| {
+            let other = &peer.hello;
+            Self::is_equal(peer)
+                && ![0, own].contains(&other.cluster)
+                && (other.is_populated || other.pinned_cluster.is_some() || other.cluster < own)
+        };
         let has_rival = match pinned {
             Some(id) => id != own,
-            None => self
-                .peers
-                .heard()
-                .any(|peer| ![0, own].contains(&peer.hello.cluster) && is_preferred(&peer.hello)),
+            None => self.peers.heard().any(|peer| is_preferred(peer) || self.is_foreign_hub(peer)),
         };
         if is_dispensable && has_rival {
             self.abandon();
@@ -62,25 +65,26 @@ impl Meta {
         }
     }
 
-    /// Whether another cluster with streams shares the routes and takes precedence. If both served, a publish
-    /// could get two acknowledgements. A pinned cluster wins, then the larger one, then the lower id.
+    /// Whether another cluster with streams is reachable and takes precedence. If both served, a publish could
+    /// get two acknowledgements. A hub wins against its leafnodes. Otherwise a pinned cluster wins, then the larger
+    /// one, then the lower id.
     pub(super) fn is_outranked(&self) -> bool {
         let own = self.hello();
         let rank = |cluster| {
             let all = self.peers.heard().map(|peer| &peer.hello).chain([&own]);
-            let members = Vec::from_iter(all.filter(|hello| hello.cluster == cluster));
-            (
-                members.iter().any(|hello| hello.pinned_cluster == Some(cluster)),
-                members.len(),
-                Reverse(cluster),
-            )
+            let mut members = Vec::from_iter(all.filter(|hello| hello.cluster == cluster));
+            let has_hub = members.iter().any(|hello| !hello.profile.is_extension);
+            members.retain(|hello| !has_hub || !hello.profile.is_extension);
+            let is_pinned = members.iter().any(|hello| hello.pinned_cluster == Some(cluster));
+            (has_hub, is_pinned, members.len(), Reverse(cluster))
         };
-        let is_rival = |other: &Hello| other.is_populated && ![0, own.cluster].contains(&other.cluster);
-        own.is_populated
-            && self
-                .peers
-                .heard()
-                .any(|peer| is_rival(&peer.hello) && rank(peer.hello.cluster) > rank(own.cluster))
+        let is_winner = |peer: &Peer| {
+            Self::is_equal(peer)
+                && peer.hello.is_populated
+                && ![0, own.cluster].contains(&peer.hello.cluster)
+                && rank(peer.hello.cluster) > rank(own.cluster)
+        };
+        own.is_populated && self.peers.heard().any(|peer| is_winner(peer) || self.is_foreign_hub(peer))
     }
 
     /// Why this server has neither founded nor joined a cluster, if that needs an administrator.
@@ -104,6 +108,9 @@ impl Meta {
                     routes.reached, routes.configured
                 ))
             }
+            None if self.peers.refusal.is_none() && !self.peers.heard().any(|peer| peer.hello.leads_meta) => {
+                self.link_wait()
+            }
             _ => None,
         }
     }
@@ -111,26 +118,31 @@ impl Meta {
     /// Whether enough of the configured servers are connected to found a cluster.
     fn has_routes(&self) -> bool {
         let routes = &self.peers.routes;
-        let is_complete =
-            routes.reached >= routes.configured && (routes.configured > 0 || !routes.peers.is_empty());
+        let has_peers = routes.peers.iter().any(|peer| peer.remote_cluster.is_none());
+        let is_complete = routes.reached >= routes.configured && (routes.configured > 0 || has_peers);
         let is_majority = 2 * (routes.reached + 1) > routes.configured + 1;
         is_complete || is_majority && self.ticks >= FOUNDING_TICKS
     }
 
+    /// Whether this server reaches enough others to rule out an existing cluster.
+    pub(super) fn has_connections(&self) -> bool {
+        self.has_routes() && self.awaited_gateway().is_none()
+    }
+
     fn may_found(&self) -> bool {
-        let agrees = |hello: &Hello| {
+        let agrees = |peer: &Peer| {
+            let hello = &peer.hello;
             hello.cluster == 0
                 && hello.pinned_cluster.is_none()
                 && !hello.is_populated
+                && !hello.profile.is_extension
                 && hello.founder == self.identity.store
+                && !(hello.lacks_connections && peer.remote_cluster.is_some())
         };
-        self.has_routes()
-            && self
-                .peers
-                .routes
-                .peers
-                .iter()
-                .all(|routed| self.peers.all.get(&routed.server_id).is_some_and(|peer| agrees(&peer.hello)))
+        let mut peers = self.peers.routes.peers.iter().map(|routed| self.peers.all.get(&routed.server_id));
+        !self.is_extension()
+            && self.has_connections()
+            && peers.all(|peer| peer.is_some_and(|peer| !Self::is_equal(peer) || agrees(peer)))
     }
 
     /// Makes `next` this server's identity if it can be saved.

@@ -88,10 +88,18 @@ impl Meta {
             let mut config = (*asset.config).clone();
             while (nodes.len() as i64) < asset.config.num_replicas {
                 config.num_replicas = nodes.len() as i64 + 1;
-                match planner.select(&config, nodes.clone()) {
-                    Ok(more) if more.last().is_some_and(|node| planner.view.is_online(*node)) => nodes = more,
+                match planner.select(&config, nodes.clone(), planner.home(&asset)) {
+                    Ok(more)
+                        if more.starts_with(&nodes)
+                            && more.last().is_some_and(|node| planner.view.is_online(*node)) =>
+                    {
+                        nodes = more
+                    }
                     _ => break,
                 }
+            }
+            if nodes.is_empty() {
+                nodes = planner.select_refuge(&asset).unwrap_or_default();
             }
             if !nodes.is_empty() && nodes != old {
                 self.propose(assign(&asset, asset.assignment.retarget(&nodes)));

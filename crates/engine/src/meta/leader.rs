@@ -6,18 +6,16 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::Ordering::SeqCst;
 
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
 use api::jetstream::advisory::{Action, DomainLeaderElected};
-use api::jetstream::stream::Placement;
 
 use super::decide::{Decision, Planner};
 use super::{GROUP, Meta};
 use crate::advisory;
-use crate::catalogue::{Asset, Catalogue, Command, META_GROUP, Node, ReplicaId};
-use crate::cluster::{GroupView, peer_id};
+use crate::catalogue::{Asset, Catalogue, Command, Node, ReplicaId};
+use crate::cluster::peer_id;
 use crate::dead_letter_cycles::PendingGuard;
 use crate::draft::Draft;
 use crate::frame::Survivor;
@@ -47,6 +45,8 @@ pub(super) struct Leader {
     pub(super) stranded: BTreeMap<(u64, ReplicaId), (u64, u32, Survivor)>,
     /// The tick until which each evacuated server is avoided.
     evacuated: BTreeMap<Node, u64>,
+    /// A stepdown that waits for its successor to become a voter, and the tick at which it is given up.
+    pub(super) promotion: Option<(Node, u64)>,
 }
 
 struct Answer {
@@ -230,29 +230,6 @@ impl Meta {
                 );
             }
             (answer.respond)(&mut *self.outgoing, answer.result);
-        }
-    }
-
-    fn step_down(&mut self, wanted: Option<&Placement>) -> Result<(), ApiError> {
-        self.leader.as_ref().ok_or(ErrorCode::CLUSTER_NOT_LEADER)?;
-        let group = GroupView::new(&self.raft, META_GROUP, self.commit_marks[0]);
-        let to = self.shared.cluster.load().successor(&group, wanted)?;
-        if self.raft.transfer(GROUP, Some(to.peer())) {
-            Ok(())
-        } else {
-            Err(ErrorCode::CLUSTER_NOT_LEADER.into())
-        }
-    }
-
-    /// Passes the leadership on while the server is shutting down.
-    pub(super) fn hand_over(&mut self) {
-        let is_free =
-            self.leader.is_some() && self.raft.status(GROUP).is_some_and(|status| !status.is_transferring);
-        if is_free
-            && self.shared.is_leaving.load(SeqCst)
-            && let Err(error) = self.step_down(None)
-        {
-            tracing::debug!("JetStream cannot transfer the meta leadership: {error}");
         }
     }
 }

@@ -8,8 +8,11 @@ mod formation;
 mod healing;
 mod leader;
 mod peers;
+mod placing;
 mod raft;
 mod reconcile;
+mod stepdown;
+mod super_cluster;
 mod view;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -149,6 +152,7 @@ impl Meta {
         self.raft.tick();
         self.tick_peers();
         self.sum_remote_usage();
+        self.advance_promotion();
         if self.ticks.is_multiple_of(10) {
             let commit = self.raft.status(GROUP).map_or(0, |status| status.leader_commit.max(status.commit));
             self.commit_marks = [self.commit_marks[1], commit];

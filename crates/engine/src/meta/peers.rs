@@ -29,6 +29,8 @@ const BLOCKED_TICKS: u64 = 20;
 pub(super) struct Peer {
     pub(super) contact: Arc<Contact>,
     pub(super) hello: Hello,
+    /// Its cluster, if it is reached through gateways or leafnodes.
+    pub(super) remote_cluster: Option<String>,
     pub(super) first_tick: u64,
     pub(super) silent_ticks: u64,
     /// The turn in which its last heartbeat arrived, by monotonic time.
@@ -60,9 +62,11 @@ impl Peer {
 
 #[derive(Default)]
 pub(super) struct Peers {
-    /// By server id. Only servers with a route.
+    /// By server id. Only reachable servers.
     pub(super) all: BTreeMap<Arc<str>, Peer>,
     pub(super) routes: Routes,
+    /// The tick at which each gateway was first seen connected.
+    pub(super) gateways_since: BTreeMap<String, u64>,
     /// What Raft was last told about each server: its boot and `stopped_leaders`, or `None` if it is down.
     pub(super) reported: BTreeMap<Node, Option<(u64, u64)>>,
     /// The tick at which each server was last heard.
@@ -125,6 +129,7 @@ impl Meta {
         let routes = self.shared.host.routes();
         self.peers.all.retain(|id, _| routes.peers.iter().any(|peer| peer.server_id == *id));
         self.peers.routes = routes;
+        self.note_gateways();
         self.has_news = true;
     }
 
@@ -173,6 +178,8 @@ impl Meta {
             profile: Profile {
                 store: identity.store,
                 name: shared.config.server_name.clone(),
+                cluster: self.recorded_cluster_name(),
+                is_extension: self.is_extension(),
                 tags: settings.tags.clone(),
                 zone: zone.unwrap_or_default().to_owned(),
                 memory_max: settings.limits.memory_bytes_max,
@@ -188,6 +195,8 @@ impl Meta {
             node: identity.node,
             is_populated: self.is_populated(),
             founder: self.founder(),
+            lacks_connections: identity.cluster == 0 && !self.has_connections(),
+            unlinked_accounts: self.peers.routes.unlinked_accounts.clone(),
             amnesia: if identity.has_pending_amnesia(&self.catalogue) {
                 identity.amnesia.clone()
             } else {
@@ -224,10 +233,11 @@ impl Meta {
     }
 
     pub(super) fn receive_hello(&mut self, server_id: Arc<str>, position: u64, mut hello: Hello) {
-        let is_routed = self.peers.routes.peers.iter().any(|peer| peer.server_id == server_id);
-        if !is_routed
-            || self.peers.all.get(&server_id).is_some_and(|peer| peer.hello.sequence >= hello.sequence)
-        {
+        let Some(routed) = self.peers.routes.peers.iter().find(|peer| peer.server_id == server_id) else {
+            return;
+        };
+        let remote_cluster = routed.remote_cluster.clone();
+        if self.peers.all.get(&server_id).is_some_and(|peer| peer.hello.sequence >= hello.sequence) {
             return;
         }
         hello.echo.take_if(|echo| echo.store != self.identity.store);
@@ -240,6 +250,7 @@ impl Meta {
                 position: 0.into(),
             }),
             hello: Hello::default(),
+            remote_cluster: None,
             first_tick: self.ticks,
             silent_ticks: SILENT_TICKS,
             greeted_at: Duration::ZERO,
@@ -259,6 +270,7 @@ impl Meta {
             )
         };
         let before = summary(&peer);
+        peer.remote_cluster = remote_cluster;
         if let Some(echo) = &hello.echo {
             peer.is_self_verified =
                 peer.is_self_verified || self.verify_store(echo.witness, &hello.profile.name);

@@ -20,6 +20,8 @@ fn describe(hello: &Hello) -> ServerView {
         name: hello.profile.name.clone(),
         is_online: !hello.is_unavailable,
         is_leaving: hello.is_leaving,
+        is_extension: hello.profile.is_extension,
+        unlinked_accounts: hello.unlinked_accounts.clone(),
         tags: hello.profile.tags.clone(),
         leaders: hello.leaders,
         meta_log: hello.meta_log,
@@ -98,25 +100,34 @@ impl Meta {
         }
     }
 
-    fn build_view(&self, members: &BTreeMap<Node, &Peer>) -> ClusterView {
+    fn describe_servers(&self, members: &BTreeMap<Node, &Peer>) -> BTreeMap<Node, ServerView> {
         let duration = |ticks: u64| TICK * u32::try_from(ticks).unwrap_or(u32::MAX);
         let mut servers = BTreeMap::new();
         for server in self.catalogue.servers.iter() {
             let silent_for = duration(self.ticks - self.peers.last_heard.get(&server.node).unwrap_or(&0));
-            servers.insert(
-                server.node,
-                ServerView { name: server.profile.name.clone(), silent_for, ..ServerView::default() },
-            );
+            let (name, cluster) =
+                (server.profile.name.clone(), self.catalogue.servers.cluster_of(server).to_owned());
+            servers.insert(server.node, ServerView { name, cluster, silent_for, ..ServerView::default() });
         }
         for (node, peer) in members {
             // Tools take an activity of zero for "never seen".
             let (silent_for, contact) = (duration(peer.silent_ticks + 1), Some(Arc::clone(&peer.contact)));
+            let (is_online, is_remote) = (peer.is_online(), peer.remote_cluster.is_some());
+            let cluster = peer.remote_cluster.clone().unwrap_or_default();
             servers.insert(
                 *node,
-                ServerView { is_online: peer.is_online(), silent_for, contact, ..describe(&peer.hello) },
+                ServerView { is_online, is_remote, cluster, silent_for, contact, ..describe(&peer.hello) },
             );
         }
         servers.insert(self.identity.node, describe(&self.hello()));
+        for server in servers.values_mut().filter(|server| server.cluster.is_empty()) {
+            server.cluster.clone_from(&self.peers.routes.cluster_name);
+        }
+        servers
+    }
+
+    fn build_view(&self, members: &BTreeMap<Node, &Peer>) -> ClusterView {
+        let servers = self.describe_servers(members);
         let group = GroupView::new(&self.raft, META_GROUP, self.commit_marks[0]);
         // A server outside the meta group can still forward requests.
         let claimed =
@@ -201,6 +212,7 @@ impl Meta {
                 ));
             }
         }
+        problems.extend(self.link_problems());
         problems.extend(self.formation_problem());
         problems
     }

@@ -5,11 +5,14 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use super::Shard;
 use super::replica::Role;
+use crate::directory::StreamEntry;
 use crate::handlers::{ApiHandler, BUCKETS, PublishHandler, api_prefixes, takes_acks};
 use crate::shared::Shared;
 
 /// Maintenance rounds without a leader after which followers answer direct gets.
 const STANDBY_ROUNDS: u32 = 2;
+/// The queue group of everything that answers direct gets, so that only the nearest one does.
+const DIRECT_QUEUE: Option<&[u8]> = Some(b"_sys_");
 
 fn direct_subjects(shared: &Shared, stream: Option<&str>) -> Vec<String> {
     let Some(stream) = stream else { return Vec::new() };
@@ -43,7 +46,7 @@ impl Shard {
         replica
             .interest
             .api
-            .update(outgoing, &account.name, api, None, || ApiHandler::shared(shared, account));
+            .update(outgoing, &account.name, api, DIRECT_QUEUE, || ApiHandler::shared(shared, account));
         let consumers: Vec<Box<str>> = if is_serving {
             replica.stream.consumers().map(|consumer| consumer.name().into()).collect()
         } else {
@@ -83,7 +86,7 @@ impl Shard {
     }
 
     /// Direct gets that no stream leader answers: those of a leaderless stream, and those for a mirror's origin
-    /// that is in another domain or does not allow them.
+    /// that is in another cluster or domain, or does not allow them.
     pub(super) fn update_fallback_interest(&mut self, group: u64) {
         let Some(replica) = self.replicas.get_mut(&group).filter(|_| self.shared.config.clustered) else {
             return;
@@ -94,16 +97,20 @@ impl Shard {
         let is_standby =
             replica.role == Role::Following && replica.leaderless_rounds >= STANDBY_ROUNDS && was_current;
         let own = (is_standby && config.allow_direct).then_some(config.name.as_str());
+        let answers_nearby = |origin: Arc<StreamEntry>| {
+            let (asset, view) = (origin.asset.load(), shared.cluster.load());
+            asset.config.allow_direct && view.cluster_of_stream(&asset.assignment) == view.name
+        };
         let origin = config.mirror.as_ref().map(|mirror| mirror.name.as_str()).filter(|origin| {
             replica.is_serving()
                 && replica.entry.answers_for_origin.load(Relaxed)
-                && account.stream(origin.as_bytes()).is_none_or(|origin| !origin.config().allow_direct)
+                && account.stream(origin.as_bytes()).is_none_or(|origin| !answers_nearby(origin))
         });
         for (subscriptions, stream) in
             [(&mut replica.interest.standby, own), (&mut replica.interest.origin, origin)]
         {
             let subjects = direct_subjects(shared, stream);
-            subscriptions.update(outgoing, &account.name, subjects, Some(b"_sys_"), || {
+            subscriptions.update(outgoing, &account.name, subjects, DIRECT_QUEUE, || {
                 ApiHandler::shared(shared, account)
             });
         }

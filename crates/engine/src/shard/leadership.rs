@@ -12,7 +12,7 @@ use multiraft::GroupId;
 use super::Shard;
 use super::effects::is_output;
 use super::input::NO_REPLY;
-use super::replica::Role;
+use super::replica::{Replica, Role};
 use crate::catalogue::ReplicaId;
 use crate::cluster::GroupView;
 
@@ -177,7 +177,12 @@ impl Shard {
 
     pub(super) fn successor(&self, group: u64, wanted: Option<&Placement>) -> Result<ReplicaId, ApiError> {
         let recent_commit = self.replicas.get(&group).map_or(0, |replica| replica.commit_marks[0]);
-        self.shared.cluster.load().successor(&GroupView::new(&self.raft, group, recent_commit), wanted)
+        let account = self.replicas.get(&group).map_or("", |replica| &replica.account.name);
+        self.shared.cluster.load().successor(
+            &GroupView::new(&self.raft, group, recent_commit),
+            account,
+            wanted,
+        )
     }
 
     /// Starts a handover. For an R1 stream it succeeds without effect.
@@ -200,6 +205,24 @@ impl Shard {
     pub(super) fn hand_over_all(&mut self) {
         for group in self.groups_where(|replica| replica.is_replicated) {
             self.try_step_down(group);
+        }
+    }
+
+    /// Hands over the streams of accounts whose leafnode remote is down, where a replica's server still has one.
+    pub(super) fn hand_over_unlinked(&mut self) {
+        let view = self.shared.cluster.load_full();
+        let Some(own) = view.servers.get(&view.node).filter(|own| !own.unlinked_accounts.is_empty()) else {
+            return;
+        };
+        let is_unlinked = |replica: &Replica| {
+            replica.is_replicated && replica.role == Role::Leading && own.is_unlinked(&replica.account.name)
+        };
+        for group in self.groups_where(is_unlinked) {
+            let is_linked =
+                |to: &ReplicaId| !view.is_unlinked(to.node(), &self.replicas[&group].account.name);
+            if let Some(to) = self.successor(group, None).ok().filter(is_linked) {
+                self.set_role(group, Role::Draining { since: self.now.monotonic, to });
+            }
         }
     }
 

@@ -87,6 +87,7 @@ impl Shard {
         } else if BALANCE_ROUNDS.contains(&self.maintenance.rounds) {
             self.balance_leaders();
         }
+        self.hand_over_unlinked();
         self.advance_scrub();
     }
 
@@ -259,9 +260,9 @@ impl Shard {
             let Some(status) = self.raft.status(GroupId(group)).filter(|status| status.hibernates) else {
                 continue;
             };
-            let Ok(to) = view.successor(&GroupView::new(&self.raft, group, status.commit), None) else {
-                continue;
-            };
+            let account = &self.replicas[&group].account.name;
+            let to = view.successor(&GroupView::new(&self.raft, group, status.commit), account, None);
+            let Some(to) = to.ok().filter(|to| !view.is_unlinked(to.node(), account)) else { continue };
             let Some(server) = view.servers.get_mut(&to.node()).filter(|server| server.leaders + 1 < own)
             else {
                 continue;

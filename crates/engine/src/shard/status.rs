@@ -200,7 +200,7 @@ fn desired(view: &ClusterView, assignment: &Assignment) -> Option<DesiredCluster
     };
     Some(DesiredClusterInfo {
         created: api_time(Timestamp(origin.since)),
-        name: view.name.clone(),
+        name: view.cluster_of_stream(assignment).to_owned(),
         replicas,
         origin: Some(DesiredOrigin {
             replicas: origin.num_replicas,

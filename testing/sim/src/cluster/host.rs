@@ -6,14 +6,14 @@ use std::time::Duration;
 use api::event::ClientInfo;
 use bytes::Bytes;
 use engine::{
-    Batch, Handler, Host, InterestObserver, Job, Lane, Now, Outbound, Publisher, RoutedPeer, Routes,
-    Subscription, WalWriter,
+    Batch, Handler, Host, InterestObserver, Job, Lane, Now, Outbound, Publisher, Routes, Subscription,
+    WalWriter,
 };
 use parking_lot::Mutex;
 use store::Timestamp;
 use store::disk::fault::FaultDisk;
 
-use super::world::{ACCOUNT_LANE, Event, Subscriber, World, server_name};
+use super::world::{ACCOUNT_LANE, Event, Subscriber, World};
 use crate::message::{Message, is_for_clients, text};
 use crate::plant::{Plant, alter_append};
 use crate::time::EPOCH;
@@ -51,32 +51,7 @@ impl Host for SimHost {
     }
 
     fn routes(&self) -> Routes {
-        let world = self.world.lock();
-        let configured = world.endpoints.len();
-        let connected =
-            (0..configured).filter(|other| *other != self.server && world.is_connected(self.server, *other));
-        let describe = |other: usize| {
-            Some(RoutedPeer {
-                server_id: world.endpoints[other].id.clone()?,
-                name: server_name(other),
-                speaks_frames: true,
-            })
-        };
-        let mut peers: Vec<_> = connected.filter_map(describe).collect();
-        let reached = peers.len();
-        for (other, id, until) in &world.lingering {
-            if *other != self.server
-                && *until > world.clock.now
-                && peers.iter().all(|peer| peer.server_id != *id)
-            {
-                peers.push(RoutedPeer {
-                    server_id: Arc::clone(id),
-                    name: server_name(*other),
-                    speaks_frames: true,
-                });
-            }
-        }
-        Routes { cluster_name: "sim".to_owned(), configured: configured - 1, reached, peers }
+        self.world.lock().routes(self.server)
     }
 
     fn write_wal(&self, batch: Batch) {

@@ -5,6 +5,7 @@ mod image;
 mod keys;
 mod process;
 mod server;
+mod sites;
 mod world;
 
 use std::sync::Arc;
@@ -17,6 +18,7 @@ use crate::rule::{Checked, ensure};
 use crate::time::Clock;
 pub(crate) use image::{Contents, Image};
 pub(crate) use server::{SEGMENT_BYTES, Server};
+pub(crate) use sites::LEAF;
 pub(crate) use world::{Conditions, Link, World, server_name};
 
 /// A run with more events than this is in a busy loop.

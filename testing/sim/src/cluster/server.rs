@@ -68,7 +68,7 @@ impl Server {
     /// Each start has its own number of shards, checkpoint interval and limit on bytes in flight.
     fn config(&mut self) -> Config {
         let world = &mut *self.world.lock();
-        let (name, boot) = (server_name(self.index), world.next_id());
+        let (name, boot, is_linked) = (server_name(self.index), world.next_id(), world.is_super_cluster());
         let random = &mut world.random;
         self.keys.iter_mut().for_each(|keys| keys.rotate(random));
         let wal = wal::Options {
@@ -79,6 +79,7 @@ impl Server {
         Config {
             server_id: format!("{name}-{boot}"),
             clustered: world.endpoints.len() > 1,
+            is_linked,
             system_account: Some(SYSTEM_ACCOUNT.to_owned()),
             sync: if self.syncs_lazily {
                 SyncPolicy::Every(Duration::from_secs(1))

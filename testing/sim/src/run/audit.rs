@@ -8,7 +8,7 @@ use std::sync::mpsc::channel;
 use api::jetstream::stream::StreamConfig;
 
 use super::state::{Round, Run};
-use crate::cluster::{Contents, Image, SEGMENT_BYTES, Server};
+use crate::cluster::{Contents, Image, LEAF, SEGMENT_BYTES, Server};
 use crate::history::{Existence, StreamHistory};
 use crate::message::ACCOUNT;
 use crate::rule::{Checked, ensure, violation};
@@ -83,6 +83,7 @@ impl Run {
         self.advance(ANSWER_TIME)?;
         let survey = self.await_convergence()?;
         self.audit_streams(&survey)?;
+        self.audit_placement(&survey)?;
         for (name, operation) in infos {
             let contents = survey
                 .get(name)
@@ -286,6 +287,27 @@ impl Run {
         }
         self.origin_and_copy(survey)
             .map_or(Ok(()), |(origin, copy)| self.clients.streams[BUCKET].audit_copy(origin, copy))
+    }
+
+    /// Each stream is in one cluster, the one that it names, and no leafnode votes in the meta group.
+    fn audit_placement(&mut self, survey: &Survey) -> Checked {
+        let world = self.cluster.world.lock();
+        for (name, Replicas { config, images }) in survey {
+            let sites = Vec::from_iter(images.iter().map(|image| world.site(image.server)));
+            let wanted = config.placement.as_ref().map(|own| own.cluster.as_str()).or(sites.first().copied());
+            ensure!(
+                sites.iter().all(|site| Some(*site) == wanted),
+                Catalogue,
+                "{name} is in {sites:?}, not {wanted:?}"
+            );
+            *self.counts.entry("streams placed by cluster").or_default() +=
+                u64::from(config.placement.is_some());
+        }
+        for server in self.cluster.servers.iter().filter(|server| world.site(server.index) == LEAF) {
+            let is_voter = server.engine().is_some_and(|engine| engine.cluster().is_meta_voter);
+            ensure!(!is_voter, Catalogue, "leafnode n{} is a meta voter", server.index);
+        }
+        Ok(())
     }
 
     fn audit_servers(&mut self) -> Checked {

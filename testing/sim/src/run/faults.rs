@@ -25,6 +25,10 @@ impl Run {
             10 | 11 => self.change_conditions(),
             12 if self.random.one_in(2) => self.block_shards(index),
             12 => self.pause(index),
+            13 | 14 if !self.clients.sites.is_empty() => {
+                let link = self.random.choose([Link::Silent, Link::Closed]);
+                self.cut_site(index, link)
+            }
             13..=16 => self.partition(index),
             17..=19 => {
                 self.cluster.world.lock().repair_links();
@@ -138,9 +142,23 @@ impl Run {
         if outbound && inbound { "partitions" } else { "one-way partitions" }
     }
 
+    /// Separates a server's cluster from the other clusters.
+    pub(super) fn cut_site(&mut self, index: usize, link: Link) -> &'static str {
+        let mut world = self.cluster.world.lock();
+        let (inside, outside): (Vec<_>, Vec<_>) =
+            (0..self.size()).partition(|server| world.site(*server) == world.site(index));
+        for (own, other) in inside.iter().flat_map(|own| outside.iter().map(move |other| (*own, *other))) {
+            world.break_link(own, other, link);
+            world.break_link(other, own, link);
+        }
+        "cut clusters"
+    }
+
     fn reconfigure(&mut self, index: usize) -> &'static str {
         let Some(stream) = self.clients.some_stream().filter(|_| !self.random.one_in(6)) else {
-            self.clients.administer(SYSTEM_ACCOUNT, "META.LEADER.STEPDOWN", "");
+            let preferred = json!({"placement": {"preferred": server_name(index)}}).to_string();
+            let body = if self.clients.sites.is_empty() { "" } else { &preferred };
+            self.clients.administer(SYSTEM_ACCOUNT, "META.LEADER.STEPDOWN", body);
             return "stepdowns";
         };
         let name = server_name(index);

@@ -5,6 +5,8 @@ mod data_loss;
 mod faults;
 mod state;
 #[cfg(test)]
+mod super_cluster_tests;
+#[cfg(test)]
 mod tests;
 
 use std::collections::BTreeMap;
@@ -19,7 +21,7 @@ use state::Run;
 pub struct Scenario {
     /// Decides every random choice.
     pub seed: u64,
-    /// The number of servers: 1, 3 or 5.
+    /// The number of servers: 1, 3 or 5 in one cluster, 6 in two clusters, or 9 with a leafnode cluster.
     pub servers: usize,
     /// A bug to plant.
     pub plant: Option<Plant>,

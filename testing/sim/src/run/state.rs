@@ -99,8 +99,13 @@ impl Run {
         (self.size()..servers).for_each(|_| self.cluster.add_server(self.syncs_lazily));
         // In a cluster with `sync_interval`, only replicated streams survive a power loss.
         let fewest = if self.syncs_lazily { 3 } else { 1 };
+        let world = self.cluster.world.lock();
+        self.clients.sites =
+            (0..servers).map(|server| world.site(server)).filter(|_| world.is_super_cluster()).collect();
+        let most = (0..servers).filter(|server| world.site(*server) == world.site(0)).count();
+        drop(world);
         self.clients.replica_counts = [fewest, fewest, fewest.max(2), 3, 3, 3, 3, 3, 4, 5, 5, 5]
-            .map(|count: i64| count.min(servers as i64))
+            .map(|count: i64| count.min(most as i64))
             .into();
         self.start_all()?;
         if self.random.one_in(4) {

@@ -1,6 +1,6 @@
 //! Requests that create, change, purge and delete streams.
 
-use api::jetstream::stream::StreamConfig;
+use api::jetstream::stream::{Placement, StreamConfig};
 use serde_json::json;
 
 use super::clients::{Clients, Request};
@@ -43,7 +43,12 @@ impl Clients {
         }
         let mut config = self.stream(name).config.clone();
         configs::change_limits(&mut config, &mut self.random);
-        config.num_replicas = self.some_replica_count();
+        if !self.sites.is_empty() && !self.random.one_in(3) {
+            let cluster = self.sites[self.random.index(self.sites.len())].to_owned();
+            config.placement = Some(Placement { cluster, ..Placement::default() });
+        } else {
+            config.num_replicas = self.some_replica_count();
+        }
         config.description = format!("after operation {}", self.last_operation);
         self.call(name, &format!("STREAM.UPDATE.{name}"), json!(config), Request::UpdateStream);
         self.stream(name).recent_configs.push(config.clone());

@@ -66,6 +66,8 @@ pub(crate) struct Clients {
     pub(crate) clock: Clock,
     /// The replica counts to choose from.
     pub(crate) replica_counts: Vec<i64>,
+    /// The clusters to place streams in. Empty without a super-cluster.
+    pub(crate) sites: Vec<&'static str>,
     pub(crate) last_operation: u64,
     pub(crate) acknowledged: u64,
     pub(super) random: Random,
@@ -82,6 +84,7 @@ impl Clients {
             answers: BTreeMap::new(),
             clock: Clock::default(),
             replica_counts: vec![1],
+            sites: Vec::new(),
             last_operation: 0,
             acknowledged: 0,
             random,

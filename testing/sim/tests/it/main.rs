@@ -38,6 +38,31 @@ fn long_the_engine_keeps_its_promises() {
     assert_pass(12..500, &["repairs", "rollbacks", "outdated catalogues", "shed batches"]);
 }
 
+fn assert_super_cluster_passes(seeds: Range<u64>) {
+    let mut counts = [("cut clusters", 0), ("streams placed by cluster", 0)];
+    for seed in seeds {
+        let servers = [6, 9][(seed % 2) as usize];
+        let outcome = Scenario { servers, ..Scenario::new(seed) }.run();
+        assert_eq!(
+            outcome.violation, None,
+            "repeat with: cargo run -p sim -- --seed {seed} --servers {servers}"
+        );
+        counts.iter_mut().for_each(|(what, count)| *count += outcome.counts.get(what).unwrap_or(&0));
+    }
+    assert!(counts.iter().all(|(_, count)| *count > 0), "{counts:?}");
+}
+
+#[test]
+fn a_super_cluster_keeps_its_promises() {
+    assert_super_cluster_passes(0..2);
+}
+
+#[test]
+#[ignore = "long"]
+fn long_a_super_cluster_keeps_its_promises() {
+    assert_super_cluster_passes(2..60);
+}
+
 /// A replica restarts with a damaged block and waits for a snapshot while the scrub passes.
 #[test]
 fn a_replica_that_the_scrub_skipped_is_repaired() {
