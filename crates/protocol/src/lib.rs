@@ -7,6 +7,7 @@ pub mod client;
 pub mod error;
 pub mod header;
 pub mod info;
+pub mod mqtt;
 pub mod peer;
 pub mod proxy;
 mod scan;

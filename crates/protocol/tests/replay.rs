@@ -6,6 +6,8 @@
 mod client_parser;
 #[path = "../../../testing/fuzz/checks/header.rs"]
 mod header;
+#[path = "../../../testing/fuzz/checks/mqtt_packets.rs"]
+mod mqtt_packets;
 #[path = "../../../testing/fuzz/checks/mutate.rs"]
 mod mutate;
 #[path = "../../../testing/fuzz/checks/peer_parser.rs"]
@@ -93,4 +95,10 @@ fn proxy_header_survives_its_corpus_and_changes_of_it() {
     let words: &[&[u8]] =
         &[b"\r\n", b" ", b"TCP6", b"UNKNOWN", b"::ffff:192.0.2.1", b"65536", b"\x21\x11", b"\xff\xff"];
     mutate::replay("proxy_header", words, proxy_header::check);
+}
+
+#[test]
+fn mqtt_packets_survives_its_corpus_and_changes_of_it() {
+    let words: &[&[u8]] = &[b"/", b".", b"+", b"#", b"*", b">", b" ", b"\0", b"\xff", b"\x80", b"\x08"];
+    mutate::replay("mqtt_packets", words, mqtt_packets::check);
 }
