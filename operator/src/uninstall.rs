@@ -3,7 +3,7 @@
 use crd::jetstream::{Account, Consumer, KeyValue, ObjectStore, Stream, finalizer};
 use crd::{CLUSTER_FINALIZER, NatsAccount, NatsCluster, annotation, nats_account};
 use kube::api::{ListParams, PartialObjectMeta};
-use kube::{Api, Client, ResourceExt};
+use kube::{Api, Client, Resource, ResourceExt};
 
 use crate::apply::{Object, Writer};
 use crate::settings::Settings;
@@ -77,7 +77,7 @@ impl Work<'_> {
     async fn objects<K: Object>(&self) -> anyhow::Result<Vec<K>> {
         let everything = ListParams::default();
         if self.settings.watch_namespaces.is_empty() {
-            return listed(Api::all(self.client.clone()).list(&everything).await);
+            return listed::<K>(Api::all(self.client.clone()).list(&everything).await);
         }
         let mut objects = Vec::new();
         for namespace in &self.settings.watch_namespaces {
@@ -88,11 +88,16 @@ impl Work<'_> {
     }
 }
 
-/// Without the definition there are no objects.
-fn listed<K: Clone>(result: kube::Result<kube::core::ObjectList<K>>) -> anyhow::Result<Vec<K>> {
+/// Without the CRD there are no objects.
+fn listed<K: Object>(result: kube::Result<kube::core::ObjectList<K>>) -> anyhow::Result<Vec<K>> {
     match result {
         Ok(list) => Ok(list.items),
         Err(kube::Error::Api(status)) if status.code == 404 => Ok(Vec::new()),
+        // A custom role need not cover NatsAccounts, and then the operator has put no finalizer on any.
+        Err(kube::Error::Api(status)) if status.code == 403 && K::kind(&()) == NatsAccount::kind(&()) => {
+            tracing::warn!(error = status.message, "skipping NatsAccounts");
+            Ok(Vec::new())
+        }
         Err(error) => Err(crate::error::Error::from(error).into()),
     }
 }

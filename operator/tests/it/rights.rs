@@ -7,6 +7,7 @@ use k8s_openapi::api::authorization::v1::{ResourceAttributes, SubjectAccessRevie
 use kube::api::{DynamicObject, Patch, PatchParams, PostParams};
 use kube::core::GroupVersionKind;
 use kube::{Api, Client, ResourceExt, discovery};
+use operator::cluster::tenancy::listing;
 use operator::context::Context;
 use operator::metrics::Metrics;
 use operator::settings::Settings;
@@ -17,7 +18,7 @@ use crate::chart::{rendered, rights};
 use crate::jetstream::{account, apply, stream, until_ready, until_says};
 use crate::support::broker::Broker;
 use crate::support::objects::{spec, with};
-use crate::support::world::{World, settings};
+use crate::support::world::{World, context_at, message, settings};
 use crate::support::{apiserver, until};
 
 /// Applies objects of whatever kind, as Helm would.
@@ -92,6 +93,50 @@ async fn an_operator_with_rights_in_two_namespaces_does_all_its_work_there() {
     uninstall::run(client, &settings, true).await.unwrap();
     super::jetstream::delete::<Stream>(&two, "s").await;
     assert!(broker.person("a").js().stream("s").await.unwrap().is_some());
+}
+
+#[tokio::test]
+async fn a_role_from_before_accounts_and_network_policies_runs_clusters_and_uninstalls() {
+    let mut world = World::empty().await;
+    let mut rules = ::crd::rbac::rules(::crd::rbac::WATCHED);
+    let newer = ["natsaccounts", "natsusers", "networkpolicies", "certificates"];
+    rules.retain(|rule| {
+        !rule.resources.iter().flatten().any(|it| newer.iter().any(|kind| it.starts_with(kind)))
+    });
+    let (version, metadata) =
+        ("rbac.authorization.k8s.io/v1", json!({ "name": "old", "namespace": world.namespace }));
+    let role = json!({ "apiVersion": version, "kind": "Role", "metadata": metadata, "rules": rules });
+    let binding = json!({
+        "apiVersion": version, "kind": "RoleBinding", "metadata": metadata,
+        "roleRef": { "apiGroup": "rbac.authorization.k8s.io", "kind": "Role", "name": "old" },
+        "subjects": [{ "apiGroup": "rbac.authorization.k8s.io", "kind": "User", "name": "old" }],
+    });
+    install(&world.client, vec![role, binding]).await;
+    until("the role", async || may(&world, "old", "list", "natsclusters.myelin.dev").await.then_some(()))
+        .await;
+    assert!(!may(&world, "old", "list", "natsaccounts.myelin.dev").await);
+    let client = Client::try_from(apiserver::config_of(Some("old")).await).unwrap();
+    let settings = settings(&world.namespace);
+    uninstall::run(client.clone(), &settings, false).await.unwrap();
+
+    world.run_operator(context_at(client.clone(), &world.namespace));
+    world.secret("users", &[("app", "x")]).await;
+    world.apply("demo", spec(1)).await.unwrap();
+    world.until_condition("demo", "Reconciled", "True", "Success").await;
+    let refused = uninstall::run(client, &settings, false).await.unwrap_err().to_string();
+    assert!(refused.contains(&format!("NatsCluster {}/demo", world.namespace)), "{refused}");
+
+    // A policy that is asked for must not be left out silently.
+    world.apply("demo", with(spec(1), json!({ "networkPolicy": {} }))).await.unwrap();
+    let cluster = world.until_condition("demo", "Reconciled", "False", "ApiError").await;
+    assert!(message(&cluster, "Reconciled").contains("networkpolicies"));
+
+    // Nor may accounts that are configured be dropped because they cannot be listed.
+    let mut cluster = cluster;
+    cluster.status.as_mut().unwrap().accounts.insert("shop".to_owned(), "shop/shop".to_owned());
+    let client = Client::try_from(apiserver::config_of(Some("old")).await).unwrap();
+    let listed = listing::of_cluster(&context_at(client, &world.namespace), &cluster).await;
+    assert!(listed.err().unwrap().to_string().contains("HTTP 403"));
 }
 
 /// Whether a person may do something in a namespace.
