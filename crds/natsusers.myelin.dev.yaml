@@ -78,6 +78,10 @@ spec:
                   enum:
                   - Standard
                   - WebSocket
+                  - Leafnode
+                  - LeafnodeWebSocket
+                  - Mqtt
+                  - MqttWebSocket
                   type: string
                 maxItems: 8
                 type: array

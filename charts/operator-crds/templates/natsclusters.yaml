@@ -1402,6 +1402,387 @@ spec:
                 required:
                 - domain
                 type: object
+              gateway:
+                description: |-
+                  Joins other clusters in a super-cluster, which shares all accounts. Clusters with the same JetStream domain
+                  also share one meta group. Disabled if omitted.
+                nullable: true
+                properties:
+                  advertise:
+                    description: |-
+                      Address advertised to other clusters, as `host:port`. Defaults to the gateway Service. A host name is added
+                      to a builtin or certManager certificate.
+                    maxLength: 255
+                    nullable: true
+                    pattern: ^([a-z0-9.-]+|\[[0-9a-f:]+\]):[0-9]{1,5}$
+                    type: string
+                  allowFrom:
+                    description: Peers that the NetworkPolicy admits to the gateway port, in addition to the pods of each clusterRef.
+                    items:
+                      description: NetworkPolicyPeer describes a peer to allow traffic to/from. Only certain combinations of fields are allowed
+                      properties:
+                        ipBlock:
+                          description: ipBlock defines policy on a particular IPBlock. If this field is set then neither of the other fields can be.
+                          properties:
+                            cidr:
+                              description: cidr is a string representing the IPBlock Valid examples are "192.168.1.0/24" or "2001:db8::/64"
+                              type: string
+                            except:
+                              description: except is a slice of CIDRs that should not be included within an IPBlock Valid examples are "192.168.1.0/24" or "2001:db8::/64" Except values will be rejected if they are outside the cidr range
+                              items:
+                                type: string
+                              type: array
+                          required:
+                          - cidr
+                          type: object
+                        namespaceSelector:
+                          description: |-
+                            namespaceSelector selects namespaces using cluster-scoped labels. This field follows standard label selector semantics; if present but empty, it selects all namespaces.
+
+                            If podSelector is also set, then the NetworkPolicyPeer as a whole selects the pods matching podSelector in the namespaces selected by namespaceSelector. Otherwise it selects all pods in the namespaces selected by namespaceSelector.
+                          properties:
+                            matchExpressions:
+                              description: matchExpressions is a list of label selector requirements. The requirements are ANDed.
+                              items:
+                                description: A label selector requirement is a selector that contains values, a key, and an operator that relates the key and values.
+                                properties:
+                                  key:
+                                    description: key is the label key that the selector applies to.
+                                    type: string
+                                  operator:
+                                    description: operator represents a key's relationship to a set of values. Valid operators are In, NotIn, Exists and DoesNotExist.
+                                    type: string
+                                  values:
+                                    description: values is an array of string values. If the operator is In or NotIn, the values array must be non-empty. If the operator is Exists or DoesNotExist, the values array must be empty. This array is replaced during a strategic merge patch.
+                                    items:
+                                      type: string
+                                    type: array
+                                required:
+                                - key
+                                - operator
+                                type: object
+                              type: array
+                            matchLabels:
+                              additionalProperties:
+                                type: string
+                              description: matchLabels is a map of {key,value} pairs. A single {key,value} in the matchLabels map is equivalent to an element of matchExpressions, whose key field is "key", the operator is "In", and the values array contains only "value". The requirements are ANDed.
+                              type: object
+                          type: object
+                        podSelector:
+                          description: |-
+                            podSelector is a label selector which selects pods. This field follows standard label selector semantics; if present but empty, it selects all pods.
+
+                            If namespaceSelector is also set, then the NetworkPolicyPeer as a whole selects the pods matching podSelector in the Namespaces selected by NamespaceSelector. Otherwise it selects the pods matching podSelector in the policy's own namespace.
+                          properties:
+                            matchExpressions:
+                              description: matchExpressions is a list of label selector requirements. The requirements are ANDed.
+                              items:
+                                description: A label selector requirement is a selector that contains values, a key, and an operator that relates the key and values.
+                                properties:
+                                  key:
+                                    description: key is the label key that the selector applies to.
+                                    type: string
+                                  operator:
+                                    description: operator represents a key's relationship to a set of values. Valid operators are In, NotIn, Exists and DoesNotExist.
+                                    type: string
+                                  values:
+                                    description: values is an array of string values. If the operator is In or NotIn, the values array must be non-empty. If the operator is Exists or DoesNotExist, the values array must be empty. This array is replaced during a strategic merge patch.
+                                    items:
+                                      type: string
+                                    type: array
+                                required:
+                                - key
+                                - operator
+                                type: object
+                              type: array
+                            matchLabels:
+                              additionalProperties:
+                                type: string
+                              description: matchLabels is a map of {key,value} pairs. A single {key,value} in the matchLabels map is equivalent to an element of matchExpressions, whose key field is "key", the operator is "In", and the values array contains only "value". The requirements are ANDed.
+                              type: object
+                          type: object
+                      type: object
+                    maxItems: 64
+                    type: array
+                  authSecretRef:
+                    description: User and password that other clusters must present, and that this cluster presents to them.
+                    nullable: true
+                    properties:
+                      name:
+                        description: Name of the Secret.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                      passwordKey:
+                        default: password
+                        description: Secret key that holds the password.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                      usernameKey:
+                        default: username
+                        description: Secret key that holds the user name.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                    required:
+                    - name
+                    type: object
+                  noTls:
+                    default: false
+                    description: Disables TLS on gateways. Requires authSecretRef.
+                    type: boolean
+                  port:
+                    default: 7222
+                    description: Gateway port.
+                    format: int32
+                    maximum: 65535.0
+                    minimum: 1.0
+                    type: integer
+                  rejectUnknown:
+                    default: true
+                    description: Rejects clusters that are not listed in remotes.
+                    type: boolean
+                  remotes:
+                    description: |-
+                      The other clusters. An entry with this cluster's own name is ignored. Adding or removing one restarts the
+                      servers.
+                    items:
+                      description: Another cluster of the super-cluster.
+                      properties:
+                        authSecretRef:
+                          description: User and password for this remote. Defaults to gateway.authSecretRef.
+                          nullable: true
+                          properties:
+                            name:
+                              description: Name of the Secret.
+                              maxLength: 253
+                              minLength: 1
+                              type: string
+                            passwordKey:
+                              default: password
+                              description: Secret key that holds the password.
+                              maxLength: 253
+                              minLength: 1
+                              type: string
+                            usernameKey:
+                              default: username
+                              description: Secret key that holds the user name.
+                              maxLength: 253
+                              minLength: 1
+                              type: string
+                          required:
+                          - name
+                          type: object
+                        caSecretRef:
+                          description: The CA of the remote, if it differs from this cluster's. Every certificate that it signs can connect.
+                          nullable: true
+                          properties:
+                            key:
+                              default: ca.crt
+                              description: Secret key that holds the certificates.
+                              maxLength: 253
+                              minLength: 1
+                              type: string
+                            name:
+                              description: Name of the Secret.
+                              maxLength: 253
+                              minLength: 1
+                              type: string
+                          required:
+                          - name
+                          type: object
+                        clusterRef:
+                          description: A NatsCluster, which must list this cluster by clusterRef too.
+                          nullable: true
+                          properties:
+                            name:
+                              description: Name of the resource.
+                              maxLength: 63
+                              minLength: 1
+                              type: string
+                            namespace:
+                              description: Namespace of the resource. Defaults to this namespace.
+                              maxLength: 63
+                              minLength: 1
+                              nullable: true
+                              type: string
+                          required:
+                          - name
+                          type: object
+                        name:
+                          description: The NATS cluster name of the remote. For a NatsCluster, that is its clusterName or metadata.name.
+                          maxLength: 64
+                          minLength: 1
+                          pattern: ^[A-Za-z0-9_-]+$
+                          type: string
+                        urls:
+                          description: Gateway addresses, as `nats://host:7222`, without credentials.
+                          items:
+                            maxLength: 300
+                            pattern: ^(nats|tls)://([A-Za-z0-9._-]+|\[[0-9A-Fa-f:]+\])(:[0-9]{1,5})?$
+                            type: string
+                          maxItems: 16
+                          minItems: 1
+                          type: array
+                      required:
+                      - name
+                      type: object
+                      x-kubernetes-validations:
+                      - message: set exactly one of clusterRef and urls in a gateway remote
+                        rule: has(self.clusterRef) != has(self.urls)
+                      - message: 'a clusterRef brings the CA of that cluster: remove caSecretRef'
+                        rule: '!has(self.clusterRef) || !has(self.caSecretRef)'
+                    maxItems: 32
+                    type: array
+                    x-kubernetes-list-map-keys:
+                    - name
+                    x-kubernetes-list-type: map
+                  service:
+                    default:
+                      type: ClusterIP
+                    description: The Service `<name>-gateway`.
+                    properties:
+                      annotations:
+                        additionalProperties:
+                          type: string
+                        description: Annotations for the Service.
+                        maxProperties: 64
+                        type: object
+                      externalTrafficPolicy:
+                        description: External traffic policy. Requires type NodePort or LoadBalancer.
+                        enum:
+                        - Cluster
+                        - Local
+                        nullable: true
+                        type: string
+                      labels:
+                        additionalProperties:
+                          type: string
+                        description: Labels for the Service.
+                        maxProperties: 64
+                        type: object
+                      loadBalancerClass:
+                        description: Load balancer class. Requires type LoadBalancer.
+                        maxLength: 253
+                        minLength: 1
+                        nullable: true
+                        type: string
+                      type:
+                        default: ClusterIP
+                        description: Service type.
+                        enum:
+                        - ClusterIP
+                        - NodePort
+                        - LoadBalancer
+                        type: string
+                    type: object
+                    x-kubernetes-validations:
+                    - message: service.loadBalancerClass needs service.type LoadBalancer
+                      rule: '!has(self.loadBalancerClass) || self.type == ''LoadBalancer'''
+                    - message: service.externalTrafficPolicy needs service.type NodePort or LoadBalancer
+                      rule: '!has(self.externalTrafficPolicy) || self.type != ''ClusterIP'''
+                  tls:
+                    description: |-
+                      Mutual TLS for gateways. Uses the built-in CA if omitted. The certificate needs the serverAuth and clientAuth
+                      usages, and its Secret needs the CA.
+                    nullable: true
+                    properties:
+                      builtin:
+                        description: 'Uses a certificate from the operator''s built-in CA. Write `builtin: {}`.'
+                        nullable: true
+                        type: object
+                      certManager:
+                        description: Requests a certificate from cert-manager.
+                        nullable: true
+                        properties:
+                          issuerRef:
+                            description: The issuer.
+                            properties:
+                              group:
+                                description: API group of the issuer. Defaults to cert-manager.io.
+                                maxLength: 253
+                                minLength: 1
+                                nullable: true
+                                type: string
+                              kind:
+                                description: Kind of the issuer, such as ClusterIssuer. Defaults to Issuer.
+                                maxLength: 63
+                                minLength: 1
+                                nullable: true
+                                type: string
+                              name:
+                                description: Name of the issuer.
+                                maxLength: 253
+                                minLength: 1
+                                type: string
+                            required:
+                            - name
+                            type: object
+                          publicNamesOnly:
+                            default: false
+                            description: |-
+                              Leaves out the Service and pod names, which a public CA does not sign. Requires dnsNames or
+                              externalAccess, and is not allowed for routes.
+                            type: boolean
+                        required:
+                        - issuerRef
+                        type: object
+                      dnsNames:
+                        description: Additional names for a builtin or certManager certificate.
+                        items:
+                          maxLength: 253
+                          minLength: 1
+                          pattern: ^(\*\.)?[a-z0-9.-]*[a-z]$
+                          type: string
+                        maxItems: 32
+                        type: array
+                      secret:
+                        description: Uses the certificate in a Secret.
+                        nullable: true
+                        properties:
+                          caKey:
+                            default: ca.crt
+                            description: Secret key that holds the CA certificates used to verify peers.
+                            maxLength: 253
+                            minLength: 1
+                            type: string
+                          certKey:
+                            default: tls.crt
+                            description: Secret key that holds the certificate chain.
+                            maxLength: 253
+                            minLength: 1
+                            type: string
+                          keyKey:
+                            default: tls.key
+                            description: Secret key that holds the private key.
+                            maxLength: 253
+                            minLength: 1
+                            type: string
+                          name:
+                            description: Name of the Secret.
+                            maxLength: 253
+                            minLength: 1
+                            type: string
+                        required:
+                        - name
+                        type: object
+                      verify:
+                        default: false
+                        description: Requires a client certificate signed by the CA (mutual TLS). Gateways always do.
+                        type: boolean
+                    type: object
+                    x-kubernetes-validations:
+                    - message: 'name exactly one source of the certificate: builtin: {}, secret or certManager'
+                      rule: '[has(self.builtin), has(self.secret), has(self.certManager)].filter(x, x).size() == 1'
+                type: object
+                x-kubernetes-validations:
+                - message: set gateway.tls or gateway.noTls, but not both
+                  rule: '!(has(self.tls) && self.noTls)'
+                - message: 'without TLS, any server could join and read every account: set gateway.authSecretRef, or remove gateway.noTls'
+                  rule: '!self.noTls || has(self.authSecretRef)'
+                - message: 'caSecretRef of a gateway remote has no effect without TLS: remove it, or remove gateway.noTls'
+                  rule: '!self.noTls || !has(self.remotes) || self.remotes.all(r, !has(r.caSecretRef))'
               hibernate:
                 description: Stops all servers and keeps their volumes and other objects.
                 type: boolean
@@ -1692,6 +2073,492 @@ spec:
                   rule: self.duration.matches('[dw]') || duration(self.duration) >= duration('30s')
                 - message: lameDuck.gracePeriod must be shorter than lameDuck.duration
                   rule: self.duration.matches('[dw]') || self.gracePeriod.matches('[dw]') || duration(self.gracePeriod) < duration(self.duration)
+              leafnodes:
+                description: Leafnode listener and remotes. Each leafnode connection joins one account to a hub. Disabled if omitted.
+                nullable: true
+                properties:
+                  listener:
+                    description: Accepts leafnodes, which log in as users of the cluster's accounts. No port is opened if omitted.
+                    nullable: true
+                    properties:
+                      advertise:
+                        description: |-
+                          Address advertised to leafnodes, as `host:port`. None if omitted. A host name is added to a builtin or
+                          certManager certificate.
+                        maxLength: 255
+                        nullable: true
+                        pattern: ^([a-z0-9.-]+|\[[0-9a-f:]+\]):[0-9]{1,5}$
+                        type: string
+                      allowAnonymous:
+                        default: false
+                        description: |-
+                          Confirms that leafnodes may connect without credentials. Required with auth.mode None or clients.noAuthUser,
+                          unless tls.verify is set.
+                        type: boolean
+                      allowFrom:
+                        description: |-
+                          Peers that the NetworkPolicy admits to the leafnode port. Defaults to this namespace and allowedNamespaces,
+                          or to every address if the Service is a load balancer or node port.
+                        items:
+                          description: NetworkPolicyPeer describes a peer to allow traffic to/from. Only certain combinations of fields are allowed
+                          properties:
+                            ipBlock:
+                              description: ipBlock defines policy on a particular IPBlock. If this field is set then neither of the other fields can be.
+                              properties:
+                                cidr:
+                                  description: cidr is a string representing the IPBlock Valid examples are "192.168.1.0/24" or "2001:db8::/64"
+                                  type: string
+                                except:
+                                  description: except is a slice of CIDRs that should not be included within an IPBlock Valid examples are "192.168.1.0/24" or "2001:db8::/64" Except values will be rejected if they are outside the cidr range
+                                  items:
+                                    type: string
+                                  type: array
+                              required:
+                              - cidr
+                              type: object
+                            namespaceSelector:
+                              description: |-
+                                namespaceSelector selects namespaces using cluster-scoped labels. This field follows standard label selector semantics; if present but empty, it selects all namespaces.
+
+                                If podSelector is also set, then the NetworkPolicyPeer as a whole selects the pods matching podSelector in the namespaces selected by namespaceSelector. Otherwise it selects all pods in the namespaces selected by namespaceSelector.
+                              properties:
+                                matchExpressions:
+                                  description: matchExpressions is a list of label selector requirements. The requirements are ANDed.
+                                  items:
+                                    description: A label selector requirement is a selector that contains values, a key, and an operator that relates the key and values.
+                                    properties:
+                                      key:
+                                        description: key is the label key that the selector applies to.
+                                        type: string
+                                      operator:
+                                        description: operator represents a key's relationship to a set of values. Valid operators are In, NotIn, Exists and DoesNotExist.
+                                        type: string
+                                      values:
+                                        description: values is an array of string values. If the operator is In or NotIn, the values array must be non-empty. If the operator is Exists or DoesNotExist, the values array must be empty. This array is replaced during a strategic merge patch.
+                                        items:
+                                          type: string
+                                        type: array
+                                    required:
+                                    - key
+                                    - operator
+                                    type: object
+                                  type: array
+                                matchLabels:
+                                  additionalProperties:
+                                    type: string
+                                  description: matchLabels is a map of {key,value} pairs. A single {key,value} in the matchLabels map is equivalent to an element of matchExpressions, whose key field is "key", the operator is "In", and the values array contains only "value". The requirements are ANDed.
+                                  type: object
+                              type: object
+                            podSelector:
+                              description: |-
+                                podSelector is a label selector which selects pods. This field follows standard label selector semantics; if present but empty, it selects all pods.
+
+                                If namespaceSelector is also set, then the NetworkPolicyPeer as a whole selects the pods matching podSelector in the Namespaces selected by NamespaceSelector. Otherwise it selects the pods matching podSelector in the policy's own namespace.
+                              properties:
+                                matchExpressions:
+                                  description: matchExpressions is a list of label selector requirements. The requirements are ANDed.
+                                  items:
+                                    description: A label selector requirement is a selector that contains values, a key, and an operator that relates the key and values.
+                                    properties:
+                                      key:
+                                        description: key is the label key that the selector applies to.
+                                        type: string
+                                      operator:
+                                        description: operator represents a key's relationship to a set of values. Valid operators are In, NotIn, Exists and DoesNotExist.
+                                        type: string
+                                      values:
+                                        description: values is an array of string values. If the operator is In or NotIn, the values array must be non-empty. If the operator is Exists or DoesNotExist, the values array must be empty. This array is replaced during a strategic merge patch.
+                                        items:
+                                          type: string
+                                        type: array
+                                    required:
+                                    - key
+                                    - operator
+                                    type: object
+                                  type: array
+                                matchLabels:
+                                  additionalProperties:
+                                    type: string
+                                  description: matchLabels is a map of {key,value} pairs. A single {key,value} in the matchLabels map is equivalent to an element of matchExpressions, whose key field is "key", the operator is "In", and the values array contains only "value". The requirements are ANDed.
+                                  type: object
+                              type: object
+                          type: object
+                        maxItems: 64
+                        nullable: true
+                        type: array
+                      allowedNamespaces:
+                        description: |-
+                          Other namespaces whose NatsClusters may name this one in a clusterRef. They get its address and CA, and
+                          still need a user. None if omitted.
+                        nullable: true
+                        properties:
+                          from:
+                            default: Same
+                            description: |-
+                              Same allows only this namespace, All allows every namespace, and Selector allows those that match
+                              selector.
+                            enum:
+                            - Same
+                            - All
+                            - Selector
+                            type: string
+                          names:
+                            description: Additional allowed namespaces.
+                            items:
+                              type: string
+                            maxItems: 256
+                            type: array
+                          selector:
+                            description: 'Namespace label selector, used with from: Selector.'
+                            nullable: true
+                            properties:
+                              matchExpressions:
+                                description: matchExpressions is a list of label selector requirements. The requirements are ANDed.
+                                items:
+                                  description: A label selector requirement is a selector that contains values, a key, and an operator that relates the key and values.
+                                  properties:
+                                    key:
+                                      description: key is the label key that the selector applies to.
+                                      type: string
+                                    operator:
+                                      description: operator represents a key's relationship to a set of values. Valid operators are In, NotIn, Exists and DoesNotExist.
+                                      type: string
+                                    values:
+                                      description: values is an array of string values. If the operator is In or NotIn, the values array must be non-empty. If the operator is Exists or DoesNotExist, the values array must be empty. This array is replaced during a strategic merge patch.
+                                      items:
+                                        type: string
+                                      type: array
+                                  required:
+                                  - key
+                                  - operator
+                                  type: object
+                                type: array
+                              matchLabels:
+                                additionalProperties:
+                                  type: string
+                                description: matchLabels is a map of {key,value} pairs. A single {key,value} in the matchLabels map is equivalent to an element of matchExpressions, whose key field is "key", the operator is "In", and the values array contains only "value". The requirements are ANDed.
+                                type: object
+                            type: object
+                        type: object
+                      noTls:
+                        default: false
+                        description: Disables TLS. Passwords then cross the network in clear text.
+                        type: boolean
+                      port:
+                        default: 7422
+                        description: Leafnode port.
+                        format: int32
+                        maximum: 65535.0
+                        minimum: 1.0
+                        type: integer
+                      service:
+                        default:
+                          type: ClusterIP
+                        description: The Service `<name>-leafnodes`.
+                        properties:
+                          annotations:
+                            additionalProperties:
+                              type: string
+                            description: Annotations for the Service.
+                            maxProperties: 64
+                            type: object
+                          externalTrafficPolicy:
+                            description: External traffic policy. Requires type NodePort or LoadBalancer.
+                            enum:
+                            - Cluster
+                            - Local
+                            nullable: true
+                            type: string
+                          labels:
+                            additionalProperties:
+                              type: string
+                            description: Labels for the Service.
+                            maxProperties: 64
+                            type: object
+                          loadBalancerClass:
+                            description: Load balancer class. Requires type LoadBalancer.
+                            maxLength: 253
+                            minLength: 1
+                            nullable: true
+                            type: string
+                          type:
+                            default: ClusterIP
+                            description: Service type.
+                            enum:
+                            - ClusterIP
+                            - NodePort
+                            - LoadBalancer
+                            type: string
+                        type: object
+                        x-kubernetes-validations:
+                        - message: service.loadBalancerClass needs service.type LoadBalancer
+                          rule: '!has(self.loadBalancerClass) || self.type == ''LoadBalancer'''
+                        - message: service.externalTrafficPolicy needs service.type NodePort or LoadBalancer
+                          rule: '!has(self.externalTrafficPolicy) || self.type != ''ClusterIP'''
+                      tls:
+                        description: TLS for leafnode connections. Uses the built-in CA if omitted.
+                        nullable: true
+                        properties:
+                          builtin:
+                            description: 'Uses a certificate from the operator''s built-in CA. Write `builtin: {}`.'
+                            nullable: true
+                            type: object
+                          certManager:
+                            description: Requests a certificate from cert-manager.
+                            nullable: true
+                            properties:
+                              issuerRef:
+                                description: The issuer.
+                                properties:
+                                  group:
+                                    description: API group of the issuer. Defaults to cert-manager.io.
+                                    maxLength: 253
+                                    minLength: 1
+                                    nullable: true
+                                    type: string
+                                  kind:
+                                    description: Kind of the issuer, such as ClusterIssuer. Defaults to Issuer.
+                                    maxLength: 63
+                                    minLength: 1
+                                    nullable: true
+                                    type: string
+                                  name:
+                                    description: Name of the issuer.
+                                    maxLength: 253
+                                    minLength: 1
+                                    type: string
+                                required:
+                                - name
+                                type: object
+                              publicNamesOnly:
+                                default: false
+                                description: |-
+                                  Leaves out the Service and pod names, which a public CA does not sign. Requires dnsNames or
+                                  externalAccess, and is not allowed for routes.
+                                type: boolean
+                            required:
+                            - issuerRef
+                            type: object
+                          dnsNames:
+                            description: Additional names for a builtin or certManager certificate.
+                            items:
+                              maxLength: 253
+                              minLength: 1
+                              pattern: ^(\*\.)?[a-z0-9.-]*[a-z]$
+                              type: string
+                            maxItems: 32
+                            type: array
+                          secret:
+                            description: Uses the certificate in a Secret.
+                            nullable: true
+                            properties:
+                              caKey:
+                                default: ca.crt
+                                description: Secret key that holds the CA certificates used to verify peers.
+                                maxLength: 253
+                                minLength: 1
+                                type: string
+                              certKey:
+                                default: tls.crt
+                                description: Secret key that holds the certificate chain.
+                                maxLength: 253
+                                minLength: 1
+                                type: string
+                              keyKey:
+                                default: tls.key
+                                description: Secret key that holds the private key.
+                                maxLength: 253
+                                minLength: 1
+                                type: string
+                              name:
+                                description: Name of the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                type: string
+                            required:
+                            - name
+                            type: object
+                          verify:
+                            default: false
+                            description: Requires a client certificate signed by the CA (mutual TLS). Gateways always do.
+                            type: boolean
+                        type: object
+                        x-kubernetes-validations:
+                        - message: 'name exactly one source of the certificate: builtin: {}, secret or certManager'
+                          rule: '[has(self.builtin), has(self.secret), has(self.certManager)].filter(x, x).size() == 1'
+                    type: object
+                    x-kubernetes-validations:
+                    - message: set leafnodes.listener.tls or leafnodes.listener.noTls, but not both
+                      rule: '!(has(self.tls) && self.noTls)'
+                  remotes:
+                    description: Hubs that every server connects to. Changes need no restart.
+                    items:
+                      description: A hub.
+                      properties:
+                        account:
+                          description: |-
+                            The local account to connect, by its name in NATS; in auth.mode Jwt, its public key. Required unless
+                            auth.mode is None.
+                          maxLength: 128
+                          minLength: 1
+                          nullable: true
+                          pattern: ^[A-Za-z0-9_-]+$
+                          type: string
+                        authSecretRef:
+                          description: User and password on the hub. The Secret of a NatsUser has these keys.
+                          nullable: true
+                          properties:
+                            name:
+                              description: Name of the Secret.
+                              maxLength: 253
+                              minLength: 1
+                              type: string
+                            passwordKey:
+                              default: password
+                              description: Secret key that holds the password.
+                              maxLength: 253
+                              minLength: 1
+                              type: string
+                            usernameKey:
+                              default: username
+                              description: Secret key that holds the user name.
+                              maxLength: 253
+                              minLength: 1
+                              type: string
+                          required:
+                          - name
+                          type: object
+                        caSecretRef:
+                          description: The CA of the hub. Setting it requires TLS. Defaults to the CAs of the image.
+                          nullable: true
+                          properties:
+                            key:
+                              default: ca.crt
+                              description: Secret key that holds the certificates.
+                              maxLength: 253
+                              minLength: 1
+                              type: string
+                            name:
+                              description: Name of the Secret.
+                              maxLength: 253
+                              minLength: 1
+                              type: string
+                          required:
+                          - name
+                          type: object
+                        certificateSecretName:
+                          description: Secret with a client certificate, in tls.crt and tls.key. Setting it requires TLS.
+                          maxLength: 253
+                          minLength: 1
+                          nullable: true
+                          type: string
+                        clusterRef:
+                          description: |-
+                            A NatsCluster with a leafnode listener. In another namespace, it must list this one in
+                            leafnodes.listener.allowedNamespaces.
+                          nullable: true
+                          properties:
+                            name:
+                              description: Name of the resource.
+                              maxLength: 63
+                              minLength: 1
+                              type: string
+                            namespace:
+                              description: Namespace of the resource. Defaults to this namespace.
+                              maxLength: 63
+                              minLength: 1
+                              nullable: true
+                              type: string
+                          required:
+                          - name
+                          type: object
+                        credentialsSecretRef:
+                          description: A credentials file with a user JWT and its seed.
+                          nullable: true
+                          properties:
+                            key:
+                              description: Key inside the Secret.
+                              maxLength: 253
+                              minLength: 1
+                              type: string
+                            name:
+                              description: Name of the Secret.
+                              maxLength: 253
+                              minLength: 1
+                              type: string
+                          required:
+                          - key
+                          - name
+                          type: object
+                        denyExports:
+                          description: Subjects that are not sent to the hub.
+                          items:
+                            maxLength: 256
+                            minLength: 1
+                            type: string
+                          maxItems: 64
+                          type: array
+                        denyImports:
+                          description: Subjects that are not accepted from the hub.
+                          items:
+                            maxLength: 256
+                            minLength: 1
+                            type: string
+                          maxItems: 64
+                          type: array
+                        handshakeFirst:
+                          default: false
+                          description: Performs the TLS handshake before the hub sends INFO.
+                          type: boolean
+                        name:
+                          description: Name of the link in the status and in events.
+                          maxLength: 64
+                          minLength: 1
+                          pattern: ^[A-Za-z0-9_-]+$
+                          type: string
+                        nkeySecretRef:
+                          description: The NKey seed of a user on the hub.
+                          nullable: true
+                          properties:
+                            key:
+                              description: Key inside the Secret.
+                              maxLength: 253
+                              minLength: 1
+                              type: string
+                            name:
+                              description: Name of the Secret.
+                              maxLength: 253
+                              minLength: 1
+                              type: string
+                          required:
+                          - key
+                          - name
+                          type: object
+                        urls:
+                          description: Addresses of the hub, as `nats-leaf://`, `tls://`, `ws://` or `wss://` URLs without credentials.
+                          items:
+                            maxLength: 512
+                            pattern: ^(nats|nats-leaf|tls|ws|wss)://([A-Za-z0-9._-]+|\[[0-9A-Fa-f:]+\])(:[0-9]{1,5})?(/[A-Za-z0-9._~/-]*)?$
+                            type: string
+                          maxItems: 16
+                          minItems: 1
+                          type: array
+                      required:
+                      - name
+                      type: object
+                      x-kubernetes-validations:
+                      - message: set exactly one of clusterRef and urls in a leafnode remote
+                        rule: has(self.clusterRef) != has(self.urls)
+                      - message: 'a clusterRef brings the CA of that cluster: remove caSecretRef'
+                        rule: '!has(self.clusterRef) || !has(self.caSecretRef)'
+                      - message: set at most one of authSecretRef, credentialsSecretRef and nkeySecretRef in a leafnode remote
+                        rule: '[has(self.authSecretRef), has(self.credentialsSecretRef), has(self.nkeySecretRef)].filter(x, x).size() <= 1'
+                    maxItems: 32
+                    type: array
+                    x-kubernetes-list-map-keys:
+                    - name
+                    x-kubernetes-list-type: map
+                type: object
               monitoring:
                 default:
                   port: 8222
@@ -1704,6 +2571,270 @@ spec:
                     maximum: 65535.0
                     minimum: 1.0
                     type: integer
+                type: object
+              mqtt:
+                description: MQTT listener. Requires JetStream. Disabled if omitted.
+                nullable: true
+                properties:
+                  ackWait:
+                    description: Time after which an unacknowledged QoS 1 or 2 message is sent again. Defaults to 30s.
+                    maxLength: 32
+                    nullable: true
+                    pattern: ^([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h|d|w))+$
+                    type: string
+                  allowFrom:
+                    description: |-
+                      Peers that the NetworkPolicy admits to the MQTT port. Defaults to this namespace and allowedNamespaces, or to
+                      every address if the Service is a load balancer or node port.
+                    items:
+                      description: NetworkPolicyPeer describes a peer to allow traffic to/from. Only certain combinations of fields are allowed
+                      properties:
+                        ipBlock:
+                          description: ipBlock defines policy on a particular IPBlock. If this field is set then neither of the other fields can be.
+                          properties:
+                            cidr:
+                              description: cidr is a string representing the IPBlock Valid examples are "192.168.1.0/24" or "2001:db8::/64"
+                              type: string
+                            except:
+                              description: except is a slice of CIDRs that should not be included within an IPBlock Valid examples are "192.168.1.0/24" or "2001:db8::/64" Except values will be rejected if they are outside the cidr range
+                              items:
+                                type: string
+                              type: array
+                          required:
+                          - cidr
+                          type: object
+                        namespaceSelector:
+                          description: |-
+                            namespaceSelector selects namespaces using cluster-scoped labels. This field follows standard label selector semantics; if present but empty, it selects all namespaces.
+
+                            If podSelector is also set, then the NetworkPolicyPeer as a whole selects the pods matching podSelector in the namespaces selected by namespaceSelector. Otherwise it selects all pods in the namespaces selected by namespaceSelector.
+                          properties:
+                            matchExpressions:
+                              description: matchExpressions is a list of label selector requirements. The requirements are ANDed.
+                              items:
+                                description: A label selector requirement is a selector that contains values, a key, and an operator that relates the key and values.
+                                properties:
+                                  key:
+                                    description: key is the label key that the selector applies to.
+                                    type: string
+                                  operator:
+                                    description: operator represents a key's relationship to a set of values. Valid operators are In, NotIn, Exists and DoesNotExist.
+                                    type: string
+                                  values:
+                                    description: values is an array of string values. If the operator is In or NotIn, the values array must be non-empty. If the operator is Exists or DoesNotExist, the values array must be empty. This array is replaced during a strategic merge patch.
+                                    items:
+                                      type: string
+                                    type: array
+                                required:
+                                - key
+                                - operator
+                                type: object
+                              type: array
+                            matchLabels:
+                              additionalProperties:
+                                type: string
+                              description: matchLabels is a map of {key,value} pairs. A single {key,value} in the matchLabels map is equivalent to an element of matchExpressions, whose key field is "key", the operator is "In", and the values array contains only "value". The requirements are ANDed.
+                              type: object
+                          type: object
+                        podSelector:
+                          description: |-
+                            podSelector is a label selector which selects pods. This field follows standard label selector semantics; if present but empty, it selects all pods.
+
+                            If namespaceSelector is also set, then the NetworkPolicyPeer as a whole selects the pods matching podSelector in the Namespaces selected by NamespaceSelector. Otherwise it selects the pods matching podSelector in the policy's own namespace.
+                          properties:
+                            matchExpressions:
+                              description: matchExpressions is a list of label selector requirements. The requirements are ANDed.
+                              items:
+                                description: A label selector requirement is a selector that contains values, a key, and an operator that relates the key and values.
+                                properties:
+                                  key:
+                                    description: key is the label key that the selector applies to.
+                                    type: string
+                                  operator:
+                                    description: operator represents a key's relationship to a set of values. Valid operators are In, NotIn, Exists and DoesNotExist.
+                                    type: string
+                                  values:
+                                    description: values is an array of string values. If the operator is In or NotIn, the values array must be non-empty. If the operator is Exists or DoesNotExist, the values array must be empty. This array is replaced during a strategic merge patch.
+                                    items:
+                                      type: string
+                                    type: array
+                                required:
+                                - key
+                                - operator
+                                type: object
+                              type: array
+                            matchLabels:
+                              additionalProperties:
+                                type: string
+                              description: matchLabels is a map of {key,value} pairs. A single {key,value} in the matchLabels map is equivalent to an element of matchExpressions, whose key field is "key", the operator is "In", and the values array contains only "value". The requirements are ANDed.
+                              type: object
+                          type: object
+                      type: object
+                    maxItems: 64
+                    nullable: true
+                    type: array
+                  maxAckPending:
+                    description: Maximum number of unacknowledged messages per subscription. Defaults to 1024.
+                    format: int32
+                    maximum: 65535.0
+                    minimum: 1.0
+                    nullable: true
+                    type: integer
+                  noAuthUser:
+                    description: User assigned to MQTT clients that send no credentials. Requires auth.allowAnonymous.
+                    maxLength: 128
+                    minLength: 1
+                    nullable: true
+                    type: string
+                  port:
+                    default: 1883
+                    description: MQTT port.
+                    format: int32
+                    maximum: 65535.0
+                    minimum: 1.0
+                    type: integer
+                  service:
+                    default:
+                      type: ClusterIP
+                    description: The Service `<name>-mqtt`.
+                    properties:
+                      annotations:
+                        additionalProperties:
+                          type: string
+                        description: Annotations for the Service.
+                        maxProperties: 64
+                        type: object
+                      externalTrafficPolicy:
+                        description: External traffic policy. Requires type NodePort or LoadBalancer.
+                        enum:
+                        - Cluster
+                        - Local
+                        nullable: true
+                        type: string
+                      labels:
+                        additionalProperties:
+                          type: string
+                        description: Labels for the Service.
+                        maxProperties: 64
+                        type: object
+                      loadBalancerClass:
+                        description: Load balancer class. Requires type LoadBalancer.
+                        maxLength: 253
+                        minLength: 1
+                        nullable: true
+                        type: string
+                      type:
+                        default: ClusterIP
+                        description: Service type.
+                        enum:
+                        - ClusterIP
+                        - NodePort
+                        - LoadBalancer
+                        type: string
+                    type: object
+                    x-kubernetes-validations:
+                    - message: service.loadBalancerClass needs service.type LoadBalancer
+                      rule: '!has(self.loadBalancerClass) || self.type == ''LoadBalancer'''
+                    - message: service.externalTrafficPolicy needs service.type NodePort or LoadBalancer
+                      rule: '!has(self.externalTrafficPolicy) || self.type != ''ClusterIP'''
+                  streamReplicas:
+                    description: Replicas of the streams that hold sessions and messages. Defaults to the number of servers, up to 3.
+                    format: int32
+                    maximum: 5.0
+                    minimum: 1.0
+                    nullable: true
+                    type: integer
+                  tls:
+                    description: TLS for MQTT connections. Disabled if omitted.
+                    nullable: true
+                    properties:
+                      builtin:
+                        description: 'Uses a certificate from the operator''s built-in CA. Write `builtin: {}`.'
+                        nullable: true
+                        type: object
+                      certManager:
+                        description: Requests a certificate from cert-manager.
+                        nullable: true
+                        properties:
+                          issuerRef:
+                            description: The issuer.
+                            properties:
+                              group:
+                                description: API group of the issuer. Defaults to cert-manager.io.
+                                maxLength: 253
+                                minLength: 1
+                                nullable: true
+                                type: string
+                              kind:
+                                description: Kind of the issuer, such as ClusterIssuer. Defaults to Issuer.
+                                maxLength: 63
+                                minLength: 1
+                                nullable: true
+                                type: string
+                              name:
+                                description: Name of the issuer.
+                                maxLength: 253
+                                minLength: 1
+                                type: string
+                            required:
+                            - name
+                            type: object
+                          publicNamesOnly:
+                            default: false
+                            description: |-
+                              Leaves out the Service and pod names, which a public CA does not sign. Requires dnsNames or
+                              externalAccess, and is not allowed for routes.
+                            type: boolean
+                        required:
+                        - issuerRef
+                        type: object
+                      dnsNames:
+                        description: Additional names for a builtin or certManager certificate.
+                        items:
+                          maxLength: 253
+                          minLength: 1
+                          pattern: ^(\*\.)?[a-z0-9.-]*[a-z]$
+                          type: string
+                        maxItems: 32
+                        type: array
+                      secret:
+                        description: Uses the certificate in a Secret.
+                        nullable: true
+                        properties:
+                          caKey:
+                            default: ca.crt
+                            description: Secret key that holds the CA certificates used to verify peers.
+                            maxLength: 253
+                            minLength: 1
+                            type: string
+                          certKey:
+                            default: tls.crt
+                            description: Secret key that holds the certificate chain.
+                            maxLength: 253
+                            minLength: 1
+                            type: string
+                          keyKey:
+                            default: tls.key
+                            description: Secret key that holds the private key.
+                            maxLength: 253
+                            minLength: 1
+                            type: string
+                          name:
+                            description: Name of the Secret.
+                            maxLength: 253
+                            minLength: 1
+                            type: string
+                        required:
+                        - name
+                        type: object
+                      verify:
+                        default: false
+                        description: Requires a client certificate signed by the CA (mutual TLS). Gateways always do.
+                        type: boolean
+                    type: object
+                    x-kubernetes-validations:
+                    - message: 'name exactly one source of the certificate: builtin: {}, secret or certManager'
+                      rule: '[has(self.builtin), has(self.secret), has(self.certManager)].filter(x, x).size() == 1'
                 type: object
               networkPolicy:
                 description: Restricts connections to the server pods. No NetworkPolicy is created if omitted.
@@ -2821,6 +3952,22 @@ spec:
               rule: self.auth.mode != 'Config' || has(self.allowedNamespaces) || (has(self.auth.accounts) && self.auth.accounts.exists(a, has(a.users) && size(a.users) > 0))
             - message: give websocket.port a number that no other listener uses
               rule: '!has(self.websocket) || !(self.websocket.port in [self.clients.port, self.routes.port, self.monitoring.port])'
+            - message: give gateway.port a number that no other listener uses
+              rule: '!has(self.gateway) || !(self.gateway.port in [self.clients.port, self.routes.port, self.monitoring.port, has(self.websocket) ? self.websocket.port : 0])'
+            - message: give mqtt.port a number that no other listener uses
+              rule: '!has(self.mqtt) || !(self.mqtt.port in [self.clients.port, self.routes.port, self.monitoring.port, has(self.websocket) ? self.websocket.port : 0, has(self.gateway) ? self.gateway.port : 0])'
+            - message: give leafnodes.listener.port a number that no other listener uses
+              rule: '!has(self.leafnodes) || !has(self.leafnodes.listener) || !(self.leafnodes.listener.port in [self.clients.port, self.routes.port, self.monitoring.port, has(self.websocket) ? self.websocket.port : 0, has(self.gateway) ? self.gateway.port : 0, has(self.mqtt) ? self.mqtt.port : 0])'
+            - message: 'leafnodes could connect without credentials, as clients can: set leafnodes.listener.tls.verify, or confirm with leafnodes.listener.allowAnonymous'
+              rule: '!has(self.leafnodes) || !has(self.leafnodes.listener) || (self.auth.mode != ''None'' && !has(self.clients.noAuthUser)) || self.leafnodes.listener.allowAnonymous || (has(self.leafnodes.listener.tls) && self.leafnodes.listener.tls.verify)'
+            - message: set account in each of leafnodes.remotes to the local account that it connects
+              rule: '!has(self.leafnodes) || !has(self.leafnodes.remotes) || self.auth.mode == ''None'' || self.leafnodes.remotes.all(r, has(r.account))'
+            - message: 'MQTT stores its sessions in JetStream: set jetstream: {}, or remove mqtt'
+              rule: '!has(self.mqtt) || (has(self.jetstream) && self.jetstream.enabled)'
+            - message: 'mqtt.streamReplicas exceeds the number of servers: lower it, or raise replicas'
+              rule: '!has(self.mqtt) || !has(self.mqtt.streamReplicas) || self.mqtt.streamReplicas <= self.replicas'
+            - message: 'mqtt.noAuthUser lets clients in without a password: set auth.allowAnonymous to true as well, or remove noAuthUser'
+              rule: '!has(self.mqtt) || !has(self.mqtt.noAuthUser) || self.auth.allowAnonymous'
             - message: 'externalAccess gives each server its own advertised address: remove clients.advertise'
               rule: '!has(self.externalAccess) || !has(self.clients.advertise)'
             - message: 'clients.noAuthUser lets clients in without a password: set auth.allowAnonymous to true as well, or remove noAuthUser'
@@ -2850,7 +3997,7 @@ spec:
                   description: A certificate in use.
                   properties:
                     listener:
-                      description: 'Listener that uses the certificate: clients, routes or websocket.'
+                      description: 'Listener that uses the certificate: clients, routes, websocket, gateway, leafnodes or mqtt.'
                       type: string
                     notAfter:
                       description: Expiry time.
@@ -2956,8 +4103,20 @@ spec:
                       type: string
                     maxItems: 64
                     type: array
+                  gateway:
+                    description: Gateway URL inside the Kubernetes cluster.
+                    nullable: true
+                    type: string
+                  leafnodes:
+                    description: Leafnode URL inside the Kubernetes cluster.
+                    nullable: true
+                    type: string
                   monitoring:
                     description: Monitoring URL inside the Kubernetes cluster.
+                    type: string
+                  mqtt:
+                    description: MQTT URL inside the Kubernetes cluster.
+                    nullable: true
                     type: string
                   websocket:
                     description: WebSocket URL inside the Kubernetes cluster.
@@ -3034,6 +4193,39 @@ spec:
                 description: The last value of the annotation `myelin.dev/reconcile-at` that was acted on.
                 nullable: true
                 type: string
+              links:
+                description: The gateways and leafnode remotes.
+                items:
+                  description: A gateway or a leafnode remote.
+                  properties:
+                    connectedServers:
+                      description: Number of this cluster's servers that are connected to the remote.
+                      format: int32
+                      type: integer
+                    message:
+                      description: Details of the state.
+                      type: string
+                    name:
+                      description: Name of the remote.
+                      type: string
+                    state:
+                      description: Connected, PartiallyConnected, Disconnected, NoServers, or the reason why the remote cannot be used.
+                      type: string
+                    type:
+                      description: Gateway or Leafnode.
+                      enum:
+                      - Gateway
+                      - Leafnode
+                      type: string
+                  required:
+                  - connectedServers
+                  - message
+                  - name
+                  - state
+                  - type
+                  type: object
+                maxItems: 64
+                type: array
               metaGroup:
                 description: State of JetStream replication. Absent for a single server.
                 nullable: true
@@ -3057,7 +4249,7 @@ spec:
                     nullable: true
                     type: string
                   members:
-                    description: Names of the members, as last reported by a meta leader.
+                    description: Names of the members, as last reported by a meta leader. Includes those of linked clusters.
                     items:
                       type: string
                     type: array

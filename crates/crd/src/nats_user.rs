@@ -97,6 +97,14 @@ pub enum ConnectionType {
     Standard,
     /// The WebSocket port.
     WebSocket,
+    /// The leafnode port.
+    Leafnode,
+    /// A leafnode on the WebSocket port.
+    LeafnodeWebSocket,
+    /// The MQTT port.
+    Mqtt,
+    /// An MQTT client on the WebSocket port.
+    MqttWebSocket,
 }
 
 /// When credentials are replaced.

@@ -1,6 +1,7 @@
 //! Obtains each listener's certificate from the built-in CA or from cert-manager.
 
 use crd::NatsCluster;
+use crd::nats_cluster::links::advertised_name;
 use crd::nats_cluster::listeners::CertificateSource;
 use k8s_openapi::jiff::Timestamp;
 
@@ -11,6 +12,7 @@ use crate::error::Error;
 use crate::objects::certificate::{self, Certificate};
 use crate::objects::identity::Identity;
 use crate::objects::secrets::{self, text};
+use crate::objects::services;
 
 /// Issues or requests the certificates and records them in `observed`. Returns the built-in CA's trust bundle, if
 /// a listener uses that CA.
@@ -92,6 +94,9 @@ fn names(
     if listener == files::ROUTES {
         return names;
     }
+    let dedicated = services::dedicated(cluster).find(|it| it.name == listener);
+    let name =
+        dedicated.as_ref().map_or_else(|| name.clone(), |_| services::listener_service(name, listener));
     names.extend([
         name.clone(),
         format!("{name}.{namespace}"),
@@ -102,9 +107,10 @@ fn names(
     if source.cert_manager.is_some_and(|settings| settings.public_names_only) {
         names.clear();
     }
-    let external = cluster.spec.external_access.iter();
+    let advertised = dedicated.as_ref().and_then(|it| advertised_name(it.advertise?)).map(str::to_owned);
+    let external = cluster.spec.external_access.iter().filter(|_| dedicated.is_none());
     let external = external.flat_map(|external| [external.domain.clone(), format!("*.{}", external.domain)]);
-    for extra in source.dns_names.iter().cloned().chain(external) {
+    for extra in source.dns_names.iter().cloned().chain(external).chain(advertised) {
         if !names.contains(&extra) {
             names.push(extra);
         }

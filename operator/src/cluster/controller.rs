@@ -71,13 +71,16 @@ async fn run_in<F>(
     let everything = watcher::Config::default();
     let children = watcher::Config::default().labels(CLUSTER_LABEL);
     let controller = Controller::new(api::<Guarded>(client, scope), everything.clone());
-    let clusters = controller.store();
+    let (clusters, referrers) = (controller.store(), controller.store());
     controller
         .with_config(Config::default().concurrency(CONCURRENCY).debounce(DEBOUNCE))
         .owns(api::<PartialObjectMeta<StatefulSet>>(client, scope), children.clone())
         .owns(api::<PartialObjectMeta<Service>>(client, scope), children.clone())
         .watches(api::<PartialObjectMeta<Pod>>(client, scope), children.clone(), of_label)
         .watches(api::<PartialObjectMeta<PersistentVolumeClaim>>(client, scope), children, of_label)
+        .watches(api::<PartialObjectMeta<NatsCluster>>(client, scope), everything.clone(), move |peer| {
+            of_peer(&referrers, &Key::of(&peer))
+        })
         .watches(api::<PartialObjectMeta<Secret>>(client, scope), everything, move |secret| {
             of_secret(&clusters, &secret)
         })
@@ -106,6 +109,18 @@ async fn run_in<F>(
 fn of_label<K: Resource>(child: K) -> Option<ObjectRef<Guarded>> {
     let name = child.meta().labels.as_ref()?.get(CLUSTER_LABEL)?;
     Some(ObjectRef::new(name).within(child.meta().namespace.as_deref()?))
+}
+
+/// The clusters with a remote that refers to `peer`. Those in another scope notice at their next periodic reconcile.
+fn of_peer(clusters: &Store<Guarded>, peer: &Key) -> Vec<ObjectRef<Guarded>> {
+    let refers = |cluster: &NatsCluster| {
+        let gateways = cluster.gateway_remotes().map(|remote| &remote.cluster_ref);
+        let hubs = cluster.spec.leafnode_remotes().iter().map(|remote| &remote.cluster_ref);
+        gateways.chain(hubs).flatten().any(|reference| reference.resolve(cluster) == *peer)
+    };
+    let all = clusters.state();
+    let referrers = all.iter().filter(|cluster| cluster.0.as_ref().is_ok_and(refers));
+    referrers.map(|cluster| ObjectRef::from_obj(cluster.as_ref())).collect()
 }
 
 /// The clusters that own a Secret or name it.
@@ -141,6 +156,21 @@ fn named_secrets(cluster: &NatsCluster) -> BTreeSet<&str> {
     if let Some(encryption) = spec.jetstream.as_ref().and_then(|jetstream| jetstream.encryption.as_ref()) {
         names.insert(&encryption.key_secret_ref.name);
         names.extend(encryption.previous_key_secret_ref.as_ref().map(|reference| reference.name.as_str()));
+    }
+    if let Some(gateway) = &spec.gateway {
+        let logins =
+            gateway.remotes.iter().map(|remote| &remote.auth_secret_ref).chain([&gateway.auth_secret_ref]);
+        names.extend(logins.flatten().map(|reference| reference.name.as_str()));
+        names.extend(
+            gateway.remotes.iter().filter_map(|remote| Some(remote.ca_secret_ref.as_ref()?.name.as_str())),
+        );
+    }
+    for remote in spec.leafnode_remotes() {
+        let keys = remote.credentials_secret_ref.iter().chain(&remote.nkey_secret_ref);
+        names.extend(keys.map(|reference| reference.name.as_str()));
+        names.extend(remote.auth_secret_ref.as_ref().map(|reference| reference.name.as_str()));
+        names.extend(remote.ca_secret_ref.as_ref().map(|reference| reference.name.as_str()));
+        names.extend(remote.certificate_secret_name.as_deref());
     }
     names.extend(cluster.operator_certificate());
     names.extend(spec.auth.jwt.as_ref().map(|jwt| jwt.secret_name.as_str()));

@@ -63,7 +63,11 @@ async fn delete_children(pass: &Pass<'_>) -> Result<(), Error> {
     let (writer, identity) = (&pass.context.writer, pass.identity);
     writer.delete::<StatefulSet>(identity, &identity.name).await?;
     writer.delete::<PodDisruptionBudget>(identity, &identity.name).await?;
-    for name in [identity.name.clone(), identity.headless()] {
+    let mut names = vec![identity.name.clone(), identity.headless()];
+    names.extend(
+        services::dedicated(pass.cluster).map(|it| services::listener_service(&identity.name, it.name)),
+    );
+    for name in names {
         writer.delete::<Service>(identity, &name).await?;
     }
     if let Some(account) = services::service_account(identity, pass.cluster) {
@@ -71,9 +75,7 @@ async fn delete_children(pass: &Pass<'_>) -> Result<(), Error> {
     }
     writer.delete::<ConfigMap>(identity, &identity.authority_bundle()).await?;
     let mut names = vec![identity.config()];
-    names.extend(
-        [files::CLIENTS, files::ROUTES, files::WEBSOCKET].map(|listener| identity.certificate(listener)),
-    );
+    names.extend(files::LISTENERS.map(|listener| identity.certificate(listener)));
     if !identity.retains() {
         names.extend([identity.authority(), identity.operator()]);
     }

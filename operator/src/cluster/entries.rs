@@ -4,6 +4,7 @@ use config::lang::Value;
 use crd::common::Duration;
 use crd::nats_cluster::auth::{Permissions, SubjectRules};
 use crd::nats_cluster::validate::SpecError;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::credentials::manager_user;
 use crate::error::Error;
@@ -94,6 +95,13 @@ pub fn duration(field: &'static str, text: &Duration) -> Result<String, Error> {
         }
     }
     Ok(format!("{nanos}ns"))
+}
+
+/// Escapes everything but the unreserved characters of RFC 3986.
+#[must_use]
+pub fn percent_encode(text: &str) -> String {
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+    utf8_percent_encode(text, ESCAPED).to_string()
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use k8s_openapi::api::core::v1::{Container, ContainerStatus, Pod, PodSpec, Resou
 use k8s_openapi::jiff::Timestamp;
 
 use super::files::{self, TlsFiles};
+use crate::nats::links::Connections;
 use crate::nats::system::{JetStreamReport, Replica, Report};
 use crate::objects::services::CLIENT_PORT;
 use crate::objects::stateful_set::CONTAINER;
@@ -60,6 +61,8 @@ pub struct Server {
     pub failure: Option<String>,
     /// What the process answered; `None` when it did not.
     pub report: Option<Report>,
+    /// Its connected gateways and hubs; `None` if it did not answer or the cluster has no remotes.
+    pub links: Option<Connections>,
     /// Why the process did not answer.
     pub request_error: Option<String>,
     /// The server name: `serverNamePrefix` followed by the pod name.

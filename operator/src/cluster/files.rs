@@ -1,5 +1,6 @@
 //! Where configuration and certificates lie inside a pod, and which Secrets they come from.
 
+use config::lang::Value;
 use crd::NatsCluster;
 use crd::nats_cluster::listeners::CertificateSource;
 use k8s_openapi::api::core::v1::PodSpec;
@@ -18,6 +19,14 @@ pub const CLIENTS: &str = "clients";
 pub const ROUTES: &str = "routes";
 /// Listener of WebSocket clients.
 pub const WEBSOCKET: &str = "websocket";
+/// The gateway listener.
+pub const GATEWAY: &str = "gateway";
+/// The leafnode listener.
+pub const LEAFNODES: &str = "leafnodes";
+/// The MQTT listener.
+pub const MQTT: &str = "mqtt";
+/// Every listener that can have a certificate.
+pub const LISTENERS: [&str; 6] = [CLIENTS, ROUTES, WEBSOCKET, GATEWAY, LEAFNODES, MQTT];
 /// The keys that sign ServiceAccount tokens: the key in the configuration Secret, and the file below [`FOLDER`].
 pub const TOKEN_KEYS: &str = "jwks.json";
 
@@ -56,9 +65,35 @@ impl TlsFiles {
         format!("{FOLDER}/{}", self.file(name))
     }
 
+    /// The `tls` block that names the files.
+    #[must_use]
+    pub fn block(&self) -> Value {
+        let mut tls = Value::from([("cert_file", self.path("tls.crt")), ("key_file", self.path("tls.key"))]);
+        if self.ca_key.is_some() {
+            tls.insert("ca_file", self.path("ca.crt"));
+        }
+        tls
+    }
+
+    /// The same, requiring client certificates if there is a CA to verify them.
+    #[must_use]
+    pub fn listener_block(&self) -> Value {
+        let mut tls = self.block();
+        if self.ca_key.is_some() {
+            tls.insert("verify", true);
+        }
+        tls
+    }
+
     fn file(&self, name: &str) -> String {
         file(self.listener, name)
     }
+}
+
+/// The certificate of a listener, if it uses TLS.
+#[must_use]
+pub fn find<'a>(tls: &'a [TlsFiles], listener: &str) -> Option<&'a TlsFiles> {
+    tls.iter().find(|files| files.listener == listener)
 }
 
 /// The listeners that use TLS, in a fixed order, with the source of each certificate.
@@ -68,6 +103,9 @@ pub fn sources(cluster: &NatsCluster) -> impl Iterator<Item = (&'static str, Cer
         (CLIENTS, spec.client_certificate()),
         (ROUTES, spec.route_certificate()),
         (WEBSOCKET, spec.websocket_certificate()),
+        (GATEWAY, spec.gateway_certificate()),
+        (LEAFNODES, spec.leafnode_certificate()),
+        (MQTT, spec.mqtt_certificate()),
     ]
     .into_iter()
     .filter_map(|(listener, source)| Some((listener, source?)))
@@ -76,9 +114,15 @@ pub fn sources(cluster: &NatsCluster) -> impl Iterator<Item = (&'static str, Cer
 /// Certificates that the servers of a cluster need, in a fixed order.
 #[must_use]
 pub fn tls(identity: &Identity, cluster: &NatsCluster) -> Vec<TlsFiles> {
-    let verifies_clients = cluster.spec.clients.tls.as_ref().is_some_and(|tls| tls.verify);
+    let spec = &cluster.spec;
     // Without verification the CA is not needed, and a Secret need not hold one.
-    let verifies = |name| name == ROUTES || (name == CLIENTS && verifies_clients);
+    let verifies = |name| match name {
+        ROUTES | GATEWAY => true,
+        CLIENTS => spec.clients.tls.as_ref().is_some_and(|tls| tls.verify),
+        LEAFNODES => spec.leafnode_listener().and_then(|it| it.tls.as_ref()).is_some_and(|tls| tls.verify),
+        MQTT => spec.mqtt.as_ref().and_then(|it| it.tls.as_ref()).is_some_and(|tls| tls.verify),
+        _ => false,
+    };
     sources(cluster).map(|(name, source)| listener(identity, name, source, verifies(name))).collect()
 }
 

@@ -14,7 +14,7 @@ use super::credentials::{
 use super::files::TlsFiles;
 use super::observe::Observed;
 use super::render::{self, Login, RouteLogin};
-use super::{auth, certificates, jwts, token_keys};
+use super::{auth, certificates, files, jwts, links, token_keys};
 use crate::context::Context;
 use crate::error::Error;
 use crate::nats::trust;
@@ -35,6 +35,8 @@ pub struct Material {
     pub token_keys: Option<String>,
     /// Login of routes.
     pub routes: Option<RouteLogin>,
+    /// The gateways and leafnode remotes.
+    pub links: links::render::Inputs,
     /// Where certificates lie.
     pub tls: Vec<TlsFiles>,
     /// Hash of the certificates and token keys.
@@ -84,11 +86,24 @@ pub async fn gather(
         auth,
         token_keys: keys.map(|keys| keys.text),
         routes: route_login(context, identity, cluster).await?,
+        links: link_inputs(context, cluster, observed).await?,
         tls: observed.certificates.iter().map(|(files, _)| files.clone()).collect(),
         certificates_hash,
         authority,
         store_keys: store_keys(context, identity, cluster).await?,
     })
+}
+
+async fn link_inputs(
+    context: &Context,
+    cluster: &NatsCluster,
+    observed: &Observed,
+) -> Result<links::render::Inputs, Error> {
+    let mut remotes = observed.remotes.clone();
+    let gateway_login = links::resolve::gateway_passwords(context, cluster, &mut remotes).await?;
+    let gateway = observed.certificates.iter().find(|(files, _)| files.listener == files::GATEWAY);
+    let gateway_ca = gateway.and_then(|(files, secret)| text(secret.as_ref()?, files.ca_key.as_ref()?));
+    Ok(links::render::Inputs { remotes, gateway_login, gateway_ca: gateway_ca.unwrap_or_default() })
 }
 
 fn check_operator_certificate(cluster: &NatsCluster, observed: &Observed) -> Result<(), Error> {

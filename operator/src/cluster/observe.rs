@@ -4,6 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::monitor::MetaClusterInfo;
 use crd::{NatsCluster, annotation};
 use futures::future::join_all;
 use k8s_openapi::api::apps::v1::StatefulSet;
@@ -16,6 +17,7 @@ use rustls::pki_types::ServerName;
 use super::facts::Server;
 use super::files::{self, TlsFiles};
 use super::jwts;
+use super::links::remote::Remotes;
 use super::raft::health::Health;
 use super::storage::Claim;
 use crate::error::Error;
@@ -23,7 +25,7 @@ use crate::metrics::Metrics;
 use crate::nats::client::Target;
 use crate::nats::link::{Tls, When};
 use crate::nats::login::Login;
-use crate::nats::{system, trust};
+use crate::nats::{links, system, trust};
 use crate::objects::identity::Identity;
 use crate::objects::secrets::{CONFIG_KEY, KNOWN_KEY, text};
 use crate::objects::storage::VOLUME;
@@ -73,6 +75,10 @@ pub struct Observed {
     pub token_keys: Option<String>,
     /// Raft health, once the servers of a replicated JetStream cluster have been queried.
     pub raft: Option<Health>,
+    /// The resolved gateways and leafnode remotes. Only the cluster's reconcile looks them up.
+    pub remotes: Remotes,
+    /// The view of a meta leader that runs in a linked cluster.
+    pub foreign_leader: Option<MetaClusterInfo>,
     /// Why a missing pod cannot be created. Only the cluster's reconcile looks it up.
     pub rejection: Option<String>,
 }
@@ -178,7 +184,6 @@ pub async fn objects(client: &Client, identity: &Identity, cluster: &NatsCluster
             && claims.iter().any(|claim| claim.ordinal() == Some(server.ordinal) && claim.deleting);
     }
     Ok(Observed {
-        rejection: None,
         servers,
         stateful_set,
         config,
@@ -191,7 +196,7 @@ pub async fn objects(client: &Client, identity: &Identity, cluster: &NatsCluster
         operator_certificate,
         jwts,
         token_keys,
-        raft: None,
+        ..Observed::default()
     })
 }
 
@@ -340,4 +345,31 @@ pub async fn ask(servers: &mut [Server], wanted: i32, access: &Access, metrics: 
         }
     });
     join_all(requests.collect::<Vec<_>>()).await;
+}
+
+/// Asks the servers that answered [`ask`] about their links, and a meta leader in another cluster for its view.
+pub async fn ask_links(observed: &mut Observed, access: &Access) {
+    let wanted = (!observed.remotes.gateways.is_empty(), !observed.remotes.leafnodes.is_empty());
+    let answering =
+        observed.servers.iter_mut().filter(|server| server.report.is_some() && wanted != (false, false));
+    let requests = answering.map(|server| async move {
+        let Some(target) = access.target(server) else { return };
+        match links::connections(&target, wanted.0, wanted.1).await {
+            Ok(connections) => server.links = Some(connections),
+            Err(error) => tracing::debug!(pod = server.pod, %error, "server did not list its links"),
+        }
+    });
+    join_all(requests.collect::<Vec<_>>()).await;
+
+    let is_foreign =
+        |name: &str| !name.is_empty() && observed.servers.iter().all(|server| server.name != name);
+    let follower = observed.servers.iter().find_map(|server| {
+        let leader = &server.meta().filter(|meta| is_foreign(&meta.leader))?.leader;
+        Some((access.target(server)?, leader.clone()))
+    });
+    let Some((target, leader)) = follower else { return };
+    match system::meta_view(&target, &leader).await {
+        Ok(view) => observed.foreign_leader = view.filter(|view| view.leader == leader),
+        Err(error) => tracing::debug!(leader, %error, "the meta leader did not answer"),
+    }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crd::nats_cluster::validate::{self, SpecError};
-use crd::{NatsCluster, annotation};
+use crd::{NatsCluster, NatsClusterStatus, annotation};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
@@ -21,7 +21,7 @@ use super::render::{self, Rendered};
 use super::rollout::plan::{self, Rollout, Step};
 use super::scale::{self, Scale};
 use super::tenancy::{self, plan::Plan};
-use super::{ca, network, rejection};
+use super::{ca, links, network, rejection};
 use super::{config_check, deletion, jetstream, reload, replication, status, storage, zones};
 use super::{facts, files, limits};
 use crate::context::Context;
@@ -40,6 +40,8 @@ const BUSY: Duration = Duration::from_secs(2);
 const ROTATION_STEP: Duration = Duration::from_millis(500);
 /// Interval at which a blocked scale-down checks whether the streams fit now.
 const BLOCKED: Duration = Duration::from_secs(10);
+/// Interval at which a link that is down is checked. No watch reports that a server has connected.
+const LINK_DOWN: Duration = Duration::from_secs(5);
 
 /// Entry from the controller.
 ///
@@ -94,6 +96,7 @@ async fn run(cached: &NatsCluster, context: &Context) -> Result<Action, Error> {
     let mut observed = Box::pin(observe::objects(&context.client, &identity, cluster)).await?;
     observed.rejection =
         rejection::cause(&context.client, observed.stateful_set.as_ref(), &observed.servers).await;
+    observed.remotes = Box::pin(links::resolve::remotes(context, cluster)).await?;
     ask(&pass, &mut observed).await;
     observed.raft = replication::assess(&pass, &observed);
     let mut outcome = Outcome::default();
@@ -113,7 +116,7 @@ async fn run(cached: &NatsCluster, context: &Context) -> Result<Action, Error> {
         }
     }
     Box::pin(tenancy::report::publish(&pass, &observed, tenants, &mut outcome)).await?;
-    report(&pass, &observed, outcome).await
+    Box::pin(report(&pass, &observed, outcome)).await
 }
 
 /// Asks the servers about themselves. Without a usable certificate none can be asked; why stands in the status then.
@@ -121,7 +124,10 @@ async fn ask(pass: &Pass<'_>, observed: &mut Observed) {
     match Access::new(pass.identity, pass.cluster, observed) {
         Ok(Some(access)) => {
             observe::ask(&mut observed.servers, pass.cluster.spec.replicas, &access, &pass.context.metrics)
-                .await
+                .await;
+            if pass.cluster.spec.is_linked() {
+                observe::ask_links(observed, &access).await;
+            }
         }
         Ok(None) => {}
         Err(error) => tracing::warn!(cluster = pass.identity.name, %error, "cannot query the servers"),
@@ -142,6 +148,7 @@ async fn advance(
         material::gather(pass.context, pass.identity, pass.cluster, observed, pass.now).await?;
     let plan = tenancy::prepare(pass, observed, &material.seeds).await?;
     material.auth.accounts = plan.blocks();
+    check_leafnodes(pass, observed, &mut material);
     let (mut size, mut change) = replication::plan(pass, observed);
     // A founding server must not wait for routes to pods that will only be created once it has founded.
     let planned = if change == Some(Change::Bootstrap) { size } else { spec.replicas.max(size) };
@@ -149,7 +156,10 @@ async fn advance(
     outcome.config = Some(wanted.clone());
     // A new pod on the first server's node could mount the kubelet's cached, unpinned configuration.
     let is_pinned = observed.servers.iter().any(|server| server.runs(&wanted.hash));
-    if observed.raft.as_ref().is_some_and(|health| health.meta.size <= 1)
+    if observed
+        .raft
+        .as_ref()
+        .is_some_and(|health| health.meta.size <= 1 || health.is_shared && health.span <= 1)
         && observed.size() == 1
         && size > 1
         && !is_pinned
@@ -185,6 +195,20 @@ async fn advance(
     ca::advance(pass, observed, &wanted.hash).await
 }
 
+/// Keeps the leafnode remotes of unknown accounts out of the configuration, and records that for the status.
+fn check_leafnodes(pass: &Pass<'_>, observed: &mut Observed, material: &mut Material) {
+    let auth = &pass.cluster.spec.auth;
+    observed.remotes.check_leafnodes(|name| match auth.jwt {
+        Some(_) => name.starts_with('A') && nkeys::KeyPair::from_public_key(name).is_ok(),
+        None => {
+            name == auth.system_account
+                || auth.accounts.iter().any(|account| account.name == name)
+                || material.auth.accounts.contains_key(name)
+        }
+    });
+    material.links.remotes.leafnodes.clone_from(&observed.remotes.leafnodes);
+}
+
 /// Renders the configuration and finds out whether the change to it needs new processes.
 fn configuration(
     pass: &Pass<'_>,
@@ -203,12 +227,14 @@ fn configuration(
         routes: material.routes.as_ref(),
         tls: &material.tls,
         certificates_hash: &material.certificates_hash,
+        links: &material.links,
     };
     let rendered = render::render(pass.identity, pass.cluster, &inputs)?;
     let options = config_check::load(&rendered.text)?;
     let mut layout = files::layout(&material.tls);
     layout.extend(pass.cluster.zone_tag().map(|_| files::SERVER_CONFIG));
     layout.extend(material.token_keys.as_ref().map(|_| files::TOKEN_KEYS));
+    layout.extend(pass.cluster.spec.is_linked().then_some("links"));
     let (restart_fields, base) = match &observed.config {
         // Stored next to the text it belongs to, so that a pass that dies in between loses nothing.
         Some(stored) => {
@@ -290,6 +316,9 @@ async fn apply(
     // Outdated pods still mount the keys after ServiceAccount login is turned off.
     if let Some(keys) = material.token_keys.as_ref().or(observed.token_keys.as_ref()) {
         config.data.get_or_insert_default().extend(secrets::data([(files::TOKEN_KEYS, keys)]));
+    }
+    for (name, text) in &rendered.files {
+        config.data.get_or_insert_default().extend(secrets::data([(name, text)]));
     }
     writer.apply(namespace, &config).await?;
     writer.apply(namespace, &services::headless(identity, cluster)).await?;
@@ -482,8 +511,17 @@ async fn report(pass: &Pass<'_>, observed: &Observed, outcome: Outcome) -> Resul
             events::publish(pass.context, pass.cluster, &event).await;
         }
     }
-    let idle = outcome.wake_at.map_or(IDLE, |at| {
-        Duration::try_from(at.duration_since(pass.now)).unwrap_or_default().clamp(ROTATION_STEP, IDLE)
+    for event in links::state::transitions(&old.links, &status.links) {
+        events::publish(pass.context, pass.cluster, &event).await;
+    }
+    next_action(pass, outcome, &status)
+}
+
+fn next_action(pass: &Pass<'_>, outcome: Outcome, status: &NatsClusterStatus) -> Result<Action, Error> {
+    let links = crd::conditions::find(&status.conditions, links::state::CONDITION);
+    let longest = if links.is_some_and(|it| it.status == "False") { LINK_DOWN } else { IDLE };
+    let idle = outcome.wake_at.map_or(longest, |at| {
+        Duration::try_from(at.duration_since(pass.now)).unwrap_or_default().clamp(ROTATION_STEP, longest)
     });
     match outcome.error {
         Some(error) if error.stalled_reason().is_none() => Err(error),
@@ -499,7 +537,7 @@ async fn report(pass: &Pass<'_>, observed: &Observed, outcome: Outcome) -> Resul
             Ok(Action::requeue(BLOCKED))
         }
         None if outcome.membership.is_some() => Ok(Action::requeue(BUSY)),
-        None if status::is_settled(&status) => Ok(Action::requeue(idle)),
+        None if status::is_settled(status) => Ok(Action::requeue(idle)),
         None => Ok(Action::requeue(BUSY)),
     }
 }

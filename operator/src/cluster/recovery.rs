@@ -65,6 +65,9 @@ fn bound<'a>(server: &'a Server, claim: &'a Claim, health: &Health) -> Option<Re
     }
     // A deleted PVC keeps its data until the pod is gone, so unreplicated streams can still be saved.
     if claim.phase != "Lost" && health.meta.members.contains(&server.name) {
+        if let Some(obstacle) = health.wipe_obstacle() {
+            return wait(obstacle);
+        }
         let Some(groups) = server.jetstream().and_then(|jetstream| jetstream.groups.as_ref()) else {
             return wait(format!("pod {} to list its streams, or to be deleted,", server.pod));
         };

@@ -6,11 +6,10 @@ use config::lang::{self, Value};
 use crd::NatsCluster;
 use crd::common::Size;
 use crd::nats_cluster::validate::bytes;
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
-use super::entries::duration;
-use super::files::{CLIENTS, ROUTES, SERVER_CONFIG, TlsFiles, WEBSOCKET};
-use super::{additional, auth, jetstream};
+use super::entries::{duration, percent_encode};
+use super::files::{CLIENTS, ROUTES, SERVER_CONFIG, TlsFiles, WEBSOCKET, find};
+use super::{additional, auth, jetstream, links, mqtt};
 use crate::error::Error;
 use crate::nats::system::HASH_KEY;
 use crate::objects::identity::Identity;
@@ -56,6 +55,8 @@ pub struct Inputs<'a> {
     pub certificates_hash: &'a str,
     /// What streams may use, and under which key they are stored; `None` without JetStream.
     pub jetstream: Option<&'a jetstream::Inputs>,
+    /// The gateways and leafnode remotes.
+    pub links: &'a links::render::Inputs,
 }
 
 /// A configuration and its hash.
@@ -63,6 +64,8 @@ pub struct Inputs<'a> {
 pub struct Rendered {
     /// Text of `nats.conf`.
     pub text: String,
+    /// The other files of the configuration Secret that the text names.
+    pub files: links::render::Files,
     /// Hash of everything a server reads.
     pub hash: String,
 }
@@ -82,22 +85,28 @@ pub fn render(identity: &Identity, cluster: &NatsCluster, inputs: &Inputs<'_>) -
     let logins = auth::Inputs {
         operator: (&inputs.operator.user, &inputs.operator.hash),
         passwords: inputs.passwords,
-        is_replicated: inputs.jetstream.is_some() && inputs.servers > 1,
+        is_replicated: inputs.jetstream.is_some() && (inputs.servers > 1 || cluster.spec.is_linked()),
         sources: inputs.auth,
     };
     auth::render(&mut root, cluster, &logins)?;
     websocket(&mut root, cluster, inputs)?;
+    if let Some(block) = mqtt::block(cluster, inputs.tls)? {
+        root.insert("mqtt", block);
+    }
+    let files = links::render::blocks(&mut root, cluster, inputs.tls, inputs.links);
     lame_duck(&mut root, cluster)?;
     if let Some(extra) = &cluster.spec.additional_config {
         additional::merge(&mut root, extra, cluster.spec.allow_overrides)?;
     }
-    let hash = hash(&[&lang::render(&root), inputs.certificates_hash]);
+    let unmarked = lang::render(&root);
+    let parts = [&unmarked, inputs.certificates_hash].into_iter().chain(files.values().map(String::as_str));
+    let hash = hash(&parts.collect::<Vec<_>>());
     mark(&mut root, &hash);
     let mut text = lang::render(&root);
     if cluster.zone_tag().is_some() {
         text.push_str(&format!("include {SERVER_CONFIG}\n"));
     }
-    Ok(Rendered { text, hash })
+    Ok(Rendered { text, files, hash })
 }
 
 /// Hash of some texts, in order.
@@ -125,10 +134,7 @@ fn listeners(root: &mut Value, cluster: &NatsCluster, inputs: &Inputs<'_>) -> Re
     let (Some(settings), Some(files)) = (&clients.tls, find(inputs.tls, CLIENTS)) else {
         return Ok(());
     };
-    let mut tls = certificate(files);
-    if settings.verify {
-        tls.insert("verify", true);
-    }
+    let mut tls = files.listener_block();
     if let Some(timeout) = &settings.timeout {
         tls.insert("timeout", duration("clients.tls.timeout", timeout)?);
     }
@@ -143,7 +149,7 @@ fn websocket(root: &mut Value, cluster: &NatsCluster, inputs: &Inputs<'_>) -> Re
     let Some(settings) = &cluster.spec.websocket else { return Ok(()) };
     let mut block = Value::from([("port", settings.port)]);
     match find(inputs.tls, WEBSOCKET) {
-        Some(files) => block.insert("tls", certificate(files)),
+        Some(files) => block.insert("tls", files.block()),
         None => block.insert("no_tls", true),
     };
     for (name, is_set) in [("same_origin", settings.same_origin), ("compression", settings.compression)] {
@@ -168,20 +174,6 @@ fn websocket(root: &mut Value, cluster: &NatsCluster, inputs: &Inputs<'_>) -> Re
     }
     root.insert("websocket", block);
     Ok(())
-}
-
-fn find<'a>(tls: &'a [TlsFiles], listener: &str) -> Option<&'a TlsFiles> {
-    tls.iter().find(|files| files.listener == listener)
-}
-
-fn certificate(files: &TlsFiles) -> Value {
-    let mut tls = Value::map();
-    tls.insert("cert_file", files.path("tls.crt"));
-    tls.insert("key_file", files.path("tls.key"));
-    if files.ca_key.is_some() {
-        tls.insert("ca_file", files.path("ca.crt"));
-    }
-    tls
 }
 
 fn limits(root: &mut Value, cluster: &NatsCluster) -> Result<(), Error> {
@@ -269,17 +261,9 @@ fn routes(identity: &Identity, cluster: &NatsCluster, inputs: &Inputs<'_>) -> Re
         );
     }
     if let Some(files) = find(inputs.tls, ROUTES) {
-        let mut tls = certificate(files);
-        tls.insert("verify", true);
-        block.insert("tls", tls);
+        block.insert("tls", files.listener_block());
     }
     Ok(block)
-}
-
-/// Escapes everything but the unreserved characters of RFC 3986.
-fn percent_encode(text: &str) -> String {
-    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
-    utf8_percent_encode(text, ESCAPED).to_string()
 }
 
 #[cfg(test)]

@@ -23,7 +23,8 @@ pub fn assess(pass: &Pass<'_>, observed: &Observed) -> Option<Health> {
     let prefix = format!("{}{}-", cluster.spec.server_name_prefix, pass.identity.name);
     let recorded = cluster.status.as_ref().and_then(|status| status.meta_group.clone()).unwrap_or_default();
     let replicas = observed.size();
-    let has_peers = observed.servers.iter().filter_map(Server::meta).any(|meta| meta.cluster_size > 1);
+    let has_peers = observed.servers.iter().filter_map(Server::meta).any(|meta| meta.cluster_size > 1)
+        || (cluster.spec.is_linked() && recorded.size > 1);
     if !has_peers && cluster.spec.replicas.max(replicas).max(health::span(&prefix, &recorded.members)) <= 1 {
         return None;
     }
@@ -37,6 +38,8 @@ pub fn assess(pass: &Pass<'_>, observed: &Observed) -> Option<Health> {
         servers,
         recorded: &recorded,
         may_reset,
+        is_linked: cluster.spec.is_linked(),
+        foreign_leader: observed.foreign_leader.as_ref(),
         now: pass.now,
     }))
 }
@@ -73,8 +76,12 @@ pub async fn change_membership(
         Some(Change::Remove(server)) => (system::REMOVE, json!({ "peer": server })),
         _ => return Ok(()),
     };
-    let leader = observed.raft.as_ref().and_then(|health| health.meta.leader.as_deref());
-    let Some(target) = leader.and_then(|leader| target(pass, observed, leader)) else { return Ok(()) };
+    // Any server forwards the request to a leader in another cluster.
+    let target = observed.raft.as_ref().and_then(|health| {
+        let others = health.survivors.iter().filter(|_| health.is_shared);
+        health.meta.leader.iter().chain(others).find_map(|name| target(pass, observed, name))
+    });
+    let Some(target) = target else { return Ok(()) };
     pass.context.writer.checkpoint()?;
     if let Err(error) = system::administer(&target, subject, &request).await {
         tracing::warn!(cluster = pass.identity.name, subject, %error, "membership request failed");

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crd::NatsClusterStatus;
 use crd::conditions::{self, Finding, Status};
+use crd::nats_account::Key;
 use crd::nats_cluster::status as report;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
@@ -13,9 +14,10 @@ use super::pass::{Outcome, Pass};
 use super::raft::membership::Change;
 use super::rollout::plan::Step;
 use super::storage::Claim;
-use super::{ca, tls, verdict};
+use super::{ca, files, links, tls, verdict};
 use crate::nats::system::JetStreamReport;
 use crate::objects::secrets::text;
+use crate::objects::services;
 
 /// Servers reported at most: twice the largest cluster, for one that shrinks.
 const SERVERS_MAX: usize = 70;
@@ -38,7 +40,11 @@ pub fn build(
     let old = pass.cluster.status.clone().unwrap_or_default();
     let generation = pass.cluster.metadata.generation.unwrap_or_default();
     let certificates = certificates(observed);
-    let findings = verdict::findings(pass, observed, outcome, &certificates);
+    let mut findings = verdict::findings(pass, observed, outcome, &certificates);
+    let (links, connected) = links::state::assess(&observed.remotes, &observed.servers);
+    if !observed.remotes.is_empty() || conditions::find(&old.conditions, connected.type_).is_some() {
+        findings.push(connected);
+    }
     let mut conditions = old.conditions.clone();
     let now = Time(pass.now);
     let transitions = conditions::merge(&mut conditions, &findings, generation, &now);
@@ -69,6 +75,7 @@ pub fn build(
         accounts: outcome.accounts.clone().unwrap_or_else(|| old.accounts.clone()),
         last_handled_reconcile_at: pass.cluster.annotation(crd::annotation::RECONCILE_AT).map(str::to_owned),
         conditions,
+        links,
         servers,
     };
     (status, transitions)
@@ -168,7 +175,15 @@ fn endpoints(pass: &Pass<'_>, observed: &Observed) -> report::Endpoints {
         .chain(servers)
         .map(|host| url(scheme, &host, spec.clients.port))
         .collect();
+    let listener = |name: &str, (plain, encrypted): (&str, &str)| {
+        let port = services::dedicated(pass.cluster).find(|it| it.name == name)?.port;
+        let scheme = if files::sources(pass.cluster).any(|(it, _)| it == name) { encrypted } else { plain };
+        Some(url(scheme, &services::listener_host(&Key::of(pass.cluster), name), port))
+    };
     report::Endpoints {
+        gateway: listener(files::GATEWAY, ("nats", "tls")),
+        leafnodes: listener(files::LEAFNODES, ("nats-leaf", "tls")),
+        mqtt: listener(files::MQTT, ("mqtt", "mqtts")),
         client: pass.cluster.client_url(),
         websocket: spec.websocket.as_ref().map(|websocket| {
             let scheme = if websocket.tls.is_some() { "wss" } else { "ws" };

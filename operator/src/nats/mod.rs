@@ -4,6 +4,7 @@ pub mod address;
 pub mod client;
 pub mod document;
 pub mod link;
+pub mod links;
 pub mod login;
 pub mod session;
 pub mod system;

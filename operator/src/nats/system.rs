@@ -169,6 +169,18 @@ async fn streams<T>(
         .collect())
 }
 
+/// The view of the meta group of the server `name`, which may be in another cluster than `target`.
+///
+/// # Errors
+/// If that server does not answer.
+pub async fn meta_view(target: &Target, name: &str) -> Result<Option<MetaClusterInfo>, Error> {
+    let mut connection = Connection::open(target, INBOX_PREFIX).await?;
+    let filter = serde_json::json!({ "server_name": name, "exact_match": true });
+    let reply = connection.request("$SYS.REQ.SERVER.PING.JSZ", filter.to_string().as_bytes()).await?;
+    let answer: ServerApiResponse<Jsz> = document::parse(&reply)?;
+    Ok(answer.data.document().and_then(|jsz| jsz.meta))
+}
+
 /// Sends a JetStream cluster administration request.
 ///
 /// # Errors
@@ -360,7 +372,7 @@ async fn page(connection: &mut Connection, options: &ConnzOptions) -> Result<Con
     answer.data.document().ok_or_else(|| Error::Protocol("CONNZ without data".to_owned()))
 }
 
-async fn ask<T: Default + DeserializeOwned>(
+pub(super) async fn ask<T: Default + DeserializeOwned>(
     connection: &mut Connection,
     what: &str,
 ) -> Result<ServerApiResponse<T>, Error> {

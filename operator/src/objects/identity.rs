@@ -113,9 +113,15 @@ impl Identity {
     /// Labels that select the pods. They are immutable in a StatefulSet and never change.
     #[must_use]
     pub fn selector(&self) -> Labels {
+        Self::selector_of(&self.name)
+    }
+
+    /// The labels that select the pods of the cluster `name`.
+    #[must_use]
+    pub fn selector_of(name: &str) -> Labels {
         [
             ("app.kubernetes.io/name", "nats"),
-            ("app.kubernetes.io/instance", self.name.as_str()),
+            ("app.kubernetes.io/instance", name),
             ("app.kubernetes.io/component", "server"),
         ]
         .map(|(key, value)| (key.to_owned(), value.to_owned()))

@@ -3,7 +3,7 @@
 //! Ports are named, so the policy fits old and new pods while a rollout changes a port number.
 
 use crd::NatsCluster;
-use crd::jetstream::account::From;
+use crd::jetstream::account::{AllowedNamespaces, From};
 use crd::nats_cluster::listeners::ServiceType;
 use k8s_openapi::api::networking::v1::{
     NetworkPolicy, NetworkPolicyIngressRule, NetworkPolicyPeer, NetworkPolicyPort, NetworkPolicySpec,
@@ -13,6 +13,7 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use super::identity::{Identity, Labels};
 use super::services::{CLIENT_PORT, CLUSTER_PORT, MONITOR_PORT, WEBSOCKET_PORT};
+use crate::cluster::files::{GATEWAY, LEAFNODES, MQTT};
 
 /// The NetworkPolicy, if the spec asks for one.
 #[must_use]
@@ -35,13 +36,15 @@ pub fn build(identity: &Identity, cluster: &NatsCluster, operator_namespace: &st
         ),
         (vec![MONITOR_PORT], Some(settings.monitoring_from.clone())),
     ];
+    let rules =
+        rules.into_iter().chain(listener_rules(identity, cluster).map(|(name, from)| (vec![name], from)));
     let port = |name: &str| NetworkPolicyPort {
         port: Some(IntOrString::String(name.to_owned())),
         protocol: Some("TCP".to_owned()),
         end_port: None,
     };
     // To Kubernetes, a rule with an empty list of peers admits everyone.
-    let ingress = rules.into_iter().filter(|(_, from)| from.as_ref().is_none_or(|peers| !peers.is_empty()));
+    let ingress = rules.filter(|(_, from)| from.as_ref().is_none_or(|peers| !peers.is_empty()));
     let ingress = ingress.map(|(ports, from)| NetworkPolicyIngressRule {
         from,
         ports: Some(ports.into_iter().map(port).collect()),
@@ -57,12 +60,44 @@ pub fn build(identity: &Identity, cluster: &NatsCluster, operator_namespace: &st
     })
 }
 
+/// The peers of each dedicated listener; `None` admits every address.
+fn listener_rules(
+    identity: &Identity,
+    cluster: &NatsCluster,
+) -> impl Iterator<Item = (&'static str, Option<Vec<NetworkPolicyPeer>>)> {
+    let spec = &cluster.spec;
+    let gateway = spec.gateway.as_ref().map(|gateway| {
+        let keys = cluster.gateway_remotes().filter_map(|it| Some(it.cluster_ref.as_ref()?.resolve(cluster)));
+        let pods = keys.map(|key| NetworkPolicyPeer {
+            pod_selector: Some(matching(Identity::selector_of(&key.name))),
+            ..namespace(&key.namespace)
+        });
+        (GATEWAY, Some(pods.chain(gateway.allow_from.clone()).collect()))
+    });
+    let default = |type_, grant| (type_ == ServiceType::ClusterIP).then(|| granted(identity, grant));
+    let leafnodes = spec.leafnode_listener().map(|it| {
+        (
+            LEAFNODES,
+            it.allow_from.clone().or_else(|| default(it.service.type_, it.allowed_namespaces.as_ref())),
+        )
+    });
+    let mqtt = spec.mqtt.as_ref().map(|it| {
+        (MQTT, it.allow_from.clone().or_else(|| default(it.service.type_, spec.allowed_namespaces.as_ref())))
+    });
+    [gateway, leafnodes, mqtt].into_iter().flatten()
+}
+
 /// The namespaces that may use the cluster; `None`, which admits every address, if it is exposed.
 fn default_clients(identity: &Identity, cluster: &NatsCluster) -> Option<Vec<NetworkPolicyPeer>> {
     if cluster.spec.external_access.is_some() || cluster.spec.service.type_ != ServiceType::ClusterIP {
         return None;
     }
-    let grant = cluster.spec.allowed_namespaces.clone().unwrap_or_default();
+    Some(granted(identity, cluster.spec.allowed_namespaces.as_ref()))
+}
+
+/// The cluster's namespace and those of a grant.
+fn granted(identity: &Identity, grant: Option<&AllowedNamespaces>) -> Vec<NetworkPolicyPeer> {
+    let grant = grant.cloned().unwrap_or_default();
     let selector = match grant.from {
         From::Same => None,
         From::All => Some(LabelSelector::default()),
@@ -71,7 +106,7 @@ fn default_clients(identity: &Identity, cluster: &NatsCluster) -> Option<Vec<Net
     let selected = selector
         .map(|selector| NetworkPolicyPeer { namespace_selector: Some(selector), ..Default::default() });
     let names = [&identity.namespace].into_iter().chain(&grant.names);
-    Some(names.map(|name| namespace(name)).chain(selected).collect())
+    names.map(|name| namespace(name)).chain(selected).collect()
 }
 
 fn namespace(name: &str) -> NetworkPolicyPeer {

@@ -11,7 +11,7 @@ use super::identity::Identity;
 /// Key of the configuration inside its Secret, and name of the file in the pod.
 pub const CONFIG_KEY: &str = "nats.conf";
 
-/// Key of the certificates that servers of the cluster may show to the operator. Not mounted into pods.
+/// Key of the certificates that servers of the cluster may show to the operator.
 pub const KNOWN_KEY: &str = "known.crt";
 
 /// The configuration of the servers with the two hashes that drive reload and restart, and the certificates by which

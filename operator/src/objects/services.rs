@@ -1,11 +1,13 @@
 //! The Services and the service account of a cluster.
 
 use crd::NatsCluster;
-use crd::nats_cluster::listeners::{ServiceType, TrafficPolicy};
+use crd::nats_account::Key;
+use crd::nats_cluster::listeners::{self, ServiceType, TrafficPolicy};
 use k8s_openapi::api::core::v1::{Service, ServiceAccount, ServicePort, ServiceSpec};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use super::identity::Identity;
+use crate::cluster::files::{GATEWAY, LEAFNODES, MQTT};
 
 /// Names of the ports, in pods and in Services.
 pub const CLIENT_PORT: &str = "client";
@@ -17,6 +19,44 @@ pub const MONITOR_PORT: &str = "monitor";
 pub const WEBSOCKET_PORT: &str = "websocket";
 /// Label on the per-server Services of external access.
 pub const EXTERNAL_LABEL: &str = "myelin.dev/external";
+
+/// Label on the Service of a gateway, leafnode or MQTT listener: the listener's name.
+pub const LISTENER_LABEL: &str = "myelin.dev/listener";
+
+/// A listener with a Service of its own, so that exposing the client port does not expose it too.
+pub struct Dedicated<'a> {
+    /// The name of the listener and of its port.
+    pub name: &'static str,
+    /// Its port.
+    pub port: i32,
+    /// The settings of its Service.
+    pub service: &'a listeners::Service,
+    /// The address that the spec advertises for it.
+    pub advertise: Option<&'a str>,
+}
+
+/// The enabled gateway, leafnode and MQTT listeners.
+pub fn dedicated(cluster: &NatsCluster) -> impl Iterator<Item = Dedicated<'_>> {
+    let spec = &cluster.spec;
+    let gateway = spec.gateway.as_ref().map(|it| (GATEWAY, it.port, &it.service, it.advertise.as_deref()));
+    let leafnodes =
+        spec.leafnode_listener().map(|it| (LEAFNODES, it.port, &it.service, it.advertise.as_deref()));
+    let mqtt = spec.mqtt.as_ref().map(|it| (MQTT, it.port, &it.service, None));
+    let enabled = [gateway, leafnodes, mqtt].into_iter().flatten();
+    enabled.map(|(name, port, service, advertise)| Dedicated { name, port, service, advertise })
+}
+
+/// The name of a dedicated listener's Service.
+#[must_use]
+pub fn listener_service(cluster: &str, listener: &str) -> String {
+    format!("{cluster}-{listener}")
+}
+
+/// The host name of that Service.
+#[must_use]
+pub fn listener_host(cluster: &Key, listener: &str) -> String {
+    format!("{}.{}.svc", listener_service(&cluster.name, listener), cluster.namespace)
+}
 
 fn port(name: &str, number: i32, protocol: &str) -> ServicePort {
     ServicePort {
@@ -47,6 +87,7 @@ pub fn headless(identity: &Identity, cluster: &NatsCluster) -> Service {
                 ]
                 .into_iter()
                 .chain(websocket_port(cluster))
+                .chain(dedicated(cluster).map(|it| port(it.name, it.port, "tcp")))
                 .collect(),
             ),
             ..ServiceSpec::default()
@@ -58,8 +99,31 @@ pub fn headless(identity: &Identity, cluster: &NatsCluster) -> Service {
 /// What clients connect to: ready pods only.
 #[must_use]
 pub fn client(identity: &Identity, cluster: &NatsCluster) -> Service {
-    let settings = &cluster.spec.service;
-    let mut metadata = identity.owned(identity.name.clone());
+    let client = port(CLIENT_PORT, cluster.spec.clients.port, client_protocol(cluster));
+    let ports = [client].into_iter().chain(websocket_port(cluster)).collect();
+    balanced(identity, identity.name.clone(), &cluster.spec.service, ports)
+}
+
+/// The Service of each dedicated listener.
+#[must_use]
+pub fn listeners(identity: &Identity, cluster: &NatsCluster) -> Vec<Service> {
+    let service = |it: Dedicated<'_>| {
+        let name = listener_service(&identity.name, it.name);
+        let mut service = balanced(identity, name, it.service, vec![port(it.name, it.port, "tcp")]);
+        service.metadata.labels.get_or_insert_default().insert(LISTENER_LABEL.to_owned(), it.name.to_owned());
+        service
+    };
+    dedicated(cluster).map(service).collect()
+}
+
+/// A Service in front of all ready pods.
+fn balanced(
+    identity: &Identity,
+    name: String,
+    settings: &listeners::Service,
+    ports: Vec<ServicePort>,
+) -> Service {
+    let mut metadata = identity.owned(name);
     if let Some(labels) = &mut metadata.labels {
         for (key, value) in &settings.labels {
             labels.entry(key.clone()).or_insert_with(|| value.clone());
@@ -73,7 +137,6 @@ pub fn client(identity: &Identity, cluster: &NatsCluster) -> Service {
         ServiceType::NodePort => "NodePort",
         ServiceType::LoadBalancer => "LoadBalancer",
     };
-    let client = port(CLIENT_PORT, cluster.spec.clients.port, client_protocol(cluster));
     Service {
         metadata,
         spec: Some(ServiceSpec {
@@ -81,7 +144,7 @@ pub fn client(identity: &Identity, cluster: &NatsCluster) -> Service {
             selector: Some(identity.selector()),
             load_balancer_class: settings.load_balancer_class.clone(),
             external_traffic_policy: settings.external_traffic_policy.map(traffic_policy),
-            ports: Some([client].into_iter().chain(websocket_port(cluster)).collect()),
+            ports: Some(ports),
             ..ServiceSpec::default()
         }),
         ..Service::default()

@@ -22,7 +22,7 @@ use kube::api::ObjectMeta;
 
 use super::identity::Identity;
 use super::secrets::CONFIG_KEY;
-use super::services::{CLIENT_PORT, CLUSTER_PORT, MONITOR_PORT, WEBSOCKET_PORT, service_account_name};
+use super::services::{self, CLIENT_PORT, CLUSTER_PORT, MONITOR_PORT, WEBSOCKET_PORT, service_account_name};
 use super::storage;
 use crate::cluster::files::{self, TlsFiles};
 
@@ -202,6 +202,7 @@ fn ports(cluster: &NatsCluster) -> Vec<ContainerPort> {
     [(CLIENT_PORT, spec.clients.port), (CLUSTER_PORT, spec.routes.port), (MONITOR_PORT, spec.monitoring.port)]
         .into_iter()
         .chain(spec.websocket.as_ref().map(|websocket| (WEBSOCKET_PORT, websocket.port)))
+        .chain(services::dedicated(cluster).map(|it| (it.name, it.port)))
         .map(|(name, container_port)| ContainerPort {
             name: Some(name.to_owned()),
             container_port,
@@ -260,6 +261,10 @@ fn volumes(identity: &Identity, cluster: &NatsCluster, tls: &[TlsFiles]) -> Vec<
     let keys = [CONFIG_KEY].into_iter().chain(cluster.token_audience().map(|_| files::TOKEN_KEYS));
     let mut sources =
         vec![secret(identity.config(), keys.map(|key| (key.to_owned(), key.to_owned())).collect())];
+    // The files of remotes come and go. Listing them would restart the pods at every change.
+    if let Some(config) = sources[0].secret.as_mut().filter(|_| cluster.spec.is_linked()) {
+        config.items = None;
+    }
     sources.extend(tls.iter().map(|listener| secret(listener.secret.clone(), listener.items())));
     sources.extend(cluster.zone_tag().map(|_| server_config()));
     let empty = |name: &str| Volume {

@@ -9,14 +9,16 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use ::crd::NatsCluster;
+use ::crd::nats_cluster::links::{GatewayRemote, LeafnodeRemote};
 use ::crd::nats_cluster::sizes::sizes;
 use k8s_openapi::jiff::Timestamp;
 use kube::Resource;
 use operator::cluster::credentials::{Seeds, manager_user};
+use operator::cluster::links::remote::{Credentials, Gateway, Hub, Leafnode, Remotes};
 use operator::cluster::render::{self, Inputs, Login, RouteLogin};
 use operator::cluster::tenancy::listing::Tenants;
 use operator::cluster::tenancy::plan;
-use operator::cluster::{auth, config_check, files, jetstream};
+use operator::cluster::{auth, config_check, files, jetstream, links};
 use operator::objects::identity::Identity;
 use operator::objects::{network_policy, policies, services, stateful_set};
 use serde::de::DeserializeOwned;
@@ -72,6 +74,39 @@ fn sample(name: &str) -> (Identity, NatsCluster) {
     (Identity::of(&cluster).unwrap(), cluster)
 }
 
+/// The remotes as if every reference had resolved.
+fn links(cluster: &NatsCluster) -> links::render::Inputs {
+    let password = || Credentials::Password("user".to_owned(), "p@ss".to_owned());
+    let gateway = |remote: &GatewayRemote| Gateway {
+        name: remote.name.clone(),
+        urls: if remote.urls.is_empty() {
+            vec!["tls://west-gateway.far.svc:7222".to_owned()]
+        } else {
+            remote.urls.clone()
+        },
+        credentials: remote.auth_secret_ref.as_ref().map(|_| password()),
+        ..Gateway::default()
+    };
+    let leafnode = |remote: &LeafnodeRemote| {
+        let file = remote.credentials_secret_ref.as_ref().map(|_| Credentials::File("creds".to_owned()));
+        let hub = Hub {
+            urls: remote.urls.clone(),
+            credentials: file.or_else(|| remote.auth_secret_ref.as_ref().map(|_| password())),
+            ca: remote.ca_secret_ref.as_ref().map(|_| "ca".to_owned()),
+            certificate: remote
+                .certificate_secret_name
+                .as_ref()
+                .map(|_| ("chain".to_owned(), "key".to_owned())),
+        };
+        Leafnode { spec: remote.clone(), hub: Ok(hub) }
+    };
+    let remotes = Remotes {
+        gateways: cluster.gateway_remotes().map(gateway).collect(),
+        leafnodes: cluster.spec.leafnode_remotes().iter().map(leafnode).collect(),
+    };
+    links::render::Inputs { remotes, gateway_login: Some(password()), gateway_ca: String::new() }
+}
+
 fn check(name: &str) {
     let (identity, cluster) = sample(name);
     let users = cluster.spec.auth.accounts.iter().flat_map(|account| &account.users);
@@ -110,6 +145,7 @@ fn check(name: &str) {
             tls: &tls,
             certificates_hash: "c",
             jetstream: jetstream.as_ref(),
+            links: &links(&cluster),
         },
     )
     .unwrap();
@@ -135,7 +171,10 @@ fn check_objects(name: &str, tls: &[files::TlsFiles]) {
     document(&mut text, &services::client(&identity, &cluster));
     document(&mut text, &services::service_account(&identity, &cluster));
     document(&mut text, &policies::disruption_budget(&identity, &cluster, true));
-    for service in services::external(&identity, &cluster, cluster.spec.replicas) {
+    for service in services::external(&identity, &cluster, cluster.spec.replicas)
+        .into_iter()
+        .chain(services::listeners(&identity, &cluster))
+    {
         document(&mut text, &service);
     }
     if let Some(policy) = network_policy::build(&identity, &cluster, "myelin-system") {
@@ -182,6 +221,11 @@ fn accounts_users_and_a_callout() {
 #[test]
 fn an_exposed_cluster_without_inline_accounts() {
     check("external");
+}
+
+#[test]
+fn gateways_leafnodes_and_mqtt() {
+    check("links");
 }
 
 #[test]

@@ -36,7 +36,7 @@ async fn log_in(world: &World, pod: &str, user: &str, password: &str) -> Result<
     Connection::open(&target, "_INBOX").await.map(|_| ())
 }
 
-async fn event_reasons(world: &World, cluster: &str) -> Vec<String> {
+pub(crate) async fn event_reasons(world: &World, cluster: &str) -> Vec<String> {
     let events = world.api::<Event>().list(&ListParams::default()).await.unwrap().items;
     let about = |event: &Event| event.regarding.as_ref().is_some_and(|r| r.name.as_deref() == Some(cluster));
     events.iter().filter(|event| about(event)).filter_map(|event| event.reason.clone()).collect()

@@ -23,6 +23,7 @@ mod golden;
 mod guides;
 mod jetstream;
 mod lifecycle;
+mod links;
 mod monitoring;
 mod production;
 mod readable;

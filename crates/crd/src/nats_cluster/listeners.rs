@@ -108,7 +108,7 @@ fn default_key_key() -> String {
     "tls.key".to_owned()
 }
 
-fn default_ca_key() -> String {
+pub(super) fn default_ca_key() -> String {
     "ca.crt".to_owned()
 }
 
@@ -210,7 +210,7 @@ pub struct RouteTls {
     pub disabled: bool,
 }
 
-/// Route credentials in a Secret.
+/// A user name and password in a Secret.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RouteAuthRef {

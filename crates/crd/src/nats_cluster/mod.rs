@@ -5,7 +5,9 @@
 
 pub mod auth;
 pub mod jetstream;
+pub mod links;
 pub mod listeners;
+pub mod mqtt;
 pub mod network;
 pub mod pod;
 pub mod sizes;
@@ -26,7 +28,9 @@ use crate::common::Resources;
 use crate::jetstream::account::AllowedNamespaces;
 use auth::Auth;
 use jetstream::{JetStream, Storage, ZoneTag};
+use links::{Gateway, GatewayRemote, LeafnodeListener, LeafnodeRemote, Leafnodes, ListenerTls};
 use listeners::{CaRotation, CertificateSource, Clients, Monitoring, Routes, Service};
+use mqtt::Mqtt;
 use network::{ExternalAccess, NetworkPolicy, WebSocket};
 use pod::{DeletionPolicy, Disruption, Image, LameDuck, Metadata, ServiceAccount, Update};
 pub use status::NatsClusterStatus;
@@ -82,6 +86,22 @@ pub const REPLICAS_MAX: i32 = 35;
         .message("no client could connect: add an account with a user to auth.accounts, set allowedNamespaces to use only NatsAccounts, or disable authentication with auth.mode None and auth.allowAnonymous true"),
     validation = Rule::new("!has(self.websocket) || !(self.websocket.port in [self.clients.port, self.routes.port, self.monitoring.port])")
         .message("give websocket.port a number that no other listener uses"),
+    validation = Rule::new("!has(self.gateway) || !(self.gateway.port in [self.clients.port, self.routes.port, self.monitoring.port, has(self.websocket) ? self.websocket.port : 0])")
+        .message("give gateway.port a number that no other listener uses"),
+    validation = Rule::new("!has(self.mqtt) || !(self.mqtt.port in [self.clients.port, self.routes.port, self.monitoring.port, has(self.websocket) ? self.websocket.port : 0, has(self.gateway) ? self.gateway.port : 0])")
+        .message("give mqtt.port a number that no other listener uses"),
+    validation = Rule::new("!has(self.leafnodes) || !has(self.leafnodes.listener) || !(self.leafnodes.listener.port in [self.clients.port, self.routes.port, self.monitoring.port, has(self.websocket) ? self.websocket.port : 0, has(self.gateway) ? self.gateway.port : 0, has(self.mqtt) ? self.mqtt.port : 0])")
+        .message("give leafnodes.listener.port a number that no other listener uses"),
+    validation = Rule::new("!has(self.leafnodes) || !has(self.leafnodes.listener) || (self.auth.mode != 'None' && !has(self.clients.noAuthUser)) || self.leafnodes.listener.allowAnonymous || (has(self.leafnodes.listener.tls) && self.leafnodes.listener.tls.verify)")
+        .message("leafnodes could connect without credentials, as clients can: set leafnodes.listener.tls.verify, or confirm with leafnodes.listener.allowAnonymous"),
+    validation = Rule::new("!has(self.leafnodes) || !has(self.leafnodes.remotes) || self.auth.mode == 'None' || self.leafnodes.remotes.all(r, has(r.account))")
+        .message("set account in each of leafnodes.remotes to the local account that it connects"),
+    validation = Rule::new("!has(self.mqtt) || (has(self.jetstream) && self.jetstream.enabled)")
+        .message("MQTT stores its sessions in JetStream: set jetstream: {}, or remove mqtt"),
+    validation = Rule::new("!has(self.mqtt) || !has(self.mqtt.streamReplicas) || self.mqtt.streamReplicas <= self.replicas")
+        .message("mqtt.streamReplicas exceeds the number of servers: lower it, or raise replicas"),
+    validation = Rule::new("!has(self.mqtt) || !has(self.mqtt.noAuthUser) || self.auth.allowAnonymous")
+        .message("mqtt.noAuthUser lets clients in without a password: set auth.allowAnonymous to true as well, or remove noAuthUser"),
     validation = Rule::new("!has(self.externalAccess) || !has(self.clients.advertise)")
         .message("externalAccess gives each server its own advertised address: remove clients.advertise"),
     validation = Rule::new("!has(self.clients.noAuthUser) || self.auth.allowAnonymous")
@@ -125,6 +145,19 @@ pub struct NatsClusterSpec {
     /// WebSocket listener. Disabled if omitted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub websocket: Option<WebSocket>,
+
+    /// MQTT listener. Requires JetStream. Disabled if omitted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mqtt: Option<Box<Mqtt>>,
+
+    /// Joins other clusters in a super-cluster, which shares all accounts. Clusters with the same JetStream domain
+    /// also share one meta group. Disabled if omitted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gateway: Option<Box<Gateway>>,
+
+    /// Leafnode listener and remotes. Each leafnode connection joins one account to a hub. Disabled if omitted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub leafnodes: Option<Box<Leafnodes>>,
 
     /// Replacement of the built-in CA, which starts a year before it expires or when the annotation
     /// `myelin.dev/rotate-ca-at` changes.
@@ -313,9 +346,58 @@ impl NatsClusterSpec {
         let (secret, cert_manager) = (tls.secret.as_ref(), tls.cert_manager.as_ref());
         Some(CertificateSource { secret, cert_manager, dns_names: &tls.dns_names })
     }
+
+    /// The certificate of the gateway listener; `None` without TLS.
+    #[must_use]
+    pub fn gateway_certificate(&self) -> Option<CertificateSource<'_>> {
+        let gateway = self.gateway.as_ref().filter(|gateway| !gateway.no_tls)?;
+        Some(gateway.tls.as_ref().map(ListenerTls::source).unwrap_or_default())
+    }
+
+    /// The certificate of the leafnode listener; `None` without TLS.
+    #[must_use]
+    pub fn leafnode_certificate(&self) -> Option<CertificateSource<'_>> {
+        let listener = self.leafnode_listener().filter(|listener| !listener.no_tls)?;
+        Some(listener.tls.as_ref().map(ListenerTls::source).unwrap_or_default())
+    }
+
+    /// The certificate of the MQTT listener; `None` without TLS.
+    #[must_use]
+    pub fn mqtt_certificate(&self) -> Option<CertificateSource<'_>> {
+        self.mqtt.as_ref()?.tls.as_ref().map(ListenerTls::source)
+    }
+
+    /// The leafnode listener, if there is one.
+    #[must_use]
+    pub fn leafnode_listener(&self) -> Option<&LeafnodeListener> {
+        self.leafnodes.as_ref()?.listener.as_ref()
+    }
+
+    /// The hubs that the servers connect to.
+    #[must_use]
+    pub fn leafnode_remotes(&self) -> &[LeafnodeRemote] {
+        self.leafnodes.as_ref().map_or(&[], |leafnodes| &leafnodes.remotes)
+    }
+
+    /// Whether the servers may be connected to those of other clusters.
+    #[must_use]
+    pub const fn is_linked(&self) -> bool {
+        self.gateway.is_some() || self.leafnodes.is_some()
+    }
 }
 
 impl NatsCluster {
+    /// The gateway remotes, without an entry for the cluster itself.
+    pub fn gateway_remotes(&self) -> impl Iterator<Item = &GatewayRemote> {
+        let own = crate::nats_account::Key::of(self);
+        // A namesake in another namespace is kept, so that the status reports the clash.
+        let is_own = move |remote: &GatewayRemote| {
+            remote.name == self.cluster_name()
+                && remote.cluster_ref.as_ref().is_none_or(|it| it.resolve(self) == own)
+        };
+        self.spec.gateway.iter().flat_map(|gateway| &gateway.remotes).filter(move |remote| !is_own(remote))
+    }
+
     /// The audience of ServiceAccount tokens; `None` unless that login is enabled.
     #[must_use]
     pub fn token_audience(&self) -> Option<String> {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::KubeSchema;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Observed state of the cluster.
@@ -53,6 +54,10 @@ pub struct NatsClusterStatus {
     /// State of JetStream replication. Absent for a single server.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub meta_group: Option<MetaGroup>,
+    /// The gateways and leafnode remotes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 64))]
+    pub links: Vec<Link>,
     /// The servers' PVCs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 70))]
@@ -119,10 +124,45 @@ pub struct Endpoints {
     /// WebSocket URL inside the Kubernetes cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub websocket: Option<String>,
+    /// Gateway URL inside the Kubernetes cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gateway: Option<String>,
+    /// Leafnode URL inside the Kubernetes cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub leafnodes: Option<String>,
+    /// MQTT URL inside the Kubernetes cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mqtt: Option<String>,
     /// Client URLs of the load balancer, and of each server with externalAccess.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64))]
     pub external: Vec<String>,
+}
+
+/// A gateway or a leafnode remote.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Link {
+    /// Gateway or Leafnode.
+    #[serde(rename = "type")]
+    pub type_: LinkType,
+    /// Name of the remote.
+    pub name: String,
+    /// Connected, PartiallyConnected, Disconnected, NoServers, or the reason why the remote cannot be used.
+    pub state: String,
+    /// Number of this cluster's servers that are connected to the remote.
+    pub connected_servers: i32,
+    /// Details of the state.
+    pub message: String,
+}
+
+/// The kind of a link.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum LinkType {
+    /// An entry of gateway.remotes.
+    Gateway,
+    /// An entry of leafnodes.remotes.
+    Leafnode,
 }
 
 /// One server.
@@ -236,7 +276,7 @@ pub struct ConfigStatus {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Certificate {
-    /// Listener that uses the certificate: clients, routes or websocket.
+    /// Listener that uses the certificate: clients, routes, websocket, gateway, leafnodes or mqtt.
     pub listener: String,
     /// Secret that holds the certificate.
     pub secret: String,
@@ -308,7 +348,7 @@ pub struct MetaGroup {
     /// Number of servers in the meta group.
     #[serde(default)]
     pub size: i64,
-    /// Names of the members, as last reported by a meta leader.
+    /// Names of the members, as last reported by a meta leader. Includes those of linked clusters.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub members: Vec<String>,
     /// Up to 20 degraded Raft groups, as account/stream, that one more failure would stop.

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use super::auth::{AuthMode, Permissions, SubjectRules};
-use super::{NatsClusterSpec, sizes};
+use super::{NatsClusterSpec, links, sizes};
 use crate::common::{Duration, DurationError, Size};
 
 /// Why a spec cannot be acted on. Each text says what to change.
@@ -40,8 +40,10 @@ pub enum SpecError {
         user: String,
     },
     /// `noAuthUser` names nobody.
-    #[error("clients.noAuthUser: no user `{user}` in auth.accounts: add the user or correct the name")]
+    #[error("{listener}.noAuthUser: no user `{user}` in auth.accounts: add the user or correct the name")]
     UnknownNoAuthUser {
+        /// The listener's field.
+        listener: &'static str,
         /// The name.
         user: String,
     },
@@ -56,6 +58,16 @@ pub enum SpecError {
     Subject {
         /// The user.
         user: String,
+        /// The text as written.
+        subject: String,
+    },
+    /// An entry of a deny list is not a subject.
+    #[error(
+        "leafnodes.remotes: `{subject}` in the deny lists of `{remote}` is not a valid subject: correct it"
+    )]
+    DeniedSubject {
+        /// The remote.
+        remote: String,
         /// The text as written.
         subject: String,
     },
@@ -105,7 +117,7 @@ pub enum SpecError {
     },
     /// A certificate would have no usable names.
     #[error(
-        "{listener}.tls.certManager.publicNamesOnly needs dnsNames or externalAccess, and routes cannot use it: add names or remove it"
+        "{listener}.tls.certManager.publicNamesOnly needs dnsNames (or externalAccess, for clients and websocket), and routes cannot use it: add names or remove it"
     )]
     NoCertificateNames {
         /// The listener's field.
@@ -142,6 +154,13 @@ pub fn validate(spec: &NatsClusterSpec) -> Result<(), SpecError> {
     check_users(spec)?;
     check_certificates(spec)?;
     sizes::validate(spec)?;
+    for remote in spec.leafnode_remotes() {
+        if let Some(subject) =
+            remote.deny_imports.iter().chain(&remote.deny_exports).find(|it| !is_subject(it))
+        {
+            return Err(SpecError::DeniedSubject { remote: remote.name.clone(), subject: subject.clone() });
+        }
+    }
     for account in &spec.routes.accounts {
         if spec.auth.mode != AuthMode::Jwt && !spec.auth.accounts.iter().any(|a| a.name == *account) {
             return Err(SpecError::UnknownRouteAccount { account: account.clone() });
@@ -152,10 +171,16 @@ pub fn validate(spec: &NatsClusterSpec) -> Result<(), SpecError> {
 
 fn check_certificates(spec: &NatsClusterSpec) -> Result<(), SpecError> {
     let external = spec.external_access.is_some();
+    let is_named = |address: Option<&String>| address.is_some_and(|it| links::advertised_name(it).is_some());
+    let gateway = spec.gateway.as_ref().and_then(|it| it.advertise.as_ref());
+    let leafnodes = spec.leafnode_listener().and_then(|it| it.advertise.as_ref());
     for (listener, source, has_external_names) in [
         ("clients", spec.client_certificate(), external),
         ("websocket", spec.websocket_certificate(), external),
         ("routes", spec.route_certificate(), false),
+        ("gateway", spec.gateway_certificate(), is_named(gateway)),
+        ("leafnodes.listener", spec.leafnode_certificate(), is_named(leafnodes)),
+        ("mqtt", spec.mqtt_certificate(), false),
     ] {
         let source = source.unwrap_or_default();
         let is_public = source.cert_manager.is_some_and(|settings| settings.public_names_only);
@@ -241,12 +266,13 @@ fn check_users(spec: &NatsClusterSpec) -> Result<(), SpecError> {
             check_permissions(&user.name, permissions)?;
         }
     }
-    match &spec.clients.no_auth_user {
-        Some(user) if !names.contains(user.as_str()) => {
-            Err(SpecError::UnknownNoAuthUser { user: user.clone() })
+    let mqtt = spec.mqtt.as_ref().and_then(|mqtt| mqtt.no_auth_user.as_ref());
+    for (listener, user) in [("clients", spec.clients.no_auth_user.as_ref()), ("mqtt", mqtt)] {
+        if let Some(user) = user.filter(|user| !names.contains(user.as_str())) {
+            return Err(SpecError::UnknownNoAuthUser { listener, user: user.clone() });
         }
-        _ => Ok(()),
     }
+    Ok(())
 }
 
 /// The first entry of `permissions` that is not a valid subject.
@@ -331,6 +357,14 @@ mod tests {
                 "routes cannot use it",
             ),
             (serde_json::json!({"clients": {"maxPayload": "lots"}}), "write a whole number"),
+            (
+                serde_json::json!({"allowedNamespaces": {}, "mqtt": {"noAuthUser": "x"}}),
+                "mqtt.noAuthUser: no user",
+            ),
+            (
+                serde_json::json!({"allowedNamespaces": {}, "leafnodes": {"remotes": [{"name": "hub", "denyExports": ["a..b"]}]}}),
+                "`a..b` in the deny lists of `hub`",
+            ),
             (
                 serde_json::json!({"clients": {"noAuthUser": "x"}, "auth": {"accounts": [{"name": "A", "users": [user("u")]}]}}),
                 "add the user",

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use api::monitor::MetaClusterInfo;
 use crd::nats_cluster::status::MetaGroup;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
@@ -11,6 +12,8 @@ use crate::nats::system::Group;
 
 /// The most streams named in a status field or message.
 pub const NAMES_MAX: usize = 20;
+/// The name of the meta group among the streams' groups.
+const META_GROUP: &str = "the meta group";
 
 /// Input of [`Health::assess`].
 #[derive(Clone, Copy)]
@@ -25,6 +28,10 @@ pub struct Input<'a> {
     pub recorded: &'a MetaGroup,
     /// Whether the pinned id may be dropped once every server is known to be empty.
     pub may_reset: bool,
+    /// Whether the meta group may have members in other clusters.
+    pub is_linked: bool,
+    /// The view of a meta leader in another cluster.
+    pub foreign_leader: Option<&'a MetaClusterInfo>,
     /// The current time.
     pub now: Timestamp,
 }
@@ -73,6 +80,12 @@ pub struct Health {
     pub strangers: Vec<String>,
     /// The smallest StatefulSet size that includes every member.
     pub span: i32,
+    /// Whether the meta group has members in linked clusters. They are never waited for or removed.
+    pub is_shared: bool,
+    /// Whether this cluster's servers answer and agree that the shared meta group has no leader that they can reach.
+    is_cut_off: bool,
+    /// Whether one more failure would stop the meta group.
+    has_weak_meta: bool,
     faults: Vec<Fault>,
 }
 
@@ -96,7 +109,7 @@ impl Health {
         let all_empty = input.replicas > 0 && (0..input.replicas).all(|n| server(n).is_some_and(is_empty));
         let mut meta =
             if all_empty && input.may_reset { MetaGroup::default() } else { input.recorded.clone() };
-        meta.cluster_id = meta.cluster_id.or_else(|| agreed_id(input.servers));
+        meta.cluster_id = joined_id(input).or(meta.cluster_id).or_else(|| agreed_id(input.servers));
         let has_data = |server: &&Server| {
             server.cluster_id().is_some() && server.cluster_id() == meta.cluster_id.as_deref()
         };
@@ -104,39 +117,35 @@ impl Health {
         let views = || survivors.iter().filter_map(|server| Some((&server.name, server.meta()?)));
         // Two servers claim leadership while a deposed leader is cut off. Neither view is trusted then.
         let leaders: Vec<_> = views().filter(|(name, view)| view.leader == **name).collect();
-        let leader = if let [(_, view)] = leaders[..] { Some(view) } else { None };
-
-        let mut groups = Vec::new();
-        meta.leader = leader.map(|view| view.leader.clone());
-        if let Some(view) = leader {
-            let group = Group::new("the meta group".to_owned(), &view.leader, &view.replicas);
-            meta.members = group.members.iter().cloned().collect();
-            meta.size = view.cluster_size;
-            meta.leaderless_since = None;
-            groups.push(group);
-        } else if let Some(size) = views().map(|(_, view)| view.cluster_size).max() {
-            meta.size = size;
-            // The API server stores whole seconds.
-            let now = Timestamp::from_second(input.now.as_second()).unwrap_or(input.now);
-            meta.leaderless_since.get_or_insert(Time(now));
-        }
+        let foreign = input.foreign_leader.filter(|view| Some(&view.cluster_id) == meta.cluster_id.as_ref());
+        let leader = match (&leaders[..], foreign) {
+            ([(_, view)], None) => Some(*view),
+            ([], foreign) => foreign,
+            _ => None,
+        };
+        let groups = record(&mut meta, leader, views().map(|(_, view)| view.cluster_size).max(), input.now);
+        let is_own = |name: &str| ordinal(input.prefix, name).is_some();
+        let is_shared = input.is_linked && !meta.members.iter().all(|name| is_own(name));
+        let is_cut_off =
+            is_shared && !survivors.is_empty() && views().all(|(_, view)| view.leader.is_empty());
         let led = survivors.iter().filter_map(|server| server.jetstream()?.groups.as_ref()).flatten();
         let groups: Vec<&Group> = groups.iter().chain(led).collect();
         let at_risk: BTreeSet<_> =
             groups.iter().filter(|group| is_at_risk(group)).map(|group| &group.name).collect();
+        let has_weak_meta = at_risk.iter().any(|name| *name == META_GROUP);
         meta.groups_at_risk = at_risk.into_iter().take(NAMES_MAX).cloned().collect();
 
-        let faults = faults(input, &meta, &groups);
+        let faults = faults(input, &meta, &groups, is_cut_off);
         let offline = leader.iter().flat_map(|view| &view.replicas).filter(|peer| peer.offline);
-        let strangers: Vec<String> = offline
-            .map(|peer| peer.name.clone())
-            .filter(|name| ordinal(input.prefix, name).is_none())
-            .collect();
+        let strangers: Vec<String> =
+            offline.map(|peer| peer.name.clone()).filter(|name| !is_shared && !is_own(name)).collect();
         let quorum = views().map(|(_, view)| view.quorum_needed).max().filter(|needed| *needed > 0);
         let quorum = usize::try_from(quorum.unwrap_or(meta.size / 2 + 1)).unwrap_or(usize::MAX);
         let voters: Vec<String> =
             views().filter(|(_, view)| !view.non_voter).map(|(name, _)| name.clone()).collect();
         let state = match leader {
+            // The other clusters may have the data and the quorum, so neither a reset nor a rescue is offered.
+            None if is_shared && input.replicas > 0 => State::MetaLeaderMissing,
             None if all_empty && meta.cluster_id.is_some() => State::DataLost,
             None if survivors.is_empty() => State::Unknown,
             None if voters.len() < quorum && views().all(|(_, view)| view.leader.is_empty()) => {
@@ -144,12 +153,31 @@ impl Health {
             }
             None => State::MetaLeaderMissing,
             Some(_) if !strangers.is_empty() => State::MetaGroupDrift,
-            Some(_) if !meta.groups_at_risk.is_empty() => State::QuorumAtRisk,
+            Some(_) if !meta.groups_at_risk.is_empty() && !faults.is_empty() => State::QuorumAtRisk,
             Some(_) if !faults.is_empty() => State::GroupsLagging,
             Some(_) => State::AllCurrent,
         };
         let survivors = survivors.iter().map(|server| server.name.clone()).collect();
-        Self { span: span(input.prefix, &meta.members), meta, state, survivors, voters, strangers, faults }
+        let span = span(input.prefix, &meta.members);
+        Self { meta, state, survivors, voters, strangers, span, is_shared, is_cut_off, has_weak_meta, faults }
+    }
+
+    /// Why `server` cannot restart with its volume. A cluster that is cut off from its super-cluster does not wait
+    /// for a meta leader: its streams work without one, and the restart may be what repairs the link.
+    #[must_use]
+    pub fn restart_obstacle(&self, server: &str) -> Option<String> {
+        if !self.is_cut_off {
+            return self.obstacle(Some(server));
+        }
+        Some(self.faults.iter().find(|fault| fault.server != server)?.waiting_for.clone())
+    }
+
+    /// Why a shared meta group cannot afford that a server loses its data. Unlike a restart, that can cost the
+    /// quorum for good, so the members of other clusters count too.
+    #[must_use]
+    pub fn wipe_obstacle(&self) -> Option<String> {
+        let is_at_risk = self.meta.leader.is_none() || self.has_weak_meta;
+        (self.is_shared && is_at_risk).then(|| "the meta group's members in other clusters".to_owned())
     }
 
     /// Why the cluster cannot do without the server `except`, or, given `None`, why it is not fully healthy.
@@ -189,6 +217,38 @@ impl Health {
     }
 }
 
+/// Updates the status from the leader's view, or else from the largest size reported. Returns the meta group.
+fn record(
+    meta: &mut MetaGroup,
+    leader: Option<&MetaClusterInfo>,
+    size: Option<i64>,
+    now: Timestamp,
+) -> Option<Group> {
+    meta.leader = leader.map(|view| view.leader.clone());
+    let Some(view) = leader else {
+        meta.size = size?;
+        // The API server stores whole seconds.
+        meta.leaderless_since
+            .get_or_insert_with(|| Time(Timestamp::from_second(now.as_second()).unwrap_or(now)));
+        return None;
+    };
+    let group = Group::new(META_GROUP.to_owned(), &view.leader, &view.replicas);
+    meta.members = group.members.iter().cloned().collect();
+    meta.size = view.cluster_size;
+    meta.leaderless_since = None;
+    Some(group)
+}
+
+/// The id of a super-cluster that all servers have joined. A cluster without streams gives up its own id for it.
+fn joined_id(input: &Input<'_>) -> Option<String> {
+    let was_alone = input.recorded.members.iter().all(|name| ordinal(input.prefix, name).is_some());
+    let has_joined = |ordinal| {
+        let server = input.servers.iter().find(|server| server.ordinal == ordinal);
+        server.and_then(Server::meta).is_some_and(|view| view.cluster_size > i64::from(input.replicas))
+    };
+    agreed_id(input.servers).filter(|_| input.is_linked && was_alone && (0..input.replicas).all(has_joined))
+}
+
 /// The cluster id, if all servers that have one agree on it.
 fn agreed_id(servers: &[Server]) -> Option<String> {
     let mut ids = servers.iter().filter_map(Server::cluster_id);
@@ -201,16 +261,19 @@ fn is_at_risk(group: &Group) -> bool {
 }
 
 /// At most one fault per server: its own report first, then the view of the groups' leaders.
-fn faults(input: &Input<'_>, meta: &MetaGroup, groups: &[&Group]) -> Vec<Fault> {
+fn faults(input: &Input<'_>, meta: &MetaGroup, groups: &[&Group], is_cut_off: bool) -> Vec<Fault> {
     let mut faults = Vec::new();
     for ordinal in 0..input.replicas {
         let name = format!("{}{ordinal}", input.prefix);
-        if let Some(goal) = unmet(input.servers.iter().find(|server| server.ordinal == ordinal), meta) {
+        let server = input.servers.iter().find(|server| server.ordinal == ordinal);
+        if let Some(goal) = unmet(server, meta, is_cut_off) {
             faults.push(Fault { waiting_for: format!("{name} to {goal}"), server: name });
         }
     }
     for group in groups {
-        for server in &group.behind {
+        // A server of another cluster matters only to a stream that depends on it, as during a move.
+        let counts_all = !input.is_linked || (group.name != META_GROUP && is_at_risk(group));
+        for server in group.behind.iter().filter(|name| counts_all || ordinal(input.prefix, name).is_some()) {
             if faults.iter().all(|fault| fault.server != *server) {
                 let waiting_for = format!("{server} to catch up on {}", group.name);
                 faults.push(Fault { server: server.clone(), waiting_for });
@@ -221,7 +284,7 @@ fn faults(input: &Input<'_>, meta: &MetaGroup, groups: &[&Group]) -> Vec<Fault> 
 }
 
 /// The next thing that a server must do to count as a healthy member.
-fn unmet(server: Option<&Server>, meta: &MetaGroup) -> Option<String> {
+fn unmet(server: Option<&Server>, meta: &MetaGroup, is_cut_off: bool) -> Option<String> {
     let Some((server, jetstream)) = server.and_then(|server| Some((server, server.jetstream()?))) else {
         return Some("be reachable and run JetStream".to_owned());
     };
@@ -235,7 +298,8 @@ fn unmet(server: Option<&Server>, meta: &MetaGroup) -> Option<String> {
         let hint = "a removed server rejoins after 5 minutes, or at once if its PVC is deleted";
         return Some(format!("join the meta group ({hint})"));
     }
-    if let Some(trouble) = &jetstream.trouble {
+    // Without a meta leader the health check always fails. The streams' leaders still report who is behind.
+    if let Some(trouble) = jetstream.trouble.as_ref().filter(|_| !is_cut_off) {
         return Some(format!("become healthy ({trouble})"));
     }
     jetstream.groups.is_none().then(|| "list its Raft groups".to_owned())

@@ -27,6 +27,8 @@ struct Cluster {
     recorded: MetaGroup,
     may_reset: bool,
     ephemeral: bool,
+    is_linked: bool,
+    foreign_leader: Option<MetaClusterInfo>,
     now: Timestamp,
 }
 
@@ -67,6 +69,8 @@ impl Cluster {
             recorded: MetaGroup::default(),
             may_reset: false,
             ephemeral: false,
+            is_linked: false,
+            foreign_leader: None,
             now,
         };
         cluster.record();
@@ -84,6 +88,8 @@ impl Cluster {
             servers: &self.servers,
             recorded: &self.recorded,
             may_reset: self.may_reset,
+            is_linked: self.is_linked,
+            foreign_leader: self.foreign_leader.as_ref(),
             now: self.now,
         })
     }
@@ -420,4 +426,85 @@ fn a_pvc_is_replaced_only_if_no_readable_data_is_lost() {
     assert_eq!(cluster.recover(&pending, Some("b")), Some(Ok(())));
     pending.requested_class = Some("a".to_owned());
     assert_eq!(cluster.recover(&pending, None), Some(Ok(())));
+}
+
+/// Three servers that share a meta group with `w-0` and `w-1`. `w-0` leads it.
+fn super_cluster() -> Cluster {
+    let mut cluster = Cluster::new(3, 0);
+    cluster.is_linked = true;
+    for at in 0..3 {
+        let view = cluster.meta(at);
+        (view.leader, view.cluster_size, view.replicas) = ("w-0".to_owned(), 5, Vec::new());
+    }
+    let peer = |name: &str| PeerInfo { name: name.to_owned(), current: true, ..PeerInfo::default() };
+    let replicas = ["c-0", "c-1", "c-2", "w-1"].map(peer).to_vec();
+    cluster.foreign_leader = Some(MetaClusterInfo { replicas, ..cluster.meta(0).clone() });
+    cluster.record();
+    cluster
+}
+
+fn take_offline(cluster: &mut Cluster, server: &str) {
+    let peers = &mut cluster.foreign_leader.as_mut().unwrap().replicas;
+    peers.iter_mut().find(|peer| peer.name == server).unwrap().offline = true;
+}
+
+#[test]
+fn servers_of_other_clusters_are_neither_awaited_nor_removed() {
+    let mut cluster = super_cluster();
+    take_offline(&mut cluster, "w-1");
+    let health = cluster.health();
+    assert_eq!((health.state, health.span, health.strangers.len()), (State::AllCurrent, 3, 0));
+    assert_eq!(cluster.scale(3), (3, None));
+    assert_eq!(cluster.scale(2), (3, Some(Change::Remove(name(2)))));
+    assert_eq!(cluster.roll(), (vec![2, 1, 0], Step::Done));
+}
+
+#[test]
+fn a_leader_in_another_cluster_holds_the_rollout_for_our_own_servers() {
+    let mut cluster = super_cluster();
+    take_offline(&mut cluster, "c-1");
+    let waiting_for = "c-1 to catch up on the meta group".to_owned();
+    assert_eq!(cluster.roll(), (vec![1], Step::Wait { waiting_for }));
+
+    let mut cluster = super_cluster();
+    cluster.foreign_leader.as_mut().unwrap().cluster_id = "00000000000000b2".to_owned();
+    assert_eq!(cluster.roll().0, [0; 0], "the view of another JetStream cluster proves nothing");
+}
+
+#[test]
+fn a_cluster_that_is_cut_off_rolls_by_its_streams_and_offers_no_rescue() {
+    let cut_off = || {
+        let mut cluster = super_cluster();
+        cluster.foreign_leader = None;
+        for at in 0..3 {
+            cluster.meta(at).leader.clear();
+            cluster.meta(at).non_voter = at > 0;
+            cluster.jetstream(at).trouble = Some("no meta leader".to_owned());
+        }
+        cluster
+    };
+    let mut cluster = cut_off();
+    assert_eq!((cluster.health().state, cluster.health().rescue_token()), (State::MetaLeaderMissing, None));
+    assert!(matches!(cluster.scale(2), (3, Some(Change::Wait(_)))));
+    assert_eq!(cluster.roll().0, [2, 1, 0]);
+
+    let mut cluster = cut_off();
+    cluster.stream("A/s", &[0, 1, 2], |stream| stream.group.behind = [name(2)].into());
+    assert_eq!(cluster.roll().0, [2]);
+
+    let mut cluster = cut_off();
+    cluster.ephemeral = true;
+    assert_eq!(cluster.roll().0, [0; 0], "an emptied server could not rejoin");
+}
+
+#[test]
+fn a_cluster_without_streams_takes_the_id_of_the_super_cluster_that_it_joined() {
+    let joined = |is_linked: bool, size: i64| {
+        let mut cluster = Cluster::new(1, 0);
+        cluster.is_linked = is_linked;
+        (cluster.meta(0).cluster_id, cluster.meta(0).cluster_size) = ("00000000000000b2".to_owned(), size);
+        cluster.health().meta.cluster_id.unwrap() != ID
+    };
+    assert!(joined(true, 2));
+    assert!(!joined(true, 1) && !joined(false, 2));
 }

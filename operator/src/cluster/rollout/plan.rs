@@ -176,14 +176,18 @@ fn raft_obstacle(candidate: &Server, rollout: &Rollout<'_>) -> Option<String> {
         return Some(format!("{} to run an image that supports replication", old.pod));
     }
     // A server that has not joined holds no replicas.
-    if rollout.expected.len() == 1 || (candidate.report.is_some() && candidate.cluster_id().is_none()) {
+    let wipes_a_member = rollout.ephemeral && health.is_shared;
+    if (rollout.expected.len() == 1 && !wipes_a_member)
+        || (candidate.report.is_some() && candidate.cluster_id().is_none())
+    {
         return None;
     }
     if rollout.ephemeral && health.meta.size == 2 {
         let why = "with ephemeral storage, restarting one of two servers loses the meta group's quorum";
         return Some(format!("spec.replicas to be 1 or at least 3 ({why})"));
     }
-    health.obstacle(Some(&candidate.name))
+    let wipe = health.wipe_obstacle().filter(|_| rollout.ephemeral);
+    wipe.or_else(|| health.restart_obstacle(&candidate.name))
 }
 
 fn stalled(server: &Server, rollout: &Rollout<'_>) -> Option<Step> {

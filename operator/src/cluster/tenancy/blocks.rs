@@ -141,6 +141,10 @@ pub fn user(mut entry: Value, spec: &NatsUserSpec) -> Result<Value, Failure> {
         let names = spec.connection_types.iter().map(|type_| match type_ {
             ConnectionType::Standard => "STANDARD",
             ConnectionType::WebSocket => "WEBSOCKET",
+            ConnectionType::Leafnode => "LEAFNODE",
+            ConnectionType::LeafnodeWebSocket => "LEAFNODE_WS",
+            ConnectionType::Mqtt => "MQTT",
+            ConnectionType::MqttWebSocket => "MQTT_WS",
         });
         entry.insert("allowed_connection_types", names.collect::<Value>());
     }

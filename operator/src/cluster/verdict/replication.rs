@@ -18,6 +18,10 @@ pub(super) fn degraded(pass: &Pass<'_>, observed: &Observed, outcome: &Outcome) 
         State::Unknown | State::AllCurrent => return None,
         State::DataLost => ("DataLost", data_lost(pass, health)),
         State::QuorumLost => ("QuorumLost", with_error(quorum_lost(pass, health), outcome)),
+        State::MetaLeaderMissing if health.is_shared => (
+            "MetaLeaderMissing",
+            format!("{waiting}; the meta group spans other clusters, so check the links to them"),
+        ),
         State::MetaLeaderMissing => ("MetaLeaderMissing", waiting),
         State::MetaGroupDrift => {
             let names = health.strangers.join(", ");
@@ -117,8 +121,11 @@ pub(super) fn progressing(pass: &Pass<'_>, outcome: &Outcome) -> Option<Finding>
                 .and_then(|status| conditions::find(&status.conditions, "Progressing"));
             let reason =
                 if old.is_none_or(|old| old.reason == "Creating") { "Creating" } else { "ScalingUp" };
-            let message =
-                format!("waiting for {} to start JetStream before adding servers", pass.identity.pod(0));
+            let first = pass.identity.pod(0);
+            let mut message = format!("waiting for {first} to start JetStream before adding servers");
+            if pass.cluster.gateway_remotes().next().is_some() {
+                message.push_str("; it starts once every gateway is connected");
+            }
             return Some(finding("Progressing", true, reason, message));
         }
         Change::Blocked(streams) => {

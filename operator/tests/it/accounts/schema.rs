@@ -67,3 +67,37 @@ async fn a_cluster_needs_consistent_auth_and_listener_settings() {
     ];
     assert_refused::<NatsCluster>(cluster(json!({})), cases).await;
 }
+
+#[tokio::test]
+async fn links_and_mqtt_need_consistent_settings() {
+    let gateway =
+        |remote: Value| json!({ "gateway": { "remotes": [with(json!({ "name": "west" }), remote)] } });
+    let leaf = |remote: Value| json!({ "leafnodes": { "remotes": [with(json!({ "name": "hub", "clusterRef": { "name": "hub" } }), remote)] } });
+    let secret = || json!({ "name": "s" });
+    let open = json!({ "auth": { "mode": "None", "allowAnonymous": true }, "leafnodes": { "listener": {} } });
+    let cases = vec![
+        (json!({ "gateway": { "noTls": true } }), "set gateway.authSecretRef"),
+        (json!({ "gateway": { "tls": {} } }), "name exactly one source"),
+        (json!({ "gateway": { "port": 6222 } }), "give gateway.port a number"),
+        (gateway(json!({})), "exactly one of clusterRef and urls"),
+        (gateway(json!({ "urls": ["nats://user:password@west"] })), "urls[0]"),
+        (gateway(json!({ "clusterRef": { "name": "west" }, "caSecretRef": secret() })), "remove caSecretRef"),
+        (open, "confirm with leafnodes.listener.allowAnonymous"),
+        (
+            json!({ "mqtt": {}, "leafnodes": { "listener": { "port": 1883 } } }),
+            "give leafnodes.listener.port",
+        ),
+        (leaf(json!({})), "set account in each"),
+        (leaf(json!({ "account": "A", "urls": ["tls://hub"] })), "exactly one of clusterRef and urls"),
+        (
+            leaf(
+                json!({ "account": "A", "authSecretRef": secret(), "nkeySecretRef": { "name": "s", "key": "k" } }),
+            ),
+            "at most one of",
+        ),
+        (json!({ "mqtt": {}, "jetstream": { "enabled": false } }), "MQTT stores its sessions in JetStream"),
+        (json!({ "mqtt": { "streamReplicas": 3 } }), "exceeds the number of servers"),
+        (json!({ "mqtt": { "noAuthUser": "app" } }), "set auth.allowAnonymous"),
+    ];
+    assert_refused::<NatsCluster>(cluster(json!({})), cases).await;
+}

@@ -3,13 +3,13 @@
 //!
 //! Every pod gets a loopback address of its own, so that all servers can use the ports of their spec.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use futures::{StreamExt, stream};
-use k8s_openapi::api::core::v1::{Binding, ObjectReference, PersistentVolumeClaim, Pod, Secret};
+use k8s_openapi::api::core::v1::{Binding, KeyToPath, ObjectReference, PersistentVolumeClaim, Pod, Secret};
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{DeleteParams, ListParams, ObjectMeta, Patch, PatchParams, PostParams};
 use kube::runtime::{WatchStreamExt, watcher};
@@ -241,16 +241,21 @@ impl Kubelet {
             }
             let Some(projection) = &source.secret else { continue };
             let secret = secrets.get(&projection.name).await?;
-            for item in projection.items.iter().flatten() {
+            let keys = secret.data.iter().flat_map(BTreeMap::keys);
+            let all =
+                || keys.map(|key| KeyToPath { key: key.clone(), path: key.clone(), mode: None }).collect();
+            for item in projection.items.clone().unwrap_or_else(all) {
                 let content = &secret.data.as_ref().and_then(|data| data.get(&item.key)).unwrap().0;
                 let path = folder.join(&item.path);
                 std::fs::create_dir_all(path.parent().unwrap()).unwrap();
                 let content = match item.path.as_str() {
                     "nats.conf" => {
-                        let text = resolve_routes(std::str::from_utf8(content).unwrap(), |pod| {
+                        let mut address = |pod: &str| {
                             let address = || addresses.get(pod).cloned().unwrap_or_else(new_address);
                             self.routed.entry(pod.to_owned()).or_insert_with(address).clone()
-                        });
+                        };
+                        let text = resolve_links(std::str::from_utf8(content).unwrap(), &mut address);
+                        let text = resolve_routes(&text, address);
                         localised(&text, folder, &data, &running.ip).into_bytes()
                     }
                     _ => content.clone(),
@@ -388,7 +393,12 @@ fn localised(text: &str, folder: &Path, data: &Path, ip: &str) -> String {
     let text = text.replace("/etc/nats", &folder).replace("/var/run/nats", &folder);
     let text = text.replace("\"/data\"", &format!("{:?}", data.display().to_string()));
     let text = text.replace("\"/data/jwt\"", &format!("{:?}", data.join("jwt").display().to_string()));
-    let text = text.replacen("\nwebsocket: {\n", &format!("\nwebsocket: {{\n  host: \"{ip}\"\n"), 1);
+    let mut text = text;
+    let has_listener =
+        text.contains("\nleafnodes: {\n  advertise") || text.contains("\nleafnodes: {\n  no_advertise");
+    for block in ["websocket", "gateway", "mqtt"].into_iter().chain(has_listener.then_some("leafnodes")) {
+        text = text.replacen(&format!("\n{block}: {{\n"), &format!("\n{block}: {{\n  host: \"{ip}\"\n"), 1);
+    }
     let text = text.replacen("cluster: {\n", &format!("cluster: {{\n  host: \"{ip}\"\n"), 1);
     format!("host: \"{ip}\"\n{text}")
 }
@@ -410,8 +420,29 @@ fn resolve_routes(text: &str, mut address: impl FnMut(&str) -> String) -> String
         let ip = address(text[host.clone()].split('.').next().unwrap());
         text.replace_range(host, &ip);
     }
-    if let Some(at) = text.find("/tls/routes/") {
+    drop_tls(&mut text, "/tls/routes/");
+    text
+}
+
+/// Replaces the host names of gateway and leafnode Services by the address of the cluster's first pod, and drops
+/// their TLS for the same reason.
+fn resolve_links(text: &str, mut address: impl FnMut(&str) -> String) -> String {
+    let mut text = text.to_owned();
+    for listener in ["gateway", "leafnodes"] {
+        while let Some(at) = text.find(&format!("-{listener}.test-")) {
+            let start = text[..at].rfind(['/', '@', '"']).unwrap() + 1;
+            let ip = address(&format!("{}-0", &text[start..at]));
+            text.replace_range(start..at + text[at..].find(':').unwrap(), &ip);
+        }
+        drop_tls(&mut text, &format!("/tls/{listener}/"));
+    }
+    drop_tls(&mut text, ".ca.crt");
+    text.replace("\"tls://", "\"nats://")
+}
+
+/// Removes the `tls` blocks that name such a file.
+fn drop_tls(text: &mut String, file: &str) {
+    while let Some(at) = text.find(file) {
         text.replace_range(text[..at].rfind("tls: {").unwrap()..=at + text[at..].find('}').unwrap(), "");
     }
-    text
 }

@@ -1,0 +1,540 @@
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  labels:
+    app.kubernetes.io/component: server
+    app.kubernetes.io/instance: east
+    app.kubernetes.io/managed-by: myelin-operator
+    app.kubernetes.io/name: nats
+    myelin.dev/cluster: east
+  name: east
+  namespace: prod
+  ownerReferences:
+  - apiVersion: myelin.dev/v1alpha1
+    blockOwnerDeletion: true
+    controller: true
+    kind: NatsCluster
+    name: east
+    uid: uid-1
+spec:
+  persistentVolumeClaimRetentionPolicy:
+    whenDeleted: Retain
+    whenScaled: Retain
+  podManagementPolicy: Parallel
+  replicas: 3
+  revisionHistoryLimit: 5
+  selector:
+    matchLabels:
+      app.kubernetes.io/component: server
+      app.kubernetes.io/instance: east
+      app.kubernetes.io/name: nats
+  serviceName: east-headless
+  template:
+    metadata:
+      annotations:
+        myelin.dev/restart-hash: r
+      labels:
+        app.kubernetes.io/component: server
+        app.kubernetes.io/instance: east
+        app.kubernetes.io/managed-by: myelin-operator
+        app.kubernetes.io/name: nats
+        myelin.dev/cluster: east
+    spec:
+      automountServiceAccountToken: false
+      containers:
+      - args:
+        - --config
+        - /etc/nats/nats.conf
+        - --name
+        - $(POD_NAME)
+        env:
+        - name: POD_NAME
+          valueFrom:
+            fieldRef:
+              apiVersion: v1
+              fieldPath: metadata.name
+        - name: POD_NAMESPACE
+          valueFrom:
+            fieldRef:
+              apiVersion: v1
+              fieldPath: metadata.namespace
+        - name: POD_IP
+          valueFrom:
+            fieldRef:
+              apiVersion: v1
+              fieldPath: status.podIP
+        image: myelin/broker:test
+        imagePullPolicy: IfNotPresent
+        livenessProbe:
+          failureThreshold: 6
+          httpGet:
+            path: /healthz?js-server-only=true
+            port: monitor
+            scheme: HTTP
+          periodSeconds: 30
+          timeoutSeconds: 5
+        name: nats
+        ports:
+        - containerPort: 4222
+          name: client
+          protocol: TCP
+        - containerPort: 6222
+          name: cluster
+          protocol: TCP
+        - containerPort: 8222
+          name: monitor
+          protocol: TCP
+        - containerPort: 7222
+          name: gateway
+          protocol: TCP
+        - containerPort: 7422
+          name: leafnodes
+          protocol: TCP
+        - containerPort: 8883
+          name: mqtt
+          protocol: TCP
+        readinessProbe:
+          failureThreshold: 3
+          httpGet:
+            path: /healthz?js-enabled-only=true
+            port: monitor
+            scheme: HTTP
+          periodSeconds: 5
+          timeoutSeconds: 3
+        resources:
+          limits:
+            cpu: '1'
+            memory: 1Gi
+          requests:
+            cpu: '1'
+            memory: 1Gi
+        securityContext:
+          allowPrivilegeEscalation: false
+          capabilities:
+            drop:
+            - ALL
+          readOnlyRootFilesystem: true
+        startupProbe:
+          failureThreshold: 720
+          httpGet:
+            path: /healthz?js-server-only=true
+            port: monitor
+            scheme: HTTP
+          periodSeconds: 5
+          timeoutSeconds: 3
+        volumeMounts:
+        - mountPath: /etc/nats
+          name: config
+          readOnly: true
+        - mountPath: /var/run/nats
+          name: run
+        - mountPath: /tmp
+          name: tmp
+        - mountPath: /data
+          name: js
+      enableServiceLinks: false
+      securityContext:
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 65532
+        runAsNonRoot: true
+        runAsUser: 65532
+        seccompProfile:
+          type: RuntimeDefault
+      serviceAccountName: east
+      terminationGracePeriodSeconds: 60
+      topologySpreadConstraints:
+      - labelSelector:
+          matchLabels:
+            app.kubernetes.io/component: server
+            app.kubernetes.io/instance: east
+            app.kubernetes.io/name: nats
+        maxSkew: 1
+        topologyKey: kubernetes.io/hostname
+        whenUnsatisfiable: ScheduleAnyway
+      - labelSelector:
+          matchLabels:
+            app.kubernetes.io/component: server
+            app.kubernetes.io/instance: east
+            app.kubernetes.io/name: nats
+        maxSkew: 1
+        topologyKey: topology.kubernetes.io/zone
+        whenUnsatisfiable: ScheduleAnyway
+      volumes:
+      - name: config
+        projected:
+          defaultMode: 288
+          sources:
+          - secret:
+              name: east-config
+          - secret:
+              items:
+              - key: tls.crt
+                path: tls/routes/tls.crt
+              - key: tls.key
+                path: tls/routes/tls.key
+              - key: ca.crt
+                path: tls/routes/ca.crt
+              name: east-routes-tls
+          - secret:
+              items:
+              - key: tls.crt
+                path: tls/gateway/tls.crt
+              - key: tls.key
+                path: tls/gateway/tls.key
+              - key: ca.crt
+                path: tls/gateway/ca.crt
+              name: east-gateway-tls
+          - secret:
+              items:
+              - key: tls.crt
+                path: tls/leafnodes/tls.crt
+              - key: tls.key
+                path: tls/leafnodes/tls.key
+              - key: ca.crt
+                path: tls/leafnodes/ca.crt
+              name: leaf-tls
+          - secret:
+              items:
+              - key: tls.crt
+                path: tls/mqtt/tls.crt
+              - key: tls.key
+                path: tls/mqtt/tls.key
+              name: east-mqtt-tls
+      - emptyDir: {}
+        name: run
+      - emptyDir: {}
+        name: tmp
+  updateStrategy:
+    type: OnDelete
+  volumeClaimTemplates:
+  - apiVersion: v1
+    kind: PersistentVolumeClaim
+    metadata:
+      labels:
+        app.kubernetes.io/component: server
+        app.kubernetes.io/instance: east
+        app.kubernetes.io/managed-by: myelin-operator
+        app.kubernetes.io/name: nats
+        myelin.dev/cluster: east
+      name: js
+    spec:
+      accessModes:
+      - ReadWriteOnce
+      resources:
+        requests:
+          storage: 10Gi
+      volumeMode: Filesystem
+---
+apiVersion: v1
+kind: Service
+metadata:
+  labels:
+    app.kubernetes.io/component: server
+    app.kubernetes.io/instance: east
+    app.kubernetes.io/managed-by: myelin-operator
+    app.kubernetes.io/name: nats
+    myelin.dev/cluster: east
+  name: east-headless
+  namespace: prod
+  ownerReferences:
+  - apiVersion: myelin.dev/v1alpha1
+    blockOwnerDeletion: true
+    controller: true
+    kind: NatsCluster
+    name: east
+    uid: uid-1
+spec:
+  clusterIP: None
+  ports:
+  - appProtocol: tcp
+    name: client
+    port: 4222
+    protocol: TCP
+    targetPort: client
+  - appProtocol: tcp
+    name: cluster
+    port: 6222
+    protocol: TCP
+    targetPort: cluster
+  - appProtocol: http
+    name: monitor
+    port: 8222
+    protocol: TCP
+    targetPort: monitor
+  - appProtocol: tcp
+    name: gateway
+    port: 7222
+    protocol: TCP
+    targetPort: gateway
+  - appProtocol: tcp
+    name: leafnodes
+    port: 7422
+    protocol: TCP
+    targetPort: leafnodes
+  - appProtocol: tcp
+    name: mqtt
+    port: 8883
+    protocol: TCP
+    targetPort: mqtt
+  publishNotReadyAddresses: true
+  selector:
+    app.kubernetes.io/component: server
+    app.kubernetes.io/instance: east
+    app.kubernetes.io/name: nats
+---
+apiVersion: v1
+kind: Service
+metadata:
+  labels:
+    app.kubernetes.io/component: server
+    app.kubernetes.io/instance: east
+    app.kubernetes.io/managed-by: myelin-operator
+    app.kubernetes.io/name: nats
+    myelin.dev/cluster: east
+  name: east
+  namespace: prod
+  ownerReferences:
+  - apiVersion: myelin.dev/v1alpha1
+    blockOwnerDeletion: true
+    controller: true
+    kind: NatsCluster
+    name: east
+    uid: uid-1
+spec:
+  ports:
+  - appProtocol: tcp
+    name: client
+    port: 4222
+    protocol: TCP
+    targetPort: client
+  selector:
+    app.kubernetes.io/component: server
+    app.kubernetes.io/instance: east
+    app.kubernetes.io/name: nats
+  type: ClusterIP
+---
+apiVersion: v1
+kind: ServiceAccount
+automountServiceAccountToken: false
+metadata:
+  labels:
+    app.kubernetes.io/component: server
+    app.kubernetes.io/instance: east
+    app.kubernetes.io/managed-by: myelin-operator
+    app.kubernetes.io/name: nats
+    myelin.dev/cluster: east
+  name: east
+  namespace: prod
+  ownerReferences:
+  - apiVersion: myelin.dev/v1alpha1
+    blockOwnerDeletion: true
+    controller: true
+    kind: NatsCluster
+    name: east
+    uid: uid-1
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  labels:
+    app.kubernetes.io/component: server
+    app.kubernetes.io/instance: east
+    app.kubernetes.io/managed-by: myelin-operator
+    app.kubernetes.io/name: nats
+    myelin.dev/cluster: east
+  name: east
+  namespace: prod
+  ownerReferences:
+  - apiVersion: myelin.dev/v1alpha1
+    blockOwnerDeletion: true
+    controller: true
+    kind: NatsCluster
+    name: east
+    uid: uid-1
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      app.kubernetes.io/component: server
+      app.kubernetes.io/instance: east
+      app.kubernetes.io/name: nats
+  unhealthyPodEvictionPolicy: AlwaysAllow
+---
+apiVersion: v1
+kind: Service
+metadata:
+  labels:
+    app.kubernetes.io/component: server
+    app.kubernetes.io/instance: east
+    app.kubernetes.io/managed-by: myelin-operator
+    app.kubernetes.io/name: nats
+    myelin.dev/cluster: east
+    myelin.dev/listener: gateway
+  name: east-gateway
+  namespace: prod
+  ownerReferences:
+  - apiVersion: myelin.dev/v1alpha1
+    blockOwnerDeletion: true
+    controller: true
+    kind: NatsCluster
+    name: east
+    uid: uid-1
+spec:
+  ports:
+  - appProtocol: tcp
+    name: gateway
+    port: 7222
+    protocol: TCP
+    targetPort: gateway
+  selector:
+    app.kubernetes.io/component: server
+    app.kubernetes.io/instance: east
+    app.kubernetes.io/name: nats
+  type: LoadBalancer
+---
+apiVersion: v1
+kind: Service
+metadata:
+  labels:
+    app.kubernetes.io/component: server
+    app.kubernetes.io/instance: east
+    app.kubernetes.io/managed-by: myelin-operator
+    app.kubernetes.io/name: nats
+    myelin.dev/cluster: east
+    myelin.dev/listener: leafnodes
+  name: east-leafnodes
+  namespace: prod
+  ownerReferences:
+  - apiVersion: myelin.dev/v1alpha1
+    blockOwnerDeletion: true
+    controller: true
+    kind: NatsCluster
+    name: east
+    uid: uid-1
+spec:
+  ports:
+  - appProtocol: tcp
+    name: leafnodes
+    port: 7422
+    protocol: TCP
+    targetPort: leafnodes
+  selector:
+    app.kubernetes.io/component: server
+    app.kubernetes.io/instance: east
+    app.kubernetes.io/name: nats
+  type: ClusterIP
+---
+apiVersion: v1
+kind: Service
+metadata:
+  labels:
+    app.kubernetes.io/component: server
+    app.kubernetes.io/instance: east
+    app.kubernetes.io/managed-by: myelin-operator
+    app.kubernetes.io/name: nats
+    myelin.dev/cluster: east
+    myelin.dev/listener: mqtt
+  name: east-mqtt
+  namespace: prod
+  ownerReferences:
+  - apiVersion: myelin.dev/v1alpha1
+    blockOwnerDeletion: true
+    controller: true
+    kind: NatsCluster
+    name: east
+    uid: uid-1
+spec:
+  ports:
+  - appProtocol: tcp
+    name: mqtt
+    port: 8883
+    protocol: TCP
+    targetPort: mqtt
+  selector:
+    app.kubernetes.io/component: server
+    app.kubernetes.io/instance: east
+    app.kubernetes.io/name: nats
+  type: NodePort
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  labels:
+    app.kubernetes.io/component: server
+    app.kubernetes.io/instance: east
+    app.kubernetes.io/managed-by: myelin-operator
+    app.kubernetes.io/name: nats
+    myelin.dev/cluster: east
+  name: east
+  namespace: prod
+  ownerReferences:
+  - apiVersion: myelin.dev/v1alpha1
+    blockOwnerDeletion: true
+    controller: true
+    kind: NatsCluster
+    name: east
+    uid: uid-1
+spec:
+  ingress:
+  - from:
+    - podSelector:
+        matchLabels:
+          app.kubernetes.io/component: server
+          app.kubernetes.io/instance: east
+          app.kubernetes.io/name: nats
+    ports:
+    - port: cluster
+      protocol: TCP
+  - from:
+    - namespaceSelector:
+        matchLabels:
+          kubernetes.io/metadata.name: myelin-system
+      podSelector:
+        matchLabels:
+          app.kubernetes.io/name: myelin-operator
+    ports:
+    - port: client
+      protocol: TCP
+  - from:
+    - namespaceSelector:
+        matchLabels:
+          kubernetes.io/metadata.name: prod
+    ports:
+    - port: client
+      protocol: TCP
+  - from:
+    - namespaceSelector:
+        matchLabels:
+          kubernetes.io/metadata.name: far
+      podSelector:
+        matchLabels:
+          app.kubernetes.io/component: server
+          app.kubernetes.io/instance: west
+          app.kubernetes.io/name: nats
+    - ipBlock:
+        cidr: 203.0.113.0/24
+    ports:
+    - port: gateway
+      protocol: TCP
+  - from:
+    - namespaceSelector:
+        matchLabels:
+          kubernetes.io/metadata.name: prod
+    - namespaceSelector:
+        matchLabels:
+          kubernetes.io/metadata.name: edge
+    ports:
+    - port: leafnodes
+      protocol: TCP
+  - ports:
+    - port: mqtt
+      protocol: TCP
+  podSelector:
+    matchLabels:
+      app.kubernetes.io/component: server
+      app.kubernetes.io/instance: east
+      app.kubernetes.io/name: nats
+  policyTypes:
+  - Ingress
