@@ -10,7 +10,7 @@ use std::sync::Arc;
 use file_common::{DIR, FORMS, Form, append, checkpoint, content, open, options};
 use store::disk::fault::{FaultDisk, Loss};
 use store::disk::{Disk, Open};
-use store::stream::{BLOCK_BYTES_DEFAULT, FileOptions, FileStore, Filter, StreamStore};
+use store::stream::{BLOCK_BYTES_DEFAULT, FileOptions, FileStore, StreamStore};
 
 fn block_bytes(disk: &FaultDisk) -> u64 {
     let blocks = disk.list(Path::new(DIR)).unwrap().into_iter().filter(|name| name.ends_with(".blk"));
@@ -23,7 +23,7 @@ fn a_small_stream_does_not_keep_a_block_of_deleted_messages() {
     let options = FileOptions { block_bytes: BLOCK_BYTES_DEFAULT, ..options(Form::Plain) };
     let (mut store, _) = FileStore::open(Arc::new(disk.clone()), Path::new(DIR), options).unwrap();
     (1..=2000).for_each(|sequence| append(&mut store, sequence).unwrap());
-    store.purge(&Filter::All, 1998, &mut |_| {}).unwrap();
+    store.purge(1998, &mut |_| {}).unwrap();
     let before = content(&store);
     (1..=2).for_each(|applied| checkpoint(&mut store, applied).unwrap());
     assert!(block_bytes(&disk) < 1000, "{} bytes", block_bytes(&disk));

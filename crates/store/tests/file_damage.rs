@@ -14,7 +14,7 @@ use file_common::{
 };
 use store::Timestamp;
 use store::disk::fault::{EIO, ENOSPC, Effect, FaultDisk, Loss, Operation, Rule};
-use store::stream::{Append, Damage, Error, Expiry, FileOptions, FileStore, Filter, Message, StreamStore};
+use store::stream::{Append, Damage, Error, Expiry, FileOptions, FileStore, Message, StreamStore};
 
 /// A store of several blocks with deletions, at a checkpoint.
 fn filled(form: Form) -> (FaultDisk, BTreeMap<u64, Message>) {
@@ -351,7 +351,7 @@ fn assert_refuses(store: &mut FileStore, sequence: u64) {
         append(store, last + 1),
         store.skip_to(last + 5, Timestamp(2)),
         store.remove(sequence, false).map(drop),
-        store.purge(&Filter::All, last, &mut |_| {}),
+        store.purge(last, &mut |_| {}),
         store.begin_checkpoint(1, Vec::new()).map(drop),
     ];
     for result in results {

@@ -55,7 +55,7 @@ fn a_snapshot_outlives_removal_compaction_and_purge_and_then_frees_its_files() {
             store.remove(message.sequence, false).unwrap();
         }
         (3..6).for_each(|applied| checkpoint(&mut store, applied).unwrap());
-        store.purge(&Filter::All, 10_000, &mut |_| {}).unwrap();
+        store.purge(10_000, &mut |_| {}).unwrap();
         checkpoint(&mut store, 6).unwrap();
         assert!(!store.has_garbage());
 

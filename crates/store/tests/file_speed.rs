@@ -159,5 +159,5 @@ fn speed() {
             }
         }
     });
-    time("purge all", messages, || store.purge(&Filter::All, u64::MAX >> 1, &mut |_| {}).unwrap());
+    time("purge all", messages, || store.purge(u64::MAX >> 1, &mut |_| {}).unwrap());
 }

@@ -230,7 +230,7 @@ impl Stream {
         // Logs of the first release have no purge command for `first_seq`.
         let first = self.facts.config.first_seq;
         if self.fresh && first > 1 && self.store.state().last_sequence == 0 {
-            self.store.purge(&Filter::All, first - 1, &mut |_| {})?;
+            self.store.purge(first - 1, &mut |_| {})?;
         }
         Ok(())
     }

@@ -116,7 +116,7 @@ impl Stream {
         effects: &mut Effects,
         up_to: u64,
     ) -> Result<(), StoreError> {
-        self.store.purge(&Filter::All, up_to, &mut |removed| {
+        self.store.purge(up_to, &mut |removed| {
             self.schedules.remove(&removed.subject, removed.sequence);
             self.held.forget(removed.sequence);
         })?;

@@ -14,7 +14,7 @@ use api::jetstream::decode::{self, DecodeError, Mode};
 use api::jetstream::name;
 use api::jetstream::stream::{SEQUENCE_MAX, Storage, StreamState};
 use store::Timestamp;
-use store::stream::{Append, Error as StoreError, Expiry, Filter};
+use store::stream::{Append, Error as StoreError, Expiry};
 
 use super::Stream;
 use super::headers::Known;
@@ -281,7 +281,7 @@ impl Restore {
         self.check_resources(outside)?;
         let below = first_seq.saturating_sub(1);
         if below > 0 {
-            self.stream.store.purge(&Filter::All, below, &mut |_| {})?;
+            self.stream.store.purge(below, &mut |_| {})?;
         }
         self.last = self.stream.store.state().last_sequence.max(below);
         self.stage = after_consumers(usize::try_from(consumer_count).unwrap_or(0));

@@ -13,7 +13,7 @@ use jetstream::limits::Limits;
 use jetstream::outside::Outside;
 use jetstream::stream::facts::{Identity, StreamFacts};
 use store::Timestamp;
-use store::stream::{Append, Expiry, Filter, MemoryStore, StreamStore};
+use store::stream::{Append, Expiry, MemoryStore, StreamStore};
 
 /// When tests begin.
 pub(crate) const START: i64 = 1_000_000_000_000;
@@ -203,7 +203,7 @@ fn change(store: &mut MemoryStore, entry: &Entry) {
         Entry::Remove { sequence, .. } => {
             store.remove(*sequence, false).unwrap();
         }
-        Entry::PurgeUpTo(up_to) => store.purge(&Filter::All, *up_to, &mut |_| {}).unwrap(),
+        Entry::PurgeUpTo(up_to) => store.purge(*up_to, &mut |_| {}).unwrap(),
         Entry::Update(_) | Entry::Reset(_) | Entry::Command(_) => {}
     }
 }

@@ -334,9 +334,9 @@ pub trait StreamStore: ReplicaStore + fmt::Debug + Send {
     /// Removes one message; `None` if it is not there. With `erase` its bytes are overwritten on disk at the next checkpoint.
     fn remove(&mut self, sequence: u64, erase: bool) -> Result<Option<Removed>, Error>;
 
-    /// Removes every message that the filter lets through with a sequence up to `up_to`, and tells `removed` of each, in no order that matters.
-    /// With `Filter::All` the store forgets all below, so its first sequence becomes at least `up_to + 1` even above the last one.
-    fn purge(&mut self, filter: &Filter, up_to: u64, removed: &mut dyn FnMut(Removed)) -> Result<(), Error>;
+    /// Removes every message with a sequence up to `up_to`, and tells `removed` of each, in any order.
+    /// The first sequence becomes at least `up_to + 1`, even above the last one.
+    fn purge(&mut self, up_to: u64, removed: &mut dyn FnMut(Removed)) -> Result<(), Error>;
 
     /// Sequences, ascending, at most `max`, of messages that are due: `Expiry::At` a time up to `now`, or stored at or before `max_age_before` and not
     /// `Expiry::Never`.

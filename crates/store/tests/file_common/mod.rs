@@ -113,10 +113,12 @@ pub(crate) fn change(store: &mut FileStore, numbers: &mut Numbers, count: u64) -
             85..90 => _ = store.remove(any, true)?,
             90..95 => _ = store.remove(first_sequence, false)?,
             95..97 => store.skip_to(last_sequence + numbers.below(3), Timestamp(5))?,
-            97 => store.purge(&Filter::All, first_sequence + numbers.below(20), &mut |_| {})?,
+            97 => store.purge(first_sequence + numbers.below(20), &mut |_| {})?,
             _ => {
                 let filter = Filter::one(format!("subject.{}", numbers.below(7)));
-                store.purge(&filter, any, &mut |_| {})?;
+                for sequence in store.search(&filter, 0..=any, 1 << 20)?.sequences {
+                    store.remove(sequence, false)?;
+                }
             }
         }
     }

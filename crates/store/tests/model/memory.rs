@@ -1,7 +1,7 @@
 //! The store in memory.
 
 use store::Timestamp;
-use store::stream::{Append, Error, Expiry, Filter, MemoryStore, Recovered, StreamStore};
+use store::stream::{Append, Error, Expiry, MemoryStore, Recovered, StreamStore};
 
 use crate::workload::{self, Kind};
 
@@ -33,7 +33,7 @@ fn after_a_failed_checkpoint_it_refuses_changes() {
         append(&mut store, 2),
         store.skip_to(5, Timestamp(2)),
         store.remove(1, false).map(drop),
-        store.purge(&Filter::All, 1, &mut |_| {}),
+        store.purge(1, &mut |_| {}),
         store.begin_checkpoint(1, Vec::new()).map(drop),
     ];
     for result in results {

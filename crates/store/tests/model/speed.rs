@@ -111,11 +111,9 @@ fn a_million_messages() {
         });
         time(shape, "deleted ranges", MESSAGES / 2, || store.deleted(1, usize::MAX));
         time(shape, "purge the first quarter", MESSAGES / 8, || {
-            store.purge(&Filter::All, MESSAGES / 4, &mut |_| {}).unwrap();
+            store.purge(MESSAGES / 4, &mut |_| {}).unwrap();
         });
-        time(shape, "purge the rest", MESSAGES * 3 / 8, || {
-            store.purge(&Filter::All, MESSAGES, &mut |_| {}).unwrap()
-        });
+        time(shape, "purge the rest", MESSAGES * 3 / 8, || store.purge(MESSAGES, &mut |_| {}).unwrap());
     }
 }
 

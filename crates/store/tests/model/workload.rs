@@ -223,7 +223,18 @@ impl<'a> Workload<'a> {
             _ => self.any_sequence() / (1 + self.numbers.below(2)),
         };
         let mut removed = Vec::new();
-        self.store.purge(&filter, up_to, &mut |message| removed.push(message)).unwrap();
+        let mut next = Some(0);
+        if filter == Filter::All {
+            self.store.purge(up_to, &mut |message| removed.push(message)).unwrap();
+            next = None;
+        }
+        while let Some(from) = next {
+            let found = self.store.search(&filter, from..=up_to, 64).unwrap();
+            removed.extend(
+                found.sequences.iter().map(|sequence| self.store.remove(*sequence, false).unwrap().unwrap()),
+            );
+            next = found.next;
+        }
         removed.sort_by_key(|message: &Removed| message.sequence);
         assert_eq!(removed, self.model.purge(&filter, up_to), "{filter:?} up to {up_to}");
     }

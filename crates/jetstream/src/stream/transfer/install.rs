@@ -147,7 +147,7 @@ impl Stream {
     fn remove_gap(&mut self, receiving: &Receiving, mut up_to: u64) -> Result<(), StoreError> {
         let erase = receiving.header.erasures != self.transfer.erasures;
         if receiving.reconciled == 0 && !erase {
-            return self.store.purge(&Filter::All, up_to, &mut |_| {});
+            return self.store.purge(up_to, &mut |_| {});
         }
         while up_to > receiving.reconciled
             && let Some(sequence) = self.store.last(&Filter::All, up_to)?

@@ -268,12 +268,9 @@ impl StreamStore for FileStore {
         self.guard(removed)
     }
 
-    fn purge(&mut self, filter: &Filter, up_to: u64, removed: &mut dyn FnMut(Removed)) -> Result<(), Error> {
+    fn purge(&mut self, up_to: u64, removed: &mut dyn FnMut(Removed)) -> Result<(), Error> {
         self.check()?;
-        let purged = match filter {
-            Filter::All => self.purge_all(up_to, removed),
-            Filter::Any(_) => self.purge_matching(filter, up_to, removed),
-        };
+        let purged = self.purge_all(up_to, removed);
         self.guard(purged)
     }
 

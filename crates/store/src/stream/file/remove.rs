@@ -9,8 +9,7 @@ use super::block::Place;
 use super::checkpoint::Garbage;
 use super::counters;
 use super::index::Index;
-use super::select::Query;
-use crate::stream::{Damage, Error, Expiry, Filter, Removed};
+use crate::stream::{Damage, Error, Expiry, Removed};
 
 /// A block that still grows is given up when all in it is deleted and it has grown to this part of its size.
 const GIVE_UP_DIVISOR: u32 = 4;
@@ -94,7 +93,7 @@ impl FileStore {
                 break;
             }
             let whole = block.facts.last <= up_to;
-            self.purge_block(0, Query::Filter(&Filter::All), up_to, removed)?;
+            self.purge_first_block(up_to, removed)?;
             // Of a block that goes on beyond, all that lives may be gone as well.
             let dropped = self.tidy(0)?;
             if !whole || !dropped {
@@ -105,24 +104,18 @@ impl FileStore {
         Ok(())
     }
 
-    /// Removes what a query lets through from one block.
-    fn purge_block(
-        &mut self,
-        at: usize,
-        query: Query<'_>,
-        up_to: u64,
-        removed: &mut dyn FnMut(Removed),
-    ) -> Result<(), Error> {
+    /// Removes the messages up to a sequence from the oldest block.
+    fn purge_first_block(&mut self, up_to: u64, removed: &mut dyn FnMut(Removed)) -> Result<(), Error> {
+        let at = 0;
         if self.blocks.list[at].live == 0 {
             return Ok(());
         }
         let mut gone: Vec<(u32, Gone)> = Vec::new();
         {
             let (block, index) = (&self.blocks.list[at], self.blocks.index(at)?);
-            let selection = self.blocks.selection(at, &index, query);
             let end = index.slots_to(up_to);
             let mut from = 0;
-            while let Some(slot) = selection.first(block, &index, from..end) {
+            while let Some(slot) = block.live_from(from).filter(|slot| *slot < end) {
                 gone.push((slot, Gone::of(&index, slot)));
                 from = slot + 1;
             }
@@ -131,32 +124,6 @@ impl FileStore {
             self.bury(at, slot, &gone);
             if let Some(message) = gone.removed() {
                 removed(message);
-            }
-        }
-        Ok(())
-    }
-
-    pub(super) fn purge_matching(
-        &mut self,
-        filter: &Filter,
-        up_to: u64,
-        removed: &mut dyn FnMut(Removed),
-    ) -> Result<(), Error> {
-        let (mut first, mut last) = (u64::MAX, 0);
-        self.subjects.for_each_id(filter, &mut |_, state| {
-            first = first.min(counters::bound(state.first));
-            last = last.max(counters::bound(state.last));
-            true
-        });
-        let up_to = up_to.min(last);
-        if first > up_to {
-            return Ok(());
-        }
-        let mut at = self.blocks.position_from(first);
-        while self.blocks.list.get(at).is_some_and(|block| block.facts.base <= up_to) {
-            self.purge_block(at, Query::Filter(filter), up_to, removed)?;
-            if !self.tidy(at)? {
-                at += 1;
             }
         }
         Ok(())

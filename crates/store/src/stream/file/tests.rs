@@ -83,10 +83,12 @@ fn books_agree_after_every_change() {
                 0..9 => (1..=below(30)).for_each(|more| append(&mut store, last_sequence + more)),
                 9 => append(&mut store, last_sequence + 1 + below(90)),
                 10..15 => (0..below(20)).for_each(|more| _ = store.remove(any + more, more == 3).unwrap()),
-                15 => store.purge(&Filter::All, first_sequence + below(40), &mut |_| {}).unwrap(),
+                15 => store.purge(first_sequence + below(40), &mut |_| {}).unwrap(),
                 16 => {
                     let filter = Filter::one(format!("s.{}", below(6)));
-                    store.purge(&filter, any, &mut |_| {}).unwrap();
+                    for sequence in store.search(&filter, 0..=any, 1 << 20).unwrap().sequences {
+                        store.remove(sequence, false).unwrap();
+                    }
                 }
                 17 => store.skip_to(last_sequence + below(9), Timestamp(1)).unwrap(),
                 18 => checkpoint(&mut store, step),

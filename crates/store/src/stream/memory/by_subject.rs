@@ -108,17 +108,6 @@ impl BySubject {
         self.list(id).map_or_else(|| u64::from(first) + u64::from(last), |list| list.count(range.clone()))
     }
 
-    /// Adds the messages of a subject at or before `up_to` to a list.
-    pub(super) fn append_up_to(&self, id: SubjectId, up_to: u64, to: &mut Vec<u64>) {
-        if let Some(list) = self.list(id) {
-            to.extend(list.up_to(up_to));
-            return;
-        }
-        let state = self.index.state(id);
-        to.extend((state.first <= up_to).then_some(state.first));
-        to.extend((state.last <= up_to && state.last != state.first).then_some(state.last));
-    }
-
     #[inline]
     fn list(&self, id: SubjectId) -> Option<&Sequences> {
         self.lists.get(id as usize)?.as_deref()

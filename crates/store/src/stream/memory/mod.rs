@@ -248,14 +248,15 @@ impl StreamStore for MemoryStore {
         Ok(removed)
     }
 
-    fn purge(&mut self, filter: &Filter, up_to: u64, removed: &mut dyn FnMut(Removed)) -> Result<(), Error> {
+    fn purge(&mut self, up_to: u64, removed: &mut dyn FnMut(Removed)) -> Result<(), Error> {
         self.check()?;
-        if *filter == Filter::All && up_to >= self.last_sequence {
+        if up_to >= self.last_sequence {
             self.clear(removed);
             self.last_sequence = up_to;
             return Ok(());
         }
-        for sequence in self.all_up_to(filter, up_to) {
+        let sequences: Vec<u64> = self.pages.scan(0..=up_to).map(|(sequence, _)| sequence).collect();
+        for sequence in sequences {
             if let Some(message) = self.take(sequence) {
                 removed(message);
             }

@@ -208,25 +208,4 @@ impl MemoryStore {
         }
         Matches { sequences, next: None }
     }
-
-    /// The messages at or before `up_to` that the filter lets through, in no order.
-    pub(super) fn all_up_to(&self, filter: &Filter, up_to: u64) -> Vec<u64> {
-        let mut found = Vec::new();
-        let mut take = |id: SubjectId| self.subjects.append_up_to(id, up_to, &mut found);
-        match self.about(filter) {
-            About::All => {
-                let scan = self.pages.scan(0..=up_to);
-                return scan.map(|(sequence, _)| sequence).collect();
-            }
-            About::One(id) => _ = id.map(take),
-            About::Some(ids) => ids.into_iter().for_each(take),
-            About::Matching(filter) => {
-                self.subjects.index().for_each_id(filter, &mut |id, _| {
-                    take(id);
-                    true
-                });
-            }
-        }
-        found
-    }
 }

@@ -90,11 +90,6 @@ impl Sequences {
         count as u64
     }
 
-    /// Those at or before `up_to`.
-    pub(super) fn up_to(&self, up_to: u64) -> impl Iterator<Item = u64> {
-        self.chunks.iter().flatten().copied().take_while(move |sequence| *sequence <= up_to)
-    }
-
     /// The first chunk that ends at or after a sequence.
     #[inline]
     fn chunk_of(&self, sequence: u64) -> usize {
@@ -132,7 +127,7 @@ mod tests {
             let range = at / 2..=at;
             assert_eq!(sequences.count(range.clone()), model.range(range).count() as u64, "count to {at}");
         }
-        assert!(sequences.up_to(9000).eq(model.range(..=9000).copied()));
+        assert!(sequences.chunks.iter().flatten().eq(model));
     }
 
     #[test]
