@@ -26,6 +26,7 @@ const CONSUMER: u8 = 10;
 const RESET_CONSUMER: u8 = 11;
 const FORGET_CONSUMER: u8 = 12;
 const UPDATE_VERSIONED: u8 = 13;
+const IMPORT: u8 = 14;
 
 const EXPIRY_MAX_AGE: u8 = 0;
 const EXPIRY_AT: u8 = 1;
@@ -155,6 +156,11 @@ pub enum Command<'a> {
         /// Where it goes on.
         sequence: u64,
     },
+    /// Close an import into a staged stream.
+    Import {
+        /// An `Import` document without messages, as JSON.
+        change: &'a [u8],
+    },
     /// A command of a consumer, in its own codec.
     Consumer {
         /// Which.
@@ -268,6 +274,10 @@ impl Command<'_> {
                 out.put_u8(RESET_CONSUMER);
                 out.put_u64_le(*id);
                 out.put_u64_le(*sequence);
+            }
+            Self::Import { change } => {
+                out.put_u8(IMPORT);
+                out.put_slice(change);
             }
             Self::Consumer { id, bytes } => {
                 out.put_u8(CONSUMER);
@@ -430,6 +440,7 @@ fn decode(bytes: &[u8]) -> Result<Command<'_>, CommandError> {
         DELETE_CONSUMER => Command::DeleteConsumer { id: reader.u64()? },
         RESET_CONSUMER => Command::ResetConsumer { id: reader.u64()?, sequence: reader.u64()? },
         CONSUMER => Command::Consumer { id: reader.u64()?, bytes: reader.rest },
+        IMPORT => Command::Import { change: reader.rest },
         kind => return Err(CommandError::UnknownKind(kind)),
     })
 }
@@ -528,6 +539,7 @@ mod tests {
             Command::ForgetConsumer { id: 1 },
             Command::DeleteConsumer { id: 1 },
             Command::ResetConsumer { id: 1, sequence: 9 },
+            Command::Import { change: b"{}" },
             Command::Consumer { id: 2, bytes: b"xyz" },
         ]
     }

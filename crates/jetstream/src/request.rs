@@ -4,6 +4,7 @@ use api::error::jetstream::ErrorCode;
 use api::jetstream::consumer::{ConsumerAction, ConsumerConfig, ConsumerInfo};
 use api::jetstream::request::{MsgGet, Purge, StreamInfoDetails};
 use api::jetstream::response::ConsumerPause;
+use api::jetstream::staging::Import;
 use api::jetstream::stream::{StoredMessage, StreamConfig, StreamInfo};
 use api::{ApiError, Time};
 use bytes::Bytes;
@@ -48,6 +49,13 @@ pub enum Request {
         sequence: u64,
         /// Overwrite it on disk.
         erase: bool,
+    },
+    /// `STREAM.IMPORT`.
+    Import {
+        /// The change.
+        import: Box<Import>,
+        /// The largest message that the server accepts.
+        payload_max: usize,
     },
     /// `STREAM.MSG.GET`.
     GetMessage(Box<MsgGet>),
@@ -114,7 +122,7 @@ pub enum Request {
 /// An answer.
 #[derive(Debug)]
 pub enum Response {
-    /// Of `UpdateStream`.
+    /// Of `UpdateStream` and `Import`.
     Stream(Box<StreamInfo>),
     /// Of `StreamInfo`.
     StreamPage {

@@ -15,6 +15,7 @@ pub mod name;
 mod quote;
 pub mod request;
 pub mod response;
+pub mod staging;
 pub mod stream;
 mod subjects;
 

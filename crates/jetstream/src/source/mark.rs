@@ -135,6 +135,7 @@ impl Positions {
     pub(crate) fn set(&mut self, index: &str, position: Position) {
         if let Some(known) = self.known.get_mut(index) {
             *known = position;
+            self.dirty = true;
         }
     }
 

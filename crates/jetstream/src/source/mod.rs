@@ -33,6 +33,7 @@ use crate::stream::headers;
 use delivery::{Control, Delivery};
 pub use hash::{identity, short as short_hash};
 use mark::Position;
+pub use origin::consumer_names;
 pub(crate) use origin::index_name;
 use origin::{Ask, Level, Start};
 

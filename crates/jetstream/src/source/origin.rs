@@ -4,7 +4,7 @@ use api::Time;
 use api::duration::Nanos;
 use api::jetstream::consumer::{AckPolicy, ConsumerConfig, DeliverPolicy};
 use api::jetstream::request::CreateConsumerRequest;
-use api::jetstream::stream::StreamSource;
+use api::jetstream::stream::{StreamConfig, StreamSource};
 use bytes::Bytes;
 
 use super::{HEARTBEAT, INACTIVE_THRESHOLD, Kind, hash};
@@ -77,8 +77,28 @@ pub(crate) fn index_name(source: &StreamSource) -> String {
 
 /// Name of the consumer that this stream wants; the origin appends to it unless it keeps messages for it.
 pub(crate) fn consumer_name(facts: &StreamFacts, kind: Kind, source: &StreamSource) -> String {
-    let mut id = format!("{} {}", facts.name(), facts.account());
-    if let Some(domain) = facts.domain() {
+    name_for(&facts.config, (facts.account(), facts.domain()), kind, source)
+}
+
+/// The names of the consumers that a stream of this account and domain wants, each with the origin it is for.
+pub fn consumer_names<'a>(
+    config: &'a StreamConfig,
+    account: &'a str,
+    domain: Option<&'a str>,
+) -> impl Iterator<Item = (&'a StreamSource, String)> {
+    let mirror = config.mirror.iter().map(|mirror| (Kind::Mirror, mirror));
+    let all = mirror.chain(config.sources.iter().map(|source| (Kind::Source, source)));
+    all.map(move |(kind, source)| (source, name_for(config, (account, domain), kind, source)))
+}
+
+fn name_for(
+    config: &StreamConfig,
+    (account, domain): (&str, Option<&str>),
+    kind: Kind,
+    source: &StreamSource,
+) -> String {
+    let mut id = format!("{} {account}", config.name);
+    if let Some(domain) = domain {
         id.push(' ');
         id.push_str(domain);
     }
@@ -87,7 +107,7 @@ pub(crate) fn consumer_name(facts: &StreamFacts, kind: Kind, source: &StreamSour
         return format!("JS_MIRROR_{id}");
     }
     // Two sources of one stream need two names.
-    let same = facts.config.sources.iter().filter(|other| other.name == source.name).count();
+    let same = config.sources.iter().filter(|other| other.name == source.name).count();
     let id = if same > 1 { format!("{id} {}", index_name(source)) } else { id };
     format!("JS_SRC_{}", hash::short(&id))
 }

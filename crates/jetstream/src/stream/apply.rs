@@ -122,6 +122,7 @@ impl Stream {
                     answer_request(effects, flight, Ok(Response::Stream(Box::new(stream.info(outside)))));
                 })?;
             }
+            Command::Import { change } => self.apply_import(outside, effects, change, flight)?,
             _ => self.apply_consumers(outside, effects, (command, flight))?,
         }
         Ok(())
@@ -135,8 +136,9 @@ impl Stream {
     ) -> Result<(), ApplyError> {
         let (store, flight) = command;
         let Store { sequence, timestamp, expiry, traits, subject, headers, payload } = *store;
-        let kept =
-            self.facts.config.retention != Retention::Interest || self.consumers.needs(sequence, subject);
+        let kept = self.facts.config.retention != Retention::Interest
+            || self.rules.is_staged
+            || self.consumers.needs(sequence, subject);
         let republish = kept && self.leading && self.rules.republish.is_some();
         let previous =
             if republish { self.store.subject_state(subject).map_or(0, |state| state.last) } else { 0 };
@@ -171,7 +173,9 @@ impl Stream {
         if traits.scheduler {
             self.apply_scheduler(outside, effects, headers)?;
         }
-        self.enforce_limits(outside, effects, subject)?;
+        if !self.rules.is_staged {
+            self.enforce_limits(outside, effects, subject)?;
+        }
         if kept && self.leading {
             self.consumers.appended(subject);
         }

@@ -163,7 +163,12 @@ impl Stream {
         }
     }
 
-    fn propose_consumers(&mut self, effects: &mut Effects, token: Option<Token>, command: &Command<'_>) {
+    pub(super) fn propose_consumers(
+        &mut self,
+        effects: &mut Effects,
+        token: Option<Token>,
+        command: &Command<'_>,
+    ) {
         // What consumers did in this turn comes before what changes their set.
         self.propose_states(effects);
         command.encode(&mut effects.proposal);
@@ -467,7 +472,7 @@ impl Stream {
     }
 
     /// A consumer goes, and with it the messages that only it needed.
-    fn apply_deletion(
+    pub(super) fn apply_deletion(
         &mut self,
         outside: &mut dyn Outside,
         effects: &mut Effects,

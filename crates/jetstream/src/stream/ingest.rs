@@ -329,6 +329,9 @@ impl Stream {
         if let Some(reason) = self.failure().map(|failure| &*failure.reason).or(self.stopped.as_deref()) {
             return Err(ErrorCode::STREAM_STORE_FAILED.because(reason));
         }
+        if self.rules.is_staged {
+            return Err(super::import::staged_error());
+        }
         if self.facts.config.sealed {
             return Err(ErrorCode::STREAM_SEALED.into());
         }

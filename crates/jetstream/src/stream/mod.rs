@@ -25,6 +25,7 @@ mod flight;
 mod get;
 pub(crate) mod headers;
 mod held;
+mod import;
 mod imported;
 pub(crate) mod info;
 mod ingest;
@@ -125,6 +126,7 @@ pub struct Stream {
     batches: Batches,
     expiries: Expiries,
     held: Held,
+    parts: Option<Box<import::Parts>>,
     direct: Direct,
     /// Where messages come from while this replica leads.
     sources: Sources,
@@ -213,6 +215,7 @@ impl Stream {
             batches: Batches::default(),
             expiries: Expiries::default(),
             held: Held::default(),
+            parts: None,
             direct: Direct::default(),
             sources: Sources::default(),
             positions: Positions::default(),
@@ -291,6 +294,11 @@ impl Stream {
         self.leading
     }
 
+    /// Whether this replica runs timers and sources. A staged stream changes only by imports.
+    fn is_working(&self) -> bool {
+        self.leading && !self.rules.is_staged
+    }
+
     /// Why the store is not to be believed any more, if it is not.
     pub fn failure(&self) -> Option<&Failure> {
         self.failed.as_ref()
@@ -327,7 +335,7 @@ impl Stream {
             return None;
         }
         let local = [self.dedupe.poll_timeout(), self.checkpoint_due];
-        let leader = self.leading.then(|| {
+        let leader = self.is_working().then(|| {
             [
                 self.expiry_timeout(),
                 self.schedule_timeout(),
@@ -343,7 +351,7 @@ impl Stream {
     /// Time has come for something.
     pub fn handle_timeout(&mut self, outside: &mut dyn Outside, effects: &mut Effects) {
         self.dedupe.handle_timeout(self.facts.now(outside));
-        if !self.leading || self.failed.is_some() {
+        if !self.is_working() || self.failed.is_some() {
             return;
         }
         self.expire_messages(outside, effects);
@@ -368,9 +376,9 @@ impl Stream {
         if !self.leading {
             return more_direct;
         }
-        let is_applying = self.is_applying();
+        let may_deliver = !self.is_applying() && !self.rules.is_staged;
         let (consumers, mut ctx) = self.split(outside, effects);
-        let more = !is_applying && consumers.deliver(&mut ctx, budget);
+        let more = may_deliver && consumers.deliver(&mut ctx, budget);
         self.propose_states(effects);
         // Where acknowledgements remove messages, somebody may wait for the room.
         let removes = self.facts.config.retention != Retention::Limits && !self.flights.is_empty();

@@ -126,7 +126,7 @@ impl Stream {
     }
 
     /// Removes these ascending sequences and tells the consumers.
-    fn remove_all(
+    pub(super) fn remove_all(
         &mut self,
         outside: &mut dyn Outside,
         effects: &mut Effects,

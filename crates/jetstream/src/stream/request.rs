@@ -6,6 +6,7 @@ use api::jetstream::request::{MsgGet, Purge};
 use api::jetstream::stream::{Retention, SEQUENCE_MAX, StreamConfig};
 
 use super::flight::Flight;
+use super::import::staged_error;
 use super::purge::check_purgeable;
 use super::{Deferred, Incoming, Stream, direct};
 use crate::command::Command;
@@ -151,6 +152,20 @@ impl Stream {
     ) {
         let (token, request) = request;
         let answer = match request {
+            Request::Import { import, payload_max } => {
+                return self.handle_import(outside, effects, token, (*import, payload_max));
+            }
+            Request::DirectGet { reply, .. } if self.rules.is_staged => {
+                return direct::status(effects, reply, direct::OFFLINE);
+            }
+            Request::Purge(_)
+            | Request::DeleteMessage { .. }
+            | Request::CreateConsumer { .. }
+            | Request::ResetConsumer { .. }
+                if self.rules.is_staged =>
+            {
+                Err(staged_error())
+            }
             Request::StreamInfo(details) => Ok(self.info_page(outside, &details)),
             Request::GetMessage(request) => {
                 self.get_message(&request).map(|message| Response::Message(Box::new(message)))
@@ -234,6 +249,9 @@ impl Stream {
         pull: Incoming<'_>,
     ) {
         let Some(reply) = pull.reply else { return };
+        if self.rules.is_staged {
+            return direct::status(effects, reply.clone(), direct::OFFLINE);
+        }
         let (consumers, mut ctx) = self.split(outside, effects);
         if let Some(id) = consumers.find(consumer) {
             consumers.call(&mut ctx, id, |consumer, ctx| {

@@ -446,7 +446,7 @@ fn check_document(header: &Header) -> Result<(), RestoreError> {
 }
 
 /// Is it a header block, or nothing? Receivers take blocks apart by their lines.
-fn is_block(headers: &[u8]) -> bool {
+pub(super) fn is_block(headers: &[u8]) -> bool {
     let framed = headers.starts_with(b"NATS/1.0") && headers.ends_with(b"\r\n\r\n");
     headers.is_empty() || (framed && headers.len() <= HEADERS_MAX)
 }

@@ -183,10 +183,14 @@ impl Stream {
         self.store.set_compression(compression(&self.facts.config));
         self.expiries.wake();
         self.dirty = true;
+        self.parts = None;
         if before.retention != self.facts.config.retention {
             let (consumers, mut ctx) = self.split(outside, effects);
             consumers.retention_changed(&mut ctx);
             self.sweep(outside, effects, (Filter::All, None))?;
+        }
+        if self.rules.is_staged {
+            return self.then(outside, effects, Self::update_sources);
         }
         if let Some(max) = limit(self.facts.config.max_msgs_per_subject) {
             let mut start = Box::default();
@@ -242,7 +246,7 @@ impl Stream {
         what: (Filter, Option<u64>),
     ) -> Result<(), StoreError> {
         let (filter, gone) = what;
-        if self.facts.config.retention != Retention::Interest {
+        if self.facts.config.retention != Retention::Interest || self.rules.is_staged {
             return Ok(());
         }
         let mut from = 0;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use api::jetstream::staging;
 use api::jetstream::stream::{Compression, Republish, Storage, StreamConfig};
 use subject::Transform;
 
@@ -28,6 +29,8 @@ pub(crate) struct Rules {
     pub(crate) marker_ttl: Option<Duration>,
     pub(crate) max_age: Option<Duration>,
     pub(crate) fast_batches: bool,
+    /// Only imports change the stream.
+    pub(crate) is_staged: bool,
     storage: Storage,
 }
 
@@ -38,9 +41,11 @@ impl Rules {
             .and_then(|pair| Transform::new(pair.source.as_bytes(), pair.destination.as_bytes()).ok());
         let positive = |duration: Duration| Some(duration).filter(|duration| !duration.is_zero());
         let marker_ttl = positive(config.subject_delete_marker_ttl.duration());
+        let is_staged = staging::is_staged(config);
         Self {
+            is_staged,
             transform,
-            republish: config.republish.as_ref().and_then(republish),
+            republish: config.republish.as_ref().filter(|_| !is_staged).and_then(republish),
             republish_headers_only: config.republish.as_ref().is_some_and(|republish| republish.headers_only),
             message_size_max: usize::try_from(config.max_msg_size)
                 .ok()

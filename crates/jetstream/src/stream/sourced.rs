@@ -113,7 +113,8 @@ impl Stream {
     /// Begins with all sources that are configured.
     pub(super) fn start_sources(&mut self, outside: &mut dyn Outside, effects: &mut Effects) {
         let config = self.facts.config.clone();
-        if config.mirror.is_none() && config.sources.is_empty() && self.sources.list.is_empty() {
+        let has_none = config.mirror.is_none() && config.sources.is_empty() && self.sources.list.is_empty();
+        if has_none || self.rules.is_staged {
             return;
         }
         let mut before = std::mem::take(&mut self.sources.list);

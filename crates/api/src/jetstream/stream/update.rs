@@ -9,6 +9,7 @@ use crate::jetstream::consumer::ConsumerConfig;
 use crate::jetstream::limits::{AccountView, ServerLimits, check_room};
 use crate::jetstream::metadata;
 use crate::jetstream::request::StreamRequest;
+use crate::jetstream::staging::is_staged;
 
 /// Checks a request to update the stream of this name, and fills in what it leaves out.
 ///
@@ -73,6 +74,7 @@ fn check_changes(old: &StreamConfig, new: &StreamConfig, server: &ServerLimits) 
             old.deny_delete && !new.deny_delete,
             "stream configuration update can not cancel deny message deletes",
         ),
+        (!is_staged(old) && is_staged(new), "stream configuration update can not stage an active stream"),
         (old.deny_purge && !new.deny_purge, "stream configuration update can not cancel deny purge"),
     ];
     if let Some((_, text)) = refused.iter().find(|(applies, _)| *applies) {
