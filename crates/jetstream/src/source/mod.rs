@@ -491,6 +491,11 @@ impl Source {
         let early = (!lasting).then(|| self.subscribe(ctx, deliver.clone()));
         let reply = reply_subject(ctx.outside);
         let inbox = self.subscribe(ctx, reply.clone());
+        // While no link leads to the origin, timeouts say nothing about its speed. Short ones let the source
+        // resume as soon as the link is back.
+        if self.config.external.is_some() && !ctx.outside.has_interest(&subject) {
+            self.unanswered = 0;
+        }
         let patience =
             if lasting { RESET_MAX } else { CREATE_MAX.min(CREATE_MIN + CREATE_STEP * self.unanswered) };
         self.phase = Phase::Asked { inbox, until: now.saturating_add(patience), level, deliver, early };

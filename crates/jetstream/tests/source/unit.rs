@@ -406,3 +406,13 @@ fn a_mirror_resumes_within_seconds_of_a_restart_on_either_side() {
         assert_eq!(net.bodies("M"), ["m1", "m2"], "{restarted} after {outage} s");
     }
 }
+
+#[test]
+fn an_origin_behind_a_cut_link_is_still_asked_every_few_seconds_after_a_long_time() {
+    let mut net = Net::new(1);
+    net.create(r#"{"name":"M","mirror":{"name":"O","external":{"api":"$JS.far.API"}}}"#);
+    net.pass(600 * SECOND);
+    net.sent.clear();
+    net.pass(30 * SECOND);
+    assert!((13..=15).contains(&net.sent.len()), "{} requests", net.sent.len());
+}
