@@ -296,7 +296,9 @@ impl Ctx {
         if !self.relay(outgoing, &answer, if is_error { &[] } else { &self.awaited }) {
             outgoing.send(&account.name, &answer);
         }
-        let is_audited = self.is_counted() && !itinerary.path.starts_with("STREAM.MSG.GET.");
+        let has_messages =
+            ["STREAM.MSG.GET.", "STREAM.IMPORT."].iter().any(|start| itinerary.path.starts_with(start));
+        let is_audited = self.is_counted() && !has_messages;
         if is_audited && outgoing.has_interest(&account.name, b"$JS.EVENT.ADVISORY.API") {
             let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
             let audit = ApiAudit {

@@ -173,6 +173,7 @@ impl Api {
             ["STREAM", "PURGE", name] => stream::purge(ctx, outgoing, name),
             ["STREAM", "MSG", "GET", name] => stream::get_message(ctx, outgoing, name),
             ["STREAM", "MSG", "DELETE", name] => stream::delete_message(ctx, outgoing, name),
+            ["STREAM", "IMPORT", name] => stream::import(ctx, outgoing, name),
             ["STREAM", "SNAPSHOT", name] => backup::begin(ctx, outgoing, name, &mut self.transfers),
             ["STREAM", "RESTORE", name] => restore::begin(ctx, outgoing, name, &mut self.transfers),
             ["CONSUMER", "CREATE", stream] => consumer::create(ctx, outgoing, stream, None, None),

@@ -2,6 +2,7 @@
 
 use api::ApiError;
 use api::jetstream::response::{self, Body};
+use api::jetstream::staging::Imported;
 
 use super::context::Ctx;
 use crate::host::Outgoing;
@@ -44,6 +45,7 @@ pub(super) fn refuse(ctx: Ctx, outgoing: &mut Outgoing, tokens: &[&str], error: 
         ["STREAM", "PURGE", _] => fail::<response::StreamPurge>(ctx, outgoing, error),
         ["STREAM", "MSG", "GET", _] => fail::<response::MsgGet>(ctx, outgoing, error),
         ["STREAM", "MSG", "DELETE", _] => fail::<response::MsgDelete>(ctx, outgoing, error),
+        ["STREAM", "IMPORT", _] => fail::<Imported>(ctx, outgoing, error),
         ["STREAM", "SNAPSHOT", _] => fail::<response::StreamSnapshot>(ctx, outgoing, error),
         ["STREAM", "RESTORE", _] => fail::<response::StreamRestore>(ctx, outgoing, error),
         ["STREAM", "PEER", "REMOVE", _] | ["STREAM", "RESCUE", _] => {

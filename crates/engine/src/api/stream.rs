@@ -8,6 +8,7 @@ use api::jetstream::advisory::Action;
 use api::jetstream::cluster::ClusterInfo;
 use api::jetstream::request::{MsgDelete, MsgGet, Purge, StreamInfoDetails};
 use api::jetstream::response::{self, Paged, SUBJECTS_LIMIT};
+use api::jetstream::staging::Imported;
 use api::jetstream::stream::{StreamAlternate, StreamConfig, StreamInfo};
 use jetstream::{Request, Response};
 
@@ -197,6 +198,18 @@ pub(super) fn purge(ctx: Ctx, outgoing: &mut Outgoing, name: &str) {
             Response::Purged(purged) => response::StreamPurge { success: true, purged },
             _ => response::StreamPurge::default(),
         }),
+    }
+}
+
+pub(super) fn import(ctx: Ctx, outgoing: &mut Outgoing, name: &str) {
+    let body = serde_json::from_slice(&ctx.request.message.payload);
+    let body = body.map_err(|error| ErrorCode::INVALID_JSON.because(error));
+    match body.and_then(|import| Ok((import, ctx.stream(name)?))) {
+        Err(error) => ctx.answer::<Imported>(outgoing, Err(error)),
+        Ok((import, stream)) => {
+            let request = Request::Import { import, payload_max: ctx.shared.settings.load().payload_max };
+            ctx.ask(&stream, request, |answer| Imported { state: info_of(answer).unwrap_or_default().state });
+        }
     }
 }
 

@@ -182,7 +182,7 @@ impl Planner<'_> {
         Arc::new(Asset {
             account: Arc::clone(&account.name),
             group: self.catalogue.next_group(),
-            created: self.now,
+            created: api::jetstream::staging::created(&config).unwrap_or(self.now),
             config: config.into(),
             config_version: 0,
             assignment: if nodes == [FIRST_NODE] {

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use api::jetstream::staging::is_staged;
+
 use super::Shard;
 use super::replica::Role;
 use crate::directory::StreamEntry;
@@ -25,7 +27,7 @@ impl Shard {
         let Some(replica) = self.replicas.get_mut(&group) else { return };
         let (shared, outgoing, account) = (&self.shared, &mut *self.outgoing, &replica.account);
         let (config, is_serving) = (replica.entry.config(), replica.is_serving());
-        let subjects = if is_serving { &config.subjects[..] } else { &[] };
+        let subjects = if is_serving && !is_staged(&config) { &config.subjects[..] } else { &[] };
         replica.interest.publishes.update(outgoing, &account.name, subjects.to_vec(), None, || {
             Arc::new(PublishHandler {
                 mailbox: Arc::clone(&self.mailbox),
