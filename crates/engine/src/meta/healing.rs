@@ -105,6 +105,9 @@ impl Meta {
                 self.propose(assign(&asset, asset.assignment.retarget(&nodes)));
             }
         }
+        for (asset, nodes) in self.planner().map(|planner| planner.regroup()).unwrap_or_default() {
+            self.propose(assign(&asset, asset.assignment.retarget(&nodes)));
+        }
     }
 }
 

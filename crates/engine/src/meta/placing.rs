@@ -1,5 +1,7 @@
 //! Chooses the cluster of a stream, and its servers there. All replicas of a stream are in one cluster.
 
+use std::sync::Arc;
+
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
 use api::jetstream::stream::{Storage, StreamConfig};
@@ -15,7 +17,10 @@ fn named_cluster(config: &StreamConfig) -> Option<&str> {
 
 impl Planner<'_> {
     fn cluster_of(&self, node: Node) -> &str {
-        self.view.cluster_of(node)
+        // The view lacks a server whose admission has not committed yet.
+        let admitted = self.catalogue.servers.get(node).filter(|_| !self.view.servers.contains_key(&node));
+        let name = admitted.map(|server| server.profile.cluster.as_str()).filter(|name| !name.is_empty());
+        name.unwrap_or_else(|| self.view.cluster_of(node))
     }
 
     /// The cluster that a stream is in, or is moving to.
@@ -95,6 +100,21 @@ impl Planner<'_> {
     pub(super) fn select_refuge(&self, asset: &Asset) -> Option<Vec<Node>> {
         let home = self.home(asset);
         self.servers_in(home).next().is_none().then(|| self.select_elsewhere(&asset.config, home))?
+    }
+
+    /// New servers for the streams that have replicas outside their cluster, as after the rescue of a move.
+    pub(super) fn regroup(&self) -> Vec<(Arc<Asset>, Vec<Node>)> {
+        if self.view.servers.values().all(|server| server.cluster == self.view.name) {
+            return Vec::new();
+        }
+        let regroup = |asset: &Arc<Asset>| {
+            let (config, nodes) = (&asset.config, asset.assignment.target_nodes());
+            let home = named_cluster(config).unwrap_or_else(|| self.home(asset));
+            let is_stray = |node: &Node| self.view.is_online(*node) && self.cluster_of(*node) != home;
+            let nodes = nodes.iter().any(is_stray).then(|| self.select(config, nodes, home).ok())??;
+            nodes.iter().all(|node| self.view.is_online(*node)).then(|| (Arc::clone(asset), nodes))
+        };
+        self.catalogue.all().filter(|asset| asset.assignment.is_settled).filter_map(regroup).collect()
     }
 
     /// The servers of a new stream, its first leader first. The default is the cluster of `origin`. With

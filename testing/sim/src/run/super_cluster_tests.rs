@@ -140,6 +140,38 @@ fn replicas_are_replaced_within_their_cluster_until_it_has_no_server() {
 }
 
 #[test]
+fn a_move_that_is_rescued_halfway_ends_in_one_cluster() {
+    let mut run = running(6);
+    run.create(EAST, "S", 3, None);
+    run.cluster.servers[5].kill();
+    run.advance(3 * SECOND).unwrap();
+    let config = json!({"name": "S", "num_replicas": 3, "placement": {"cluster": "west"}});
+    assert_eq!(run.ask(EAST, ACCOUNT, "STREAM.UPDATE.S", config)["cluster"]["desired"]["name"], "west");
+    assert_eq!(run.ask(EAST, ACCOUNT, "STREAM.RESCUE.S", "")["success"], true);
+    run.advance(5 * SECOND).unwrap();
+    run.start_range(5..6);
+    assert_eq!(run.holders("S"), [3, 4, 5]);
+}
+
+#[test]
+fn a_server_that_is_just_joining_gets_no_replica_of_another_cluster() {
+    let mut run = stopped(9);
+    [0, 1, 3, 4].into_iter().for_each(|server| run.start(server).unwrap());
+    run.advance(6 * SECOND).unwrap();
+    // Slow disks keep the admissions uncommitted while the requests below are decided.
+    run.cluster.world.lock().conditions.wal_delay = 300 * MILLISECOND;
+    for (via, name) in [(EAST, "E"), (WEST, "W")] {
+        let config = json!({"name": name, "num_replicas": 3});
+        run.clients.administer(ACCOUNT, &format!("STREAM.CREATE.{name}"), config);
+        let Outgoing { account, message } = run.clients.outbox.pop().unwrap();
+        run.cluster.world.lock().publish(via, account, message);
+    }
+    run.start(EDGE).unwrap();
+    run.advance(6 * SECOND).unwrap();
+    assert_eq!((run.holders("E"), run.holders("W")), (vec![], vec![]));
+}
+
+#[test]
 fn every_server_but_a_leafnode_can_be_made_the_meta_leader() {
     let mut run = running(9);
     let step_down = |run: &mut Run, placement: Value| {
