@@ -5,11 +5,11 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 /// Counters of the whole server.
 #[derive(Debug, Default)]
 pub struct Stats {
-    /// Messages from clients and routes.
+    /// Messages from clients and other servers.
     pub in_messages: AtomicU64,
     /// Their bytes.
     pub in_bytes: AtomicU64,
-    /// Messages to clients and routes.
+    /// Messages to clients and other servers.
     pub out_messages: AtomicU64,
     /// Their bytes.
     pub out_bytes: AtomicU64,
@@ -25,10 +25,18 @@ pub struct Stats {
     pub slow_clients: AtomicU64,
     /// Routes closed because they were too slow.
     pub slow_routes: AtomicU64,
+    /// Leafnodes closed because they were too slow.
+    pub slow_leafnodes: AtomicU64,
+    /// Gateways closed because they were too slow.
+    pub slow_gateways: AtomicU64,
     /// Clients that did not answer PING.
     pub stale_connections: AtomicU64,
     /// Routes that did not answer PING.
     pub stale_routes: AtomicU64,
+    /// Leafnodes that did not answer PING.
+    pub stale_leafnodes: AtomicU64,
+    /// Gateways that did not answer PING.
+    pub stale_gateways: AtomicU64,
     /// Pauses imposed on publishers.
     pub stalled_clients: AtomicU64,
     /// Client connections since the start.
@@ -37,7 +45,7 @@ pub struct Stats {
 
 impl Stats {
     /// Adds what one read or turn counted.
-    pub fn add(&self, tally: &Tally, from_route: bool) {
+    pub fn add(&self, tally: &Tally, from_link: bool) {
         let add = |counter: &AtomicU64, value: u64| {
             if value > 0 {
                 counter.fetch_add(value, Relaxed);
@@ -45,12 +53,18 @@ impl Stats {
         };
         add(&self.in_messages, tally.received.messages);
         add(&self.in_bytes, tally.received.bytes);
-        if !from_route {
+        if !from_link {
             add(&self.in_client_messages, tally.received.messages);
             add(&self.in_client_bytes, tally.received.bytes);
         }
-        add(&self.out_messages, tally.sent.messages + tally.routed.messages);
-        add(&self.out_bytes, tally.sent.bytes + tally.routed.bytes);
+        add(
+            &self.out_messages,
+            tally.sent.messages + tally.forwarded.iter().map(|volume| volume.messages).sum::<u64>(),
+        );
+        add(
+            &self.out_bytes,
+            tally.sent.bytes + tally.forwarded.iter().map(|volume| volume.bytes).sum::<u64>(),
+        );
         add(&self.out_client_messages, tally.sent.messages);
         add(&self.out_client_bytes, tally.sent.bytes);
     }
@@ -63,8 +77,8 @@ pub struct Tally {
     pub received: Volume,
     /// Sent to clients.
     pub sent: Volume,
-    /// Sent to routes.
-    pub routed: Volume,
+    /// Sent to routes, gateways and leafnodes, in the order of [`protocol::peer::Link`].
+    pub forwarded: [Volume; 3],
 }
 
 /// Messages and bytes.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use protocol::client::encode;
 use routing::deliver::{self, Deliver};
@@ -10,10 +11,11 @@ use routing::random::Random;
 
 use super::client::Client;
 use super::congestion::{Congestion, Stall, paces_consumer};
+use super::routed_replies::{INTERNAL, Prefix};
 use super::sink::{Account, Sink, Subscription};
-use super::{Bus, Delivery, Handler, Link, Message, Origin, latency, message_trace, trace};
+use super::{Bus, Delivery, Handler, Link, Message, Origin, latency, trace};
 use crate::base::Tally;
-use crate::bus::accounts::deliver::import;
+use crate::bus::accounts::deliver::{import, import_for_leaf, link_of};
 use crate::bus::accounts::request_info;
 use crate::transport::flush::DirtySet;
 use crate::transport::outbound::Appended;
@@ -28,6 +30,10 @@ pub(super) struct Dispatch<'a> {
     pub(super) message: Message<'a>,
     /// The subject used to find receivers. For a stored message, this is the consumer's inbox.
     pub(super) routed_by: &'a [u8],
+    /// The address of the server that a response is for. See [`super::routed_replies`].
+    pub(super) subject_prefix: Option<&'a Prefix>,
+    /// The address that came with the reply subject. Only other servers see it.
+    pub(super) reply_prefix: Option<&'a Prefix>,
     /// The account it is in.
     pub(super) account: &'a Account,
     /// Where the message entered this server.
@@ -53,6 +59,8 @@ impl Dispatch<'_> {
         Dispatch {
             message: Message { header_len, payload, ..self.message },
             routed_by: self.routed_by,
+            subject_prefix: self.subject_prefix,
+            reply_prefix: self.reply_prefix,
             account: self.account,
             origin: self.origin,
             bus: self.bus,
@@ -73,6 +81,8 @@ impl Dispatch<'_> {
         let mut dispatch = Dispatch {
             message: Message { subject, reply: None, header_len: 0, payload: &report.payload },
             routed_by: subject,
+            subject_prefix: None,
+            reply_prefix: None,
             account: &report.account,
             origin: Origin::Internal,
             skip: None,
@@ -81,55 +91,34 @@ impl Dispatch<'_> {
         deliver::from_client(&plan, &mut Random::new(rand::random()), &mut dispatch);
     }
 
-    /// Writes the message for a peer.
+    /// Records that `owner` must address its response to the requester's server, if the request asks for that.
     #[inline]
-    pub(super) fn forward(&mut self, route: &Arc<Link>, queues: &[&[u8]]) -> bool {
-        let appended = route.send(self.account.name(), &self.message, self.routed_by, queues);
-        if appended == Appended::Stall || route.is_paused(self.account.name(), self.routed_by) {
-            self.wait_for(Sink::Link(Arc::clone(route)), self.routed_by);
+    pub(super) fn remember_prefix(&self, owner: u64) {
+        if let (Some(prefix), Some(reply)) = (self.reply_prefix, self.message.reply) {
+            self.bus.replies.remember(self.account, owner, (prefix, reply));
         }
-        let sent = matches!(appended, Appended::Ok | Appended::Stall);
-        if sent {
-            self.dirty.mark(&route.out);
-            self.tally.routed.add(self.message.payload.len());
-        }
-        if latency::is_tracked(self.routed_by) {
-            self.report_response();
-        }
-        sent
     }
 
-    /// Writes the message for a peer, which must not trace it. Stored and imported messages may carry a trace
-    /// destination for which no permission was checked in this account.
-    #[inline(never)]
-    pub(super) fn forward_untraced(&mut self, route: &Arc<Link>, queues: &[&[u8]]) -> bool {
-        if !message_trace::is_active(self.account, self.message.headers()) {
-            return self.forward(route, queues);
-        }
-        let (payload, header_len) = message_trace::disable(&self.message);
-        self.with_payload(&payload, header_len).forward(route, queues)
-    }
-
-    /// Sends the responder's half of a latency measurement to the requester's server.
-    #[cold]
-    fn report_response(&mut self) {
-        let (bus, Some(client)) = (self.bus, self.origin.client()) else { return };
-        if let Some(report) = bus.latency.responders.answered(bus, self.account, self.routed_by, client) {
-            self.publish(&report);
-        }
+    /// Sends the message to the requester's server alone, if it is `owner`'s response to such a request.
+    #[inline]
+    pub(super) fn send_as_response(&mut self, owner: u64) -> bool {
+        self.bus
+            .replies
+            .find(self.account, owner, self.routed_by)
+            .is_some_and(|prefix| self.send_to_requester(&prefix))
     }
 
     /// Whether this is a stored message that crossed a service import on another server. Imports always add
     /// the request info header, and streams remove it before they store a message.
     fn was_imported_by_peer(&self) -> bool {
-        matches!(self.origin, Origin::Route(_))
+        self.origin.link().is_some()
             && self.routed_by != self.message.subject
             && request_info::is_present(&self.message)
     }
 
     /// Asks the publisher to wait for a receiver. Services inside the server check before they send instead.
     #[cold]
-    fn wait_for(&mut self, sink: Sink, subject: &[u8]) {
+    pub(super) fn wait_for(&mut self, sink: Sink, subject: &[u8]) {
         if self.drop_for_slow || matches!(self.origin, Origin::Internal) || self.stall.congestion.is_some() {
             return;
         }
@@ -139,6 +128,7 @@ impl Dispatch<'_> {
 
     /// Offers the message to a handler.
     pub(super) fn offer(&self, handler: &dyn Handler, imported: bool) -> bool {
+        self.remember_prefix(INTERNAL);
         handler.deliver(&Delivery {
             message: self.message,
             routed_by: self.routed_by,
@@ -207,13 +197,14 @@ impl Deliver<Sink> for Dispatch<'_> {
                     Count::Over => return false,
                 }
                 // Only stored messages wait for a client of another server.
-                if matches!(self.origin, Origin::Route(_))
+                if self.origin.link().is_some()
                     && client.out.is_backlogged()
                     && self.routed_by != self.message.subject
                     && paces_consumer(subscription)
                 {
                     self.wait_for(Sink::Client(Arc::clone(client)), self.routed_by);
                 }
+                self.remember_prefix(client.id);
                 self.write_to(client, &subscription.sid)
             }
             Sink::Handler(handler) => {
@@ -229,11 +220,33 @@ impl Deliver<Sink> for Dispatch<'_> {
     }
 
     fn route(&mut self, route: &Sink, queues: &[&[u8]]) -> bool {
-        let Sink::Link(route) = route else { return false };
-        if self.message.header_len > 0 && matches!(self.origin, Origin::Internal) {
-            return self.forward_untraced(route, queues);
+        match route {
+            Sink::Link(link) if self.message.header_len > 0 && self.origin.client().is_none() => {
+                self.forward_untraced(link, queues)
+            }
+            Sink::Link(link) => self.forward(link, queues),
+            Sink::Import(shadow) => import_for_leaf(self, shadow, queues),
+            Sink::Client(_) | Sink::Handler(_) => false,
         }
-        self.forward(route, queues)
+    }
+
+    #[inline]
+    fn accepts(&self, route: &Sink, queue: &[u8]) -> bool {
+        let accepts = |link: &Link, subject: &[u8]| {
+            !link.out.is_closing() && link.leafnode().is_none_or(|leaf| leaf.may_send(subject, Some(queue)))
+        };
+        match route {
+            Sink::Link(link) => accepts(link, self.routed_by),
+            Sink::Import(shadow) => {
+                link_of(shadow, self.routed_by).is_some_and(|(link, subject)| accepts(&link, &subject))
+            }
+            Sink::Client(_) | Sink::Handler(_) => false,
+        }
+    }
+
+    fn distance(&self, route: &Sink) -> Duration {
+        let Sink::Link(link) = route else { return Duration::MAX };
+        link.rtt().unwrap_or(Duration::MAX)
     }
 }
 

@@ -4,7 +4,7 @@ use api::event::ClientInfo;
 use tokio::sync::oneshot;
 
 use super::accounts::request_info;
-use super::{Bus, Client, Link};
+use super::{Bus, Client, Leafnode, Link};
 
 /// A message on its way, all slices of the buffer it was read into.
 #[derive(Debug, Clone, Copy)]
@@ -34,6 +34,10 @@ pub enum Origin<'a> {
     Client(&'a Client),
     /// Another server of the cluster.
     Route(&'a Link),
+    /// A leafnode or a hub.
+    Leafnode(&'a Link),
+    /// Another cluster.
+    Gateway(&'a Link),
     /// A service inside this server.
     Internal,
 }
@@ -43,8 +47,23 @@ impl<'a> Origin<'a> {
     pub fn client(self) -> Option<&'a Client> {
         match self {
             Self::Client(client) => Some(client),
-            Self::Route(_) | Self::Internal => None,
+            Self::Route(_) | Self::Leafnode(_) | Self::Gateway(_) | Self::Internal => None,
         }
+    }
+
+    /// The connection, if the message came from another server.
+    #[inline]
+    pub fn link(self) -> Option<&'a Link> {
+        match self {
+            Self::Route(link) | Self::Leafnode(link) | Self::Gateway(link) => Some(link),
+            Self::Client(_) | Self::Internal => None,
+        }
+    }
+
+    /// The leafnode, if the message came from one.
+    #[inline]
+    pub fn leaf(self) -> Option<&'a Leafnode> {
+        if let Self::Leafnode(link) = self { link.leafnode() } else { None }
     }
 
     /// The publisher's connection ID, if it is a local client.
@@ -75,11 +94,12 @@ impl<'a> Delivery<'a> {
 
     /// Describes the requester for advisories. For a routed message the source is the `Nats-Request-Info`
     /// header, which clients of the same account can set too, so the result must not be used for
-    /// authorization.
+    /// authorization. A leafnode is described as itself, whatever its header claims.
     pub fn client_info(&self, bus: &Bus) -> ClientInfo {
-        match self.origin.client_id() {
-            Some(id) => bus.client_info(Some(id)),
-            None => request_info::get(&self.message).unwrap_or_default(),
+        match self.origin {
+            Origin::Client(client) => bus.client_info(Some(client.id)),
+            Origin::Leafnode(_) => request_info::details(bus, self.origin).unwrap_or_default(),
+            _ => request_info::get(&self.message).unwrap_or_default(),
         }
     }
 }

@@ -1,8 +1,8 @@
 //! The shared write handle of a connection to another server.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use config::options::Compression;
@@ -10,14 +10,17 @@ use hashbrown::HashMap;
 use parking_lot::{Mutex, RwLock};
 use protocol::peer::encode::{self, Target};
 use protocol::peer::{FRAME_BYTES_MAX, Link as LinkKind, ack_reply};
-use routing::interest::Announce;
+use routing::interest::{Announce, Line};
 use routing::permission::Permissions;
 
 use super::congestion::PAUSED_MAX;
 use super::frames::Lane;
 use super::layout::{Layout, Slot};
+use super::link_kind::{Gateway, Kind, Leafnode};
+use super::routed_replies::{self, Hash, Prefix};
 use crate::base::clock;
 use crate::bus::{Account, Message, Received, Subscription};
+use crate::transport::flush::DirtySet;
 use crate::transport::outbound::{Appended, Outbound};
 
 /// Interest of the peer as this connection brought it, by what its lines name.
@@ -62,11 +65,92 @@ pub struct Agreement {
     pub tls: bool,
 }
 
+impl Agreement {
+    /// The parameters of a connection that is not part of a pool, with every optional feature off.
+    pub fn single(peer_id: String, peer_name: String) -> Self {
+        Self {
+            peer_id,
+            peer_name,
+            slot: Slot::Pool(0),
+            layout: Layout { pool: None, pinned: Default::default() },
+            headers: false,
+            traces: false,
+            origin_unsub: false,
+            frame_version: None,
+            tls: false,
+        }
+    }
+}
+
+/// A message as it is written for a peer.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Outgoing<'a> {
+    pub(super) account: &'a str,
+    /// For a route, the cluster of the leafnode that published it.
+    pub(super) origin: Option<&'a [u8]>,
+    pub(super) subject_prefix: Option<&'a Prefix>,
+    pub(super) subject: &'a [u8],
+    pub(super) reply_prefix: Option<&'a Prefix>,
+    pub(super) reply: Option<&'a [u8]>,
+    /// See [`ack_reply`].
+    pub(super) stored_subject: Option<&'a [u8]>,
+    pub(super) header_len: usize,
+    pub(super) payload: &'a [u8],
+}
+
+impl<'a> Outgoing<'a> {
+    #[inline]
+    pub(super) fn new(account: &'a str, message: &Message<'a>, routed_by: &'a [u8]) -> Self {
+        let Message { subject, reply, header_len, payload } = *message;
+        let is_stored =
+            reply.is_some_and(|reply| reply.starts_with(ack_reply::PREFIX)) && routed_by != subject;
+        Self {
+            account,
+            origin: None,
+            subject_prefix: None,
+            subject: routed_by,
+            reply_prefix: None,
+            reply,
+            stored_subject: is_stored.then_some(subject),
+            header_len,
+            payload,
+        }
+    }
+}
+
+/// The links that have buffered changes of interest. A flush visits only these, however many links there are.
+#[derive(Debug, Default)]
+pub(super) struct Unflushed {
+    is_used: AtomicBool,
+    links: Mutex<Vec<Weak<Link>>>,
+}
+
+impl Unflushed {
+    /// Moves the links into a set that is about to be flushed.
+    #[inline]
+    pub(super) fn drain_into(&self, dirty: &mut DirtySet) {
+        if !self.is_used.load(Relaxed) {
+            return;
+        }
+        let links = {
+            let mut links = self.links.lock();
+            self.is_used.store(false, Relaxed);
+            std::mem::take(&mut *links)
+        };
+        for link in links.iter().filter_map(Weak::upgrade) {
+            link.announced.swap(false, Ordering::AcqRel);
+            dirty.mark(&link.out);
+        }
+    }
+}
+
 /// A registered connection to a peer.
 #[derive(Debug)]
 pub struct Link {
     /// Number among the connections.
     pub id: u64,
+    /// Route, leafnode or gateway.
+    pub kind: Kind,
     /// Address of the peer's end.
     pub peer: SocketAddr,
     /// This server dialled.
@@ -87,7 +171,12 @@ pub struct Link {
     pub received: Received,
     /// The peer's subscriptions.
     pub interest: Mutex<RemoteInterest>,
-    /// Import (`publish`) and export (`subscribe`) permissions.
+    /// Set under the lock of `interest`, which then stays empty.
+    pub(super) is_detached: AtomicBool,
+    /// The hash of a route's server ID or of a gateway's name, as routed replies have it.
+    pub(super) hash: Hash,
+    unflushed: OnceLock<(Arc<Unflushed>, Weak<Self>)>,
+    /// A route's import (`publish`) and export (`subscribe`) permissions.
     permissions: RwLock<Option<Arc<Permissions>>>,
     /// Subjects whose receivers on the peer are congested.
     paused: RwLock<Vec<Paused>>,
@@ -101,10 +190,14 @@ pub struct Link {
 }
 
 impl Link {
-    /// A connection whose handshake is done.
+    /// A route whose handshake is done.
     pub fn new(id: u64, peer: SocketAddr, out: Arc<Outbound>, agreement: Agreement) -> Self {
         Self {
             id,
+            kind: Kind::Route,
+            is_detached: AtomicBool::new(false),
+            hash: routed_replies::hash(&agreement.peer_id),
+            unflushed: OnceLock::new(),
             peer,
             solicited: false,
             configured: false,
@@ -124,6 +217,38 @@ impl Link {
             active_millis: AtomicU64::new(0),
             reads: AtomicU64::new(0),
             pings_out: AtomicU32::new(0),
+        }
+    }
+
+    /// Makes it a leafnode connection or a gateway.
+    #[must_use]
+    pub fn with_kind(mut self, mut kind: Kind) -> Self {
+        match &mut kind {
+            Kind::Route => {}
+            Kind::Leafnode(leaf) => Arc::make_mut(&mut leaf.origin).link = self.id,
+            Kind::Gateway(gateway) => self.hash = routed_replies::hash(&gateway.name),
+        }
+        Self { kind, ..self }
+    }
+
+    /// Its state as a leafnode connection.
+    #[inline]
+    pub fn leafnode(&self) -> Option<&Leafnode> {
+        if let Kind::Leafnode(leaf) = &self.kind { Some(leaf) } else { None }
+    }
+
+    /// Its state as a gateway.
+    pub fn gateway(&self) -> Option<&Gateway> {
+        if let Kind::Gateway(gateway) = &self.kind { Some(gateway) } else { None }
+    }
+
+    /// The form of its protocol lines.
+    #[inline]
+    pub fn protocol(&self) -> LinkKind {
+        match self.kind {
+            Kind::Route => LinkKind::Route,
+            Kind::Leafnode(_) => LinkKind::Leaf,
+            Kind::Gateway(_) => LinkKind::Gateway,
         }
     }
 
@@ -155,27 +280,59 @@ impl Link {
         self.permissions.read().as_ref().is_none_or(|permissions| permissions.can_subscribe(subject, None))
     }
 
-    /// Whether interest changes were buffered since the last call.
-    pub fn take_announced(&self) -> bool {
-        self.announced.load(Relaxed) && self.announced.swap(false, Ordering::AcqRel)
+    /// Makes the link add itself to `unflushed` whenever it buffers interest.
+    pub(super) fn queue_flushes_in(self: &Arc<Self>, unflushed: &Arc<Unflushed>) {
+        self.unflushed.get_or_init(|| (Arc::clone(unflushed), Arc::downgrade(self)));
+    }
+
+    /// Buffers a line of interest, without checking permissions.
+    pub(super) fn write_interest(&self, account: &str, Line { origin, subject, queue, count }: Line<'_>) {
+        let target = self.line(account, Some(origin).filter(|origin| !origin.is_empty()));
+        let mut line = Vec::with_capacity(subject.len() + 64);
+        if count == 0 {
+            encode::unsubscribe(&mut line, target, subject, queue, self.agreement.origin_unsub);
+        } else {
+            encode::subscribe(&mut line, target, subject, queue.map(|queue| (queue, count)));
+        }
+        self.out.append(&line);
+        if let Some((unflushed, link)) = self.unflushed.get()
+            && !self.announced.swap(true, Ordering::AcqRel)
+        {
+            let mut links = unflushed.links.lock();
+            links.push(Weak::clone(link));
+            unflushed.is_used.store(true, Relaxed);
+        }
     }
 
     /// Buffers a message for the peer. Stored messages use the encoding of [`ack_reply`].
     pub fn send(&self, account: &str, message: &Message<'_>, routed_by: &[u8], queues: &[&[u8]]) -> Appended {
-        let header_len = if self.agreement.headers { message.header_len } else { 0 };
-        let payload =
-            if self.agreement.headers { message.payload } else { &message.payload[message.header_len..] };
+        self.write(&Outgoing::new(account, message, routed_by), queues)
+    }
+
+    #[inline]
+    pub(super) fn write(&self, outgoing: &Outgoing<'_>, queues: &[&[u8]]) -> Appended {
+        if outgoing.subject_prefix.is_some() || outgoing.reply_prefix.is_some() {
+            return self.write_prefixed(outgoing, queues);
+        }
+        self.encode(outgoing, queues)
+    }
+
+    #[cold]
+    fn write_prefixed(&self, outgoing: &Outgoing<'_>, queues: &[&[u8]]) -> Appended {
+        let join = |prefix: Option<&Prefix>, rest| [prefix.map_or(&[][..], |prefix| prefix), rest].concat();
+        let subject = join(outgoing.subject_prefix, outgoing.subject);
+        let reply = outgoing.reply.map(|reply| join(outgoing.reply_prefix, reply));
+        self.encode(&Outgoing { subject: &subject, reply: reply.as_deref(), ..*outgoing }, queues)
+    }
+
+    fn encode(&self, outgoing: &Outgoing<'_>, queues: &[&[u8]]) -> Appended {
+        let Outgoing { account, origin, subject, reply, stored_subject, header_len, payload, .. } = *outgoing;
+        let (header_len, payload) =
+            if self.agreement.headers { (header_len, payload) } else { (0, &payload[header_len..]) };
         self.out.append_message(payload, |buffer| {
-            let is_stored = message.reply.is_some_and(|reply| reply.starts_with(ack_reply::PREFIX))
-                && routed_by != message.subject;
-            let envelope = encode::Envelope {
-                subject: routed_by,
-                reply: message.reply,
-                stored_subject: is_stored.then_some(message.subject),
-                header_len,
-                total_len: payload.len(),
-            };
-            encode::message(buffer, self.line(account), &envelope, queues.iter().copied());
+            let envelope =
+                encode::Envelope { subject, reply, stored_subject, header_len, total_len: payload.len() };
+            encode::message(buffer, self.line(account, origin), &envelope, queues.iter().copied());
         })
     }
 
@@ -222,12 +379,11 @@ impl Link {
     }
 
     /// Form of a line about `account`.
-    fn line<'a>(&self, account: &'a str) -> Target<'a> {
-        Target {
-            link: LinkKind::Route,
-            origin: None,
-            account: self.account().is_none().then_some(account.as_bytes()),
-        }
+    #[inline]
+    fn line<'a>(&self, account: &'a str, origin: Option<&'a [u8]>) -> Target<'a> {
+        let link = self.protocol();
+        let names_account = link != LinkKind::Leaf && self.account().is_none();
+        Target { link, origin, account: names_account.then_some(account.as_bytes()) }
     }
 
     /// Something came from the peer.
@@ -269,17 +425,18 @@ impl Link {
 
 impl Announce for Link {
     fn interest(&self, account: &str, subject: &[u8], queue: Option<&[u8]>, count: u32) {
-        if !self.carries(account) || !self.may_import(subject) {
-            return;
+        self.leaf_interest(account, b"", subject, queue, count);
+    }
+
+    fn leaf_interest(&self, account: &str, origin: &[u8], subject: &[u8], queue: Option<&[u8]>, count: u32) {
+        let is_allowed = match &self.kind {
+            Kind::Route => self.carries(account) && self.may_import(subject),
+            Kind::Leafnode(leaf) => leaf.permits(|permissions| permissions.may_announce(subject, queue)),
+            Kind::Gateway(_) => true,
+        };
+        if is_allowed {
+            self.write_interest(account, Line { origin, subject, queue, count });
         }
-        let mut line = Vec::with_capacity(subject.len() + 64);
-        if count == 0 {
-            encode::unsubscribe(&mut line, self.line(account), subject, queue, self.agreement.origin_unsub);
-        } else {
-            encode::subscribe(&mut line, self.line(account), subject, queue.map(|queue| (queue, count)));
-        }
-        self.out.append(&line);
-        self.announced.store(true, Ordering::Release);
     }
 
     fn id(&self) -> u64 {

@@ -15,7 +15,6 @@ use super::layout::{Layout, Slot};
 use super::link::Link;
 use crate::base::Identity;
 use crate::bus::Account;
-use crate::transport::flush::DirtySet;
 
 /// A server that this one has connections to.
 #[derive(Debug, Clone)]
@@ -243,13 +242,11 @@ impl Links {
         }
     }
 
-    /// Marks the connections that have buffered interest changes.
-    pub fn mark_dirty(&self, dirty: &mut DirtySet) {
-        for peer in self.peers.read().values() {
-            for route in peer.slots.values().filter(|route| route.take_announced()) {
-                dirty.mark(&route.out);
-            }
-        }
+    /// The open connection that carries an account to the server with this hash.
+    pub(super) fn by_hash(&self, hash: &[u8], account: &str) -> Option<Arc<Link>> {
+        let peers = self.peers.read();
+        let mut all = peers.values().flat_map(|peer| peer.slots.values());
+        all.find(|link| link.hash == hash && link.carries(account) && !link.out.is_closing()).cloned()
     }
 
     /// Whether any peer has connected since the start.

@@ -12,16 +12,20 @@ mod congestion;
 pub mod credentials;
 mod dispatch;
 pub mod extension;
+mod forward;
 mod frames;
 mod handler;
 pub mod info;
 pub mod latency;
 mod layout;
 mod link;
+mod link_interest;
+mod link_kind;
 mod links;
 pub mod message_trace;
 mod publisher;
 pub mod rate_limit;
+mod routed_replies;
 mod sink;
 pub mod trace;
 mod websocket_client;
@@ -45,10 +49,13 @@ pub use frames::{FRAME_VERSIONS, FrameHandler, Lane, PeerInfo};
 pub use handler::{Delivery, Handler, Message, Origin};
 pub use layout::{Layout, Slot};
 pub use link::{Agreement, InterestKey, Link, RemoteInterest};
+pub use link_interest::{Rejected, Remote};
+pub use link_kind::{Direction, Gateway, GatewayFilter, Kind, Leafnode, Role};
 pub use links::{ClusterName, Conflict, Links};
 pub use protocol::peer::FRAME_BYTES_MAX;
-pub use publisher::{Envelope, Publisher};
-pub use routing::interest::{InterestObserver, Side};
+pub use publisher::{DeniedSubject, Envelope, Publisher};
+pub use routing::interest::{Announce, InterestObserver, Side};
+pub use routing::leaf_permission::LeafPermissions;
 pub use sink::{Account, Sink, Subscription};
 pub use websocket_client::WebSocketClient;
 
@@ -72,7 +79,7 @@ pub struct Bus {
     pub clients: Clients,
     /// Recently closed client connections.
     pub closed: ClosedClients,
-    /// Connections to other servers.
+    /// Routes to the other servers of the cluster.
     pub links: Links,
     /// Server-wide counters.
     pub stats: Stats,
@@ -86,6 +93,8 @@ pub struct Bus {
     pub latency: latency::Tracker,
     /// Address of the WebSocket listener, once it is bound.
     pub websocket_address: OnceLock<SocketAddr>,
+    replies: routed_replies::RoutedReplies,
+    unflushed: Arc<link::Unflushed>,
     options: ArcSwap<Options>,
     info: RwLock<Info>,
     client_address: OnceLock<SocketAddr>,
@@ -99,8 +108,13 @@ impl Bus {
         let mut info = info::template(&identity, &options);
         if options.cluster.is_some() {
             info.cluster = links.cluster_name();
+        } else if let Some(gateway) = &options.gateway {
+            info.cluster.clone_from(&gateway.name);
         }
+        let gateway_name = options.gateway.as_ref().map(|gateway| gateway.name.as_str());
         Self {
+            replies: routed_replies::RoutedReplies::new(gateway_name, &identity.id),
+            unflushed: Arc::default(),
             identity,
             lifecycle: Lifecycle::default(),
             accounts: accounts::Registry::new(&options),
@@ -164,9 +178,11 @@ impl Bus {
         self.identity.event_id()
     }
 
-    /// The cluster name, if clustering is configured.
+    /// The cluster name, if clustering or gateways are configured.
     pub fn cluster_name(&self) -> Option<String> {
-        self.options.load().cluster.as_ref().map(|_| self.links.cluster_name())
+        let options = self.options.load();
+        let of_gateway = || options.gateway.as_ref().map(|gateway| gateway.name.clone());
+        options.cluster.as_ref().map(|_| self.links.cluster_name()).or_else(of_gateway)
     }
 
     /// Address of the client listener, once it is bound.
@@ -211,7 +227,7 @@ impl Bus {
     /// Writes buffered interest changes to the links.
     pub fn flush_interest(&self) {
         let mut dirty = DirtySet::default();
-        self.links.mark_dirty(&mut dirty);
+        self.unflushed.drain_into(&mut dirty);
         dirty.flush();
     }
 

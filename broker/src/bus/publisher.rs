@@ -3,11 +3,14 @@
 //! Sending appends to the receivers' buffers; [`Publisher::flush`] then writes each buffer once. Other
 //! publishers rely on that flush, so the owner must call it before it blocks.
 
+mod ingress;
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use hashbrown::HashMap;
-use protocol::peer::{self, ack_reply};
+pub use ingress::DeniedSubject;
+use protocol::peer::Link as LinkKind;
 use routing::deliver::{self, Plan, PlanCache};
 use routing::random::Random;
 use subject::InvalidSubject;
@@ -15,8 +18,9 @@ use subject::InvalidSubject;
 use super::accounts::deliver::Crossing;
 use super::congestion::{Congestion, Stall, is_congested, paces_consumer};
 use super::dispatch::{Dispatch, Finished, remove_finished};
-use super::message_trace::{self, Start, Trace};
-use super::{Account, Bus, Client, Handler, Lane, Link, Message, Origin, Sink, Subscription, latency, sink};
+use super::message_trace::{self, Trace};
+use super::routed_replies::{INTERNAL, Prefix};
+use super::{Account, Bus, Client, Handler, Lane, Message, Origin, Sink, Subscription, sink};
 use crate::base::Tally;
 use crate::transport::flush::DirtySet;
 use crate::transport::outbound::Outbound;
@@ -49,11 +53,11 @@ pub struct Publisher {
     /// Plan caches of other accounts, by address. Accounts live as long as the bus.
     other_plans: HashMap<usize, PlanCache<Sink>>,
     tally: Tally,
-    from_route: bool,
+    /// The kind of connection that the received messages came from; `None` for a client.
+    link_kind: Option<LinkKind>,
     random: Random,
     dirty: DirtySet,
     finished: Finished,
-    interest_changed: bool,
     stall: Stall,
     drop_for_slow: bool,
     /// Joins the headers and body of an [`Envelope`].
@@ -71,11 +75,10 @@ impl Publisher {
             plans: PlanCache::default(),
             other_plans: HashMap::new(),
             tally: Tally::default(),
-            from_route: false,
+            link_kind: None,
             random: Random::new(rand::random()),
             dirty: DirtySet::default(),
             finished: Finished::new(),
-            interest_changed: false,
             stall: Stall::default(),
             drop_for_slow: false,
             scratch: Vec::new(),
@@ -94,7 +97,7 @@ impl Publisher {
             payload = &scratch;
         }
         let message = Message { subject, reply, header_len: headers.len(), payload };
-        let receivers = self.dispatch(account, message, to, Origin::Internal, peer::Queues::default());
+        let receivers = self.dispatch(account, message, to, Origin::Internal);
         self.scratch = scratch;
         receivers
     }
@@ -111,9 +114,9 @@ impl Publisher {
     #[inline]
     pub fn send_from_client(&mut self, account: &Arc<Account>, client: &Client, message: Message<'_>) -> u32 {
         if self.trace.is_some() {
-            return self.dispatch_traced(account, message, Origin::Client(client), peer::Queues::default());
+            return self.dispatch_traced(account, message, client);
         }
-        self.dispatch(account, message, message.subject, Origin::Client(client), peer::Queues::default())
+        self.dispatch(account, message, message.subject, Origin::Client(client))
     }
 
     /// Traces the next [`Self::send_from_client`]. The caller must then call [`Self::end_trace`].
@@ -135,51 +138,7 @@ impl Publisher {
         }
     }
 
-    /// Counts a routed message and delivers it to local subscribers.
-    #[inline]
-    pub fn send_from_route(&mut self, account: &Arc<Account>, link: &Link, routed: &peer::Message<'_>) {
-        self.from_route = true;
-        self.count_received(account, routed.payload.len());
-        let (subject, reply) = match routed.reply.and_then(ack_reply::split) {
-            Some((ack, stored_subject)) => (stored_subject, Some(ack)),
-            None => (routed.subject, routed.reply),
-        };
-        let message = Message { subject, reply, header_len: routed.header_len, payload: routed.payload };
-        if let Some(reply) = reply.filter(|reply| latency::is_tracked(reply)) {
-            self.bus.latency.responders.arrived(reply);
-        }
-        if routed.header_len > 0 && self.trace_from_route(account, link, message, routed) {
-            return;
-        }
-        self.dispatch(account, message, routed.subject, Origin::Route(link), routed.queues);
-    }
-
-    /// Handles a routed message if it requests a trace. Returns false if the caller must deliver it.
-    #[inline(never)]
-    fn trace_from_route(
-        &mut self,
-        account: &Arc<Account>,
-        link: &Link,
-        message: Message<'_>,
-        routed: &peer::Message<'_>,
-    ) -> bool {
-        let is_stored = message.reply.is_some_and(|reply| reply.starts_with(ack_reply::PREFIX));
-        if is_stored || !message_trace::may_request(account, message.headers()) {
-            return false;
-        }
-        match message_trace::start(&self.bus, account, Origin::Route(link), &message) {
-            // A routed message is not forwarded again, so there is nothing to disable.
-            Start::Untraced | Start::Disabled => false,
-            Start::Dropped => true,
-            Start::Traced(trace) => {
-                self.begin_trace(trace);
-                self.dispatch_traced(account, message, Origin::Route(link), routed.queues);
-                self.end_trace();
-                true
-            }
-        }
-    }
-
+    /// Delivers a message of a client or a service.
     // Inlined so that the matches on `origin` are resolved at compile time.
     #[inline(always)]
     fn dispatch(
@@ -188,39 +147,35 @@ impl Publisher {
         message: Message<'_>,
         routed_by: &[u8],
         origin: Origin<'_>,
-        queues: peer::Queues<'_>,
     ) -> u32 {
         self.with_dispatch(
             account,
-            message,
+            (message, None),
             routed_by,
             origin,
             #[inline(always)]
-            |plan, random, dispatch| match origin {
-                Origin::Route(_) => deliver::from_route(plan, queues, random, dispatch),
-                Origin::Client(_) | Origin::Internal => deliver::from_client(plan, random, dispatch),
+            |plan, random, dispatch| {
+                if dispatch.send_as_response(origin.client_id().unwrap_or(INTERNAL)) {
+                    return 1;
+                }
+                deliver::from(deliver::Source::Local, plan, |_| true, random, dispatch)
             },
         )
     }
 
     #[cold]
     #[inline(never)]
-    fn dispatch_traced(
-        &mut self,
-        account: &Arc<Account>,
-        message: Message<'_>,
-        origin: Origin<'_>,
-        queues: peer::Queues<'_>,
-    ) -> u32 {
-        let mut trace = self.trace.take();
-        let receivers =
-            self.with_dispatch(account, message, message.subject, origin, |plan, random, dispatch| {
-                let mut traced = Crossing::first(dispatch, trace.as_deref_mut());
-                match origin {
-                    Origin::Route(_) => deliver::from_route(plan, queues, random, &mut traced),
-                    Origin::Client(_) | Origin::Internal => deliver::from_client(plan, random, &mut traced),
-                }
-            });
+    fn dispatch_traced(&mut self, account: &Arc<Account>, message: Message<'_>, client: &Client) -> u32 {
+        let (mut trace, origin) = (self.trace.take(), Origin::Client(client));
+        let receivers = self.with_dispatch(
+            account,
+            (message, None),
+            message.subject,
+            origin,
+            |plan, random, dispatch| {
+                deliver::from_client(plan, random, &mut Crossing::first(dispatch, trace.as_deref_mut()))
+            },
+        );
         self.trace = trace;
         receivers
     }
@@ -229,7 +184,7 @@ impl Publisher {
     fn with_dispatch(
         &mut self,
         account: &Arc<Account>,
-        message: Message<'_>,
+        (message, reply_prefix): (Message<'_>, Option<&Prefix>),
         routed_by: &[u8],
         origin: Origin<'_>,
         deliver: impl FnOnce(&Plan<Sink>, &mut Random, &mut Dispatch<'_>) -> u32,
@@ -239,6 +194,8 @@ impl Publisher {
         let mut dispatch = Dispatch {
             message,
             routed_by,
+            subject_prefix: None,
+            reply_prefix,
             account,
             origin,
             bus: &self.bus,
@@ -252,7 +209,6 @@ impl Publisher {
         let receivers = deliver(plan, &mut self.random, &mut dispatch);
         if !self.finished.is_empty() {
             remove_finished(account, &mut self.finished);
-            self.interest_changed = true;
         }
         receivers
     }
@@ -278,19 +234,16 @@ impl Publisher {
         queue: Option<&[u8]>,
         handler: Arc<dyn Handler>,
     ) -> Result<Arc<Subscription>, InvalidSubject> {
-        self.interest_changed = true;
         sink::subscribe(account, subject, queue, handler)
     }
 
     /// Removes a subscription. A delivery already in progress may still arrive.
     pub fn unsubscribe(&mut self, account: &Account, subscription: &Arc<Subscription>) {
-        self.interest_changed |= account.interest.remove(account.name(), subscription);
+        account.interest.remove(account.name(), subscription);
     }
 
-    /// Includes the links in the next flush, after the caller changed subscriptions itself.
-    pub fn mark_interest_changed(&mut self) {
-        self.interest_changed = true;
-    }
+    /// Has no effect: every flush includes the links whose interest changed.
+    pub fn mark_interest_changed(&mut self) {}
 
     /// Includes a connection in the next flush.
     #[inline]
@@ -298,15 +251,20 @@ impl Publisher {
         self.dirty.mark(outbound);
     }
 
-    /// Whether any subscription, local or remote, matches a literal subject.
+    /// Whether any subscription, local or remote, matches a literal subject, or a request has just named it as its
+    /// routed reply.
     pub fn has_interest(&mut self, account: &Arc<Account>, subject: &[u8]) -> bool {
+        if self.is_routed_reply(account, subject) {
+            return true;
+        }
         let plan = self.plan(account, subject);
         let counts = |subscription: &Arc<Subscription>| match &subscription.sink {
             Sink::Handler(handler) => handler.counts_as_interest(),
             _ => true,
         };
         let group_counts = |group: &deliver::Group<Sink>| {
-            (group.local_first == 0 && !group.routes.is_empty()) || group.local.iter().any(counts)
+            let is_remote = !(group.routes.is_empty() && group.leafs.is_empty() && group.gateways.is_empty());
+            (group.local_first == 0 && is_remote) || group.local.iter().any(counts)
         };
         plan.plain.iter().any(counts)
             || plan.routes.iter().any(|route| route.plain)
@@ -324,7 +282,11 @@ impl Publisher {
 
     /// Whether the subject has any non-wildcard subscription, on any server.
     pub fn has_literal_interest(&self, account: &Account, subject: &[u8]) -> bool {
-        account.interest.has_exact(subject, |_| true)
+        account.interest.has_exact(subject, |_| true) || self.is_routed_reply(account, subject)
+    }
+
+    fn is_routed_reply(&self, account: &Account, subject: &[u8]) -> bool {
+        self.bus.replies.find(account, INTERNAL, subject).is_some()
     }
 
     /// The publisher's random number generator.
@@ -357,9 +319,7 @@ impl Publisher {
 
     /// Writes everything that was buffered and updates the shared counters. Needs a tokio runtime context.
     pub fn flush(&mut self) {
-        if std::mem::take(&mut self.interest_changed) {
-            self.bus.links.mark_dirty(&mut self.dirty);
-        }
+        self.bus.unflushed.drain_into(&mut self.dirty);
         self.dirty.flush();
         self.commit_tally();
         if self.scratch.capacity() > SCRATCH_BYTES_MAX {
@@ -391,22 +351,24 @@ impl Publisher {
     fn commit_tally(&mut self) {
         let Some(traffic) = self.account.as_ref().map(|account| &account.traffic) else { return };
         let tally = std::mem::take(&mut self.tally);
-        self.bus.stats.add(&tally, self.from_route);
-        let (messages, bytes) = if self.from_route {
-            (&traffic.route_received_messages, &traffic.route_received_bytes)
-        } else {
-            (&traffic.received_messages, &traffic.received_bytes)
+        self.bus.stats.add(&tally, self.link_kind.is_some());
+        let received = match self.link_kind {
+            None => (&traffic.received_messages, &traffic.received_bytes),
+            Some(LinkKind::Route) => (&traffic.route_received_messages, &traffic.route_received_bytes),
+            Some(LinkKind::Gateway) => (&traffic.gateway_received_messages, &traffic.gateway_received_bytes),
+            Some(LinkKind::Leaf) => (&traffic.leaf_received_messages, &traffic.leaf_received_bytes),
         };
-        for (counter, value) in [
-            (messages, tally.received.messages),
-            (bytes, tally.received.bytes),
-            (&traffic.sent_messages, tally.sent.messages),
-            (&traffic.sent_bytes, tally.sent.bytes),
-            (&traffic.route_sent_messages, tally.routed.messages),
-            (&traffic.route_sent_bytes, tally.routed.bytes),
+        let forwarded = |kind: LinkKind| tally.forwarded[kind as usize];
+        for ((messages, bytes), volume) in [
+            (received, tally.received),
+            ((&traffic.sent_messages, &traffic.sent_bytes), tally.sent),
+            ((&traffic.route_sent_messages, &traffic.route_sent_bytes), forwarded(LinkKind::Route)),
+            ((&traffic.gateway_sent_messages, &traffic.gateway_sent_bytes), forwarded(LinkKind::Gateway)),
+            ((&traffic.leaf_sent_messages, &traffic.leaf_sent_bytes), forwarded(LinkKind::Leaf)),
         ] {
-            if value > 0 {
-                counter.fetch_add(value, Relaxed);
+            if volume.messages > 0 {
+                messages.fetch_add(volume.messages, Relaxed);
+                bytes.fetch_add(volume.bytes, Relaxed);
             }
         }
     }

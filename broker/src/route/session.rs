@@ -14,7 +14,7 @@ use tokio::time::{sleep, sleep_until};
 
 use super::{compression, dial};
 use crate::base::{Volume, clock};
-use crate::bus::{Account, Bus, Congestion, InterestKey, Link, PAUSED_MAX, Publisher, Sink, Subscription};
+use crate::bus::{Account, Bus, Congestion, Link, PAUSED_MAX, Publisher, Remote};
 use crate::route::RouteService;
 use crate::transport::Flow;
 use crate::transport::buffer::ReadBuffer;
@@ -44,14 +44,7 @@ pub(super) fn start(service: &Arc<RouteService>, route: Arc<Link>, input: Input,
         route.agreement.peer_name
     );
 
-    for account in service.bus.accounts.everywhere() {
-        if route.carries(account.name()) {
-            account.interest.attach(account.name(), Arc::clone(&route) as _);
-        }
-    }
-    route.take_announced();
-    route.out.flush();
-    route.set_ready();
+    service.bus.attach(&route);
     service.bus.links.notify_peer_changed(&route.agreement.peer_id);
     if let Some(info) = news {
         gossip(service, &route, &info);
@@ -91,14 +84,6 @@ fn gossip(service: &RouteService, route: &Link, info: &Info) {
 /// Unlike a bare `sleep`, this reads no clock in a disabled `select!` branch.
 async fn resume_poll() {
     sleep(RESUME_POLL).await;
-}
-
-/// Arguments of RS+ and RS-.
-struct Line<'a> {
-    origin: Option<&'a [u8]>,
-    account: Option<&'a [u8]>,
-    subject: &'a [u8],
-    queue: Option<&'a [u8]>,
 }
 
 /// Accounts used on this connection, cached to avoid the registry's lock.
@@ -264,13 +249,16 @@ impl Session {
     fn handle(&mut self, op: &Op<'_>) -> Flow {
         match op {
             Op::Subscribe { origin, account, subject, queue } => {
-                self.subscribe(
-                    &Line { origin: *origin, account: *account, subject, queue: queue.map(|(name, _)| name) },
-                    *queue,
-                );
+                let remote = Remote { origin: *origin, subject, queue: queue.map(|(name, _)| name) };
+                if let Some(account) = self.accounts.get(&self.service.bus, &self.route, *account) {
+                    // Interest outside the route's permissions is ignored, as in nats-server.
+                    let _ = self.route.subscribe(account, &remote, queue.map_or(1, |(_, weight)| weight));
+                }
             }
             Op::Unsubscribe { origin, account, subject, queue } => {
-                self.unsubscribe(&Line { origin: *origin, account: *account, subject, queue: *queue });
+                if let Some(account) = self.accounts.get(&self.service.bus, &self.route, *account) {
+                    self.route.unsubscribe(account, &Remote { origin: *origin, subject, queue: *queue });
+                }
             }
             Op::Ping => {
                 self.route.out.append(text::PONG);
@@ -308,44 +296,6 @@ impl Session {
         Flow::Continue
     }
 
-    fn subscribe(&mut self, line: &Line<'_>, queue: Option<(&[u8], u32)>) {
-        if !self.route.may_export(line.subject) {
-            return;
-        }
-        let key = self.key(line);
-        let sink = Sink::Link(Arc::clone(&self.route));
-        let route = Arc::clone(&self.route);
-        let Some(account) = self.accounts.get(&self.service.bus, &route, line.account) else { return };
-        let mut interest = route.interest.lock();
-        if let Some((account, subscription)) = interest.get(&key) {
-            if let Some((_, weight)) = queue {
-                account.interest.set_weight(subscription, weight);
-            }
-            return;
-        }
-        let subscription = Arc::new(Subscription::route(sink, line.subject, queue));
-        if account.interest.insert(account.name(), &subscription).is_ok() {
-            interest.insert(key, (Arc::clone(account), subscription));
-        }
-    }
-
-    fn unsubscribe(&mut self, line: &Line<'_>) {
-        let removed = self.route.interest.lock().remove(&self.key(line));
-        if let Some((account, subscription)) = removed {
-            account.interest.remove(account.name(), &subscription);
-        }
-    }
-
-    fn key(&self, line: &Line<'_>) -> InterestKey {
-        let account = line.account.or_else(|| self.route.account().map(str::as_bytes)).unwrap_or_default();
-        InterestKey {
-            origin: line.origin.map(Into::into),
-            account: account.into(),
-            subject: line.subject.into(),
-            queue: line.queue.map(Into::into),
-        }
-    }
-
     /// INFO at any time: news of the peer itself, or of a server that it has met.
     fn info(&mut self, json: &[u8]) {
         let Ok(mut info) = serde_json::from_slice::<Info>(json) else { return };
@@ -381,13 +331,7 @@ impl Session {
     /// The connection is over: what the peer wanted through it is forgotten.
     fn end(mut self) {
         let route = &self.route;
-        let interest = std::mem::take(&mut *route.interest.lock());
-        for (account, subscription) in interest.values() {
-            account.interest.remove(account.name(), subscription);
-        }
-        for account in self.service.bus.accounts.everywhere() {
-            account.interest.detach(route.id);
-        }
+        self.service.bus.detach(route);
         let was_last = self.service.bus.links.remove(route);
         self.service.bus.links.notify_peer_changed(&route.agreement.peer_id);
         self.publisher.flush();

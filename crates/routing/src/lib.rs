@@ -8,6 +8,7 @@ pub mod account;
 pub mod deliver;
 pub mod imports;
 pub mod interest;
+pub mod leaf_permission;
 pub mod permission;
 pub mod random;
 pub mod rate_limit;

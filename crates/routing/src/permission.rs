@@ -40,6 +40,22 @@ pub struct Rules {
     pub deny: Vec<Pattern>,
 }
 
+impl Rules {
+    /// Whether the allow list covers a subject, which may have wildcards.
+    pub(crate) fn allows(&self, subject: &[u8], queue: Option<&[u8]>) -> bool {
+        self.allow.as_deref().is_none_or(|allow| {
+            let verdict = Verdict::of(allow, subject, queue);
+            if verdict.has_queue_entries { verdict.queue } else { verdict.plain }
+        })
+    }
+
+    /// Whether the deny list covers all of it.
+    pub(crate) fn denies(&self, subject: &[u8], queue: Option<&[u8]>) -> bool {
+        let verdict = Verdict::of(&self.deny, subject, queue);
+        verdict.plain || verdict.queue
+    }
+}
+
 /// How often and how long a subscriber may publish to the reply subject of a message it received.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ResponseLimit {
@@ -71,27 +87,20 @@ impl Permissions {
     /// May this subject, with wildcards, be subscribed to?
     #[must_use]
     pub fn can_subscribe(&self, subject: &[u8], queue: Option<&[u8]>) -> bool {
-        let allowed = self.subscribe.allow.as_deref().is_none_or(|allow| {
-            let verdict = Verdict::of(allow, subject, queue);
-            if verdict.has_queue_entries { verdict.queue } else { verdict.plain }
-        });
-        allowed && {
-            let verdict = Verdict::of(&self.subscribe.deny, subject, queue);
-            !verdict.plain && !verdict.queue
-        }
+        self.subscribe.allows(subject, queue) && !self.subscribe.denies(subject, queue)
     }
 
     /// The denies that a subscription with wildcards covers in part: what it must not be given.
     #[must_use]
     pub fn delivery_filter(&self, subject: &[u8], queue: Option<&[u8]>) -> Option<DeliveryFilter> {
-        let denied: Box<[_]> = self
+        let denied: Vec<_> = self
             .subscribe
             .deny
             .iter()
             .filter(|p| queue_applies(p, queue) && subject::overlaps(&p.subject, subject))
             .map(|p| p.subject.clone())
             .collect();
-        (!denied.is_empty()).then_some(DeliveryFilter { denied })
+        (!denied.is_empty()).then(|| DeliveryFilter { denied: Box::new(denied) })
     }
 }
 
@@ -131,7 +140,8 @@ impl Verdict {
 /// Subjects that a wildcard subscription covers but its user is denied.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeliveryFilter {
-    denied: Box<[Box<[u8]>]>,
+    #[expect(clippy::box_collection, reason = "every subscription has room for a filter, so it is one word")]
+    denied: Box<Vec<Box<[u8]>>>,
 }
 
 impl DeliveryFilter {

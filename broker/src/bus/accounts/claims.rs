@@ -51,6 +51,7 @@ impl AccountSpec {
         let mut spec = Self {
             limits: Limits {
                 connections_max: limit(account.limits.conn),
+                leafnodes_max: limit(account.limits.leaf),
                 subscriptions_max: limit(account.limits.nats.subs),
                 payload_max: limit(account.limits.nats.payload).map(|max| max as usize),
             },

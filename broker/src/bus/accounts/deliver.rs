@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::event::ClientInfo;
-use routing::deliver::{self, Deliver, Plan};
+use routing::deliver::{self, Deliver, Plan, Source};
 use routing::imports::{Import as RoutingImport, Response, Shadow};
 use routing::random::Random;
 use routing::trace::{DESTINATION, headers};
@@ -18,7 +18,8 @@ use crate::base::clock;
 use crate::bus::dispatch::Dispatch;
 use crate::bus::latency::{self, Failure, Measurement};
 use crate::bus::message_trace::{self, Trace};
-use crate::bus::{Account, Message, Origin, Sink, Subscription};
+use crate::bus::routed_replies::INTERNAL;
+use crate::bus::{Account, Link, Message, Origin, Sink, Subscription};
 
 /// An import with the broker's sink type.
 pub type Import = RoutingImport<Sink>;
@@ -104,6 +105,7 @@ impl<'c, 'd> Crossing<'c, 'd> {
             return false;
         }
         let reply = message.reply.filter(|_| !self.is_trace_only());
+        self.dispatch.remember_prefix(INTERNAL);
         let mut opened = reply.filter(|reply| !reply.starts_with(ACK_PREFIX)).map(|reply| {
             exporter.responses.open(&exporter, service, (Arc::downgrade(&importer), reply), clock::now())
         });
@@ -120,7 +122,9 @@ impl<'c, 'd> Crossing<'c, 'd> {
             shared_here: service.share,
             for_system: exporter.is_system(),
         };
-        let requester = self.dispatch.origin.client().map(|client| request_info::Requester { client, bus });
+        let origin = self.dispatch.origin;
+        let is_local = matches!(origin, Origin::Client(_) | Origin::Leafnode(_));
+        let requester = is_local.then_some(request_info::Requester { origin, bus });
         let info = request_info::describe(requester, self.via.and_then(|hop| hop.info), &asks);
         let (payload, header_len) = request_info::set(&message, &info);
         let forwarded =
@@ -131,7 +135,7 @@ impl<'c, 'd> Crossing<'c, 'd> {
             Some(trace) if service.allow_trace => {
                 deliver_traced(&mut there, &plan, &hop, trace, (service, &importer, &exporter))
             }
-            trace => deliver_untraced(&mut there, &plan, &hop, trace.is_some()),
+            trace => deliver_untraced(&mut there, (&plan, request_source(origin)), &hop, trace.is_some()),
         };
         if !is_delivered && let Some(reply) = &opened {
             exporter.responses.forget(reply);
@@ -161,18 +165,10 @@ impl<'c, 'd> Crossing<'c, 'd> {
         let headers = settings.sampling.select(message.headers(), random).filter(|_| is_measurable)?;
         // A client of an earlier account in a chain has not agreed to this import's `share`.
         let is_shared = service.share && self.via.is_none_or(|hop| hop.share);
-        let requester = match origin.client() {
-            Some(client) if is_shared => request_info::details(bus, client),
-            Some(client) => ClientInfo {
-                account: client
-                    .binding()
-                    .map(|binding| binding.account.name().to_owned())
-                    .unwrap_or_default(),
-                rtt: client.rtt().unwrap_or_default(),
-                ..ClientInfo::default()
-            },
-            None => ClientInfo { account: importer.name().to_owned(), ..ClientInfo::default() },
-        };
+        let requester =
+            if is_shared { request_info::details(bus, *origin) } else { request_info::brief(*origin) };
+        let requester = requester
+            .unwrap_or_else(|| ClientInfo { account: importer.name().to_owned(), ..ClientInfo::default() });
         Some(Measurement {
             exporter: Arc::clone(exporter),
             importer: Arc::clone(importer),
@@ -208,7 +204,7 @@ impl<'c, 'd> Crossing<'c, 'd> {
             self.dispatch.publish(&report);
         }
         let (_, plan) = requestor.interest.plan(&answer.reply);
-        if plan.is_empty() {
+        if plan.is_empty() && bus.replies.find(&requestor, INTERNAL, &answer.reply).is_none() {
             account.responses.forget(asked);
             return false;
         }
@@ -218,7 +214,8 @@ impl<'c, 'd> Crossing<'c, 'd> {
         let forwarded = Message { reply: opened.as_deref().or(message.reply), ..message };
         let hop = Hop { export: answer.export, share: false, info: None, previous: self.via };
         let mut there = within(self.dispatch, &requestor, &answer.reply, forwarded);
-        let is_delivered = deliver_untraced(&mut there, &plan, &hop, self.trace.is_some());
+        let is_delivered = there.send_as_response(INTERNAL)
+            || deliver_untraced(&mut there, (&plan, Source::Local), &hop, self.trace.is_some());
         if !is_delivered {
             account.responses.forget(asked);
             if let Some(reply) = &opened {
@@ -249,6 +246,19 @@ impl<'c, 'd> Crossing<'c, 'd> {
         let (payload, header_len) = message_trace::disable(&there.message);
         there.with_payload(&payload, header_len).local(&original)
     }
+
+    /// Forwards a stream import's message to a leafnode of the importing account. A trace ends here, because its
+    /// destination is in the exporting account.
+    fn follow_to_leaf(&mut self, import: &Import, queues: &[&[u8]]) -> bool {
+        let Some((link, subject)) = link_of(import, self.dispatch.routed_by) else { return false };
+        let Some(leaf) = link.leafnode().filter(|_| self.via.is_none()) else { return false };
+        if let Some(trace) = &mut self.trace {
+            trace.record_stream_export(&leaf.account, &subject);
+        }
+        let message = self.dispatch.message;
+        self.is_trace_only()
+            || within(self.dispatch, &leaf.account, &subject, message).forward_untraced(&link, queues)
+    }
 }
 
 impl Deliver<Sink> for Crossing<'_, '_> {
@@ -265,12 +275,47 @@ impl Deliver<Sink> for Crossing<'_, '_> {
     }
 
     fn route(&mut self, route: &Sink, queues: &[&[u8]]) -> bool {
-        let Sink::Link(link) = route else { return false };
+        let link = match route {
+            Sink::Link(link) => link,
+            Sink::Import(import) => return self.follow_to_leaf(import, queues),
+            Sink::Client(_) | Sink::Handler(_) => return false,
+        };
         match self.trace.as_deref_mut() {
             Some(trace) => message_trace::route(self.dispatch, trace, link, queues),
             None => self.dispatch.forward_untraced(link, queues),
         }
     }
+
+    fn accepts(&self, route: &Sink, queue: &[u8]) -> bool {
+        (self.via.is_none() || matches!(route, Sink::Link(_))) && self.dispatch.accepts(route, queue)
+    }
+
+    fn distance(&self, route: &Sink) -> Duration {
+        self.dispatch.distance(route)
+    }
+}
+
+/// The leafnode connection that a shadow subscription stands for, and the subject that a message has there.
+pub(in crate::bus) fn link_of(import: &Import, subject: &[u8]) -> Option<(Arc<Link>, Vec<u8>)> {
+    let Import::Shadow(shadow) = import else { return None };
+    let original = shadow.original();
+    let Sink::Link(link) = &original.sink else { return None };
+    Some((Arc::clone(link), shadow.local_subject(subject, &original)?))
+}
+
+/// Forwards an untraced message through a stream import to a leafnode.
+#[cold]
+pub(in crate::bus) fn import_for_leaf(
+    dispatch: &mut Dispatch<'_>,
+    import: &Import,
+    queues: &[&[u8]],
+) -> bool {
+    Crossing::first(dispatch, None).follow_to_leaf(import, queues)
+}
+
+/// The source that a request has in the exporting account.
+fn request_source(origin: Origin<'_>) -> Source<'_> {
+    origin.leaf().map_or(Source::Local, |leaf| Source::ImportedLeaf(&leaf.origin))
 }
 
 /// Delivers an untraced message through an import.
@@ -280,7 +325,12 @@ pub(in crate::bus) fn import(dispatch: &mut Dispatch<'_>, import: &Import, patte
 }
 
 /// Delivers a message on the far side of a service import, where its trace, if any, does not continue.
-fn deliver_untraced(there: &mut Dispatch<'_>, plan: &Plan<Sink>, hop: &Hop<'_>, was_traced: bool) -> bool {
+fn deliver_untraced(
+    there: &mut Dispatch<'_>,
+    (plan, source): (&Plan<Sink>, Source<'_>),
+    hop: &Hop<'_>,
+    was_traced: bool,
+) -> bool {
     let disabled = was_traced.then(|| message_trace::disable(&there.message));
     let (payload, header_len) = match &disabled {
         Some((payload, header_len)) => (&payload[..], *header_len),
@@ -288,7 +338,7 @@ fn deliver_untraced(there: &mut Dispatch<'_>, plan: &Plan<Sink>, hop: &Hop<'_>, 
     };
     let dispatch = &mut there.with_payload(payload, header_len);
     let mut crossing = Crossing { dispatch, via: Some(hop), trace: None };
-    deliver::from_client(plan, &mut Random::new(rand::random()), &mut crossing) > 0
+    deliver::from(source, plan, |_| true, &mut Random::new(rand::random()), &mut crossing) > 0
 }
 
 /// Delivers a traced request in the exporting account. The destination becomes a response subject there, through
@@ -306,9 +356,10 @@ fn deliver_traced(
     let (payload, header_len) =
         headers::set(there.message.payload, there.message.header_len, DESTINATION, &subject);
     let (outer_subject, hops) = (std::mem::replace(&mut trace.return_subject, subject), trace.hops());
+    let source = request_source(there.origin);
     let dispatch = &mut there.with_payload(&payload, header_len);
     let mut crossing = Crossing { dispatch, via: Some(hop), trace: Some(&mut *trace) };
-    let receivers = deliver::from_client(plan, &mut Random::new(rand::random()), &mut crossing);
+    let receivers = deliver::from(source, plan, |_| true, &mut Random::new(rand::random()), &mut crossing);
     let subject = std::mem::replace(&mut trace.return_subject, outer_subject);
     if trace.hops() == hops {
         exporter.responses.forget(&subject);
@@ -329,6 +380,8 @@ fn within<'b>(
     Dispatch {
         message: Message { subject, ..message },
         routed_by: to,
+        subject_prefix: None,
+        reply_prefix: None,
         account,
         origin: dispatch.origin,
         bus: dispatch.bus,

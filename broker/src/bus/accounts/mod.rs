@@ -20,6 +20,7 @@ pub use imports::ImportError;
 use imports::Imports;
 use parking_lot::{Mutex, RwLock};
 use routing::account::Limits;
+use routing::interest::{Announce, Audience};
 pub use spec::AccountSpec;
 
 use crate::base::clock;
@@ -65,6 +66,23 @@ pub struct Registry {
     /// Held for the whole of a change, and taken before the other locks.
     state: Mutex<State>,
     loader: OnceLock<Arc<dyn AccountLoader>>,
+    /// Locked before `accounts` and `dormant`.
+    listeners: Mutex<Vec<Listener>>,
+}
+
+/// A peer that is told the interest of every account.
+struct Listener(Audience, Arc<dyn Announce>);
+
+impl Listener {
+    fn attach(&self, account: &Account) {
+        account.interest.attach_as(account.name(), self.0.clone(), Arc::clone(&self.1));
+    }
+}
+
+impl std::fmt::Debug for Listener {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "connection {}", self.1.id())
+    }
 }
 
 #[derive(Debug, Default)]
@@ -91,6 +109,7 @@ impl Registry {
             system,
             state: Mutex::default(),
             loader: OnceLock::new(),
+            listeners: Mutex::default(),
         };
         registry.update(options);
         registry
@@ -99,7 +118,7 @@ impl Registry {
     /// Applies new options, and leaves resolved accounts in place. Returns the accounts that were removed.
     pub fn update(&self, options: &Options) -> Vec<Arc<Account>> {
         let mut state = self.state.lock();
-        state.cluster = options.cluster.as_ref().and_then(|cluster| cluster.name.clone());
+        state.cluster = options.cluster_name().map(ToOwned::to_owned);
         let mut changes = spec::from_options(options, self.system.as_deref().map(Account::name));
         let mut gone = Vec::new();
         for (name, Entry { account, spec }) in self.accounts.read().iter() {
@@ -133,6 +152,7 @@ impl Registry {
                 let create = || Arc::new(Account::new(name, false, Limits::default()));
                 Arc::clone(self.dormant.write().entry(name.as_str().into()).or_insert_with(create))
             });
+            self.attach_listeners(&account);
             if let Some(spec) = spec {
                 spec.apply(&account, state.cluster.as_deref());
                 if let Some(system) = self.system.as_ref().filter(|_| !account.is_system()) {
@@ -199,10 +219,28 @@ impl Registry {
         let account = Arc::new(Account::new(name, false, Limits::default()));
         dormant.insert(name.into(), Arc::clone(&account));
         drop((accounts, dormant));
+        self.attach_listeners(&account);
         if let Some(loader) = self.loader.get() {
             loader.request(name);
         }
         Some(account)
+    }
+
+    /// Tells a peer the interest of all accounts, including those that appear later.
+    pub(super) fn attach_everywhere(&self, audience: Audience, peer: Arc<dyn Announce>) {
+        let (mut listeners, listener) = (self.listeners.lock(), Listener(audience, peer));
+        self.everywhere().iter().for_each(|account| listener.attach(account));
+        listeners.push(listener);
+    }
+
+    /// Stops telling a peer the interest of any account.
+    pub(super) fn detach_everywhere(&self, id: u64) {
+        self.listeners.lock().retain(|listener| listener.1.id() != id);
+        self.everywhere().iter().for_each(|account| account.interest.detach(id));
+    }
+
+    fn attach_listeners(&self, account: &Account) {
+        self.listeners.lock().iter().for_each(|listener| listener.attach(account));
     }
 
     /// Whether the server needs this account even without a login: it is the system account, a peer or a

@@ -1,13 +1,14 @@
 //! The `Nats-Request-Info` header, which identifies the requester to an imported service.
 //!
-//! A header of that name set by the client is removed, in any letter case.
+//! A header of that name set by the client or leafnode is removed, in any letter case.
 
 use std::borrow::Cow;
 
 use api::event::ClientInfo;
 
+use crate::base::convert::time;
 use crate::bus::client_snapshot::requester_info;
-use crate::bus::{Bus, Client, Message};
+use crate::bus::{Bus, Leafnode, Link, Message, Origin};
 
 /// Name of the header.
 const NAME: &[u8] = b"Nats-Request-Info";
@@ -16,10 +17,10 @@ const VERSION: &[u8] = b"NATS/1.0\r\n";
 /// End of a reply whose requestor has to be known as it was.
 const FAST_BATCH_SUFFIX: &[u8] = b".$FI";
 
-/// The local client that sent a request.
+/// The local client or leafnode that sent a request.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Requester<'a> {
-    pub(super) client: &'a Client,
+    pub(super) origin: Origin<'a>,
     pub(super) bus: &'a Bus,
 }
 
@@ -59,9 +60,12 @@ pub(super) fn describe(
 fn first(requester: Option<Requester<'_>>, request: &Request<'_>) -> ClientInfo {
     let mut info = ClientInfo { account: request.importer.to_owned(), ..ClientInfo::default() };
     if let Some(requester) = requester {
-        info.rtt = requester.client.rtt().unwrap_or_default();
+        info.rtt = brief(requester.origin).unwrap_or_default().rtt;
         if request.shared_first {
-            info = ClientInfo { account: info.account, ..details(requester.bus, requester.client) };
+            info = ClientInfo {
+                account: info.account,
+                ..details(requester.bus, requester.origin).unwrap_or_default()
+            };
         }
     }
     if let Some(reply) = request.reply.filter(|reply| reply.ends_with(FAST_BATCH_SUFFIX)) {
@@ -70,11 +74,51 @@ fn first(requester: Option<Requester<'_>>, request: &Request<'_>) -> ClientInfo 
     info
 }
 
-/// The full description of a local client.
-pub(in crate::bus) fn details(bus: &Bus, client: &Client) -> ClientInfo {
-    let mut info = requester_info(client);
-    add_server(&mut info, Some(Requester { client, bus }));
-    info
+/// The account and round-trip time of a local client or leafnode.
+pub(super) fn brief(origin: Origin<'_>) -> Option<ClientInfo> {
+    let (account, rtt) = match origin {
+        Origin::Client(client) => {
+            (client.binding().map(|binding| binding.account.name().to_owned()), client.rtt())
+        }
+        Origin::Leafnode(link) => (link.leafnode().map(|leaf| leaf.account.name().to_owned()), link.rtt()),
+        Origin::Route(_) | Origin::Gateway(_) | Origin::Internal => return None,
+    };
+    Some(ClientInfo {
+        account: account.unwrap_or_default(),
+        rtt: rtt.unwrap_or_default(),
+        ..ClientInfo::default()
+    })
+}
+
+/// The full description of a local client or leafnode.
+pub(in crate::bus) fn details(bus: &Bus, origin: Origin<'_>) -> Option<ClientInfo> {
+    let mut info = match origin {
+        Origin::Client(client) => requester_info(client),
+        Origin::Leafnode(link) => leafnode_info(link, brief(origin)?),
+        Origin::Route(_) | Origin::Gateway(_) | Origin::Internal => return None,
+    };
+    add_server(&mut info, Some(Requester { origin, bus }));
+    Some(info)
+}
+
+fn leafnode_info(link: &Link, brief: ClientInfo) -> ClientInfo {
+    ClientInfo {
+        start: time(link.started_unix),
+        host: link.peer.ip().to_string(),
+        id: link.id,
+        user: link.leafnode().map(Leafnode::user).unwrap_or_default().to_owned(),
+        name: link.agreement.peer_name.clone(),
+        kind: "Leafnode".to_owned(),
+        ..brief
+    }
+}
+
+/// Gives the requester's account the name that it has on a leafnode. Returns the new payload and header length, or
+/// `None` if nothing changes.
+pub(in crate::bus) fn for_leafnode(message: &Message<'_>, leaf: &Leafnode) -> Option<(Vec<u8>, usize)> {
+    let remote = leaf.remote_account().filter(|name| *name != leaf.account.name())?;
+    let info = get(message).filter(|info| info.account == leaf.account.name())?;
+    Some(set(message, &ClientInfo { account: remote.to_owned(), ..info }))
 }
 
 fn add_server(info: &mut ClientInfo, requester: Option<Requester<'_>>) {

@@ -39,6 +39,7 @@ impl AccountSpec {
         Self {
             limits: Limits {
                 connections_max: account.limits.max_connections,
+                leafnodes_max: account.limits.max_leafnodes,
                 subscriptions_max: account.limits.max_subscriptions,
                 payload_max: account.limits.max_payload.map(|max| max as usize),
             },

@@ -76,13 +76,16 @@ impl Requests {
         reply: &[u8],
         origin: Origin<'_>,
     ) -> Option<Report> {
-        let responder = origin.client().map(|client| details(bus, client));
+        let responder = details(bus, origin);
         let mut state = self.0.lock();
         let table = state.accounts.get_mut(exporter.name())?;
         let open = table.get_mut(reply).filter(|open| open.elapsed.is_none())?;
         let elapsed = open.measurement.started.elapsed();
         let failure = open.failure(clock::now());
-        if failure.is_none() && open.remote.is_none() && matches!(origin, Origin::Route(_)) {
+        if failure.is_none()
+            && open.remote.is_none()
+            && matches!(origin, Origin::Route(_) | Origin::Gateway(_))
+        {
             open.elapsed = Some(elapsed);
             return None;
         }

@@ -12,7 +12,7 @@ use super::metric::{Metric, OK, RemoteHalf, Report, time_ago};
 use crate::base::clock;
 use crate::base::convert::text;
 use crate::bus::accounts::request_info::details;
-use crate::bus::{Account, Bus, Client};
+use crate::bus::{Account, Bus, Origin};
 
 /// Number of recent requests whose arrival time is kept.
 const RECENT_MAX: usize = 16_384;
@@ -53,10 +53,10 @@ impl Responders {
         bus: &Bus,
         account: &Account,
         reply: &[u8],
-        client: &Client,
+        origin: Origin<'_>,
     ) -> Option<Report> {
         let total = self.0.lock().arrivals.remove(reply)?.elapsed();
-        let responder = details(bus, client);
+        let responder = details(bus, origin)?;
         let service = total.saturating_sub(responder.rtt);
         let (start, responder) = (time_ago(total), Some(responder));
         let metric = Metric { status: OK, responder, start, service, total, ..Metric::default() };

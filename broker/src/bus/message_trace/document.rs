@@ -6,10 +6,19 @@ use api::Time;
 use api::event::ServerInfo;
 use serde::Serialize;
 
+use crate::bus::{Kind, Link};
+
 /// `kind` of a client connection.
 pub(super) const CLIENT: u8 = 0;
-/// `kind` of a route.
-pub(super) const ROUTE: u8 = 1;
+
+/// `kind` of a connection to another server.
+pub(super) fn kind_of(link: &Link) -> u8 {
+    match link.kind {
+        Kind::Route => 1,
+        Kind::Gateway(_) => 2,
+        Kind::Leafnode(_) => 4,
+    }
+}
 
 /// One server's part of a trace.
 #[derive(Debug, Default, Serialize)]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use routing::deliver::Deliver;
 use routing::trace::{HOP, headers};
 
-use super::document::{CLIENT, Egress, ROUTE, Step};
+use super::document::{CLIENT, Egress, Step, kind_of};
 use super::trace::{Trace, short};
 use crate::base::convert::text;
 use crate::bus::dispatch::Dispatch;
@@ -14,6 +14,7 @@ use crate::bus::{Client, Delivery, Handler, Link, Message, Sink, Subscription};
 // Tools may match these texts, so they are the same as nats-server's.
 const NO_ECHO: &str = "Not delivered because of no echo";
 const DENIED: &str = "Not delivered because subscription denies this subject";
+const NOT_PERMITTED: &str = "Not delivered because publish denied for this subject";
 const CLOSED: &str = "Not delivered because client is closed";
 const OVER_LIMIT: &str = "Not delivered because auto-unsubscribe exceeded";
 const SLOW: &str = "Not delivered because fast producer not stalled and consumer is slow";
@@ -102,7 +103,11 @@ pub(in crate::bus) fn route(
     queues: &[&[u8]],
 ) -> bool {
     let message = dispatch.message;
-    let (is_sent, hop, error) = if link.agreement.traces {
+    let is_denied =
+        queues.is_empty() && link.leafnode().is_some_and(|leaf| !leaf.may_send(dispatch.routed_by, None));
+    let (is_sent, hop, error) = if is_denied {
+        (false, String::new(), NOT_PERMITTED)
+    } else if link.agreement.traces {
         let hop = trace.next_hop();
         let (payload, header_len) = headers::set(message.payload, message.header_len, HOP, hop.as_bytes());
         if dispatch.with_payload(&payload, header_len).forward(link, queues) {
@@ -120,6 +125,13 @@ pub(in crate::bus) fn route(
         (is_sent, String::new(), if is_sent { UNSUPPORTED } else { CLOSED })
     };
     let (name, error) = (short(&link.agreement.peer_name), error.to_owned());
-    trace.record(Step::Egress(Egress { kind: ROUTE, cid: link.id, name, hop, error, ..Egress::default() }));
+    trace.record(Step::Egress(Egress {
+        kind: kind_of(link),
+        cid: link.id,
+        name,
+        hop,
+        error,
+        ..Egress::default()
+    }));
     is_sent
 }

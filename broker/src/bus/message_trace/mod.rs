@@ -56,11 +56,13 @@ pub fn start(bus: &Bus, account: &Arc<Account>, origin: Origin<'_>, message: &Me
     let refused = if request.is_only { Start::Dropped } else { Start::Disabled };
     match origin {
         // Without a hop, or from an older peer, no server has checked the sender's permission.
-        Origin::Route(link) => {
+        Origin::Route(link) | Origin::Gateway(link) => {
             if !link.agreement.traces || request.hop.is_none_or(|hop| hop.len() > HOP_BYTES_MAX) {
                 return Start::Untraced;
             }
         }
+        // The caller checks a leafnode's permission, as it does a client's.
+        Origin::Leafnode(_) => request.hop = request.hop.filter(|hop| hop.len() <= HOP_BYTES_MAX),
         Origin::Client(_) | Origin::Internal => request.hop = None,
     }
     let configured = account.trace.get();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use routing::trace::{Encoding, HOP, Request, headers};
 use tokio::sync::oneshot;
 
-use super::document::{CLIENT, Document, Event, ROUTE, Step, json_len};
+use super::document::{CLIENT, Document, Event, Step, json_len, kind_of};
 use crate::base::convert::{now, text};
 use crate::bus::handler::{StreamCheck, StreamVerdict};
 use crate::bus::{Account, Bus, Message, Origin};
@@ -64,7 +64,9 @@ impl Trace {
         };
         let (kind, cid, name) = match origin {
             Origin::Client(client) => (CLIENT, client.id, client.identity.lock().name.as_deref().map(short)),
-            Origin::Route(link) => (ROUTE, link.id, Some(short(&link.agreement.peer_name))),
+            Origin::Route(link) | Origin::Leafnode(link) | Origin::Gateway(link) => {
+                (kind_of(link), link.id, Some(short(&link.agreement.peer_name)))
+            }
             Origin::Internal => (CLIENT, 0, None),
         };
         let (name, account) = (name.unwrap_or_default(), account.name().to_owned());
@@ -174,7 +176,7 @@ impl Trace {
 
     /// Records an event if it fits. An eighth of the document is kept for peers and the verdicts of streams.
     pub(super) fn record(&mut self, step: Step) -> bool {
-        let is_route = matches!(&step, Step::Egress(egress) if egress.kind == ROUTE);
+        let is_route = matches!(&step, Step::Egress(egress) if egress.kind != CLIENT);
         self.record_within(step, self.bytes_max - if is_route { 0 } else { self.bytes_max / 8 })
     }
 

@@ -71,7 +71,7 @@ pub enum PeerOp<'a> {
         /// Length of the payload, at most [`FRAME_BYTES_MAX`].
         size: usize,
     },
-    /// `FLOW <account> <subject> <PAUSE|RESUME>`, a Myelin extension for routes.
+    /// `FLOW <account> <subject> <PAUSE|RESUME>`, a Myelin extension for routes and gateways.
     Flow {
         /// The account.
         account: &'a [u8],
@@ -207,7 +207,8 @@ fn check_link(name: Name, link: Link) -> Result<(), ParseError> {
         Name::Message(Form::Plain) | Name::Subscribe { leaf: false } | Name::Unsubscribe { leaf: false } => {
             link != Link::Leaf
         }
-        Name::Frame | Name::Flow => link == Link::Route,
+        Name::Frame => link == Link::Route,
+        Name::Flow => link != Link::Leaf,
         Name::Account { .. } => link == Link::Gateway,
         _ => true,
     };

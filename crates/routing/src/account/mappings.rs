@@ -51,6 +51,11 @@ impl Mappings {
         self.0.is_empty()
     }
 
+    /// The subjects that are mapped.
+    pub(super) fn sources(&self) -> impl Iterator<Item = &[u8]> {
+        self.0.iter().map(|mapping| &*mapping.source)
+    }
+
     /// Where a message published to `subject` goes: the first mapping that is about it decides.
     pub fn select(&self, subject: &[u8], random: &mut Random) -> Mapped {
         let Some(mapping) = self.0.iter().find(|mapping| subject::is_subset(subject, &mapping.source)) else {

@@ -2,14 +2,14 @@
 
 mod mappings;
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
 
 pub use mappings::{Mapped, Mappings};
 use parking_lot::RwLock;
 
 use crate::imports::{Responses, StreamImport};
-use crate::interest::Interest;
+use crate::interest::{Interest, LOOP_PREFIX};
 use crate::trace::AccountTrace;
 
 /// Name of the account of clients that authenticate into no other.
@@ -22,6 +22,8 @@ pub const SYSTEM: &str = "$SYS";
 pub struct Limits {
     /// Client connections on this server.
     pub connections_max: Option<u32>,
+    /// Leafnode connections on this server.
+    pub leafnodes_max: Option<u32>,
     /// Subscriptions of one connection.
     pub subscriptions_max: Option<u32>,
     /// Bytes of one message, headers included.
@@ -47,6 +49,22 @@ pub struct Traffic {
     pub route_sent_messages: AtomicU64,
     /// Bytes that went to routes.
     pub route_sent_bytes: AtomicU64,
+    /// Messages that came from leafnodes.
+    pub leaf_received_messages: AtomicU64,
+    /// Bytes that came from leafnodes.
+    pub leaf_received_bytes: AtomicU64,
+    /// Messages that went to leafnodes.
+    pub leaf_sent_messages: AtomicU64,
+    /// Bytes that went to leafnodes.
+    pub leaf_sent_bytes: AtomicU64,
+    /// Messages that came from gateways.
+    pub gateway_received_messages: AtomicU64,
+    /// Bytes that came from gateways.
+    pub gateway_received_bytes: AtomicU64,
+    /// Messages that went to gateways.
+    pub gateway_sent_messages: AtomicU64,
+    /// Bytes that went to gateways.
+    pub gateway_sent_bytes: AtomicU64,
     /// Clients closed because they were too slow.
     pub slow_consumers: AtomicU64,
 }
@@ -70,7 +88,12 @@ pub struct Account<S> {
     connections_max: AtomicI64,
     subscriptions_max: AtomicI64,
     payload_max: AtomicI64,
+    leafnodes: AtomicU32,
+    remote_leafnodes: AtomicU32,
+    leafnodes_max: AtomicI64,
+    loop_subject: OnceLock<Box<[u8]>>,
     mappings: RwLock<Option<Arc<Mappings>>>,
+    has_mappings: AtomicBool,
     name_tag: RwLock<Box<str>>,
 }
 
@@ -94,7 +117,12 @@ impl<S> Account<S> {
             connections_max: AtomicI64::new(UNLIMITED),
             subscriptions_max: AtomicI64::new(UNLIMITED),
             payload_max: AtomicI64::new(UNLIMITED),
+            leafnodes: AtomicU32::new(0),
+            remote_leafnodes: AtomicU32::new(0),
+            leafnodes_max: AtomicI64::new(UNLIMITED),
+            loop_subject: OnceLock::new(),
             mappings: RwLock::default(),
+            has_mappings: AtomicBool::new(false),
             name_tag: RwLock::default(),
         };
         account.set_limits(limits);
@@ -125,6 +153,7 @@ impl<S> Account<S> {
     /// Replaces the limits, as a reload does; what exceeds them now is the caller's to close.
     pub fn set_limits(&self, limits: Limits) {
         self.connections_max.store(limits.connections_max.map_or(UNLIMITED, i64::from), Relaxed);
+        self.leafnodes_max.store(limits.leafnodes_max.map_or(UNLIMITED, i64::from), Relaxed);
         self.subscriptions_max.store(limits.subscriptions_max.map_or(UNLIMITED, i64::from), Relaxed);
         let payload = limits.payload_max.map_or(UNLIMITED, |max| i64::try_from(max).unwrap_or(i64::MAX));
         self.payload_max.store(payload, Relaxed);
@@ -135,12 +164,15 @@ impl<S> Account<S> {
         self.remote_connections.store(count, Relaxed);
     }
 
-    /// The active limits. `connections_max` is the configured limit minus the connections on other servers.
+    /// The active limits. Connections and leafnodes on other servers are subtracted from theirs.
     pub fn limits(&self) -> Limits {
         let connections_max = u32::try_from(self.connections_max.load(Relaxed)).ok();
         Limits {
             connections_max: connections_max
                 .map(|max| max.saturating_sub(self.remote_connections.load(Relaxed))),
+            leafnodes_max: u32::try_from(self.leafnodes_max.load(Relaxed))
+                .ok()
+                .map(|max| max.saturating_sub(self.remote_leafnodes.load(Relaxed))),
             subscriptions_max: u32::try_from(self.subscriptions_max.load(Relaxed)).ok(),
             payload_max: usize::try_from(self.payload_max.load(Relaxed)).ok(),
         }
@@ -151,9 +183,62 @@ impl<S> Account<S> {
         self.mappings.read().clone()
     }
 
-    /// Puts other mappings in force. Connections look at them when they are bound.
+    /// Whether there are any, without a lock.
+    #[inline]
+    pub fn has_mappings(&self) -> bool {
+        self.has_mappings.load(Relaxed)
+    }
+
+    /// Replaces the mappings, and tells leafnodes their sources. Clients read them when they are bound.
     pub fn set_mappings(&self, mappings: Mappings) {
-        *self.mappings.write() = (!mappings.is_empty()).then(|| Arc::new(mappings));
+        let mut active = self.mappings.write();
+        mappings.sources().for_each(|source| self.interest.offer(&self.name, source, true));
+        for source in active.iter().flat_map(|old| old.sources()) {
+            self.interest.offer(&self.name, source, false);
+        }
+        self.has_mappings.store(!mappings.is_empty(), Relaxed);
+        *active = (!mappings.is_empty()).then(|| Arc::new(mappings));
+    }
+
+    /// Adds the interest that only leafnodes are told: the loop detection subject, which ends in `unique`, and with
+    /// gateways the subjects of routed replies. Only the first call has an effect.
+    pub fn prepare_for_leafnodes(&self, unique: impl FnOnce() -> String, has_gateways: bool) {
+        self.loop_subject.get_or_init(|| {
+            let subject = [LOOP_PREFIX, unique().as_bytes()].concat();
+            self.interest.offer(&self.name, &subject, true);
+            if has_gateways {
+                self.interest.offer(&self.name, b"_GR_.>", true);
+            }
+            subject.into()
+        });
+    }
+
+    /// Whether this is the account's own loop detection subject. A leafnode that announces it closes a loop.
+    pub fn is_loop_subject(&self, subject: &[u8]) -> bool {
+        self.loop_subject.get().is_some_and(|own| **own == *subject)
+    }
+
+    /// Counts a new leafnode connection in, unless the account has reached its limit.
+    pub fn try_connect_leafnode(&self) -> bool {
+        let max = self.limits().leafnodes_max;
+        let admit = |count| max.is_none_or(|max| count < max).then_some(count + 1);
+        self.leafnodes.fetch_update(Relaxed, Relaxed, admit).is_ok()
+    }
+
+    /// Counts a leafnode connection out that `try_connect_leafnode` had counted in.
+    pub fn disconnect_leafnode(&self) {
+        let before = self.leafnodes.fetch_sub(1, Relaxed);
+        assert!(before > 0, "account {} has fewer leafnodes than closed", self.name);
+    }
+
+    /// Leafnode connections on this server.
+    pub fn leafnodes(&self) -> u32 {
+        self.leafnodes.load(Relaxed)
+    }
+
+    /// Sets the number of leafnode connections on other servers, which count towards the limit.
+    pub fn set_remote_leafnodes(&self, count: u32) {
+        self.remote_leafnodes.store(count, Relaxed);
     }
 
     /// Puts other imports of streams in the place of those that were.

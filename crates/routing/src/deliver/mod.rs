@@ -1,73 +1,72 @@
 //! From a subject and the account's interest to the list of those who get the message.
 //!
-//! A `Plan` is made once per subject and generation and then used for every message. The only choice per message is the member of
-//! each queue group (core-protocol, section 9): a uniform start among local members and weighted peers, then on until one accepts.
-//! A message that came from a peer goes to local clients only, and only to the queue groups the peer named.
+//! A `Plan` is made once per subject and generation and then used for every message. [`Source`] says which links a
+//! message may take. The only choice per message is the member of each queue group: first among the members in the
+//! cluster, then among those on leafnodes, both uniformly, and last the nearest other cluster. A message from a
+//! peer serves only the groups that the peer named, so each group is served once.
 
 mod cache;
 mod plan;
+mod source;
 
 pub use cache::PlanCache;
 pub(crate) use plan::CounterBuilder;
-pub use plan::{Group, Plan, PlanBuilder, RouteTarget};
+pub use plan::{Group, Hop, LeafMembers, Plan, PlanBuilder, REPLICATION_PREFIX, RouteTarget};
+pub use source::Source;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use smallvec::SmallVec;
 
 use crate::interest::Subscription;
 use crate::random::Random;
 
-/// Queue names picked for one route; more than a handful per message is rare.
-type Names<'p> = SmallVec<[&'p [u8]; 4]>;
-
 /// Takes the message to one receiver. Implemented by the shell for the duration of one message.
 pub trait Deliver<S> {
     /// Writes the message for a local subscription. False if it cannot take it: closed, denied, echo off, over its limit.
     fn local(&mut self, subscription: &Arc<Subscription<S>>) -> bool;
-    /// Writes the message for a peer, with the queue groups it has to serve. False if the link is closed.
+
+    /// Writes the message for a peer, with the queue groups it has to serve. False if the link is closed or denies it.
     fn route(&mut self, route: &S, queues: &[&[u8]]) -> bool;
+
+    /// Whether a link is open and may carry the message for this queue group.
+    fn accepts(&self, _route: &S, _queue: &[u8]) -> bool {
+        true
+    }
+
+    /// The round-trip time of a gateway.
+    fn distance(&self, _route: &S) -> Duration {
+        Duration::ZERO
+    }
 }
 
 /// Delivers a message published on this server. Returns the number of receivers, a peer counted as one.
+#[inline]
 pub fn from_client<S>(plan: &Plan<S>, random: &mut Random, deliver: &mut impl Deliver<S>) -> u32 {
-    for counter in &plan.counters {
-        counter.fetch_add(1, Relaxed);
-    }
-    let mut receivers = 0;
-    for subscription in &plan.plain {
-        receivers += u32::from(deliver.local(subscription));
-    }
-    for subscription in &plan.services {
-        receivers += u32::from(deliver.local(subscription));
-    }
-    if plan.groups.is_empty() {
-        for route in plan.routes.iter().filter(|route| route.plain) {
-            receivers += u32::from(deliver.route(&route.sink, &[]));
-        }
-        return receivers;
-    }
-    let mut picked: SmallVec<[Names<'_>; 4]> = SmallVec::from_elem(Names::new(), plan.routes.len());
-    for group in &plan.groups {
-        match pick(group, random, deliver) {
-            Some(Picked::Local) => receivers += 1,
-            Some(Picked::Route(index)) => picked[index].push(&group.name),
-            None => {}
-        }
-    }
-    for (route, names) in plan.routes.iter().zip(&picked) {
-        if route.plain || !names.is_empty() {
-            receivers += u32::from(deliver.route(&route.sink, names));
-        }
-    }
-    receivers
+    from(Source::Local, plan, |_| true, random, deliver)
 }
 
-/// Delivers a message that came from a peer: all plain local subscribers, and one local member of each named group.
-pub fn from_route<'q, S>(
+/// Delivers a message that a route brought for the named queue groups.
+#[cfg(test)]
+pub(crate) fn from_route<'q, S>(
     plan: &Plan<S>,
-    queues: impl Iterator<Item = &'q [u8]>,
+    queues: impl Iterator<Item = &'q [u8]> + Clone,
+    random: &mut Random,
+    deliver: &mut impl Deliver<S>,
+) -> u32 {
+    from(Source::Route(b""), plan, |name| queues.clone().any(|queue| queue == name), random, deliver)
+}
+
+/// Delivers a message to all plain subscribers that `source` reaches, and to one member of each queue group that
+/// `serves` selects. Returns the number of receivers, a peer counted as one.
+// Inlined so that the forwarding table is resolved at compile time.
+#[inline(always)]
+pub fn from<S>(
+    source: Source<'_>,
+    plan: &Plan<S>,
+    serves: impl Fn(&[u8]) -> bool,
     random: &mut Random,
     deliver: &mut impl Deliver<S>,
 ) -> u32 {
@@ -75,10 +74,47 @@ pub fn from_route<'q, S>(
     for subscription in &plan.plain {
         receivers += u32::from(deliver.local(subscription));
     }
-    for name in queues {
-        let Some(group) = plan.groups.iter().find(|group| *group.name == *name) else { continue };
-        let members = if group.local_first > 0 { &group.local[..group.local_first] } else { &group.local };
-        receivers += u32::from(pick_local(members, random, deliver));
+    if source.applies_imports() {
+        for counter in &plan.counters {
+            counter.fetch_add(1, Relaxed);
+        }
+        for subscription in &plan.services {
+            receivers += u32::from(deliver.local(subscription));
+        }
+    }
+    if !plan.groups.is_empty() {
+        return receivers + with_groups(source, plan, serves, random, deliver);
+    }
+    for route in plan.routes.iter().filter(|route| route.plain && source.reaches(&route.hop)) {
+        receivers += u32::from(deliver.route(&route.sink, &[]));
+    }
+    receivers
+}
+
+/// Serves the queue groups and the links. A link gets one line for its plain interest and all its groups.
+fn with_groups<S>(
+    source: Source<'_>,
+    plan: &Plan<S>,
+    serves: impl Fn(&[u8]) -> bool,
+    random: &mut Random,
+    deliver: &mut impl Deliver<S>,
+) -> u32 {
+    let mut receivers = 0;
+    let mut picked = SmallVec::<[(usize, &[u8]); 8]>::new();
+    for group in plan.groups.iter().filter(|group| serves(&group.name)) {
+        match pick(source, plan, group, random, deliver) {
+            Some(Picked::Local) => receivers += 1,
+            Some(Picked::Route(index)) => picked.push((index, &group.name)),
+            None => {}
+        }
+    }
+    let mut names = SmallVec::<[&[u8]; 8]>::new();
+    for (index, route) in plan.routes.iter().enumerate() {
+        names.clear();
+        names.extend(picked.iter().filter(|(route, _)| *route == index).map(|(_, name)| *name));
+        if !names.is_empty() || (route.plain && source.reaches(&route.hop)) {
+            receivers += u32::from(deliver.route(&route.sink, &names));
+        }
     }
     receivers
 }
@@ -88,32 +124,79 @@ enum Picked {
     Route(usize),
 }
 
-/// Uniform over local members and the weights of routes. The message to a route is not written here: the route may be picked for
-/// other groups too and gets one line for all.
-fn pick<S>(group: &Group<S>, random: &mut Random, deliver: &mut impl Deliver<S>) -> Option<Picked> {
+/// Delivers to a local member, or chooses the link that serves the group.
+#[inline]
+fn pick<S>(
+    source: Source<'_>,
+    plan: &Plan<S>,
+    group: &Group<S>,
+    random: &mut Random,
+    deliver: &mut impl Deliver<S>,
+) -> Option<Picked> {
     if group.local_first > 0 {
         return pick_local(&group.local[..group.local_first], random, deliver).then_some(Picked::Local);
     }
     let local = u32::try_from(group.local.len()).unwrap_or(u32::MAX);
-    let total = local.saturating_add(group.route_weight);
+    let total = local.saturating_add(if source.reaches(&Hop::Route) { group.route_weight } else { 0 });
+    if total > 0 {
+        let start = random.below(total);
+        if let Some(position) = start.checked_sub(local) {
+            let drawn = weighted(group.routes.iter().copied(), position);
+            if let Some(index) = drawn.filter(|index| deliver.accepts(&plan.routes[*index].sink, &group.name))
+            {
+                return Some(Picked::Route(index));
+            }
+            if pick_local(&group.local, random, deliver) {
+                return Some(Picked::Local);
+            }
+        } else if pick_from(&group.local, start as usize, deliver) {
+            return Some(Picked::Local);
+        }
+    }
+    pick_remote(source, plan, group, random, deliver).map(Picked::Route)
+}
+
+/// The link that serves a group when no local member does: any route, else a leafnode, else a gateway.
+fn pick_remote<S>(
+    source: Source<'_>,
+    plan: &Plan<S>,
+    group: &Group<S>,
+    random: &mut Random,
+    deliver: &impl Deliver<S>,
+) -> Option<usize> {
+    let is_usable = |index: &usize| {
+        let route = &plan.routes[*index];
+        source.reaches(&route.hop) && deliver.accepts(&route.sink, &group.name)
+    };
+    let leafs = group.leafs.iter().filter(|members| !source.came_from(&members.origin));
+    let leafs = leafs.map(|members| (members.route, members.weight));
+    let distance = |index: &usize| deliver.distance(&plan.routes[*index].sink);
+    (group.routes.iter().map(|(index, _)| *index).find(is_usable))
+        // Usually the first draw is usable, which saves checking the permissions of every leafnode.
+        .or_else(|| draw(leafs.clone(), random).filter(is_usable))
+        .or_else(|| draw(leafs.filter(|(index, _)| is_usable(index)), random))
+        .or_else(|| group.gateways.iter().copied().filter(is_usable).min_by_key(distance))
+}
+
+/// Draws a link with a probability in proportion to its weight.
+fn draw(links: impl Iterator<Item = (usize, u32)> + Clone, random: &mut Random) -> Option<usize> {
+    let total = links.clone().fold(0_u32, |sum, (_, weight)| sum.saturating_add(weight));
     if total == 0 {
         return None;
     }
-    let start = random.below(total);
-    if start < local {
-        if pick_from(&group.local, start as usize, deliver) {
-            return Some(Picked::Local);
+    // A link may close between the two passes.
+    weighted(links.clone(), random.below(total)).or_else(|| weighted(links, 0))
+}
+
+/// The link whose weight covers `position`.
+fn weighted(links: impl Iterator<Item = (usize, u32)>, mut position: u32) -> Option<usize> {
+    for (index, weight) in links {
+        if position < weight {
+            return Some(index);
         }
-        return group.routes.first().map(|(index, _)| Picked::Route(*index));
+        position -= weight;
     }
-    let mut left = start - local;
-    for (index, weight) in &group.routes {
-        if left < *weight {
-            return Some(Picked::Route(*index));
-        }
-        left -= weight;
-    }
-    unreachable!("route weights of a group add up to less than their sum");
+    None
 }
 
 fn pick_local<S>(
@@ -131,5 +214,7 @@ fn pick_from<S>(members: &[Arc<Subscription<S>>], start: usize, deliver: &mut im
     after.iter().chain(before).any(|member| deliver.local(member))
 }
 
+#[cfg(test)]
+mod link_tests;
 #[cfg(test)]
 mod tests;

@@ -8,7 +8,7 @@ use parking_lot::{Mutex, RwLock};
 
 use super::{Import, InvalidImport, MakeSink, Renaming, local_pattern, transform};
 use crate::account::Account;
-use crate::interest::{Side, Subscription};
+use crate::interest::{LeafOrigin, Subscription};
 
 /// A stream of another account, as the importing account has it.
 #[derive(Debug)]
@@ -99,7 +99,8 @@ impl<S: Clone + PartialEq> Shadow<S> {
     pub fn local_subject(&self, literal: &[u8], original: &Subscription<S>) -> Option<Vec<u8>> {
         let subject = self.import.here.apply(literal)?;
         // A wildcard that stands twice in the local name is more than the exporting account can be asked for.
-        subject::matches(&subject, &original.subject).then_some(subject)
+        // One shadow stands for all of a leafnode's subscriptions, and the leafnode matches them itself.
+        (original.leaf.is_some() || subject::matches(&subject, &original.subject)).then_some(subject)
     }
 }
 
@@ -170,6 +171,16 @@ impl<S: Clone + PartialEq> Streams<S> {
         }
     }
 
+    /// The queue weight of a leafnode's subscription changed.
+    #[cold]
+    pub(crate) fn copy_weight(&self, original: &Arc<Subscription<S>>) {
+        for (account, shadow, _) in self.inner.lock().shadows.get(&address(original)).into_iter().flatten() {
+            if let Some(account) = account.upgrade() {
+                account.interest.set_weight_alone(account.name(), shadow, original.weight());
+            }
+        }
+    }
+
     /// Another subscription stands in the place of one with the same subject and queue.
     #[cold]
     pub(crate) fn exchange(&self, old: &Arc<Subscription<S>>, new: &Arc<Subscription<S>>) {
@@ -187,7 +198,7 @@ impl<S: Clone + PartialEq> Streams<S> {
 impl<S: Clone + PartialEq> Inner<S> {
     fn follow(&mut self, original: &Arc<Subscription<S>>) {
         // New imports may have found it already.
-        if original.side != Side::Local || self.shadows.contains_key(&address(original)) {
+        if !original.has_shadows() || self.shadows.contains_key(&address(original)) {
             return;
         }
         let mut placed = Vec::new();
@@ -197,8 +208,16 @@ impl<S: Clone + PartialEq> Inner<S> {
             let shadow = Shadow { import: Arc::clone(import), original: RwLock::new(Arc::clone(original)) };
             let shadow = Arc::new(Import::Shadow(shadow));
             let sink = (import.make)(Arc::clone(&shadow));
-            let subscription = Subscription::import(sink, &subject, original.queue.as_deref(), &original.sid);
-            let subscription = Arc::new(subscription.with_local_first(original.local_first));
+            let queue = original.queue.as_deref();
+            let subscription = Arc::new(match original.leaf.as_deref() {
+                Some(leaf) => {
+                    let origin = LeafOrigin { import: Arc::as_ptr(import).addr(), ..leaf.clone() };
+                    let queue = queue.map(|name| (name, original.weight()));
+                    Subscription::leaf(sink, &subject, queue, Arc::new(origin))
+                }
+                None => Subscription::import(sink, &subject, queue, &original.sid)
+                    .with_local_first(original.local_first),
+            });
             if exporter.interest.insert_alone(exporter.name(), &subscription).is_ok() {
                 placed.push((Arc::downgrade(&exporter), subscription, shadow));
             }

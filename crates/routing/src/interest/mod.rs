@@ -1,19 +1,30 @@
-//! Interest of one account: the subscriptions of local clients and of peers, and what peers are told of the local ones.
+//! Interest of one account: the subscriptions of local clients and of peers, and what peers are told of them.
 //!
 //! **Invariants.** The generation changes with every change of interest, so a cached plan is right as long as the generation it
-//! was made at still stands. `queue_members` counts exactly the local queue members in the trie. A peer hears of every change in the
+//! was made at still stands. A peer hears of every change in the
 //! order in which it happened, because it is told under the lock that orders the changes; telling a peer only appends to a buffer.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+mod announce;
+mod leaf;
+mod recent;
 
-use hashbrown::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU16, AtomicU32, AtomicU64, Ordering};
+use std::time::Instant;
+
+use announce::Peers;
+pub use announce::{Announce, Line};
+pub use leaf::{Audience, LOOP_PREFIX, LeafOrigin, Reach};
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
+use recent::Epochs;
 use subject::{InvalidSubject, Stats, Sublist, Visitor};
 
 use crate::deliver::{CounterBuilder, Plan, PlanBuilder};
 use crate::imports::{StreamImport, Streams};
 use crate::permission::DeliveryFilter;
+
+/// Largest weight of a peer in a queue group. nats-server allocates memory in proportion to the weights it is told.
+const WEIGHT_MAX: u32 = 1 << 20;
 
 /// Where a subscription's messages go.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,17 +33,14 @@ pub enum Side {
     Local,
     /// Something that stands here for another account: a subscription of its own, or the way back to it.
     Import,
-    /// A service of another account: for what is published on this server, and nothing that peers have to know.
+    /// A service of another account: for what is published on this server, and nothing that routes have to know.
     Service,
     /// A peer of the cluster, which stands for `weight` members of a queue group or any number of plain subscribers.
     Route,
-}
-
-impl Side {
-    /// Do peers have to know?
-    fn is_announced(self) -> bool {
-        matches!(self, Self::Local | Self::Import)
-    }
+    /// A leafnode connection, in its own account or as a shadow in an exporting one.
+    Leaf,
+    /// Another cluster.
+    Gateway,
 }
 
 /// One subscription. Shared between the trie, the owner's table and cached plans.
@@ -52,6 +60,10 @@ pub struct Subscription<S> {
     pub filter: Option<DeliveryFilter>,
     /// As a queue member, it takes precedence over ordinary members and over routes.
     pub local_first: bool,
+    /// The leafnode behind it, also if a route brought it.
+    pub leaf: Option<Arc<LeafOrigin>>,
+    /// When it was added; see [`Interest::has_recent`].
+    epoch: AtomicU16,
     weight: AtomicU32,
     delivered: AtomicU64,
     max: AtomicU64,
@@ -68,6 +80,8 @@ impl<S> Subscription<S> {
             sid: sid.into(),
             filter: None,
             local_first: false,
+            leaf: None,
+            epoch: AtomicU16::new(0),
             weight: AtomicU32::new(1),
             delivered: AtomicU64::new(0),
             max: AtomicU64::new(0),
@@ -84,12 +98,31 @@ impl<S> Subscription<S> {
         Self { side: Side::Service, ..Self::local(sink, subject, None, b"") }
     }
 
-    /// A peer's interest; `weight` is its number of queue members.
+    /// A route's interest; `weight` is its number of queue members.
     pub fn route(sink: S, subject: &[u8], queue: Option<(&[u8], u32)>) -> Self {
-        let (queue, weight) = queue.map_or((None, 1), |(name, weight)| (Some(name), weight.max(1)));
-        let subscription = Self::local(sink, subject, queue, b"");
-        subscription.weight.store(weight, Ordering::Relaxed);
-        Self { side: Side::Route, ..subscription }
+        let (queue, weight) = queue.map_or((None, 1), |(name, weight)| (Some(name), weight));
+        let weight = AtomicU32::new(weight.clamp(1, WEIGHT_MAX));
+        Self { side: Side::Route, weight, ..Self::local(sink, subject, queue, b"") }
+    }
+
+    /// A gateway's interest.
+    pub fn gateway(sink: S, subject: &[u8], queue: Option<(&[u8], u32)>) -> Self {
+        Self { side: Side::Gateway, ..Self::route(sink, subject, queue) }
+    }
+
+    /// A leafnode's interest. `sink` is its connection, or the route that leads to it.
+    pub fn leaf(sink: S, subject: &[u8], queue: Option<(&[u8], u32)>, origin: Arc<LeafOrigin>) -> Self {
+        let side = if origin.reach == Reach::Routed { Side::Route } else { Side::Leaf };
+        Self { side, leaf: Some(origin), ..Self::route(sink, subject, queue) }
+    }
+
+    /// Whether stream imports apply to it.
+    pub(crate) fn has_shadows(&self) -> bool {
+        match self.side {
+            Side::Local => true,
+            Side::Leaf => self.leaf.as_ref().is_some_and(|origin| !origin.is_shadow()),
+            Side::Import | Side::Service | Side::Route | Side::Gateway => false,
+        }
     }
 
     /// Keeps denied subjects from a wildcard subscription.
@@ -118,6 +151,8 @@ impl<S> Subscription<S> {
             sid: self.sid.clone(),
             filter,
             local_first: self.local_first,
+            leaf: self.leaf.clone(),
+            epoch: AtomicU16::new(self.epoch.load(Ordering::Relaxed)),
             weight: AtomicU32::new(self.weight()),
             delivered: AtomicU64::new(self.delivered()),
             max: AtomicU64::new(self.max()),
@@ -177,15 +212,7 @@ pub enum Count {
     Over,
 }
 
-/// What a peer is told of local interest. Implemented by the shell over a link's outbound buffer; must not block.
-pub trait Announce: Send + Sync {
-    /// `count` is the number of local queue members, or 1 without a `queue`. Zero ends the interest.
-    fn interest(&self, account: &str, subject: &[u8], queue: Option<&[u8]>, count: u32);
-    /// Identity, for removal.
-    fn id(&self) -> u64;
-}
-
-/// Receives every change of an account's interest, including interest learned from routes.
+/// Receives every change of an account's interest, including interest learned from other servers.
 pub trait InterestObserver: Send + Sync {
     /// A subscription was added or removed. Runs under the interest lock, so it must neither block nor query the
     /// account's interest.
@@ -207,6 +234,7 @@ pub struct Deferred<S> {
 pub struct Interest<S> {
     generation: AtomicU64,
     streams: Streams<S>,
+    epochs: Epochs,
     inner: RwLock<Inner<S>>,
 }
 
@@ -214,18 +242,10 @@ struct Inner<S> {
     subscriptions: Sublist<Arc<Subscription<S>>>,
     /// Apart from the subscriptions: a counter is no interest, here or for peers.
     counters: Sublist<Arc<AtomicU64>>,
-    /// Announced members by queue group. Plain subscriptions are looked up in the trie instead, to save memory.
-    queue_members: HashMap<QueueKey, u32>,
-    peers: Vec<Arc<dyn Announce>>,
+    peers: Peers,
     observers: Vec<Arc<dyn InterestObserver>>,
     deferred: Option<Deferred<S>>,
     has_deferred: bool,
-}
-
-#[derive(Debug, PartialEq, Eq, Hash, Clone)]
-struct QueueKey {
-    subject: Box<[u8]>,
-    queue: Box<[u8]>,
 }
 
 impl<S> std::fmt::Debug for Interest<S> {
@@ -239,14 +259,27 @@ impl<S> Default for Interest<S> {
         let inner = Inner {
             subscriptions: Sublist::new(),
             counters: Sublist::new(),
-            queue_members: HashMap::new(),
-            peers: Vec::new(),
+            peers: Peers::default(),
             observers: Vec::new(),
             deferred: None,
             has_deferred: false,
         };
         // Generation 0 is left to mean "no plan made yet".
-        Self { generation: AtomicU64::new(1), streams: Streams::default(), inner: RwLock::new(inner) }
+        Self {
+            generation: AtomicU64::new(1),
+            streams: Streams::default(),
+            epochs: Epochs::default(),
+            inner: RwLock::new(inner),
+        }
+    }
+}
+
+impl<S> Interest<S> {
+    /// Adds or withdraws a subject that leafnodes must send although it has no subscription, such as the source
+    /// of a mapping. Calls are counted.
+    pub(crate) fn offer(&self, account: &str, subject: &[u8], is_added: bool) {
+        let Inner { subscriptions, peers, .. } = &mut *self.inner.write();
+        peers.offer(account, subscriptions, subject, is_added);
     }
 }
 
@@ -257,11 +290,11 @@ impl<S: Clone + PartialEq> Interest<S> {
         self.generation.load(Ordering::Acquire)
     }
 
-    /// Adds a subscription, tells the peers if it is local and they have to know, and follows the streams of other accounts
+    /// Adds a subscription, tells the peers that have to know, and follows the streams of other accounts
     /// that it overlaps.
     pub fn insert(&self, account: &str, subscription: &Arc<Subscription<S>>) -> Result<(), InvalidSubject> {
         self.insert_alone(account, subscription)?;
-        if subscription.side == Side::Local && self.streams.is_active() {
+        if subscription.has_shadows() && self.streams.is_active() {
             self.streams.follow(subscription);
         }
         Ok(())
@@ -278,9 +311,10 @@ impl<S: Clone + PartialEq> Interest<S> {
         inner.subscriptions.insert(&subscription.subject, queue, Arc::clone(subscription))?;
         // Before anybody is told: who hears of it and looks must not take an old plan for a new one.
         self.generation.fetch_add(1, Ordering::Release);
-        if subscription.side.is_announced() {
-            inner.announce(account, subscription, 1);
+        if subscription.side != Side::Gateway {
+            subscription.epoch.store(self.epochs.stamp(), Ordering::Relaxed);
         }
+        inner.announce(account, subscription, subscription.weight().into());
         inner.notify(subscription);
         Ok(())
     }
@@ -288,7 +322,7 @@ impl<S: Clone + PartialEq> Interest<S> {
     /// Removes a subscription; false if it was gone already.
     pub fn remove(&self, account: &str, subscription: &Arc<Subscription<S>>) -> bool {
         let removed = self.remove_alone(account, subscription);
-        if removed && subscription.side == Side::Local && self.streams.is_active() {
+        if removed && subscription.has_shadows() && self.streams.is_active() {
             self.streams.leave(subscription);
         }
         removed
@@ -302,9 +336,7 @@ impl<S: Clone + PartialEq> Interest<S> {
         let removed = inner.subscriptions.remove(&subscription.subject, queue, same).is_some();
         if removed {
             self.generation.fetch_add(1, Ordering::Release);
-            if subscription.side.is_announced() {
-                inner.announce(account, subscription, -1);
-            }
+            inner.announce(account, subscription, -i64::from(subscription.weight()));
             inner.notify(subscription);
         }
         removed
@@ -338,7 +370,7 @@ impl<S: Clone + PartialEq> Interest<S> {
         self.streams.replace(imports, || {
             let mut originals = Vec::new();
             self.for_each(|subscription| {
-                if subscription.side == Side::Local {
+                if subscription.has_shadows() {
                     originals.push(Arc::clone(subscription));
                 }
             });
@@ -346,12 +378,23 @@ impl<S: Clone + PartialEq> Interest<S> {
         });
     }
 
-    /// Sets the weight of a peer's queue interest.
-    pub fn set_weight(&self, subscription: &Subscription<S>, weight: u32) {
-        // The lock orders it with plans being made; plans keep the sum of weights, so they have to be made again.
-        let _inner = self.inner.write();
-        subscription.weight.store(weight.max(1), Ordering::Relaxed);
-        self.generation.fetch_add(1, Ordering::Release);
+    /// Sets the weight of a peer's queue interest, which must be in this account.
+    pub fn set_weight(&self, account: &str, subscription: &Arc<Subscription<S>>, weight: u32) {
+        self.set_weight_alone(account, subscription, weight);
+        if subscription.has_shadows() && self.streams.is_active() {
+            self.streams.copy_weight(subscription);
+        }
+    }
+
+    /// The same without streams of other accounts.
+    pub(crate) fn set_weight_alone(&self, account: &str, subscription: &Subscription<S>, weight: u32) {
+        let (mut inner, weight) = (self.inner.write(), weight.clamp(1, WEIGHT_MAX));
+        let before = subscription.weight.swap(weight, Ordering::Relaxed);
+        if before != weight {
+            // Plans keep the sum of weights.
+            self.generation.fetch_add(1, Ordering::Release);
+            inner.announce(account, subscription, i64::from(weight) - i64::from(before));
+        }
     }
 
     /// Counts from now on what is published on this server to a subject, wildcards allowed, whether anybody wants it or not.
@@ -374,24 +417,43 @@ impl<S: Clone + PartialEq> Interest<S> {
         }
     }
 
-    /// Tells a new peer all local interest, and every change from now on.
+    /// Tells a new route its interest, and every change from now on.
     pub fn attach(&self, account: &str, peer: Arc<dyn Announce>) {
+        self.attach_as(account, Audience::Route, peer);
+    }
+
+    /// The same for any kind of peer.
+    pub fn attach_as(&self, account: &str, audience: Audience, peer: Arc<dyn Announce>) {
         let mut inner = self.inner.write();
-        if inner.peers.iter().any(|known| known.id() == peer.id()) {
-            return;
+        if matches!(audience, Audience::Leaf { .. }) {
+            inner.create_deferred();
         }
-        for (key, count) in &inner.queue_members {
-            peer.interest(account, &key.subject, Some(&key.queue), *count);
+        let Inner { subscriptions, peers, .. } = &mut *inner;
+        peers.attach(account, subscriptions, (audience, peer));
+    }
+
+    /// Visits the interest that an attached peer should know, then calls `finish`. No change comes in between.
+    pub fn replay(&self, id: u64, visit: impl FnMut(Line<'_>), finish: impl FnOnce()) {
+        let inner = self.inner.write();
+        if let Some(audience) = inner.peers.audience(id) {
+            inner.peers.replay(&inner.subscriptions, audience, visit);
         }
-        // Subscriptions to one subject are visited one after the other.
-        let mut previous = Vec::new();
-        inner.subscriptions.for_each(|subject, queue, subscription| {
-            if queue.is_none() && subscription.side.is_announced() && previous != subject {
-                peer.interest(account, subject, None, 1);
-                subject.clone_into(&mut previous);
-            }
-        });
-        inner.peers.push(peer);
+        finish();
+    }
+
+    /// Whether this cluster has a subscription for a literal subject that other clusters may not know yet.
+    #[inline]
+    pub fn has_recent(&self, literal: &[u8], now: impl FnOnce() -> Instant) -> bool {
+        if !self.epochs.has_recent(now) {
+            return false;
+        }
+        let accept = |subscription: &Subscription<S>| {
+            subscription.side != Side::Gateway
+                && self.epochs.is_recent(subscription.epoch.load(Ordering::Relaxed))
+        };
+        let mut search = Search { accept, is_found: false };
+        self.inner.read().subscriptions.matching(literal, &mut search);
+        search.is_found
     }
 
     /// Registers an observer for the lifetime of the account.
@@ -419,22 +481,16 @@ impl<S: Clone + PartialEq> Interest<S> {
         inner
     }
 
-    /// The generation stays, because no current plan is for a subject with the prefix.
     #[cold]
     fn create_deferred(&self) -> RwLockReadGuard<'_, Inner<S>> {
         let mut inner = self.inner.write();
-        for subscription in inner.deferred.take().map(|deferred| (deferred.create)()).unwrap_or_default() {
-            assert!(subscription.side == Side::Service, "peers would not learn of a deferred subscription");
-            let subscription = Arc::new(subscription);
-            let inserted = inner.subscriptions.insert(&subscription.subject, None, Arc::clone(&subscription));
-            assert!(inserted.is_ok(), "a deferred subscription has an invalid subject");
-        }
+        inner.create_deferred();
         RwLockWriteGuard::downgrade(inner)
     }
 
     /// Stops telling a peer.
     pub fn detach(&self, id: u64) {
-        self.inner.write().peers.retain(|peer| peer.id() != id);
+        self.inner.write().peers.detach(id);
     }
 
     /// Everybody who gets a message with this literal subject, with the generation for which that holds.
@@ -449,7 +505,7 @@ impl<S: Clone + PartialEq> Interest<S> {
         let inner = self.read_for(literal);
         // Read under the lock: a change after it is a new generation.
         let generation = self.generation();
-        inner.subscriptions.matching(literal, &mut PlanBuilder::new(plan));
+        inner.subscriptions.matching(literal, &mut PlanBuilder::new(plan, literal));
         inner.counters.matching(literal, &mut CounterBuilder(&mut plan.counters));
         generation
     }
@@ -516,38 +572,23 @@ impl<S> Inner<S> {
         }
     }
 
-    /// Tells the peers about a subscription that was just added (`change` is 1) or removed (-1). Plain interest
-    /// is announced once, and a queue group's weight whenever it changes.
-    fn announce(&mut self, account: &str, subscription: &Subscription<S>, change: i32) {
-        let (subject, queue) = (&subscription.subject, subscription.queue.as_deref());
-        let count = match queue {
-            Some(queue) => {
-                self.count_member(QueueKey { subject: subject.clone(), queue: queue.into() }, change)
-            }
-            None if self.peers.is_empty() => return,
-            None => {
-                let mut all = self.subscriptions.plain_values(subject).iter();
-                if all.any(|other| other.side.is_announced() && !std::ptr::eq(&**other, subscription)) {
-                    return;
-                }
-                u32::from(change > 0)
-            }
-        };
-        for peer in &self.peers {
-            peer.interest(account, subject, queue, count);
-        }
+    /// `change` is the weight that was added or removed.
+    fn announce(&mut self, account: &str, subscription: &Subscription<S>, change: i64) {
+        self.peers.changed(account, &self.subscriptions, subscription, change);
     }
 
-    /// Changes the size of a queue group and returns the new one.
-    fn count_member(&mut self, key: QueueKey, change: i32) -> u32 {
-        let count = self.queue_members.remove(&key).unwrap_or(0).checked_add_signed(change);
-        let Some(count) = count else { unreachable!("more queue members removed than added") };
-        if count > 0 {
-            self.queue_members.insert(key, count);
+    /// The generation stays, because no current plan is for a subject with the prefix.
+    fn create_deferred(&mut self) {
+        for subscription in self.deferred.take().map(|deferred| (deferred.create)()).unwrap_or_default() {
+            assert!(subscription.side == Side::Service, "routes would not learn of a deferred subscription");
+            let subscription = Arc::new(subscription);
+            let inserted = self.subscriptions.insert(&subscription.subject, None, Arc::clone(&subscription));
+            assert!(inserted.is_ok(), "a deferred subscription has an invalid subject");
         }
-        count
     }
 }
 
+#[cfg(test)]
+mod announce_tests;
 #[cfg(test)]
 mod tests;

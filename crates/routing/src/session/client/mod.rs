@@ -5,7 +5,7 @@ mod publish;
 mod subscriptions;
 
 pub use connect::{ConnectError, Settings};
-pub use publish::{Denied, PublishGuard};
+pub use publish::{Denied, PublishGuard, is_reserved_subject};
 pub use subscriptions::{SubscribeError, Subscribed, Subscriptions, Unsubscribed};
 
 /// Reserved queue name: the server uses it for itself.

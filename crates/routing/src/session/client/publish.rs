@@ -5,6 +5,7 @@ use std::time::Instant;
 use hashbrown::HashMap;
 
 use crate::account::Account;
+use crate::deliver::REPLICATION_PREFIX;
 use crate::permission::{Permissions, Responses};
 
 /// Verdicts kept per connection.
@@ -68,12 +69,16 @@ impl PublishGuard {
     }
 }
 
-/// Gateway replies are the servers' own; Raft traffic belongs into the system account.
+/// Gateway replies are the servers' own; Raft traffic belongs into the system account, and Myelin's to its servers alone.
 #[inline]
-fn is_reserved_subject(subject: &[u8], in_system_account: bool) -> bool {
+pub fn is_reserved_subject(subject: &[u8], in_system_account: bool) -> bool {
     match subject.first() {
         Some(b'_') => subject.starts_with(b"_GR_."),
-        Some(b'$') => subject.starts_with(b"$GR.") || (!in_system_account && subject.starts_with(b"$NRG.")),
+        Some(b'$') => {
+            subject.starts_with(b"$GR.")
+                || subject.starts_with(REPLICATION_PREFIX)
+                || (!in_system_account && subject.starts_with(b"$NRG."))
+        }
         _ => false,
     }
 }
@@ -83,7 +88,11 @@ fn is_reserved_subject(subject: &[u8], in_system_account: bool) -> bool {
 fn is_reserved_reply(reply: &[u8]) -> bool {
     match reply.first() {
         Some(b'_') => reply.starts_with(b"_R_.") || reply.starts_with(b"_GR_."),
-        Some(b'$') => reply.starts_with(b"$JS.ACK.") || reply.starts_with(b"$GR."),
+        Some(b'$') => {
+            reply.starts_with(b"$JS.ACK.")
+                || reply.starts_with(b"$GR.")
+                || reply.starts_with(REPLICATION_PREFIX)
+        }
         _ => false,
     }
 }
@@ -108,6 +117,8 @@ mod tests {
         assert_eq!(check(b"$NRG.x", None, None), Err(Denied::Subject));
         assert_eq!(check(b"a", Some(b"_R_.x"), None), Err(Denied::Reply));
         assert_eq!(check(b"a", Some(b"$JS.ACK.x"), None), Err(Denied::Reply));
+        assert_eq!(check(b"a", Some(b"$NRG.MY.x"), None), Err(Denied::Reply));
+        assert!(is_reserved_subject(b"$NRG.MY.x", true) && !is_reserved_subject(b"$NRG.x", true));
         assert_eq!(check(b"_INBOX.x", Some(b"_INBOX.y"), None), Ok(()));
     }
 

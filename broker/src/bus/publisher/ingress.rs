@@ -1,0 +1,266 @@
+//! Messages that arrive on routes, leafnode connections and gateways.
+
+use std::sync::Arc;
+
+use protocol::peer::{self, Queues, ack_reply};
+use routing::account::Mapped;
+use routing::deliver::{self, REPLICATION_PREFIX, Source};
+use routing::session::client::is_reserved_subject;
+
+use super::Publisher;
+use crate::bus::accounts::deliver::Crossing;
+use crate::bus::dispatch::Dispatch;
+use crate::bus::message_trace::{self, Start, Trace};
+use crate::bus::routed_replies::{self, Prefix};
+use crate::bus::{Account, Leafnode, Link, Message, Origin, Role, latency};
+
+/// A subject that a leafnode may not publish to. Its message was dropped.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DeniedSubject(pub Vec<u8>);
+
+/// A peer's message, with the prefixes and the stored subject taken out of its subjects.
+#[derive(Clone, Copy)]
+struct Arrival<'a> {
+    message: Message<'a>,
+    routed_by: &'a [u8],
+    /// Set for a response that is addressed to a server.
+    subject_prefix: Option<&'a Prefix>,
+    reply_prefix: Option<&'a Prefix>,
+    /// The queue groups to serve; `None` for all.
+    queues: Option<Queues<'a>>,
+}
+
+impl<'a> Arrival<'a> {
+    #[inline]
+    fn new(received: &peer::Message<'a>) -> Self {
+        let (subject_prefix, routed_by) = routed_replies::split(received.subject);
+        let (reply_prefix, reply) = match received.reply.map(routed_replies::split) {
+            Some((prefix, reply)) => (prefix, Some(reply)),
+            None => (None, None),
+        };
+        let (subject, reply) = match reply.and_then(ack_reply::split) {
+            Some((ack, stored_subject)) => (stored_subject, Some(ack)),
+            None => (routed_by, reply),
+        };
+        let message = Message { subject, reply, header_len: received.header_len, payload: received.payload };
+        Self { message, routed_by, subject_prefix, reply_prefix, queues: Some(received.queues) }
+    }
+
+    #[inline]
+    fn serves(&self, group: &[u8]) -> bool {
+        self.queues.is_none_or(|mut names| names.any(|name| name == group))
+    }
+
+    /// The message under the subject that a mapping chose. The peer knew only the mapping's source, so it cannot
+    /// have named the queue groups of the destination.
+    fn mapped(self, to: &'a [u8]) -> Self {
+        let subject = if self.message.subject == self.routed_by { to } else { self.message.subject };
+        let queues = self.queues.filter(|names| !names.is_empty());
+        Self { message: Message { subject, ..self.message }, routed_by: to, queues, ..self }
+    }
+}
+
+impl Publisher {
+    /// Counts a routed message and delivers it to local subscribers and downstream leafnodes.
+    #[inline]
+    pub fn send_from_route(&mut self, account: &Arc<Account>, link: &Link, routed: &peer::Message<'_>) {
+        let source = Source::Route(routed.origin.unwrap_or_default());
+        self.send_from_cluster(account, (Origin::Route(link), source), routed, peer::Link::Route);
+    }
+
+    /// Counts a message from another cluster and delivers it in this one. Returns the number of receivers.
+    #[inline]
+    pub fn send_from_gateway(
+        &mut self,
+        account: &Arc<Account>,
+        link: &Link,
+        received: &peer::Message<'_>,
+    ) -> u32 {
+        self.send_from_cluster(
+            account,
+            (Origin::Gateway(link), Source::Gateway),
+            received,
+            peer::Link::Gateway,
+        )
+    }
+
+    /// Counts a leafnode's message, checks its permissions, applies the account's mappings and delivers it.
+    #[inline]
+    pub fn send_from_leaf(&mut self, link: &Link, received: &peer::Message<'_>) -> Result<(), DeniedSubject> {
+        let Some(leaf) = link.leafnode() else {
+            unreachable!("a leafnode's message on another kind of link")
+        };
+        let account = &leaf.account;
+        let arrival = self.receive(account, received, peer::Link::Leaf);
+        // A hub has checked a routed response against the permissions of this spoke.
+        let is_exempt = arrival.subject_prefix.is_some() && leaf.role() == Role::Spoke;
+        if !is_exempt && !leaf.may_receive(arrival.routed_by) {
+            return Err(DeniedSubject(arrival.routed_by.to_vec()));
+        }
+        if arrival.routed_by.starts_with(REPLICATION_PREFIX) && !account.is_system() {
+            return Ok(());
+        }
+        let (origin, source) = (Origin::Leafnode(link), Source::Leaf(&leaf.origin));
+        if arrival.subject_prefix.is_some() {
+            self.route_response(account, origin, arrival);
+        } else if arrival.message.header_len > 0 || account.has_mappings() {
+            return self.send_from_leaf_slowly((link, leaf), arrival);
+        } else {
+            self.deliver(account, (origin, source), arrival);
+        }
+        Ok(())
+    }
+
+    /// The path of a leafnode's messages that may be traced or mapped.
+    #[inline(never)]
+    fn send_from_leaf_slowly(
+        &mut self,
+        (link, leaf): (&Link, &Leafnode),
+        arrival: Arrival<'_>,
+    ) -> Result<(), DeniedSubject> {
+        let (account, from) = (&leaf.account, (Origin::Leafnode(link), Source::Leaf(&leaf.origin)));
+        let mut trace = match self.start_trace(account, from.0, &arrival.message) {
+            Start::Untraced | Start::Disabled => None,
+            Start::Dropped => return Ok(()),
+            Start::Traced(trace) => Some(trace),
+        };
+        if let Some(destination) = trace.as_deref().map(Trace::destination)
+            && (is_reserved_subject(destination, account.is_system())
+                || !leaf.permits(|permissions| permissions.may_publish(destination)))
+        {
+            return Err(DeniedSubject(destination.to_vec()));
+        }
+        let mapped = match account.mappings().map(|all| all.select(arrival.routed_by, &mut self.random)) {
+            None | Some(Mapped::Unchanged) => None,
+            Some(Mapped::To(subject)) => Some(subject),
+            // The empty subject matches no subscription.
+            Some(Mapped::Lost) => Some(Vec::new()),
+        };
+        if let (Some(trace), Some(subject)) = (&mut trace, &mapped) {
+            trace.record_mapping(subject);
+        }
+        let arrival = mapped.as_deref().map_or(arrival, |subject| arrival.mapped(subject));
+        match trace {
+            Some(trace) => self.deliver_traced(account, from, arrival, trace),
+            None => self.deliver(account, from, arrival),
+        };
+        Ok(())
+    }
+
+    /// Routes and gateways are trusted: the first server has checked permissions and applied mappings.
+    #[inline(always)]
+    fn send_from_cluster(
+        &mut self,
+        account: &Arc<Account>,
+        from: (Origin<'_>, Source<'_>),
+        received: &peer::Message<'_>,
+        kind: peer::Link,
+    ) -> u32 {
+        let arrival = self.receive(account, received, kind);
+        if arrival.subject_prefix.is_some() {
+            return self.route_response(account, from.0, arrival);
+        }
+        if arrival.message.header_len > 0 {
+            match self.start_trace(account, from.0, &arrival.message) {
+                // Forwarding disables the trace of a message that is not traced here.
+                Start::Untraced | Start::Disabled => {}
+                Start::Dropped => return 0,
+                Start::Traced(trace) => return self.deliver_traced(account, from, arrival, trace),
+            }
+        }
+        self.deliver(account, from, arrival)
+    }
+
+    #[inline(always)]
+    fn receive<'a>(
+        &mut self,
+        account: &Arc<Account>,
+        received: &peer::Message<'a>,
+        kind: peer::Link,
+    ) -> Arrival<'a> {
+        self.link_kind = Some(kind);
+        self.count_received(account, received.payload.len());
+        let arrival = Arrival::new(received);
+        if let Some(reply) = arrival.message.reply.filter(|reply| latency::is_tracked(reply)) {
+            self.bus.latency.responders.arrived(reply);
+        }
+        arrival
+    }
+
+    #[inline(never)]
+    fn start_trace(&self, account: &Arc<Account>, origin: Origin<'_>, message: &Message<'_>) -> Start {
+        let is_stored = message.reply.is_some_and(|reply| reply.starts_with(ack_reply::PREFIX));
+        if is_stored || !message_trace::may_request(account, message.headers()) {
+            return Start::Untraced;
+        }
+        message_trace::start(&self.bus, account, origin, message)
+    }
+
+    #[inline(always)]
+    fn deliver(
+        &mut self,
+        account: &Arc<Account>,
+        (origin, source): (Origin<'_>, Source<'_>),
+        arrival: Arrival<'_>,
+    ) -> u32 {
+        self.with_dispatch(
+            account,
+            (arrival.message, arrival.reply_prefix),
+            arrival.routed_by,
+            origin,
+            #[inline(always)]
+            |plan, random, dispatch| {
+                deliver::from(source, plan, |group| arrival.serves(group), random, dispatch)
+            },
+        )
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn deliver_traced(
+        &mut self,
+        account: &Arc<Account>,
+        (origin, source): (Origin<'_>, Source<'_>),
+        arrival: Arrival<'_>,
+        mut trace: Box<Trace>,
+    ) -> u32 {
+        let message = (arrival.message, arrival.reply_prefix);
+        let receivers =
+            self.with_dispatch(account, message, arrival.routed_by, origin, |plan, random, dispatch| {
+                let mut traced = Crossing::first(dispatch, Some(&mut trace));
+                deliver::from(source, plan, |group| arrival.serves(group), random, &mut traced)
+            });
+        self.begin_trace(trace);
+        self.end_trace();
+        receivers
+    }
+
+    /// Passes on a response that is addressed to a server, or delivers it to all subscribers if it has arrived.
+    #[cold]
+    #[inline(never)]
+    fn route_response(&mut self, account: &Arc<Account>, origin: Origin<'_>, arrival: Arrival<'_>) -> u32 {
+        let Some(prefix) = arrival.subject_prefix else { return 0 };
+        let bus = Arc::clone(&self.bus);
+        let message = (arrival.message, arrival.reply_prefix);
+        if !bus.replies.is_own_cluster(prefix) {
+            let is_relayed = matches!(origin, Origin::Leafnode(_));
+            let relay =
+                |dispatch: &mut Dispatch<'_>| u32::from(is_relayed && dispatch.send_to_requester(prefix));
+            return self.with_dispatch(account, message, arrival.routed_by, origin, |_, _, dispatch| {
+                relay(dispatch)
+            });
+        }
+        // If the requester's server is gone, its client may have moved to another one.
+        if !matches!(origin, Origin::Route(_))
+            && let Some(route) = bus.links.by_hash(routed_replies::server_hash(prefix), account.name())
+        {
+            return self.with_dispatch(account, message, arrival.routed_by, origin, |_, _, dispatch| {
+                let (payload, header_len) = (arrival.message.payload, arrival.message.header_len);
+                let mut addressed =
+                    Dispatch { subject_prefix: Some(prefix), ..dispatch.with_payload(payload, header_len) };
+                u32::from(addressed.forward_untraced(&route, &[]))
+            });
+        }
+        self.deliver(account, (origin, Source::RoutedReply), Arrival { queues: None, ..arrival })
+    }
+}

@@ -1,0 +1,116 @@
+//! The subjects that may cross a leafnode connection.
+
+use crate::interest::LOOP_PREFIX;
+use crate::permission::Rules;
+
+/// Start of a reply subject that names the requester's cluster and server.
+pub const ROUTED_REPLY_PREFIX: &[u8] = b"_GR_.";
+/// MQTT's internal subjects need no entry in an allow list.
+const MQTT_PREFIX: &[u8] = b"$MQTT.";
+
+/// The rules of one connection, as this server sees it. The default allows everything.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct LeafPermissions {
+    /// Messages that this server may send to the peer.
+    pub send: Rules,
+    /// Messages that this server accepts from the peer.
+    pub receive: Rules,
+    /// Interest that this server announces to the peer.
+    pub announce: Rules,
+}
+
+impl LeafPermissions {
+    /// Whether a message may be sent for plain subscribers, or for one queue group.
+    #[must_use]
+    pub fn may_send(&self, subject: &[u8], queue: Option<&[u8]>) -> bool {
+        (self.send.allows(subject, queue) || subject.starts_with(MQTT_PREFIX))
+            && !self.send.denies(subject, queue)
+    }
+
+    /// Whether the peer may publish to a subject. Responses to imported services and acknowledgements always pass.
+    #[must_use]
+    pub fn may_receive(&self, subject: &[u8]) -> bool {
+        subject.starts_with(b"_R_.") || subject.starts_with(b"$JS.ACK.") || self.may_publish(subject)
+    }
+
+    /// The same without the exceptions.
+    #[must_use]
+    pub fn may_publish(&self, subject: &[u8]) -> bool {
+        (self.receive.allows(subject, None) || subject.starts_with(MQTT_PREFIX))
+            && !self.receive.denies(subject, None)
+    }
+
+    /// Whether the peer's interest is accepted. Wildcards always are, because each message is checked.
+    #[must_use]
+    pub fn accepts_interest(&self, subject: &[u8], queue: Option<&[u8]>) -> bool {
+        is_internal(subject) || subject::has_wildcard(subject) || self.may_send(subject, queue)
+    }
+
+    /// Whether the peer is told of interest. It is enough that some matching subject is allowed.
+    #[must_use]
+    pub fn may_announce(&self, subject: &[u8], queue: Option<&[u8]>) -> bool {
+        let mut allowed = self.announce.allow.iter().flatten();
+        let is_allowed = self.announce.allows(subject, queue)
+            || subject.starts_with(MQTT_PREFIX)
+            || (subject::has_wildcard(subject)
+                && allowed.any(|entry| entry.queue.is_none() && subject::overlaps(subject, &entry.subject)));
+        is_internal(subject) || (is_allowed && !self.announce.denies(subject, queue))
+    }
+
+    /// Whether only messages whose subject starts with `$` can be refused. That holds for the deny lists between
+    /// JetStream domains, which most connections have.
+    #[must_use]
+    pub fn restricts_only_reserved(&self) -> bool {
+        [&self.send, &self.receive].iter().all(|rules| {
+            rules.allow.is_none() && rules.deny.iter().all(|entry| entry.subject.starts_with(b"$"))
+        })
+    }
+}
+
+/// Interest that the protocol itself needs.
+fn is_internal(subject: &[u8]) -> bool {
+    [LOOP_PREFIX, ROUTED_REPLY_PREFIX, b"$GR."].iter().any(|prefix| subject.starts_with(prefix))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::permission::Pattern;
+
+    fn all(allow: Option<&[&str]>, deny: &[&str]) -> LeafPermissions {
+        let patterns = |list: &[&str]| list.iter().map(|text| Pattern::parse(text)).collect();
+        let rules = Rules { allow: allow.map(patterns), deny: patterns(deny) };
+        LeafPermissions { send: rules.clone(), receive: rules.clone(), announce: rules }
+    }
+
+    #[test]
+    fn wide_interest_crosses_and_its_messages_are_filtered() {
+        let permissions = all(Some(&["a.*"]), &["a.secret"]);
+        assert!(permissions.may_announce(b">", None) && permissions.accepts_interest(b">", None));
+        assert!(!permissions.may_announce(b"b.>", None));
+        assert!(permissions.may_send(b"a.b", None) && permissions.may_receive(b"a.b"));
+        for denied in [&b"a.secret"[..], b"b"] {
+            assert!(!permissions.may_send(denied, None) && !permissions.may_receive(denied));
+            assert!(!permissions.may_announce(denied, None) && !permissions.accepts_interest(denied, None));
+        }
+        assert!(!permissions.restricts_only_reserved());
+        assert!(all(None, &["$JS.API.>"]).restricts_only_reserved());
+        assert!(!all(None, &["*.API"]).restricts_only_reserved());
+    }
+
+    #[test]
+    fn the_subjects_of_the_protocol_pass_an_empty_allow_list() {
+        let permissions = all(Some(&[]), &["$MQTT.rmsgs.>"]);
+        assert!(permissions.may_announce(b"$LDS.x", None) && permissions.accepts_interest(b"$LDS.x", None));
+        assert!(permissions.may_announce(b"_GR_.>", None));
+        assert!(permissions.may_receive(b"_R_.a.b") && !permissions.may_publish(b"_R_.a.b"));
+        assert!(permissions.may_send(b"$MQTT.msgs.a", None) && !permissions.may_send(b"$MQTT.rmsgs.a", None));
+    }
+
+    #[test]
+    fn a_queue_rule_admits_only_that_group() {
+        let permissions = all(Some(&["work v1"]), &[]);
+        assert!(permissions.may_send(b"work", Some(b"v1")));
+        assert!(!permissions.may_send(b"work", Some(b"v2")) && !permissions.may_send(b"work", None));
+    }
+}
