@@ -1,0 +1,296 @@
+//! Decides what the copy of a stream should be, and what prevents it.
+
+use std::collections::BTreeMap;
+
+use api::jetstream::account::AccountStats;
+use api::jetstream::consumer::{ConsumerConfig, ConsumerInfo};
+use api::jetstream::limits::tier_name;
+use api::jetstream::staging::{ImportedConsumer, STAGED};
+use api::jetstream::stream::{Storage, StreamConfig, StreamInfo, StreamSource, StreamSourceInfo};
+
+use super::options::Selection;
+use super::snapshot::Snapshot;
+
+/// Facts about the target.
+#[derive(Debug, Default)]
+pub(super) struct Target {
+    pub(super) cluster: Option<String>,
+    pub(super) account: AccountStats,
+}
+
+/// The next step for a stream of the source.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Step {
+    Create,
+    Resume,
+    /// The copy is of an earlier stream of that name, or the source has lost messages.
+    Recreate,
+    /// The copy is active.
+    Done,
+}
+
+/// The copy must be read before the source, or a second migration process could make it appear to be ahead.
+pub(super) fn step(source: &Snapshot, copy: Option<&Snapshot>) -> Result<Step, String> {
+    let name = &source.info.config.name;
+    if name.starts_with("$MQTT_") {
+        return Err("MQTT state is not copied; add --exclude '$MQTT_*', then let MQTT clients subscribe \
+                    and publish retained messages again"
+            .to_owned());
+    }
+    if let Some(unknown) = source.unknown.first() {
+        return Err(format!("{unknown}; remove that setting, or add --exclude {name}"));
+    }
+    let Some(copy) = copy else { return Ok(Step::Create) };
+    let is_same = copy.info.created == source.info.created;
+    match (copy.is_staged(), is_same) {
+        (true, true) if copy.info.state.last_seq <= source.info.state.last_seq => Ok(Step::Resume),
+        (true, _) => Ok(Step::Recreate),
+        (false, true) if !source.is_open => Ok(Step::Done),
+        (false, true) => Err(format!(
+            "its copy is active, but the source takes publishes too; delete the copy to start again, \
+             or add --exclude {name}"
+        )),
+        (false, false) => {
+            Err(format!("the target has another stream of this name; delete that, or add --exclude {name}"))
+        }
+    }
+}
+
+/// The configuration of the copy after the cutover.
+pub(super) fn active_config(source: &Snapshot, selection: &Selection) -> StreamConfig {
+    let mut config = source.info.config.clone();
+    config.num_replicas = selection.replicas.unwrap_or(config.num_replicas);
+    config.placement.take_if(|placement| selection.no_placement || placement.is_empty());
+    config
+}
+
+/// The configuration of the copy until the cutover.
+pub(super) fn staged_config(source: &Snapshot, selection: &Selection) -> StreamConfig {
+    // A stream cannot be created sealed, and imports set the first sequence.
+    let mut config = StreamConfig { sealed: false, first_seq: 0, ..active_config(source, selection) };
+    config.metadata.insert(STAGED.to_owned(), source.info.created.to_string());
+    config
+}
+
+/// Why the target would refuse a new stream. `others` are its streams that are no copies.
+pub(super) fn obstacle(config: &StreamConfig, target: &Target, others: &[StreamConfig]) -> Option<String> {
+    if config.num_replicas > 1 && target.cluster.is_none() {
+        return Some(format!("{} replicas need a cluster; add --replicas 1", config.num_replicas));
+    }
+    let cluster =
+        config.placement.as_ref().map(|placement| &placement.cluster).filter(|name| !name.is_empty());
+    if let Some(cluster) = cluster.filter(|name| target.cluster.as_ref() != Some(*name)) {
+        return Some(format!(
+            "it is placed in cluster {cluster:?}, which is not the target; add --no-placement"
+        ));
+    }
+    let overlaps = |other: &&StreamConfig| {
+        let is_taken = |own: &String| {
+            other.subjects.iter().any(|theirs| subject::overlaps(own.as_bytes(), theirs.as_bytes()))
+        };
+        config.subjects.iter().any(is_taken)
+    };
+    let other = others.iter().find(overlaps)?;
+    Some(format!("its subjects overlap those of stream {:?} on the target; change either", other.name))
+}
+
+/// The limits of the target's account that these new streams, with their bytes, would exceed.
+pub(super) fn exceeded_limits(new: &[(StreamConfig, u64)], account: &AccountStats) -> Vec<String> {
+    let mut needs: BTreeMap<String, [u64; 3]> = BTreeMap::new();
+    for (config, bytes) in new {
+        let tier = if account.tiers.is_empty() { String::new() } else { tier_name(config.num_replicas) };
+        let need = needs.entry(tier).or_default();
+        need[usize::from(config.storage == Storage::File)] += bytes * config.num_replicas.unsigned_abs();
+        need[2] += 1;
+    }
+    let mut lines = Vec::new();
+    for (name, need) in needs {
+        let (limits, used) = match account.tiers.get(&name) {
+            Some(tier) => (tier.limits, [tier.memory, tier.storage, tier.streams.unsigned_abs()]),
+            None if name.is_empty() => {
+                (account.limits, [account.memory, account.storage, account.streams.unsigned_abs()])
+            }
+            None => {
+                lines.push(format!("the target's account has no tier {name}; add it, or use --replicas"));
+                continue;
+            }
+        };
+        let streams_max = if limits.max_streams > 0 { limits.max_streams } else { -1 };
+        let all = [("memory", limits.max_memory), ("storage", limits.max_storage), ("streams", streams_max)];
+        for (at, (limit, max)) in all.into_iter().enumerate() {
+            let total = used[at] + need[at];
+            if need[at] > 0 && u64::try_from(max).is_ok_and(|max| total > max) {
+                lines.push(format!("the target's account needs a max_{limit} of {total}, but has {max}"));
+            }
+        }
+    }
+    lines
+}
+
+/// What the user should know about a stream before the cutover.
+pub(super) fn warnings(source: &Snapshot, selection: &Selection) -> Vec<String> {
+    let config = &source.info.config;
+    let origins = config.mirror.iter().chain(&config.sources);
+    let foreign = origins.filter(|origin| origin.external.is_some() || !selection.includes(&origin.name));
+    let advice = "which is not copied; make it reachable from the target, and disconnect it from the source \
+                  before the cutover";
+    let mut lines =
+        Vec::from_iter(foreign.map(|origin| format!("it reads from {:?}, {advice}", origin.name)));
+    if config.allow_msg_schedules {
+        lines.push("a schedule that fires during the cutover may fire on both sides".to_owned());
+    }
+    lines
+}
+
+/// The sequence up to which a consumer needs no message.
+///
+/// Consumer info does not say which messages are pending, so with any pending the copy resumes at the ack floor.
+/// It may repeat messages that were acknowledged out of order, and skips none.
+pub(super) fn position(consumer: &ConsumerInfo, stream: &StreamInfo) -> u64 {
+    let done = if consumer.num_ack_pending > 0 { consumer.ack_floor } else { consumer.delivered };
+    let start = consumer.config.as_ref().filter(|config| !config.sourcing).map_or(0, |c| c.opt_start_seq);
+    done.stream_seq.min(stream.state.last_seq).max(start.max(stream.state.first_seq).saturating_sub(1))
+}
+
+/// New names for the consumers that migrated mirrors and sources keep on work queues and interest streams.
+///
+/// Such a name depends on the domain. Under its old name, the consumer would never be used again.
+pub(super) struct Renames<'a> {
+    /// The migrated streams that have origins.
+    pub(super) readers: &'a [StreamConfig],
+    pub(super) domain: &'a str,
+}
+
+impl Renames<'_> {
+    fn find(&self, origin: &str, consumer: &ConsumerConfig) -> Option<String> {
+        let field = |name: &str| {
+            let mut keys = ["src", "mirror"].map(|kind| format!("_nats.{kind}.{name}")).into_iter();
+            keys.find_map(|key| consumer.metadata.get(&key)).map(String::as_str)
+        };
+        let (reader, account) = (field("stream")?, field("acc")?);
+        let reader = self.readers.iter().find(|config| config.name == reader)?;
+        let old = jetstream::source::consumer_names(reader, account, field("domain"));
+        let new =
+            jetstream::source::consumer_names(reader, account, Some(self.domain).filter(|d| !d.is_empty()));
+        let is_it = |(source, name): &(&StreamSource, String)| {
+            source.external.is_none() && source.name == origin && *name == consumer.name
+        };
+        old.zip(new).find(|(old, _)| is_it(old)).map(|(_, (_, name))| name)
+    }
+}
+
+/// The consumers of the copy, by name.
+pub(super) fn consumers(
+    source: &Snapshot,
+    selection: &Selection,
+    renames: &Renames<'_>,
+) -> BTreeMap<String, ImportedConsumer> {
+    let copy = |consumer: &ConsumerInfo| {
+        let mut config = consumer.config.clone()?;
+        if selection.replicas.is_some() {
+            config.num_replicas = 0;
+        }
+        if let Some(name) = renames.find(&source.info.config.name, &config) {
+            (config.durable_name, config.name) = (name.clone(), name);
+        }
+        let done = if consumer.num_ack_pending > 0 { consumer.ack_floor } else { consumer.delivered };
+        let (stream_seq, consumer_seq) = (position(consumer, &source.info), done.consumer_seq);
+        Some((
+            config.name.clone(),
+            ImportedConsumer { config, created: consumer.created, stream_seq, consumer_seq },
+        ))
+    };
+    source.consumers.values().filter_map(copy).collect()
+}
+
+/// How far each source of a stream is. Servers that do not report it leave the copy to use its stored headers.
+pub(super) fn source_positions(info: &StreamInfo) -> Vec<(StreamSource, u64)> {
+    let describes = |state: &StreamSourceInfo, source: &StreamSource| {
+        let api = |external: &api::jetstream::stream::External| external.api.clone();
+        let transforms = state.subject_transforms.iter().zip(&source.subject_transforms);
+        state.name == source.name
+            && state.external.as_ref().map(api) == source.external.as_ref().map(api)
+            && state.filter_subject == source.filter_subject
+            && state.subject_transforms.len() == source.subject_transforms.len()
+            && transforms.into_iter().all(|(shown, set)| {
+                shown.source == set.source
+                    && (shown.destination.is_empty() || shown.destination == set.destination)
+            })
+    };
+    let position = |source: &StreamSource| {
+        let mut states = info.sources.iter().filter(|state| describes(state, source));
+        // Sources that differ only in their durable consumer cannot be told apart.
+        let state = states.next().filter(|state| state.seq > 0 && states.next().is_none())?;
+        Some((source.clone(), state.seq))
+    };
+    info.config.sources.iter().filter_map(position).collect()
+}
+
+/// Joins ascending sequences into inclusive ranges.
+pub(super) fn ranges(sequences: impl IntoIterator<Item = u64>) -> Vec<(u64, u64)> {
+    let mut ranges: Vec<(u64, u64)> = Vec::new();
+    for sequence in sequences {
+        match ranges.last_mut() {
+            Some((_, last)) if last.checked_add(1) == Some(sequence) => *last = sequence,
+            _ => ranges.push((sequence, sequence)),
+        }
+    }
+    ranges
+}
+
+#[cfg(test)]
+mod tests {
+    use api::Time;
+    use api::jetstream::account::Limits;
+
+    use super::*;
+
+    fn stream(created: i128, last_seq: u64, is_staged: bool) -> Snapshot {
+        let mut snapshot = Snapshot { is_open: true, ..Snapshot::default() };
+        (snapshot.info.created, snapshot.info.state.last_seq) = (Time::from_unix_nanos(created), last_seq);
+        snapshot.info.config.metadata.extend(is_staged.then(|| (STAGED.to_owned(), String::new())));
+        snapshot
+    }
+
+    #[test]
+    fn only_a_staged_copy_is_ever_replaced() {
+        let source = stream(1, 10, false);
+        let step = |source: &Snapshot, copy: Snapshot| step(source, Some(&copy));
+        assert_eq!(step(&source, stream(1, 10, true)), Ok(Step::Resume));
+        assert_eq!(step(&source, stream(1, 11, true)), Ok(Step::Recreate));
+        assert_eq!(step(&source, stream(2, 3, true)), Ok(Step::Recreate));
+        assert!(step(&source, stream(2, 3, false)).unwrap_err().contains("another stream"));
+        assert!(step(&source, stream(1, 10, false)).unwrap_err().contains("takes publishes too"));
+        assert_eq!(step(&Snapshot { is_open: false, ..source }, stream(1, 12, false)), Ok(Step::Done));
+    }
+
+    #[test]
+    fn a_consumer_resumes_before_its_first_pending_message() {
+        let mut info = stream(1, 10, false).info;
+        let mut consumer =
+            ConsumerInfo { config: Some(ConsumerConfig::default()), ..ConsumerInfo::default() };
+        (consumer.delivered.stream_seq, consumer.ack_floor.stream_seq) = (8, 3);
+        assert_eq!(position(&consumer, &info), 8);
+        consumer.num_ack_pending = 1;
+        assert_eq!(position(&consumer, &info), 3);
+        info.state.first_seq = 6;
+        assert_eq!(position(&consumer, &info), 5);
+        consumer.config = Some(ConsumerConfig { opt_start_seq: 20, ..ConsumerConfig::default() });
+        assert_eq!(position(&consumer, &info), 19);
+    }
+
+    #[test]
+    fn account_limits_count_replicas_and_existing_data() {
+        let limits = Limits { max_storage: 100, max_streams: 2, ..Limits::UNLIMITED };
+        let account = AccountStats { storage: 10, streams: 1, limits, ..AccountStats::default() };
+        let config = StreamConfig { num_replicas: 3, ..StreamConfig::default() };
+        assert!(exceeded_limits(&[(config.clone(), 30)], &account).is_empty());
+        assert_eq!(
+            exceeded_limits(&[(config.clone(), 30), (config, 1)], &account),
+            [
+                "the target's account needs a max_storage of 103, but has 100",
+                "the target's account needs a max_streams of 3, but has 2"
+            ]
+        );
+    }
+}

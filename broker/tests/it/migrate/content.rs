@@ -1,0 +1,212 @@
+//! What arrives on the target, for each kind of stream and consumer.
+
+use serde_json::{Value, json};
+use testkit::jetstream::{CONFIG, JetStream};
+
+use super::{Sides, await_messages, durable, fetched, fill, info, messages, sequences};
+
+async fn assert_same(sides: &mut Sides, stream: &str) {
+    assert_eq!(messages(&mut sides.old, stream).await, messages(&mut sides.new, stream).await, "{stream}");
+    let (old, new) = (info(&mut sides.old, stream).await, info(&mut sides.new, stream).await);
+    assert_eq!(old["created"], new["created"], "{stream}");
+    for field in ["messages", "bytes", "last_seq"] {
+        assert_eq!(old["state"][field], new["state"][field], "{field} of {stream}");
+    }
+}
+
+async fn delete(js: &mut JetStream, stream: &str, sequence: u64) {
+    js.ok(&format!("STREAM.MSG.DELETE.{stream}"), json!({"seq": sequence})).await;
+}
+
+#[tokio::test]
+async fn sequences_times_and_gaps_are_kept() {
+    let mut sides = Sides::start().await;
+    let old = &mut sides.old;
+    for name in ["GAPS", "PURGED", "UNUSED", "SEALED"] {
+        old.stream(json!({"name": name})).await;
+    }
+    old.stream(json!({"name": "LATE", "first_seq": 1_000_000_000_000_u64, "storage": "memory"})).await;
+    for (name, count) in [("GAPS", 300), ("PURGED", 7), ("SEALED", 2), ("LATE", 2)] {
+        fill(old, name, count).await;
+    }
+    for sequence in [1, 2, 299, 300].into_iter().chain(10..280) {
+        delete(old, "GAPS", sequence).await;
+    }
+    old.ok("STREAM.PURGE.PURGED", Value::Null).await;
+    old.ok("STREAM.UPDATE.SEALED", json!({"name": "SEALED", "sealed": true})).await;
+    // With its headers and encoding, this exceeds `max_payload`.
+    old.stream(json!({"name": "OBJ_b", "subjects": ["$O.b.>"], "allow_rollup_hdrs": true})).await;
+    old.publish("$O.b.C.1", &"x".repeat(1 << 20)).await;
+    old.publish_with("$O.b.M.a", &[("Z", "1"), ("Nats-Msg-Id", "é"), ("A", "2"), ("Z", "3")], "").await;
+
+    sides.cut_over().await;
+    for name in ["GAPS", "PURGED", "UNUSED", "SEALED", "LATE", "OBJ_b"] {
+        assert_same(&mut sides, name).await;
+    }
+    sides.migrate(&["--verify"]).expect(0).await;
+    for (name, next) in [("GAPS", 301), ("PURGED", 8), ("UNUSED", 1), ("LATE", 1_000_000_000_002)] {
+        assert_eq!(sides.new.publish(name, "next").await, next);
+    }
+    assert_eq!(sides.new.publish_with("SEALED", &[], "x").await["error"]["err_code"], 10109);
+    assert_eq!(sides.new.publish_with("$O.b.M.a", &[("Nats-Msg-Id", "é")], "").await["duplicate"], true);
+}
+
+#[tokio::test]
+async fn changes_on_the_source_are_followed() {
+    let mut sides = Sides::start().await;
+    let old = &mut sides.old;
+    for name in ["GONE", "AGAIN"] {
+        old.stream(json!({"name": name})).await;
+        fill(old, name, 3).await;
+    }
+    old.stream(json!({"name": "LOG", "subjects": ["log.*"]})).await;
+    let bucket = json!({"name": "KV_b", "subjects": ["$KV.b.>"], "max_msgs_per_subject": 1, "discard": "new",
+        "deny_delete": true, "allow_rollup_hdrs": true, "allow_direct": true});
+    old.stream(bucket).await;
+    for subject in ["log.a", "log.b", "log.a", "log.b", "log.a", "log.a", "$KV.b.x", "$KV.b.y", "$KV.b.z"] {
+        old.publish(subject, "first").await;
+    }
+    old.consumer("LOG", durable("OLD")).await;
+    sides.copy().await;
+
+    let old = &mut sides.old;
+    old.ok("STREAM.PURGE.LOG", json!({"filter": "log.b"})).await;
+    delete(old, "LOG", 6).await;
+    old.ok("STREAM.UPDATE.LOG", json!({"name": "LOG", "subjects": ["log.*", "more"], "max_msgs": 2})).await;
+    old.ok("CONSUMER.DELETE.LOG.OLD", Value::Null).await;
+    old.consumer("LOG", durable("NEW")).await;
+    old.publish("$KV.b.y", "second").await;
+    old.publish_with("$KV.b.z", &[("KV-Operation", "PURGE"), ("Nats-Rollup", "sub")], "").await;
+    for name in ["GONE", "AGAIN"] {
+        old.ok(&format!("STREAM.DELETE.{name}"), Value::Null).await;
+    }
+    for name in ["AGAIN", "FRESH"] {
+        old.stream(json!({"name": name})).await;
+        fill(old, name, 5).await;
+    }
+    sides.copy().await;
+    sides.migrate(&["--verify"]).expect(0).await;
+
+    sides.cut_over().await;
+    let names = sides.new.ok("STREAM.NAMES", Value::Null).await;
+    assert_eq!(names["streams"], json!(["AGAIN", "FRESH", "KV_b", "LOG"]));
+    for name in ["AGAIN", "FRESH", "KV_b", "LOG"] {
+        assert_same(&mut sides, name).await;
+    }
+    assert_eq!(sides.new.ok("CONSUMER.NAMES.LOG", Value::Null).await["consumers"], json!(["NEW"]));
+    assert_eq!(sides.new.request("$JS.API.DIRECT.GET.KV_b.$KV.b.y", "", "").await.payload, "second");
+    sides.new.publish("more", "x").await;
+    assert_eq!(sequences(&mut sides.new, "LOG").await, [5, 7]);
+}
+
+#[tokio::test]
+async fn removals_are_found_when_there_are_too_many_gaps_to_list() {
+    let mut sides = Sides::start().await;
+    // A filtered mirror has the gaps of its origin, which a purge can move far ahead.
+    sides.old.stream(json!({"name": "FAR"})).await;
+    sides.old.stream(json!({"name": "SPARSE", "mirror": {"name": "FAR"}, "storage": "file"})).await;
+    fill(&mut sides.old, "FAR", 3).await;
+    await_messages(&mut sides.old, "SPARSE", 3).await;
+    sides.old.ok("STREAM.PURGE.FAR", json!({"seq": 1_100_000})).await;
+    fill(&mut sides.old, "FAR", 3).await;
+    await_messages(&mut sides.old, "SPARSE", 6).await;
+    sides.copy().await;
+    for sequence in [2, 1_100_001] {
+        delete(&mut sides.old, "SPARSE", sequence).await;
+    }
+    sides.cut_over().await;
+    assert_eq!(sequences(&mut sides.new, "SPARSE").await, [1, 3, 1_100_000, 1_100_002]);
+}
+
+#[tokio::test]
+async fn acknowledged_work_stays_done_and_pending_work_is_delivered() {
+    let mut sides = Sides::start().await;
+    let kinds = ["limits", "interest", "workqueue"];
+    for name in kinds {
+        sides.old.stream(json!({"name": name, "retention": name})).await;
+        sides.old.consumer(name, durable("C")).await;
+        fill(&mut sides.old, name, 6).await;
+    }
+    let mut later = durable("LATER");
+    later["deliver_policy"] = "new".into();
+    sides.old.consumer("limits", later).await;
+    sides.old.publish("limits", "seventh").await;
+    assert_eq!(fetched(&mut sides.old, "limits", "LATER").await, [7]);
+    sides.copy().await;
+    for name in kinds {
+        assert_eq!(
+            sequences(&mut sides.old, name).await[..6],
+            [1, 2, 3, 4, 5, 6],
+            "copying removed messages"
+        );
+        let batch = sides.old.fetch(name, "C", 5).await;
+        for at in [0, 1, 3] {
+            sides.old.ack(&batch[at]).await;
+        }
+    }
+    sides.cut_over().await;
+    assert_eq!(fetched(&mut sides.new, "limits", "C").await, [3, 4, 5, 6, 7]);
+    assert_eq!(fetched(&mut sides.new, "limits", "LATER").await, [7]);
+    for name in ["interest", "workqueue"] {
+        assert_same(&mut sides, name).await;
+        let batch = sides.new.fetch(name, "C", 10).await;
+        assert_eq!(batch.len(), 3);
+        sides.new.ack(&batch[0]).await;
+        assert_eq!(sequences(&mut sides.new, name).await, [5, 6]);
+    }
+}
+
+#[tokio::test]
+async fn mirrors_and_sources_continue_where_they_were() {
+    let mut sides = Sides::with(CONFIG, "jetstream { store_dir: \"%DIR%/js\", domain: new }").await;
+    let old = &mut sides.old;
+    old.stream(json!({"name": "A"})).await;
+    old.stream(json!({"name": "I", "retention": "interest"})).await;
+    old.stream(json!({"name": "M", "mirror": {"name": "A"}})).await;
+    old.stream(json!({"name": "ALL", "sources": [{"name": "A"}, {"name": "I"}]})).await;
+    old.until("STREAM.INFO.I", "the source's consumer", |info| info["state"]["consumer_count"] == 1).await;
+    fill(old, "A", 3).await;
+    await_messages(old, "ALL", 3).await;
+    fill(old, "I", 2).await;
+    await_messages(old, "ALL", 5).await;
+    await_messages(old, "M", 3).await;
+    // No stored header tells how far the source of A is.
+    old.ok("STREAM.PURGE.ALL", json!({"filter": "A"})).await;
+
+    sides.cut_over().await;
+    let new = &mut sides.new;
+    assert_eq!((new.publish("I", "next").await, new.publish("A", "next").await), (3, 4));
+    await_messages(new, "M", 4).await;
+    let is_current = |info: &Value| {
+        let sources = info["sources"].as_array().unwrap();
+        sources.iter().map(|source| source["seq"].as_u64().unwrap_or(0)).sum::<u64>() == 7
+    };
+    new.until("STREAM.INFO.ALL", "both sources are current", is_current).await;
+    assert_eq!(sequences(new, "ALL").await, [4, 5, 6, 7]);
+    assert_eq!(info(new, "I").await["state"]["consumer_count"], 1, "an unused consumer would keep messages");
+    await_messages(new, "I", 0).await;
+}
+
+#[tokio::test]
+async fn counters_ttls_and_schedules_keep_working() {
+    let mut sides = Sides::start().await;
+    let old = &mut sides.old;
+    old.stream(json!({"name": "COUNT", "allow_msg_counter": true})).await;
+    old.publish_with("COUNT", &[("Nats-Incr", "+40")], "").await;
+    old.stream(json!({"name": "TTL", "allow_msg_ttl": true})).await;
+    for ttl in ["never", "3s", "1h"] {
+        old.publish_with("TTL", &[("Nats-TTL", ttl)], "x").await;
+    }
+    old.stream(json!({"name": "CRON", "subjects": ["cron.*"], "allow_msg_schedules": true})).await;
+    let schedule = [("Nats-Schedule", "@every 4s"), ("Nats-Schedule-Target", "cron.out")];
+    old.publish_with("cron.in", &schedule, "tick").await;
+
+    sides.cut_over().await;
+    let new = &mut sides.new;
+    assert_eq!(new.publish_with("COUNT", &[("Nats-Incr", "+2")], "").await["val"], "42");
+    await_messages(new, "TTL", 2).await;
+    assert_eq!(sequences(new, "TTL").await, [1, 3]);
+    let last = info(new, "CRON").await["state"]["last_seq"].as_u64();
+    new.until("STREAM.INFO.CRON", "the schedule fires", |info| info["state"]["last_seq"].as_u64() > last)
+        .await;
+}
