@@ -10,6 +10,7 @@ pub mod bus;
 pub mod client;
 pub mod http;
 pub mod jetstream;
+pub mod migrate;
 pub mod report;
 pub mod route;
 pub mod server;

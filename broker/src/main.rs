@@ -15,6 +15,9 @@ mod allocator;
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
+    if arguments.first().is_some_and(|first| first == "migrate") {
+        return broker::migrate::run(&arguments[1..]);
+    }
     let program = files::program();
     let command = match flags::parse_args(&arguments) {
         Ok(command) => command,

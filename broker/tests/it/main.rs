@@ -37,6 +37,7 @@ mod keda;
 mod latency;
 mod login;
 mod message_trace;
+mod migrate;
 mod monitor;
 mod ocsp;
 mod oidc;
