@@ -1,9 +1,12 @@
 //! The interface through which authentication gets account JWTs.
 
+use std::collections::HashSet;
 use std::pin::Pin;
 use std::sync::Arc;
 
 use jwt::AccountClaims;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
 
 use crate::bus::Account;
 
@@ -31,5 +34,28 @@ pub trait AccountSource: std::fmt::Debug + Send + Sync {
     fn current(&self, key: &str) -> Option<Resolved>;
 
     /// Registers a function that is called after each change to the result of [`Self::current`].
-    fn set_observer(&self, observer: Observer);
+    fn add_observer(&self, observer: Observer);
+}
+
+/// Names of accounts whose connections have not seen their latest JWT.
+#[derive(Debug, Default)]
+pub struct AccountUpdates(Arc<(Mutex<HashSet<String>>, Notify)>);
+
+impl AccountUpdates {
+    /// Collects the accounts that change from now on.
+    pub fn watch(source: &dyn AccountSource) -> Self {
+        let updates = Self::default();
+        let shared = Arc::clone(&updates.0);
+        source.add_observer(Box::new(move |account| {
+            shared.0.lock().insert(account.name().to_owned());
+            shared.1.notify_one();
+        }));
+        updates
+    }
+
+    /// Waits for a change, and returns all accounts that changed since the last call.
+    pub async fn next(&self) -> HashSet<String> {
+        self.0.1.notified().await;
+        std::mem::take(&mut *self.0.0.lock())
+    }
 }

@@ -41,6 +41,8 @@ pub struct Library {
     pub version: Option<String>,
     /// `protocol`.
     pub protocol: i64,
+    /// The client identifier of an MQTT client.
+    pub mqtt_id: Option<String>,
 }
 
 /// The reason for refusing a login or for ending a connection. The text is for the server log only.

@@ -2,11 +2,14 @@
 //!
 //! An [`Attempt`] goes to exactly one backend: user JWTs in operator mode, OIDC, auth callout, or the
 //! configured users. That backend's refusal is final. In operator mode, a callout follows an accepted JWT.
+//! The leafnode listener may have users of its own, which replace all of these.
 //! Trusted proxies and connection types are checked here, for all backends.
 
 mod account_source;
 mod attempt;
 mod callout;
+mod expiry;
+mod leafnode;
 pub mod oidc;
 mod operator;
 mod password;
@@ -22,10 +25,12 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-pub use account_source::{AccountSource, Observer, Resolved};
+pub use account_source::{AccountSource, AccountUpdates, Observer, Resolved};
 pub use attempt::{Attempt, Grant, Library, Refusal};
 use config::Secret;
 use config::options::{ConnectionType, Options};
+pub use expiry::Expiry;
+pub use password::Password;
 pub use permissions::lower_rules;
 pub use renew::Renewal;
 use users::Users;
@@ -42,6 +47,7 @@ const QUEUE_TIME_MAX: Duration = Duration::from_secs(30);
 pub struct Authenticator {
     options: Arc<Options>,
     users: Users,
+    leaf_users: Option<leafnode::LeafUsers>,
     proxies: Vec<Arc<str>>,
     oidc: oidc::Verifier,
     shared: Arc<Shared>,
@@ -77,6 +83,7 @@ impl Authenticator {
         let options = shared.bus.options();
         Self {
             users: Users::new(&options, &shared.bus.accounts),
+            leaf_users: leafnode::LeafUsers::new(&options.leafnodes),
             proxies: options.trusted_proxies.iter().map(|key| key.as_str().into()).collect(),
             oidc: oidc::Verifier::new(&options.oidc, previous),
             options,
@@ -91,7 +98,7 @@ impl Authenticator {
 
     /// Whether clients of this type must authenticate.
     pub fn is_required(&self, kind: ConnectionType) -> bool {
-        !self.users.is_open(kind)
+        self.leaf_users(kind).is_some() || !self.users.is_open(kind)
     }
 
     /// Whether `no_auth_user` applies to clients of this type.
@@ -101,10 +108,20 @@ impl Authenticator {
 
     /// The time that a client of this type has to send CONNECT.
     pub fn timeout(&self, kind: ConnectionType) -> Duration {
-        match self.options.websocket.as_ref().filter(|_| kind == ConnectionType::Websocket) {
-            Some(websocket) => websocket.effective_auth_timeout(self.options.authorization.timeout),
-            None => self.options.auth_timeout(),
-        }
+        let (options, general) = (&self.options, self.options.authorization.timeout);
+        let own = match kind {
+            ConnectionType::Standard | ConnectionType::InProcess => None,
+            ConnectionType::Websocket => {
+                options.websocket.as_ref().map(|own| own.effective_auth_timeout(general))
+            }
+            ConnectionType::Mqtt | ConnectionType::MqttWebsocket => {
+                options.mqtt.as_ref().map(|own| own.effective_auth_timeout(general))
+            }
+            ConnectionType::Leafnode | ConnectionType::LeafnodeWebsocket => {
+                Some(options.leafnodes.auth_timeout())
+            }
+        };
+        own.unwrap_or_else(|| options.auth_timeout())
     }
 
     /// The number of logins that `resolver_pinned_accounts` has refused.
@@ -119,17 +136,19 @@ impl Authenticator {
             return Err(Refusal::Violation);
         }
         let proxy = signature::proxy(attempt, &self.proxies)?;
-        self.check_proxy(proxy.as_ref())?;
+        self.check_proxy(attempt.connection_type, proxy.as_ref())?;
         let deadline = self.options.auth_timeout().saturating_add(QUEUE_TIME_MAX);
         let decision = tokio::time::timeout(deadline, self.decide(attempt, proxy.as_ref())).await;
         let grant = decision.map_err(|_| Refusal::Timeout)??.admit(attempt, proxy)?;
         Ok(self.protect_callout(grant))
     }
 
-    /// Applies `authorization.proxy_required`, which covers every client.
-    fn check_proxy(&self, proxy: Option<&Arc<str>>) -> Result<(), Refusal> {
+    /// Applies `authorization.proxy_required` of the server, and that of the leafnode listener.
+    fn check_proxy(&self, kind: ConnectionType, proxy: Option<&Arc<str>>) -> Result<(), Refusal> {
+        let is_required = (self.options.authorization.proxy_required && self.leaf_users(kind).is_none())
+            || (self.options.leafnodes.authorization.proxy_required && leafnode::is_leafnode(kind));
         match proxy {
-            None if self.options.authorization.proxy_required => Err(Refusal::ProxyRequired),
+            None if is_required => Err(Refusal::ProxyRequired),
             Some(key) if !self.proxies.contains(key) => Err(Refusal::ProxyNotTrusted),
             _ => Ok(()),
         }
@@ -137,14 +156,23 @@ impl Authenticator {
 
     /// Whether the `pinned_certs` of the client's listener allow its TLS session, if it has one.
     fn is_pinned(&self, attempt: &Attempt) -> bool {
-        let is_websocket = attempt.connection_type == ConnectionType::Websocket;
-        let websocket = self.options.websocket.as_ref().filter(|_| is_websocket);
-        let tls = websocket.map_or(&self.options.tls, |websocket| &websocket.tls);
+        let tls = users::tls_options(
+            &self.options,
+            match attempt.connection_type {
+                ConnectionType::MqttWebsocket | ConnectionType::LeafnodeWebsocket => {
+                    ConnectionType::Websocket
+                }
+                other => other,
+            },
+        );
         let (Some(tls), Some(session)) = (tls, &attempt.tls) else { return true };
         check_pins(&tls.pinned_certs, session).is_ok()
     }
 
     async fn decide(&self, attempt: &Attempt, proxy: Option<&Arc<str>>) -> Result<Grant, Refusal> {
+        if let Some(users) = self.leaf_users(attempt.connection_type) {
+            return self.check_leaf_user(users, attempt).await;
+        }
         if self.options.trust.is_enabled() {
             let login = self.check_user_jwt(attempt).await?;
             let callout = &login.account.claims.nats.authorization;
@@ -158,7 +186,7 @@ impl Authenticator {
             return self.check_oidc(token).await;
         }
         let claim = self.users.find(attempt);
-        match self.callout_for(claim) {
+        match self.callout_for(attempt, claim) {
             Some(callout) => self.call_out(callout, attempt, claim).await,
             None => claim.ok_or(Refusal::Violation)?.verify(attempt).await,
         }

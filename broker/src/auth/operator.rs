@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use config::Secret;
+use config::options::ConnectionType;
 use jwt::{AccountClaims, UserClaims};
 
 use super::account_source::Resolved;
@@ -28,12 +29,15 @@ impl Authenticator {
     pub(super) async fn check_user_jwt<'a>(&'a self, attempt: &'a Attempt) -> Result<Login<'a>, Refusal> {
         // A cookie may hold a token of another kind, which is meant for the callout service.
         let decode = |token: &'a Secret| (token, UserClaims::decode(token.expose()));
-        let (token, claims) =
-            match (attempt.credentials.jwt.as_ref().map(decode), &self.options.trust.default_sentinel) {
-                (None | Some((_, Err(_))), Some(sentinel)) => decode(sentinel),
-                (Some(presented), _) => presented,
-                (None, None) => return Err(Refusal::token("a user JWT is required")),
-            };
+        // MQTT has no field for a JWT, so it travels as the password.
+        let is_mqtt = matches!(attempt.connection_type, ConnectionType::Mqtt | ConnectionType::MqttWebsocket);
+        let presented =
+            attempt.credentials.jwt.as_ref().or(attempt.credentials.password.as_ref().filter(|_| is_mqtt));
+        let (token, claims) = match (presented.map(decode), &self.options.trust.default_sentinel) {
+            (None | Some((_, Err(_))), Some(sentinel)) => decode(sentinel),
+            (Some(presented), _) => presented,
+            (None, None) => return Err(Refusal::token("a user JWT is required")),
+        };
         let claims = user_jwt::validate(claims.map_err(Refusal::token)?)?;
         let account = self.look_up(claims.account()).await?;
         let user = self.trust_user(&claims, &account, false)?;

@@ -19,7 +19,7 @@ static HASHING: LazyLock<Semaphore> =
     LazyLock::new(|| Semaphore::new(std::thread::available_parallelism().map_or(1, NonZero::get)));
 
 /// A configured password or token.
-pub(super) struct Password {
+pub struct Password {
     pub(super) secret: Secret,
     /// Present if the secret is a bcrypt hash.
     accepted: Option<Arc<Mutex<Option<[u8; 32]>>>>,
@@ -32,12 +32,13 @@ impl std::fmt::Debug for Password {
 }
 
 impl Password {
-    pub(super) fn new(secret: &Secret) -> Self {
+    /// Takes a plain password or a bcrypt hash.
+    pub fn new(secret: &Secret) -> Self {
         Self { secret: secret.clone(), accepted: secret.is_bcrypt().then(Arc::default) }
     }
 
     /// Whether `candidate` is the password. Hashing runs on a blocking thread.
-    pub(super) async fn matches(&self, candidate: Secret) -> bool {
+    pub async fn matches(&self, candidate: Secret) -> bool {
         let Some(accepted) = &self.accepted else {
             return self.secret.matches(candidate.expose().as_bytes());
         };

@@ -33,8 +33,11 @@ impl Authenticator {
         if !self.is_pinned(attempt) {
             return Renewal::Unpinned;
         }
-        if let Err(refusal) = self.check_proxy(binding.proxy.as_ref()) {
+        if let Err(refusal) = self.check_proxy(attempt.connection_type, binding.proxy.as_ref()) {
             return Renewal::Refused(refusal);
+        }
+        if let Some(renewal) = self.renew_leaf_user(old, attempt, binding).await {
+            return renewal;
         }
         let grant = match &binding.jwt {
             Some(jwt) if jwt.account_claims.is_some() => {
@@ -66,7 +69,7 @@ impl Authenticator {
             return Some(self.check_oidc(token).await);
         }
         let claim = self.users.find(attempt);
-        if self.callout_for(claim).is_some() {
+        if self.callout_for(attempt, claim).is_some() {
             return None;
         }
         let Some(mut claim) = claim else { return Some(Err(Refusal::Violation)) };
@@ -87,7 +90,7 @@ impl Authenticator {
         jwt: &UserJwt,
     ) -> Option<Result<Grant, Refusal>> {
         let claim = self.users.find(attempt);
-        let (before, now) = (old.options.authorization.callout.as_ref()?, self.callout_for(claim)?);
+        let (before, now) = (old.options.authorization.callout.as_ref()?, self.callout_for(attempt, claim)?);
         if now.issuer != jwt.claims.issuer
             || now.account != before.account
             || self.oidc_token(attempt).is_some()

@@ -3,10 +3,11 @@
 //! Finding the user that a client claims to be is separate from checking its proof, because auth callout
 //! takes over the check for most users.
 
-use config::options::{ConnectionType, Credentials, OidcIdentity, Options, User};
+use config::options::{ConnectionType, Credentials, OidcIdentity, Options, Tls, User};
 use hashbrown::HashMap;
 
 use super::attempt::{Attempt, Grant, Refusal};
+use super::leafnode::is_leafnode;
 use super::password::Password;
 use super::{permissions, signature};
 use crate::bus::Presented;
@@ -39,7 +40,7 @@ pub(super) struct Claim<'a> {
     pub(super) is_proven: bool,
 }
 
-/// The settings that differ between the client port and the WebSocket port.
+/// The settings that differ between the kinds of connection.
 #[derive(Debug, Default)]
 struct Listener {
     /// The only user of an `authorization` block.
@@ -58,9 +59,18 @@ pub(super) struct Users {
     by_nkey: HashMap<String, Entry>,
     /// Users that log in with an OIDC token, in configuration order. They cannot be claimed by name.
     pub(super) by_token: Vec<(OidcIdentity, Grant)>,
-    standard: Listener,
-    websocket: Listener,
+    /// In the order of `KINDS`.
+    listeners: [Listener; KINDS.len()],
 }
+
+const KINDS: [ConnectionType; 6] = [
+    ConnectionType::Standard,
+    ConnectionType::Websocket,
+    ConnectionType::Mqtt,
+    ConnectionType::MqttWebsocket,
+    ConnectionType::Leafnode,
+    ConnectionType::LeafnodeWebsocket,
+];
 
 impl Users {
     /// Every account that the options name must be in `accounts`.
@@ -69,8 +79,7 @@ impl Users {
             by_name: HashMap::new(),
             by_nkey: HashMap::new(),
             by_token: Vec::new(),
-            standard: Listener::new(options, accounts, ConnectionType::Standard),
-            websocket: Listener::new(options, accounts, ConnectionType::Websocket),
+            listeners: KINDS.map(|kind| Listener::new(options, accounts, kind)),
         };
         for (account_name, user) in options.users() {
             let Some(account) = accounts.get(account_name) else { continue };
@@ -96,9 +105,8 @@ impl Users {
         } else if user.is_nkey {
             self.by_nkey.insert(user.username.clone(), Entry { proof: Proof::Signature, grant });
         } else {
-            let is_mapped = [ConnectionType::Standard, ConnectionType::Websocket]
-                .into_iter()
-                .any(|kind| self.listener(kind).maps_certificates && grant.allows(kind));
+            let is_mapped =
+                KINDS.into_iter().any(|kind| self.listener(kind).maps_certificates && grant.allows(kind));
             let proof = if is_mapped && user.password.is_empty() {
                 Proof::Implicit
             } else {
@@ -109,7 +117,7 @@ impl Users {
     }
 
     fn listener(&self, kind: ConnectionType) -> &Listener {
-        if kind == ConnectionType::Websocket { &self.websocket } else { &self.standard }
+        &self.listeners[KINDS.iter().position(|known| *known == kind).unwrap_or(0)]
     }
 
     pub(super) fn is_open(&self, kind: ConnectionType) -> bool {
@@ -181,21 +189,41 @@ fn is_named(grant: &Grant, name: &str) -> bool {
     grant.user.as_deref() == Some(name)
 }
 
+/// The `tls` block of a kind of connection. Over WebSocket, MQTT and leafnodes take only `verify_and_map` from it.
+pub(super) fn tls_options(options: &Options, kind: ConnectionType) -> Option<&Tls> {
+    match kind {
+        ConnectionType::Standard | ConnectionType::InProcess => options.tls.as_ref(),
+        ConnectionType::Websocket => options.websocket.as_ref()?.tls.as_ref(),
+        ConnectionType::Mqtt | ConnectionType::MqttWebsocket => options.mqtt.as_ref()?.tls.as_ref(),
+        ConnectionType::Leafnode | ConnectionType::LeafnodeWebsocket => options.leafnodes.tls.as_ref(),
+    }
+}
+
+/// The credentials and the `no_auth_user` that apply to a kind of connection.
+fn login_options(options: &Options, kind: ConnectionType) -> (&Credentials, &Option<String>) {
+    let websocket = options.websocket.as_ref();
+    let general = &options.authorization.credentials;
+    let own = match kind {
+        ConnectionType::Websocket => websocket.map(|own| (&own.credentials, &own.no_auth_user)),
+        ConnectionType::Mqtt | ConnectionType::MqttWebsocket => {
+            options.mqtt.as_ref().map(|own| (&own.credentials, &own.no_auth_user))
+        }
+        ConnectionType::LeafnodeWebsocket => {
+            websocket.filter(|own| own.no_auth_user.is_some()).map(|own| (general, &own.no_auth_user))
+        }
+        ConnectionType::Standard | ConnectionType::InProcess | ConnectionType::Leafnode => None,
+    };
+    own.filter(|(credentials, no_auth_user)| **credentials != Credentials::Open || no_auth_user.is_some())
+        .unwrap_or((general, &options.no_auth_user))
+}
+
 impl Listener {
     fn new(options: &Options, accounts: &Registry, kind: ConnectionType) -> Self {
-        let websocket = options.websocket.as_ref().filter(|_| kind == ConnectionType::Websocket);
-        let tls = websocket.map_or(&options.tls, |websocket| &websocket.tls);
-        let own = websocket.filter(|websocket| {
-            websocket.credentials != Credentials::Open || websocket.no_auth_user.is_some()
-        });
-        let (credentials, no_auth_user) = match own {
-            Some(own) => (&own.credentials, &own.no_auth_user),
-            None => (&options.authorization.credentials, &options.no_auth_user),
-        };
+        let (credentials, no_auth_user) = login_options(options, kind);
         let grant = Grant::new(accounts.global());
         let mut listener = Self {
             no_auth_user: no_auth_user.clone(),
-            maps_certificates: tls.as_ref().is_some_and(|tls| tls.map),
+            maps_certificates: tls_options(options, kind).is_some_and(|tls| tls.map),
             ..Self::default()
         };
         match credentials {
@@ -208,7 +236,11 @@ impl Listener {
             }
             Credentials::Open | Credentials::Users(_) => {
                 if !options.is_auth_required() && no_auth_user.is_none() {
-                    listener.open = Some(Entry { proof: Proof::Implicit, grant });
+                    // With users, the server is open only for the global account.
+                    let named = options.leafnodes.authorization.account.as_deref();
+                    let named = named.filter(|_| is_leafnode(kind) && options.users().next().is_none());
+                    let grant = named.map_or(Some(grant), |name| accounts.get(name).map(Grant::new));
+                    listener.open = grant.map(|grant| Entry { proof: Proof::Implicit, grant });
                 }
             }
         }

@@ -20,6 +20,12 @@ pub enum Listener {
     /// A route. Routes and monitoring may take a quarter of the reserve, so that a flood of clients stops
     /// neither replication nor health probes.
     Route,
+    /// A gateway, which is treated like a route.
+    Gateway,
+    /// A leafnode, which is treated like a client.
+    Leafnode,
+    /// An MQTT client.
+    Mqtt,
     /// A monitoring request.
     Monitoring,
 }
@@ -29,6 +35,9 @@ impl std::fmt::Display for Listener {
         f.write_str(match self {
             Self::Client => "Client",
             Self::Route => "Route",
+            Self::Gateway => "Gateway",
+            Self::Leafnode => "Leafnode",
+            Self::Mqtt => "MQTT",
             Self::Monitoring => "Monitoring",
         })
     }
@@ -46,7 +55,10 @@ pub fn reserve() {
 /// Whether a connection has taken a descriptor that it may not keep.
 pub fn is_reserved(connection: &impl AsRawFd, kind: Listener) -> bool {
     RESERVED.get().is_some_and(|reserved| {
-        let allowed = if kind == Listener::Client { 0 } else { (reserved.end - reserved.start) / 4 };
+        let allowed = match kind {
+            Listener::Client | Listener::Leafnode | Listener::Mqtt => 0,
+            Listener::Route | Listener::Gateway | Listener::Monitoring => (reserved.end - reserved.start) / 4,
+        };
         connection.as_raw_fd() as u64 >= reserved.start + allowed
     })
 }

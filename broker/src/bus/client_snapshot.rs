@@ -16,7 +16,7 @@ use crate::bus::credentials::Profile;
 use crate::bus::{Client, Subscription};
 use crate::transport::tls::Session;
 
-/// Kind of all connections that `/connz` shows.
+/// The kind of a client connection.
 pub(crate) const KIND: &str = "Client";
 /// Subscriptions that are kept of a slow consumer.
 const LOST_MAX: usize = 16;
@@ -24,6 +24,8 @@ const LOST_MAX: usize = 16;
 /// Facts about one client.
 #[derive(Debug, Clone)]
 pub struct Snapshot {
+    /// `Client` or `Leafnode`.
+    pub(crate) kind: &'static str,
     pub(crate) cid: u64,
     pub(crate) peer: SocketAddr,
     pub(crate) start: Time,
@@ -62,6 +64,7 @@ pub struct Snapshot {
 impl Default for Snapshot {
     fn default() -> Self {
         Self {
+            kind: KIND,
             cid: 0,
             peer: SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0),
             start: Time::ZERO,
@@ -102,6 +105,7 @@ impl Snapshot {
         let identity = client.identity.lock();
         let claimed = || identity.credentials.as_ref()?.user().map(ToOwned::to_owned);
         Self {
+            kind: KIND,
             cid: client.id,
             peer: client.peer,
             start: time(client.started_unix),
@@ -143,8 +147,8 @@ impl Snapshot {
         let profile = self.profile.as_deref().filter(|_| auth);
         ConnInfo {
             cid: self.cid,
-            kind: KIND.to_owned(),
-            client_type: client_type(self.is_websocket).to_owned(),
+            kind: self.kind.to_owned(),
+            client_type: self.client_type().to_owned(),
             ip: self.peer.ip().to_string(),
             port: i32::from(self.peer.port()),
             start: self.start,
@@ -177,6 +181,11 @@ impl Snapshot {
             proxy: self.proxy.as_deref().map(|key| Proxy { key: key.to_owned() }),
             ..ConnInfo::default()
         }
+    }
+
+    /// The protocol of a client. Empty for a leafnode.
+    fn client_type(&self) -> &'static str {
+        if self.kind == KIND { client_type(self.is_websocket) } else { "" }
     }
 
     /// The name in the account's JWT, or else the account.
@@ -260,8 +269,8 @@ pub(crate) fn client_info(snapshot: &Snapshot) -> ClientInfo {
         issuer_key: profile.map(|profile| profile.issuer_key.clone()).unwrap_or_default(),
         name_tag: snapshot.account_name().to_owned(),
         tags: profile.map(|profile| profile.tags.clone()).unwrap_or_default(),
-        kind: KIND.to_owned(),
-        client_type: client_type(snapshot.is_websocket).to_owned(),
+        kind: snapshot.kind.to_owned(),
+        client_type: snapshot.client_type().to_owned(),
         ..ClientInfo::default()
     }
 }

@@ -47,7 +47,8 @@ impl ClosedClients {
         self.keep(Snapshot { cid, peer, start, last_activity: start, stop, reason, ..Snapshot::default() });
     }
 
-    fn keep(&self, snapshot: Snapshot) {
+    /// Remembers a closed connection of any kind.
+    pub fn keep(&self, snapshot: Snapshot) {
         let mut clients = self.clients.lock();
         if clients.len() >= self.max {
             clients.pop_front();

@@ -57,7 +57,7 @@ pub use publisher::{DeniedSubject, Envelope, Publisher};
 pub use routing::interest::{Announce, InterestObserver, Side};
 pub use routing::leaf_permission::LeafPermissions;
 pub use sink::{Account, Sink, Subscription};
-pub use websocket_client::WebSocketClient;
+pub use websocket_client::{Upgraded, WebSocketClient};
 
 use crate::base::{Identity, Life, Lifecycle, Stats, memory_limit};
 use crate::transport::chunks::ChunkPool;

@@ -1,8 +1,31 @@
 //! Details of a client that connected over WebSocket.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use config::Secret;
+use protocol::websocket::upgrade::Framing;
+
+use crate::transport::stream::{ReadHalf, WriteHalf};
+use crate::transport::tls::Session;
+
+/// A connection of the WebSocket listener whose upgrade is done.
+#[derive(Debug)]
+pub struct Upgraded {
+    /// The connection ID.
+    pub id: u64,
+    /// The peer's address.
+    pub peer: SocketAddr,
+    /// The read side, below the framing.
+    pub read: ReadHalf,
+    /// The write side, below the framing.
+    pub write: WriteHalf,
+    /// The TLS session, if any.
+    pub tls: Option<Session>,
+    /// The negotiated framing.
+    pub framing: Framing,
+    /// Values from the request.
+    pub details: WebSocketClient,
+}
 
 /// Values from a client's WebSocket upgrade request.
 #[derive(Debug, Clone, Default)]

@@ -20,6 +20,7 @@ use crate::transport::input::Input;
 use crate::transport::outbound::{Limits, Outbound, WriteTimeout};
 use crate::transport::proxy::{self, ProxyError};
 use crate::transport::stream::{Socket, WriteHalf, split_tls};
+use crate::transport::websocket::inflated_max;
 use crate::transport::{address, tls};
 
 /// The listener that a client came through.
@@ -77,6 +78,7 @@ async fn greet(
         Port::WebSocket => handshake
             .websocket(Socket::new(stream))
             .await
+            .transpose()?
             .map_err(|error| handshake.log(&error, error.is_noise())),
     }
     .ok()?;
@@ -192,20 +194,23 @@ impl Handshake<'_> {
         Ok((client, Input::new(read)))
     }
 
-    /// Handles TLS, the HTTP upgrade and INFO.
-    async fn websocket(&self, socket: Socket) -> Result<(Client, Input), websocket::HandshakeError> {
+    /// Handles TLS, the HTTP upgrade and INFO. `None` if the connection is not a NATS client.
+    async fn websocket(&self, socket: Socket) -> Result<Option<(Client, Input)>, websocket::HandshakeError> {
         let Some(options) = &self.options.websocket else {
             unreachable!("a reload cannot remove the listener")
         };
         let tls = self.service.tls();
-        let upgraded = websocket::handshake(socket, options, tls.websocket.as_ref()).await?;
+        let (origin, endpoints) = ((self.id, self.peer), &self.service.endpoints);
+        let upgraded =
+            websocket::handshake(socket, origin, endpoints, options, tls.websocket.as_ref()).await?;
+        let Some(upgraded) = upgraded else { return Ok(None) };
         let mut client = self.client(self.outbound(upgraded.write).framed(upgraded.framing));
         let identity = client.identity.get_mut();
         (identity.tls, identity.websocket) = (upgraded.tls, Some(Box::new(upgraded.details)));
         send_info(self.service, &client);
-        let inflated_max = websocket::inflated_max(self.options.limits.max_payload as usize);
+        let inflated_max = inflated_max(self.options.limits.max_payload as usize);
         let input = Input::websocket(upgraded.read, upgraded.framing, inflated_max, Arc::clone(&client.out));
-        Ok((client, input))
+        Ok(Some((client, input)))
     }
 
     async fn read_proxy_header(&mut self, socket: &mut Socket) -> Result<(), ProxyError> {

@@ -1,15 +1,12 @@
 //! Connects a client's connection to authentication: builds attempts, reports refusals and enforces expiry.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use config::options::ConnectionType;
 use protocol::error::{self, CloseReason};
-use tokio::task::AbortHandle;
 
 use super::ClientService;
-use crate::auth::{Attempt, Library, Refusal};
-use crate::base::clock;
+use crate::auth::{Attempt, Expiry, Library, Refusal};
 use crate::bus::{Client, Presented};
 
 /// The type that `allowed_connection_types` must contain for this client.
@@ -37,6 +34,7 @@ pub(super) fn attempt(client: &Client, credentials: Arc<Presented>, protocol: i6
             lang: identity.lang.clone(),
             version: identity.version.clone(),
             protocol,
+            mqtt_id: None,
         },
     }
 }
@@ -61,33 +59,11 @@ impl ClientService {
     }
 }
 
-/// Closes a connection when its login expires. Dropping it cancels that.
-///
-/// It is a separate task because the read loop's timer does not run while the client keeps sending.
-#[derive(Debug)]
-pub(super) struct Expiry(AbortHandle);
-
-impl Expiry {
-    /// `at` is in Unix seconds.
-    pub(super) fn start(client: &Arc<Client>, at: i64) -> Self {
-        /// Limits the delay after the wall clock was set forward or the machine was suspended.
-        const SLEEP_MAX: Duration = Duration::from_secs(60);
-        let client = Arc::clone(client);
-        let task = tokio::spawn(async move {
-            while let Ok(left @ 1..) =
-                u64::try_from(at.saturating_mul(1_000_000_000).saturating_sub(clock::unix_nanos()))
-            {
-                tokio::time::sleep(Duration::from_nanos(left).min(SLEEP_MAX)).await;
-            }
-            tracing::debug!("{} - cid:{} - {}", client.peer, client.id, error::USER_AUTHENTICATION_EXPIRED);
-            client.refuse(error::USER_AUTHENTICATION_EXPIRED, CloseReason::AuthenticationExpired);
-        });
-        Self(task.abort_handle())
-    }
-}
-
-impl Drop for Expiry {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
+/// Closes the client at `at`, in Unix seconds.
+pub(super) fn expire(client: &Arc<Client>, at: i64) -> Expiry {
+    let client = Arc::clone(client);
+    Expiry::start(at, move || {
+        tracing::debug!("{} - cid:{} - {}", client.peer, client.id, error::USER_AUTHENTICATION_EXPIRED);
+        client.refuse(error::USER_AUTHENTICATION_EXPIRED, CloseReason::AuthenticationExpired);
+    })
 }

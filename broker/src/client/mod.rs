@@ -15,6 +15,7 @@ use arc_swap::ArcSwap;
 use config::options::Options;
 use parking_lot::Mutex;
 use protocol::error::CloseReason;
+use protocol::websocket::upgrade::Endpoint;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 
@@ -61,6 +62,7 @@ pub struct ClientService {
     /// `None` without a memory limit.
     read_budget: Option<Arc<ReadBudget>>,
     observer: OnceLock<Arc<dyn ClientObserver>>,
+    endpoints: websocket::Endpoints,
     accept_tasks: Mutex<Vec<JoinHandle<()>>>,
 }
 
@@ -73,6 +75,7 @@ impl ClientService {
             tls: ArcSwap::from_pointee(Self::prepare(&options)?),
             read_budget: memory_limit::detect().map(|limit| Arc::new(ReadBudget::new(limit / INBOUND_PART))),
             observer: OnceLock::new(),
+            endpoints: websocket::Endpoints::default(),
             accept_tasks: Mutex::default(),
             bus,
         })
@@ -81,6 +84,11 @@ impl ClientService {
     /// Registers the observer. Call it once, before [`Self::start`].
     pub fn set_observer(&self, observer: Arc<dyn ClientObserver>) {
         assert!(self.observer.set(observer).is_ok(), "a client observer is already registered");
+    }
+
+    /// Passes the WebSocket connections of an endpoint to another service. Call it before [`Self::start`].
+    pub fn serve_websocket(&self, endpoint: Endpoint, handler: websocket::EndpointHandler) {
+        self.endpoints.set(endpoint, handler);
     }
 
     /// Binds the client ports, so that routes can advertise them. Connections wait until [`Self::start`].
@@ -146,7 +154,8 @@ impl ClientService {
         self.tls.load_full()
     }
 
-    fn auth(&self) -> Arc<Authenticator> {
+    /// The active authenticator, which other services share.
+    pub fn auth(&self) -> Arc<Authenticator> {
         self.auth.load_full()
     }
 

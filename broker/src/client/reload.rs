@@ -1,16 +1,14 @@
 //! Applies reloads and account updates to connected clients.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 
-use parking_lot::Mutex;
 use protocol::client::encode;
 use protocol::error::{self, CloseReason};
 use routing::permission::Permissions;
-use tokio::sync::Notify;
 
 use super::login;
-use crate::auth::{AccountSource, Authenticator, Renewal};
+use crate::auth::{AccountSource, AccountUpdates, Authenticator, Renewal};
 use crate::bus::{Account, Binding, Client};
 use crate::client::ClientService;
 use crate::transport::flush::DirtySet;
@@ -18,32 +16,19 @@ use crate::transport::flush::DirtySet;
 /// Start of the text for a lost subscription; the rest names it.
 const SUBSCRIPTION_VIOLATION: &str = "Permissions Violation for Subscription to ";
 
-/// Names of accounts whose clients have not seen their latest JWT.
-#[derive(Debug, Default)]
-struct Updates {
-    accounts: Mutex<HashSet<String>>,
-    added: Notify,
-}
-
 impl ClientService {
     /// Enables operator mode with this source of accounts. Call it once, before [`Self::start`].
     pub fn set_resolver(self: &Arc<Self>, resolver: Arc<dyn AccountSource>) {
         self.auth().set_resolver(Arc::clone(&resolver));
-        let updates = Arc::new(Updates::default());
-        tokio::spawn(apply_updates(Arc::downgrade(self), Arc::clone(&updates)));
-        resolver.set_observer(Box::new(move |account| {
-            updates.accounts.lock().insert(account.name().to_owned());
-            updates.added.notify_one();
-        }));
+        tokio::spawn(apply_updates(Arc::downgrade(self), AccountUpdates::watch(&*resolver)));
     }
 }
 
 /// Renews the clients of updated accounts, in one pass for all updates that are waiting.
-async fn apply_updates(service: Weak<ClientService>, updates: Arc<Updates>) {
+async fn apply_updates(service: Weak<ClientService>, updates: AccountUpdates) {
     loop {
-        updates.added.notified().await;
+        let accounts = updates.next().await;
         let Some(service) = service.upgrade() else { return };
-        let accounts = std::mem::take(&mut *updates.accounts.lock());
         let mut clients = service.bus.clients.all();
         clients.retain(|client| {
             client.binding().is_some_and(|binding| accounts.contains(binding.account.name()))

@@ -16,9 +16,9 @@ use routing::account::{Mapped, Mappings};
 
 use routing::session::client::{ConnectError, Denied, PublishGuard, Settings, SubscribeError, Subscribed};
 
-use super::login::{self, Expiry};
+use super::login;
 use super::reload;
-use crate::auth::Refusal;
+use crate::auth::{Expiry, Refusal};
 use crate::base::{Volume, clock};
 use crate::bus::{Binding, Client, Congestion, Message, Presented, Publisher, Sink, Subscription};
 use crate::client::ClientService;
@@ -267,7 +267,7 @@ impl Session {
             return self
                 .refuse(error::ACCOUNT_CONNECTIONS_EXCEEDED, CloseReason::MaximumAccountConnectionsExceeded);
         }
-        self.expiry = binding.expires.map(|at| Expiry::start(&self.client, at));
+        self.expiry = binding.expires.map(|at| login::expire(&self.client, at));
         self.client.bind(binding);
         // An account update during authentication has missed this client.
         reload::renew_account(&self.service, &self.client);

@@ -1,18 +1,48 @@
 //! The handshake of the WebSocket listener: TLS, then the HTTP upgrade.
 
+use std::net::SocketAddr;
+use std::sync::OnceLock;
+
 use config::Secret;
 use config::options::{Origin, Tls, WebSocket};
 use protocol::websocket::upgrade::{Endpoint, Framing, Rejection, Request};
 
-use crate::bus::WebSocketClient;
-use crate::transport::stream::{ReadHalf, Socket, WriteHalf, split_tls};
-use crate::transport::tls::{Acceptor, Session, TlsError};
+use crate::bus::{Upgraded, WebSocketClient};
+use crate::transport::stream::{Socket, split_tls};
+use crate::transport::tls::{Acceptor, TlsError};
 use crate::transport::websocket::{self, UpgradeError};
 
-/// A compressed message may inflate to this many times `max_payload`, since clients batch their writes.
-const INFLATED_FACTOR: usize = 8;
-/// Upper bound of that size, unless `max_payload` needs more.
-const INFLATED_BYTES_MAX: usize = 64 << 20;
+/// Takes over the connections of an endpoint. It must not block.
+pub(super) type EndpointHandler = Box<dyn Fn(Upgraded) + Send + Sync>;
+
+/// The services behind the paths `/leafnode` and `/mqtt`.
+#[derive(Default)]
+pub(super) struct Endpoints {
+    leafnode: OnceLock<EndpointHandler>,
+    mqtt: OnceLock<EndpointHandler>,
+}
+
+impl std::fmt::Debug for Endpoints {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Endpoints").finish_non_exhaustive()
+    }
+}
+
+impl Endpoints {
+    /// The name and handler of an endpoint. `None` for NATS clients.
+    const fn slot(&self, endpoint: Endpoint) -> Option<(&'static str, &OnceLock<EndpointHandler>)> {
+        match endpoint {
+            Endpoint::Client => None,
+            Endpoint::Leafnode => Some(("leafnode", &self.leafnode)),
+            Endpoint::Mqtt => Some(("mqtt", &self.mqtt)),
+        }
+    }
+
+    pub(super) fn set(&self, endpoint: Endpoint, handler: EndpointHandler) {
+        let is_set = self.slot(endpoint).is_some_and(|(_, slot)| slot.set(handler).is_ok());
+        assert!(is_set, "the endpoint {endpoint:?} already has a handler");
+    }
+}
 
 /// The handshake failed.
 #[derive(Debug, thiserror::Error)]
@@ -36,15 +66,6 @@ impl HandshakeError {
     }
 }
 
-/// A connection whose handshake is done.
-pub(super) struct Upgraded {
-    pub(super) read: ReadHalf,
-    pub(super) write: WriteHalf,
-    pub(super) tls: Option<Session>,
-    pub(super) framing: Framing,
-    pub(super) details: WebSocketClient,
-}
-
 /// Loads the listener's certificates. As in nats-server, `handshake_timeout` applies in place of the `timeout`
 /// of the `tls` block.
 pub(super) fn acceptor(options: &WebSocket) -> Result<Option<Acceptor>, TlsError> {
@@ -52,17 +73,14 @@ pub(super) fn acceptor(options: &WebSocket) -> Result<Option<Acceptor>, TlsError
     options.tls.as_ref().map(|tls| Acceptor::new(&Tls { timeout, ..tls.clone() })).transpose()
 }
 
-/// The size to which a compressed message may inflate.
-pub(super) fn inflated_max(max_payload: usize) -> usize {
-    (INFLATED_FACTOR * max_payload).min(INFLATED_BYTES_MAX).max(2 * max_payload)
-}
-
-/// Performs the handshake within `handshake_timeout`.
+/// Performs the handshake within `handshake_timeout`. `None` if another service took the connection.
 pub(super) async fn handshake(
     socket: Socket,
+    (id, peer): (u64, SocketAddr),
+    endpoints: &Endpoints,
     options: &WebSocket,
     acceptor: Option<&Acceptor>,
-) -> Result<Upgraded, HandshakeError> {
+) -> Result<Option<Upgraded>, HandshakeError> {
     let steps = async {
         let ((mut read, write), tls) = match acceptor {
             None => (socket.split(), None),
@@ -72,9 +90,16 @@ pub(super) async fn handshake(
                 (split_tls(stream.into()), Some(session))
             }
         };
-        let (framing, details) =
-            websocket::accept(&mut read, &write, |request| decide(request, options)).await?;
-        Ok(Upgraded { read, write, tls, framing, details })
+        let (handler, (framing, details)) = websocket::accept(&mut read, &write, |request| {
+            let slot = endpoints.slot(request.endpoint());
+            let handler = slot.map(|(name, slot)| slot.get().ok_or(Rejection::Endpoint(name))).transpose()?;
+            decide(request, options).map(|(response, settings)| (response, (handler, settings)))
+        })
+        .await?;
+        let upgraded = Upgraded { id, peer, read, write, tls, framing, details };
+        let Some(handler) = handler else { return Ok(Some(upgraded)) };
+        handler(upgraded);
+        Ok(None)
     };
     let timeout = options.effective_handshake_timeout();
     tokio::time::timeout(timeout, steps).await.unwrap_or(Err(HandshakeError::Timeout))
@@ -85,11 +110,6 @@ fn decide(
     request: &Request<'_>,
     options: &WebSocket,
 ) -> Result<(Vec<u8>, (Framing, WebSocketClient)), Rejection> {
-    match request.endpoint() {
-        Endpoint::Client => {}
-        Endpoint::Leafnode => return Err(Rejection::Endpoint("leafnode")),
-        Endpoint::Mqtt => return Err(Rejection::Endpoint("mqtt")),
-    }
     let headers = options.headers.iter().map(|(name, value)| (name.as_str(), value.as_str()));
     let (framing, response) = request.accept(options.compression, headers)?;
     check_origin(request, options)?;

@@ -1,4 +1,4 @@
-//! Events about clients that `ocsp_peer` rejects.
+//! Events about peers that `ocsp_peer` rejects.
 
 use std::sync::Arc;
 
@@ -46,8 +46,8 @@ fn publish(service: &SystemService, rejection: &Rejection) {
         link: Some(rejection.link.clone()),
         ..event(OCSP_PEER_LINK_INVALID_TYPE, &rejection.reason)
     };
-    let reject =
-        OcspPeerEvent { kind: "Client".into(), ..event(OCSP_PEER_REJECT_TYPE, "client not OCSP valid") };
+    let summary = format!("{} not OCSP valid", rejection.side);
+    let reject = OcspPeerEvent { kind: rejection.kind.into(), ..event(OCSP_PEER_REJECT_TYPE, &summary) };
     for (name, event) in [("LINK.INVALID", link), ("CONN.REJECT", reject)] {
         let subject = format!("$SYS.SERVER.{}.OCSP.PEER.{name}", service.bus.identity.id);
         if let Some(payload) = encode(&event) {

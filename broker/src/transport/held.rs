@@ -2,8 +2,6 @@
 
 use std::io::{self, IoSlice};
 
-use super::stream::WriteHalf;
-
 /// Encoded bytes that the socket has not taken yet. The memory is freed once they are written.
 #[derive(Debug, Default)]
 pub(super) struct Held {
@@ -21,10 +19,13 @@ impl Held {
         &self.bytes[self.written..]
     }
 
-    /// Writes all of them, or fails with `WouldBlock`.
-    pub(super) fn try_flush(&mut self, wire: &WriteHalf) -> io::Result<()> {
+    /// Passes all of them to the next layer, or fails with `WouldBlock`.
+    pub(super) fn try_flush(
+        &mut self,
+        mut write: impl FnMut(&[IoSlice<'_>]) -> io::Result<usize>,
+    ) -> io::Result<()> {
         while !self.bytes().is_empty() {
-            self.written += wire.try_write(&[IoSlice::new(self.bytes())])?;
+            self.written += write(&[IoSlice::new(self.bytes())])?;
         }
         *self = Self::default();
         Ok(())

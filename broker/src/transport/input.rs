@@ -15,38 +15,43 @@ use super::outbound::Outbound;
 use super::stream::ReadHalf;
 use super::{s2, websocket};
 
-/// The read half of a connection, with optional WebSocket framing or S2 compression.
+/// The read half of a connection, with optional WebSocket framing and S2 compression.
 #[derive(Debug)]
 pub struct Input {
     wire: ReadHalf,
-    layer: Layer,
+    websocket: Option<Box<WebSocket>>,
+    s2: Option<Box<s2::Reader>>,
 }
 
-#[derive(Debug)]
-enum Layer {
-    None,
-    /// The write side answers control frames.
-    WebSocket(Box<(websocket::Reader, Arc<Outbound>)>),
-    S2(Box<s2::Reader>),
-}
-
-type Filled = Poll<Result<(), CloseReason>>;
+/// The write side answers control frames.
+type WebSocket = (websocket::Reader, Arc<Outbound>);
 
 impl Input {
     /// Reads the bytes as they come.
     pub const fn new(wire: ReadHalf) -> Self {
-        Self { wire, layer: Layer::None }
+        Self { wire, websocket: None, s2: None }
     }
 
     /// Reads WebSocket frames. `inflated_max` limits the size of a compressed message.
     pub fn websocket(wire: ReadHalf, framing: Framing, inflated_max: usize, out: Arc<Outbound>) -> Self {
-        Self { wire, layer: Layer::WebSocket(Box::new((websocket::Reader::new(framing, inflated_max), out))) }
+        Self {
+            wire,
+            websocket: Some(Box::new((websocket::Reader::new(framing, inflated_max), out))),
+            s2: None,
+        }
     }
 
     /// Decompresses S2 from here on, starting with the unparsed bytes in `buffer`.
     pub fn start_s2(&mut self, buffer: &mut ReadBuffer) {
-        self.layer = Layer::S2(Box::new(s2::Reader::new(buffer.filled())));
+        self.s2 = Some(Box::new(s2::Reader::new(buffer.filled())));
         buffer.consume(buffer.filled().len());
+    }
+
+    /// Limits the size of S2 blocks, which bounds the memory of a peer that has not authenticated.
+    pub fn limit_s2_blocks(&mut self, bytes: Option<usize>) {
+        if let Some(reader) = &mut self.s2 {
+            reader.set_block_max(bytes);
+        }
     }
 
     /// Adds between one and `read_max` bytes to `buffer`, or returns why the connection ended. Cancel safe.
@@ -55,14 +60,15 @@ impl Input {
         buffer: &mut ReadBuffer,
         read_max: usize,
     ) -> impl Future<Output = Result<(), CloseReason>> {
-        poll_fn(move |cx| match &mut self.layer {
-            Layer::None => {
+        poll_fn(move |cx| match (&mut self.s2, self.websocket.as_deref_mut()) {
+            (None, None) => {
                 let count = ready!(poll_wire(cx, &mut self.wire, limited(buffer, read_max)))?;
                 buffer.read(count);
                 Poll::Ready(Ok(()))
             }
-            Layer::WebSocket(layer) => poll_websocket(cx, &mut self.wire, layer, buffer, read_max),
-            Layer::S2(reader) => poll_s2(cx, &mut self.wire, reader, buffer, read_max),
+            (None, Some(layer)) => poll_websocket(cx, &mut self.wire, layer, limited(buffer, read_max))
+                .map_ok(|(length, used)| buffer.read_decoded(length, used)),
+            (Some(reader), layer) => poll_s2(cx, (&mut self.wire, layer), reader, buffer, read_max),
         })
     }
 }
@@ -85,18 +91,17 @@ fn poll_wire(
     Poll::Ready(Some(space.filled().len()).filter(|count| *count > 0).ok_or(CloseReason::ClientClosed))
 }
 
+/// Returns the length of the payload, and the bytes of `space` that the read used.
 fn poll_websocket(
     cx: &mut Context<'_>,
     wire: &mut ReadHalf,
-    (reader, out): &mut (websocket::Reader, Arc<Outbound>),
-    buffer: &mut ReadBuffer,
-    read_max: usize,
-) -> Filled {
+    (reader, out): &mut WebSocket,
+    space: &mut [u8],
+) -> Poll<Result<(usize, usize), CloseReason>> {
     if let Some((frame, reason)) = reader.end.take() {
         out.set_close_frame(frame);
         return Poll::Ready(Err(reason));
     }
-    let space = limited(buffer, read_max);
     let (count, length) = if reader.has_backlog() {
         // Inflating reads nothing from the socket, and would otherwise never yield.
         ready!(coop::poll_proceed(cx)).made_progress();
@@ -111,17 +116,16 @@ fn poll_websocket(
     if length == 0 {
         return yield_to_timers(cx);
     }
-    buffer.read_decoded(length, count.max(length));
-    Poll::Ready(Ok(()))
+    Poll::Ready(Ok((length, count.max(length))))
 }
 
 fn poll_s2(
     cx: &mut Context<'_>,
-    wire: &mut ReadHalf,
+    (wire, mut websocket): (&mut ReadHalf, Option<&mut WebSocket>),
     reader: &mut s2::Reader,
     buffer: &mut ReadBuffer,
     read_max: usize,
-) -> Filled {
+) -> Poll<Result<(), CloseReason>> {
     loop {
         // Decompressing reads nothing from the socket, and would otherwise never yield.
         let budget = ready!(coop::poll_proceed(cx));
@@ -135,14 +139,16 @@ fn poll_s2(
             return Poll::Ready(Ok(()));
         }
         drop(budget);
-        let count = ready!(poll_wire(cx, wire, reader.space()))?;
-        reader.received(count);
+        ready!(reader.receive(|space| match &mut websocket {
+            Some(layer) => poll_websocket(cx, wire, layer, space).map_ok(|(length, _)| length),
+            None => poll_wire(cx, wire, space),
+        }))?;
     }
 }
 
 /// Retries after a read without payload. A loop would let an endless run of such frames outlast the caller's
 /// timeouts.
-fn yield_to_timers(cx: &Context<'_>) -> Filled {
+fn yield_to_timers<T>(cx: &Context<'_>) -> Poll<T> {
     cx.waker().wake_by_ref();
     Poll::Pending
 }

@@ -3,6 +3,7 @@
 pub mod address;
 pub mod buffer;
 pub mod chunks;
+pub mod compression;
 pub mod flush;
 mod held;
 pub mod http_client;
@@ -15,6 +16,7 @@ pub mod read_budget;
 mod s2;
 pub mod stream;
 pub mod tls;
+pub mod tunnel;
 pub mod websocket;
 
 /// Whether a connection stays open after an operation.

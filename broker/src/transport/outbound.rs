@@ -141,6 +141,13 @@ impl Outbound {
         self
     }
 
+    /// Replaces the account of buffer memory. Nothing may have been appended yet.
+    #[must_use]
+    pub fn charged_to(mut self, lease: Lease) -> Self {
+        self.lease = lease;
+        self
+    }
+
     /// Sends all bytes in WebSocket frames, and ends with a close frame.
     #[must_use]
     pub fn framed(mut self, framing: Framing) -> Self {
@@ -153,7 +160,7 @@ impl Outbound {
         let mut state = self.state.lock();
         let plain_bytes = match &state.compression {
             Some(change) => change.1,
-            None if self.stream.compresses() => 0,
+            None if self.stream.has_s2() => 0,
             None => state.queue.len(),
         };
         state.compression = Some(Box::new((effort, plain_bytes)));
@@ -184,6 +191,17 @@ impl Outbound {
             state.queue.push_line(&self.lease, line);
             state.queue.push(&self.lease, payload);
             state.queue.push(&self.lease, b"\r\n");
+            state.sent.messages += 1;
+            state.sent.bytes += payload.len() as u64;
+        })
+    }
+
+    /// Appends a message without a trailing CR LF, as MQTT frames it.
+    #[inline]
+    pub fn append_packet(&self, payload: &[u8], header: impl FnOnce(&mut Vec<u8>)) -> Appended {
+        self.append_with(|state| {
+            state.queue.push_line(&self.lease, header);
+            state.queue.push(&self.lease, payload);
             state.sent.messages += 1;
             state.sent.bytes += payload.len() as u64;
         })
@@ -359,9 +377,7 @@ impl Outbound {
         state.writing = true;
         state.owes_pongs = false;
         if let Some(change) = state.compression.take() {
-            let mut writer = self.stream.s2();
-            writer.set_effort(change.0);
-            writer.plain_bytes = change.1;
+            self.stream.set_s2(change.0, change.1);
         }
         if state.queue.is_empty()
             && std::mem::take(&mut state.owes_close)

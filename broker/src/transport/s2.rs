@@ -1,16 +1,22 @@
 //! S2 compression as a layer around a byte stream, in the stream format that stream backups use too.
 
+use std::cell::RefCell;
 use std::io::{self, IoSlice};
+use std::task::Poll;
 
 use jetstream::snapshot::{Effort, Error, Packer, Unpacker};
 
 use super::held::{Held, prefix};
-use super::stream::WriteHalf;
 
 /// Most input of one write.
 const WRITE_BYTES_MAX: usize = 64 * 1024;
 /// Compressed bytes per read.
-const READ_BYTES: usize = 32 * 1024;
+const READ_BYTES: usize = 64 * 1024;
+
+thread_local! {
+    /// Shared by the connections of a thread, so that idle ones need no buffer for compressed bytes.
+    static COMPRESSED: RefCell<Box<[u8]>> = RefCell::new(vec![0; READ_BYTES].into());
+}
 
 /// The write state of one connection.
 #[derive(Debug, Default)]
@@ -28,14 +34,17 @@ impl Writer {
     }
 
     /// Compresses and writes without blocking. Returns the number of bytes accepted.
-    pub(super) fn try_write(&mut self, wire: &WriteHalf, slices: &[IoSlice<'_>]) -> io::Result<usize> {
+    pub(super) fn try_write(
+        &mut self,
+        mut write: impl FnMut(&[IoSlice<'_>]) -> io::Result<usize>,
+        slices: &[IoSlice<'_>],
+    ) -> io::Result<usize> {
         if self.plain_bytes > 0 {
-            let written =
-                wire.try_write(&prefix(slices, self.plain_bytes).map(IoSlice::new).collect::<Vec<_>>())?;
+            let written = write(&prefix(slices, self.plain_bytes).map(IoSlice::new).collect::<Vec<_>>())?;
             self.plain_bytes -= written;
             return Ok(written);
         }
-        self.try_flush(wire)?;
+        self.try_flush(write)?;
         let (mut frames, mut accepted) = (Vec::new(), 0);
         for part in prefix(slices, WRITE_BYTES_MAX) {
             self.packer.write(part, &mut frames);
@@ -47,8 +56,11 @@ impl Writer {
     }
 
     /// Writes the rest of the last frame without blocking.
-    pub(super) fn try_flush(&mut self, wire: &WriteHalf) -> io::Result<()> {
-        self.held.try_flush(wire)
+    pub(super) fn try_flush(
+        &mut self,
+        write: impl FnMut(&[IoSlice<'_>]) -> io::Result<usize>,
+    ) -> io::Result<()> {
+        self.held.try_flush(write)
     }
 }
 
@@ -56,7 +68,6 @@ impl Writer {
 #[derive(Debug)]
 pub(super) struct Reader {
     unpacker: Unpacker,
-    scratch: Box<[u8]>,
     block: Vec<u8>,
     /// Start of the unread part of `block`.
     position: usize,
@@ -67,16 +78,19 @@ impl Reader {
     pub(super) fn new(start: &[u8]) -> Self {
         let mut unpacker = Unpacker::default();
         unpacker.push(start);
-        Self { unpacker, scratch: vec![0; READ_BYTES].into(), block: Vec::new(), position: 0 }
+        Self { unpacker, block: Vec::new(), position: 0 }
     }
 
-    /// Room for compressed bytes, to be followed by [`Self::received`].
-    pub(super) fn space(&mut self) -> &mut [u8] {
-        &mut self.scratch
+    pub(super) fn set_block_max(&mut self, bytes: Option<usize>) {
+        self.unpacker.set_content_max(bytes);
     }
 
-    pub(super) fn received(&mut self, count: usize) {
-        self.unpacker.push(&self.scratch[..count]);
+    /// Takes the compressed bytes that `read` puts at the start of a buffer. It returns their number.
+    pub(super) fn receive<E>(
+        &mut self,
+        read: impl FnOnce(&mut [u8]) -> Poll<Result<usize, E>>,
+    ) -> Poll<Result<(), E>> {
+        COMPRESSED.with_borrow_mut(|space| read(space).map_ok(|count| self.unpacker.push(&space[..count])))
     }
 
     /// Decompresses into `space`. Returns zero if more input is needed.

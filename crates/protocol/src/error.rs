@@ -112,7 +112,7 @@ pub fn unsupported_route_compression(mode: &str) -> String {
 
 /// `text` in double quotes. What could end the text or the line is escaped, so that a subject that a peer chose
 /// can never add a line of its own.
-fn quote(text: &[u8]) -> String {
+pub fn quote(text: &[u8]) -> String {
     use std::fmt::Write;
 
     let mut out = String::with_capacity(text.len() + 2);

@@ -1,9 +1,16 @@
-//! Invariants of the WebSocket upgrade request.
+//! Invariants of the WebSocket upgrade request, and of the responses that a client reads.
 
-use protocol::websocket::upgrade::{REQUEST_BYTES_MAX, Request};
+use protocol::websocket::client::{Offer, confirm_tunnel};
+use protocol::websocket::upgrade::{Endpoint, REQUEST_BYTES_MAX, Request};
 
 /// An incomplete request is bounded, and a response never carries lines from the request.
 pub(crate) fn check(data: &[u8]) {
+    let offer =
+        Offer { key: *b"the sample nonce", compression: data.len().is_multiple_of(2), no_masking: false };
+    if let Ok(framing) = offer.confirm(data) {
+        assert!(framing.is_client && !framing.no_masking && (offer.compression || !framing.compression));
+        assert!(confirm_tunnel(data).is_err());
+    }
     let request = match Request::parse(data) {
         Ok(Some(request)) => request,
         Ok(None) => return assert!(data.len() < REQUEST_BYTES_MAX),
@@ -14,6 +21,7 @@ pub(crate) fn check(data: &[u8]) {
     match request.accept(true, []) {
         Ok((framing, response)) => {
             let lines = 5 + usize::from(framing.compression) + usize::from(framing.no_masking);
+            let lines = lines + usize::from(request.endpoint() == Endpoint::Mqtt);
             assert_eq!(response.iter().filter(|byte| **byte == b'\n').count(), lines);
         }
         Err(rejection) => assert!(!rejection.to_string().contains(['\r', '\n'])),

@@ -18,6 +18,7 @@ pub(super) use exchange::Slots;
 use service::Service;
 
 use super::attempt::{Attempt, Grant, Refusal, printable};
+use super::leafnode::is_leafnode;
 use super::operator::{Login, is_revoked};
 use super::user_jwt::{self, TrustedUser};
 use super::users::Claim;
@@ -26,12 +27,13 @@ use crate::base::clock;
 use crate::bus::{Account, Presented};
 
 impl Authenticator {
-    /// The configured callout, unless the claimed user bypasses it.
-    pub(super) fn callout_for(&self, claim: Option<Claim<'_>>) -> Option<&AuthCallout> {
+    /// The configured callout, unless the claimed user bypasses it. `allowed_accounts` exempts no leafnode.
+    pub(super) fn callout_for(&self, attempt: &Attempt, claim: Option<Claim<'_>>) -> Option<&AuthCallout> {
         let callout = self.options.authorization.callout.as_ref()?;
         let bypasses = |grant: &Grant| {
             let account = grant.account.name();
             let is_delegated = account == config::options::GLOBAL_ACCOUNT
+                || is_leafnode(attempt.connection_type)
                 || callout.allowed_accounts.is_empty()
                 || callout.allowed_accounts.iter().any(|name| name == account);
             !is_delegated || grant.user.as_ref().is_some_and(|user| callout.auth_users.contains(user))

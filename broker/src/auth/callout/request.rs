@@ -11,7 +11,7 @@ use jwt::{AuthorizationRequestClaims, ClientInformation, ClientTls, ConnectOptio
 use super::service::Service;
 use crate::auth::attempt::Attempt;
 use crate::base::{COMPATIBLE_VERSION, clock};
-use crate::bus::{Bus, Presented, client_snapshot};
+use crate::bus::{Bus, Presented};
 use crate::transport::tls;
 
 const AUDIENCE: &str = "nats-authorization-request";
@@ -57,6 +57,12 @@ fn client(service: Service<'_>, attempt: &Attempt, credentials: &Presented) -> C
     let jwt = service.user();
     let redacted = credentials.token.as_ref().map(|_| "[REDACTED]");
     let user = credentials.user().or_else(|| Some(&jwt?.subject)).or(redacted);
+    let (kind, client_type) = match attempt.connection_type {
+        ConnectionType::Standard | ConnectionType::InProcess => ("Client", "nats"),
+        ConnectionType::Websocket => ("Client", "websocket"),
+        ConnectionType::Mqtt | ConnectionType::MqttWebsocket => ("Client", "mqtt"),
+        ConnectionType::Leafnode | ConnectionType::LeafnodeWebsocket => ("Leafnode", ""),
+    };
     ClientInformation {
         host: attempt.peer.ip().to_canonical().to_string(),
         id: attempt.id,
@@ -64,9 +70,9 @@ fn client(service: Service<'_>, attempt: &Attempt, credentials: &Presented) -> C
         name: attempt.library.name.clone().unwrap_or_default(),
         tags: jwt.map(|jwt| jwt.nats.tags.clone()).unwrap_or_default(),
         name_tag: jwt.map(|jwt| jwt.name.clone()).unwrap_or_default(),
-        kind: client_snapshot::KIND.to_owned(),
-        client_type: client_snapshot::client_type(attempt.connection_type == ConnectionType::Websocket)
-            .to_owned(),
+        kind: kind.to_owned(),
+        client_type: client_type.to_owned(),
+        mqtt_id: attempt.library.mqtt_id.clone().unwrap_or_default(),
         nonce: credentials.signature.as_ref().map(|_| attempt.nonce.to_string()).unwrap_or_default(),
         ..ClientInformation::default()
     }

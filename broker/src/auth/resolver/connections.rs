@@ -151,7 +151,7 @@ impl Counts {
         let counts = self.accounts.get(name).into_iter().flat_map(BTreeMap::values);
         account.set_remote_connections(counts.fold(0, |sum, (count, _)| count.saturating_add(sum)));
         if account.limits().connections_max.is_some_and(|max| account.connections() > max) {
-            self.resolver.observer.get().inspect(|observer| observer(&account));
+            self.resolver.observers.lock().iter().for_each(|observer| observer(&account));
         }
     }
 }

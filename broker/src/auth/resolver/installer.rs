@@ -190,7 +190,7 @@ impl Installer {
         if !changes.is_empty() {
             let named: Changes = changes.iter().map(|(key, spec)| (key.to_string(), spec.clone())).collect();
             for account in self.resolver.bus.change_accounts(named) {
-                self.resolver.observer.get().inspect(|observer| observer(&account));
+                self.resolver.observers.lock().iter().for_each(|observer| observer(&account));
             }
         }
         for key in changes.keys().filter(|key| !finished.contains_key(key)) {

@@ -17,7 +17,7 @@ mod verify;
 
 use std::collections::HashSet;
 use std::pin::Pin;
-use std::sync::{Arc, OnceLock, Weak, mpsc};
+use std::sync::{Arc, Weak, mpsc};
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
@@ -104,7 +104,7 @@ pub struct Resolver {
     writes: Mutex<changes::Recent>,
     remote: Semaphore,
     blocking: Semaphore,
-    observer: OnceLock<Observer>,
+    observers: Mutex<Vec<Observer>>,
 }
 
 impl Resolver {
@@ -132,7 +132,7 @@ impl Resolver {
             writes: Mutex::default(),
             remote: Semaphore::new(REMOTE_MAX),
             blocking: Semaphore::new(BLOCKING_MAX),
-            observer: OnceLock::new(),
+            observers: Mutex::default(),
         });
         installer::spawn(Arc::clone(&resolver), queue)?;
         resolver.run_blocking(Self::open_directory).await?;
@@ -285,8 +285,8 @@ impl AccountSource for Resolver {
         resolved(&self.loaded(key).filter(|entry| entry.spec.is_valid(clock::unix_seconds()))?)
     }
 
-    fn set_observer(&self, observer: Observer) {
-        assert!(self.observer.set(observer).is_ok(), "the resolver already has an observer");
+    fn add_observer(&self, observer: Observer) {
+        self.observers.lock().push(observer);
     }
 }
 

@@ -15,19 +15,21 @@ mod staple;
 use std::sync::{Arc, Weak};
 
 use api::monitor::OcspCacheVarz;
-use config::options::{OcspCache, OcspMode, Options, Tls};
+use config::options::{OcspCache, OcspMode, OcspPeer, Options, Tls};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, broadcast};
 
 use self::cache::Cache;
 pub use self::peer::Rejection;
-use self::peer::{ClientCheck, RouteCheck};
+use self::peer::{ChainCheck, RouteCheck};
 pub use self::staple::StapleError;
 use self::staple::{Settings, Stapler};
 use super::tls::{Acceptor, Connector, Credential};
 
 /// Rejections that may wait to be published. The oldest are dropped.
 const REJECTIONS_MAX: usize = 256;
+/// The name of the leafnode listener, and the kind of its connections in events.
+pub const LEAFNODE: &str = "Leafnode";
 
 /// A TLS listener with the options that it was created from.
 #[derive(Debug, Clone, Copy)]
@@ -38,7 +40,7 @@ pub struct Listener<'a> {
     pub options: &'a Tls,
     /// Its acceptor.
     pub acceptor: &'a Acceptor,
-    /// For routes only: the connector of the same block.
+    /// For routes and gateways only: the connector of the same block.
     pub connector: Option<&'a Connector>,
 }
 
@@ -106,17 +108,40 @@ impl Ocsp {
                     listener.acceptor.set_peer_check(check);
                 }
                 (None, Some(peer)) if listener.acceptor.verifies_peers() => {
-                    if prepared.cache.is_none() && options.ocsp_cache.is_enabled {
-                        prepared.cache = Some(self.open_cache(&options.ocsp_cache).await);
-                    }
-                    let check =
-                        ClientCheck::new(peer.clone(), prepared.cache.clone(), self.rejections.clone());
-                    listener.acceptor.set_peer_check(Arc::new(check));
+                    let kind = if listener.name == LEAFNODE { LEAFNODE } else { "Client" };
+                    let check = self.peer_check(options, peer, (kind, "client"), &mut prepared).await;
+                    listener.acceptor.set_peer_check(check);
                 }
                 _ => {}
             }
         }
         Ok(prepared)
+    }
+
+    /// Applies the `ocsp_peer` of a leafnode remote to the hubs that a new connector dials.
+    pub async fn prepare_remote(
+        &self,
+        options: &Options,
+        tls: &Tls,
+        connector: &Connector,
+        prepared: &mut Prepared,
+    ) {
+        if let Some(peer) = &tls.ocsp_peer {
+            connector.set_peer_check(self.peer_check(options, peer, (LEAFNODE, "server"), prepared).await);
+        }
+    }
+
+    async fn peer_check(
+        &self,
+        options: &Options,
+        peer: &OcspPeer,
+        names: (&'static str, &'static str),
+        prepared: &mut Prepared,
+    ) -> Arc<ChainCheck> {
+        if prepared.cache.is_none() && options.ocsp_cache.is_enabled {
+            prepared.cache = Some(self.open_cache(&options.ocsp_cache).await);
+        }
+        Arc::new(ChainCheck::new(peer.clone(), names, prepared.cache.clone(), self.rejections.clone()))
     }
 
     /// Records that the prepared listeners are the active ones.

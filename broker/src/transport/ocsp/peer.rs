@@ -1,4 +1,4 @@
-//! Revocation checks of the certificates that clients and inbound routes present.
+//! Revocation checks of the certificates that clients, leafnodes, hubs and inbound routes present.
 //!
 //! They run after the TLS handshake and before the first byte of the protocol is read, for resumed sessions too.
 
@@ -22,10 +22,14 @@ use crate::transport::tls::{Checking, PeerCheck, Session, TlsError, subject_and_
 /// Time for a request about a route peer.
 const ROUTE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A client that `ocsp_peer` rejected.
+/// A peer that `ocsp_peer` rejected.
 #[derive(Debug)]
 pub struct Rejection {
-    /// The client's certificate.
+    /// The kind of connection: `Client` or `Leafnode`.
+    pub kind: &'static str,
+    /// The peer's side of the TLS handshake: `client` or `server`.
+    pub side: &'static str,
+    /// The peer's certificate.
     pub peer: CertInfo,
     /// The certificate of its chain that failed the check.
     pub link: CertInfo,
@@ -93,15 +97,18 @@ impl Resolver {
 
 /// `ocsp_peer`: checks each certificate below the trusted CA that names a responder.
 #[derive(Debug)]
-pub(super) struct ClientCheck {
+pub(super) struct ChainCheck {
     options: OcspPeer,
+    /// The `kind` and `side` of a rejection.
+    names: (&'static str, &'static str),
     resolver: Resolver,
     rejections: broadcast::Sender<Arc<Rejection>>,
 }
 
-impl ClientCheck {
+impl ChainCheck {
     pub(super) fn new(
         options: OcspPeer,
+        names: (&'static str, &'static str),
         cache: Option<Arc<Cache>>,
         rejections: broadcast::Sender<Arc<Rejection>>,
     ) -> Self {
@@ -112,11 +119,11 @@ impl ClientCheck {
             default_lifetime: options.ttl_without_next_update,
         };
         let resolver = Resolver { responders: Responders::new(&[], Method::Get, timeout), freshness, cache };
-        Self { options, resolver, rejections }
+        Self { options, names, resolver, rejections }
     }
 
     async fn run(&self, session: &Session) -> Result<(), TlsError> {
-        let queries = queries(session)?;
+        let (queries, (kind, side)) = (queries(session)?, self.names);
         for query in queries.iter().filter(|query| !query.responders().is_empty()) {
             let failure = match self.resolver.require_good(query).await {
                 Ok(()) => continue,
@@ -126,13 +133,19 @@ impl ClientCheck {
             let link = describe(query);
             let problem = format!("certificate {:?}: {failure}", link.subject);
             if let Some(option) = self.tolerating_option(&failure) {
-                tracing::warn!("Accepting a client because {option} is set: {problem}");
+                tracing::warn!("Accepting a {side} because {option} is set: {problem}");
                 continue;
             }
             let reason = failure.reason(&link.subject);
             // There is no receiver without a system account.
-            let _ = self.rejections.send(Arc::new(Rejection { peer: describe(&queries[0]), link, reason }));
-            return Err(TlsError::Ocsp(format!("client not OCSP valid: {problem}")));
+            let _ = self.rejections.send(Arc::new(Rejection {
+                kind,
+                side,
+                peer: describe(&queries[0]),
+                link,
+                reason,
+            }));
+            return Err(TlsError::Ocsp(format!("{side} not OCSP valid: {problem}")));
         }
         Ok(())
     }
@@ -148,7 +161,7 @@ impl ClientCheck {
     }
 }
 
-impl PeerCheck for ClientCheck {
+impl PeerCheck for ChainCheck {
     fn check<'a>(&'a self, session: &'a Session) -> Checking<'a> {
         Box::pin(self.run(session))
     }

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use config::options::Tls;
-use pki::{ClientVerifier, Trust};
+use pki::{ClientVerifier, Trust, Usage};
 use rustls::server::NoClientAuth;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::{CertificateError, ServerConfig};
@@ -149,7 +149,7 @@ impl Acceptor {
         }
         socket.unread(&first);
         let stream = self.tls.accept(socket).await?;
-        let session = Session::new(stream.get_ref().1, self.trust.as_ref())?;
+        let session = Session::new(stream.get_ref().1, self.trust.as_ref(), Usage::Client)?;
         // rustls does not verify the certificate of a resumed session again.
         if session.is_expired(clock::unix_seconds()) {
             return Err(TlsError::Handshake(CertificateError::Expired.into()));

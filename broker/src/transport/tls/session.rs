@@ -44,6 +44,7 @@ struct Inner {
 struct ClientChain {
     presented: Vec<CertificateDer<'static>>,
     trust: Trust,
+    usage: Usage,
     verified_at: UnixTime,
     chain: OnceLock<Option<Chain>>,
 }
@@ -60,8 +61,8 @@ struct Leaf {
 }
 
 impl Session {
-    /// The session of a connection whose handshake is done. `trust` holds the CAs that verified a client.
-    pub(super) fn new(state: &CommonState, trust: Option<&Trust>) -> Result<Self, TlsError> {
+    /// The session of a connection whose handshake is done. `trust` holds the CAs that verified the peer.
+    pub(super) fn new(state: &CommonState, trust: Option<&Trust>, usage: Usage) -> Result<Self, TlsError> {
         let version = match state.protocol_version() {
             Some(ProtocolVersion::TLSv1_3) => "1.3",
             Some(ProtocolVersion::TLSv1_2) => "1.2",
@@ -72,7 +73,13 @@ impl Session {
         let mut inner = Inner::new(version, suite.map_or("unknown", suite_name), presented)?;
         inner.client = trust.map(|trust| {
             let (presented, trust) = (presented.to_vec(), trust.clone());
-            Box::new(ClientChain { presented, trust, verified_at: UnixTime::now(), chain: OnceLock::new() })
+            Box::new(ClientChain {
+                presented,
+                trust,
+                usage,
+                verified_at: UnixTime::now(),
+                chain: OnceLock::new(),
+            })
         });
         Ok(Self(Arc::new(inner)))
     }
@@ -87,7 +94,7 @@ impl Session {
     pub fn chain(&self) -> Option<&Chain> {
         let client = self.0.client.as_ref()?;
         let (leaf, intermediates) = client.presented.split_first()?;
-        let build = || client.trust.chain(leaf, intermediates, Usage::Client, client.verified_at);
+        let build = || client.trust.chain(leaf, intermediates, client.usage, client.verified_at);
         client.chain.get_or_init(build).as_ref()
     }
 

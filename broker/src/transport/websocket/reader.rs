@@ -65,7 +65,7 @@ impl Reader {
     /// Creates a reader that refuses compressed messages of more than `inflated_max` bytes.
     pub(in crate::transport) fn new(framing: Framing, inflated_max: usize) -> Self {
         Self {
-            decoder: Decoder::new(framing.no_masking, framing.compression),
+            decoder: Decoder::new(framing.no_masking || framing.is_client, framing.compression),
             inflated_max,
             backlog: Vec::new(),
             position: 0,
@@ -204,8 +204,13 @@ mod tests {
 
     use super::*;
 
-    const FRAMING: Framing =
-        Framing { compression: true, no_masking: true, frame_bytes_max: None, keeps_compressed_whole: false };
+    const FRAMING: Framing = Framing {
+        compression: true,
+        no_masking: true,
+        frame_bytes_max: None,
+        keeps_compressed_whole: false,
+        is_client: false,
+    };
 
     /// Appends a message in one of three forms: plain, with a sync flush, or with a final block.
     fn append_message(frames: &mut Vec<u8>, payload: &[u8], form: u32) {

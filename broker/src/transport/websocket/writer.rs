@@ -7,7 +7,7 @@ use std::cell::RefCell;
 use std::io::{self, IoSlice};
 
 use flate2::{Compress, Compression, FlushCompress};
-use protocol::websocket::frame::Header;
+use protocol::websocket::frame::{self, Header};
 use protocol::websocket::upgrade::Framing;
 
 use super::DEFLATE_TAIL;
@@ -21,8 +21,8 @@ const FRAMES_MAX: usize = 32;
 const SLICES_MAX: usize = 3 * FRAMES_MAX;
 /// Writes up to this size are not compressed, as in nats-server.
 const UNCOMPRESSED_BYTES_MAX: usize = 64;
-/// Most input of one compressed message.
-const DEFLATE_BYTES_MAX: usize = 64 * 1024;
+/// Most input of one compressed or masked message.
+const COPY_BYTES_MAX: usize = 64 * 1024;
 
 thread_local! {
     static DEFLATER: RefCell<Compress> = RefCell::new(Compress::new(Compression::fast(), false));
@@ -79,8 +79,14 @@ impl Writer {
             return Ok(written);
         }
         if self.framing.compression && available > UNCOMPRESSED_BYTES_MAX {
-            let length = available.min(DEFLATE_BYTES_MAX);
+            let length = available.min(COPY_BYTES_MAX);
             self.hold_compressed(&deflate(prefix(payload, length), length)?);
+            return Ok(length);
+        }
+        if self.masks() {
+            let (length, mut frame) = (available.min(COPY_BYTES_MAX), Vec::new());
+            frame::append_masked(&mut frame, Header::binary(length), rand::random(), prefix(payload, length));
+            self.held = Held::new(frame);
             return Ok(length);
         }
         let frame_max = self.framing.frame_bytes_max.unwrap_or(usize::MAX);
@@ -93,12 +99,18 @@ impl Writer {
 
     /// Writes everything except owed payload, without blocking.
     pub(in crate::transport) fn try_flush(&mut self, wire: &WriteHalf) -> io::Result<()> {
-        self.held.try_flush(wire)?;
+        self.held.try_flush(|slices| wire.try_write(slices))?;
         if self.owed == 0 && !self.control.is_empty() {
-            self.held = Held::new(std::mem::take(&mut self.control));
-            self.held.try_flush(wire)?;
+            let frames = std::mem::take(&mut self.control);
+            self.held =
+                Held::new(if self.masks() { frame::mask_control(&frames, rand::random) } else { frames });
+            self.held.try_flush(|slices| wire.try_write(slices))?;
         }
         Ok(())
+    }
+
+    const fn masks(&self) -> bool {
+        self.framing.is_client && !self.framing.no_masking
     }
 
     /// Records where a write of frames stopped, and returns the payload bytes among those written.
@@ -123,8 +135,13 @@ impl Writer {
         let count = fragments.len();
         let mut frames = Vec::with_capacity(message.len() + count * size_of::<Header>());
         for (index, fragment) in fragments.enumerate() {
-            frames.extend(Header::compressed(fragment.len(), index == 0, index + 1 == count).as_bytes());
-            frames.extend_from_slice(fragment);
+            let header = Header::compressed(fragment.len(), index == 0, index + 1 == count);
+            if self.masks() {
+                frame::append_masked(&mut frames, header, rand::random(), [fragment]);
+            } else {
+                frames.extend(header.as_bytes());
+                frames.extend_from_slice(fragment);
+            }
         }
         self.held = Held::new(frames);
     }

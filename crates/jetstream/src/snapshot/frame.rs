@@ -104,9 +104,15 @@ pub struct Unpacker {
     /// Bytes of a frame that is passed over which have not come yet.
     skip: usize,
     begun: bool,
+    content_max: Option<usize>,
 }
 
 impl Unpacker {
+    /// Refuses later frames that hold more than this, compressed or not. `None` allows all that S2 allows.
+    pub fn set_content_max(&mut self, bytes: Option<usize>) {
+        self.content_max = bytes;
+    }
+
     /// Takes bytes. Those that wait are fewer than a frame and what was given last, if `next` is called until it wants more.
     pub fn push(&mut self, bytes: &[u8]) {
         let skipped = self.skip.min(bytes.len());
@@ -127,6 +133,7 @@ impl Unpacker {
                 continue;
             }
             check(kind, length)?;
+            self.check_size(length.saturating_sub(SUM))?;
             if self.input.len() < HEADER + length {
                 return Ok(false);
             }
@@ -142,6 +149,9 @@ impl Unpacker {
                 self.begun = true;
                 continue;
             }
+            if kind == PACKED && self.content_max.is_some() {
+                self.check_size(snap::raw::decompress_len(&body[SUM..]).unwrap_or(usize::MAX))?;
+            }
             content(kind, body, out)?;
             return Ok(true);
         }
@@ -151,6 +161,15 @@ impl Unpacker {
     /// Does it wait for the rest of nothing?
     pub fn is_empty(&self) -> bool {
         self.input.is_empty() && self.skip == 0
+    }
+
+    fn check_size(&self, bytes: usize) -> Result<(), Error> {
+        match self.content_max {
+            Some(max) if bytes > max => {
+                Err(frame_error(format!("a frame holds {bytes} bytes; the limit is {max}")))
+            }
+            _ => Ok(()),
+        }
     }
 
     fn pass_over(&mut self, length: usize) {

@@ -1,10 +1,12 @@
 //! The documents at the start of a connection: INFO and CONNECT.
 
 mod connect;
+mod leaf;
 
 use serde::{Deserialize, Serialize};
 
 pub use connect::ConnectOptions;
+pub use leaf::LeafConnect;
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "the signature that serde asks for")]
 const fn is_false(value: &bool) -> bool {
@@ -162,6 +164,9 @@ pub struct Info {
     /// Supported versions of peer frames. A Myelin extension, sent on routes only.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub myelin_frames: Option<VersionRange>,
+    /// Leafnodes may extend this server's JetStream domain. A Myelin extension, sent to leafnodes only.
+    #[serde(skip_serializing_if = "is_false")]
+    pub myelin_extend: bool,
 }
 
 /// An inclusive range of protocol versions.

@@ -103,7 +103,7 @@ pub enum Event {
     Close(Vec<u8>),
 }
 
-/// An incremental decoder of frames from a client.
+/// An incremental decoder of frames.
 #[derive(Debug, Default)]
 pub struct Decoder {
     allows_unmasked: bool,
@@ -284,6 +284,33 @@ impl Header {
     pub fn as_bytes(&self) -> &[u8] {
         &self.bytes[..usize::from(self.size)]
     }
+}
+
+/// Appends a frame as a client sends it: `header` with the mask bit, the key, and the masked payload.
+pub fn append_masked<'a>(
+    out: &mut Vec<u8>,
+    header: Header,
+    key: [u8; 4],
+    payload: impl IntoIterator<Item = &'a [u8]>,
+) {
+    let start = out.len();
+    out.extend_from_slice(header.as_bytes());
+    out[start + 1] |= MASKED;
+    out.extend_from_slice(&key);
+    let start = out.len();
+    payload.into_iter().for_each(|part| out.extend_from_slice(part));
+    unmask(&mut out[start..], key);
+}
+
+/// Masks a sequence of control frames that this module built, each with a key of its own.
+pub fn mask_control(mut frames: &[u8], mut key: impl FnMut() -> [u8; 4]) -> Vec<u8> {
+    let mut masked = Vec::new();
+    while let [first, length, rest @ ..] = frames {
+        let (payload, rest) = rest.split_at(usize::from(*length));
+        append_masked(&mut masked, Header::new(*first, payload.len()), key(), [payload]);
+        frames = rest;
+    }
+    masked
 }
 
 /// A close frame. A text that does not fit is truncated.

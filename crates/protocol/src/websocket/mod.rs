@@ -1,5 +1,6 @@
-//! The server side of WebSocket (RFC 6455): the HTTP upgrade, frames and close codes.
+//! WebSocket (RFC 6455): both sides of the HTTP upgrade, frames and close codes.
 
+pub mod client;
 pub mod close;
 pub mod frame;
 pub mod upgrade;

@@ -87,6 +87,8 @@ pub struct Framing {
     pub frame_bytes_max: Option<usize>,
     /// Compressed messages are sent as one frame, because Safari rejects their fragments.
     pub keeps_compressed_whole: bool,
+    /// This side sent the upgrade request.
+    pub is_client: bool,
 }
 
 /// A parsed request.
@@ -148,8 +150,9 @@ impl<'a> Request<'a> {
             no_masking: self.header("Nats-No-Masking") == Some(b"true"),
             frame_bytes_max: agent.starts_with(b"Mozilla/").then_some(BROWSER_FRAME_BYTES),
             keeps_compressed_whole: contains(b"Version/") && contains(b"Safari/"),
+            is_client: false,
         };
-        let proof = STANDARD.encode(Sha1::new().chain_update(key).chain_update(KEY_SUFFIX).finalize());
+        let proof = proof(key);
         let mut response = format!(
             "HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\
              Sec-WebSocket-Accept: {proof}\r\n"
@@ -162,6 +165,9 @@ impl<'a> Request<'a> {
         }
         if framing.no_masking {
             response.push_str("Nats-No-Masking: true\r\n");
+        }
+        if self.endpoint() == Endpoint::Mqtt {
+            response.push_str("Sec-Websocket-Protocol: mqtt\r\n");
         }
         response.extend(headers.into_iter().flat_map(|(name, value)| [name, ": ", value, "\r\n"]));
         response.push_str("\r\n");
@@ -232,7 +238,12 @@ impl<'a> Request<'a> {
     }
 }
 
-fn items(list: &[u8], separator: u8) -> impl Iterator<Item = &[u8]> {
+/// The `Sec-WebSocket-Accept` value for a key.
+pub(super) fn proof(key: &[u8]) -> String {
+    STANDARD.encode(Sha1::new().chain_update(key).chain_update(KEY_SUFFIX).finalize())
+}
+
+pub(super) fn items(list: &[u8], separator: u8) -> impl Iterator<Item = &[u8]> {
     list.split(move |byte| *byte == separator).map(<[u8]>::trim_ascii)
 }
 
