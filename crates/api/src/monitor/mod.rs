@@ -6,9 +6,9 @@
 pub mod account;
 pub mod connz;
 pub mod demand;
+pub mod gatewayz;
 pub mod health;
 pub mod jsz;
-pub mod leafz;
 pub mod links;
 mod ocsp;
 mod page;
@@ -22,12 +22,14 @@ pub use account::{
 };
 pub use connz::{ConnInfo, ConnSort, ConnState, Connz, ConnzOptions, Proxy, SubDetail, TlsPeerCert};
 pub use demand::{Demandz, DemandzOptions, SubjectDemand};
+pub use gatewayz::{
+    AccountGatewayz, GatewayVarz, Gatewayz, GatewayzOptions, RemoteGatewayVarz, RemoteGatewayz,
+};
 pub use health::{HealthError, HealthErrorKind, HealthStatus, HealthzOptions, JetStreamFault};
 pub use jsz::{
     JetStreamAccount, JetStreamConfig, JetStreamLimits, JetStreamStats, JetStreamVarz, Jsz, JszOptions,
     MetaClusterInfo, MetaSnapshotStats, RaftGroupDetail, StreamDetail, WorkingMemory,
 };
-pub use leafz::{LeafInfo, Leafz, LeafzOptions};
 pub use links::{RouteInfo, Routez, RoutezOptions, SubjectPermission};
 pub use ocsp::OcspCacheVarz;
 pub use page::{LIMIT_DEFAULT, OptionsError, Page};

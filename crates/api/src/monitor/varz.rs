@@ -54,8 +54,8 @@ pub struct Varz {
     pub max_payload: i64,
     pub max_pending: i64,
     pub cluster: ClusterVarz,
-    /// Always written, and empty: gateways are not served.
-    pub gateway: Empty,
+    /// The `gateway` block; empty without one.
+    pub gateway: super::GatewayVarz,
     /// Always written, and empty: leafnodes are not served.
     pub leaf: Empty,
     /// Always written, and empty: MQTT is not served.

@@ -1,0 +1,77 @@
+//! Spreads the addresses of clusters, and dials each cluster that becomes known.
+//!
+//! | Event | Gossip |
+//! |---|---|
+//! | An inbound connection opens | It is told all other known clusters. |
+//! | An outbound connection opens, or lists new addresses | The route peers are told that cluster. |
+//! | A route peer joins | It is told all connected clusters. |
+//! | This cluster's addresses change | All inbound connections get a new INFO. |
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use tokio::task::JoinSet;
+
+use super::{Running, dial, info};
+use crate::bus::{Bus, Link};
+
+/// Follows changes of routes and gateways until the task is aborted.
+pub(super) async fn run(running: Arc<Running>) {
+    let bus = &running.bus;
+    let (mut routes, mut gateways) = (bus.links.changes(), bus.gateways.changes());
+    let mut dialers = JoinSet::new();
+    let mut addresses = info::cluster_addresses(bus);
+    let mut told_routes = BTreeSet::new();
+    loop {
+        while dialers.try_join_next().is_some() {}
+        let new = bus.gateways.directory().take_new();
+        for cluster in new {
+            dialers.spawn(dial::maintain(Arc::clone(&running), cluster));
+        }
+        let current = info::cluster_addresses(bus);
+        if current != addresses {
+            addresses = current;
+            let line = info::own(&running);
+            bus.gateways.inbounds().iter().for_each(|inbound| send(&inbound.link, &line));
+        }
+        let peers = bus.links.one_per_peer("");
+        for route in peers.iter().filter(|route| !told_routes.contains(&route.id)) {
+            for outbound in bus.gateways.outbounds() {
+                send(route, &for_route(bus, &outbound.cluster));
+            }
+        }
+        told_routes = peers.iter().map(|route| route.id).collect();
+        tokio::select! {
+            _ = routes.changed() => {}
+            _ = gateways.changed() => {}
+        }
+    }
+}
+
+/// Tells the route peers about a cluster.
+pub(super) fn tell_routes(bus: &Bus, cluster: &str) {
+    let line = for_route(bus, cluster);
+    bus.links.one_per_peer("").iter().for_each(|route| send(route, &line));
+}
+
+/// Tells a new inbound connection about all clusters but its own.
+pub(super) fn tell_inbound(bus: &Bus, link: &Link, its_cluster: &str) {
+    let directory = bus.gateways.directory();
+    let others = directory.names().into_iter().filter(|name| name != its_cluster);
+    let lines: Vec<_> =
+        others.flat_map(|name| info::gossip(&bus.identity.id, &name, directory.addresses(&name))).collect();
+    drop(directory);
+    send(link, &lines);
+}
+
+fn for_route(bus: &Bus, cluster: &str) -> Vec<u8> {
+    // With this server's own ID, nats-server would take the line for an update of the route.
+    let addresses = bus.gateways.directory().addresses(cluster);
+    info::gossip(&format!("GW{}", bus.identity.id), cluster, addresses)
+}
+
+/// Writes a line at once.
+pub(super) fn send(link: &Link, line: &[u8]) {
+    link.out.append(line);
+    link.out.flush();
+}
