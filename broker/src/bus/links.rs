@@ -264,6 +264,12 @@ impl Links {
         }
     }
 
+    /// The gateway addresses that the peers advertise.
+    pub fn gateway_addresses(&self) -> Vec<String> {
+        let peers = self.peers.read();
+        peers.values().map(|peer| peer.info.gateway_url.clone()).filter(|url| !url.is_empty()).collect()
+    }
+
     /// The open connection in one slot of a peer.
     pub fn get(&self, server_id: &str, slot: &Slot) -> Option<Arc<Link>> {
         self.peers.read().get(server_id)?.slots.get(slot).filter(|link| !link.out.is_closing()).cloned()

@@ -14,6 +14,7 @@ mod dispatch;
 pub mod extension;
 mod forward;
 mod frames;
+pub mod gateways;
 mod handler;
 pub mod info;
 pub mod latency;
@@ -81,6 +82,8 @@ pub struct Bus {
     pub closed: ClosedClients,
     /// Routes to the other servers of the cluster.
     pub links: Links,
+    /// Other clusters, and the connections to them.
+    pub gateways: gateways::Gateways,
     /// Server-wide counters.
     pub stats: Stats,
     /// Memory for outbound buffers.
@@ -121,6 +124,7 @@ impl Bus {
             clients: Clients::default(),
             closed: ClosedClients::new(options.limits.max_closed_clients as usize),
             links,
+            gateways: gateways::Gateways::new(&options),
             stats: Stats::default(),
             chunks: Arc::new(ChunkPool::new(outbound_budget(&options))),
             rate_limits: rate_limit::RateLimits::new(&options),
@@ -146,6 +150,7 @@ impl Bus {
         self.options.store(options);
         for account in self.accounts.all() {
             self.links.attach_account(&account);
+            self.gateways.attach_account(&account);
         }
         self.flush_interest();
     }
@@ -154,6 +159,7 @@ impl Bus {
     pub fn change_accounts(&self, changes: accounts::Changes) -> Vec<Arc<Account>> {
         let changed = self.accounts.change(changes);
         changed.iter().for_each(|account| self.links.attach_account(account));
+        changed.iter().for_each(|account| self.gateways.attach_account(account));
         self.flush_interest();
         changed
     }
