@@ -4242,6 +4242,11 @@ spec:
                     format: date-time
                     nullable: true
                     type: string
+                  linkedMembers:
+                    description: The members that belong to other NATS clusters.
+                    items:
+                      type: string
+                    type: array
                   members:
                     description: Names of the members, as last reported by a meta leader. Includes those of linked clusters.
                     items:

@@ -38,7 +38,7 @@ pub fn assess(pass: &Pass<'_>, observed: &Observed) -> Option<Health> {
         servers,
         recorded: &recorded,
         may_reset,
-        is_linked: cluster.spec.is_linked(),
+        linked_as: cluster.spec.is_linked().then(|| cluster.cluster_name()),
         foreign_leader: observed.foreign_leader.as_ref(),
         now: pass.now,
     }))

@@ -351,6 +351,9 @@ pub struct MetaGroup {
     /// Names of the members, as last reported by a meta leader. Includes those of linked clusters.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub members: Vec<String>,
+    /// The members that belong to other NATS clusters.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub linked_members: Vec<String>,
     /// Up to 20 degraded Raft groups, as account/stream, that one more failure would stop.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub groups_at_risk: Vec<String>,

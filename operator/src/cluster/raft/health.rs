@@ -28,8 +28,8 @@ pub struct Input<'a> {
     pub recorded: &'a MetaGroup,
     /// Whether the pinned id may be dropped once every server is known to be empty.
     pub may_reset: bool,
-    /// Whether the meta group may have members in other clusters.
-    pub is_linked: bool,
+    /// The NATS cluster name, if the meta group may have members in other clusters.
+    pub linked_as: Option<&'a str>,
     /// The view of a meta leader in another cluster.
     pub foreign_leader: Option<&'a MetaClusterInfo>,
     /// The current time.
@@ -123,9 +123,8 @@ impl Health {
             ([], foreign) => foreign,
             _ => None,
         };
-        let groups = record(&mut meta, leader, views().map(|(_, view)| view.cluster_size).max(), input.now);
-        let is_own = |name: &str| ordinal(input.prefix, name).is_some();
-        let is_shared = input.is_linked && !meta.members.iter().all(|name| is_own(name));
+        let groups = record(input, &mut meta, leader, views().map(|(_, view)| view.cluster_size).max());
+        let is_shared = !meta.linked_members.is_empty();
         let is_cut_off =
             is_shared && !survivors.is_empty() && views().all(|(_, view)| view.leader.is_empty());
         let led = survivors.iter().filter_map(|server| server.jetstream()?.groups.as_ref()).flatten();
@@ -137,8 +136,10 @@ impl Health {
 
         let faults = faults(input, &meta, &groups, is_cut_off);
         let offline = leader.iter().flat_map(|view| &view.replicas).filter(|peer| peer.offline);
+        let is_stranger =
+            |name: &String| ordinal(input.prefix, name).is_none() && !meta.linked_members.contains(name);
         let strangers: Vec<String> =
-            offline.map(|peer| peer.name.clone()).filter(|name| !is_shared && !is_own(name)).collect();
+            offline.map(|peer| peer.name.clone()).filter(|name| is_stranger(name)).collect();
         let quorum = views().map(|(_, view)| view.quorum_needed).max().filter(|needed| *needed > 0);
         let quorum = usize::try_from(quorum.unwrap_or(meta.size / 2 + 1)).unwrap_or(usize::MAX);
         let voters: Vec<String> =
@@ -219,11 +220,15 @@ impl Health {
 
 /// Updates the status from the leader's view, or else from the largest size reported. Returns the meta group.
 fn record(
+    input: &Input<'_>,
     meta: &mut MetaGroup,
     leader: Option<&MetaClusterInfo>,
     size: Option<i64>,
-    now: Timestamp,
 ) -> Option<Group> {
+    let now = input.now;
+    if input.linked_as.is_none() {
+        meta.linked_members.clear();
+    }
     meta.leader = leader.map(|view| view.leader.clone());
     let Some(view) = leader else {
         meta.size = size?;
@@ -234,6 +239,12 @@ fn record(
     };
     let group = Group::new(META_GROUP.to_owned(), &view.leader, &view.replicas);
     meta.members = group.members.iter().cloned().collect();
+    let clusters =
+        view.replicas.iter().map(|peer| (&peer.name, &peer.cluster)).chain([(&view.leader, &view.name)]);
+    let linked = clusters
+        .filter(|(_, cluster)| input.linked_as.is_some_and(|own| !cluster.is_empty() && *cluster != own));
+    meta.linked_members = linked.map(|(name, _)| name.clone()).collect();
+    meta.linked_members.sort();
     meta.size = view.cluster_size;
     meta.leaderless_since = None;
     Some(group)
@@ -241,12 +252,12 @@ fn record(
 
 /// The id of a super-cluster that all servers have joined. A cluster without streams gives up its own id for it.
 fn joined_id(input: &Input<'_>) -> Option<String> {
-    let was_alone = input.recorded.members.iter().all(|name| ordinal(input.prefix, name).is_some());
+    let was_alone = input.linked_as.is_some() && input.recorded.linked_members.is_empty();
     let has_joined = |ordinal| {
         let server = input.servers.iter().find(|server| server.ordinal == ordinal);
         server.and_then(Server::meta).is_some_and(|view| view.cluster_size > i64::from(input.replicas))
     };
-    agreed_id(input.servers).filter(|_| input.is_linked && was_alone && (0..input.replicas).all(has_joined))
+    agreed_id(input.servers).filter(|_| was_alone && (0..input.replicas).all(has_joined))
 }
 
 /// The cluster id, if all servers that have one agree on it.
@@ -272,8 +283,8 @@ fn faults(input: &Input<'_>, meta: &MetaGroup, groups: &[&Group], is_cut_off: bo
     }
     for group in groups {
         // A server of another cluster matters only to a stream that depends on it, as during a move.
-        let counts_all = !input.is_linked || (group.name != META_GROUP && is_at_risk(group));
-        for server in group.behind.iter().filter(|name| counts_all || ordinal(input.prefix, name).is_some()) {
+        let counts_all = group.name != META_GROUP && is_at_risk(group);
+        for server in group.behind.iter().filter(|name| counts_all || !meta.linked_members.contains(name)) {
             if faults.iter().all(|fault| fault.server != *server) {
                 let waiting_for = format!("{server} to catch up on {}", group.name);
                 faults.push(Fault { server: server.clone(), waiting_for });

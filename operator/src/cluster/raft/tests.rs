@@ -88,7 +88,7 @@ impl Cluster {
             servers: &self.servers,
             recorded: &self.recorded,
             may_reset: self.may_reset,
-            is_linked: self.is_linked,
+            linked_as: self.is_linked.then_some("c"),
             foreign_leader: self.foreign_leader.as_ref(),
             now: self.now,
         })
@@ -436,9 +436,15 @@ fn super_cluster() -> Cluster {
         let view = cluster.meta(at);
         (view.leader, view.cluster_size, view.replicas) = ("w-0".to_owned(), 5, Vec::new());
     }
-    let peer = |name: &str| PeerInfo { name: name.to_owned(), current: true, ..PeerInfo::default() };
+    let peer = |name: &str| PeerInfo {
+        name: name.to_owned(),
+        cluster: name[..1].to_owned(),
+        current: true,
+        ..PeerInfo::default()
+    };
     let replicas = ["c-0", "c-1", "c-2", "w-1"].map(peer).to_vec();
-    cluster.foreign_leader = Some(MetaClusterInfo { replicas, ..cluster.meta(0).clone() });
+    cluster.foreign_leader =
+        Some(MetaClusterInfo { replicas, name: "w".to_owned(), ..cluster.meta(0).clone() });
     cluster.record();
     cluster
 }
@@ -457,6 +463,18 @@ fn servers_of_other_clusters_are_neither_awaited_nor_removed() {
     assert_eq!(cluster.scale(3), (3, None));
     assert_eq!(cluster.scale(2), (3, Some(Change::Remove(name(2)))));
     assert_eq!(cluster.roll(), (vec![2, 1, 0], Step::Done));
+}
+
+#[test]
+fn an_offline_member_of_our_own_cluster_that_is_not_a_pod_is_still_drift() {
+    let mut cluster = super_cluster();
+    let stranger =
+        PeerInfo { name: "vm".to_owned(), cluster: "c".to_owned(), offline: true, ..PeerInfo::default() };
+    cluster.foreign_leader.as_mut().unwrap().replicas.push(stranger);
+    let health = cluster.health();
+    assert_eq!((health.state, health.strangers), (State::MetaGroupDrift, vec!["vm".to_owned()]));
+    assert_eq!(health.meta.linked_members, ["w-0", "w-1"]);
+    assert_eq!(cluster.roll().0, [0; 0]);
 }
 
 #[test]
