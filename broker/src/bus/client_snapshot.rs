@@ -228,7 +228,7 @@ pub fn lost(client: &Client) -> Box<[SubDetail]> {
     lost.into_iter().map(describe).collect()
 }
 
-fn certificates(session: &Session) -> Vec<TlsPeerCert> {
+pub(crate) fn certificates(session: &Session) -> Vec<TlsPeerCert> {
     let certificates = session.peer_certificates().iter();
     let shown = certificates.map(|certificate| TlsPeerCert {
         subject: certificate.subject.clone(),

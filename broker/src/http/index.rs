@@ -15,7 +15,7 @@ const LINKS: [(&str, &str); 12] = [
     ("accstatz", "account statistics"),
     ("healthz", "health, for probes"),
     ("metrics", "Prometheus metrics"),
-    ("gatewayz", "gateways (not supported)"),
+    ("gatewayz", "gateways"),
     ("leafz", "leaf nodes (not supported)"),
     ("raftz", "Raft groups of a JetStream cluster"),
     ("jsz", "JetStream: accounts, streams, consumers"),

@@ -2,15 +2,15 @@
 
 use api::json::{to_vec, to_vec_pretty};
 use api::monitor::{
-    AccountzOptions, AccstatzOptions, ConnzOptions, HealthzOptions, JszOptions, RaftzOptions, RoutezOptions,
-    SubszOptions,
+    AccountzOptions, AccstatzOptions, ConnzOptions, GatewayzOptions, HealthzOptions, JszOptions,
+    RaftzOptions, RoutezOptions, SubszOptions,
 };
 use api::query::{Query, QueryError};
 use serde::Serialize;
 
 use super::index;
 use crate::report::{
-    PageError, Reporter, accounts, connz, health, jsz, links, metrics, raftz, routez, subsz, varz,
+    PageError, Reporter, accounts, connz, gatewayz, health, jsz, links, metrics, raftz, routez, subsz, varz,
 };
 
 /// Type of documents.
@@ -54,9 +54,7 @@ const PAGES: [(&str, Handler); 14] = [
     }),
     (HEALTHZ, healthz),
     ("/gatewayz", |reporter, query| {
-        check(query, "accs")?;
-        query.subscriptions()?;
-        document(&links::gatewayz(reporter))
+        document(&gatewayz::gatewayz(reporter, &GatewayzOptions::from_query(query)?))
     }),
     ("/leafz", |reporter, query| {
         check(query, "subs")?;

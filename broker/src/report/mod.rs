@@ -3,6 +3,7 @@
 pub mod accounts;
 mod cluster;
 pub mod connz;
+pub mod gatewayz;
 pub mod health;
 pub mod jsz;
 pub mod links;
@@ -27,6 +28,7 @@ use crate::base::clock;
 use crate::base::convert::{count, now, signed, text, time};
 use crate::bus::Bus;
 use crate::client::ClientService;
+use crate::gateway::GatewayService;
 use crate::jetstream::JetStream;
 use crate::route::RouteService;
 use crate::transport::ocsp::Ocsp;
@@ -89,6 +91,7 @@ pub struct Reporter {
     pub ocsp: Ocsp,
     client_service: Arc<ClientService>,
     route_service: Arc<RouteService>,
+    gateway_service: Arc<GatewayService>,
     requests: Mutex<BTreeMap<&'static str, u64>>,
     usage: process::Usage,
     config_loaded: Mutex<(i64, Option<String>)>,
@@ -100,6 +103,7 @@ impl Reporter {
         bus: Arc<Bus>,
         client_service: Arc<ClientService>,
         route_service: Arc<RouteService>,
+        gateway_service: Arc<GatewayService>,
         digest: Option<String>,
     ) -> Self {
         Self {
@@ -110,6 +114,7 @@ impl Reporter {
             ocsp: Ocsp::default(),
             client_service,
             route_service,
+            gateway_service,
             requests: Mutex::default(),
             usage: process::Usage::default(),
             config_loaded: Mutex::new((clock::unix_nanos(), digest)),

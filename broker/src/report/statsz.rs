@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use api::event::{DataStats, RouteStat, ServerStats};
 
 use super::varz::{active_accounts, slow_consumers, stale_connections, total};
-use super::{jsz, process, signed, subsz, time};
+use super::{gatewayz, jsz, process, signed, subsz, time};
 use crate::bus::Link;
 use crate::report::Reporter;
 
@@ -39,7 +39,10 @@ pub fn statsz(reporter: &Reporter) -> ServerStats {
         stale_connection_stats: stale,
         stalled_clients: signed(stats.stalled_clients.load(Relaxed)),
         routes: routes.iter().map(|route| route_stat(route)).collect(),
-        active_servers: signed(reporter.bus.links.peer_count() as u64 + 1),
+        gateways: gatewayz::statistics(reporter),
+        active_servers: signed(
+            (reporter.bus.links.peer_count() + reporter.bus.gateways.servers().len()) as u64 + 1,
+        ),
         jetstream: jsz::statsz(reporter),
         gomemlimit: 0,
         gomaxprocs: cores,

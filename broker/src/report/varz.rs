@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use api::Time;
 use api::duration::uptime_text;
-use api::monitor::{ClusterVarz, KindCounts, Varz, WebSocketVarz};
+use api::monitor::{ClusterVarz, GatewayVarz, KindCounts, Varz, WebSocketVarz};
 use config::options::{Address, Cluster, Options, RoutePool, Tls, WriteTimeout};
 
 use super::{count, jsz, now, process, signed, subsz, time};
@@ -42,6 +42,7 @@ pub fn varz(reporter: &Reporter) -> Varz {
         ws_connect_urls: connect_urls(reporter, Bus::websocket_urls),
         websocket: websocket(reporter, &options),
         cluster: cluster(reporter, &options),
+        gateway: gateway(reporter, &options),
         jetstream: jsz::varz(reporter),
         start: time(reporter.bus.identity.started_unix),
         now: now(),
@@ -136,18 +137,18 @@ fn show_counters(varz: &mut Varz, stats: &Stats) {
 /// Connections closed for being too slow, by kind.
 pub(super) fn slow_consumers(stats: &Stats) -> KindCounts {
     let (clients, routes) = (stats.slow_clients.load(Relaxed), stats.slow_routes.load(Relaxed));
-    KindCounts { clients, routes, ..KindCounts::default() }
+    KindCounts { clients, routes, gateways: stats.slow_gateways.load(Relaxed), ..KindCounts::default() }
 }
 
 /// Connections closed for not answering PING, by kind.
 pub(super) fn stale_connections(stats: &Stats) -> KindCounts {
     let (clients, routes) = (stats.stale_connections.load(Relaxed), stats.stale_routes.load(Relaxed));
-    KindCounts { clients, routes, ..KindCounts::default() }
+    KindCounts { clients, routes, gateways: stats.stale_gateways.load(Relaxed), ..KindCounts::default() }
 }
 
 /// Sum over the kinds that there are.
 pub(super) fn total(counts: KindCounts) -> i64 {
-    signed(counts.clients.saturating_add(counts.routes))
+    signed(counts.clients.saturating_add(counts.routes).saturating_add(counts.gateways))
 }
 
 fn cluster(reporter: &Reporter, options: &Options) -> ClusterVarz {
@@ -168,6 +169,16 @@ fn cluster(reporter: &Reporter, options: &Options) -> ClusterVarz {
         tls_cert_not_after: not_after(
             reporter.route_service.tls().as_ref().as_ref().map(|tls| &tls.acceptor),
         ),
+    }
+}
+
+fn gateway(reporter: &Reporter, options: &Options) -> GatewayVarz {
+    let Some(gateway) = &options.gateway else { return GatewayVarz::default() };
+    GatewayVarz {
+        tls_timeout: tls_timeout(gateway.tls.as_ref()),
+        write_timeout: write_timeout(gateway.write_timeout).to_owned(),
+        tls_cert_not_after: not_after(reporter.gateway_service.tls().acceptor.as_ref()),
+        ..super::gatewayz::settings(reporter, gateway)
     }
 }
 

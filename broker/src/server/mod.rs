@@ -22,6 +22,7 @@ use crate::auth::resolver::{self, Resolver};
 use crate::base::{COMPATIBLE_VERSION, Life, VERSION, clock};
 use crate::bus::Bus;
 use crate::client::ClientService;
+use crate::gateway::GatewayService;
 use crate::http::HttpService;
 use crate::jetstream::{self, JetStream};
 use crate::report::Reporter;
@@ -68,6 +69,7 @@ pub struct Server {
     bus: Arc<Bus>,
     client_service: Arc<ClientService>,
     route_service: Arc<RouteService>,
+    gateway_service: Arc<GatewayService>,
     reporter: Arc<Reporter>,
     http: Arc<HttpService>,
     system: Arc<SystemService>,
@@ -100,6 +102,7 @@ impl Server {
             server.resolver.get_or_init(|| resolver);
         }
         let listener = server.client_service.bind().await?;
+        server.gateway_service.start().await?;
         server.route_service.start().await?;
         server.bus.lifecycle.advance(Life::Running);
         server.client_service.start(listener);
@@ -113,10 +116,12 @@ impl Server {
         let bus = Arc::new(Bus::new(options));
         let client_service = Arc::new(ClientService::new(Arc::clone(&bus))?);
         let route_service = Arc::new(RouteService::new(Arc::clone(&bus))?);
+        let gateway_service = Arc::new(GatewayService::new(Arc::clone(&bus))?);
         let reporter = Arc::new(Reporter::new(
             Arc::clone(&bus),
             Arc::clone(&client_service),
             Arc::clone(&route_service),
+            Arc::clone(&gateway_service),
             digest,
         ));
         let http = Arc::new(HttpService::new(Arc::clone(&reporter))?);
@@ -127,6 +132,7 @@ impl Server {
             bus,
             client_service,
             route_service,
+            gateway_service,
             reporter,
             http,
             system,
@@ -189,8 +195,9 @@ impl Server {
         }
         drain(|| self.bus.clients.count()).await;
         self.with_jetstream(JetStream::stop).await;
+        self.gateway_service.shut_down();
         self.route_service.shut_down();
-        drain(|| self.bus.links.peer_count()).await;
+        drain(|| self.bus.links.peer_count() + self.bus.gateways.all().len()).await;
         self.reporter.ocsp.save_cache().await;
         tracing::info!("Server Exiting..");
     }

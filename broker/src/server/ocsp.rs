@@ -6,6 +6,7 @@ use config::options::Options;
 
 use super::Server;
 use crate::client::ClientTls;
+use crate::gateway::GatewayTls;
 use crate::route::RouteTls;
 use crate::system::ocsp_events;
 use crate::transport::ocsp::{Listener, Ocsp, Prepared, StapleError};
@@ -16,7 +17,10 @@ pub(super) async fn start(server: &Arc<Server>) -> Result<(), StapleError> {
     let (ocsp, options) = (&server.reporter.ocsp, server.bus.options());
     let (clients, monitoring, routes) =
         (server.client_service.tls(), server.http.tls(), server.route_service.tls());
-    ocsp.commit(prepare(ocsp, &options, &clients, (*monitoring).as_ref(), (*routes).as_ref()).await?);
+    let gateways = server.gateway_service.tls();
+    ocsp.commit(
+        prepare(ocsp, &options, &clients, (*monitoring).as_ref(), (*routes).as_ref(), &gateways).await?,
+    );
     ocsp_events::start(&server.system);
     let server = Arc::clone(server);
     tokio::spawn(async move {
@@ -33,6 +37,7 @@ pub(super) async fn prepare(
     clients: &ClientTls,
     monitoring: Option<&Acceptor>,
     routes: Option<&RouteTls>,
+    gateways: &GatewayTls,
 ) -> Result<Prepared, StapleError> {
     let websocket_options = options.websocket.as_ref().and_then(|websocket| websocket.tls.as_ref());
     let route_options = options.cluster.as_ref().and_then(|cluster| cluster.tls.as_ref());
@@ -45,5 +50,5 @@ pub(super) async fn prepare(
     let listeners = listeners.into_iter().filter_map(|(name, options, acceptor, connector)| {
         Some(Listener { name, options: options?, acceptor: acceptor?, connector })
     });
-    ocsp.prepare(options, &listeners.collect::<Vec<_>>()).await
+    ocsp.prepare(options, &listeners.chain(gateways.ocsp_listeners()).collect::<Vec<_>>()).await
 }

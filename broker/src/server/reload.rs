@@ -14,6 +14,7 @@ use crate::auth::resolver::{self, Resolver};
 use crate::base::logging::{self, LogError};
 use crate::bus::info;
 use crate::client::{ClientService, ClientTls};
+use crate::gateway::{GatewayService, GatewayTls};
 use crate::http::HttpService;
 use crate::route::{RouteService, RouteTls};
 use crate::server::Server;
@@ -69,6 +70,7 @@ struct Prepared {
     client_tls: ClientTls,
     monitoring_tls: Option<Acceptor>,
     route_tls: Option<RouteTls>,
+    gateway_tls: GatewayTls,
     resolver: resolver::Prepared,
 }
 
@@ -93,7 +95,9 @@ async fn prepare(server: &Arc<Server>) -> Result<(Prepared, PreparedOcsp), Reloa
     let prepared = load(server).await?;
     let Prepared { options, client_tls, monitoring_tls, route_tls, .. } = &prepared;
     let (monitoring, routes) = (monitoring_tls.as_ref(), route_tls.as_ref());
-    let ocsp = ocsp::prepare(&server.reporter.ocsp, options, client_tls, monitoring, routes).await?;
+    let ocsp =
+        ocsp::prepare(&server.reporter.ocsp, options, client_tls, monitoring, routes, &prepared.gateway_tls)
+            .await?;
     Ok((prepared, ocsp))
 }
 
@@ -127,15 +131,36 @@ fn check(old: &Options, loaded: config::Loaded) -> Result<Prepared, ReloadError>
     let monitoring_tls = monitoring_tls.map_err(|source| ReloadError::Tls { section: "tls", source })?;
     let route_tls = RouteService::prepare(&options);
     let route_tls = route_tls.map_err(|source| ReloadError::Tls { section: "cluster tls", source })?;
+    let gateway_tls = GatewayService::prepare(&options);
+    let gateway_tls = gateway_tls.map_err(|source| ReloadError::Tls { section: "gateway tls", source })?;
     let resolver = Resolver::prepare(&options);
     let resolver = resolver.map_err(|source| ReloadError::Tls { section: "resolver_tls", source })?;
-    Ok(Prepared { options, digest, changes, log, client_tls, monitoring_tls, route_tls, resolver })
+    Ok(Prepared {
+        options,
+        digest,
+        changes,
+        log,
+        client_tls,
+        monitoring_tls,
+        route_tls,
+        gateway_tls,
+        resolver,
+    })
 }
 
 /// The second pass.
 async fn commit(server: &Arc<Server>, prepared: Prepared) {
-    let Prepared { options, digest, changes, log, client_tls, monitoring_tls, route_tls, resolver } =
-        prepared;
+    let Prepared {
+        options,
+        digest,
+        changes,
+        log,
+        client_tls,
+        monitoring_tls,
+        route_tls,
+        gateway_tls,
+        resolver,
+    } = prepared;
     let old = server.bus.options();
     if let Some(log) = log {
         log.commit();
@@ -150,6 +175,7 @@ async fn commit(server: &Arc<Server>, prepared: Prepared) {
     server.client_service.commit(client_tls).await;
     announce(server, &old, &options);
     server.route_service.commit(&old, route_tls).await;
+    server.gateway_service.commit(gateway_tls);
     if let Some(jetstream) = server.reporter.jetstream.get() {
         jetstream.reload(&options);
     }

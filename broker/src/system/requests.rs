@@ -6,8 +6,8 @@ use api::ApiError;
 use api::event::{ServerApiResponse, ServerId, StatszMessage, decode_request};
 use api::json::to_vec;
 use api::monitor::{
-    AccountzOptions, ConnzOptions, DemandzOptions, Empty, HealthzOptions, JszOptions, RaftzOptions,
-    RoutezOptions, SubszOptions,
+    AccountzOptions, ConnzOptions, DemandzOptions, Empty, GatewayzOptions, HealthzOptions, JszOptions,
+    RaftzOptions, RoutezOptions, SubszOptions,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -16,7 +16,9 @@ use tokio::sync::mpsc::Receiver;
 use super::account_requests::{self, AccountHandler};
 use super::queue::Delivered;
 use super::{actions, demand, events, server_info, subscribers, user};
-use crate::report::{PageError, accounts, connz, health, jsz, links, raftz, routez, statsz, subsz, varz};
+use crate::report::{
+    PageError, accounts, connz, gatewayz, health, jsz, links, raftz, routez, statsz, subsz, varz,
+};
 use crate::system::SystemService;
 
 const SERVER: &str = "$SYS.REQ.SERVER.";
@@ -52,7 +54,9 @@ const PAGES: [(&str, Handler); 14] = [
     ("ACCOUNTZ", |service, body| {
         page(service, body, |options: &AccountzOptions| accounts::accountz(&service.reporter, options))
     }),
-    ("GATEWAYZ", |service, body| page(service, body, |_: &Empty| Ok(links::gatewayz(&service.reporter)))),
+    ("GATEWAYZ", |service, body| {
+        page(service, body, |options: &GatewayzOptions| Ok(gatewayz::gatewayz(&service.reporter, options)))
+    }),
     ("LEAFZ", |service, body| page(service, body, |_: &Empty| Ok(links::leafz(&service.reporter)))),
     ("JSZ", |service, body| page(service, body, |options: &JszOptions| jsz::jsz(&service.reporter, options))),
     ("RAFTZ", |service, body| {

@@ -1,4 +1,4 @@
-//! Counts the subscribers of a subject across the cluster.
+//! Counts the subscribers of a subject across all clusters.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -96,7 +96,7 @@ async fn ask(service: &SystemService, account: &Arc<Account>, question: &Questio
     let deadline = Instant::now() + WAIT;
     let mut total = 0u64;
     // This server answers its own question.
-    for _ in 0..=service.bus.links.peer_count() {
+    for _ in 0..=service.bus.links.peer_count() + service.bus.gateways.servers().len() {
         let Ok(Some(answer)) = timeout_at(deadline, answers.recv()).await else { break };
         let count = std::str::from_utf8(&answer.body).ok().and_then(|text| text.trim().parse::<u32>().ok());
         total += u64::from(count.unwrap_or(0));

@@ -154,6 +154,8 @@ pub struct ServerStats {
     #[serde(skip_serializing_if = "is_zero")]
     pub routes: Vec<RouteStat>,
     #[serde(skip_serializing_if = "is_zero")]
+    pub gateways: Vec<GatewayStat>,
+    #[serde(skip_serializing_if = "is_zero")]
     pub active_servers: i64,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub jetstream: Option<JetStreamVarz>,
@@ -178,6 +180,22 @@ pub struct RouteStat {
     pub received: DataStats,
     /// Bytes waiting to be written.
     pub pending: i64,
+}
+
+/// The traffic to and from one other cluster.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct GatewayStat {
+    /// The ID of the outbound connection.
+    pub gwid: u64,
+    /// The cluster.
+    pub name: String,
+    /// Sent on the outbound connection.
+    pub sent: DataStats,
+    /// Received on all inbound connections.
+    pub received: DataStats,
+    /// The number of inbound connections.
+    pub inbound_connections: i64,
 }
 
 /// A client as events describe it.
