@@ -1,4 +1,4 @@
-//! Applies the connection limit in an account's JWT to the whole cluster.
+//! Applies the connection limit in an account's JWT to the whole cluster, and to the clusters behind gateways.
 //!
 //! Every server publishes an account's number of connections when it changes, and every 30 seconds. Logins do
 //! not wait for peers, so an account can exceed its limit briefly; its newest connections are then closed.
@@ -13,8 +13,8 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::{Inbox, Resolver};
-use crate::bus::Account;
 use crate::bus::accounts::{AccountObserver, Changes};
+use crate::bus::{Account, Bus};
 
 const EVENTS: &str = "$SYS.SERVER.ACCOUNT.*.CONNS";
 /// Bytes of events that may wait.
@@ -48,12 +48,12 @@ struct Counts {
     inbox: Option<Inbox>,
     /// For each account with a limit, the connections by server ID and the time of the report.
     accounts: BTreeMap<String, BTreeMap<String, (u32, Instant)>>,
-    /// The peers whose link for the system account is open.
+    /// The peers whose link for the system account is open, and the servers of other clusters.
     peers: BTreeSet<String>,
 }
 
 pub(super) fn start(resolver: &Arc<Resolver>, system: &Arc<Account>) {
-    if resolver.bus.options().cluster.is_none() {
+    if resolver.bus.cluster_name().is_none() {
         return;
     }
     let changed = Arc::new(Changed::default());
@@ -72,6 +72,7 @@ pub(super) fn start(resolver: &Arc<Resolver>, system: &Arc<Account>) {
 impl Counts {
     async fn run(mut self, changed: Arc<Changed>) {
         let mut routes = self.resolver.bus.links.changes();
+        let mut gateways = self.resolver.bus.gateways.changes();
         let mut sweep = tokio::time::interval(SWEEP_INTERVAL);
         loop {
             let event = async { self.inbox.as_mut()?.next().await };
@@ -81,7 +82,7 @@ impl Counts {
                     let accounts = std::mem::take(&mut *changed.accounts.lock());
                     accounts.into_iter().for_each(|(name, is_limited)| self.track(name, is_limited));
                 }
-                Ok(()) = routes.changed() => {
+                Ok(()) = async { tokio::select! { a = routes.changed() => a, b = gateways.changed() => b } } => {
                     self.sweep();
                     // A new peer's subscriptions arrive shortly after its link.
                     sweep.reset_after(Duration::from_millis(250));
@@ -114,7 +115,8 @@ impl Counts {
 
     fn ask_new_peers(&mut self) {
         let links = self.resolver.bus.links.all().into_iter().filter(|link| link.carries(self.system.name()));
-        let peers: BTreeSet<_> = links.map(|link| link.agreement.peer_id.clone()).collect();
+        let mut peers = self.resolver.bus.gateways.servers();
+        peers.extend(links.map(|link| link.agreement.peer_id.clone()));
         if !peers.is_subset(&self.peers) {
             self.accounts.keys().for_each(|name| self.ask(name));
         }
@@ -126,7 +128,7 @@ impl Counts {
         let event: Value = serde_json::from_slice(body).ok()?;
         let (name, server) = (event["acc"].as_str()?, event["server"]["id"].as_str()?);
         let count = u32::try_from(event["conns"].as_u64()?).ok()?;
-        let servers = self.accounts.get_mut(name).filter(|_| self.resolver.bus.links.is_connected(server))?;
+        let servers = self.accounts.get_mut(name).filter(|_| is_reachable(&self.resolver.bus, server))?;
         servers.insert(server.to_owned(), (count, Instant::now()));
         self.apply(name);
         Some(())
@@ -134,12 +136,12 @@ impl Counts {
 
     /// Drops the counts of servers that have left or are silent.
     fn sweep(&mut self) {
-        let links = &self.resolver.bus.links;
-        self.peers.retain(|server| links.is_connected(server));
+        let bus = &self.resolver.bus;
+        self.peers.retain(|server| is_reachable(bus, server));
         let mut changed = Vec::new();
         for (name, servers) in &mut self.accounts {
             let before = servers.len();
-            servers.retain(|server, (_, time)| time.elapsed() < COUNT_AGE_MAX && links.is_connected(server));
+            servers.retain(|server, (_, time)| time.elapsed() < COUNT_AGE_MAX && is_reachable(bus, server));
             changed.extend((servers.len() < before).then(|| name.clone()));
         }
         changed.iter().for_each(|name| self.apply(name));
@@ -154,4 +156,8 @@ impl Counts {
             self.resolver.observers.lock().iter().for_each(|observer| observer(&account));
         }
     }
+}
+
+fn is_reachable(bus: &Bus, server_id: &str) -> bool {
+    bus.links.is_connected(server_id) || bus.gateways.reaches(server_id)
 }

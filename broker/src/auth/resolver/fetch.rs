@@ -97,7 +97,11 @@ impl Resolver {
         let reply = self.reply_subject();
         let mut replies = Inbox::new(&self.bus, &system, &[&reply], None, REPLIES_BYTES_MAX);
         let mut failure = LookupError::NotFound;
-        for _ in 0..self.bus.publish(&system, subject.as_bytes(), Some(reply.as_bytes()), b"") {
+        let receivers = self.bus.publish(&system, subject.as_bytes(), Some(reply.as_bytes()), b"") as usize;
+        // A gateway counts as one receiver, but every server behind it may reply.
+        let gateways = &self.bus.gateways;
+        let more = gateways.servers().len().saturating_sub(gateways.outbounds().len());
+        for _ in 0..if receivers == 0 { 0 } else { receivers + more } {
             let Some(message) = replies.next().await.filter(|message| !message.body.is_empty()) else {
                 continue;
             };

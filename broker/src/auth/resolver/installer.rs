@@ -59,8 +59,8 @@ pub(super) fn spawn(resolver: Arc<Resolver>, jobs: mpsc::Receiver<Job>) -> std::
         let runtime = resolver.runtime.clone();
         // Flushing a blocked socket spawns a task, which needs the runtime.
         let _runtime = runtime.enter();
-        let routes = resolver.bus.links.changes();
-        let installer = Installer { resolver, routes, deadlines: HashMap::new(), retries: HashMap::new() };
+        let peers = [resolver.bus.links.changes(), resolver.bus.gateways.changes()];
+        let installer = Installer { resolver, peers, deadlines: HashMap::new(), retries: HashMap::new() };
         if catch_unwind(AssertUnwindSafe(|| installer.run(&jobs))).is_err() {
             // Without this thread, revocations would no longer take effect.
             std::process::abort();
@@ -71,7 +71,8 @@ pub(super) fn spawn(resolver: Arc<Resolver>, jobs: mpsc::Receiver<Job>) -> std::
 
 struct Installer {
     resolver: Arc<Resolver>,
-    routes: watch::Receiver<u64>,
+    /// Changes of routes and of gateways.
+    peers: [watch::Receiver<u64>; 2],
     /// The next time, in Unix seconds, at which an account or one of its activation tokens starts or expires.
     deadlines: HashMap<AccountKey, i64>,
     retries: HashMap<AccountKey, Retry>,
@@ -114,8 +115,8 @@ impl Installer {
             batch.changes.extend(self.resolver.loaded(key.as_str()).map(|entry| (key, Some(entry.spec))));
         }
         // A new peer may have the missing accounts.
-        if self.routes.has_changed().unwrap_or(false) {
-            self.routes.mark_unchanged();
+        if self.peers.iter().any(|changes| changes.has_changed().unwrap_or(false)) {
+            self.peers.iter_mut().for_each(watch::Receiver::mark_unchanged);
             let soon = clock::now() + TICK;
             for retry in self.retries.values_mut() {
                 *retry = Retry { due: retry.due.map(|due| due.min(soon)), pause: RETRY_MIN };

@@ -78,15 +78,18 @@ async fn run(resolver: Arc<Resolver>, system: Arc<Account>, reply: String) {
     }
 }
 
-/// The links to peers that have a full resolver.
+/// The links to peers and to other clusters that have a full resolver.
 fn responders(system: &Account) -> Vec<Arc<Link>> {
     let (_, plan) = system.interest.plan(PACK_SUBJECT.as_bytes());
     let groups = plan.groups.iter().filter(|group| *group.name == *PACK_QUEUE.as_bytes());
-    let link = |(index, _): &(usize, u32)| match &plan.routes[*index].sink {
+    let link = |index: &usize| match &plan.routes[*index].sink {
         Sink::Link(link) => Some(Arc::clone(link)),
         _ => None,
     };
-    groups.flat_map(|group| &group.routes).filter_map(link).collect()
+    groups
+        .flat_map(|group| group.routes.iter().map(|(index, _)| index).chain(&group.gateways))
+        .filter_map(link)
+        .collect()
 }
 
 /// Sends on the link itself, because the bus would choose this server's own member of the queue group.
