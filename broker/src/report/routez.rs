@@ -10,7 +10,7 @@ use config::options;
 use super::{count, now, signed, text, time};
 use crate::bus::{InterestKey, Link};
 use crate::report::Reporter;
-use crate::route::mode_name;
+use crate::transport::compression::mode_name;
 
 /// `/routez`.
 pub fn routez(reporter: &Reporter, options: &RoutezOptions) -> Routez {

@@ -1,68 +1,10 @@
-//! Negotiation of route compression, compatible with nats-server.
-//!
-//! Each server announces its configured mode in INFO. If either asks for compression and neither refuses, both
-//! directions carry an S2 stream. Each side chooses its own level and may change it at any time.
-
-use std::time::Duration;
+//! Keeps the compression of a route in step with its round-trip time and with reloads.
 
 use config::options::{Cluster, Compression};
-use jetstream::snapshot::Effort;
 use protocol::error::CloseReason;
 
 use crate::bus::Link;
-
-/// The levels in the order of `rtt_thresholds`.
-const LEVELS: [Compression; 4] =
-    [Compression::S2Uncompressed, Compression::S2Fast, Compression::S2Better, Compression::S2Best];
-
-/// The name of a mode in INFO and monitoring.
-pub const fn mode_name(mode: Compression) -> &'static str {
-    match mode {
-        Compression::NotSupported => "not supported",
-        Compression::Off => "off",
-        Compression::Accept => "accept",
-        Compression::S2Uncompressed => "s2_uncompressed",
-        Compression::S2Fast => "s2_fast",
-        Compression::S2Better => "s2_better",
-        Compression::S2Best => "s2_best",
-        Compression::S2Auto => "s2_auto",
-    }
-}
-
-/// The mode of a connection, given the mode in the peer's INFO. `None` if that is unknown.
-pub(super) fn negotiate(own: &Cluster, peer: &str, rtt: Duration) -> Option<Compression> {
-    use Compression::{Accept, NotSupported, Off, S2Auto, S2Fast};
-    let mut modes = LEVELS.into_iter().chain([NotSupported, Off, Accept, S2Auto]);
-    let peer = if peer.is_empty() { Some(NotSupported) } else { modes.find(|mode| mode_name(*mode) == peer) };
-    Some(match (own.compression, peer) {
-        (NotSupported, _) | (_, Some(NotSupported)) => NotSupported,
-        (Off, _) | (_, Some(Off)) | (Accept, Some(Accept)) => Off,
-        (_, None) => return None,
-        (Accept, Some(S2Auto)) => S2Fast,
-        (Accept, Some(level)) => level,
-        (S2Auto, _) => level_for(rtt, &own.rtt_thresholds),
-        (level, _) => level,
-    })
-}
-
-/// The encoder's setting for a level. `None` for modes that are not a level.
-pub(super) const fn effort(mode: Compression) -> Option<Effort> {
-    match mode {
-        Compression::S2Uncompressed => Some(Effort::None),
-        Compression::S2Fast => Some(Effort::Fast),
-        Compression::S2Better => Some(Effort::Better),
-        Compression::S2Best => Some(Effort::Best),
-        Compression::NotSupported | Compression::Off | Compression::Accept | Compression::S2Auto => None,
-    }
-}
-
-/// The first level whose threshold covers `rtt`. Beyond the thresholds it is the last level that has one, or the
-/// best if there are at least three.
-fn level_for(rtt: Duration, thresholds: &[Duration]) -> Compression {
-    let beyond = if thresholds.len() >= 3 { 3 } else { thresholds.len().saturating_sub(1) };
-    LEVELS
-        [thresholds.iter().position(|threshold| !threshold.is_zero() && rtt <= *threshold).unwrap_or(beyond)]
-}
+use crate::transport::compression::{effort, level_for};
 
 /// Adjusts the level of a compressed connection to the configuration and its round-trip time.
 pub(super) fn adjust(link: &Link, own: &Cluster) {
@@ -91,25 +33,5 @@ pub(super) fn reload(link: &Link, old: Compression, own: &Cluster) {
         link.out.finish(b"", CloseReason::RouteRemoved);
     } else {
         adjust(link, own);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_level_follows_the_round_trip_time() {
-        for (thresholds, expected) in [
-            (&[10, 50, 100][..], [0, 0, 1, 2, 3]),
-            (&[10], [0, 0, 0, 0, 0]),
-            (&[10, 50], [0, 0, 1, 1, 1]),
-            (&[0, 0, 20], [2, 2, 2, 3, 3]),
-            (&[10, 0, 0, 50], [0, 0, 3, 3, 3]),
-        ] {
-            let thresholds: Vec<_> = thresholds.iter().copied().map(Duration::from_millis).collect();
-            let found = [0, 10, 11, 100, 101].map(|rtt| level_for(Duration::from_millis(rtt), &thresholds));
-            assert_eq!(found, expected.map(|index| LEVELS[index]), "{thresholds:?}");
-        }
     }
 }

@@ -7,25 +7,17 @@ use std::time::Duration;
 
 use config::options::RouteUrl;
 use protocol::info::Info;
-use routing::random::Random;
-use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::handshake::{self, HandshakeError, Origin};
 use crate::bus::Slot;
+use crate::peer::dial;
 use crate::route::RouteService;
 
-/// Minimum interval between handshakes for one slot, so that a peer that rejects them is not flooded.
-const ATTEMPT_INTERVAL: Duration = Duration::from_secs(1);
-/// First retry delay for a configured route that is unreachable. It doubles up to `ATTEMPT_INTERVAL`.
+/// First retry delay for a configured route that is unreachable. It doubles up to the regular pause.
 const RETRY_MIN: Duration = Duration::from_millis(50);
-
-/// Jitter that keeps two servers from dialling each other in lockstep.
-const JITTER_MS: u32 = 500;
-/// Longest pause with `connect_backoff`.
-const BACKOFF_MAX: Duration = Duration::from_secs(30);
-/// Time for the TCP connection.
-const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
+/// The largest random addition to the pause between two handshakes for one slot.
+const JITTER_MAX: Duration = Duration::from_millis(500);
 /// Interval at which a complete pool is checked again.
 const WATCH_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -82,7 +74,6 @@ fn parse_url(text: &str) -> Option<RouteUrl> {
 
 /// Keeps all slots to the target connected.
 async fn maintain(service: Arc<RouteService>, mut target: Target) {
-    let mut random = Random::new(service.bus.seed() ^ service.bus.next_id());
     let mut attempted: HashMap<Slot, Instant> = HashMap::new();
     let mut failures = 0;
     let mut changes = service.bus.links.changes();
@@ -101,11 +92,11 @@ async fn maintain(service: Arc<RouteService>, mut target: Target) {
             sleep(RETRY_MIN).await;
             let _ = timeout(delay, changes.changed()).await;
         } else if let Some(last) = attempted.get(&slot) {
-            let pause = pause(&service, failures) + Duration::from_millis(u64::from(random.below(JITTER_MS)));
+            let pause = pause(&service, failures) + dial::jitter(JITTER_MAX);
             sleep(pause.saturating_sub(last.elapsed())).await;
         }
         attempted.insert(slot.clone(), Instant::now());
-        let outcome = attempt(&service, &target, slot, &mut random).await;
+        let outcome = attempt(&service, &target, slot).await;
         unreachable = matches!(outcome, Err(HandshakeError::Unreachable(_)));
         match outcome {
             Ok(peer_id) | Err(HandshakeError::Duplicate(peer_id)) => {
@@ -146,39 +137,20 @@ fn next_slot(service: &RouteService, target: &Target) -> Option<Slot> {
 
 fn pause(service: &RouteService, failures: u32) -> Duration {
     let backoff = service.bus.options().cluster.as_ref().is_some_and(|cluster| cluster.connect_backoff);
-    if backoff {
-        (ATTEMPT_INTERVAL * 2u32.saturating_pow(failures.min(5))).min(BACKOFF_MAX)
-    } else {
-        ATTEMPT_INTERVAL
-    }
+    dial::pause(failures, backoff)
 }
 
 /// Tries every address that the name has now, in random order.
-async fn attempt(
-    service: &Arc<RouteService>,
-    target: &Target,
-    slot: Slot,
-    random: &mut Random,
-) -> Result<String, HandshakeError> {
-    let found = tokio::net::lookup_host((target.url.host.as_str(), target.url.port))
-        .await
-        .map_err(HandshakeError::Unreachable)?;
-    let mut addresses: Vec<_> = found.collect();
-    for last in (1..addresses.len()).rev() {
-        addresses.swap(last, random.below(u32::try_from(last + 1).unwrap_or(u32::MAX)) as usize);
-    }
+async fn attempt(service: &Arc<RouteService>, target: &Target, slot: Slot) -> Result<String, HandshakeError> {
+    let addresses =
+        dial::resolve(&target.url.host, target.url.port).await.map_err(HandshakeError::Unreachable)?;
     let mut failure = HandshakeError::Unreachable(std::io::Error::other("the host name has no address"));
     let mut found_itself = false;
     for address in addresses {
-        let connected = timeout(DIAL_TIMEOUT, TcpStream::connect(address)).await;
-        let stream = match connected {
-            Ok(Ok(stream)) => stream,
-            Ok(Err(e)) => {
+        let stream = match dial::connect(address, dial::TIMEOUT).await {
+            Ok(stream) => stream,
+            Err(e) => {
                 failure = HandshakeError::Unreachable(e);
-                continue;
-            }
-            Err(_) => {
-                failure = HandshakeError::Unreachable(std::io::ErrorKind::TimedOut.into());
                 continue;
             }
         };
@@ -193,8 +165,7 @@ async fn attempt(
 
 /// Logs the first failure, and then every `connect_error_reports` attempts.
 fn report(service: &RouteService, target: &Target, failures: u32, error: &HandshakeError) {
-    let every = service.bus.options().connect_error_reports.max(1);
-    if failures == 1 || failures.is_multiple_of(every) {
+    if dial::is_reported(failures, service.bus.options().connect_error_reports) {
         tracing::error!("Error trying to connect to route (attempt {failures}) {}: {error}", target.url);
     } else {
         tracing::debug!("Error trying to connect to route (attempt {failures}) {}: {error}", target.url);

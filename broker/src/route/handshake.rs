@@ -4,30 +4,25 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use config::options::{Cluster, Compression, Options, RouteUrl};
+use config::options::{Cluster, Compression, RouteUrl};
 use jetstream::snapshot::Effort;
 use protocol::error::{self, CloseReason};
 use protocol::info::{ConnectOptions, Info};
-use protocol::peer::{Link as LinkKind, PeerLimits, PeerOp as Op, Step, encode, parse};
+use protocol::peer::{Link as LinkKind, encode};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::time::{Instant, timeout_at};
 
-use super::info::{TRACING_PROTO, connect, for_route, route_address};
+use super::info::{connect, for_route, route_address};
 use super::{compression, session};
 use crate::base::descriptors::Listener;
-use crate::base::memory_limit;
 use crate::bus::{Agreement, ClusterName, Conflict, FRAME_VERSIONS, Link, Slot};
+use crate::peer::{self, HandshakeOp, Label, TRACING_PROTO};
 use crate::route::RouteService;
 use crate::transport::address::{self, canonical};
-use crate::transport::buffer::ReadBuffer;
-use crate::transport::chunks::Lease;
+use crate::transport::compression::{effort, mode_name, negotiate};
 use crate::transport::input::Input;
-use crate::transport::outbound::{Limits as OutboundLimits, Outbound, WriteTimeout};
 use crate::transport::stream::{ReadHalf, Socket, WriteHalf, split_tls};
 use crate::transport::tls::TlsError;
 
-/// Control line limit of routes, as a multiple of the limit for clients.
-const CONTROL_LINE_FACTOR: u32 = 16;
 /// Time that an existing connection has to answer a PING when a new one conflicts with it.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -52,12 +47,12 @@ pub(super) enum HandshakeError {
     /// No TCP connection could be opened.
     #[error(transparent)]
     Unreachable(std::io::Error),
-    /// The peer was silent.
-    #[error("authentication timeout")]
-    Timeout,
-    /// The peer sent an error or an unexpected operation, or was rejected.
+    /// The peer was silent, sent an error or an unexpected operation, or was rejected.
+    #[error(transparent)]
+    Protocol(#[from] peer::HandshakeError),
+    /// The peer's certificate is not for a configured route.
     #[error("{0}")]
-    Refused(String),
+    Certificate(String),
 }
 
 /// Takes in the peers that dial this server.
@@ -79,75 +74,27 @@ pub(super) async fn accept(service: Arc<RouteService>, listener: TcpListener) {
 /// A connection in its handshake.
 struct Handshake {
     service: Arc<RouteService>,
-    id: u64,
-    peer: SocketAddr,
-    out: Arc<Outbound>,
-    read: Input,
-    buffer: ReadBuffer,
-    limits: PeerLimits,
-    started: Instant,
-    deadline: Instant,
+    wire: peer::Handshake,
     /// The options at the start. A reload must not change a compression mode that was already announced.
     cluster: Cluster,
     compression: Compression,
-    /// The peer has shown that it may talk to us, or we have dialled it.
-    authorized: bool,
-}
-
-/// A handshake operation.
-enum HandshakeOp {
-    Connect(Box<ConnectOptions>),
-    Info(Box<Info>),
 }
 
 impl Handshake {
     fn new(service: &Arc<RouteService>, peer: SocketAddr, (read, write): (ReadHalf, WriteHalf)) -> Self {
-        let options = service.bus.options();
-        let cluster = options.cluster.clone().unwrap_or_default();
-        let [stall_bytes, pending_max] = backlog_limits(&options, memory_limit::detect());
-        let outbound = OutboundLimits {
-            pending_max,
-            write_deadline: cluster.write_deadline.unwrap_or(options.limits.write_deadline),
-            write_timeout: match cluster.write_timeout {
-                config::options::WriteTimeout::Close => WriteTimeout::Close,
-                _ => WriteTimeout::Retry,
-            },
-        };
-        let limits = PeerLimits {
-            link: LinkKind::Route,
-            control_line_max: (options.limits.max_control_line * CONTROL_LINE_FACTOR) as usize,
-            // Bounds what an unauthenticated peer can make this server buffer.
-            payload_max: Some(options.limits.max_control_line as usize),
-            account: true,
-            origin_unsub: true,
-        };
-        Self {
-            service: Arc::clone(service),
-            id: service.bus.next_id(),
-            peer,
-            out: Arc::new(
-                Outbound::new(write, outbound, Lease::exempt(&service.bus.chunks)).stalling_from(stall_bytes),
-            ),
-            read: Input::new(read),
-            buffer: ReadBuffer::default(),
-            limits,
-            started: Instant::now(),
-            deadline: Instant::now() + cluster.auth_timeout(),
-            cluster,
-            compression: Compression::Off,
-            authorized: false,
-        }
-    }
-
-    fn send(&self, bytes: &[u8]) {
-        self.out.append(bytes);
-        self.out.flush();
+        let bus = &service.bus;
+        let cluster = bus.options().cluster.clone().unwrap_or_default();
+        let out = Arc::new(peer::outbound(bus, write, cluster.write_deadline, cluster.write_timeout));
+        let label = Label { kind: LinkKind::Route, peer, id: bus.next_id() };
+        let wire = peer::Handshake::new(bus, label, Input::new(read), out, cluster.auth_timeout());
+        Self { service: Arc::clone(service), wire, cluster, compression: Compression::Off }
     }
 
     /// Sends INFO for a slot, with a compression mode.
     fn send_info(&self, slot: &Slot, mode: Compression) {
-        let compression = compression::mode_name(mode).to_owned();
-        self.send(&protocol::client::encode::info(&Info { compression, ..for_route(&self.service, slot) }));
+        let compression = mode_name(mode).to_owned();
+        self.wire
+            .send(&protocol::client::encode::info(&Info { compression, ..for_route(&self.service, slot) }));
     }
 
     /// The mode for INFO once compression is negotiated. The level that `s2_auto` chose is not announced.
@@ -158,88 +105,22 @@ impl Handshake {
 
     /// Chooses the compression mode from the peer's first INFO. Returns the effort if the route is compressed.
     fn negotiate(&mut self, info: &Info) -> Result<Option<Effort>, HandshakeError> {
+        let Cluster { compression, rtt_thresholds, .. } = &self.cluster;
         let unknown = || error::unsupported_route_compression(&info.compression);
-        self.compression = compression::negotiate(&self.cluster, &info.compression, self.started.elapsed())
-            .ok_or_else(|| self.refuse(&unknown(), CloseReason::ProtocolViolation))?;
-        Ok(compression::effort(self.compression))
+        self.compression =
+            negotiate(*compression, rtt_thresholds, &info.compression, self.wire.started.elapsed())
+                .ok_or_else(|| self.refuse(&unknown(), CloseReason::ProtocolViolation))?;
+        Ok(effort(self.compression))
     }
 
-    fn start_compression(&mut self, effort: Effort) {
-        self.out.set_compression(effort);
-        self.read.start_s2(&mut self.buffer);
-    }
-
-    /// Sends an error and closes the connection.
     fn refuse(&self, text: &str, reason: CloseReason) -> HandshakeError {
-        tracing::error!("{} - rid:{} - {text}", self.peer, self.id);
-        self.out.finish(&protocol::client::encode::err(text), reason);
-        HandshakeError::Refused(text.to_owned())
-    }
-
-    /// The next CONNECT or INFO.
-    async fn receive(&mut self) -> Result<HandshakeOp, HandshakeError> {
-        loop {
-            let (heard, consumed) = match parse(self.buffer.filled(), &self.limits) {
-                Ok(Step::Op { op, consumed }) => (self.understand(&op)?, consumed),
-                Ok(Step::NeedMore { .. }) => {
-                    self.fill().await?;
-                    continue;
-                }
-                Err(e) => return Err(HandshakeError::Refused(format!("protocol error: {e}"))),
-            };
-            self.buffer.consume(consumed);
-            if let Some(heard) = heard {
-                return Ok(heard);
-            }
-        }
-    }
-
-    fn understand(&self, op: &Op<'_>) -> Result<Option<HandshakeOp>, HandshakeError> {
-        let bad = |e: serde_json::Error| HandshakeError::Refused(format!("bad JSON from the peer: {e}"));
-        match op {
-            Op::Connect(json) => {
-                Ok(Some(HandshakeOp::Connect(Box::new(serde_json::from_slice(json).map_err(bad)?))))
-            }
-            Op::Info(json) => {
-                Ok(Some(HandshakeOp::Info(Box::new(serde_json::from_slice(json).map_err(bad)?))))
-            }
-            Op::Ping if self.authorized => {
-                self.send(protocol::client::encode::PONG);
-                Ok(None)
-            }
-            Op::Pong | Op::Ok if self.authorized => Ok(None),
-            Op::Err(text) => Err(HandshakeError::Refused(String::from_utf8_lossy(text).into_owned())),
-            // No other operation is allowed before authentication (GHSA-38x3-76xf-cq45).
-            _ => Err(self.refuse(error::AUTHORIZATION_VIOLATION, CloseReason::AuthenticationFailure)),
-        }
-    }
-
-    async fn fill(&mut self) -> Result<(), HandshakeError> {
-        let filled = timeout_at(self.deadline, self.read.fill(&mut self.buffer, usize::MAX)).await;
-        let Ok(filled) = filled else {
-            self.out.finish(
-                &protocol::client::encode::err(error::AUTHENTICATION_TIMEOUT),
-                CloseReason::AuthenticationTimeout,
-            );
-            return Err(HandshakeError::Timeout);
-        };
-        filled.map_err(|reason| {
-            HandshakeError::Io(std::io::Error::other(format!("connection ended: {reason}")))
-        })
-    }
-
-    async fn receive_info(&mut self) -> Result<Info, HandshakeError> {
-        loop {
-            if let HandshakeOp::Info(info) = self.receive().await? {
-                return Ok(*info);
-            }
-        }
+        self.wire.refuse(text, reason).into()
     }
 
     /// The checks of the first INFO: not this server, the same cluster.
     fn check(&self, info: &Info) -> Result<(), HandshakeError> {
         if info.server_id == self.service.bus.identity.id {
-            self.out.finish(b"", CloseReason::DuplicateRoute);
+            self.wire.out.finish(b"", CloseReason::DuplicateRoute);
             return Err(HandshakeError::Itself);
         }
         let own = self.service.bus.links.name();
@@ -260,7 +141,7 @@ impl Handshake {
     }
 
     /// Negotiates the layout, registers the link and starts its session.
-    fn register(mut self, info: Info, slot: Slot, origin: Origin) -> Result<String, HandshakeError> {
+    fn register(self, info: Info, slot: Slot, origin: Origin) -> Result<String, HandshakeError> {
         let options = self.service.bus.options();
         let pool = pool_size(&info);
         let layout = self.service.bus.links.wanted_layout(&options).agree(pool);
@@ -279,9 +160,9 @@ impl Handshake {
             traces: info.headers && info.proto >= TRACING_PROTO,
             origin_unsub: info.lnocu,
             frame_version: info.myelin_frames.and_then(|versions| versions.negotiate(FRAME_VERSIONS)),
-            tls: self.out.is_tls(),
+            tls: self.wire.out.is_tls(),
         };
-        let mut route = Link::new(self.id, self.peer, Arc::clone(&self.out), agreement);
+        let mut route = Link::new(self.wire.id, self.wire.peer, Arc::clone(&self.wire.out), agreement);
         (route.solicited, route.configured) = (origin != Origin::Accepted, origin == Origin::Configured);
         *route.compression.get_mut() = self.compression;
         session::set_permissions(&self.service, &route);
@@ -295,11 +176,11 @@ impl Handshake {
             Ok(is_new) => is_new,
             Err(Conflict::Duplicate) => {
                 self.service.bus.links.get(&peer_id, &route.agreement.slot).into_iter().for_each(probe);
-                self.out.finish(b"", CloseReason::DuplicateRoute);
+                self.wire.out.finish(b"", CloseReason::DuplicateRoute);
                 return Err(HandshakeError::Duplicate(peer_id));
             }
             Err(Conflict::Stopping) => {
-                self.out.finish(b"", CloseReason::ServerShutdown);
+                self.wire.out.finish(b"", CloseReason::ServerShutdown);
                 return Err(HandshakeError::Stopping);
             }
             Err(Conflict::ServerName) => {
@@ -310,21 +191,13 @@ impl Handshake {
         if let Some(cluster) = &self.service.bus.options().cluster {
             compression::reload(&route, self.cluster.compression, cluster);
         }
-        self.limits.payload_max = None;
-        self.limits.account = route.account().is_none();
-        self.limits.origin_unsub = route.agreement.origin_unsub;
-        let input = session::Input { read: self.read, buffer: self.buffer, limits: self.limits };
+        let mut input = self.wire.input;
+        input.limits.payload_max = None;
+        input.limits.account = route.account().is_none();
+        input.limits.origin_unsub = route.agreement.origin_unsub;
         session::start(&self.service, route, input, is_new.then_some(info));
         Ok(peer_id)
     }
-}
-
-/// The backlogs at which a route slows down publishers and at which it closes. They are far apart, because
-/// closing loses messages.
-pub(super) fn backlog_limits(options: &Options, memory: Option<u64>) -> [usize; 2] {
-    let memory = memory.unwrap_or(u64::MAX);
-    let close = (memory / 4).max(4 * u64::from(options.limits.max_payload)).min(options.limits.max_pending);
-    [memory / 64, close].map(|bytes| usize::try_from(bytes).unwrap_or(usize::MAX))
 }
 
 /// Closes a connection unless the peer shows that it is alive. A peer that lost power or was partitioned
@@ -370,24 +243,24 @@ async fn answer(
         None => socket.split(),
         Some(tls) => {
             let (stream, session) = tls.acceptor.accept(socket).await?;
-            service.check_certificate(&session).map_err(HandshakeError::Refused)?;
+            service.check_certificate(&session).map_err(HandshakeError::Certificate)?;
             split_tls(stream.into())
         }
     };
     let mut handshake = Handshake::new(service, peer, halves);
     handshake.send_info(&Slot::Pool(0), handshake.cluster.compression);
-    let HandshakeOp::Connect(connect) = handshake.receive().await? else {
-        return Err(handshake.refuse(error::AUTHORIZATION_VIOLATION, CloseReason::AuthenticationFailure));
+    let HandshakeOp::Connect(connect) = handshake.wire.receive().await? else {
+        return Err(handshake.wire.refuse_unauthorized().into());
     };
-    authorize(&handshake, &connect)?;
-    handshake.authorized = true;
-    let mut info = handshake.receive_info().await?;
+    authorize(&handshake, &handshake.wire.decode(&connect)?)?;
+    handshake.wire.authorized = true;
+    let mut info = handshake.wire.receive_info().await?;
     handshake.check(&info)?;
     if let Some(effort) = handshake.negotiate(&info)? {
         // Both sides repeat their INFO inside the compressed stream. Only the second one names the slot.
-        handshake.start_compression(effort);
+        handshake.wire.start_compression(effort);
         handshake.send_info(&Slot::Pool(0), handshake.announced_mode());
-        info = handshake.receive_info().await?;
+        info = handshake.wire.receive_info().await?;
         handshake.check(&info)?;
     }
     info.ip = route_address(&info, peer);
@@ -424,8 +297,8 @@ fn authorize(handshake: &Handshake, connect: &ConnectOptions) -> Result<(), Hand
     if user_matches && password_matches {
         return Ok(());
     }
-    tracing::error!("{} - rid:{} - authentication error", handshake.peer, handshake.id);
-    Err(handshake.refuse(error::AUTHORIZATION_VIOLATION, CloseReason::AuthenticationFailure))
+    tracing::error!("{} - authentication error", handshake.wire.label());
+    Err(handshake.wire.refuse_unauthorized().into())
 }
 
 /// The dialling side. Returns the id of the server found there.
@@ -436,33 +309,32 @@ pub(super) async fn solicit(
     (slot, origin): (Slot, Origin),
 ) -> Result<String, HandshakeError> {
     let peer = stream.peer_addr()?;
-    let _ = stream.set_nodelay(true);
     let socket = Socket::new(stream);
     let tls = service.tls();
     let halves = match tls.as_ref() {
         None => socket.split(),
         Some(tls) => {
             let (stream, session) = tls.connector.connect(&url.host, socket).await?;
-            service.check_certificate(&session).map_err(HandshakeError::Refused)?;
+            service.check_certificate(&session).map_err(HandshakeError::Certificate)?;
             split_tls(stream.into())
         }
     };
     let mut handshake = Handshake::new(service, canonical(peer), halves);
-    handshake.authorized = true;
-    handshake.send(&encode::connect(&connect(service, url)));
-    let mut info = handshake.receive_info().await?;
+    handshake.wire.authorized = true;
+    handshake.wire.send(&encode::connect(&connect(service, url)));
+    let mut info = handshake.wire.receive_info().await?;
     handshake.check(&info)?;
     if let Some(effort) = handshake.negotiate(&info)? {
         handshake.send_info(&Slot::Pool(0), handshake.announced_mode());
-        handshake.start_compression(effort);
+        handshake.wire.start_compression(effort);
         // nats-server cannot read compressed bytes that arrive together with that INFO, so wait for its answer.
-        info = handshake.receive_info().await?;
+        info = handshake.wire.receive_info().await?;
         handshake.check(&info)?;
     }
     if service.bus.links.get(&info.server_id, &slot).is_some() {
         // The peer dialled first. Leaving before our INFO keeps it from replacing a connection that is in
         // use.
-        handshake.out.finish(b"", CloseReason::DuplicateRoute);
+        handshake.wire.out.finish(b"", CloseReason::DuplicateRoute);
         return Err(HandshakeError::Duplicate(info.server_id));
     }
     if info.ip.is_empty() {

@@ -5,13 +5,11 @@ use std::net::SocketAddr;
 use config::options::RouteUrl;
 use protocol::info::{ConnectOptions, Info, SubjectPermission};
 
-use super::compression::mode_name;
 use crate::bus::{FRAME_VERSIONS, Slot};
+use crate::peer::TRACING_PROTO;
 use crate::route::RouteService;
 use crate::transport::address::with_default_port;
-
-/// The first route protocol version with message tracing.
-pub(super) const TRACING_PROTO: i32 = 3;
+use crate::transport::compression::mode_name;
 
 /// INFO of this server for a connection at `slot`.
 pub(super) fn for_route(service: &RouteService, slot: &Slot) -> Info {
@@ -34,6 +32,7 @@ pub(super) fn for_route(service: &RouteService, slot: &Slot) -> Info {
         cluster_dynamic: name.dynamic,
         lnoc: true,
         lnocu: true,
+        gateway_url: service.bus.gateways.own_address().unwrap_or_default().to_owned(),
         ldm: service.bus.life() == crate::base::Life::LameDuck,
         ..Info::default()
     };

@@ -17,7 +17,6 @@ use config::options::Options;
 use parking_lot::Mutex;
 use tokio::task::AbortHandle;
 
-pub use self::compression::mode_name;
 use crate::bus::{Bus, ClusterName};
 use crate::transport::address::{self, BindError};
 use crate::transport::tls;

@@ -124,7 +124,7 @@ async fn a_congested_receiver_pauses_only_its_subjects_on_the_peer() {
 
 #[test]
 fn route_backlogs_follow_the_memory_limit() {
-    let limits = |memory| handshake::backlog_limits(&Default::default(), memory);
+    let limits = |memory| crate::peer::backlog_limits(&Default::default(), memory);
     assert_eq!(limits(Some(128 << 20)), [2 << 20, 32 << 20]);
     assert_eq!(limits(None)[1], 64 << 20);
 }
