@@ -1,0 +1,172 @@
+//! The part of an MQTT connection that publishers use: they write QoS 0 deliveries straight into its buffer.
+
+use std::borrow::Cow;
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use hashbrown::HashSet;
+use parking_lot::Mutex;
+use protocol::error::CloseReason;
+use protocol::header;
+use protocol::mqtt::Qos;
+use protocol::mqtt::encode::{self, Flags, Refusal};
+use protocol::mqtt::sparkplug::{self, Kind};
+use protocol::mqtt::topic::{self, Topic};
+use protocol::peer::ack_reply;
+
+use super::Message;
+use super::accounts::request_info;
+use crate::base::clock;
+use crate::transport::outbound::{Appended, Outbound};
+
+/// Bytes of held messages from which publishers are slowed down.
+const HELD_STALL_BYTES: usize = 1 << 20;
+
+/// The shared state of an MQTT connection.
+#[derive(Debug, Default)]
+pub struct MqttClient {
+    /// The client identifier, once CONNECT has arrived.
+    pub id: OnceLock<Box<str>>,
+    is_accepted: AtomicBool,
+    /// Whether `State::holding` has entries. Changed under the lock.
+    is_holding: AtomicBool,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// SIDs of the subscriptions that get QoS 1 and 2 messages from a consumer.
+    with_consumer: HashSet<Box<[u8]>>,
+    /// SIDs of the subscriptions whose messages must wait for SUBACK or retained messages.
+    holding: HashSet<Box<[u8]>>,
+    held: Vec<(Box<[u8]>, Box<[u8]>)>,
+    held_bytes: usize,
+}
+
+impl MqttClient {
+    /// The header that marks a message from an MQTT client. Its value starts with the QoS.
+    pub const QOS_HEADER: &str = "Nmqtt-Pub";
+
+    /// The header block of a message that an MQTT client published.
+    #[inline]
+    pub const fn headers(qos: Qos) -> &'static [u8] {
+        match qos {
+            Qos::AtMostOnce => b"NATS/1.0\r\nNmqtt-Pub:0\r\n\r\n",
+            Qos::AtLeastOnce => b"NATS/1.0\r\nNmqtt-Pub:1\r\n\r\n",
+            Qos::ExactlyOnce => b"NATS/1.0\r\nNmqtt-Pub:2\r\n\r\n",
+        }
+    }
+
+    /// The QoS with which a message was published.
+    #[inline]
+    pub fn qos(headers: &[u8]) -> Qos {
+        if headers.is_empty() || headers == Self::headers(Qos::AtMostOnce) {
+            return Qos::AtMostOnce;
+        }
+        let digit = header::find(headers, Self::QOS_HEADER.as_bytes()).and_then(|value| value.first());
+        digit.and_then(|digit| Qos::new(digit.wrapping_sub(b'0'))).unwrap_or(Qos::AtMostOnce)
+    }
+
+    /// Appends a PUBLISH. Returns `None` if MQTT cannot carry the message.
+    #[inline]
+    pub fn append(out: &Outbound, subject: &[u8], mut flags: Flags, payload: &[u8]) -> Option<Appended> {
+        let topic = Topic::new(subject)?;
+        let mut payload = Cow::Borrowed(payload);
+        match sparkplug::kind(subject) {
+            Some(Kind::Certificate) => flags.retain |= flags.qos == Qos::AtMostOnce,
+            Some(Kind::Death) => {
+                let now = u64::try_from(clock::unix_nanos() / 1_000_000).unwrap_or_default();
+                payload = sparkplug::with_timestamp(&payload, now).map_or(payload, Cow::Owned);
+            }
+            Some(Kind::Birth) | None => {}
+        }
+        encode::fits(&topic, payload.len()).then(|| {
+            out.append_packet(&payload, |buffer| encode::publish_header(buffer, &topic, flags, payload.len()))
+        })
+    }
+
+    /// Delivers a message with QoS 0. A SID starts with its subscription's subject. Returns `None` if the
+    /// subscription does not get the message this way.
+    #[inline(never)]
+    pub(super) fn deliver(&self, out: &Outbound, sid: &[u8], message: &Message<'_>) -> Option<Appended> {
+        // An MQTT client could not acknowledge the delivery of a consumer.
+        let is_from_consumer = message.reply.is_some_and(|reply| reply.starts_with(ack_reply::PREFIX));
+        if is_from_consumer || topic::is_hidden(sid, message.subject) {
+            return None;
+        }
+        // A message that crossed a service import is stored only in the publisher's account.
+        if Self::qos(message.headers()) != Qos::AtMostOnce
+            && self.state.lock().with_consumer.contains(sid)
+            && !request_info::is_present(message)
+        {
+            return None;
+        }
+        let payload = &message.payload[message.header_len..];
+        if self.is_holding.load(Ordering::Acquire)
+            && let Some(appended) = self.try_hold(out, sid, message.subject, payload)
+        {
+            return Some(appended);
+        }
+        Self::append(out, message.subject, Flags::PLAIN, payload)
+    }
+
+    #[cold]
+    fn try_hold(&self, out: &Outbound, sid: &[u8], subject: &[u8], payload: &[u8]) -> Option<Appended> {
+        let mut state = self.state.lock();
+        if !state.holding.contains(sid) {
+            return None;
+        }
+        state.held_bytes += size_of::<(Box<[u8]>, Box<[u8]>)>() + subject.len() + payload.len();
+        if state.held_bytes > out.limits().pending_max {
+            state.held = Vec::new();
+            out.abort(CloseReason::SlowConsumerPendingBytes);
+            return Some(Appended::Overflow);
+        }
+        state.held.push((subject.into(), payload.into()));
+        Some(if state.held_bytes > HELD_STALL_BYTES { Appended::Stall } else { Appended::Ok })
+    }
+
+    /// Keeps a subscription's messages back until [`Self::release`].
+    pub fn hold(&self, sid: &[u8]) {
+        let mut state = self.state.lock();
+        state.holding.insert(sid.into());
+        self.is_holding.store(true, Ordering::Release);
+    }
+
+    /// Appends the held messages and ends all holds. The caller must flush.
+    pub fn release(&self, out: &Outbound) {
+        let mut state = self.state.lock();
+        for (subject, payload) in std::mem::take(&mut state.held) {
+            Self::append(out, &subject, Flags::PLAIN, &payload);
+        }
+        (state.holding, state.held_bytes) = (HashSet::new(), 0);
+        self.is_holding.store(false, Ordering::Release);
+    }
+
+    /// Sets whether a subscription gets its QoS 1 and 2 messages from a consumer.
+    pub fn set_has_consumer(&self, sid: &[u8], has_consumer: bool) {
+        let mut state = self.state.lock();
+        if has_consumer {
+            state.with_consumer.insert(sid.into());
+        } else {
+            state.with_consumer.remove(sid);
+        }
+    }
+
+    /// Appends the CONNACK that accepts the connection.
+    pub fn accept(&self, out: &Outbound, session_present: bool) {
+        self.is_accepted.store(true, Ordering::Release);
+        out.append(&encode::accepted(session_present));
+    }
+
+    /// The CONNACK for a client that is closed while it waits for one. MQTT 3.1.1 has no other error packet.
+    pub(super) fn refusal(&self, reason: CloseReason) -> Option<[u8; 4]> {
+        use CloseReason::{MaximumAccountConnectionsExceeded, MaximumConnectionsExceeded};
+        let refusal = match reason {
+            MaximumConnectionsExceeded | MaximumAccountConnectionsExceeded => Refusal::Unavailable,
+            _ => Refusal::NotAuthorized,
+        };
+        (self.id.get().is_some() && !self.is_accepted.load(Ordering::Acquire))
+            .then(|| encode::refused(refusal))
+    }
+}

@@ -1,0 +1,111 @@
+//! From the first byte to a session: reads and validates CONNECT, and logs the client in.
+
+use std::sync::Arc;
+
+use config::Secret;
+use protocol::Step;
+use protocol::error::{self, CloseReason};
+use protocol::mqtt::encode::Refusal;
+use protocol::mqtt::{Connect, Limits, Packet, Qos, parse, topic};
+
+use super::accounts::Accounts;
+use super::close::{Close, quoted};
+use super::registry::{Conflict, TAKEOVER_INTERVAL};
+use super::session::{self, Session};
+use crate::bus::{Client, Presented};
+use crate::client::ClientService;
+use crate::transport::buffer::ReadBuffer;
+use crate::transport::input::Input;
+
+/// The longest client identifier, which becomes a token of subjects.
+const CLIENT_ID_BYTES_MAX: usize = 1024;
+
+/// Returns the session of an authenticated client. It has not been loaded or acknowledged yet.
+pub(super) async fn admit(
+    (clients, accounts): (&Arc<ClientService>, &Accounts),
+    client: &Arc<Client>,
+    input: &mut Input,
+    buffer: &mut ReadBuffer,
+) -> Result<Box<Session>, Close> {
+    let options = clients.bus().options();
+    let limits = Limits { is_connected: false, payload_max: options.limits.max_payload as usize };
+    let reading = tokio::time::timeout(clients.connect_timeout(client), read(client, input, buffer, limits));
+    let late = |_| Close::error(CloseReason::AuthenticationTimeout, error::AUTHENTICATION_TIMEOUT);
+    let mut connect = reading.await.map_err(late)??;
+    if connect.client_id.is_empty() && connect.clean_session {
+        connect.client_id = clients.bus().event_id();
+    }
+    check_client_id(&connect.client_id)?;
+    session::shared(client).id.get_or_init(|| connect.client_id.as_str().into());
+    check_will(&connect, super::settings(&options).reject_qos2_publish)?;
+    let login = clients.log_in(client, credentials(&connect)?).await;
+    let login = login.ok_or(CloseReason::AuthenticationFailure)?;
+    let account = accounts.get(clients.bus(), &login.binding.account);
+    let hash = jetstream::source::short_hash(&connect.client_id);
+    match account.registry.enter(&hash, client).await {
+        Ok(seat) => Ok(Box::new(Session::new(clients, client, (login, account, seat), *connect))),
+        Err(Conflict::Collision) => Err(session::collision()),
+        Err(Conflict::Flapping) => {
+            tokio::time::sleep(TAKEOVER_INTERVAL).await;
+            Err(Close::error(
+                CloseReason::DuplicateClientId,
+                "several clients keep connecting with this client ID",
+            ))
+        }
+    }
+}
+
+async fn read(
+    client: &Client,
+    input: &mut Input,
+    buffer: &mut ReadBuffer,
+    limits: Limits,
+) -> Result<Box<Connect>, Close> {
+    loop {
+        if let Step::Op { op, consumed } = parse(buffer.filled(), limits)? {
+            session::trace(client, &op);
+            let Packet::Connect(connect) = op else { unreachable!("the parser allows only CONNECT") };
+            buffer.consume(consumed);
+            return Ok(connect);
+        }
+        input.fill(buffer, usize::MAX).await?;
+    }
+}
+
+fn check_client_id(id: &str) -> Result<(), Close> {
+    let is_forbidden = |char: char| char.is_ascii_whitespace() || matches!(char, '\0' | '.' | '*' | '>');
+    let problem = if id.is_empty() {
+        "an empty one needs a clean session".to_owned()
+    } else if id.len() > CLIENT_ID_BYTES_MAX {
+        format!("it is longer than {CLIENT_ID_BYTES_MAX} bytes")
+    } else if id.contains(is_forbidden) {
+        "it contains white space, NUL, '.', '*' or '>'".to_owned()
+    } else {
+        return Ok(());
+    };
+    Err(Close::refuse(
+        Refusal::Identifier,
+        format_args!("invalid client ID {}: {problem}", quoted(id.as_bytes())),
+    ))
+}
+
+fn check_will(connect: &Connect, rejects_qos_2: bool) -> Result<(), Close> {
+    let Some(will) = &connect.will else { return Ok(()) };
+    if will.qos == Qos::ExactlyOnce && rejects_qos_2 {
+        return Err(Close::refuse(Refusal::WillQos, "reject_qos2_publish forbids a will with QoS 2"));
+    }
+    let name = will.topic.as_bytes();
+    topic::to_subject(name, &mut Vec::new())
+        .map_err(|error| Close::violation(format_args!("invalid will topic {}: {error}", quoted(name))))
+}
+
+/// The password also serves as a token or, in operator mode, as a user JWT.
+fn credentials(connect: &Connect) -> Result<Presented, Close> {
+    if connect.user.as_ref().is_some_and(|user| user.is_empty() || user.contains('\0')) {
+        return Err(Close::refuse(Refusal::Credentials, "the user name is empty or contains NUL"));
+    }
+    let password = str::from_utf8(connect.password.as_deref().unwrap_or_default())
+        .map_err(|_| Close::refuse(Refusal::Credentials, "the password is not UTF-8"))?;
+    let password = (!password.is_empty()).then(|| Secret::new(password));
+    Ok(Presented { user: connect.user.clone(), token: password.clone(), password, ..Presented::default() })
+}

@@ -1,0 +1,97 @@
+//! Receives the deliveries of a session's consumers, on JetStream's thread or a route's task.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+use jetstream::consumer::AckSubject;
+use parking_lot::Mutex;
+use protocol::mqtt::Qos;
+use tokio::sync::Notify;
+
+use super::message::{MESSAGES, Owned};
+use super::outbox::{Outgoing, Source};
+use crate::bus::{Client, Delivery, Handler, MqttClient};
+
+/// Unsent bytes from which a session's consumers pause.
+const CONGESTED_BYTES: usize = 1 << 20;
+/// Deliveries are dropped beyond `max_pending`, but not below this: several MiB arrive before a consumer pauses.
+const DROP_BYTES_MIN: usize = 16 << 20;
+
+/// Deliveries that wait for the connection's task, with the SID of their subscription.
+#[derive(Debug, Default)]
+pub(super) struct Mailbox {
+    /// Wakes the connection's task.
+    pub(super) wake: Arc<Notify>,
+    deliveries: Mutex<Vec<(Arc<str>, Outgoing)>>,
+    bytes: AtomicUsize,
+    /// Bytes that the task has taken but not sent.
+    queued_bytes: AtomicUsize,
+}
+
+impl Mailbox {
+    pub(super) fn take(&self) -> Vec<(Arc<str>, Outgoing)> {
+        let mut deliveries = self.deliveries.lock();
+        self.queued_bytes.fetch_add(self.bytes.swap(0, Relaxed), Relaxed);
+        std::mem::take(&mut *deliveries)
+    }
+
+    pub(super) fn set_queued_bytes(&self, bytes: usize) {
+        self.queued_bytes.store(bytes, Relaxed);
+    }
+
+    fn backlog(&self) -> usize {
+        self.bytes.load(Relaxed) + self.queued_bytes.load(Relaxed)
+    }
+}
+
+/// The subscriber on one consumer's deliver subject.
+#[derive(Debug)]
+pub(super) struct Inbox {
+    pub(super) client: Arc<Client>,
+    pub(super) mailbox: Arc<Mailbox>,
+    pub(super) sid: Arc<str>,
+    pub(super) consumer: Arc<str>,
+}
+
+impl Inbox {
+    /// `None` unless the message comes from the consumer. Clients cannot set such a reply subject.
+    fn read(&self, delivery: &Delivery<'_>) -> Option<Outgoing> {
+        let message = &delivery.message;
+        let reply = message.reply?;
+        let tokens = AckSubject::parse(reply).filter(|ack| *ack.consumer == *self.consumer)?.tokens?;
+        let subject = message.subject.strip_prefix(MESSAGES.as_bytes())?;
+        let source = Source { consumer: Arc::clone(&self.consumer), sequence: tokens.stream_sequence };
+        Some(Outgoing {
+            message: Owned::new(&[subject], b"", &message.payload[message.header_len..]),
+            // A message that a NATS client stored has no other way to the subscription.
+            qos: MqttClient::qos(message.headers()).max(Qos::AtLeastOnce),
+            is_duplicate: tokens.deliveries > 1,
+            origin: Some((source, reply.into())),
+        })
+    }
+}
+
+impl Handler for Inbox {
+    fn id(&self) -> u64 {
+        self.client.id
+    }
+
+    fn deliver(&self, delivery: &Delivery<'_>) -> bool {
+        // The consumer repeats a dropped message after `ack_wait`.
+        if self.mailbox.backlog() > self.client.out.limits().pending_max.max(DROP_BYTES_MIN) {
+            return false;
+        }
+        let Some(outgoing) = self.read(delivery) else { return false };
+        let mut deliveries = self.mailbox.deliveries.lock();
+        self.mailbox.bytes.fetch_add(outgoing.size(), Relaxed);
+        deliveries.push((Arc::clone(&self.sid), outgoing));
+        drop(deliveries);
+        self.mailbox.wake.notify_one();
+        true
+    }
+
+    fn is_congested(&self) -> bool {
+        let out = &self.client.out;
+        !out.is_closing() && (self.mailbox.backlog() > CONGESTED_BYTES || out.is_backlogged())
+    }
+}

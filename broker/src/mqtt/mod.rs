@@ -1,0 +1,39 @@
+//! MQTT 3.1.1.
+//!
+//! An MQTT connection is a client of the bus, with the same login, permissions and limits. QoS 0 is a plain
+//! publish. Sessions, retained messages and QoS 1 and 2 use the account's JetStream through `$JS.API`, in the
+//! streams and record formats of nats-server.
+
+mod accounts;
+mod close;
+mod connect;
+mod connection;
+mod mailbox;
+mod message;
+mod outbox;
+mod pipeline;
+mod record;
+mod registry;
+mod requests;
+mod session;
+mod store;
+
+use std::sync::Arc;
+
+use crate::client::ClientService;
+
+/// Serves the MQTT connections that `clients` accepts, if MQTT is configured. Call it before that starts.
+pub fn install(clients: &Arc<ClientService>) {
+    if clients.bus().options().mqtt.is_none() {
+        return;
+    }
+    let accounts = Arc::new(accounts::Accounts::default());
+    clients.serve_mqtt(Box::new(move |clients, client, input| {
+        tokio::spawn(connection::serve(clients, Arc::clone(&accounts), client, input));
+    }));
+}
+
+/// The `mqtt` block of options that have one.
+fn settings(options: &config::options::Options) -> &config::options::Mqtt {
+    options.mqtt.as_ref().unwrap_or_else(|| unreachable!("a reload cannot remove the listener"))
+}

@@ -1,0 +1,310 @@
+//! The outgoing QoS 1 and 2 exchanges of a session, as a sans-IO state machine.
+//!
+//! QoS 2 survives the loss of a server because the driver stores [`Outbox::exchanges`] before it performs the
+//! actions of a change:
+//!
+//! - Before PUBLISH, the message's packet identifier is stored, so it is repeated under the same one.
+//! - Before PUBREL, the release is stored, so the message is never published again.
+//! - An exchange is forgotten only after PUBCOMP and after its consumer has confirmed the acknowledgement.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use hashbrown::HashMap;
+use protocol::mqtt::encode::Flags;
+use protocol::mqtt::{Ack, Qos};
+
+use super::message::Owned;
+use super::record::Exchange;
+use super::store::ack_subject;
+
+/// A message of a consumer.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(super) struct Source {
+    pub(super) consumer: Arc<str>,
+    pub(super) sequence: u64,
+}
+
+/// A message and the subject that acknowledges it.
+type Origin = (Source, Box<[u8]>);
+
+/// A message for the client.
+#[derive(Debug)]
+pub(super) struct Outgoing {
+    pub(super) message: Owned,
+    pub(super) qos: Qos,
+    pub(super) is_duplicate: bool,
+    /// `None` for a retained message.
+    pub(super) origin: Option<Origin>,
+}
+
+impl Outgoing {
+    /// Its approximate size in memory.
+    pub(super) fn size(&self) -> usize {
+        size_of::<Self>() + self.message.size() + self.origin.as_ref().map_or(0, |(_, ack)| ack.len())
+    }
+}
+
+/// Work for the driver, in order.
+#[derive(Debug)]
+pub(super) enum Action {
+    /// Send PUBLISH.
+    Publish(Flags, Owned),
+    /// Send PUBREL.
+    Release(u16),
+    /// Acknowledge a message on this subject.
+    Acknowledge(Box<[u8]>),
+    /// The same, and report the consumer's confirmation to [`Outbox::confirmed`].
+    Confirm(Source, Box<[u8]>),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    /// Published by an earlier connection; waits for the consumer to deliver it again.
+    Recovered,
+    /// Waits for PUBACK or PUBREC.
+    Published,
+    /// Waits for PUBCOMP.
+    Released,
+    /// Waits for the consumer's confirmation.
+    Completed,
+}
+
+impl Stage {
+    /// Only exchanges that wait for the client fill the window. The others may need a delivery, which a full
+    /// queue would hold up.
+    const fn is_open(self) -> bool {
+        matches!(self, Self::Published | Self::Released)
+    }
+}
+
+#[derive(Debug)]
+struct InFlight {
+    qos: Qos,
+    stage: Stage,
+    /// Its place in the order of sending.
+    number: u64,
+    /// `None` once the consumer has nothing more to do with it.
+    origin: Option<Origin>,
+}
+
+/// The messages that are queued for the client or in flight.
+#[derive(Debug, Default)]
+pub(super) struct Outbox {
+    queue: VecDeque<Outgoing>,
+    queued_bytes: usize,
+    in_flight: HashMap<u16, InFlight>,
+    /// The packet identifier of each known message; `None` while it is queued.
+    ids: HashMap<Source, Option<u16>>,
+    open: usize,
+    started: u64,
+    last_id: u16,
+    actions: Vec<Action>,
+    must_save: bool,
+}
+
+impl Outbox {
+    /// Resumes the exchanges of an earlier connection. `is_pending` says whether a consumer will deliver a
+    /// message again.
+    pub(super) fn recover(exchanges: Vec<Exchange>, is_pending: impl Fn(&Source) -> bool) -> Self {
+        let mut outbox = Self::default();
+        for Exchange(id, is_released, source) in exchanges {
+            if id == 0 || outbox.in_flight.contains_key(&id) {
+                continue;
+            }
+            let source = source.map(|(consumer, sequence)| Source { consumer: consumer.into(), sequence });
+            let origin = source.filter(&is_pending).map(|source| {
+                let ack = ack_subject(&source.consumer, source.sequence).into_bytes().into();
+                (source, ack)
+            });
+            // A message that cannot be repeated is released, which frees the identifier in the client too.
+            let must_release = is_released || origin.is_none();
+            outbox.insert(id, Qos::ExactlyOnce, Stage::Recovered, origin);
+            if must_release {
+                outbox.acknowledge(Ack::Received, id);
+            }
+        }
+        outbox
+    }
+
+    /// Continues after this identifier. A client may remember those of an earlier connection that the record
+    /// lacks, for example after a migration, so a resumed session starts at a random one.
+    pub(super) const fn skip_to(&mut self, id: u16) {
+        self.last_id = id;
+    }
+
+    /// The QoS 2 exchanges to store.
+    pub(super) fn exchanges(&self) -> Vec<Exchange> {
+        let mut all: Vec<_> =
+            self.in_flight.iter().filter(|(_, sent)| sent.qos == Qos::ExactlyOnce).collect();
+        all.sort_unstable_by_key(|(_, sent)| sent.number);
+        let exchange = |(id, sent): (&u16, &InFlight)| {
+            let source =
+                sent.origin.as_ref().map(|(source, _)| (source.consumer.to_string(), source.sequence));
+            Exchange(*id, matches!(sent.stage, Stage::Released | Stage::Completed), source)
+        };
+        all.into_iter().map(exchange).collect()
+    }
+
+    /// Takes a consumer's delivery. A message that the client already has is repeated only if `may_repeat`.
+    pub(super) fn offer(&mut self, outgoing: Outgoing, may_repeat: bool) {
+        let Some((source, ack)) = &outgoing.origin else { return self.start(outgoing) };
+        let Some(known) = self.ids.get(source) else {
+            self.ids.insert(source.clone(), None);
+            self.queued_bytes += outgoing.size();
+            return self.queue.push_back(outgoing);
+        };
+        let Some((id, sent)) = known.and_then(|id| Some((id, self.in_flight.get(&id)?))) else { return };
+        match sent.stage {
+            Stage::Published if !may_repeat => {}
+            Stage::Recovered | Stage::Published => {
+                let flags = Flags { qos: sent.qos, id, is_duplicate: true, retain: false };
+                self.actions.push(Action::Publish(flags, outgoing.message));
+                self.set_stage(id, Stage::Published);
+            }
+            Stage::Released | Stage::Completed => {
+                self.actions.push(Action::Confirm(source.clone(), ack.clone()))
+            }
+        }
+    }
+
+    /// Whether another exchange may start.
+    pub(super) fn has_room(&self, window: usize) -> bool {
+        self.open < window && self.in_flight.len() < usize::from(u16::MAX)
+    }
+
+    /// Starts queued exchanges while there is room, up to about `bytes_max`.
+    pub(super) fn promote(&mut self, window: usize, bytes_max: usize) {
+        let floor = self.queued_bytes.saturating_sub(bytes_max);
+        while self.has_room(window) && self.queued_bytes > floor {
+            let Some(outgoing) = self.queue.pop_front() else { break };
+            self.queued_bytes -= outgoing.size();
+            self.start(outgoing);
+        }
+    }
+
+    /// Sends a message ahead of the queue. There must be [room](Self::has_room).
+    pub(super) fn start(&mut self, Outgoing { message, qos, is_duplicate, origin }: Outgoing) {
+        let mut flags = Flags { qos, id: 0, is_duplicate, retain: origin.is_none() };
+        if qos != Qos::AtMostOnce {
+            flags.id = self.free_id();
+            self.insert(flags.id, qos, Stage::Published, origin);
+            self.must_save |= qos == Qos::ExactlyOnce;
+        }
+        self.actions.push(Action::Publish(flags, message));
+    }
+
+    /// Identifiers are used in turn, so that a client never sees one again right after it acknowledged it.
+    fn free_id(&self) -> u16 {
+        let mut candidates = (self.last_id..u16::MAX).chain(0..self.last_id).map(|before| before + 1);
+        candidates
+            .find(|id| !self.in_flight.contains_key(id))
+            .unwrap_or_else(|| unreachable!("there is room"))
+    }
+
+    fn insert(&mut self, id: u16, qos: Qos, stage: Stage, origin: Option<Origin>) {
+        if let Some((source, _)) = &origin {
+            self.ids.insert(source.clone(), Some(id));
+        }
+        (self.last_id, self.started) = (id, self.started + 1);
+        self.open += usize::from(stage.is_open());
+        self.in_flight.insert(id, InFlight { qos, stage, number: self.started, origin });
+    }
+
+    /// Handles PUBACK, PUBREC or PUBCOMP.
+    pub(super) fn acknowledge(&mut self, ack: Ack, id: u16) {
+        let sent = self.in_flight.get_mut(&id);
+        match (ack, sent) {
+            (Ack::Accepted, Some(sent)) if sent.qos == Qos::AtLeastOnce => {
+                if let Some((source, ack)) = sent.origin.take() {
+                    self.ids.remove(&source);
+                    self.actions.push(Action::Acknowledge(ack));
+                }
+                self.set_stage(id, Stage::Completed);
+            }
+            (Ack::Received, Some(InFlight { qos: Qos::ExactlyOnce, stage, origin, .. }))
+                if matches!(stage, Stage::Recovered | Stage::Published) =>
+            {
+                self.actions.extend(origin.clone().map(|(source, ack)| Action::Confirm(source, ack)));
+                self.actions.push(Action::Release(id));
+                self.must_save = true;
+                self.set_stage(id, Stage::Released);
+            }
+            // The client must be able to finish an exchange that is over or unknown.
+            (Ack::Received, _) => self.actions.push(Action::Release(id)),
+            (Ack::Complete, Some(sent)) if sent.stage == Stage::Released => {
+                self.set_stage(id, Stage::Completed)
+            }
+            _ => {}
+        }
+    }
+
+    /// The consumer will not deliver this message again.
+    pub(super) fn confirmed(&mut self, source: &Source) {
+        let Some(&Some(id)) = self.ids.get(source) else { return };
+        self.ids.remove(source);
+        let Some(sent) = self.in_flight.get_mut(&id) else { return };
+        sent.origin = None;
+        match sent.stage {
+            Stage::Recovered => self.acknowledge(Ack::Received, id),
+            stage => self.set_stage(id, stage),
+        }
+    }
+
+    /// Whether this message is queued or in flight.
+    pub(super) fn contains(&self, source: &Source) -> bool {
+        self.ids.contains_key(source)
+    }
+
+    /// Drops the messages of a deleted consumer. QoS 2 exchanges that have begun are finished.
+    pub(super) fn forget(&mut self, consumer: &str) {
+        let is_own =
+            |origin: &Option<Origin>| origin.as_ref().is_some_and(|(own, _)| &*own.consumer == consumer);
+        self.queue.retain(|outgoing| !is_own(&outgoing.origin));
+        self.queued_bytes = self.queue.iter().map(Outgoing::size).sum();
+        let own = self.in_flight.iter().filter(|(_, sent)| is_own(&sent.origin));
+        let own: Vec<_> =
+            own.filter_map(|(id, sent)| Some((*id, sent.qos, sent.origin.clone()?.0))).collect();
+        for (id, qos, source) in own {
+            self.confirmed(&source);
+            if qos == Qos::AtLeastOnce {
+                self.set_stage(id, Stage::Completed);
+            }
+        }
+        self.ids.retain(|source, _| &*source.consumer != consumer);
+    }
+
+    fn set_stage(&mut self, id: u16, stage: Stage) {
+        let Some(sent) = self.in_flight.get_mut(&id) else { return };
+        self.open = self.open + usize::from(stage.is_open()) - usize::from(sent.stage.is_open());
+        sent.stage = stage;
+        if stage == Stage::Completed && sent.origin.is_none() {
+            self.in_flight.remove(&id);
+        }
+    }
+
+    /// The pending actions, and whether the exchanges must be stored before them.
+    pub(super) fn take_actions(&mut self) -> (Vec<Action>, bool) {
+        (std::mem::take(&mut self.actions), std::mem::take(&mut self.must_save))
+    }
+
+    /// Bytes that wait for room.
+    pub(super) const fn queued_bytes(&self) -> usize {
+        self.queued_bytes
+    }
+
+    /// Whether nothing is queued, in flight or left to do.
+    pub(super) fn is_idle(&self) -> bool {
+        self.queue.is_empty() && self.in_flight.is_empty() && self.actions.is_empty()
+    }
+
+    /// Frees the memory of an idle outbox.
+    pub(super) fn shrink(&mut self) {
+        if self.is_idle() {
+            *self = Self { last_id: self.last_id, ..Self::default() };
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,285 @@
+//! The incoming packets whose acknowledgement waits for JetStream.
+//!
+//! Their writes are under way together, and they finish in the order of arrival. A packet has up to three steps:
+//! its writes, the deliveries that had to wait for them, and its deletions. A write that is refused for lack of a
+//! leader is repeated, as is every write once JetStream has been silent for half of `js_api_timeout`.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use api::error::jetstream::ErrorCode;
+use api::jetstream::stream::PubAck;
+use protocol::mqtt::Ack;
+use tokio::sync::Notify;
+
+use super::close::quoted;
+use super::message::Owned;
+use super::requests::{self, PLAIN, Pending, RETRY_PAUSE, StoreError};
+use super::store::{self, Store};
+use crate::base::clock;
+use crate::bus::Publisher;
+
+/// Packets in the pipeline at which the connection stops reading.
+const ENTRIES_MAX: usize = 1024;
+/// The same for the bytes of their messages.
+const BYTES_MAX: usize = 1 << 20;
+
+/// The means to send a write.
+pub(super) struct Sender<'a> {
+    pub(super) store: &'a Store,
+    pub(super) publisher: &'a mut Publisher,
+    pub(super) wake: &'a Arc<Notify>,
+}
+
+/// The answer to a packet.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reply {
+    Ack(Ack, u16),
+    Ping,
+}
+
+/// The meaning of a write.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    /// It stores a message.
+    Store,
+    /// It stores a QoS 2 message until PUBREL. The stream refuses a second copy.
+    Hold,
+    /// It replaces a retained message by a marker, which is then deleted.
+    ClearRetained,
+    /// It deletes a message that may be gone.
+    Delete,
+}
+
+#[derive(Debug)]
+struct Write {
+    request: Owned,
+    purpose: Purpose,
+    /// Requests that may yet be answered: the first, and one after a silence.
+    pending: Vec<Pending>,
+    attempts: u32,
+    ack: Option<(u64, bool)>,
+}
+
+impl Write {
+    /// Returns false if the request has no receiver.
+    fn send(&mut self, sender: &mut Sender<'_>) -> bool {
+        let sent = sender.store.requests.send(sender.publisher, &self.request, PLAIN, Some(sender.wake));
+        let Some(sent) = sent else { return false };
+        self.attempts += 1;
+        self.pending.truncate(1);
+        self.pending.push(sent);
+        true
+    }
+
+    fn is_unsent(&self) -> bool {
+        self.ack.is_none() && self.pending.is_empty()
+    }
+
+    /// Takes the reply, if there is one. Returns whether the write is done.
+    fn poll(&mut self) -> Result<bool, StoreError> {
+        let Some(reply) = self.pending.iter_mut().find_map(Pending::try_reply) else {
+            return Ok(self.ack.is_some());
+        };
+        self.pending.clear();
+        self.ack = match requests::decode::<PubAck>(&self.request, &reply) {
+            // The duplicate of an earlier attempt on this connection is not the client's.
+            Ok(ack) => Some((ack.seq, ack.duplicate && self.attempts == 1)),
+            Err(error) if self.is_harmless(&error) => Some((0, false)),
+            Err(error) if error.is_transient() => None,
+            Err(error) => return Err(error),
+        };
+        Ok(self.ack.is_some())
+    }
+
+    fn is_harmless(&self, error: &StoreError) -> bool {
+        match self.purpose {
+            Purpose::Hold => {
+                error.is(&[ErrorCode::STREAM_STORE_FAILED]) && error.says("messages per subject")
+            }
+            Purpose::Delete => store::is_already_deleted(error),
+            Purpose::Store | Purpose::ClearRetained => false,
+        }
+    }
+}
+
+/// The work for one packet.
+#[derive(Debug, Default)]
+pub(super) struct Entry {
+    pub(super) reply: Option<Reply>,
+    /// Messages to deliver after the writes, unless an earlier connection has stored them.
+    pub(super) deliveries: Vec<Owned>,
+    /// The sequence of the released QoS 2 message, which is deleted after the writes.
+    pub(super) released: Option<u64>,
+    writes: Vec<Write>,
+    bytes: usize,
+}
+
+impl Entry {
+    pub(super) fn new(reply: Option<Reply>) -> Self {
+        Self { reply, ..Self::default() }
+    }
+
+    pub(super) fn write(&mut self, purpose: Purpose, request: Owned) {
+        self.writes.reserve_exact(1);
+        self.writes.push(Write { request, purpose, pending: Vec::new(), attempts: 0, ack: None });
+    }
+
+    fn poll(&mut self) -> Result<bool, StoreError> {
+        self.writes.iter_mut().try_fold(true, |are_done, write| Ok(write.poll()? && are_done))
+    }
+}
+
+/// The next thing for the session to do.
+#[derive(Debug)]
+pub(super) enum Step {
+    Deliver(Vec<Owned>),
+    Reply(Reply),
+}
+
+/// The packets in progress, oldest first.
+#[derive(Debug, Default)]
+pub(super) struct Pipeline {
+    storing: VecDeque<Entry>,
+    deleting: VecDeque<Entry>,
+    bytes: usize,
+    /// Entries whose deliveries are still to come.
+    undelivered: usize,
+    /// The time of the last progress, and whether the writes were repeated since.
+    waiting: Option<(Instant, bool)>,
+    /// Set while writes wait to be sent. Later ones wait too, to keep their order.
+    retry_at: Option<Instant>,
+}
+
+impl Pipeline {
+    pub(super) fn is_empty(&self) -> bool {
+        self.storing.is_empty() && self.deleting.is_empty()
+    }
+
+    #[inline]
+    pub(super) fn is_full(&self) -> bool {
+        self.storing.len() + self.deleting.len() >= ENTRIES_MAX || self.bytes >= BYTES_MAX
+    }
+
+    /// Whether a message that is delivered now would overtake an earlier one.
+    #[inline]
+    pub(super) const fn holds_deliveries(&self) -> bool {
+        self.undelivered > 0
+    }
+
+    /// Whether a QoS 2 packet with this identifier is in progress.
+    pub(super) fn has_exchange(&self, id: u16) -> bool {
+        let mut entries = self.deleting.iter().chain(&self.storing);
+        entries.any(
+            |entry| matches!(entry.reply, Some(Reply::Ack(Ack::Received | Ack::Complete, own)) if own == id),
+        )
+    }
+
+    /// Starts the writes of a packet.
+    pub(super) fn push(&mut self, mut entry: Entry, sender: &mut Sender<'_>) {
+        let requests = entry.writes.iter().map(|write| &write.request);
+        entry.bytes = requests.chain(&entry.deliveries).map(Owned::size).sum();
+        self.bytes += entry.bytes;
+        self.undelivered += usize::from(!entry.deliveries.is_empty());
+        self.start(&mut entry, sender);
+        self.storing.push_back(entry);
+    }
+
+    fn start(&mut self, entry: &mut Entry, sender: &mut Sender<'_>) {
+        if self.retry_at.is_none() && !entry.writes.iter_mut().all(|write| write.send(sender)) {
+            self.retry_at = Some(clock::now() + RETRY_PAUSE);
+        }
+    }
+
+    /// The next step that JetStream's replies allow.
+    pub(super) fn next(&mut self, sender: &mut Sender<'_>) -> Result<Option<Step>, StoreError> {
+        loop {
+            if let Some(entry) = pop_done(&mut self.deleting)? {
+                (self.waiting, self.bytes) = (None, self.bytes - entry.bytes);
+                if let Some(reply) = entry.reply {
+                    return Ok(Some(Step::Reply(reply)));
+                }
+            } else if let Some(entry) = pop_done(&mut self.storing)? {
+                if let Some(deliveries) = self.finish_storing(entry, sender) {
+                    return Ok(Some(Step::Deliver(deliveries)));
+                }
+            } else {
+                return self.check_time(sender).map(|()| None);
+            }
+        }
+    }
+
+    /// Starts the deletions of an entry, and returns its deliveries.
+    fn finish_storing(&mut self, mut entry: Entry, sender: &mut Sender<'_>) -> Option<Vec<Owned>> {
+        let writes = std::mem::take(&mut entry.writes);
+        for write in writes.iter().filter(|write| write.purpose == Purpose::ClearRetained) {
+            let sequence = write.ack.unwrap_or_default().0;
+            entry.write(Purpose::Delete, sender.store.deletion(store::RETAINED, sequence));
+        }
+        if let Some(sequence) = entry.released {
+            entry.write(Purpose::Delete, sender.store.deletion(store::UNRELEASED, sequence));
+        }
+        let deliveries = std::mem::take(&mut entry.deliveries);
+        self.undelivered -= usize::from(!deliveries.is_empty());
+        self.start(&mut entry, sender);
+        self.deleting.push_back(entry);
+        let is_duplicate = writes.first().is_some_and(|write| write.ack.unwrap_or_default().1);
+        Some(deliveries).filter(|deliveries| !deliveries.is_empty() && !is_duplicate)
+    }
+
+    /// Repeats writes that are due, and gives up after `js_api_timeout` without progress.
+    fn check_time(&mut self, sender: &mut Sender<'_>) -> Result<(), StoreError> {
+        let heads = self.deleting.front().into_iter().chain(self.storing.front());
+        let mut open = heads.flat_map(|entry| &entry.writes).filter(|write| write.ack.is_none()).peekable();
+        let Some(oldest) = open.peek() else {
+            self.retry_at = None;
+            return Ok(());
+        };
+        let (now, timeout) = (clock::now(), sender.store.requests.timeout());
+        let (since, was_repeated) = self.waiting.get_or_insert((now, false));
+        if now >= *since + timeout {
+            sender.store.invalidate();
+            return Err(StoreError::Unavailable(quoted(oldest.request.subject())));
+        }
+        if open.any(Write::is_unsent) {
+            self.retry_at.get_or_insert(now + RETRY_PAUSE);
+        }
+        let is_silent = now >= *since + timeout / 2 && !std::mem::replace(was_repeated, true);
+        if !is_silent && self.retry_at.is_none_or(|at| now < at) {
+            return Ok(());
+        }
+        self.retry_at = None;
+        for write in self.deleting.iter_mut().chain(&mut self.storing).flat_map(|entry| &mut entry.writes) {
+            if write.poll()? || !(is_silent || write.is_unsent()) {
+                continue;
+            }
+            if self.retry_at.is_some() || !write.send(sender) {
+                write.pending.clear();
+                self.retry_at = Some(now + RETRY_PAUSE);
+            }
+        }
+        // Polling may have taken replies whose notification is used up.
+        sender.wake.notify_one();
+        Ok(())
+    }
+
+    /// When [`Self::next`] is due without a reply.
+    pub(super) fn deadline(&self, timeout: Duration) -> Option<Instant> {
+        let (since, was_repeated) = self.waiting?;
+        let silent_at = since + if was_repeated { timeout } else { timeout / 2 };
+        Some(self.retry_at.map_or(silent_at, |at| at.min(silent_at)))
+    }
+
+    /// Frees the memory of an empty pipeline.
+    pub(super) fn shrink(&mut self) {
+        if self.is_empty() {
+            *self = Self::default();
+        }
+    }
+}
+
+fn pop_done(entries: &mut VecDeque<Entry>) -> Result<Option<Entry>, StoreError> {
+    let is_done = entries.front_mut().map_or(Ok(false), Entry::poll)?;
+    Ok(if is_done { entries.pop_front() } else { None })
+}

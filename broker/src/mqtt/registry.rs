@@ -1,0 +1,172 @@
+//! The sessions of one account that are connected to this server, and their takeover.
+//!
+//! A connection claims its session by writing the session record. Every server subscribes to the replies to
+//! those writes, and closes a connection whose own claim is older.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use api::jetstream::stream::PubAck;
+use hashbrown::HashMap;
+use parking_lot::Mutex;
+use protocol::error::CloseReason;
+use tokio::sync::OwnedMutexGuard;
+
+use crate::base::clock;
+use crate::bus::{Account, Bus, Client, Delivery, Handler};
+
+/// After a takeover, the time in which the session cannot be taken again. It slows down two clients that share
+/// an identifier.
+pub(super) const TAKEOVER_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Why a connection cannot have its session.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Conflict {
+    /// Another identifier has the same hash.
+    Collision,
+    /// The session was taken over just now.
+    Flapping,
+}
+
+/// The newest connection of each session, by the hash of its identifier.
+#[derive(Debug)]
+pub(super) struct Registry {
+    id: u64,
+    domain: String,
+    slots: Mutex<HashMap<Box<str>, Slot>>,
+}
+
+#[derive(Debug)]
+struct Slot {
+    client: Arc<Client>,
+    /// The sequence of the client's claim, once that is stored.
+    claimed: Option<u64>,
+    /// The sequence of the newest claim of any connection.
+    newest: u64,
+    taken_over: Option<Instant>,
+    /// Held by a connection for as long as it may change the session.
+    turn: Arc<tokio::sync::Mutex<()>>,
+}
+
+impl Slot {
+    fn evict(&mut self) {
+        if !self.client.out.is_closing() {
+            let (peer, id) = (self.client.peer, self.client.id);
+            tracing::warn!(
+                "{peer} - cid:{id} - Closing because another connection uses the same MQTT client ID"
+            );
+            self.taken_over = Some(clock::now());
+            self.client.out.abort(CloseReason::DuplicateClientId);
+        }
+    }
+
+    fn is_outdated(&self) -> bool {
+        self.claimed.is_some_and(|claimed| claimed < self.newest)
+    }
+
+    /// Whether a recent takeover keeps other connections out. It does not once the new connection has closed.
+    fn is_protected(&self) -> bool {
+        self.taken_over.is_some_and(|at| at.elapsed() < TAKEOVER_INTERVAL)
+            && (self.is_outdated() || !self.client.out.is_closing())
+    }
+}
+
+impl Registry {
+    /// Subscribes to the claims in a JetStream domain, which may be empty.
+    pub(super) fn start(bus: &Bus, account: &Account, domain: &str) -> Arc<Self> {
+        let registry =
+            Arc::new(Self { id: bus.next_id(), domain: domain.to_owned(), slots: Mutex::default() });
+        let subscribed = bus.subscribe(account, b"$MQTT.JSA.*.SP.*.*", None, Arc::clone(&registry) as _);
+        assert!(subscribed.is_ok(), "the subject is valid");
+        registry
+    }
+
+    /// Closes the session's previous connection to this server, and waits until that has finished.
+    pub(super) async fn enter(self: &Arc<Self>, hash: &str, client: &Arc<Client>) -> Result<Seat, Conflict> {
+        let turn = self.replace(hash, client)?;
+        let mut seat = Seat { registry: Arc::clone(self), hash: hash.into(), client: client.id, turn: None };
+        seat.turn = Some(turn.lock_owned().await);
+        Ok(seat)
+    }
+
+    fn replace(&self, hash: &str, client: &Arc<Client>) -> Result<Arc<tokio::sync::Mutex<()>>, Conflict> {
+        let mut slots = self.slots.lock();
+        let (taken_over, turn) = match slots.get_mut(hash) {
+            None => (None, Arc::default()),
+            Some(slot) if slot.client.mqtt_id() != client.mqtt_id() => return Err(Conflict::Collision),
+            Some(slot) if slot.is_protected() => return Err(Conflict::Flapping),
+            Some(slot) => {
+                slot.taken_over = None;
+                slot.evict();
+                (slot.taken_over, Arc::clone(&slot.turn))
+            }
+        };
+        let client = Arc::clone(client);
+        slots.insert(
+            hash.into(),
+            Slot { client, claimed: None, newest: 0, taken_over, turn: Arc::clone(&turn) },
+        );
+        Ok(turn)
+    }
+}
+
+impl Handler for Registry {
+    fn id(&self) -> u64 {
+        self.id
+    }
+
+    fn deliver(&self, delivery: &Delivery<'_>) -> bool {
+        let hash = subject::tokens(delivery.routed_by).nth(4).and_then(|hash| str::from_utf8(hash).ok());
+        let Some(hash) = hash.filter(|_| delivery.origin.client().is_none()) else { return false };
+        let mut slots = self.slots.lock();
+        let Some(slot) = slots.get_mut(hash) else { return true };
+        let ack = serde_json::from_slice::<PubAck>(&delivery.message.payload[delivery.message.header_len..]);
+        if let Some(ack) = ack.ok().filter(|ack| ack.error.is_none() && ack.domain == self.domain) {
+            slot.newest = slot.newest.max(ack.seq);
+            if slot.is_outdated() {
+                slot.evict();
+            }
+        }
+        true
+    }
+}
+
+/// A connection's exclusive use of its session on this server.
+#[derive(Debug)]
+pub(super) struct Seat {
+    registry: Arc<Registry>,
+    pub(super) hash: Box<str>,
+    client: u64,
+    turn: Option<OwnedMutexGuard<()>>,
+}
+
+impl Seat {
+    /// Records the sequence of the connection's claim, and closes it if a newer one is known.
+    pub(super) fn set_claimed(&self, sequence: u64) {
+        let mut slots = self.registry.slots.lock();
+        if let Some(slot) = slots.get_mut(&self.hash).filter(|slot| slot.client.id == self.client) {
+            slot.claimed = Some(sequence);
+            if slot.is_outdated() {
+                slot.evict();
+            }
+        }
+    }
+
+    /// Frees the seat. After a takeover by another server, it keeps clients out for [`TAKEOVER_INTERVAL`].
+    pub(super) async fn leave(mut self) {
+        self.turn = None;
+        let slots = || self.registry.slots.lock();
+        if slots().get(&self.hash).is_some_and(|slot| slot.client.id == self.client && slot.is_outdated()) {
+            tokio::time::sleep(TAKEOVER_INTERVAL).await;
+        }
+    }
+}
+
+impl Drop for Seat {
+    fn drop(&mut self) {
+        let mut slots = self.registry.slots.lock();
+        if slots.get(&self.hash).is_some_and(|slot| slot.client.id == self.client) {
+            slots.remove(&self.hash);
+        }
+    }
+}

@@ -1,0 +1,231 @@
+//! Requests to JetStream over the bus, and their replies.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+
+use api::ApiError;
+use api::error::jetstream::ErrorCode;
+use hashbrown::HashMap;
+use parking_lot::Mutex;
+use serde::de::DeserializeOwned;
+use tokio::sync::{Notify, Semaphore, oneshot};
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::close::quoted;
+use super::message::Owned;
+use crate::bus::{Account, Bus, Delivery, Envelope, Handler, Publisher};
+
+/// The pause before a request that found no leader is sent again.
+pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// Concurrent [`Requests::call`]s per account, so that many connecting clients cannot fill the API queue.
+const CALLS_MAX: usize = 256;
+/// The token of nats-server's reply subjects for a publish. Only that of a session claim has a meaning here.
+pub(super) const PLAIN: &str = "MS";
+
+/// A request to JetStream failed.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum StoreError {
+    #[error(
+        "JetStream did not answer on {0} within js_api_timeout; check that it is enabled and has a leader"
+    )]
+    Unavailable(String),
+    #[error("JetStream refused the request on {subject}: {} ({})", error.description, error.err_code)]
+    Refused { subject: String, error: Box<ApiError> },
+    #[error("the reply from JetStream on {subject} is invalid: {error}")]
+    Invalid { subject: String, error: serde_json::Error },
+}
+
+impl StoreError {
+    /// Whether JetStream answered with one of these errors.
+    pub(super) fn is(&self, codes: &[ErrorCode]) -> bool {
+        matches!(self, Self::Refused { error, .. } if codes.iter().any(|code| code.is(error)))
+    }
+
+    /// Whether JetStream's description of the error contains `text`.
+    pub(super) fn says(&self, text: &str) -> bool {
+        matches!(self, Self::Refused { error, .. } if error.description.contains(text))
+    }
+
+    /// Whether the same request may succeed shortly.
+    pub(super) fn is_transient(&self) -> bool {
+        const TOO_MANY_REQUESTS: u16 = 429;
+        matches!(self, Self::Refused { error, .. } if error.code == TOO_MANY_REQUESTS)
+            || self.is(&[
+                ErrorCode::CLUSTER_NOT_AVAIL,
+                ErrorCode::CLUSTER_NO_PEERS,
+                ErrorCode::STREAM_OFFLINE,
+                ErrorCode::STREAM_DUPLICATE_MESSAGE_CONFLICT,
+                ErrorCode::STREAM_WRONG_LAST_SEQUENCE_CONSTANT,
+            ])
+    }
+}
+
+/// The response to `request`, or the error in it.
+pub(super) fn decode<T: DeserializeOwned>(request: &Owned, reply: &[u8]) -> Result<T, StoreError> {
+    #[derive(serde::Deserialize)]
+    struct Outcome {
+        error: Option<Box<ApiError>>,
+    }
+    let subject = || quoted(request.subject());
+    let invalid = |error| StoreError::Invalid { subject: subject(), error };
+    match serde_json::from_slice::<Outcome>(reply).map_err(invalid)?.error {
+        Some(error) => Err(StoreError::Refused { subject: subject(), error }),
+        None => serde_json::from_slice(reply).map_err(invalid),
+    }
+}
+
+/// Sends the requests of one account.
+#[derive(Debug)]
+pub(super) struct Requests {
+    bus: Arc<Bus>,
+    account: Arc<Account>,
+    /// `$MQTT.JSA.<server>.`
+    reply_prefix: String,
+    replies: Arc<Replies>,
+    calls: Semaphore,
+}
+
+impl Requests {
+    /// Subscribes to the replies. `server` is the hash of the server's name.
+    pub(super) fn new(bus: &Arc<Bus>, account: &Arc<Account>, server: &str) -> Self {
+        let reply_prefix = format!("$MQTT.JSA.{server}.");
+        // A random start keeps late replies to an earlier process from matching.
+        let next = AtomicU64::new(rand::random());
+        let replies = Arc::new(Replies { id: bus.next_id(), next, waiting: Mutex::default() });
+        let subscribed =
+            bus.subscribe(account, format!("{reply_prefix}>").as_bytes(), None, Arc::clone(&replies) as _);
+        assert!(subscribed.is_ok(), "a hash is a valid token");
+        let calls = Semaphore::new(CALLS_MAX);
+        Self { bus: Arc::clone(bus), account: Arc::clone(account), reply_prefix, replies, calls }
+    }
+
+    /// `js_api_timeout`.
+    pub(super) fn timeout(&self) -> Duration {
+        super::settings(&self.bus.options()).js_api_timeout
+    }
+
+    /// Sends a message that needs no reply.
+    pub(super) fn notify(&self, publisher: &mut Publisher, subject: &[u8], payload: &[u8]) {
+        publisher.send(&self.account, &Envelope { to: subject, subject, reply: None, headers: b"", payload });
+    }
+
+    /// Sends a request, whose reply notifies `wake`. Returns `None` if it has no receiver. The caller must flush.
+    pub(super) fn send(
+        &self,
+        publisher: &mut Publisher,
+        request: &Owned,
+        kind: &str,
+        wake: Option<&Arc<Notify>>,
+    ) -> Option<Pending> {
+        let token = self.replies.next.fetch_add(1, Relaxed);
+        let (sender, receiver) = oneshot::channel();
+        self.replies.waiting.lock().insert(token, (sender, wake.cloned()));
+        let pending = Pending { token, receiver, replies: Arc::clone(&self.replies) };
+        let reply = format!("{}{kind}.{token:x}", self.reply_prefix);
+        let (subject, headers) = (request.subject(), request.message().headers());
+        let envelope = Envelope {
+            to: subject,
+            subject,
+            reply: Some(reply.as_bytes()),
+            headers,
+            payload: request.body(),
+        };
+        (publisher.send(&self.account, &envelope) > 0).then_some(pending)
+    }
+
+    /// Sends an idempotent request until it is answered or `js_api_timeout` has passed.
+    pub(super) async fn call<T: DeserializeOwned>(
+        &self,
+        request: &Owned,
+        kind: &str,
+    ) -> Result<T, StoreError> {
+        let timeout = self.timeout();
+        let deadline = Instant::now() + timeout;
+        let mut failure = None;
+        let attempts = async {
+            let _permit = self.calls.acquire().await;
+            // The reply to an earlier attempt still counts, since JetStream may only be slow.
+            let mut earlier: Option<Pending> = None;
+            loop {
+                let mut sent = self.send(&mut Publisher::new(Arc::clone(&self.bus)), request, kind, None);
+                let wait = if sent.is_some() { timeout / 2 } else { RETRY_PAUSE };
+                let reply = tokio::select! {
+                    biased;
+                    Some(reply) = Pending::take(&mut earlier) => reply,
+                    Some(reply) = Pending::take(&mut sent) => reply,
+                    () = sleep(wait) => {
+                        earlier = sent.or(earlier);
+                        continue;
+                    }
+                };
+                match decode(request, &reply) {
+                    Err(error) if error.is_transient() => failure = Some(error),
+                    outcome => return outcome,
+                }
+                sleep(RETRY_PAUSE).await;
+            }
+        };
+        let outcome = timeout_at(deadline, attempts).await;
+        outcome.map_err(|_| failure.unwrap_or_else(|| StoreError::Unavailable(quoted(request.subject()))))?
+    }
+}
+
+/// A request that waits for its reply. Dropping it abandons the request.
+#[derive(Debug)]
+pub(super) struct Pending {
+    token: u64,
+    receiver: oneshot::Receiver<Vec<u8>>,
+    replies: Arc<Replies>,
+}
+
+impl Pending {
+    /// The reply, if it has arrived.
+    pub(super) fn try_reply(&mut self) -> Option<Vec<u8>> {
+        self.receiver.try_recv().ok()
+    }
+
+    /// Waits for the reply, and then empties `slot`. Cancel safe.
+    async fn take(slot: &mut Option<Self>) -> Option<Vec<u8>> {
+        let reply = (&mut slot.as_mut()?.receiver).await.ok();
+        *slot = None;
+        reply
+    }
+}
+
+impl Drop for Pending {
+    fn drop(&mut self) {
+        self.replies.waiting.lock().remove(&self.token);
+    }
+}
+
+type Waiter = (oneshot::Sender<Vec<u8>>, Option<Arc<Notify>>);
+
+/// Passes replies to their requests, by the last token of the reply subject.
+#[derive(Debug)]
+struct Replies {
+    id: u64,
+    next: AtomicU64,
+    waiting: Mutex<HashMap<u64, Waiter>>,
+}
+
+impl Handler for Replies {
+    fn id(&self) -> u64 {
+        self.id
+    }
+
+    fn deliver(&self, delivery: &Delivery<'_>) -> bool {
+        let last = subject::tokens(delivery.routed_by).next_back().unwrap_or_default();
+        let token = str::from_utf8(last).ok().and_then(|token| u64::from_str_radix(token, 16).ok());
+        let token = token.filter(|_| delivery.origin.client().is_none());
+        let Some((sender, wake)) = token.and_then(|token| self.waiting.lock().remove(&token)) else {
+            return false;
+        };
+        // The request may have been abandoned just now.
+        let _ = sender.send(delivery.message.payload[delivery.message.header_len..].to_vec());
+        if let Some(wake) = wake {
+            wake.notify_one();
+        }
+        true
+    }
+}

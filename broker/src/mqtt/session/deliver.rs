@@ -1,0 +1,206 @@
+//! Messages to the client that come from JetStream: QoS 1 and 2, and retained messages.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
+
+use hashbrown::HashMap;
+use protocol::mqtt::topic::{self, Topic};
+use protocol::mqtt::{Ack, encode};
+
+use super::{Session, shared};
+use crate::base::{Tally, clock};
+use crate::bus::{MqttClient, trace};
+use crate::mqtt::close::Close;
+use crate::mqtt::message::{self, Owned};
+use crate::mqtt::outbox::{Action, Outgoing, Source};
+use crate::mqtt::record::subject_of;
+use crate::mqtt::requests::{PLAIN, Pending};
+use crate::mqtt::store;
+
+/// Bytes that one turn sends before it looks at the client's backlog again.
+const TURN_BYTES: usize = 256 * 1024;
+/// Retained messages that one turn reads before the connection handles input again.
+const TURN_READS: usize = 128;
+/// The interval at which a slow client's backlog is checked.
+const BACKLOG_POLL: Duration = Duration::from_millis(5);
+
+/// The acknowledgements of QoS 2 messages that their consumers have not confirmed.
+#[derive(Debug, Default)]
+pub(super) struct Confirmations {
+    open: HashMap<Source, (Owned, Option<Pending>)>,
+    pub(super) repeat_at: Option<Instant>,
+}
+
+/// A subscription's progress through the retained messages.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Replay {
+    /// The sequence to continue from.
+    next: u64,
+    /// The last sequence to read. The subscription has received later messages directly.
+    last: u64,
+}
+
+impl Session {
+    /// Moves deliveries and acknowledgements along, as far as the client takes them.
+    pub(super) async fn deliver(&mut self) -> Result<(), Close> {
+        self.take_deliveries();
+        let may_send = !self.client.out.is_backlogged();
+        let is_replaying = may_send && !self.replays.is_empty();
+        if is_replaying {
+            Box::pin(self.replay()).await?;
+        }
+        if may_send && self.replays.is_empty() {
+            self.outbox.promote(self.settings.window, TURN_BYTES);
+        }
+        let (actions, must_save) = self.outbox.take_actions();
+        if must_save && !self.record.clean {
+            self.flush();
+            Box::pin(self.save()).await?;
+        }
+        self.perform(actions);
+        if is_replaying {
+            shared(&self.client).release(&self.client.out);
+            self.publisher.mark_dirty(&self.client.out);
+        }
+        self.mailbox.set_queued_bytes(self.outbox.queued_bytes());
+        let has_more = self.outbox.queued_bytes() > 0 || !self.replays.is_empty();
+        let pause = if may_send { Duration::ZERO } else { BACKLOG_POLL };
+        self.backlog_poll =
+            (has_more && self.outbox.has_room(self.settings.window)).then(|| clock::now() + pause);
+        Ok(())
+    }
+
+    fn take_deliveries(&mut self) {
+        // A repeated delivery may precede its confirmation, and must still find the exchange.
+        let open = &mut self.confirmations.open;
+        let is_answered = |_: &Source, (_, pending): &mut (Owned, Option<Pending>)| {
+            pending.as_mut().and_then(Pending::try_reply).is_some()
+        };
+        let confirmed: Vec<_> = open.extract_if(is_answered).map(|(source, _)| source).collect();
+        for (sid, outgoing) in self.mailbox.take() {
+            self.offer(&sid, outgoing);
+        }
+        for source in &confirmed {
+            self.outbox.confirmed(source);
+        }
+        if self.confirmations.open.is_empty() {
+            self.confirmations = Confirmations::default();
+        } else if self.confirmations.repeat_at.is_some_and(|at| at <= clock::now()) {
+            for (source, (request, _)) in std::mem::take(&mut self.confirmations).open {
+                self.confirm(source, request);
+            }
+        }
+    }
+
+    fn offer(&mut self, sid: &str, mut outgoing: Outgoing) {
+        let Some((source, ack)) = &outgoing.origin else { return };
+        let is_current = self.record.cons.get(sid).is_some_and(|own| *own.durable_name == *source.consumer);
+        let Some(granted) = self.record.qos(sid).filter(|_| is_current) else { return };
+        if self.may_receive(sid, outgoing.message.subject()) {
+            outgoing.qos = outgoing.qos.min(granted);
+            self.outbox.offer(outgoing, !self.client.out.is_backlogged());
+        } else {
+            self.account.store.requests.notify(&mut self.publisher, ack, b"");
+        }
+    }
+
+    /// Whether a stored message may go to a subscription.
+    fn may_receive(&self, sid: &str, subject: &[u8]) -> bool {
+        !topic::is_hidden(sid.as_bytes(), subject)
+            && Topic::new(subject).is_some()
+            && self.binding.permissions.as_ref().is_none_or(|rules| rules.can_subscribe(subject, None))
+    }
+
+    /// Fixes the retained messages that a subscription is due. It precedes SUBACK, so that a message published
+    /// afterwards is not sent as a retained one too.
+    pub(super) async fn plan_replay(&mut self, sid: String) -> Result<(), Close> {
+        let filter = retained_filter(&sid);
+        if let Some(newest) = self.account.store.last(store::RETAINED, &filter).await? {
+            let next = if subject::has_wildcard(filter.as_bytes()) { 1 } else { newest.seq };
+            self.replays.insert(sid, Replay { next, last: newest.seq });
+        }
+        Ok(())
+    }
+
+    /// Reads retained messages until the turn or the window is full. Newer messages are held meanwhile.
+    async fn replay(&mut self) -> Result<(), Close> {
+        self.flush();
+        let mut bytes = 0;
+        for _ in 0..TURN_READS {
+            if bytes >= TURN_BYTES || !self.outbox.has_room(self.settings.window) {
+                break;
+            }
+            let Some((sid, replay)) = self.replays.pop_first() else { break };
+            shared(&self.client).hold(sid.as_bytes());
+            let stored =
+                self.account.store.next(store::RETAINED, &retained_filter(&sid), replay.next).await?;
+            let Some(stored) = stored.filter(|stored| stored.seq <= replay.last) else { continue };
+            if let (Some((qos, message)), Some(granted)) =
+                (message::decode_retained(&stored), self.record.qos(&sid))
+                && self.may_receive(&sid, message.subject())
+            {
+                bytes += message.size();
+                self.outbox.start(Outgoing {
+                    message,
+                    qos: qos.min(granted),
+                    is_duplicate: false,
+                    origin: None,
+                });
+            }
+            if stored.seq < replay.last {
+                self.replays.insert(sid, Replay { next: stored.seq + 1, ..replay });
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends the packets and acknowledgements of the outbox. The caller must flush.
+    pub(super) fn perform(&mut self, actions: Vec<Action>) {
+        let mut tally = Tally::default();
+        for action in actions {
+            match action {
+                Action::Publish(flags, message) => {
+                    let (subject, payload) = (message.subject(), message.body());
+                    if trace::is_on() {
+                        trace::sent(
+                            &self.client,
+                            subject,
+                            flags.id.to_string().as_bytes(),
+                            None,
+                            payload.len(),
+                        );
+                    }
+                    MqttClient::append(&self.client.out, subject, flags, payload);
+                    self.publisher.mark_dirty(&self.client.out);
+                    tally.sent.add(payload.len());
+                }
+                Action::Release(id) => self.send(&encode::ack(Ack::Release, id)),
+                Action::Acknowledge(ack) => {
+                    self.account.store.requests.notify(&mut self.publisher, &ack, b"")
+                }
+                Action::Confirm(source, ack) => self.confirm(source, Owned::new(&[&ack], b"", b"")),
+            }
+        }
+        if tally.sent.messages > 0 {
+            self.client.touch();
+            self.clients.bus().stats.add(&tally, false);
+            let traffic = &self.binding.account.traffic;
+            traffic.sent_messages.fetch_add(tally.sent.messages, Relaxed);
+            traffic.sent_bytes.fetch_add(tally.sent.bytes, Relaxed);
+        }
+    }
+
+    fn confirm(&mut self, source: Source, request: Owned) {
+        if !self.outbox.contains(&source) {
+            return;
+        }
+        let requests = &self.account.store.requests;
+        let pending = requests.send(&mut self.publisher, &request, PLAIN, Some(&self.mailbox.wake));
+        self.confirmations.open.insert(source, (request, pending));
+        self.confirmations.repeat_at.get_or_insert_with(|| clock::now() + self.settings.timeout / 2);
+    }
+}
+
+fn retained_filter(sid: &str) -> String {
+    format!("{}{}", message::RETAINED, subject_of(sid))
+}

@@ -1,0 +1,281 @@
+//! The MQTT streams of one account, and the JetStream API calls on them.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+use api::error::jetstream::ErrorCode;
+use api::jetstream::stream::{PubAck, StoredMessage};
+use jetstream::source::short_hash;
+use serde::Deserialize;
+use serde::de::{DeserializeOwned, IgnoredAny};
+use serde_json::{Value, json};
+
+use super::message::{self, Owned};
+use super::record::Consumer;
+use super::requests::{PLAIN, Requests, StoreError};
+use crate::bus::{Account, Bus};
+
+/// One record per session.
+pub(super) const SESSIONS: &str = "$MQTT_sess";
+/// QoS 1 and 2 messages, until every subscription has acknowledged them.
+pub(super) const MESSAGES: &str = "$MQTT_msgs";
+/// One retained message per topic.
+pub(super) const RETAINED: &str = "$MQTT_rmsgs";
+/// QoS 2 messages that wait for PUBREL.
+pub(super) const UNRELEASED: &str = "$MQTT_qos2in";
+/// nats-server's outgoing PUBREL packets. Myelin only reads it, and keeps that state in the session record.
+pub(super) const RELEASES: &str = "$MQTT_out";
+/// The most replicas that streams get by default.
+const REPLICAS_MAX: usize = 3;
+
+/// The position of a consumer.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Progress {
+    pub(super) delivered: Position,
+    pub(super) ack_floor: Position,
+    pub(super) num_ack_pending: u64,
+}
+
+/// A stream sequence in consumer info.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Position {
+    pub(super) stream_seq: u64,
+}
+
+/// The JetStream of one account.
+#[derive(Debug)]
+pub(super) struct Store {
+    pub(super) requests: Requests,
+    /// The hash of this server's name.
+    pub(super) server: String,
+    bus: Arc<Bus>,
+    api_prefix: String,
+    /// The JetStream domain, or empty.
+    domain: String,
+    /// Whether the streams are known to exist.
+    is_ready: AtomicBool,
+    preparing: tokio::sync::Mutex<()>,
+}
+
+impl Store {
+    pub(super) fn new(bus: &Arc<Bus>, account: &Arc<Account>) -> Self {
+        let options = bus.options();
+        let of_account = options.default_js_domain.get(account.name());
+        let of_listener = super::settings(&options).js_domain.as_ref();
+        let named = of_account.filter(|domain| !domain.is_empty()).or(of_listener);
+        let server = short_hash(&bus.identity.name);
+        Self {
+            requests: Requests::new(bus, account, &server),
+            server,
+            bus: Arc::clone(bus),
+            api_prefix: named.map_or_else(|| "$JS.API.".to_owned(), |domain| format!("$JS.{domain}.API.")),
+            domain: named.or(of_account).or(options.jetstream.domain.as_ref()).cloned().unwrap_or_default(),
+            is_ready: AtomicBool::new(false),
+            preparing: tokio::sync::Mutex::new(()),
+        }
+    }
+
+    pub(super) fn domain(&self) -> &str {
+        &self.domain
+    }
+
+    /// The subject of a session's record.
+    pub(super) fn session_subject(&self, hash: &str) -> String {
+        let separator = if self.domain.is_empty() { "" } else { "." };
+        format!("$MQTT.sess.{}{separator}{hash}", self.domain)
+    }
+
+    /// Creates the streams that are missing. Existing ones keep their configuration.
+    pub(super) async fn prepare(&self) -> Result<(), StoreError> {
+        if self.is_ready.load(Relaxed) {
+            return Ok(());
+        }
+        // Each waiting client would otherwise add its own timeout to those behind it.
+        let turn = tokio::time::timeout(self.requests.timeout(), self.preparing.lock()).await;
+        let _turn =
+            turn.map_err(|_| StoreError::Unavailable(format!("\"{}STREAM.INFO\"", self.api_prefix)))?;
+        if self.is_ready.load(Relaxed) {
+            return Ok(());
+        }
+        let latest = json!({"max_msgs_per_subject": 1});
+        let first = json!({"max_msgs_per_subject": 1, "discard": "new", "discard_new_per_subject": true});
+        tokio::try_join!(
+            self.ensure_stream(SESSIONS, self.session_subject(""), latest.clone()),
+            self.ensure_stream(MESSAGES, message::MESSAGES.to_owned(), json!({"retention": "interest"})),
+            self.ensure_stream(RETAINED, message::RETAINED.to_owned(), latest),
+            self.ensure_stream(UNRELEASED, message::UNRELEASED.to_owned(), first),
+        )?;
+        self.is_ready.store(true, Relaxed);
+        Ok(())
+    }
+
+    /// Makes the next connection look for missing streams.
+    pub(super) fn invalidate(&self) {
+        self.is_ready.store(false, Relaxed);
+    }
+
+    async fn ensure_stream(&self, name: &str, prefix: String, mut config: Value) -> Result<(), StoreError> {
+        let info = self.api(format_args!("STREAM.INFO.{name}"), &Value::Null);
+        if optional::<IgnoredAny>(info.await, &[ErrorCode::STREAM_NOT_FOUND])?.is_some() {
+            return Ok(());
+        }
+        let replicas = self.replicas();
+        config["name"] = name.into();
+        config["subjects"] = json!([format!("{prefix}>")]);
+        config["storage"] = "file".into();
+        config["num_replicas"] = replicas.into();
+        let created = self.api(format_args!("STREAM.CREATE.{name}"), &config);
+        if optional::<IgnoredAny>(created.await, &[ErrorCode::STREAM_NAME_EXIST])?.is_some() {
+            tracing::info!("Created the MQTT stream {name:?} with {replicas} replicas");
+        }
+        Ok(())
+    }
+
+    /// `stream_replicas`, or the cluster's JetStream servers. A configured route that is down counts as one, so
+    /// that an outage does not leave streams with too few replicas.
+    fn replicas(&self) -> usize {
+        let options = self.bus.options();
+        if let Some(replicas) = super::settings(&options).stream_replicas {
+            return replicas as usize;
+        }
+        let serves = |domain: Option<&str>| domain.unwrap_or_default() == self.domain;
+        let is_local = options.jetstream.enabled && serves(options.jetstream.domain.as_deref());
+        let peers = self.bus.links.peers();
+        let peers = peers.iter().filter(|peer| peer.jetstream && serves(peer.domain.as_deref())).count();
+        let (reached, own, configured) = self.bus.links.configured_routes();
+        let missing = if is_local { configured.saturating_sub(reached + own) } else { 0 };
+        (usize::from(is_local) + peers + missing).clamp(1, REPLICAS_MAX)
+    }
+
+    fn request(&self, path: std::fmt::Arguments<'_>, body: &Value) -> Owned {
+        let body = if body.is_null() { String::new() } else { body.to_string() };
+        Owned::new(&[self.api_prefix.as_bytes(), path.to_string().as_bytes()], b"", body.as_bytes())
+    }
+
+    fn api<T: DeserializeOwned>(
+        &self,
+        path: std::fmt::Arguments<'_>,
+        body: &Value,
+    ) -> impl Future<Output = Result<T, StoreError>> + use<'_, T> {
+        let request = self.request(path, body);
+        async move {
+            let outcome = self.requests.call(&request, PLAIN).await;
+            if outcome.as_ref().is_err_and(|error| error.is(&[ErrorCode::STREAM_NOT_FOUND])) {
+                self.invalidate();
+            }
+            outcome
+        }
+    }
+
+    /// The newest message that matches `filter`.
+    pub(super) async fn last(&self, stream: &str, filter: &str) -> Result<Option<StoredMessage>, StoreError> {
+        self.get(stream, json!({"last_by_subj": filter})).await
+    }
+
+    /// The first message from `sequence` on that matches `filter`.
+    pub(super) async fn next(
+        &self,
+        stream: &str,
+        filter: &str,
+        sequence: u64,
+    ) -> Result<Option<StoredMessage>, StoreError> {
+        self.get(stream, json!({"next_by_subj": filter, "seq": sequence})).await
+    }
+
+    /// Like [`Self::next`] on nats-server's stream of PUBREL packets, which need not exist.
+    pub(super) async fn next_release(
+        &self,
+        subject: &str,
+        sequence: u64,
+    ) -> Result<Option<StoredMessage>, StoreError> {
+        Ok(optional(self.next(RELEASES, subject, sequence).await, &[ErrorCode::STREAM_NOT_FOUND])?.flatten())
+    }
+
+    async fn get(&self, stream: &str, query: Value) -> Result<Option<StoredMessage>, StoreError> {
+        #[derive(Deserialize)]
+        struct Found {
+            message: StoredMessage,
+        }
+        let found = self.api(format_args!("STREAM.MSG.GET.{stream}"), &query);
+        Ok(optional::<Found>(found.await, &[ErrorCode::NO_MESSAGE_FOUND])?.map(|found| found.message))
+    }
+
+    /// The request that deletes a message. See [`is_already_deleted`].
+    pub(super) fn deletion(&self, stream: &str, sequence: u64) -> Owned {
+        self.request(format_args!("STREAM.MSG.DELETE.{stream}"), &json!({"seq": sequence, "no_erase": true}))
+    }
+
+    pub(super) async fn delete(&self, stream: &str, sequence: u64) -> Result<(), StoreError> {
+        match self.requests.call::<IgnoredAny>(&self.deletion(stream, sequence), PLAIN).await {
+            Err(error) if !is_already_deleted(&error) => Err(error),
+            _ => Ok(()),
+        }
+    }
+
+    /// Deletes a client's QoS 2 messages that wait for PUBREL.
+    pub(super) async fn purge_unreleased(&self, client_id: &str) -> Result<(), StoreError> {
+        let filter = format!("{}{client_id}.*", message::UNRELEASED);
+        // Reading first spares most sessions a synced write.
+        if self.last(UNRELEASED, &filter).await?.is_some() {
+            let purge = self.api(format_args!("STREAM.PURGE.{UNRELEASED}"), &json!({"filter": filter}));
+            let IgnoredAny = purge.await?;
+        }
+        Ok(())
+    }
+
+    /// Replaces the record at `previous`, which is zero for none. Returns the new sequence, or `None` if the
+    /// record has changed. A claim is announced to the other servers through its reply subject.
+    pub(super) async fn save_session(
+        &self,
+        hash: &str,
+        record: &[u8],
+        previous: u64,
+        is_claim: bool,
+    ) -> Result<Option<u64>, StoreError> {
+        let previous = previous.to_string();
+        let headers = message::header_block(&[("Nats-Expected-Last-Subject-Sequence", previous.as_bytes())]);
+        let request = Owned::new(&[self.session_subject(hash).as_bytes()], &headers, record);
+        let kind = if is_claim { format!("SP.{hash}") } else { PLAIN.to_owned() };
+        let ack = self.requests.call(&request, &kind).await;
+        Ok(optional::<PubAck>(ack, &[ErrorCode::STREAM_WRONG_LAST_SEQUENCE])?.map(|ack| ack.seq))
+    }
+
+    pub(super) async fn create_consumer(&self, consumer: &Consumer) -> Result<(), StoreError> {
+        let (name, body) = (&consumer.durable_name, json!({"stream_name": MESSAGES, "config": consumer}));
+        let created = self.api(format_args!("CONSUMER.DURABLE.CREATE.{MESSAGES}.{name}"), &body);
+        created.await.map(|IgnoredAny| ())
+    }
+
+    /// `None` if the consumer does not exist.
+    pub(super) async fn progress(&self, name: &str) -> Result<Option<Progress>, StoreError> {
+        let info = self.api(format_args!("CONSUMER.INFO.{MESSAGES}.{name}"), &Value::Null);
+        optional(info.await, &[ErrorCode::CONSUMER_NOT_FOUND])
+    }
+
+    pub(super) async fn delete_consumer(&self, stream: &str, name: &str) -> Result<(), StoreError> {
+        let deleted = self.api(format_args!("CONSUMER.DELETE.{stream}.{name}"), &Value::Null);
+        let absent = [ErrorCode::CONSUMER_NOT_FOUND, ErrorCode::STREAM_NOT_FOUND];
+        optional::<IgnoredAny>(deleted.await, &absent).map(|_| ())
+    }
+}
+
+/// The acknowledgement subject of a pending message whose delivery is not at hand.
+pub(super) fn ack_subject(consumer: &str, sequence: u64) -> String {
+    format!("$JS.ACK.{MESSAGES}.{consumer}.1.{sequence}.1.1.0")
+}
+
+/// Whether a deletion failed because the message is gone.
+pub(super) fn is_already_deleted(error: &StoreError) -> bool {
+    error.is(&[ErrorCode::SEQUENCE_NOT_FOUND])
+        || (error.is(&[ErrorCode::STREAM_MSG_DELETE_FAILED]) && error.says("no message found"))
+}
+
+/// Turns the errors in `absent` into `None`.
+fn optional<T>(outcome: Result<T, StoreError>, absent: &[ErrorCode]) -> Result<Option<T>, StoreError> {
+    match outcome {
+        Err(error) if error.is(absent) => Ok(None),
+        outcome => outcome.map(Some),
+    }
+}

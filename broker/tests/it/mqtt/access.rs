@@ -1,0 +1,235 @@
+//! Logins, permissions, limits, transports and monitoring.
+
+use std::time::{Duration, Instant};
+
+use serde_json::{Value, json};
+use testkit::certs::{self, Authority, Names};
+use testkit::jwt::{Key, Operator, now};
+use testkit::websocket::{BINARY, WebSocket, frame, request};
+use testkit::{Builder, Client, Server, Target};
+
+use super::client::{Connect, Mqtt, QOS_1, QOS_2, RETAIN, publish};
+use super::{config, server};
+use crate::target;
+
+const WEBSOCKET: &str = "websocket { listen: \"127.0.0.1:-1\", no_tls: true }\n";
+
+#[tokio::test]
+async fn the_block_may_replace_the_credentials_of_the_server() {
+    let top = "authorization { user: nats, password: secret }";
+    for (own, user) in [("", "nats"), ("user: own, password: pw", "own"), ("token: pw", "any")] {
+        let server = server(&format!("authorization {{ {own} }}"), top).await;
+        let password = if own.is_empty() { "secret" } else { "pw" };
+        assert_eq!(Connect::user(user, password).code(&server).await, Some(0));
+        assert_eq!(Connect::user(user, "wrong").code(&server).await, Some(5));
+        assert_eq!(Connect::clean("").code(&server).await, Some(5));
+        assert_eq!(Connect::user("nats", "secret").code(&server).await == Some(0), own.is_empty());
+    }
+}
+
+/// The bytes that answer CONNECT over WebSocket, and the connection.
+async fn over_websocket(server: &Server, connect: Connect<'_>) -> (Vec<u8>, WebSocket) {
+    let upgrade = request("Sec-WebSocket-Protocol: mqtt\r\n").replacen('/', "/mqtt", 1);
+    let mut socket = WebSocket::attempt(server.websocket_addr(), &upgrade).await;
+    assert_eq!((socket.status(), socket.header("Sec-WebSocket-Protocol")), (Some(101), Some("mqtt")));
+    for part in connect.encode().chunks(5) {
+        socket.send(&frame(BINARY, part)).await;
+    }
+    (socket.next().await.unwrap().payload, socket)
+}
+
+#[tokio::test]
+async fn connection_types_and_accounts_decide_who_connects() {
+    let accounts = "accounts {
+        A { jetstream: true, users: [
+            {user: tcp, password: p, allowed_connection_types: [MQTT]}
+            {user: web, password: p, allowed_connection_types: [MQTT_WS]}
+            {user: nats, password: p, allowed_connection_types: [STANDARD, WEBSOCKET]} ] }
+        PLAIN { users: [{user: plain, password: p}] } }";
+    let server = server("no_auth_user: tcp", &format!("{WEBSOCKET}{accounts}")).await;
+    for (user, tcp, web) in [("tcp", 0, 5), ("web", 5, 0), ("nats", 5, 5)] {
+        assert_eq!(Connect::user(user, "p").code(&server).await, Some(tcp), "{user}");
+        assert_eq!(over_websocket(&server, Connect::user(user, "p")).await.0, [0x20, 2, 0, web], "{user}");
+    }
+    let mut anonymous = Connect::clean("").to(&server).await;
+    anonymous.subscribe("a", 0).await;
+    let (_, mut socket) = over_websocket(&server, Connect::user("web", "p")).await;
+    socket.send(&frame(BINARY, &publish(0, 0, "a", "framed"))).await;
+    anonymous.expect(0, "a", "framed").await;
+    assert_eq!(Connect::user("plain", "p").code(&server).await, target().is_myelin().then_some(3));
+    server.await_log("JetStream not enabled for account").await;
+}
+
+#[tokio::test]
+async fn a_certificate_names_the_user_and_a_reload_replaces_the_servers() {
+    let (authority, next) = (Authority::new("ca"), Authority::new("next"));
+    let tls =
+        "tls { cert_file: \"%DIR%/m-cert.pem\", key_file: \"%DIR%/m-key.pem\", ca_file: \"%DIR%/ca.pem\"
+        verify_and_map: true, timeout: 10 }";
+    let builder =
+        Builder::new(&target()).file("ca.pem", authority.pem()).identity("m", &authority.server("m"));
+    let server =
+        builder.config(config(tls, "authorization { users: [{user: \"ann@example.net\"}] }")).start().await;
+    let code = async |trusted: &Authority, email: &str| {
+        let identity = authority.issue(&Names { common: "x", email: &[email], ..Names::default() });
+        let stream = certs::connect(server.mqtt_addr(), trusted, Some(&identity)).await.ok()?;
+        Mqtt::over(stream).connect(Connect::clean("")).await
+    };
+    assert_eq!(code(&authority, "ann@example.net").await, Some(0));
+    assert_eq!(code(&authority, "bob@example.net").await, Some(5));
+    next.server("m").write(server.dir(), "m");
+    server.reload_as_is().await.unwrap();
+    assert_eq!(code(&authority, "ann@example.net").await, None);
+    assert_eq!(code(&next, "ann@example.net").await, Some(0));
+}
+
+#[tokio::test]
+async fn a_bearer_jwt_is_the_password_and_stays_secret() {
+    let (operator, account) = (Operator::default(), Key::account());
+    let limits =
+        json!({"nats": {"limits": {"mem_storage": -1, "disk_storage": -1, "streams": -1, "consumer": -1}}});
+    let trust = operator.memory_config(&[&operator.account(&account, limits)]);
+    let server = server("", &format!("{trust}trace: true")).await;
+    let user = account.issue_user(json!({"nats": {"bearer_token": true}}));
+    let _client = Connect::user("any", &user.jwt).to(&server).await;
+    assert_eq!(Connect::user("any", &account.issue_user(json!({})).jwt).code(&server).await, Some(5));
+    let signature = user.jwt.rsplit('.').next().unwrap();
+    assert!(!server.get("/connz?auth=1&state=all").await.json().to_string().contains(signature));
+    assert!(!server.log().contains(signature));
+
+    let expiring = account.issue_user(json!({"exp": now() + 3, "nats": {"bearer_token": true}}));
+    let mut client = Mqtt::dial(server.mqtt_addr()).await;
+    // A loaded machine may reach the expiry first.
+    assert!(matches!(client.connect(Connect::user("any", &expiring.jwt)).await, Some(0 | 5)));
+    client.expect_closed().await;
+}
+
+fn users(limited: &str) -> String {
+    format!(
+        "authorization {{ users: [{{user: all, password: p}}, {{user: limited, password: p, {limited} }}] }}"
+    )
+}
+
+#[tokio::test]
+async fn permissions_cover_every_qos_and_retained_messages() {
+    let rules = "permissions { publish: \"out.>\", subscribe: { allow: \"in.>\", deny: in.secret } }";
+    let server = server("", &users(rules)).await;
+    let mut all = Connect::user("all", "p").to(&server).await;
+    let will = Some((0, "denied", "will"));
+    let mut limited =
+        Connect { id: "l", is_persistent: true, will, ..Connect::user("limited", "p") }.to(&server).await;
+    all.publish(RETAIN, "in/secret", "x").await;
+    assert_eq!(limited.subscribe_all(&[("in/+", 1), ("#", 0), ("in/secret", 1)]).await, [1, 0x80, 0x80]);
+    for flags in [0, QOS_1] {
+        all.publish(flags, "in/secret", "x").await;
+        all.publish(flags, "in/open", "x").await;
+        limited.consume(flags, "in/open", "x").await;
+    }
+    assert_eq!(all.subscribe_all(&[("denied", 1), ("out/a", 1)]).await, [1, 1]);
+    for flags in [0, QOS_1, QOS_2, RETAIN] {
+        limited.publish(flags, "denied", "x").await;
+    }
+    limited.publish(QOS_1, "out/a", "x").await;
+    all.consume(QOS_1, "out/a", "x").await;
+    drop(limited);
+    server.await_json("/connz", "the client is gone", |connz| connz["num_connections"] == 1).await;
+    all.subscribe("denied", 1).await;
+    all.expect_silence().await;
+}
+
+#[tokio::test]
+async fn internal_subjects_and_line_breaks_are_out_of_reach() {
+    let server = server("", "").await;
+    let mut client = Connect::clean("c").to(&server).await;
+    let filters = [("$MQTT/#", 0), ("$MQTT/msgs/a", 1), ("a\r\nPUB b 0", 0), ("+/msgs/#", 0), ("a", 1)];
+    assert_eq!(client.subscribe_all(&filters).await, [0x80, 0x80, 0x80, 0, 1]);
+    let mut publisher = Connect::clean("p").to(&server).await;
+    if target().is_myelin() {
+        publisher.publish(QOS_1, "$MQTT/msgs/a", "forged").await;
+        assert_eq!(client.subscribe_all(&[("*", 0), ("a/>", 0)]).await, [0x80, 0x80]);
+    }
+    publisher.publish(QOS_1, "a", "x").await;
+    client.consume(QOS_1, "a", "x").await;
+    client.expect_silence().await;
+}
+
+#[tokio::test]
+async fn a_reload_narrows_permissions_and_removes_users() {
+    let mut server = server("", &users("")).await;
+    let mut all = Connect::user("all", "p").to(&server).await;
+    let mut limited = Connect::user("limited", "p").to(&server).await;
+    assert_eq!(limited.subscribe_all(&[("a", 0), ("b/+", 1)]).await, [0, 1]);
+    server.reload(&config("", &users("permissions { subscribe { deny: [a, b.x] } }"))).await.unwrap();
+    for topic in ["a", "b/x", "b/y"] {
+        all.publish(QOS_1, topic, "").await;
+    }
+    limited.consume(QOS_1, "b/y", "").await;
+    server.reload(&config("", "authorization { users: [{user: all, password: p}] }")).await.unwrap();
+    while let Some((first, _)) = limited.next().await {
+        assert!(!target().is_myelin(), "{first:#x}");
+    }
+    all.expect_silence().await;
+}
+
+#[tokio::test]
+async fn connection_and_subscription_limits_apply() {
+    let accounts =
+        "accounts { A { jetstream: true, limits { max_connections: 1 }, users: [{user: a, password: p}] }
+        B { jetstream: true, users: [{user: b, password: p}] } }";
+    let server = server("", &format!("max_connections: 3, max_subscriptions: 2\n{accounts}")).await;
+    let mut first = Connect::user("a", "p").to(&server).await;
+    assert_eq!(first.subscribe_all(&[("a", 0), ("b", 0), ("c", 0)]).await, [0, 0, 0x80]);
+    assert_ne!(Connect::user("a", "p").code(&server).await, Some(0));
+    server.await_json("/connz", "the refused client is gone", |connz| connz["num_connections"] == 1).await;
+    let _others = (Connect::user("b", "p").to(&server).await, Connect::user("b", "p").to(&server).await);
+    assert_eq!(Connect::user("b", "p").code(&server).await, None);
+}
+
+#[tokio::test]
+async fn a_rate_limit_delays_messages_without_losing_any() {
+    let config = config("", &users("rate_limit { messages: 100 }"));
+    let server = Server::start(&Target::myelin(env!("CARGO_BIN_EXE_myelin")), &config).await;
+    let mut client = Connect::user("limited", "p").to(&server).await;
+    client.subscribe("a", 0).await;
+    let start = Instant::now();
+    client.send((0..200).flat_map(|number| publish(0, 0, "a", number.to_string())).collect::<Vec<_>>()).await;
+    for number in 0..200 {
+        client.expect(0, "a", &number.to_string()).await;
+    }
+    assert!(start.elapsed() >= Duration::from_millis(900));
+}
+
+#[tokio::test]
+async fn monitoring_and_events_name_the_client() {
+    let accounts = "accounts { A { jetstream: true, users: [{user: a, password: p}] }
+        $SYS { users: [{user: sys, password: p}] } }";
+    let server = server("ack_wait: 9s", accounts).await;
+    let mut system = Client::user(&server, "sys", "p").await;
+    system.subscribe("$SYS.ACCOUNT.A.DISCONNECT", "1").await;
+    let mut client = Connect { id: "sensor", ..Connect::user("a", "p") }.to(&server).await;
+    client.subscribe("a/+", 0).await;
+    client.publish(0, "b", "x").await;
+    let is_counted = |connz: &Value| connz["connections"][0]["in_msgs"] == 1;
+    let connz = server.await_json("/connz?mqtt_client=sensor&subs=1", "the message counts", is_counted).await;
+    let shown = &connz["connections"][0];
+    assert_eq!((&connz["num_connections"], &shown["type"]), (&json!(1), &json!("mqtt")));
+    assert_eq!((&shown["mqtt_client"], &shown["subscriptions_list"]), (&json!("sensor"), &json!(["a.*"])));
+    let varz = server.get_json("/varz").await;
+    assert_eq!(varz["mqtt"]["port"], server.mqtt_addr().port());
+    assert_eq!(varz["mqtt"]["ack_wait"], 9_000_000_000u64);
+
+    let (id, body) = (varz["server_id"].as_str().unwrap(), json!({"cid": shown["cid"]}).to_string());
+    if target().is_myelin() {
+        system.subscribe("reply", "2").await;
+        system.request(&format!("$SYS.REQ.SERVER.{id}.LDM"), "reply", &body).await;
+        system.message().await;
+        client.expect_silence().await;
+    }
+    system.request(&format!("$SYS.REQ.SERVER.{id}.KICK"), "unheard", &body).await;
+    client.expect_closed().await;
+    let event: Value = serde_json::from_str(&system.message().await.payload).unwrap();
+    assert_eq!(
+        (&event["client"]["client_type"], &event["client"]["client_id"]),
+        (&json!("mqtt"), &json!("sensor"))
+    );
+}

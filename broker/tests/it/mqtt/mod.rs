@@ -1,0 +1,44 @@
+//! MQTT 3.1.1.
+
+mod access;
+mod client;
+mod cluster;
+mod connect;
+mod messages;
+mod programs;
+mod qos;
+mod retained;
+mod sessions;
+
+use serde_json::Value;
+use testkit::{Builder, Server, Wire, eventually_ok};
+
+use crate::target;
+
+/// An `mqtt` block. The long timeout is for loaded machines.
+fn block(options: &str) -> String {
+    format!("mqtt {{ listen: \"127.0.0.1:%MQTT_PORT%\", js_api_timeout: 20s\n{options} }}\n")
+}
+
+fn config(options: &str, top: &str) -> String {
+    format!("server_name: m\njetstream {{ store_dir: \"%DIR%/js\" }}\n{}{top}", block(options))
+}
+
+async fn server(options: &str, top: &str) -> Server {
+    Builder::new(&target()).config(config(options, top)).monitoring().start().await
+}
+
+/// Sends `$JS.API.<path>` in the global account.
+async fn api(server: &Server, path: &str, body: &str) -> Value {
+    let mut wire = Wire::login(server.client_addr(), None).await.unwrap();
+    wire.ask(&format!("$JS.API.{path}"), "api", "", body).await.unwrap()
+}
+
+/// Waits until a field in the state of a stream has this value.
+async fn await_state(server: &Server, stream: &str, field: &str, value: u64) {
+    eventually_ok(&format!("{stream} has {field} {value}"), async || {
+        let info = api(server, &format!("STREAM.INFO.{stream}"), "").await;
+        if info["state"][field] == value { Ok(()) } else { Err(info) }
+    })
+    .await;
+}
