@@ -116,6 +116,8 @@ pub struct Client {
     pub subscriptions: Mutex<Subscriptions<Sink>>,
     /// Details from CONNECT and TLS.
     pub identity: Mutex<Identity>,
+    /// Set if the client speaks MQTT.
+    pub mqtt: Option<Box<super::MqttClient>>,
     binding: Mutex<Option<Arc<Binding>>>,
     /// Incremented with each new binding, so that the read task can detect changes without a lock.
     binding_epoch: AtomicU32,
@@ -142,6 +144,7 @@ impl Client {
             stalls: AtomicU64::new(0),
             subscriptions: Mutex::default(),
             identity: Mutex::default(),
+            mqtt: None,
             binding: Mutex::default(),
             binding_epoch: AtomicU32::new(0),
             headers: AtomicBool::new(false),
@@ -260,8 +263,16 @@ impl Client {
         self.pings_out.fetch_add(sent, Relaxed) + sent
     }
 
-    /// Sends an `-ERR` and closes once it is written.
+    /// The client identifier of an MQTT client that has sent CONNECT.
+    pub fn mqtt_id(&self) -> Option<&str> {
+        self.mqtt.as_ref()?.id.get().map(|id| &**id)
+    }
+
+    /// Sends an `-ERR`, or its MQTT equivalent, and closes once it is written.
     pub fn refuse(&self, text: &str, reason: CloseReason) {
-        self.out.finish(&protocol::client::encode::err(text), reason);
+        match &self.mqtt {
+            None => self.out.finish(&protocol::client::encode::err(text), reason),
+            Some(mqtt) => self.out.finish(mqtt.refusal(reason).as_ref().map_or(&[], |packet| packet), reason),
+        }
     }
 }

@@ -150,9 +150,15 @@ impl Dispatch<'_> {
         if trace::is_on() {
             trace::sent(client, subject, sid, reply, payload.len());
         }
-        let appended = client.out.append_message(payload, |buffer| {
-            encode::msg_header(buffer, subject, sid, reply, header_len, payload.len());
-        });
+        let appended = match &client.mqtt {
+            None => client.out.append_message(payload, |buffer| {
+                encode::msg_header(buffer, subject, sid, reply, header_len, payload.len());
+            }),
+            Some(mqtt) => match mqtt.deliver(&client.out, sid, &self.message) {
+                Some(appended) => appended,
+                None => return false,
+            },
+        };
         if appended == Appended::Stall {
             // Writing now returns memory before a wide fan-out can use up the budget.
             client.out.flush();
