@@ -35,4 +35,4 @@ pub use ocsp::OcspCacheVarz;
 pub use page::{LIMIT_DEFAULT, OptionsError, Page};
 pub use raftz::{Raftz, RaftzGroup, RaftzOptions, RaftzPeer};
 pub use subsz::{SublistStats, Subsz, SubszOptions};
-pub use varz::{ClusterVarz, DiskIoWaitStats, Empty, KindCounts, Varz, WebSocketVarz};
+pub use varz::{ClusterVarz, DiskIoWaitStats, Empty, KindCounts, MqttVarz, Varz, WebSocketVarz};

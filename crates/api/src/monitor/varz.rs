@@ -58,8 +58,8 @@ pub struct Varz {
     pub gateway: super::GatewayVarz,
     /// Always written, and empty: leafnodes are not served.
     pub leaf: Empty,
-    /// Always written, and empty: MQTT is not served.
-    pub mqtt: Empty,
+    /// The MQTT listener. Empty if there is none.
+    pub mqtt: MqttVarz,
     /// The WebSocket listener. Empty if there is none.
     pub websocket: WebSocketVarz,
     /// Always written, and empty without JetStream.
@@ -181,6 +181,37 @@ pub struct WebSocketVarz {
     pub allowed_origins: Vec<String>,
     #[serde(skip_serializing_if = "is_zero")]
     pub compression: bool,
+    #[serde(skip_serializing_if = "is_zero")]
+    pub tls_ocsp_peer_verify: bool,
+    #[serde(skip_serializing_if = "is_zero")]
+    pub tls_cert_not_after: Time,
+}
+
+/// The MQTT listener.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+#[expect(missing_docs, reason = "the fields are named after the options")]
+pub struct MqttVarz {
+    #[serde(skip_serializing_if = "is_zero")]
+    pub host: String,
+    #[serde(skip_serializing_if = "is_zero")]
+    pub port: i32,
+    #[serde(skip_serializing_if = "is_zero")]
+    pub no_auth_user: String,
+    #[serde(skip_serializing_if = "is_zero")]
+    pub auth_timeout: f64,
+    #[serde(skip_serializing_if = "is_zero")]
+    pub tls_map: bool,
+    #[serde(skip_serializing_if = "is_zero")]
+    pub tls_timeout: f64,
+    #[serde(skip_serializing_if = "is_zero")]
+    pub tls_pinned_certs: Vec<String>,
+    #[serde(skip_serializing_if = "is_zero")]
+    pub js_domain: String,
+    #[serde(with = "nanos", skip_serializing_if = "is_zero")]
+    pub ack_wait: Duration,
+    #[serde(skip_serializing_if = "is_zero")]
+    pub max_ack_pending: i32,
     #[serde(skip_serializing_if = "is_zero")]
     pub tls_ocsp_peer_verify: bool,
     #[serde(skip_serializing_if = "is_zero")]
