@@ -33,6 +33,11 @@ impl Congestion {
         !matches!(self.sink, Sink::Link(_))
     }
 
+    /// Whether the receiver is a route. A gateway may pass that pause on, since routes never wait for gateways.
+    pub fn is_route(&self) -> bool {
+        matches!(&self.sink, Sink::Link(link) if matches!(link.kind, super::Kind::Route))
+    }
+
     /// Whether the receiver is still congested.
     pub fn persists(&self) -> bool {
         is_congested(&self.sink, &self.account, &self.subject)
