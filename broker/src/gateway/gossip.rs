@@ -3,7 +3,8 @@
 //! | Event | Gossip |
 //! |---|---|
 //! | An inbound connection opens | It is told all other known clusters. |
-//! | An outbound connection opens, or lists new addresses | The route peers are told that cluster. |
+//! | An outbound connection opens | The route peers and the inbound connections are told that cluster. |
+//! | An outbound connection lists new addresses | The route peers are told them. |
 //! | A route peer joins | It is told all connected clusters. |
 //! | This cluster's addresses change | All inbound connections get a new INFO. |
 
@@ -52,6 +53,16 @@ pub(super) async fn run(running: Arc<Running>) {
 pub(super) fn tell_routes(bus: &Bus, cluster: &str) {
     let line = for_route(bus, cluster);
     bus.links.one_per_peer("").iter().for_each(|route| send(route, &line));
+}
+
+/// Tells the inbound connections of other clusters about a cluster. Otherwise two clusters that join through
+/// different servers at the same moment would never meet.
+pub(super) fn tell_inbounds(bus: &Bus, cluster: &str) {
+    let addresses = bus.gateways.directory().addresses(cluster);
+    let line = info::gossip(&bus.identity.id, cluster, addresses);
+    for inbound in bus.gateways.inbounds().iter().filter(|inbound| inbound.cluster != cluster) {
+        send(&inbound.link, &line);
+    }
 }
 
 /// Tells a new inbound connection about all clusters but its own.

@@ -342,6 +342,7 @@ impl Driver for Outbound {
             let (label, id) = (context.label, peer.server_id.escape_debug());
             tracing::info!("{label} - Outbound gateway connection to {cluster:?} ({id}) registered");
             context.bus.gateways.notify();
+            gossip::tell_inbounds(&context.bus, cluster);
             gossip::tell_routes(&context.bus, cluster);
         }
     }

@@ -191,7 +191,7 @@ impl<D: Driver> Session<D> {
         if let Some(new) = publisher.take_congestion()
             && link.has_flow_control()
             && self.paused.len() < PAUSED_MAX
-            && new.is_local()
+            && (new.is_local() || (new.is_route() && link.gateway().is_some()))
             && !self.paused.iter().any(|known| known.account == new.account && known.subject == new.subject)
         {
             encode::flow(&mut lines, new.account.as_bytes(), &new.subject, true);
