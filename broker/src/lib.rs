@@ -12,6 +12,7 @@ pub mod gateway;
 pub mod http;
 pub mod jetstream;
 pub mod migrate;
+pub mod mqtt;
 pub mod peer;
 pub mod report;
 pub mod route;

@@ -57,6 +57,8 @@ pub struct Snapshot {
     /// Key of the trusted proxy that it came through.
     pub(crate) proxy: Option<Arc<str>>,
     pub(crate) is_websocket: bool,
+    /// The identifier of an MQTT client; empty before CONNECT.
+    pub(crate) mqtt_id: Option<Box<str>>,
     /// Subscriptions at close. Kept only for slow consumers.
     pub(crate) lost: Box<[SubDetail]>,
 }
@@ -89,6 +91,7 @@ impl Default for Snapshot {
             profile: None,
             proxy: None,
             is_websocket: false,
+            mqtt_id: None,
             lost: Box::default(),
         }
     }
@@ -124,6 +127,7 @@ impl Snapshot {
             profile: binding.as_ref().and_then(|binding| Some(Arc::clone(&binding.jwt.as_ref()?.profile))),
             proxy: binding.as_ref().and_then(|binding| binding.proxy.clone()),
             is_websocket: identity.websocket.is_some(),
+            mqtt_id: client.mqtt.as_ref().map(|_| client.mqtt_id().unwrap_or_default().into()),
             account: binding.map(|binding| binding.account.name().to_owned()).unwrap_or_default(),
             name: identity.name.clone().unwrap_or_default(),
             lang: identity.lang.clone().unwrap_or_default(),
@@ -178,6 +182,7 @@ impl Snapshot {
             jwt: profile.map(|profile| profile.jwt.clone()).unwrap_or_default(),
             issuer_key: profile.map(|profile| profile.issuer_key.clone()).unwrap_or_default(),
             tags: profile.map(|profile| profile.tags.clone()).unwrap_or_default(),
+            mqtt_client: self.mqtt_id.as_deref().unwrap_or_default().to_owned(),
             proxy: self.proxy.as_deref().map(|key| Proxy { key: key.to_owned() }),
             ..ConnInfo::default()
         }
@@ -185,7 +190,11 @@ impl Snapshot {
 
     /// The protocol of a client. Empty for a leafnode.
     fn client_type(&self) -> &'static str {
-        if self.kind == KIND { client_type(self.is_websocket) } else { "" }
+        match &self.mqtt_id {
+            Some(_) => "mqtt",
+            None if self.kind == KIND => client_type(self.is_websocket),
+            None => "",
+        }
     }
 
     /// The name in the account's JWT, or else the account.
@@ -271,6 +280,7 @@ pub(crate) fn client_info(snapshot: &Snapshot) -> ClientInfo {
         tags: profile.map(|profile| profile.tags.clone()).unwrap_or_default(),
         kind: snapshot.kind.to_owned(),
         client_type: snapshot.client_type().to_owned(),
+        client_id: snapshot.mqtt_id.as_deref().unwrap_or_default().to_owned(),
         ..ClientInfo::default()
     }
 }

@@ -91,7 +91,7 @@ fn deadline(session: &Session, must_shrink: bool) -> Instant {
 }
 
 /// Slows down a publisher after a read of `bytes`.
-async fn pause(congestion: Option<Box<Congestion>>, bytes: usize) {
+pub(crate) async fn pause(congestion: Option<Box<Congestion>>, bytes: usize) {
     for _ in 0..(bytes / STALL_BYTES).clamp(1, STALLS_MAX) {
         sleep(STALL).await;
         if !congestion.as_deref().is_some_and(Congestion::persists) {

@@ -1,4 +1,4 @@
-//! Accepts clients: the handshakes of both listeners, and the connection limit.
+//! Accepts clients: the handshakes of the standard, WebSocket and MQTT listeners, and the connection limit.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use tokio::net::{TcpListener, TcpStream};
 use super::{connection, websocket};
 use crate::base::clock;
 use crate::base::descriptors::Listener;
-use crate::bus::{Client, Nonce, NotAdmitted};
+use crate::bus::{Client, Nonce, NotAdmitted, Upgraded};
 use crate::client::ClientService;
 use crate::transport::chunks::Lease;
 use crate::transport::input::Input;
@@ -28,12 +28,14 @@ use crate::transport::{address, tls};
 pub(super) enum Port {
     Standard,
     WebSocket,
+    Mqtt,
 }
 
 /// Accepts clients until the task is aborted.
 pub(super) async fn accept(service: Arc<ClientService>, listener: TcpListener, port: Port) {
+    let kind = if port == Port::Mqtt { Listener::Mqtt } else { Listener::Client };
     loop {
-        let (stream, peer) = address::accept(&listener, Listener::Client).await;
+        let (stream, peer) = address::accept(&listener, kind).await;
         tokio::spawn(run(Arc::clone(&service), stream, peer, port));
     }
 }
@@ -53,7 +55,10 @@ fn outbound_limits(options: &Options) -> Limits {
 async fn run(service: Arc<ClientService>, stream: TcpStream, peer: SocketAddr, port: Port) {
     // Boxed, so that an idle connection's task does not keep room for the state of a handshake.
     if let Some((client, input)) = Box::pin(greet(&service, stream, peer, port)).await {
-        connection::serve(service, client, input).await;
+        match port {
+            Port::Mqtt => service.hand_to_mqtt(client, input),
+            Port::Standard | Port::WebSocket => connection::serve(service, client, input).await,
+        }
     }
 }
 
@@ -70,11 +75,17 @@ async fn greet(
     tracing::debug!("{peer} - cid:{id} - Client connection created");
     let mut handshake =
         Handshake { service, options: service.bus.options(), id, peer, nonce: Nonce::random() };
+    let report = |handshake: &Handshake<'_>, failure: Failure| {
+        handshake.log(&failure, failure.is_noise());
+        service.bus.closed.add_unserved((id, handshake.peer, accepted), failure.close_reason());
+    };
     let (client, input) = match port {
-        Port::Standard => handshake.standard(Socket::new(stream)).await.map_err(|failure| {
-            handshake.log(&failure, failure.is_noise());
-            service.bus.closed.add_unserved((id, handshake.peer, accepted), failure.close_reason());
-        }),
+        Port::Standard => {
+            handshake.standard(Socket::new(stream)).await.map_err(|failure| report(&handshake, failure))
+        }
+        Port::Mqtt => {
+            handshake.mqtt(Socket::new(stream)).await.map_err(|failure| report(&handshake, failure))
+        }
         Port::WebSocket => handshake
             .websocket(Socket::new(stream))
             .await
@@ -82,11 +93,27 @@ async fn greet(
             .map_err(|error| handshake.log(&error, error.is_noise())),
     }
     .ok()?;
+    admit(service, client).map(|client| (client, input))
+}
+
+/// Serves an MQTT client of the WebSocket listener.
+pub(super) fn accept_mqtt(service: &Arc<ClientService>, upgraded: Upgraded) {
+    let (options, nonce) = (service.bus.options(), Nonce::random());
+    let handshake = Handshake { service, options, id: upgraded.id, peer: upgraded.peer, nonce };
+    let (mut client, input) = handshake.framed(upgraded);
+    client.mqtt = Some(Box::default());
+    if let Some(client) = admit(service, client) {
+        service.hand_to_mqtt(client, input);
+    }
+}
+
+/// Registers a client, or closes it if the server is full or shutting down.
+fn admit(service: &ClientService, client: Client) -> Option<Arc<Client>> {
     let max = service.bus.options().limits.max_connections as usize;
     match service.bus.clients.admit(Arc::new(client), max, &service.bus.lifecycle) {
         Ok(client) => {
             service.bus.stats.total_connections.fetch_add(1, Relaxed);
-            return Some((client, input));
+            return Some(client);
         }
         // Accepted just before the listener was closed.
         Err(NotAdmitted::Leaving(client)) => client.out.abort(CloseReason::ServerShutdown),
@@ -99,7 +126,7 @@ async fn greet(
     None
 }
 
-/// A handshake on the standard port failed.
+/// A handshake on the standard or the MQTT port failed.
 #[derive(Debug, thiserror::Error)]
 enum Failure {
     #[error("TLS handshake error: {0}")]
@@ -204,13 +231,42 @@ impl Handshake<'_> {
         let upgraded =
             websocket::handshake(socket, origin, endpoints, options, tls.websocket.as_ref()).await?;
         let Some(upgraded) = upgraded else { return Ok(None) };
+        let (client, input) = self.framed(upgraded);
+        send_info(self.service, &client);
+        Ok(Some((client, input)))
+    }
+
+    fn framed(&self, upgraded: Upgraded) -> (Client, Input) {
         let mut client = self.client(self.outbound(upgraded.write).framed(upgraded.framing));
         let identity = client.identity.get_mut();
         (identity.tls, identity.websocket) = (upgraded.tls, Some(Box::new(upgraded.details)));
-        send_info(self.service, &client);
         let inflated_max = inflated_max(self.options.limits.max_payload as usize);
         let input = Input::websocket(upgraded.read, upgraded.framing, inflated_max, Arc::clone(&client.out));
-        Ok(Some((client, input)))
+        (client, input)
+    }
+
+    /// Handles TLS on the MQTT port, where the client speaks first.
+    async fn mqtt(&self, mut socket: Socket) -> Result<(Client, Input), Failure> {
+        let tls = self.service.tls();
+        let mut acceptor = tls.mqtt.as_ref();
+        if let Some(optional) = acceptor.filter(|_| self.options.listen.allow_non_tls)
+            && sniff(&mut socket, optional.timeout()).await != Some(tls::HANDSHAKE_RECORD)
+        {
+            acceptor = None;
+        }
+        let (mut client, input) = match acceptor {
+            None => self.plain(socket),
+            Some(acceptor) if !acceptor.admit() => return Err(tls::TlsError::Throttled.into()),
+            Some(acceptor) => {
+                let (stream, session) = acceptor.accept(socket).await?;
+                let (read, write) = split_tls(stream.into());
+                let mut client = self.client(self.outbound(write));
+                client.identity.get_mut().tls = Some(session);
+                (client, Input::new(read))
+            }
+        };
+        client.mqtt = Some(Box::default());
+        Ok((client, input))
     }
 
     async fn read_proxy_header(&mut self, socket: &mut Socket) -> Result<(), ProxyError> {

@@ -11,10 +11,11 @@ use crate::bus::{Client, Presented};
 
 /// The type that `allowed_connection_types` must contain for this client.
 pub(super) fn connection_type(client: &Client) -> ConnectionType {
-    if client.identity.lock().websocket.is_some() {
-        ConnectionType::Websocket
-    } else {
-        ConnectionType::Standard
+    match (client.mqtt.is_some(), client.identity.lock().websocket.is_some()) {
+        (false, false) => ConnectionType::Standard,
+        (false, true) => ConnectionType::Websocket,
+        (true, false) => ConnectionType::Mqtt,
+        (true, true) => ConnectionType::MqttWebsocket,
     }
 }
 
@@ -34,7 +35,7 @@ pub(super) fn attempt(client: &Client, credentials: Arc<Presented>, protocol: i6
             lang: identity.lang.clone(),
             version: identity.version.clone(),
             protocol,
-            mqtt_id: None,
+            mqtt_id: client.mqtt_id().map(str::to_owned),
         },
     }
 }

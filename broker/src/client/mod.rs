@@ -3,6 +3,7 @@
 mod connection;
 mod listener;
 mod login;
+mod mqtt;
 mod reload;
 mod session;
 mod websocket;
@@ -19,7 +20,9 @@ use protocol::websocket::upgrade::Endpoint;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 
+pub(crate) use self::connection::pause;
 use self::listener::Port;
+pub(crate) use self::mqtt::Login;
 use crate::auth::{Authenticator, Refusal};
 use crate::base::memory_limit;
 use crate::bus::{Bus, Client};
@@ -47,6 +50,8 @@ pub struct ClientTls {
     pub standard: Option<Acceptor>,
     /// For the WebSocket port.
     pub websocket: Option<Acceptor>,
+    /// For the MQTT port.
+    pub mqtt: Option<Acceptor>,
 }
 
 /// Bound client ports that do not accept connections yet.
@@ -63,6 +68,7 @@ pub struct ClientService {
     read_budget: Option<Arc<ReadBudget>>,
     observer: OnceLock<Arc<dyn ClientObserver>>,
     endpoints: websocket::Endpoints,
+    mqtt: mqtt::Service,
     accept_tasks: Mutex<Vec<JoinHandle<()>>>,
 }
 
@@ -76,6 +82,7 @@ impl ClientService {
             read_budget: memory_limit::detect().map(|limit| Arc::new(ReadBudget::new(limit / INBOUND_PART))),
             observer: OnceLock::new(),
             endpoints: websocket::Endpoints::default(),
+            mqtt: mqtt::Service::default(),
             accept_tasks: Mutex::default(),
             bus,
         })
@@ -115,6 +122,14 @@ impl ClientService {
             }
             listeners.push((listener, Port::WebSocket));
         }
+        if let Some(mqtt) = &options.mqtt {
+            let (listener, local) = address::bind(&mqtt.listen).await?;
+            self.mqtt.address.get_or_init(|| local);
+            let scheme = if mqtt.tls.is_some() { "tls" } else { "mqtt" };
+            let address = address::with_port(&mqtt.listen, local.port());
+            tracing::info!("Listening for MQTT clients on {scheme}://{address}");
+            listeners.push((listener, Port::Mqtt));
+        }
         Ok(Listeners(listeners))
     }
 
@@ -139,6 +154,7 @@ impl ClientService {
         Ok(ClientTls {
             standard: options.tls.as_ref().map(Acceptor::new).transpose()?,
             websocket: options.websocket.as_ref().map_or(Ok(None), websocket::acceptor)?,
+            mqtt: options.mqtt.as_ref().and_then(|mqtt| mqtt.tls.as_ref()).map(Acceptor::new).transpose()?,
         })
     }
 
@@ -166,7 +182,7 @@ impl ClientService {
     }
 
     /// A client's connection is over, and with it the subscriptions that it `lost` as a slow consumer.
-    fn on_client_closed(&self, client: &Arc<Client>, lost: Box<[SubDetail]>) {
+    pub(crate) fn on_client_closed(&self, client: &Arc<Client>, lost: Box<[SubDetail]>) {
         use CloseReason::{SlowConsumerPendingBytes, SlowConsumerWriteDeadline};
         let known = self.bus.clients.remove(client.id);
         let reason = client.out.close_reason();
@@ -203,16 +219,17 @@ impl ClientService {
         tracing::debug!("{} - Client connection closed: {reason}", log_prefix(client));
     }
 
-    /// A client got an `-ERR`.
-    fn log_client_error(&self, client: &Client, text: &str) {
+    /// Logs an error that concerns a client.
+    pub(crate) fn log_client_error(&self, client: &Client, text: &str) {
         tracing::error!("{} - {text}", log_prefix(client));
     }
 }
 
-/// Identifies a client in the log, with the forwarded address of a WebSocket client first.
+/// Identifies a client in the log, with the forwarded address of a WebSocket client and an MQTT client's ID.
 fn log_prefix(client: &Client) -> String {
+    let mqtt = client.mqtt_id().map(|id| format!(" - {id:?}")).unwrap_or_default();
     match client.identity.lock().websocket.as_ref().and_then(|websocket| websocket.forwarded_for) {
-        Some(forwarded) => format!("{forwarded}/{} - cid:{}", client.peer, client.id),
-        None => format!("{} - cid:{}", client.peer, client.id),
+        Some(forwarded) => format!("{forwarded}/{} - cid:{}{mqtt}", client.peer, client.id),
+        None => format!("{} - cid:{}{mqtt}", client.peer, client.id),
     }
 }

@@ -108,7 +108,9 @@ fn retain_permitted(service: &Arc<ClientService>, client: &Arc<Client>) {
     drop(subscriptions);
     let mut dirty = DirtySet::default();
     for text in &lost {
-        client.out.append(&encode::err(text));
+        if client.mqtt.is_none() {
+            client.out.append(&encode::err(text));
+        }
         let subscription = text.strip_prefix(SUBSCRIPTION_VIOLATION).unwrap_or(text);
         let user = binding.user.as_deref().unwrap_or_default();
         tracing::info!("Removed sub {subscription} for User {user:?} - not authorized");
@@ -171,7 +173,7 @@ fn beyond(mut clients: Vec<Arc<Client>>, max: u32) -> Vec<Arc<Client>> {
     clients.split_off(clients.len().min(max as usize))
 }
 
-fn refuse(service: &Arc<ClientService>, client: &Arc<Client>, text: &str, reason: CloseReason) {
+pub(super) fn refuse(service: &Arc<ClientService>, client: &Arc<Client>, text: &str, reason: CloseReason) {
     service.log_client_error(client, text);
     client.refuse(text, reason);
 }

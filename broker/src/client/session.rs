@@ -292,7 +292,6 @@ impl Session {
         if let Some(binding) = self.binding.take() {
             self.client.subscriptions.lock().clear(&binding.account, false);
             binding.account.disconnect();
-            self.publisher.mark_interest_changed();
         }
     }
 
@@ -428,7 +427,6 @@ impl Session {
         drop(subscriptions);
         match result {
             Ok(Subscribed::Added) => {
-                self.publisher.mark_interest_changed();
                 self.ok()
             }
             Ok(Subscribed::Duplicate) => self.ok(),
@@ -445,7 +443,6 @@ impl Session {
     fn unsubscribe(&mut self, sid: &[u8], max: Option<u64>) -> Flow {
         let Some(binding) = self.binding.as_ref() else { return Flow::Close };
         self.client.subscriptions.lock().remove(&binding.account, sid, max);
-        self.publisher.mark_interest_changed();
         self.ok()
     }
 
@@ -537,7 +534,6 @@ impl Session {
                 binding.account.disconnect();
             }
         }
-        self.publisher.mark_interest_changed();
         self.publisher.flush();
         self.service.on_client_closed(&self.client, lost);
     }

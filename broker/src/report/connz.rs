@@ -64,8 +64,7 @@ fn matches(facts: &Snapshot, options: &ConnzOptions) -> bool {
     (options.cid == 0 || options.cid == facts.cid)
         && fits(&options.user, &facts.user)
         && fits(&options.acc, &facts.account)
-        // No client speaks MQTT.
-        && options.mqtt_client.is_empty()
+        && fits(&options.mqtt_client, facts.mqtt_id.as_deref().unwrap_or_default())
 }
 
 fn has_subscription(client: &Client, filter: &str) -> bool {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use api::Time;
 use api::duration::uptime_text;
-use api::monitor::{ClusterVarz, GatewayVarz, KindCounts, Varz, WebSocketVarz};
+use api::monitor::{ClusterVarz, GatewayVarz, KindCounts, MqttVarz, Varz, WebSocketVarz};
 use config::options::{Address, Cluster, Options, RoutePool, Tls, WriteTimeout};
 
 use super::{count, jsz, now, process, signed, subsz, time};
@@ -41,6 +41,7 @@ pub fn varz(reporter: &Reporter) -> Varz {
         connect_urls: connect_urls(reporter, Bus::client_urls),
         ws_connect_urls: connect_urls(reporter, Bus::websocket_urls),
         websocket: websocket(reporter, &options),
+        mqtt: mqtt(reporter, &options),
         cluster: cluster(reporter, &options),
         gateway: gateway(reporter, &options),
         jetstream: jsz::varz(reporter),
@@ -200,6 +201,24 @@ fn websocket(reporter: &Reporter, options: &Options) -> WebSocketVarz {
         compression: websocket.compression,
         tls_ocsp_peer_verify: websocket.tls.as_ref().is_some_and(|tls| tls.verify && tls.ocsp_peer.is_some()),
         tls_cert_not_after: not_after(reporter.client_service.tls().websocket.as_ref()),
+    }
+}
+
+fn mqtt(reporter: &Reporter, options: &Options) -> MqttVarz {
+    let Some(mqtt) = &options.mqtt else { return MqttVarz::default() };
+    MqttVarz {
+        host: mqtt.listen.host.clone(),
+        port: reporter.client_service.mqtt_address().map_or(0, |address| i32::from(address.port())),
+        no_auth_user: mqtt.no_auth_user.clone().unwrap_or_default(),
+        auth_timeout: mqtt.auth_timeout.unwrap_or_default().as_secs_f64(),
+        tls_map: mqtt.tls.as_ref().is_some_and(|tls| tls.map),
+        tls_timeout: mqtt.tls.as_ref().map_or(TLS_TIMEOUT_DEFAULT, |tls| tls.timeout.as_secs_f64()),
+        tls_pinned_certs: mqtt.tls.iter().flat_map(|tls| &tls.pinned_certs).cloned().collect(),
+        js_domain: mqtt.js_domain.clone().unwrap_or_default(),
+        ack_wait: mqtt.ack_wait,
+        max_ack_pending: mqtt.max_ack_pending.into(),
+        tls_ocsp_peer_verify: mqtt.tls.as_ref().is_some_and(|tls| tls.verify && tls.ocsp_peer.is_some()),
+        tls_cert_not_after: not_after(reporter.client_service.tls().mqtt.as_ref()),
     }
 }
 

@@ -76,6 +76,8 @@ fn ports(server: &Server) -> String {
     add("cluster", "nats", server.route_service.address());
     let is_secure = server.bus.options().websocket.as_ref().is_some_and(|websocket| websocket.tls.is_some());
     add("websocket", if is_secure { "wss" } else { "ws" }, server.bus.websocket_address.get().copied());
+    let is_secure = server.bus.options().mqtt.as_ref().is_some_and(|mqtt| mqtt.tls.is_some());
+    add("mqtt", if is_secure { "tls" } else { "mqtt" }, server.client_service.mqtt_address());
     serde_json::Value::Object(document).to_string()
 }
 

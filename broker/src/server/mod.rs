@@ -126,6 +126,7 @@ impl Server {
         ));
         let http = Arc::new(HttpService::new(Arc::clone(&reporter))?);
         let system = Arc::new(SystemService::new(Arc::clone(&reporter), reloads));
+        crate::mqtt::install(&client_service);
         client_service.set_observer(Arc::clone(&system) as _);
         Ok(Self {
             files: Mutex::default(),

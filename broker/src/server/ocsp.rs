@@ -44,6 +44,7 @@ pub(super) async fn prepare(
     let listeners = [
         ("Client", options.tls.as_ref(), clients.standard.as_ref(), None),
         ("WebSocket", websocket_options, clients.websocket.as_ref(), None),
+        ("MQTT", options.mqtt.as_ref().and_then(|mqtt| mqtt.tls.as_ref()), clients.mqtt.as_ref(), None),
         ("Monitoring", options.tls.as_ref(), monitoring, None),
         ("Router", route_options, routes.map(|tls| &tls.acceptor), routes.map(|tls| &tls.connector)),
     ];

@@ -37,6 +37,10 @@ pub(super) fn kick(service: &SystemService, body: &[u8]) -> Option<Vec<u8>> {
 /// Sends a lame duck INFO to one client.
 pub(super) fn lame_duck(service: &SystemService, body: &[u8]) -> Option<Vec<u8>> {
     to_client(service, body, "no such client id", |client| {
+        // MQTT has no such notice.
+        if client.mqtt.is_some() {
+            return;
+        }
         let mut info = service.bus.info_for(client);
         info.ldm = true;
         client.out.append(&encode::info(&info));

@@ -39,6 +39,7 @@ mod login;
 mod message_trace;
 mod migrate;
 mod monitor;
+mod mqtt;
 mod ocsp;
 mod oidc;
 mod rate_limit;
