@@ -2,6 +2,7 @@
 
 mod authority;
 mod cache;
+mod gateways;
 mod peers;
 mod routes;
 mod stapling;
