@@ -11,6 +11,7 @@ pub mod client;
 pub mod gateway;
 pub mod http;
 pub mod jetstream;
+pub mod leafnode;
 pub mod migrate;
 pub mod mqtt;
 pub mod peer;

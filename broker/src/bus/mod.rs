@@ -19,6 +19,7 @@ mod handler;
 pub mod info;
 pub mod latency;
 mod layout;
+pub mod leafnodes;
 mod link;
 mod link_interest;
 mod link_kind;
@@ -86,6 +87,8 @@ pub struct Bus {
     pub links: Links,
     /// Other clusters, and the connections to them.
     pub gateways: gateways::Gateways,
+    /// Leafnode connections.
+    pub leafnodes: leafnodes::Leafnodes,
     /// Server-wide counters.
     pub stats: Stats,
     /// Memory for outbound buffers.
@@ -127,6 +130,7 @@ impl Bus {
             closed: ClosedClients::new(options.limits.max_closed_clients as usize),
             links,
             gateways: gateways::Gateways::new(&options),
+            leafnodes: leafnodes::Leafnodes::default(),
             stats: Stats::default(),
             chunks: Arc::new(ChunkPool::new(outbound_budget(&options))),
             rate_limits: rate_limit::RateLimits::new(&options),

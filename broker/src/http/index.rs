@@ -16,7 +16,7 @@ const LINKS: [(&str, &str); 12] = [
     ("healthz", "health, for probes"),
     ("metrics", "Prometheus metrics"),
     ("gatewayz", "gateways"),
-    ("leafz", "leaf nodes (not supported)"),
+    ("leafz", "leafnodes"),
     ("raftz", "Raft groups of a JetStream cluster"),
     ("jsz", "JetStream: accounts, streams, consumers"),
 ];

@@ -3,14 +3,14 @@
 use api::json::{to_vec, to_vec_pretty};
 use api::monitor::{
     AccountzOptions, AccstatzOptions, ConnzOptions, GatewayzOptions, HealthzOptions, JszOptions,
-    RaftzOptions, RoutezOptions, SubszOptions,
+    LeafzOptions, RaftzOptions, RoutezOptions, SubszOptions,
 };
-use api::query::{Query, QueryError};
+use api::query::Query;
 use serde::Serialize;
 
 use super::index;
 use crate::report::{
-    PageError, Reporter, accounts, connz, gatewayz, health, jsz, links, metrics, raftz, routez, subsz, varz,
+    PageError, Reporter, accounts, connz, gatewayz, health, jsz, leafz, metrics, raftz, routez, subsz, varz,
 };
 
 /// Type of documents.
@@ -56,10 +56,7 @@ const PAGES: [(&str, Handler); 14] = [
     ("/gatewayz", |reporter, query| {
         document(&gatewayz::gatewayz(reporter, &GatewayzOptions::from_query(query)?))
     }),
-    ("/leafz", |reporter, query| {
-        check(query, "subs")?;
-        document(&links::leafz(reporter))
-    }),
+    ("/leafz", |reporter, query| document(&leafz::leafz(reporter, &LeafzOptions::from_query(query)?))),
     ("/jsz", |reporter, query| document(&jsz::jsz(reporter, &JszOptions::from_query(query)?)?)),
     ("/raftz", |reporter, query| document(&raftz::raftz(reporter, &RaftzOptions::from_query(query))?)),
     ("/metrics", |reporter, query| {
@@ -114,11 +111,6 @@ fn base_path(configured: &str) -> &str {
 
 fn document<T: Serialize>(document: &T) -> Result<Page, PageError> {
     Ok(Page::ok(JSON, to_vec_pretty(document)?))
-}
-
-/// The value of an option that has no effect must still be good.
-fn check(query: &Query<'_>, boolean: &'static str) -> Result<(), QueryError> {
-    query.boolean(boolean).map(drop)
 }
 
 /// Whether the response can be built without blocking. Liveness probes rely on that.

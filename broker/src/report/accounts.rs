@@ -51,6 +51,7 @@ pub fn detail(reporter: &Reporter, name: &str) -> Result<AccountDetail, PageErro
         is_system: account.is_system(),
         complete: errors.is_empty(),
         jetstream_enabled: has_jetstream(reporter, name),
+        leafnode_connections: i64::from(account.leafnodes()),
         client_connections: i64::from(account.connections()),
         subscriptions: count(stats.len),
         mappings: links::mappings(&spec.mappings),
@@ -91,7 +92,7 @@ fn has_jetstream(reporter: &Reporter, name: &str) -> bool {
 pub fn accstatz(reporter: &Reporter, options: &AccstatzOptions) -> Accstatz {
     let asked = |account: &Account| {
         (options.accounts.is_empty() || options.accounts.iter().any(|name| name == account.name()))
-            && (options.include_unused || account.connections() > 0)
+            && (options.include_unused || is_used(account))
     };
     let accounts = reporter.bus.accounts.all();
     Accstatz {
@@ -105,39 +106,53 @@ pub fn accstatz(reporter: &Reporter, options: &AccstatzOptions) -> Accstatz {
     }
 }
 
+/// Whether the account has a client or leafnode on this server.
+pub fn is_used(account: &Account) -> bool {
+    account.connections() > 0 || account.leafnodes() > 0
+}
+
 /// Counters of one account.
 pub fn stat(account: &Account) -> AccountStat {
-    let connections = i64::from(account.connections());
+    let (connections, leafnodes) = (i64::from(account.connections()), i64::from(account.leafnodes()));
     let (sent, received) = traffic(&account.traffic);
     AccountStat {
         account: account.name().to_owned(),
         name: account.name_tag(),
         conns: connections,
-        total_conns: connections,
+        leafnodes,
+        total_conns: connections + leafnodes,
         num_subscriptions: count(account.interest.len()),
         sent,
         received,
         slow_consumers: signed(account.traffic.slow_consumers.load(Relaxed)),
-        ..AccountStat::default()
     }
 }
 
 /// The account's sent and received traffic.
 fn traffic(traffic: &Traffic) -> (DataStats, DataStats) {
-    let get = |counter: &AtomicU64| signed(counter.load(Relaxed));
-    let with_routes = |clients: (&AtomicU64, &AtomicU64), routes: (&AtomicU64, &AtomicU64)| {
-        let routes = MsgBytes { msgs: get(routes.0), bytes: get(routes.1) };
-        let msgs = get(clients.0).saturating_add(routes.msgs);
-        DataStats::with_routes(msgs, get(clients.1).saturating_add(routes.bytes), routes)
+    let pair = |messages: &AtomicU64, bytes: &AtomicU64| MsgBytes {
+        msgs: signed(messages.load(Relaxed)),
+        bytes: signed(bytes.load(Relaxed)),
     };
-    let sent = with_routes(
-        (&traffic.sent_messages, &traffic.sent_bytes),
-        (&traffic.route_sent_messages, &traffic.route_sent_bytes),
-    );
-    let received = with_routes(
-        (&traffic.received_messages, &traffic.received_bytes),
-        (&traffic.route_received_messages, &traffic.route_received_bytes),
-    );
+    let total = |shares @ [_, routes, gateways, leafs]: [MsgBytes; 4]| DataStats {
+        msgs: shares.iter().fold(0, |sum, share| share.msgs.saturating_add(sum)),
+        bytes: shares.iter().fold(0, |sum, share| share.bytes.saturating_add(sum)),
+        routes: Some(routes),
+        gateways: Some(gateways),
+        leafs: Some(leafs),
+    };
+    let sent = total([
+        pair(&traffic.sent_messages, &traffic.sent_bytes),
+        pair(&traffic.route_sent_messages, &traffic.route_sent_bytes),
+        pair(&traffic.gateway_sent_messages, &traffic.gateway_sent_bytes),
+        pair(&traffic.leaf_sent_messages, &traffic.leaf_sent_bytes),
+    ]);
+    let received = total([
+        pair(&traffic.received_messages, &traffic.received_bytes),
+        pair(&traffic.route_received_messages, &traffic.route_received_bytes),
+        pair(&traffic.gateway_received_messages, &traffic.gateway_received_bytes),
+        pair(&traffic.leaf_received_messages, &traffic.leaf_received_bytes),
+    ]);
     (sent, received)
 }
 

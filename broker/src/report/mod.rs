@@ -6,7 +6,7 @@ pub mod connz;
 pub mod gatewayz;
 pub mod health;
 pub mod jsz;
-pub mod links;
+pub mod leafz;
 pub mod metrics;
 mod process;
 pub mod raftz;
@@ -30,6 +30,7 @@ use crate::bus::Bus;
 use crate::client::ClientService;
 use crate::gateway::GatewayService;
 use crate::jetstream::JetStream;
+use crate::leafnode::LeafService;
 use crate::route::RouteService;
 use crate::transport::ocsp::Ocsp;
 
@@ -87,6 +88,8 @@ pub struct Reporter {
     pub health: Arc<Health>,
     /// Address of the monitoring listener, once it is bound.
     pub http_address: OnceLock<SocketAddr>,
+    /// The leafnode listener and remotes.
+    pub leaf_service: OnceLock<Arc<LeafService>>,
     /// Staples and the cache of OCSP responses.
     pub ocsp: Ocsp,
     client_service: Arc<ClientService>,
@@ -111,6 +114,7 @@ impl Reporter {
             jetstream: OnceLock::new(),
             health: Arc::default(),
             http_address: OnceLock::new(),
+            leaf_service: OnceLock::new(),
             ocsp: Ocsp::default(),
             client_service,
             route_service,

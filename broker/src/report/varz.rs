@@ -8,7 +8,7 @@ use api::duration::uptime_text;
 use api::monitor::{ClusterVarz, GatewayVarz, KindCounts, MqttVarz, Varz, WebSocketVarz};
 use config::options::{Address, Cluster, Options, RoutePool, Tls, WriteTimeout};
 
-use super::{count, jsz, now, process, signed, subsz, time};
+use super::{count, jsz, leafz, now, process, signed, subsz, time};
 use crate::base::{Stats, clock};
 use crate::bus::Bus;
 use crate::report::Reporter;
@@ -44,6 +44,8 @@ pub fn varz(reporter: &Reporter) -> Varz {
         mqtt: mqtt(reporter, &options),
         cluster: cluster(reporter, &options),
         gateway: gateway(reporter, &options),
+        leaf: leafz::varz(reporter, &options.leafnodes),
+        leafnodes: signed(reporter.bus.leafnodes.count() as u64),
         jetstream: jsz::varz(reporter),
         start: time(reporter.bus.identity.started_unix),
         now: now(),
@@ -138,18 +140,22 @@ fn show_counters(varz: &mut Varz, stats: &Stats) {
 /// Connections closed for being too slow, by kind.
 pub(super) fn slow_consumers(stats: &Stats) -> KindCounts {
     let (clients, routes) = (stats.slow_clients.load(Relaxed), stats.slow_routes.load(Relaxed));
-    KindCounts { clients, routes, gateways: stats.slow_gateways.load(Relaxed), ..KindCounts::default() }
+    let (gateways, leafs) = (stats.slow_gateways.load(Relaxed), stats.slow_leafnodes.load(Relaxed));
+    KindCounts { clients, routes, gateways, leafs }
 }
 
 /// Connections closed for not answering PING, by kind.
 pub(super) fn stale_connections(stats: &Stats) -> KindCounts {
     let (clients, routes) = (stats.stale_connections.load(Relaxed), stats.stale_routes.load(Relaxed));
-    KindCounts { clients, routes, gateways: stats.stale_gateways.load(Relaxed), ..KindCounts::default() }
+    let (gateways, leafs) = (stats.stale_gateways.load(Relaxed), stats.stale_leafnodes.load(Relaxed));
+    KindCounts { clients, routes, gateways, leafs }
 }
 
 /// Sum over the kinds that there are.
 pub(super) fn total(counts: KindCounts) -> i64 {
-    signed(counts.clients.saturating_add(counts.routes).saturating_add(counts.gateways))
+    signed(
+        [counts.routes, counts.gateways, counts.leafs].into_iter().fold(counts.clients, u64::saturating_add),
+    )
 }
 
 fn cluster(reporter: &Reporter, options: &Options) -> ClusterVarz {
@@ -223,7 +229,7 @@ fn mqtt(reporter: &Reporter, options: &Options) -> MqttVarz {
 }
 
 /// When the certificate in use expires.
-fn not_after(acceptor: Option<&Acceptor>) -> Time {
+pub(super) fn not_after(acceptor: Option<&Acceptor>) -> Time {
     let seconds = acceptor.and_then(Acceptor::not_after);
     seconds.map(|seconds| Time::from_unix_nanos(i128::from(seconds) * 1_000_000_000)).unwrap_or_default()
 }
@@ -235,11 +241,11 @@ fn pool_size(cluster: &Cluster) -> i32 {
     }
 }
 
-fn tls_timeout(tls: Option<&Tls>) -> f64 {
+pub(super) fn tls_timeout(tls: Option<&Tls>) -> f64 {
     tls.map_or(TLS_TIMEOUT_DEFAULT, |tls| tls.timeout.as_secs_f64())
 }
 
-fn write_timeout(policy: WriteTimeout) -> &'static str {
+pub(super) fn write_timeout(policy: WriteTimeout) -> &'static str {
     match policy {
         WriteTimeout::Default => "",
         WriteTimeout::Close => "close",

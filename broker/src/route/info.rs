@@ -33,6 +33,7 @@ pub(super) fn for_route(service: &RouteService, slot: &Slot) -> Info {
         lnoc: true,
         lnocu: true,
         gateway_url: service.bus.gateways.own_address().unwrap_or_default().to_owned(),
+        leafnode_urls: service.bus.leafnodes.own_url().into_iter().collect(),
         ldm: service.bus.life() == crate::base::Life::LameDuck,
         ..Info::default()
     };

@@ -24,6 +24,7 @@ pub(super) fn enter(server: &Arc<Server>) {
 
 async fn run(server: Arc<Server>) {
     server.client_service.close_listener().await;
+    server.leaf_service.close_listener().await;
     server.with_jetstream(crate::jetstream::JetStream::hand_over).await;
     crate::system::events::lame_duck(&server.system);
     server.route_service.announce_lame_duck();

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use protocol::error::CloseReason;
+use protocol::websocket::upgrade::Endpoint;
 use tokio::sync::{Notify, mpsc};
 
 pub use source::{Files, Loaded};
@@ -25,6 +26,7 @@ use crate::client::ClientService;
 use crate::gateway::GatewayService;
 use crate::http::HttpService;
 use crate::jetstream::{self, JetStream};
+use crate::leafnode::LeafService;
 use crate::report::Reporter;
 use crate::route::RouteService;
 use crate::system::{ReloadRequest, SystemService, events};
@@ -70,6 +72,7 @@ pub struct Server {
     client_service: Arc<ClientService>,
     route_service: Arc<RouteService>,
     gateway_service: Arc<GatewayService>,
+    leaf_service: Arc<LeafService>,
     reporter: Arc<Reporter>,
     http: Arc<HttpService>,
     system: Arc<SystemService>,
@@ -99,10 +102,12 @@ impl Server {
             resolver.settle().await;
             server.system.serve_claims(Arc::clone(&resolver));
             server.client_service.set_resolver(Arc::clone(&resolver) as _);
+            server.leaf_service.set_resolver(&*resolver);
             server.resolver.get_or_init(|| resolver);
         }
         let listener = server.client_service.bind().await?;
         server.gateway_service.start().await?;
+        server.leaf_service.start().await?;
         server.route_service.start().await?;
         server.bus.lifecycle.advance(Life::Running);
         server.client_service.start(listener);
@@ -128,12 +133,23 @@ impl Server {
         let system = Arc::new(SystemService::new(Arc::clone(&reporter), reloads));
         crate::mqtt::install(&client_service);
         client_service.set_observer(Arc::clone(&system) as _);
+        let leaf_service = Arc::new(LeafService::new(Arc::clone(&bus), client_service.auth())?);
+        leaf_service.set_observer(Arc::clone(&system) as _);
+        reporter.leaf_service.get_or_init(|| Arc::clone(&leaf_service));
+        if bus.options().leafnodes.listen.is_some() {
+            let service = Arc::clone(&leaf_service);
+            client_service.serve_websocket(
+                Endpoint::Leafnode,
+                Box::new(move |socket| service.accept_websocket(socket)),
+            );
+        }
         Ok(Self {
             files: Mutex::default(),
             bus,
             client_service,
             route_service,
             gateway_service,
+            leaf_service,
             reporter,
             http,
             system,
@@ -196,6 +212,8 @@ impl Server {
         }
         drain(|| self.bus.clients.count()).await;
         self.with_jetstream(JetStream::stop).await;
+        self.leaf_service.shut_down().await;
+        drain(|| self.bus.leafnodes.count()).await;
         self.gateway_service.shut_down();
         self.route_service.shut_down();
         drain(|| self.bus.links.peer_count() + self.bus.gateways.all().len()).await;

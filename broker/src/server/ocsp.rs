@@ -7,6 +7,7 @@ use config::options::Options;
 use super::Server;
 use crate::client::ClientTls;
 use crate::gateway::GatewayTls;
+use crate::leafnode;
 use crate::route::RouteTls;
 use crate::system::ocsp_events;
 use crate::transport::ocsp::{Listener, Ocsp, Prepared, StapleError};
@@ -17,9 +18,11 @@ pub(super) async fn start(server: &Arc<Server>) -> Result<(), StapleError> {
     let (ocsp, options) = (&server.reporter.ocsp, server.bus.options());
     let (clients, monitoring, routes) =
         (server.client_service.tls(), server.http.tls(), server.route_service.tls());
+    let leafnodes = server.leaf_service.settings();
     let gateways = server.gateway_service.tls();
     ocsp.commit(
-        prepare(ocsp, &options, &clients, (*monitoring).as_ref(), (*routes).as_ref(), &gateways).await?,
+        prepare(ocsp, &options, &clients, (*monitoring).as_ref(), (*routes).as_ref(), &gateways, &leafnodes)
+            .await?,
     );
     ocsp_events::start(&server.system);
     let server = Arc::clone(server);
@@ -38,6 +41,7 @@ pub(super) async fn prepare(
     monitoring: Option<&Acceptor>,
     routes: Option<&RouteTls>,
     gateways: &GatewayTls,
+    leafnodes: &leafnode::Prepared,
 ) -> Result<Prepared, StapleError> {
     let websocket_options = options.websocket.as_ref().and_then(|websocket| websocket.tls.as_ref());
     let route_options = options.cluster.as_ref().and_then(|cluster| cluster.tls.as_ref());
@@ -51,5 +55,9 @@ pub(super) async fn prepare(
     let listeners = listeners.into_iter().filter_map(|(name, options, acceptor, connector)| {
         Some(Listener { name, options: options?, acceptor: acceptor?, connector })
     });
-    ocsp.prepare(options, &listeners.chain(gateways.ocsp_listeners()).collect::<Vec<_>>()).await
+    let listeners: Vec<_> =
+        listeners.chain(gateways.ocsp_listeners()).chain(leafnodes.ocsp_listener(options)).collect();
+    let mut prepared = ocsp.prepare(options, &listeners).await?;
+    leafnodes.prepare_ocsp(ocsp, options, &mut prepared).await;
+    Ok(prepared)
 }

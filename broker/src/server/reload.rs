@@ -16,6 +16,7 @@ use crate::bus::info;
 use crate::client::{ClientService, ClientTls};
 use crate::gateway::{GatewayService, GatewayTls};
 use crate::http::HttpService;
+use crate::leafnode;
 use crate::route::{RouteService, RouteTls};
 use crate::server::Server;
 use crate::transport::ocsp::{Prepared as PreparedOcsp, StapleError};
@@ -71,6 +72,7 @@ struct Prepared {
     monitoring_tls: Option<Acceptor>,
     route_tls: Option<RouteTls>,
     gateway_tls: GatewayTls,
+    leafnodes: leafnode::Prepared,
     resolver: resolver::Prepared,
 }
 
@@ -95,9 +97,16 @@ async fn prepare(server: &Arc<Server>) -> Result<(Prepared, PreparedOcsp), Reloa
     let prepared = load(server).await?;
     let Prepared { options, client_tls, monitoring_tls, route_tls, .. } = &prepared;
     let (monitoring, routes) = (monitoring_tls.as_ref(), route_tls.as_ref());
-    let ocsp =
-        ocsp::prepare(&server.reporter.ocsp, options, client_tls, monitoring, routes, &prepared.gateway_tls)
-            .await?;
+    let ocsp = ocsp::prepare(
+        &server.reporter.ocsp,
+        options,
+        client_tls,
+        monitoring,
+        routes,
+        &prepared.gateway_tls,
+        &prepared.leafnodes,
+    )
+    .await?;
     Ok((prepared, ocsp))
 }
 
@@ -131,6 +140,8 @@ fn check(old: &Options, loaded: config::Loaded) -> Result<Prepared, ReloadError>
     let monitoring_tls = monitoring_tls.map_err(|source| ReloadError::Tls { section: "tls", source })?;
     let route_tls = RouteService::prepare(&options);
     let route_tls = route_tls.map_err(|source| ReloadError::Tls { section: "cluster tls", source })?;
+    let leafnodes = leafnode::Prepared::new(&options);
+    let leafnodes = leafnodes.map_err(|source| ReloadError::Tls { section: "leafnodes tls", source })?;
     let gateway_tls = GatewayService::prepare(&options);
     let gateway_tls = gateway_tls.map_err(|source| ReloadError::Tls { section: "gateway tls", source })?;
     let resolver = Resolver::prepare(&options);
@@ -144,6 +155,7 @@ fn check(old: &Options, loaded: config::Loaded) -> Result<Prepared, ReloadError>
         monitoring_tls,
         route_tls,
         gateway_tls,
+        leafnodes,
         resolver,
     })
 }
@@ -159,6 +171,7 @@ async fn commit(server: &Arc<Server>, prepared: Prepared) {
         monitoring_tls,
         route_tls,
         gateway_tls,
+        leafnodes,
         resolver,
     } = prepared;
     let old = server.bus.options();
@@ -173,6 +186,7 @@ async fn commit(server: &Arc<Server>, prepared: Prepared) {
     }
     server.http.commit(monitoring_tls);
     server.client_service.commit(client_tls).await;
+    server.leaf_service.commit(&old, leafnodes, server.client_service.auth()).await;
     announce(server, &old, &options);
     server.route_service.commit(&old, route_tls).await;
     server.gateway_service.commit(gateway_tls);
@@ -226,7 +240,9 @@ fn report(old: &Options, new: &Options, changes: &[Change]) {
             "jetstream.max_memory_store" => tracing::info!("Reloaded: JetStream max_mem_store = {value}"),
             "jetstream.max_file_store" => tracing::info!("Reloaded: JetStream max_file_store = {value}"),
             // Blocks, and addresses with passwords, are not written out.
-            path if path.starts_with("cluster.") => tracing::info!("Reloaded: {}", path.replace('.', " ")),
+            path if path.starts_with("cluster.") || path.starts_with("leafnodes.") => {
+                tracing::info!("Reloaded: {}", path.replace('.', " "))
+            }
             path => tracing::info!("Reloaded: {path} = {value}"),
         }
     }

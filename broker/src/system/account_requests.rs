@@ -1,11 +1,13 @@
 //! Requests about one account.
 
 use api::event::AccountConnections;
-use api::monitor::{AccstatzOptions, ConnzOptions, DemandzOptions, Empty, JszOptions, SubszOptions};
+use api::monitor::{
+    AccstatzOptions, ConnzOptions, DemandzOptions, Empty, JszOptions, LeafzOptions, SubszOptions,
+};
 
 use super::requests::{encode, page};
 use super::{demand, server_info};
-use crate::report::{accounts, connz, jsz, links, subsz};
+use crate::report::{accounts, connz, jsz, leafz, subsz};
 use crate::system::SystemService;
 
 /// Builds a response from the account name and request body. `None` sends no response.
@@ -25,7 +27,11 @@ pub(super) const PAGES: [(&str, AccountHandler); 8] = [
         page(service, body, |_: &Empty| accounts::detail(&service.reporter, name))
     }),
     ("CONNS", connection_count),
-    ("LEAFZ", |service, _, body| page(service, body, |_: &Empty| Ok(links::leafz(&service.reporter)))),
+    ("LEAFZ", |service, name, body| {
+        page(service, body, |options: &LeafzOptions| {
+            Ok(leafz::leafz(&service.reporter, &LeafzOptions { account: name.to_owned(), ..options.clone() }))
+        })
+    }),
     ("JSZ", |service, name, body| {
         page(service, body, |options: &JszOptions| jsz::of_account(&service.reporter, name, options))
     }),
@@ -69,7 +75,7 @@ fn counters(service: &SystemService, name: &str, body: &[u8]) -> Option<Vec<u8>>
 
 /// Asked by other servers that add up the connections of an account; those without any need not answer.
 fn connection_count(service: &SystemService, name: &str, _: &[u8]) -> Option<Vec<u8>> {
-    let account = service.bus.accounts.get(name).filter(|account| account.connections() > 0)?;
+    let account = service.bus.accounts.get(name).filter(|account| accounts::is_used(account))?;
     let info = server_info(service);
     let id = service.bus.event_id();
     encode(&AccountConnections::new(id, info.time, info, accounts::stat(&account)))

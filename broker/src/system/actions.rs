@@ -27,40 +27,43 @@ pub(super) async fn reload(service: &Arc<SystemService>, body: &[u8]) -> Option<
     }
 }
 
-/// Closes one client.
+/// Closes one client or leafnode.
 pub(super) fn kick(service: &SystemService, body: &[u8]) -> Option<Vec<u8>> {
-    to_client(service, body, "no such client or leafnode id", |client| {
-        client.out.finish(b"", CloseReason::Kicked);
+    to_connection(service, body, "no such client or leafnode id", |id| {
+        let client = service.bus.clients.get(id).map(|client| Arc::clone(&client.out));
+        let out = client.or_else(|| Some(Arc::clone(&service.bus.leafnodes.get(id)?.link.out)))?;
+        out.finish(b"", CloseReason::Kicked);
+        Some(())
     })
 }
 
 /// Sends a lame duck INFO to one client.
 pub(super) fn lame_duck(service: &SystemService, body: &[u8]) -> Option<Vec<u8>> {
-    to_client(service, body, "no such client id", |client| {
+    to_connection(service, body, "no such client id", |id| {
+        let client = service.bus.clients.get(id)?;
         // MQTT has no such notice.
         if client.mqtt.is_some() {
-            return;
+            return Some(());
         }
-        let mut info = service.bus.info_for(client);
+        let mut info = service.bus.info_for(&client);
         info.ldm = true;
         client.out.append(&encode::info(&info));
         client.out.flush();
+        Some(())
     })
 }
 
-fn to_client(
+/// `act` returns `None` if there is no connection with that ID.
+fn to_connection(
     service: &SystemService,
     body: &[u8],
     unknown: &str,
-    act: impl FnOnce(&crate::bus::Client),
+    act: impl FnOnce(u64) -> Option<()>,
 ) -> Option<Vec<u8>> {
     match asked::<ClientRequest>(service, body) {
         Asked::OfOthers => None,
         Asked::Unreadable(answer) => answer,
-        Asked::OfUs(request) => {
-            let client = service.bus.clients.get(request.cid).ok_or_else(|| unknown.to_owned());
-            outcome_of(service, client.map(|client| act(&client)))
-        }
+        Asked::OfUs(request) => outcome_of(service, act(request.cid).ok_or_else(|| unknown.to_owned())),
     }
 }
 

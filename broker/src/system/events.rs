@@ -12,7 +12,8 @@ use super::server_info;
 use crate::auth::Refusal;
 use crate::base::convert::now;
 use crate::bus::client_snapshot::{Snapshot, client_info};
-use crate::bus::{Account, Client};
+use crate::bus::leafnodes::Leaf;
+use crate::bus::{Account, Client, Role};
 use crate::report::{accounts, statsz};
 use crate::system::SystemService;
 
@@ -45,13 +46,35 @@ pub fn client_disconnected(service: &SystemService, client: &Arc<Client>) {
     });
 }
 
-/// A client was refused. A failed auth callout is also reported in the service's account.
-pub fn auth_failed(service: &SystemService, client: &Arc<Client>, refusal: &Refusal) {
+/// A leafnode connection was registered.
+pub fn leaf_connected(service: &SystemService, leaf: &Leaf) {
+    let (Some(system), name) = (service.bus.accounts.system(), leaf.account.name()) else { return };
+    account_connections(service, &system, &leaf.account);
+    send(service, &system, &format!("$SYS.ACCOUNT.{name}.CONNECT"), || {
+        let info = server_info(service);
+        ConnectEvent::new(service.bus.event_id(), info.time, info, client_info(&leaf.snapshot()))
+    });
+    // On this event, older nats-server gateways switch the account to interest-only mode.
+    let is_hub = leaf.link.leafnode().is_some_and(|leafnode| leafnode.role() == Role::Hub);
+    if is_hub && service.bus.options().gateway.is_some() {
+        let event = || serde_json::json!({"server": server_info(service), "acc": name});
+        send(service, &system, &format!("$SYS.ACCOUNT.{name}.LEAFNODE.CONNECT"), event);
+    }
+}
+
+/// A leafnode connection is over.
+pub fn leaf_disconnected(service: &SystemService, leaf: &Leaf, snapshot: &Snapshot) {
+    let (Some(system), name) = (service.bus.accounts.system(), leaf.account.name()) else { return };
+    account_connections(service, &system, &leaf.account);
+    let event = || disconnect_event(service, snapshot, name, snapshot.reason);
+    send(service, &system, &format!("$SYS.ACCOUNT.{name}.DISCONNECT"), event);
+}
+
+/// A client or leafnode was refused. A failed auth callout is also reported in the service's account.
+pub fn auth_failed(service: &SystemService, snapshot: impl Fn() -> Snapshot, refusal: &Refusal) {
     let accounts = &service.bus.accounts;
     let Some(system) = accounts.system() else { return };
-    let event = |account: &str, reason: &str| {
-        disconnect_event(service, &Snapshot::closed(client, now()), account, reason)
-    };
+    let event = |account: &str, reason: &str| disconnect_event(service, &snapshot(), account, reason);
     if let Refusal::Callout { account, reason } = refusal
         && let Some(account) = accounts.get(account)
     {

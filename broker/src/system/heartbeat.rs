@@ -8,6 +8,7 @@ use tokio::time::{Instant, sleep};
 use super::events;
 use crate::base::Life;
 use crate::bus::Account;
+use crate::report::accounts;
 use crate::system::SystemService;
 
 /// Delay of the first statistics event. It doubles up to `INTERVAL`.
@@ -28,7 +29,7 @@ pub(super) async fn run(service: Arc<SystemService>, account: Arc<Account>) {
         events::statistics(&service, &account);
         if Instant::now() >= accounts_due {
             accounts_due += ACCOUNTS_INTERVAL;
-            for other in service.bus.accounts.all().iter().filter(|other| other.connections() > 0) {
+            for other in service.bus.accounts.all().iter().filter(|other| accounts::is_used(other)) {
                 events::account_connections(&service, &account, other);
             }
         }

@@ -21,8 +21,11 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use crate::auth::Refusal;
 use crate::base::COMPATIBLE_VERSION;
 use crate::base::convert::now;
+use crate::bus::client_snapshot::Snapshot;
+use crate::bus::leafnodes::Leaf;
 use crate::bus::{Bus, Client};
 use crate::client::ClientObserver;
+use crate::leafnode::LeafObserver;
 use crate::report::{Reporter, varz};
 
 /// Requests that may wait to be answered.
@@ -84,7 +87,21 @@ impl ClientObserver for SystemService {
     }
 
     fn auth_failed(&self, client: &Arc<Client>, refusal: &Refusal) {
-        events::auth_failed(self, client, refusal);
+        events::auth_failed(self, || Snapshot::closed(client, now()), refusal);
+    }
+}
+
+impl LeafObserver for SystemService {
+    fn leaf_connected(&self, leaf: &Leaf) {
+        events::leaf_connected(self, leaf);
+    }
+
+    fn leaf_disconnected(&self, leaf: &Leaf, snapshot: &Snapshot) {
+        events::leaf_disconnected(self, leaf, snapshot);
+    }
+
+    fn leaf_auth_failed(&self, snapshot: &Snapshot, refusal: &Refusal) {
+        events::auth_failed(self, || snapshot.clone(), refusal);
     }
 }
 

@@ -7,7 +7,7 @@ use api::event::{ServerApiResponse, ServerId, StatszMessage, decode_request};
 use api::json::to_vec;
 use api::monitor::{
     AccountzOptions, ConnzOptions, DemandzOptions, Empty, GatewayzOptions, HealthzOptions, JszOptions,
-    RaftzOptions, RoutezOptions, SubszOptions,
+    LeafzOptions, RaftzOptions, RoutezOptions, SubszOptions,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -17,7 +17,7 @@ use super::account_requests::{self, AccountHandler};
 use super::queue::Delivered;
 use super::{actions, demand, events, server_info, subscribers, user};
 use crate::report::{
-    PageError, accounts, connz, gatewayz, health, jsz, links, raftz, routez, statsz, subsz, varz,
+    PageError, accounts, connz, gatewayz, health, jsz, leafz, raftz, routez, statsz, subsz, varz,
 };
 use crate::system::SystemService;
 
@@ -57,7 +57,9 @@ const PAGES: [(&str, Handler); 14] = [
     ("GATEWAYZ", |service, body| {
         page(service, body, |options: &GatewayzOptions| Ok(gatewayz::gatewayz(&service.reporter, options)))
     }),
-    ("LEAFZ", |service, body| page(service, body, |_: &Empty| Ok(links::leafz(&service.reporter)))),
+    ("LEAFZ", |service, body| {
+        page(service, body, |options: &LeafzOptions| Ok(leafz::leafz(&service.reporter, options)))
+    }),
     ("JSZ", |service, body| page(service, body, |options: &JszOptions| jsz::jsz(&service.reporter, options))),
     ("RAFTZ", |service, body| {
         page(service, body, |options: &RaftzOptions| match raftz::raftz(&service.reporter, options) {

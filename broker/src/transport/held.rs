@@ -2,6 +2,11 @@
 
 use std::io::{self, IoSlice};
 
+/// The next layer below an encoder. It writes without blocking, and returns the number of bytes accepted.
+pub(super) trait Lower: FnMut(&[IoSlice<'_>]) -> io::Result<usize> {}
+
+impl<F: FnMut(&[IoSlice<'_>]) -> io::Result<usize>> Lower for F {}
+
 /// Encoded bytes that the socket has not taken yet. The memory is freed once they are written.
 #[derive(Debug, Default)]
 pub(super) struct Held {
@@ -20,10 +25,7 @@ impl Held {
     }
 
     /// Passes all of them to the next layer, or fails with `WouldBlock`.
-    pub(super) fn try_flush(
-        &mut self,
-        mut write: impl FnMut(&[IoSlice<'_>]) -> io::Result<usize>,
-    ) -> io::Result<()> {
+    pub(super) fn try_flush(&mut self, mut write: impl Lower) -> io::Result<()> {
         while !self.bytes().is_empty() {
             self.written += write(&[IoSlice::new(self.bytes())])?;
         }

@@ -41,10 +41,12 @@ impl Input {
         }
     }
 
-    /// Decompresses S2 from here on, starting with the unparsed bytes in `buffer`.
+    /// Decompresses S2 from here on, starting with the unparsed bytes in `buffer`. Over WebSocket, the stream carries
+    /// the frames, so it starts with the next read.
     pub fn start_s2(&mut self, buffer: &mut ReadBuffer) {
-        self.s2 = Some(Box::new(s2::Reader::new(buffer.filled())));
-        buffer.consume(buffer.filled().len());
+        let start = if self.websocket.is_some() { &[] } else { buffer.filled() };
+        self.s2 = Some(Box::new(s2::Reader::new(start)));
+        buffer.consume(start.len());
     }
 
     /// Limits the size of S2 blocks, which bounds the memory of a peer that has not authenticated.
@@ -60,15 +62,18 @@ impl Input {
         buffer: &mut ReadBuffer,
         read_max: usize,
     ) -> impl Future<Output = Result<(), CloseReason>> {
-        poll_fn(move |cx| match (&mut self.s2, self.websocket.as_deref_mut()) {
-            (None, None) => {
-                let count = ready!(poll_wire(cx, &mut self.wire, limited(buffer, read_max)))?;
-                buffer.read(count);
-                Poll::Ready(Ok(()))
+        poll_fn(move |cx| {
+            let Self { wire, websocket, s2 } = self;
+            let mut lower = |cx: &mut Context<'_>, space: &mut [u8]| match s2 {
+                None => poll_wire(cx, wire, space),
+                Some(reader) => poll_s2(cx, wire, reader, space),
+            };
+            let space = limited(buffer, read_max);
+            match websocket {
+                None => lower(cx, space).map_ok(|count| buffer.read(count)),
+                Some(layer) => poll_websocket(cx, lower, layer, space)
+                    .map_ok(|(length, used)| buffer.read_decoded(length, used)),
             }
-            (None, Some(layer)) => poll_websocket(cx, &mut self.wire, layer, limited(buffer, read_max))
-                .map_ok(|(length, used)| buffer.read_decoded(length, used)),
-            (Some(reader), layer) => poll_s2(cx, (&mut self.wire, layer), reader, buffer, read_max),
         })
     }
 }
@@ -94,7 +99,7 @@ fn poll_wire(
 /// Returns the length of the payload, and the bytes of `space` that the read used.
 fn poll_websocket(
     cx: &mut Context<'_>,
-    wire: &mut ReadHalf,
+    lower: impl FnOnce(&mut Context<'_>, &mut [u8]) -> Poll<Result<usize, CloseReason>>,
     (reader, out): &mut WebSocket,
     space: &mut [u8],
 ) -> Poll<Result<(usize, usize), CloseReason>> {
@@ -107,7 +112,7 @@ fn poll_websocket(
         ready!(coop::poll_proceed(cx)).made_progress();
         (0, reader.resume(space))
     } else {
-        let count = ready!(poll_wire(cx, wire, space))?;
+        let count = ready!(lower(cx, space))?;
         (count, reader.decode(space, count))
     };
     if !reader.pongs.is_empty() {
@@ -121,28 +126,23 @@ fn poll_websocket(
 
 fn poll_s2(
     cx: &mut Context<'_>,
-    (wire, mut websocket): (&mut ReadHalf, Option<&mut WebSocket>),
+    wire: &mut ReadHalf,
     reader: &mut s2::Reader,
-    buffer: &mut ReadBuffer,
-    read_max: usize,
-) -> Poll<Result<(), CloseReason>> {
+    space: &mut [u8],
+) -> Poll<Result<usize, CloseReason>> {
     loop {
         // Decompressing reads nothing from the socket, and would otherwise never yield.
         let budget = ready!(coop::poll_proceed(cx));
-        let length = reader.read(limited(buffer, read_max)).map_err(|error| {
+        let length = reader.read(space).map_err(|error| {
             tracing::error!("Closing a compressed connection: {error}");
             CloseReason::ProtocolViolation
         })?;
         if length > 0 {
             budget.made_progress();
-            buffer.read(length);
-            return Poll::Ready(Ok(()));
+            return Poll::Ready(Ok(length));
         }
         drop(budget);
-        ready!(reader.receive(|space| match &mut websocket {
-            Some(layer) => poll_websocket(cx, wire, layer, space).map_ok(|(length, _)| length),
-            None => poll_wire(cx, wire, space),
-        }))?;
+        ready!(reader.receive(|compressed| poll_wire(cx, wire, compressed)))?;
     }
 }
 

@@ -1,6 +1,9 @@
 //! The layers between a connection's outbound queue and its socket.
 //!
 //! A layer may accept bytes and hold back their encoding, so a writer must end with [`Output::try_flush`].
+//!
+//! With both layers, the S2 stream carries the WebSocket frames, as in nats-server. The lock order is S2, then
+//! WebSocket.
 
 use std::io::{self, IoSlice};
 use std::sync::OnceLock;
@@ -10,6 +13,7 @@ use jetstream::snapshot::Effort;
 use parking_lot::{Mutex, MutexGuard};
 use protocol::websocket::upgrade::Framing;
 
+use super::held::{Lower, prefix};
 use super::stream::WriteHalf;
 use super::{s2, websocket};
 
@@ -62,28 +66,46 @@ impl Output {
     /// Writes without blocking, and returns the number of bytes accepted.
     #[inline]
     pub(super) fn try_write(&self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
-        match self.s2.get() {
-            Some(writer) => writer.lock().try_write(|slices| self.try_write_framed(slices), slices),
-            None => self.try_write_framed(slices),
+        let plain = |slices: &[IoSlice<'_>]| self.wire.try_write(slices);
+        let Some(mut s2) = self.s2.get().map(|writer| writer.lock()) else {
+            return self.try_write_framed(plain, slices);
+        };
+        if s2.plain_bytes > 0 {
+            let slices: Vec<_> = prefix(slices, s2.plain_bytes).map(IoSlice::new).collect();
+            return self.try_write_framed(plain, &slices).inspect(|written| s2.plain_bytes -= written);
         }
+        self.start_s2(&mut s2)?;
+        self.try_write_framed(|slices: &[IoSlice<'_>]| s2.try_write(&self.wire, slices), slices)
     }
 
     #[inline]
-    fn try_write_framed(&self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
+    fn try_write_framed(&self, mut lower: impl Lower, slices: &[IoSlice<'_>]) -> io::Result<usize> {
         match self.websocket() {
-            Some(mut writer) => writer.try_write(&self.wire, slices),
-            None => self.wire.try_write(slices),
+            Some(mut writer) => writer.try_write(lower, self.wire.is_tls(), slices),
+            None => lower(slices),
         }
     }
 
-    /// Writes all that the layers hold back, or fails with `WouldBlock`.
+    /// Writes the rest of the last uncompressed WebSocket frame.
+    fn start_s2(&self, s2: &mut s2::Writer) -> io::Result<()> {
+        if let Some(mut writer) = self.websocket().filter(|_| !s2.is_started) {
+            writer.try_finish_frame(|slices: &[IoSlice<'_>]| self.wire.try_write(slices))?;
+        }
+        s2.is_started = true;
+        Ok(())
+    }
+
+    /// Writes all that the layers hold back, or fails with `WouldBlock`. Call it only at the end of a batch.
     #[inline]
     pub(super) fn try_flush(&self) -> io::Result<()> {
-        if let Some(writer) = self.s2.get() {
-            writer.lock().try_flush(|slices| self.try_write_framed(slices))?;
-        }
-        if let Some(mut writer) = self.websocket() {
-            writer.try_flush(&self.wire)?;
+        if let Some(mut s2) = self.s2.get().map(|writer| writer.lock()) {
+            self.start_s2(&mut s2)?;
+            if let Some(mut writer) = self.websocket() {
+                writer.try_flush(|slices: &[IoSlice<'_>]| s2.try_write(&self.wire, slices))?;
+            }
+            s2.try_flush(&self.wire)?;
+        } else if let Some(mut writer) = self.websocket() {
+            writer.try_flush(|slices: &[IoSlice<'_>]| self.wire.try_write(slices))?;
         }
         self.wire.try_flush()
     }

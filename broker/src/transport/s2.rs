@@ -7,6 +7,7 @@ use std::task::Poll;
 use jetstream::snapshot::{Effort, Error, Packer, Unpacker};
 
 use super::held::{Held, prefix};
+use super::stream::WriteHalf;
 
 /// Most input of one write.
 const WRITE_BYTES_MAX: usize = 64 * 1024;
@@ -25,6 +26,8 @@ pub(super) struct Writer {
     held: Held,
     /// Bytes that were queued before compression began, and are written as they are.
     pub(super) plain_bytes: usize,
+    /// All plain bytes have reached the socket.
+    pub(super) is_started: bool,
 }
 
 impl Writer {
@@ -34,17 +37,8 @@ impl Writer {
     }
 
     /// Compresses and writes without blocking. Returns the number of bytes accepted.
-    pub(super) fn try_write(
-        &mut self,
-        mut write: impl FnMut(&[IoSlice<'_>]) -> io::Result<usize>,
-        slices: &[IoSlice<'_>],
-    ) -> io::Result<usize> {
-        if self.plain_bytes > 0 {
-            let written = write(&prefix(slices, self.plain_bytes).map(IoSlice::new).collect::<Vec<_>>())?;
-            self.plain_bytes -= written;
-            return Ok(written);
-        }
-        self.try_flush(write)?;
+    pub(super) fn try_write(&mut self, wire: &WriteHalf, slices: &[IoSlice<'_>]) -> io::Result<usize> {
+        self.try_flush(wire)?;
         let (mut frames, mut accepted) = (Vec::new(), 0);
         for part in prefix(slices, WRITE_BYTES_MAX) {
             self.packer.write(part, &mut frames);
@@ -56,11 +50,8 @@ impl Writer {
     }
 
     /// Writes the rest of the last frame without blocking.
-    pub(super) fn try_flush(
-        &mut self,
-        write: impl FnMut(&[IoSlice<'_>]) -> io::Result<usize>,
-    ) -> io::Result<()> {
-        self.held.try_flush(write)
+    pub(super) fn try_flush(&mut self, wire: &WriteHalf) -> io::Result<()> {
+        self.held.try_flush(|slices: &[IoSlice<'_>]| wire.try_write(slices))
     }
 }
 

@@ -36,6 +36,7 @@ mod gateway;
 mod jetstream;
 mod keda;
 mod latency;
+mod leafnode;
 mod login;
 mod message_trace;
 mod migrate;

@@ -1,4 +1,4 @@
-//! Applies the connection limit in an account's JWT to the whole cluster, and to the clusters behind gateways.
+//! Applies the connection and leafnode limits in an account's JWT to the whole cluster, and to the clusters behind gateways.
 //!
 //! Every server publishes an account's number of connections when it changes, and every 30 seconds. Logins do
 //! not wait for peers, so an account can exceed its limit briefly; its newest connections are then closed.
@@ -33,7 +33,11 @@ struct Changed {
 impl AccountObserver for Changed {
     fn changed(&self, changes: &Changes) {
         let limited = changes.iter().map(|(name, spec)| {
-            (name.clone(), spec.as_ref().is_some_and(|spec| spec.limits.connections_max.is_some()))
+            (
+                name.clone(),
+                spec.as_ref()
+                    .is_some_and(|spec| spec.limits.connections_max.or(spec.limits.leafnodes_max).is_some()),
+            )
         });
         self.accounts.lock().extend(limited);
         self.added.notify_one();
@@ -46,8 +50,8 @@ struct Counts {
     reply: String,
     /// Opened for the first account with a limit, because peers build events only if there is interest.
     inbox: Option<Inbox>,
-    /// For each account with a limit, the connections by server ID and the time of the report.
-    accounts: BTreeMap<String, BTreeMap<String, (u32, Instant)>>,
+    /// For each account with a limit, the clients and leafnodes by server ID, and the time of the report.
+    accounts: BTreeMap<String, BTreeMap<String, ([u32; 2], Instant)>>,
     /// The peers whose link for the system account is open, and the servers of other clusters.
     peers: BTreeSet<String>,
 }
@@ -127,7 +131,8 @@ impl Counts {
     fn record(&mut self, body: &[u8]) -> Option<()> {
         let event: Value = serde_json::from_slice(body).ok()?;
         let (name, server) = (event["acc"].as_str()?, event["server"]["id"].as_str()?);
-        let count = u32::try_from(event["conns"].as_u64()?).ok()?;
+        let count = |key: &str| u32::try_from(event[key].as_u64()?).ok();
+        let count = [count("conns")?, count("leafnodes").unwrap_or(0)];
         let servers = self.accounts.get_mut(name).filter(|_| is_reachable(&self.resolver.bus, server))?;
         servers.insert(server.to_owned(), (count, Instant::now()));
         self.apply(name);
@@ -150,9 +155,14 @@ impl Counts {
     fn apply(&self, name: &str) {
         // The account may not be visible yet.
         let Some(account) = self.resolver.bus.accounts.for_peer(name) else { return };
-        let counts = self.accounts.get(name).into_iter().flat_map(BTreeMap::values);
-        account.set_remote_connections(counts.fold(0, |sum, (count, _)| count.saturating_add(sum)));
-        if account.limits().connections_max.is_some_and(|max| account.connections() > max) {
+        let counts = || self.accounts.get(name).into_iter().flat_map(BTreeMap::values);
+        let total = |kind: usize| counts().fold(0, |sum, (count, _)| count[kind].saturating_add(sum));
+        account.set_remote_connections(total(0));
+        account.set_remote_leafnodes(total(1));
+        let limits = account.limits();
+        if limits.connections_max.is_some_and(|max| account.connections() > max)
+            || limits.leafnodes_max.is_some_and(|max| account.leafnodes() > max)
+        {
             self.resolver.observers.lock().iter().for_each(|observer| observer(&account));
         }
     }

@@ -5,6 +5,7 @@
 
 mod claims;
 mod cycles;
+mod default_domain;
 pub mod deliver;
 mod imports;
 pub(super) mod request_info;
@@ -90,6 +91,7 @@ struct State {
     imports: Imports,
     /// The configured cluster name, which selects the destinations of mappings.
     cluster: Option<String>,
+    default_domains: default_domain::DefaultDomains,
     observers: Vec<Arc<dyn AccountObserver>>,
 }
 
@@ -119,6 +121,7 @@ impl Registry {
     pub fn update(&self, options: &Options) -> Vec<Arc<Account>> {
         let mut state = self.state.lock();
         state.cluster = options.cluster_name().map(ToOwned::to_owned);
+        state.default_domains = default_domain::DefaultDomains::new(options);
         let mut changes = spec::from_options(options, self.system.as_deref().map(Account::name));
         let mut gone = Vec::new();
         for (name, Entry { account, spec }) in self.accounts.read().iter() {
@@ -154,7 +157,8 @@ impl Registry {
             });
             self.attach_listeners(&account);
             if let Some(spec) = spec {
-                spec.apply(&account, state.cluster.as_deref());
+                let added = state.default_domains.mappings(name, spec.jetstream.is_some());
+                spec.apply(&account, state.cluster.as_deref(), &added);
                 if let Some(system) = self.system.as_ref().filter(|_| !account.is_system()) {
                     system_imports::add(&account, system);
                 }

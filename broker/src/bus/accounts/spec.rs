@@ -67,12 +67,13 @@ impl AccountSpec {
         services.any(|import| subject::overlaps(import.local.as_bytes(), b"$JS.API.>"))
     }
 
-    /// Activates everything that does not depend on other accounts.
-    pub(super) fn apply(&self, account: &Account, cluster: Option<&str>) {
+    /// Activates everything that does not depend on other accounts. The account's own mappings precede `added`.
+    pub(super) fn apply(&self, account: &Account, cluster: Option<&str>, added: &[Mapping]) {
         account.set_limits(self.limits);
         account.set_name_tag(self.jwt.as_ref().map_or("", |jwt| &jwt.claims.name));
         account.trace.set(self.trace.as_ref().map(message_trace::lower));
-        let mappings = Mappings::new(self.mappings.iter().map(|mapping| destinations(mapping, cluster)));
+        let mappings =
+            Mappings::new(self.mappings.iter().chain(added).map(|mapping| destinations(mapping, cluster)));
         assert!(mappings.is_ok(), "{mappings:?} in an account that was accepted");
         account.set_mappings(mappings.unwrap_or_default());
     }

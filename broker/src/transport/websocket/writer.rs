@@ -12,8 +12,8 @@ use protocol::websocket::upgrade::Framing;
 
 use super::DEFLATE_TAIL;
 use super::reader::PONG_BYTES_MAX;
-use crate::transport::held::{Held, prefix};
-use crate::transport::stream::{TLS_WRITE_BYTES_MAX, WriteHalf};
+use crate::transport::held::{Held, Lower, prefix};
+use crate::transport::stream::TLS_WRITE_BYTES_MAX;
 
 /// Frames per write.
 const FRAMES_MAX: usize = 32;
@@ -67,14 +67,14 @@ impl Writer {
     /// Frames and writes without blocking. Returns the number of payload bytes accepted.
     pub(in crate::transport) fn try_write(
         &mut self,
-        wire: &WriteHalf,
+        mut lower: impl Lower,
+        is_tls: bool,
         payload: &[IoSlice<'_>],
     ) -> io::Result<usize> {
-        self.try_flush(wire)?;
+        self.try_flush(&mut lower)?;
         let available = payload.iter().map(|slice| slice.len()).sum::<usize>();
         if self.owed > 0 {
-            let written =
-                wire.try_write(&prefix(payload, self.owed).map(IoSlice::new).collect::<Vec<_>>())?;
+            let written = lower(&prefix(payload, self.owed).map(IoSlice::new).collect::<Vec<_>>())?;
             self.owed -= written;
             return Ok(written);
         }
@@ -91,20 +91,25 @@ impl Writer {
         }
         let frame_max = self.framing.frame_bytes_max.unwrap_or(usize::MAX);
         // A TLS write that takes whole frames saves a system call for their rest.
-        let write_max = if wire.is_tls() { TLS_WRITE_BYTES_MAX - 4096 } else { usize::MAX };
+        let write_max = if is_tls { TLS_WRITE_BYTES_MAX - 4096 } else { usize::MAX };
         let total = available.min(write_max).min(frame_max.saturating_mul(FRAMES_MAX));
-        let written = write_frames(wire, payload, total, frame_max)?;
+        let written = write_frames(lower, payload, total, frame_max)?;
         Ok(self.account(written, total, frame_max))
     }
 
+    /// Writes the rest of a frame that was accepted whole, without blocking.
+    pub(in crate::transport) fn try_finish_frame(&mut self, lower: impl Lower) -> io::Result<()> {
+        self.held.try_flush(lower)
+    }
+
     /// Writes everything except owed payload, without blocking.
-    pub(in crate::transport) fn try_flush(&mut self, wire: &WriteHalf) -> io::Result<()> {
-        self.held.try_flush(|slices| wire.try_write(slices))?;
+    pub(in crate::transport) fn try_flush(&mut self, mut lower: impl Lower) -> io::Result<()> {
+        self.held.try_flush(&mut lower)?;
         if self.owed == 0 && !self.control.is_empty() {
             let frames = std::mem::take(&mut self.control);
             self.held =
                 Held::new(if self.masks() { frame::mask_control(&frames, rand::random) } else { frames });
-            self.held.try_flush(|slices| wire.try_write(slices))?;
+            self.held.try_flush(&mut lower)?;
         }
         Ok(())
     }
@@ -149,7 +154,7 @@ impl Writer {
 
 /// Writes the first `total` bytes of `payload` as messages of at most `frame_max` bytes.
 fn write_frames(
-    wire: &WriteHalf,
+    mut lower: impl Lower,
     payload: &[IoSlice<'_>],
     total: usize,
     frame_max: usize,
@@ -172,7 +177,7 @@ fn write_frames(
             (count, offset, bytes) = (count + 1, offset + part.len(), rest);
         }
     }
-    wire.try_write(&slices[..count])
+    lower(&slices[..count])
 }
 
 /// Compresses one message of `length` bytes.

@@ -8,7 +8,7 @@ mod nkeys;
 mod pinned_certificates;
 mod proxies;
 mod scopes;
-mod service;
+pub(crate) mod service;
 mod user_claims;
 mod websocket;
 

@@ -7,33 +7,33 @@ use testkit::{Client, Server, eventually};
 
 use super::{VIOLATION, attempt};
 
-pub(super) const SUBJECT: &str = "$SYS.REQ.USER.AUTH";
+pub(crate) const SUBJECT: &str = "$SYS.REQ.USER.AUTH";
 
-pub(super) struct Service {
-    pub(super) client: Client,
+pub(crate) struct Service {
+    pub(crate) client: Client,
     /// Signs responses.
-    pub(super) key: Key,
+    pub(crate) key: Key,
     /// Set if requests must be encrypted.
-    pub(super) xkey: Option<XKey>,
+    pub(crate) xkey: Option<XKey>,
 }
 
-pub(super) struct Request {
-    pub(super) claims: Value,
-    pub(super) reply: String,
+pub(crate) struct Request {
+    pub(crate) claims: Value,
+    pub(crate) reply: String,
     /// The server's key from the header of an encrypted request.
-    pub(super) server_xkey: Option<XKey>,
+    pub(crate) server_xkey: Option<XKey>,
     /// The bytes as they were sent.
-    pub(super) body: Vec<u8>,
+    pub(crate) body: Vec<u8>,
 }
 
 impl Request {
     /// A user JWT for this request.
-    pub(super) fn user(&self, signer: &Key, claims: Value) -> String {
+    pub(crate) fn user(&self, signer: &Key, claims: Value) -> String {
         signer.issue_user(merged(json!({"sub": self.claims["nats"]["user_nkey"]}), claims)).jwt
     }
 
     /// A response to this request.
-    pub(super) fn response(&self, signer: &Key, claims: Value) -> String {
+    pub(crate) fn response(&self, signer: &Key, claims: Value) -> String {
         let nats = &self.claims["nats"];
         let kind = json!({"type": "authorization_response"});
         signer.issue(merged(
@@ -44,13 +44,13 @@ impl Request {
 }
 
 impl Service {
-    pub(super) async fn new(mut client: Client, key: &Key, xkey: Option<XKey>) -> Self {
+    pub(crate) async fn new(mut client: Client, key: &Key, xkey: Option<XKey>) -> Self {
         client.queue_subscribe(SUBJECT, "auth", "1").await;
         Self { client, key: key.clone(), xkey }
     }
 
     /// Waits until the server of `probe`, a client of the service's account, knows of the service.
-    pub(super) async fn await_interest(&mut self, probe: &mut Client) {
+    pub(crate) async fn await_interest(&mut self, probe: &mut Client) {
         // Interest travels in order, so this later subscription implies the service's.
         self.client.subscribe("ready", "2").await;
         eventually("the service's interest arrives", async || {
@@ -62,7 +62,7 @@ impl Service {
     }
 
     /// Receives a request, and checks its encryption and the server's signature.
-    pub(super) async fn next(&mut self) -> Request {
+    pub(crate) async fn next(&mut self) -> Request {
         let frame = self.client.next().await;
         let (message, line) = (frame.message(), frame.line());
         assert_eq!(message.subject, SUBJECT, "{line}");
@@ -83,19 +83,19 @@ impl Service {
         Request { claims: payload(&token), reply: message.reply.unwrap(), server_xkey, body }
     }
 
-    pub(super) async fn send(&mut self, request: &Request, body: impl AsRef<[u8]>) {
+    pub(crate) async fn send(&mut self, request: &Request, body: impl AsRef<[u8]>) {
         let line = format!("PUB {} {}\r\n", request.reply, body.as_ref().len());
         self.client.send([line.as_bytes(), body.as_ref(), b"\r\n"].concat()).await;
     }
 
     /// Responds with a user that `signer` issues.
-    pub(super) async fn allow(&mut self, request: &Request, signer: &Key, claims: Value) {
+    pub(crate) async fn allow(&mut self, request: &Request, signer: &Key, claims: Value) {
         let response = request.response(&self.key, json!({"nats": {"jwt": request.user(signer, claims)}}));
         self.send(request, response).await;
     }
 
     /// Connects a client, and admits it as a user that `signer` issues.
-    pub(super) async fn admit(
+    pub(crate) async fn admit(
         &mut self,
         server: &Server,
         fields: &Value,
@@ -110,7 +110,7 @@ impl Service {
     }
 
     /// Connects a client, and requires that this response does not admit it.
-    pub(super) async fn fail(
+    pub(crate) async fn fail(
         &mut self,
         server: &Server,
         fields: &Value,
@@ -123,7 +123,7 @@ impl Service {
     }
 
     /// Like [`Self::fail`], for a valid response with a user that `signer` issues.
-    pub(super) async fn fail_user(&mut self, server: &Server, fields: &Value, signer: &Key, claims: Value) {
+    pub(crate) async fn fail_user(&mut self, server: &Server, fields: &Value, signer: &Key, claims: Value) {
         let key = self.key.clone();
         let response = |request: &Request| {
             request.response(&key, json!({"nats": {"jwt": request.user(signer, claims)}}))

@@ -16,11 +16,11 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
 /// The extension that names this CA's responder.
-pub(super) const RESPONDER: &str = "authorityInfoAccess=OCSP;URI:%URL%\n";
-pub(super) const MUST_STAPLE: &str = "tlsfeature=status_request\n";
+pub(crate) const RESPONDER: &str = "authorityInfoAccess=OCSP;URI:%URL%\n";
+pub(crate) const MUST_STAPLE: &str = "tlsfeature=status_request\n";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(super) enum Service {
+pub(crate) enum Service {
     #[default]
     Up,
     GetOnly,
@@ -30,29 +30,29 @@ pub(super) enum Service {
 
 /// The responder's behaviour, which a test may change at any time.
 #[derive(Default)]
-pub(super) struct State {
-    pub(super) service: Service,
+pub(crate) struct State {
+    pub(crate) service: Service,
     /// Seconds from now to `nextUpdate`, instead of an hour.
-    pub(super) lifetime: Option<i64>,
+    pub(crate) lifetime: Option<i64>,
     /// Signs instead of the CA.
-    pub(super) signer: Option<&'static str>,
-    pub(super) revoked: Vec<&'static str>,
-    pub(super) unknown: Vec<&'static str>,
-    pub(super) answered: usize,
+    pub(crate) signer: Option<&'static str>,
+    pub(crate) revoked: Vec<&'static str>,
+    pub(crate) unknown: Vec<&'static str>,
+    pub(crate) answered: usize,
     /// Names in the order of their serial numbers, from 16.
     issued: Vec<&'static str>,
 }
 
 #[derive(Clone)]
-pub(super) struct Authority {
-    pub(super) url: String,
+pub(crate) struct Authority {
+    pub(crate) url: String,
     dir: Arc<TempDir>,
     state: Arc<Mutex<State>>,
 }
 
 impl Authority {
     /// A root CA. Its certificate and key are named `ca`.
-    pub(super) async fn start() -> Self {
+    pub(crate) async fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
         let authority = Self { url, dir: Arc::new(TempDir::new().unwrap()), state: Arc::default() };
@@ -66,21 +66,21 @@ impl Authority {
         authority
     }
 
-    pub(super) fn state(&self) -> MutexGuard<'_, State> {
+    pub(crate) fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock()
     }
 
-    pub(super) fn dir(&self) -> &Path {
+    pub(crate) fn dir(&self) -> &Path {
         self.dir.path()
     }
 
     /// Issues a certificate for 127.0.0.1 with more extensions.
-    pub(super) fn issue(&self, name: &'static str, extensions: &[&str]) {
+    pub(crate) fn issue(&self, name: &'static str, extensions: &[&str]) {
         self.issue_by("ca", name, extensions);
     }
 
     /// `<name>.pem` holds the certificate, followed by its issuer unless that is the root.
-    pub(super) fn issue_by(&self, issuer: &str, name: &'static str, extensions: &[&str]) {
+    pub(crate) fn issue_by(&self, issuer: &str, name: &'static str, extensions: &[&str]) {
         self.state().issued.push(name);
         let serial = self.state().issued.len() + 15;
         let extensions = extensions.concat().replace("%URL%", &self.url);
@@ -102,7 +102,7 @@ impl Authority {
     }
 
     /// The options of a `tls` block that presents this certificate and trusts the root.
-    pub(super) fn files(&self, name: &str) -> String {
+    pub(crate) fn files(&self, name: &str) -> String {
         let dir = self.dir().display();
         format!(
             "cert_file: \"{dir}/{name}.pem\", key_file: \"{dir}/{name}.key\", ca_file: \"{dir}/ca.pem\", timeout: 15"

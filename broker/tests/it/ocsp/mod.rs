@@ -1,6 +1,6 @@
 //! OCSP stapling and peer checks, against responses of `openssl ocsp`.
 
-mod authority;
+pub(crate) mod authority;
 mod cache;
 mod gateways;
 mod peers;

@@ -1,8 +1,11 @@
-//! `/leafz`: leafnode connections.
+//! `/leafz`: leafnode connections, and the `leaf` block of `/varz`.
+
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use super::connz::Proxy;
+use crate::duration::nanos;
 use crate::optional::{is_zero, null_is_zero};
 use crate::query::{Query, QueryError};
 use crate::time::Time;
@@ -73,4 +76,61 @@ impl LeafzOptions {
     pub fn from_query(query: &Query<'_>) -> Result<Self, QueryError> {
         Ok(Self { subscriptions: query.boolean("subs")?, account: query.text("acc").to_owned() })
     }
+}
+
+/// The options of the `leafnodes` block.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+#[expect(missing_docs, reason = "the fields are named after the options")]
+pub struct LeafVarz {
+    #[serde(skip_serializing_if = "is_zero")]
+    pub host: String,
+    #[serde(skip_serializing_if = "is_zero")]
+    pub port: i32,
+    #[serde(skip_serializing_if = "is_zero")]
+    pub auth_timeout: f64,
+    #[serde(skip_serializing_if = "is_zero")]
+    pub tls_timeout: f64,
+    #[serde(skip_serializing_if = "is_zero")]
+    pub tls_required: bool,
+    #[serde(skip_serializing_if = "is_zero")]
+    pub tls_verify: bool,
+    #[serde(skip_serializing_if = "is_zero")]
+    pub remotes: Vec<RemoteVarz>,
+    #[serde(skip_serializing_if = "is_zero")]
+    pub tls_ocsp_peer_verify: bool,
+    #[serde(with = "nanos", skip_serializing_if = "is_zero")]
+    pub write_deadline: Duration,
+    #[serde(skip_serializing_if = "is_zero")]
+    pub write_timeout: String,
+    #[serde(skip_serializing_if = "is_zero")]
+    pub tls_cert_not_after: Time,
+}
+
+/// The options of a remote, without its credentials.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+#[expect(missing_docs, reason = "the fields are named after the options")]
+pub struct RemoteVarz {
+    #[serde(skip_serializing_if = "is_zero")]
+    pub local_account: String,
+    #[serde(skip_serializing_if = "is_zero")]
+    pub tls_timeout: f64,
+    #[serde(skip_serializing_if = "is_zero")]
+    pub urls: Vec<String>,
+    #[serde(skip_serializing_if = "is_zero")]
+    pub deny: DenyRules,
+    #[serde(skip_serializing_if = "is_zero")]
+    pub tls_ocsp_peer_verify: bool,
+}
+
+/// The deny lists of a remote.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+#[expect(missing_docs, reason = "the fields are named after the options")]
+pub struct DenyRules {
+    #[serde(skip_serializing_if = "is_zero")]
+    pub exports: Vec<String>,
+    #[serde(skip_serializing_if = "is_zero")]
+    pub imports: Vec<String>,
 }

@@ -9,6 +9,7 @@ pub mod demand;
 pub mod gatewayz;
 pub mod health;
 pub mod jsz;
+pub mod leafz;
 pub mod links;
 mod ocsp;
 mod page;
@@ -30,6 +31,7 @@ pub use jsz::{
     JetStreamAccount, JetStreamConfig, JetStreamLimits, JetStreamStats, JetStreamVarz, Jsz, JszOptions,
     MetaClusterInfo, MetaSnapshotStats, RaftGroupDetail, StreamDetail, WorkingMemory,
 };
+pub use leafz::{LeafInfo, Leafz, LeafzOptions};
 pub use links::{RouteInfo, Routez, RoutezOptions, SubjectPermission};
 pub use ocsp::OcspCacheVarz;
 pub use page::{LIMIT_DEFAULT, OptionsError, Page};

@@ -56,8 +56,8 @@ pub struct Varz {
     pub cluster: ClusterVarz,
     /// The `gateway` block; empty without one.
     pub gateway: super::GatewayVarz,
-    /// Always written, and empty: leafnodes are not served.
-    pub leaf: Empty,
+    /// The `leafnodes` block; empty without one.
+    pub leaf: super::leafz::LeafVarz,
     /// The MQTT listener. Empty if there is none.
     pub mqtt: MqttVarz,
     /// The WebSocket listener. Empty if there is none.

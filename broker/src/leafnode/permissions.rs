@@ -1,0 +1,83 @@
+//! The subjects that may cross a link: user permissions, deny lists and the boundaries of JetStream domains.
+
+use std::sync::Arc;
+
+use config::options::{LeafRemote, Options};
+use protocol::info::{Info, SubjectPermission};
+use routing::permission::{Pattern, Permissions, Rules};
+
+use crate::bus::{Account, LeafPermissions};
+
+/// Subjects that each JetStream domain serves for itself.
+const JETSTREAM_API: [&str; 3] = ["$JS.API.>", "$KV.>", "$OBJ.>"];
+/// Subjects of replication in the system account.
+const REPLICATION: [&str; 2] = ["$JSC.>", "$NRG.>"];
+
+/// The local end of a link.
+#[derive(Clone, Copy)]
+pub(super) struct End<'a> {
+    pub(super) options: &'a Options,
+    pub(super) account: &'a Account,
+    /// The link extends one JetStream domain, and so is not its boundary.
+    pub(super) is_extended: bool,
+}
+
+impl End<'_> {
+    /// The permissions of a connection that the peer dialled. The user's are seen from the peer's side.
+    pub(super) fn accepted(
+        self,
+        user: Option<&Permissions>,
+        deny_pub: &[String],
+    ) -> Option<Arc<LeafPermissions>> {
+        let Permissions { publish, subscribe, .. } = user.cloned().unwrap_or_default();
+        self.finish(denying(subscribe, deny_pub), publish)
+    }
+
+    /// The permissions of a connection that this server dialled, given the hub's INFO.
+    pub(super) fn solicited(self, remote: &LeafRemote, info: &Info) -> Option<Arc<LeafPermissions>> {
+        let (send, receive) = (from_wire(info.export.as_ref()), from_wire(info.import.as_ref()));
+        self.finish(denying(send, &remote.deny_exports), denying(receive, &remote.deny_imports))
+    }
+
+    fn finish(self, mut send: Rules, mut receive: Rules) -> Option<Arc<LeafPermissions>> {
+        let (is_system, jetstream) = (self.account.is_system(), &self.options.jetstream);
+        let passes_api = !is_system
+            && self.options.default_js_domain.get(self.account.name()).is_some_and(String::is_empty);
+        if !self.is_extended && !passes_api {
+            let mut denied = JETSTREAM_API.to_vec();
+            denied.extend(REPLICATION.iter().filter(|_| is_system));
+            (send, receive) = (denying(send, &denied), denying(receive, &denied));
+            // A peer with the same domain name must not answer for this one.
+            if let Some(domain) = jetstream.domain.as_ref().filter(|_| jetstream.enabled) {
+                send = denying(send, &[format!("$JS.{domain}.API.>")]);
+            }
+        }
+        let is_open = send == Rules::default() && receive == Rules::default();
+        (!is_open).then(|| Arc::new(LeafPermissions { send, announce: receive.clone(), receive }))
+    }
+}
+
+/// The form of rules in INFO. `None` if they allow everything.
+pub(super) fn to_wire(rules: &Rules) -> Option<SubjectPermission> {
+    let text = |pattern: &Pattern| {
+        let words = [Some(&*pattern.subject), pattern.queue.as_deref()].into_iter().flatten();
+        String::from_utf8_lossy(&words.collect::<Vec<_>>().join(&b' ')).into_owned()
+    };
+    let wire = SubjectPermission {
+        allow: rules.allow.iter().flatten().map(text).collect(),
+        deny: rules.deny.iter().map(text).collect(),
+    };
+    (wire != SubjectPermission::default()).then_some(wire)
+}
+
+fn from_wire(wire: Option<&SubjectPermission>) -> Rules {
+    let Some(wire) = wire else { return Rules::default() };
+    let allow =
+        (!wire.allow.is_empty()).then(|| wire.allow.iter().map(|text| Pattern::parse(text)).collect());
+    denying(Rules { allow, deny: Vec::new() }, &wire.deny)
+}
+
+fn denying(mut rules: Rules, subjects: &[impl AsRef<str>]) -> Rules {
+    rules.deny.extend(subjects.iter().map(|text| Pattern::parse(text.as_ref())));
+    rules
+}

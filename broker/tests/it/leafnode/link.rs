@@ -1,0 +1,115 @@
+//! Messages, compression and reconnects on one link.
+
+use serde_json::json;
+use testkit::{Client, Proxy};
+
+use super::{assert_joined, assert_servers_joined, await_leaves, hub, pairs, remote, spoke};
+use crate::cluster::settle;
+use crate::target;
+
+const HEADERS: &str = "NATS/1.0\r\nKey: value\r\n\r\n";
+
+/// Plain, empty and large messages, headers, and a request to a queue group.
+pub(super) async fn assert_messages_cross(near: &mut Client, far: &mut Client) {
+    far.send("SUB data.* 1\r\nSUB service workers 2\r\n").await;
+    near.subscribe("reply", "3").await;
+    assert_joined(near, far).await;
+    let large: String = (0..30_000).map(|number| format!("{number:x},")).collect();
+    for payload in ["hello", "", &large] {
+        near.publish("data.x", payload).await;
+        assert!(far.message().await.payload == payload);
+    }
+    near.publish_with_headers("data.h", HEADERS, "body").await;
+    far.expect(format!("HMSG data.h 1 24 28\r\n{HEADERS}body\r\n")).await;
+    near.request("service", "reply", "ask").await;
+    far.expect("MSG service 2 reply 3\r\nask\r\n").await;
+    far.publish("reply", "answer").await;
+    near.expect("MSG reply 3 6\r\nanswer\r\n").await;
+    far.send("UNSUB 1\r\nUNSUB 2\r\n").await;
+    near.op("UNSUB 3").await;
+    near.expect_silence().await;
+    far.expect_silence().await;
+}
+
+#[tokio::test]
+async fn messages_cross_in_both_directions_whichever_side_is_the_hub() {
+    for (hub_target, spoke_target) in pairs().into_iter().chain([(target(), target())]) {
+        for is_reversed in [false, true] {
+            let hub = hub(&hub_target, "", "", "").await;
+            let spoke = spoke(&spoke_target, "", remote(&hub, "", &format!("hub: {is_reversed}"))).await;
+            let (mut one, mut other) = (Client::ready(&hub).await, Client::ready(&spoke).await);
+            assert_messages_cross(&mut one, &mut other).await;
+            assert_messages_cross(&mut other, &mut one).await;
+            assert_eq!(await_leaves(&hub, 1).await[0]["is_spoke"], is_reversed);
+            assert_eq!(await_leaves(&spoke, 1).await[0]["is_spoke"], !is_reversed);
+        }
+    }
+}
+
+#[tokio::test]
+async fn compression_is_negotiated() {
+    for (hub_target, spoke_target) in pairs() {
+        for (offered, wanted, expected) in [
+            ("s2_fast", "s2_best", ["s2_fast", "s2_best"]),
+            ("accept", "s2_better", ["s2_better", "s2_better"]),
+            ("off", "s2_fast", ["off", "off"]),
+            ("s2_fast", "off", ["off", "off"]),
+        ] {
+            let hub = hub(&hub_target, "", "", &format!("compression: {offered}")).await;
+            let spoke = spoke(&spoke_target, "", remote(&hub, "", &format!("compression: {wanted}"))).await;
+            let (mut one, mut other) = (Client::ready(&hub).await, Client::ready(&spoke).await);
+            assert_messages_cross(&mut one, &mut other).await;
+            assert_messages_cross(&mut other, &mut one).await;
+            for (server, expected) in [&hub, &spoke].into_iter().zip(expected) {
+                assert_eq!(await_leaves(server, 1).await[0]["compression"], expected, "{offered} {wanted}");
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn interest_is_restored_after_cuts_and_a_restart_of_the_hub() {
+    for (hub_target, spoke_target) in pairs() {
+        let mut hub = hub(&hub_target, "", "", "no_advertise: true").await;
+        let proxy = Proxy::to(hub.leafnode_addr()).await;
+        let spoke = spoke(&spoke_target, "", format!("url: \"nats://{}\"", proxy.address())).await;
+        let mut subscriber = Client::ready(&spoke).await;
+        subscriber.subscribe("kept", "1").await;
+        for round in 0..4 {
+            let mut publisher = Client::ready(&hub).await;
+            settle(&mut publisher, &mut subscriber).await;
+            publisher.publish("kept", "once").await;
+            subscriber.expect("MSG kept 1 4\r\nonce\r\n").await;
+            if round == 2 {
+                hub.kill().await;
+                hub.restart().await;
+            } else {
+                let id = await_leaves(&hub, 1).await[0]["id"].take();
+                proxy.cut();
+                hub.await_json("/leafz", "a new link", |leafz| {
+                    leafz["leafs"][0]["id"].as_u64() > id.as_u64()
+                })
+                .await;
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_message_above_max_payload_closes_only_its_link() {
+    let hub = hub(&target(), "max_payload: 100", "", "").await;
+    let other = spoke(&target(), "", remote(&hub, "", "")).await;
+    let mut leaf = super::raw_leaf(&hub, json!({})).await;
+    leaf.send("LMSG big 101\r\n").await;
+    super::expect_end(&mut leaf, "Maximum Payload Violation").await;
+    hub.await_log("Leafnode connection closed: Maximum Message Payload Exceeded").await;
+    assert_servers_joined(&hub, &other).await;
+}
+
+#[tokio::test]
+async fn a_silent_leafnode_is_closed() {
+    let hub = hub(&target(), "ping_interval: 50ms\nping_max: 2", "", "").await;
+    let mut leaf = super::raw_leaf(&hub, json!({})).await;
+    super::expect_end(leaf.raw(), "Stale Connection").await;
+    hub.await_json("/varz", "the count", |varz| varz["stale_connection_stats"]["leafs"] == 1).await;
+}

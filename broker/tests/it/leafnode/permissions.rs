@@ -1,0 +1,72 @@
+//! User permissions and deny lists on a link.
+
+use serde_json::json;
+use testkit::{Client, Frame};
+
+use super::{await_leaves, crossing, expect_end, hub, pairs, raw_leaf, remote, spoke};
+use crate::target;
+
+const USERS: &str = "accounts { A { users: [
+    {user: a, password: a}
+    {user: leaf, password: p, permissions: {
+        publish: {allow: [up.*, settle.*], deny: up.secret}
+        subscribe: {allow: [down.*, settle.*], deny: down.secret}}}] } }";
+const SUBJECTS: [&str; 5] = ["up.a", "up.secret", "down.a", "down.secret", "other"];
+
+#[tokio::test]
+async fn the_users_permissions_filter_both_directions_without_closing_the_link() {
+    for (hub_target, spoke_target) in pairs() {
+        let hub = hub(&hub_target, USERS, "", "").await;
+        let spoke = spoke(&spoke_target, "", remote(&hub, "leaf:p@", "")).await;
+        let id = await_leaves(&hub, 1).await[0]["id"].take();
+        let (mut up, mut down) = (Client::user(&hub, "a", "a").await, Client::ready(&spoke).await);
+        down.send("SUB down.secret 1\r\nUNSUB 1\r\n").await;
+        assert_eq!(crossing(&mut down, &mut up, &SUBJECTS).await, ["up.a"]);
+        assert_eq!(crossing(&mut up, &mut down, &SUBJECTS).await, ["down.a"]);
+        assert_eq!(await_leaves(&hub, 1).await[0]["id"], id);
+    }
+}
+
+#[tokio::test]
+async fn deny_lists_filter_both_directions() {
+    for (hub_target, spoke_target) in pairs() {
+        let hub = hub(&hub_target, "", "", "").await;
+        let lines = "deny_exports: [\"*.secret\"]\ndeny_imports: [\"down.>\"]";
+        let spoke = spoke(&spoke_target, "", remote(&hub, "", lines)).await;
+        let (mut up, mut down) = (Client::ready(&hub).await, Client::ready(&spoke).await);
+        let mut exported = vec!["up.a", "down.a", "other"];
+        // For a wildcard subscription, nats-server also withholds the subjects of `deny_imports`.
+        exported.retain(|subject| spoke_target.is_myelin() || *subject != "down.a");
+        assert_eq!(crossing(&mut down, &mut up, &SUBJECTS).await, exported);
+        assert_eq!(crossing(&mut up, &mut down, &SUBJECTS).await, ["up.a", "up.secret", "other"]);
+    }
+}
+
+#[tokio::test]
+async fn a_leafnode_that_ignores_its_permissions_is_closed() {
+    let hub = hub(&target(), USERS, "", "").await;
+    let mut observer = Client::user(&hub, "a", "a").await;
+    observer.subscribe(">", "1").await;
+    observer.flush().await;
+    for (input, error) in [
+        ("LMSG up.secret 1\r\nx\r\n", "Publish to \"up.secret\""),
+        ("HMSG other 12 12\r\nNATS/1.0\r\n\r\n\r\n", "Publish to \"other\""),
+        ("LS+ down.secret\r\n", "Subscription to \"down.secret\""),
+        ("INFO {\"export\":{\"allow\":[\">\"]}}\r\nLMSG other 0\r\n\r\n", "Publish to \"other\""),
+    ] {
+        let mut leaf = raw_leaf(&hub, json!({"user": "leaf", "pass": "p"})).await;
+        leaf.send(input).await;
+        expect_end(&mut leaf, &format!("Permissions Violation for {error}")).await;
+    }
+    observer.expect_silence().await;
+}
+
+#[tokio::test]
+async fn a_leafnode_has_the_subscription_limit_of_a_client() {
+    let hub = hub(&target(), "max_subscriptions: 2", "", "").await;
+    let mut leaf = raw_leaf(&hub, json!({})).await;
+    leaf.send("LS+ a\r\nLS+ b\r\nLS+ c\r\n").await;
+    let lines: Vec<_> = leaf.drain().await.iter().map(Frame::line).collect();
+    assert!(lines.contains(&"-ERR 'maximum subscriptions exceeded'".to_owned()), "{lines:?}");
+    assert_eq!(await_leaves(&hub, 1).await[0]["subscriptions"], 2);
+}
