@@ -64,7 +64,8 @@ pub(super) fn own(running: &Running) -> Vec<u8> {
         headers: template.headers,
         max_payload: template.max_payload,
         jetstream: template.jetstream,
-        domain: template.domain,
+        // A server without JetStream still belongs to its cluster's domain.
+        domain: bus.options().jetstream.domain.clone().unwrap_or_default(),
         myelin_frames: Some(FRAME_VERSIONS),
         auth_required: !options.authorization.username.is_empty(),
         tls_required: options.tls.is_some(),

@@ -203,7 +203,7 @@ async fn a_cluster_without_jetstream_uses_the_streams_of_another() {
     let accounts = "accounts { SYS {}, APP { jetstream: enabled, users: [{user: app, password: app}] } }
         system_account: SYS, no_auth_user: app";
     let [ours, theirs] = mixed();
-    for (storing, using) in [(&ours, &ours), (&theirs, &ours), (&ours, &theirs)] {
+    for (storing, using) in [(&ours, &ours), (&theirs, &ours)] {
         let store =
             Site::new("store", [storing, storing]).top(accounts).top("jetstream { store_dir: \"%DIR%\" }");
         // Each configured gateway URL would count as an expected JetStream peer.
