@@ -5,6 +5,7 @@ use std::sync::Arc;
 use hashbrown::HashMap;
 use parking_lot::Mutex;
 
+use super::memory::Memory;
 use super::registry::Registry;
 use super::store::Store;
 use crate::bus::{Account, Bus};
@@ -14,19 +15,29 @@ use crate::bus::{Account, Bus};
 pub(super) struct AccountState {
     pub(super) store: Store,
     pub(super) registry: Arc<Registry>,
+    /// Shared by all accounts.
+    pub(super) memory: Arc<Memory>,
 }
 
-/// Accounts by address. They live as long as the bus.
-#[derive(Debug, Default)]
-pub(super) struct Accounts(Mutex<HashMap<usize, Arc<AccountState>>>);
+/// The state of all accounts.
+#[derive(Debug)]
+pub(super) struct Accounts {
+    /// Accounts live as long as the bus.
+    by_address: Mutex<HashMap<usize, Arc<AccountState>>>,
+    memory: Arc<Memory>,
+}
 
 impl Accounts {
+    pub(super) fn new(bus: &Bus) -> Self {
+        Self { by_address: Mutex::default(), memory: Memory::new(&bus.chunks) }
+    }
+
     pub(super) fn get(&self, bus: &Arc<Bus>, account: &Arc<Account>) -> Arc<AccountState> {
-        let mut accounts = self.0.lock();
+        let mut accounts = self.by_address.lock();
         let state = accounts.entry(Arc::as_ptr(account).addr()).or_insert_with(|| {
             let store = Store::new(bus, account);
             let registry = Registry::start(bus, account, store.domain());
-            Arc::new(AccountState { store, registry })
+            Arc::new(AccountState { store, registry, memory: Arc::clone(&self.memory) })
         });
         Arc::clone(state)
     }

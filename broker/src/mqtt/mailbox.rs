@@ -1,13 +1,13 @@
 //! Receives the deliveries of a session's consumers, on JetStream's thread or a route's task.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use jetstream::consumer::AckSubject;
 use parking_lot::Mutex;
 use protocol::mqtt::Qos;
 use tokio::sync::Notify;
 
+use super::memory::{Memory, Share};
 use super::message::{MESSAGES, Owned};
 use super::outbox::{Outgoing, Source};
 use crate::bus::{Client, Delivery, Handler, MqttClient};
@@ -18,29 +18,48 @@ const CONGESTED_BYTES: usize = 1 << 20;
 const DROP_BYTES_MIN: usize = 16 << 20;
 
 /// Deliveries that wait for the connection's task, with the SID of their subscription.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Mailbox {
     /// Wakes the connection's task.
     pub(super) wake: Arc<Notify>,
     deliveries: Mutex<Vec<(Arc<str>, Outgoing)>>,
-    bytes: AtomicUsize,
+    /// Their size. Changed under the lock.
+    bytes: Share,
     /// Bytes that the task has taken but not sent.
-    queued_bytes: AtomicUsize,
+    queued_bytes: Share,
 }
 
 impl Mailbox {
+    pub(super) fn new(memory: &Arc<Memory>) -> Self {
+        Self {
+            wake: Arc::default(),
+            deliveries: Mutex::default(),
+            bytes: memory.share(),
+            queued_bytes: memory.share(),
+        }
+    }
+
     pub(super) fn take(&self) -> Vec<(Arc<str>, Outgoing)> {
         let mut deliveries = self.deliveries.lock();
-        self.queued_bytes.fetch_add(self.bytes.swap(0, Relaxed), Relaxed);
+        self.queued_bytes.set(self.backlog());
+        self.bytes.set(0);
         std::mem::take(&mut *deliveries)
     }
 
     pub(super) fn set_queued_bytes(&self, bytes: usize) {
-        self.queued_bytes.store(bytes, Relaxed);
+        self.queued_bytes.set(bytes);
     }
 
     fn backlog(&self) -> usize {
-        self.bytes.load(Relaxed) + self.queued_bytes.load(Relaxed)
+        self.bytes.get() + self.queued_bytes.get()
+    }
+
+    fn is_congested(&self) -> bool {
+        self.backlog() > if self.bytes.is_scarce() { 0 } else { CONGESTED_BYTES }
+    }
+
+    fn is_full(&self, pending_max: usize) -> bool {
+        self.backlog() > if self.bytes.is_exhausted() { 0 } else { pending_max.max(DROP_BYTES_MIN) }
     }
 }
 
@@ -78,12 +97,12 @@ impl Handler for Inbox {
 
     fn deliver(&self, delivery: &Delivery<'_>) -> bool {
         // The consumer repeats a dropped message after `ack_wait`.
-        if self.mailbox.backlog() > self.client.out.limits().pending_max.max(DROP_BYTES_MIN) {
+        if self.mailbox.is_full(self.client.out.limits().pending_max) {
             return false;
         }
         let Some(outgoing) = self.read(delivery) else { return false };
         let mut deliveries = self.mailbox.deliveries.lock();
-        self.mailbox.bytes.fetch_add(outgoing.size(), Relaxed);
+        self.mailbox.bytes.set(self.mailbox.bytes.get() + outgoing.size());
         deliveries.push((Arc::clone(&self.sid), outgoing));
         drop(deliveries);
         self.mailbox.wake.notify_one();
@@ -92,6 +111,6 @@ impl Handler for Inbox {
 
     fn is_congested(&self) -> bool {
         let out = &self.client.out;
-        !out.is_closing() && (self.mailbox.backlog() > CONGESTED_BYTES || out.is_backlogged())
+        !out.is_closing() && (self.mailbox.is_congested() || out.is_backlogged())
     }
 }

@@ -9,6 +9,7 @@ mod close;
 mod connect;
 mod connection;
 mod mailbox;
+mod memory;
 mod message;
 mod outbox;
 mod pipeline;
@@ -27,7 +28,7 @@ pub fn install(clients: &Arc<ClientService>) {
     if clients.bus().options().mqtt.is_none() {
         return;
     }
-    let accounts = Arc::new(accounts::Accounts::default());
+    let accounts = Arc::new(accounts::Accounts::new(clients.bus()));
     clients.serve_mqtt(Box::new(move |clients, client, input| {
         tokio::spawn(connection::serve(clients, Arc::clone(&accounts), client, input));
     }));

@@ -60,8 +60,9 @@ pub(super) enum Action {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stage {
-    /// Published by an earlier connection; waits for the consumer to deliver it again.
-    Recovered,
+    /// Published by an earlier connection or for an ended subscription. It keeps its identifier until the consumer
+    /// delivers it again or the client answers.
+    Parked,
     /// Waits for PUBACK or PUBREC.
     Published,
     /// Waits for PUBCOMP.
@@ -119,7 +120,7 @@ impl Outbox {
             });
             // A message that cannot be repeated is released, which frees the identifier in the client too.
             let must_release = is_released || origin.is_none();
-            outbox.insert(id, Qos::ExactlyOnce, Stage::Recovered, origin);
+            outbox.insert(id, Qos::ExactlyOnce, Stage::Parked, origin);
             if must_release {
                 outbox.acknowledge(Ack::Received, id);
             }
@@ -157,7 +158,7 @@ impl Outbox {
         let Some((id, sent)) = known.and_then(|id| Some((id, self.in_flight.get(&id)?))) else { return };
         match sent.stage {
             Stage::Published if !may_repeat => {}
-            Stage::Recovered | Stage::Published => {
+            Stage::Parked | Stage::Published => {
                 let flags = Flags { qos: sent.qos, id, is_duplicate: true, retain: false };
                 self.actions.push(Action::Publish(flags, outgoing.message));
                 self.set_stage(id, Stage::Published);
@@ -223,7 +224,7 @@ impl Outbox {
                 self.set_stage(id, Stage::Completed);
             }
             (Ack::Received, Some(InFlight { qos: Qos::ExactlyOnce, stage, origin, .. }))
-                if matches!(stage, Stage::Recovered | Stage::Published) =>
+                if matches!(stage, Stage::Parked | Stage::Published) =>
             {
                 self.actions.extend(origin.clone().map(|(source, ack)| Action::Confirm(source, ack)));
                 self.actions.push(Action::Release(id));
@@ -246,7 +247,7 @@ impl Outbox {
         let Some(sent) = self.in_flight.get_mut(&id) else { return };
         sent.origin = None;
         match sent.stage {
-            Stage::Recovered => self.acknowledge(Ack::Received, id),
+            Stage::Parked => self.acknowledge(Ack::Received, id),
             stage => self.set_stage(id, stage),
         }
     }
@@ -256,7 +257,8 @@ impl Outbox {
         self.ids.contains_key(source)
     }
 
-    /// Drops the messages of a deleted consumer. QoS 2 exchanges that have begun are finished.
+    /// Drops the messages of a deleted consumer and frees their part of the window. The client may still finish
+    /// the QoS 2 exchanges that have begun.
     pub(super) fn forget(&mut self, consumer: &str) {
         let is_own =
             |origin: &Option<Origin>| origin.as_ref().is_some_and(|(own, _)| &*own.consumer == consumer);
@@ -269,6 +271,8 @@ impl Outbox {
             self.confirmed(&source);
             if qos == Qos::AtLeastOnce {
                 self.set_stage(id, Stage::Completed);
+            } else if self.in_flight.get(&id).is_some_and(|sent| sent.stage == Stage::Published) {
+                self.set_stage(id, Stage::Parked);
             }
         }
         self.ids.retain(|source, _| &*source.consumer != consumer);

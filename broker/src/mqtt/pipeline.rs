@@ -1,8 +1,8 @@
 //! The incoming packets whose acknowledgement waits for JetStream.
 //!
 //! Their writes are under way together, and they finish in the order of arrival. A packet has up to three steps:
-//! its writes, the deliveries that had to wait for them, and its deletions. A write that is refused for lack of a
-//! leader is repeated, as is every write once JetStream has been silent for half of `js_api_timeout`.
+//! its writes, the deliveries that had to wait for them, and its deletions. Every unanswered write is repeated
+//! when one finds no leader, and once JetStream has been silent for half of `js_api_timeout`.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -14,6 +14,7 @@ use protocol::mqtt::Ack;
 use tokio::sync::Notify;
 
 use super::close::quoted;
+use super::memory::Share;
 use super::message::Owned;
 use super::requests::{self, PLAIN, Pending, RETRY_PAUSE, StoreError};
 use super::store::{self, Store};
@@ -139,27 +140,35 @@ pub(super) enum Step {
 }
 
 /// The packets in progress, oldest first.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Pipeline {
     storing: VecDeque<Entry>,
     deleting: VecDeque<Entry>,
-    bytes: usize,
+    bytes: Share,
     /// Entries whose deliveries are still to come.
     undelivered: usize,
     /// The time of the last progress, and whether the writes were repeated since.
     waiting: Option<(Instant, bool)>,
     /// Set while writes wait to be sent. Later ones wait too, to keep their order.
     retry_at: Option<Instant>,
+    /// A write found no leader, so the unanswered ones before it are probably lost.
+    is_leaderless: bool,
 }
 
 impl Pipeline {
+    pub(super) fn new(bytes: Share) -> Self {
+        let (storing, deleting) = (VecDeque::new(), VecDeque::new());
+        Self { storing, deleting, bytes, undelivered: 0, waiting: None, retry_at: None, is_leaderless: false }
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.storing.is_empty() && self.deleting.is_empty()
     }
 
     #[inline]
     pub(super) fn is_full(&self) -> bool {
-        self.storing.len() + self.deleting.len() >= ENTRIES_MAX || self.bytes >= BYTES_MAX
+        let entries = self.storing.len() + self.deleting.len();
+        entries > 0 && (entries >= ENTRIES_MAX || self.bytes.get() >= BYTES_MAX || self.bytes.is_scarce())
     }
 
     /// Whether a message that is delivered now would overtake an earlier one.
@@ -180,7 +189,7 @@ impl Pipeline {
     pub(super) fn push(&mut self, mut entry: Entry, sender: &mut Sender<'_>) {
         let requests = entry.writes.iter().map(|write| &write.request);
         entry.bytes = requests.chain(&entry.deliveries).map(Owned::size).sum();
-        self.bytes += entry.bytes;
+        self.bytes.set(self.bytes.get() + entry.bytes);
         self.undelivered += usize::from(!entry.deliveries.is_empty());
         self.start(&mut entry, sender);
         self.storing.push_back(entry);
@@ -188,7 +197,7 @@ impl Pipeline {
 
     fn start(&mut self, entry: &mut Entry, sender: &mut Sender<'_>) {
         if self.retry_at.is_none() && !entry.writes.iter_mut().all(|write| write.send(sender)) {
-            self.retry_at = Some(clock::now() + RETRY_PAUSE);
+            (self.retry_at, self.is_leaderless) = (Some(clock::now() + RETRY_PAUSE), true);
         }
     }
 
@@ -196,7 +205,8 @@ impl Pipeline {
     pub(super) fn next(&mut self, sender: &mut Sender<'_>) -> Result<Option<Step>, StoreError> {
         loop {
             if let Some(entry) = pop_done(&mut self.deleting)? {
-                (self.waiting, self.bytes) = (None, self.bytes - entry.bytes);
+                self.waiting = None;
+                self.bytes.set(self.bytes.get() - entry.bytes);
                 if let Some(reply) = entry.reply {
                     return Ok(Some(Step::Reply(reply)));
                 }
@@ -233,7 +243,7 @@ impl Pipeline {
         let heads = self.deleting.front().into_iter().chain(self.storing.front());
         let mut open = heads.flat_map(|entry| &entry.writes).filter(|write| write.ack.is_none()).peekable();
         let Some(oldest) = open.peek() else {
-            self.retry_at = None;
+            (self.retry_at, self.is_leaderless) = (None, false);
             return Ok(());
         };
         let (now, timeout) = (clock::now(), sender.store.requests.timeout());
@@ -245,8 +255,10 @@ impl Pipeline {
         if open.any(Write::is_unsent) {
             self.retry_at.get_or_insert(now + RETRY_PAUSE);
         }
-        let is_silent = now >= *since + timeout / 2 && !std::mem::replace(was_repeated, true);
-        if !is_silent && self.retry_at.is_none_or(|at| now < at) {
+        let is_due = self.retry_at.is_some_and(|at| at <= now);
+        let is_silent = (is_due && std::mem::take(&mut self.is_leaderless))
+            || (now >= *since + timeout / 2 && !std::mem::replace(was_repeated, true));
+        if !is_silent && !is_due {
             return Ok(());
         }
         self.retry_at = None;
@@ -274,7 +286,7 @@ impl Pipeline {
     /// Frees the memory of an empty pipeline.
     pub(super) fn shrink(&mut self) {
         if self.is_empty() {
-            *self = Self::default();
+            (self.storing, self.deleting) = Default::default();
         }
     }
 }

@@ -124,7 +124,6 @@ impl Session {
         let mut session = Self {
             clients: Arc::clone(clients),
             client: Arc::clone(client),
-            account,
             binding: Arc::clone(&login.binding),
             login: Some(login),
             seat,
@@ -144,14 +143,15 @@ impl Session {
             has_stored_exchanges: false,
             scratch: Vec::new(),
             received: Volume::default(),
-            pipeline: Pipeline::default(),
+            pipeline: Pipeline::new(account.memory.share()),
             unreleased: HashSet::new(),
-            mailbox: Arc::default(),
+            mailbox: Arc::new(Mailbox::new(&account.memory)),
             inboxes: HashMap::new(),
             outbox: Outbox::default(),
             confirmations: Confirmations::default(),
             replays: BTreeMap::new(),
             backlog_poll: None,
+            account,
         };
         session.take_binding();
         session
@@ -348,7 +348,7 @@ impl Session {
         let is_replaced = self.client.out.close_reason() == Some(CloseReason::DuplicateClientId);
         // A storage error that closed the connection would only be logged again.
         if self.drain_pipeline().await.is_err() {
-            self.pipeline = Pipeline::default();
+            self.pipeline = Pipeline::new(self.account.memory.share());
         }
         if self.is_accepted && !is_replaced {
             let outcome = self.publish_will().await;

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use testkit::certs::{self, Authority, Names};
-use testkit::jwt::{Key, Operator, now};
+use testkit::jwt::{Key, Operator, now, payload};
 use testkit::websocket::{BINARY, WebSocket, frame, request};
 use testkit::{Builder, Client, Server, Target};
 
@@ -102,6 +102,37 @@ async fn a_bearer_jwt_is_the_password_and_stays_secret() {
     // A loaded machine may reach the expiry first.
     assert!(matches!(client.connect(Connect::user("any", &expiring.jwt)).await, Some(0 | 5)));
     client.expect_closed().await;
+}
+
+#[tokio::test]
+async fn an_auth_callout_sees_the_client_identifier_and_assigns_the_account() {
+    let issuer = Key::account();
+    let top = format!(
+        "accounts {{ AUTH {{ users: [{{user: auth, password: p}}] }}, APP {{ jetstream: true }} }}
+        authorization {{ timeout: 30, auth_callout {{ issuer: {}, account: AUTH, auth_users: [auth] }} }}",
+        issuer.public()
+    );
+    let server = server("", &top).await;
+    let mut service = Client::user(&server, "auth", "p").await;
+    service.subscribe("$SYS.REQ.USER.AUTH", "1").await;
+    let answer = async {
+        let request = service.message().await;
+        let claims = &payload(&request.payload)["nats"];
+        let client = &claims["client_info"];
+        assert_eq!((&client["type"], &client["mqtt_id"]), (&json!("mqtt"), &json!("sensor")));
+        assert_eq!(claims["connect_opts"]["pass"], "secret");
+        let user = issuer.issue_user(json!({"sub": claims["user_nkey"], "aud": "APP"})).jwt;
+        let response = json!({
+            "sub": claims["user_nkey"],
+            "aud": claims["server_id"]["id"],
+            "nats": {"type": "authorization_response", "jwt": user},
+        });
+        service.publish(&request.reply.unwrap(), &issuer.issue(response)).await;
+    };
+    let connect = Connect { id: "sensor", ..Connect::user("ann", "secret") };
+    let (_client, ()) = tokio::join!(connect.to(&server), answer);
+    let connz = server.get_json("/connz?auth=1&mqtt_client=sensor").await;
+    assert_eq!(connz["connections"][0]["account"], "APP");
 }
 
 fn users(limited: &str) -> String {

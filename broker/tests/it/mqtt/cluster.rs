@@ -1,10 +1,12 @@
 //! MQTT in a JetStream cluster.
 
+use std::cell::Cell;
+
 use testkit::jetstream_cluster::{ACCOUNTS, CONFIG, JetStreamCluster, recovers};
 use testkit::{Target, eventually};
 
-use super::block;
 use super::client::{Connect, DUP, PUBACK, PUBCOMP, PUBREC, PUBREL, QOS_1, QOS_2, RETAIN, publish};
+use super::{await_state, block};
 use crate::target;
 
 const STREAMS: [&str; 4] = ["$MQTT_sess", "$MQTT_msgs", "$MQTT_rmsgs", "$MQTT_qos2in"];
@@ -91,6 +93,31 @@ async fn every_stage_of_qos_2_survives_the_loss_of_the_server() {
     client.consume(QOS_2, "a", "unreleased").await;
     await_drained(&cluster, 1).await;
     client.expect_silence().await;
+}
+
+#[tokio::test]
+async fn a_leader_change_neither_disconnects_a_publisher_nor_duplicates_qos_2() {
+    let cluster = start(&myelin()).await;
+    let mut subscriber = Connect::clean("s").eventually_to(&cluster[1]).await;
+    subscriber.subscribe("a", 1).await;
+    let mut publisher = Connect::persistent("p").eventually_to(&cluster[0]).await;
+    let (is_moving, mut count) = (Cell::new(true), 0);
+    let moves = async {
+        for leader in [1, 2] {
+            lead_all(&cluster, leader).await;
+        }
+        is_moving.set(false);
+    };
+    let publishes = async {
+        while is_moving.get() {
+            publisher.publish(QOS_2, "a", "").await;
+            count += 1;
+        }
+    };
+    tokio::join!(moves, publishes);
+    await_state(&cluster[0], "$MQTT_msgs", "last_seq", count).await;
+    await_state(&cluster[0], "$MQTT_qos2in", "messages", 0).await;
+    subscriber.expect(QOS_1, "a", "").await;
 }
 
 #[tokio::test]

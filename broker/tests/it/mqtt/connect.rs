@@ -3,7 +3,7 @@
 use testkit::Signal;
 
 use super::client::{Connect, Mqtt, QOS_1, QOS_2, RETAIN, field, packet, publish};
-use super::server;
+use super::{await_state, server};
 use crate::target;
 
 /// A CONNECT with this protocol name, level and flags, and the client identifier `c`.
@@ -131,6 +131,17 @@ async fn the_will_is_published_unless_the_client_disconnects() {
     watcher.expect(0, "will", "mapped").await;
     watcher.subscribe("will", 2).await;
     watcher.expect(RETAIN, "will", "kept").await;
+}
+
+#[tokio::test]
+async fn a_shutdown_stores_the_wills_of_its_clients() {
+    let mut server = server("", "").await;
+    let will = Some((QOS_1 | RETAIN, "status", "offline"));
+    let _client = Connect { will, ..Connect::default() }.to(&server).await;
+    assert!(server.stop().await.success());
+    server.restart().await;
+    // nats-server stops JetStream first.
+    await_state(&server, "$MQTT_rmsgs", "messages", target().is_myelin().into()).await;
 }
 
 #[tokio::test]

@@ -107,6 +107,24 @@ async fn the_window_limits_messages_in_flight_and_a_downgrade_frees_it() {
 }
 
 #[tokio::test]
+async fn unanswered_qos_2_messages_of_an_ended_subscription_do_not_stall_the_session() {
+    let server = server("max_ack_pending: 1", "").await;
+    let mut publisher = Connect::clean("p").to(&server).await;
+    let mut subscriber = Connect::persistent("s").to(&server).await;
+    let mut ids = HashSet::new();
+    for _ in 0..3 {
+        subscriber.subscribe("a", 2).await;
+        publisher.publish(QOS_2, "a", "x").await;
+        assert!(ids.insert(subscriber.expect(QOS_2, "a", "x").await));
+        subscriber.subscribe("a", 0).await;
+    }
+    for id in ids {
+        subscriber.ack(PUBREC, id).await;
+        subscriber.expect_ack(PUBREL, id).await;
+    }
+}
+
+#[tokio::test]
 async fn a_slow_subscriber_pauses_its_consumer_and_stays_connected() {
     // nats-server would close the subscriber.
     let limit = if target().is_myelin() { "max_pending: 4MB" } else { "" };
