@@ -53,8 +53,8 @@ it: ## Run the broker's black-box tests, including those that need nats-server
 e2e: ## Run the end-to-end tests in the one-node Kubernetes
 	@testing/test.sh e2e
 
-.PHONY: lint lint-format lint-rust lint-dependencies lint-go lint-shell lint-charts
-lint: tidy lint-format lint-rust lint-dependencies lint-go lint-shell lint-charts ## Lint Rust, dependencies, Go, shell scripts and charts
+.PHONY: lint lint-format lint-rust lint-dependencies lint-go lint-python lint-shell lint-charts
+lint: tidy lint-format lint-rust lint-dependencies lint-go lint-python lint-shell lint-charts ## Lint Rust, dependencies, Go, Python, shell scripts and charts
 
 lint-format:
 	$(CARGO) fmt --all --check
@@ -69,6 +69,10 @@ lint-go:
 	cd testing/kubernetes
 	gofmt -l . | (! grep .)
 	CGO_ENABLED=0 go vet -trimpath ./...
+
+lint-python:
+	git ls-files -z '*.py' | xargs -0 flake8 --max-line-length 110
+	git ls-files -z '*.py' | xargs -0 mypy --strict --ignore-missing-imports --cache-dir "$(TARGET)/mypy"
 
 lint-shell:
 	git ls-files -z '*.sh' .ci/run | xargs -0 shellcheck --external-sources

@@ -66,6 +66,7 @@ stage_lint() {
   local status=0 checks=(tidy lint-format lint-rust)
   skipped "Go and chart lints" "$(missing go)" || checks+=(lint-go lint-charts)
   skipped "dependency lint" "$(missing cargo-deny)" || checks+=(lint-dependencies)
+  skipped "Python lint" "$(missing flake8)$(missing mypy)" || checks+=(lint-python)
   skipped "shell lint" "$(missing shellcheck)" || checks+=(lint-shell)
   attempt make --no-print-directory --keep-going "${checks[@]}" CARGO="$cargo" \
     XTASK="CARGO=cargo CARGO_MANIFEST_DIR='$PWD/xtask' '$target/debug/xtask'"
