@@ -426,9 +426,7 @@ impl Session {
         let result = subscriptions.add(&binding.account, subscription, permissions, (count_max, tokens_max));
         drop(subscriptions);
         match result {
-            Ok(Subscribed::Added) => {
-                self.ok()
-            }
+            Ok(Subscribed::Added) => self.ok(),
             Ok(Subscribed::Duplicate) => self.ok(),
             Err(refusal) => {
                 if matches!(refusal, SubscribeError::Denied { .. }) {

@@ -4,6 +4,7 @@
 //! with `myelin_`.
 
 mod jetstream;
+mod links;
 mod rate_limits;
 mod replication;
 
@@ -82,6 +83,7 @@ pub(crate) fn page(reporter: &Reporter, detail: Detail, prefix: &str) -> Result<
         varz.stale_connection_stats,
     );
     peers(&mut text, reporter);
+    links::show(&mut text, &reporter.bus);
     rate_limits::show(&mut text, reporter);
     jetstream::show(&mut text, reporter, detail);
     Ok(text.finish())
@@ -176,7 +178,12 @@ fn own(text: &mut Exposition, reporter: &Reporter) {
 
 fn kinds(text: &mut Exposition, name: &str, help: &str, counts: KindCounts) {
     text.family(name, "counter", help);
-    for (kind, count) in [("client", counts.clients), ("route", counts.routes)] {
+    for (kind, count) in [
+        ("client", counts.clients),
+        ("route", counts.routes),
+        ("gateway", counts.gateways),
+        ("leafnode", counts.leafs),
+    ] {
         text.sample(name, &[("kind", kind)], count as f64);
     }
 }

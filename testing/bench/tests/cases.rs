@@ -122,6 +122,17 @@ fn compare_measures_other_transports_and_logins() {
 }
 
 #[test]
+fn compare_measures_leafnodes_gateways_and_mqtt() {
+    let results = compare("edge");
+    for case in ["leafnode-128", "gateway-128", "mqtt-qos0", "mqtt-qos1-100"] {
+        assert!(figure(&results, case, "rate") > 0.0, "rate of {case}");
+    }
+    for case in ["leafnode-connections", "mqtt-connections"] {
+        assert!(figure(&results, case, "RSS per connection") >= 0.0, "memory of {case}");
+    }
+}
+
+#[test]
 fn compare_measures_every_case_with_streams() {
     let results = compare("jetstream");
     let rates = [

@@ -8,6 +8,7 @@ mod http;
 mod jsz;
 mod jsz_health;
 mod jsz_metrics;
+mod link_metrics;
 mod metrics;
 mod secrets;
 mod subsz;
