@@ -70,6 +70,22 @@ async fn await_no_subscription(server: &Server) {
 }
 
 #[tokio::test]
+async fn a_responder_on_a_leafnode_reaches_an_unknown_inbox() {
+    let [ours, theirs] = super::mixed();
+    for (hub, spoke) in [(&ours, &ours), (&ours, &theirs), (&theirs, &ours)] {
+        let far = Far::listen().await;
+        let system = "accounts { SYS {} }, system_account: SYS";
+        let config = format!("{system}\nleafnodes {{ listen: \"127.0.0.1:-1\" }}\n{}", far.block());
+        let hub = Server::start(hub, &config).await;
+        let (mut outbound, _) = far.accept(json!({})).await;
+        let remote = format!("leafnodes {{ remotes: [{{url: \"nats://{}\"}}] }}", hub.leafnode_addr());
+        let spoke = Server::start(spoke, &remote).await;
+        super::assert_delivers(&spoke, &hub).await;
+        assert_reply_returns(&hub, &mut Client::ready(&spoke).await, &mut outbound).await;
+    }
+}
+
+#[tokio::test]
 async fn a_reply_is_relayed_to_the_server_of_the_requester() {
     for targets in pairs() {
         let far = Far::listen().await;

@@ -117,3 +117,18 @@ async fn known_urls_admit_only_certificates_of_configured_hosts() {
     network["east"][0].await_log("authentication error").await;
     network["east"][0].await_json("/gatewayz", "one inbound", |page| inbound_names(page) == ["west"]).await;
 }
+
+#[tokio::test]
+async fn a_mapped_certificate_must_name_the_user() {
+    let authority = Authority::new("ca");
+    let [east, west, north] = ["east", "west", "north"].map(|name| authority.server(name));
+    let mapped = format!("tls {{ {FILES}, verify_and_map: true }}\nauthorization {{ user: \"CN=west\" }}");
+    let network = Network::start_unlinked(vec![
+        site("east", &target(), (&authority, &east), "").gateway(&mapped),
+        site("west", &target(), (&authority, &west), ""),
+        site("north", &target(), (&authority, &north), ""),
+    ])
+    .await;
+    network["north"][0].await_log("Authorization Violation").await;
+    network["east"][0].await_json("/gatewayz", "one inbound", |page| inbound_names(page) == ["west"]).await;
+}
