@@ -23,6 +23,7 @@ const STREAMS_AT_ONCE: usize = 8;
 const FOLLOW_PAUSE: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(10)];
 const CUTOVER_PAUSE: Duration = Duration::from_millis(200);
 const STATUS_EVERY: Duration = Duration::from_secs(5);
+const STILL_FENCED: &str = "some streams are still fenced; run --rollback";
 
 /// What a round does beyond copying.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -146,7 +147,7 @@ async fn rollback(source: &Connection, names: BTreeSet<String>) -> Result<(), Er
     let reopen = async |name: &str| reconfigure(source, name, fence::unfenced).await.map(Some);
     // A wildcard subject may overlap a placeholder that only the first pass removes.
     for_each(names.clone(), &reopen).await;
-    report("some streams are still fenced; run --rollback", for_each(names, &reopen).await.errors)
+    report(STILL_FENCED, for_each(names, &reopen).await.errors)
 }
 
 impl Migration<'_> {
@@ -341,7 +342,8 @@ impl Migration<'_> {
             Ok(settled) => settled,
             Err(error) => {
                 print(&format!("Cutover failed: {error}"));
-                let names = selected(&self.source, &self.options.selection).await?;
+                let names = selected(&self.source, &self.options.selection).await;
+                let names = names.map_err(|error| Error::Failed(format!("{error}; {STILL_FENCED}")))?;
                 rollback(&self.source, &names - &active).await?;
                 return Err(Error::Failed(
                     "the cutover was undone, and the source takes publishes again".to_owned(),

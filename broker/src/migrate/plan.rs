@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use api::jetstream::account::AccountStats;
-use api::jetstream::consumer::{ConsumerConfig, ConsumerInfo};
+use api::jetstream::consumer::{ConsumerConfig, ConsumerInfo, SequenceInfo};
 use api::jetstream::limits::tier_name;
 use api::jetstream::staging::{ImportedConsumer, STAGED};
 use api::jetstream::stream::{Storage, StreamConfig, StreamInfo, StreamSource, StreamSourceInfo};
@@ -40,6 +40,9 @@ pub(super) fn step(source: &Snapshot, copy: Option<&Snapshot>) -> Result<Step, S
     if let Some(unknown) = source.unknown.first() {
         return Err(format!("{unknown}; remove that setting, or add --exclude {name}"));
     }
+    if source.is_staged() {
+        return Err("it is a staged copy itself; check that --from and --to are not swapped".to_owned());
+    }
     let Some(copy) = copy else { return Ok(Step::Create) };
     let is_same = copy.info.created == source.info.created;
     match (copy.is_staged(), is_same) {
@@ -47,8 +50,8 @@ pub(super) fn step(source: &Snapshot, copy: Option<&Snapshot>) -> Result<Step, S
         (true, _) => Ok(Step::Recreate),
         (false, true) if !source.is_open => Ok(Step::Done),
         (false, true) => Err(format!(
-            "its copy is active, but the source takes publishes too; delete the copy to start again, \
-             or add --exclude {name}"
+            "its copy is active, but the source takes publishes too; if --from and --to really are \
+             different systems, delete the copy to start again, or add --exclude {name}"
         )),
         (false, false) => {
             Err(format!("the target has another stream of this name; delete that, or add --exclude {name}"))
@@ -142,14 +145,20 @@ pub(super) fn warnings(source: &Snapshot, selection: &Selection) -> Vec<String> 
     lines
 }
 
-/// The sequence up to which a consumer needs no message.
-///
 /// Consumer info does not say which messages are pending, so with any pending the copy resumes at the ack floor.
 /// It may repeat messages that were acknowledged out of order, and skips none.
+fn done(consumer: &ConsumerInfo) -> SequenceInfo {
+    let holds_back = consumer.subjects_ack_pending.is_some_and(|subjects| subjects.held_back > 0);
+    if consumer.num_ack_pending > 0 || holds_back { consumer.ack_floor } else { consumer.delivered }
+}
+
+/// The sequence up to which a consumer needs no message.
 pub(super) fn position(consumer: &ConsumerInfo, stream: &StreamInfo) -> u64 {
-    let done = if consumer.num_ack_pending > 0 { consumer.ack_floor } else { consumer.delivered };
     let start = consumer.config.as_ref().filter(|config| !config.sourcing).map_or(0, |c| c.opt_start_seq);
-    done.stream_seq.min(stream.state.last_seq).max(start.max(stream.state.first_seq).saturating_sub(1))
+    done(consumer)
+        .stream_seq
+        .min(stream.state.last_seq)
+        .max(start.max(stream.state.first_seq).saturating_sub(1))
 }
 
 /// New names for the consumers that migrated mirrors and sources keep on work queues and interest streams.
@@ -193,8 +202,7 @@ pub(super) fn consumers(
         if let Some(name) = renames.find(&source.info.config.name, &config) {
             (config.durable_name, config.name) = (name.clone(), name);
         }
-        let done = if consumer.num_ack_pending > 0 { consumer.ack_floor } else { consumer.delivered };
-        let (stream_seq, consumer_seq) = (position(consumer, &source.info), done.consumer_seq);
+        let (stream_seq, consumer_seq) = (position(consumer, &source.info), done(consumer).consumer_seq);
         Some((
             config.name.clone(),
             ImportedConsumer { config, created: consumer.created, stream_seq, consumer_seq },
@@ -242,6 +250,7 @@ pub(super) fn ranges(sequences: impl IntoIterator<Item = u64>) -> Vec<(u64, u64)
 mod tests {
     use api::Time;
     use api::jetstream::account::Limits;
+    use api::jetstream::consumer::SubjectsAckPending;
 
     use super::*;
 
@@ -257,6 +266,7 @@ mod tests {
         let source = stream(1, 10, false);
         let step = |source: &Snapshot, copy: Snapshot| step(source, Some(&copy));
         assert_eq!(step(&source, stream(1, 10, true)), Ok(Step::Resume));
+        assert!(step(&stream(1, 10, true), source.clone()).unwrap_err().contains("swapped"));
         assert_eq!(step(&source, stream(1, 11, true)), Ok(Step::Recreate));
         assert_eq!(step(&source, stream(2, 3, true)), Ok(Step::Recreate));
         assert!(step(&source, stream(2, 3, false)).unwrap_err().contains("another stream"));
@@ -271,7 +281,9 @@ mod tests {
             ConsumerInfo { config: Some(ConsumerConfig::default()), ..ConsumerInfo::default() };
         (consumer.delivered.stream_seq, consumer.ack_floor.stream_seq) = (8, 3);
         assert_eq!(position(&consumer, &info), 8);
-        consumer.num_ack_pending = 1;
+        consumer.subjects_ack_pending = Some(SubjectsAckPending { subjects: 0, held_back: 1 });
+        assert_eq!(position(&consumer, &info), 3);
+        (consumer.subjects_ack_pending, consumer.num_ack_pending) = (None, 1);
         assert_eq!(position(&consumer, &info), 3);
         info.state.first_seq = 6;
         assert_eq!(position(&consumer, &info), 5);

@@ -149,6 +149,17 @@ async fn assert_nothing_is_lost(ledger: &Ledger, new: &JetStreamCluster) {
 
 #[tokio::test]
 async fn a_cluster_under_load_is_migrated_without_losing_an_acknowledged_message() {
+    migrate_under_load(&[]).await;
+}
+
+#[tokio::test]
+#[ignore = "long"]
+async fn long_the_migration_survives_the_loss_of_a_server_on_each_side() {
+    migrate_under_load(&[1]).await;
+}
+
+/// The command is killed while it follows and while it cuts over. `lost` are servers that both sides lose meanwhile.
+async fn migrate_under_load(lost: &[usize]) {
     let (source, target) = (old_target(), myelin());
     let (mut old, mut new) =
         tokio::join!(JetStreamCluster::start(&source, 3), JetStreamCluster::start(&target, 3));
@@ -168,13 +179,16 @@ async fn a_cluster_under_load_is_migrated_without_losing_an_acknowledged_message
         Run::start(&from, &to, dry_run).expect(0).await;
         let mut run = Run::start(&from, &to, follow);
         run.await_line(READY).await;
-        // Each side loses a server while the command follows, and then the command itself is killed.
-        old[1].kill().await;
-        new[1].kill().await;
+        for at in lost {
+            old[*at].kill().await;
+            new[*at].kill().await;
+        }
         ledger.await_progress().await;
         run.kill().await;
-        old[1].restart().await;
-        new[1].restart().await;
+        for at in lost {
+            old[*at].restart().await;
+            new[*at].restart().await;
+        }
         let mut following = Run::start(&from, &to, follow);
         following.await_line(READY).await;
         ledger.await_progress().await;

@@ -52,6 +52,7 @@ impl Run {
     async fn next_line(&mut self) -> Option<String> {
         let what = format!("more output after:\n{}", self.output);
         let line = within(RUN_WITHIN, &what, self.stdout.next_line()).await.unwrap()?;
+        eprintln!("migrate: {line}");
         self.output += &format!("{line}\n");
         Some(line)
     }
