@@ -22,6 +22,7 @@ use super::error::{Error, print, unless};
 use super::options::Endpoint;
 use super::snapshot::Snapshot;
 
+/// Each further attempt waits twice as long, so that large answers get through a slow link.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Attempts and the pause between them cover an election or a reconnect.
 const ATTEMPTS: u32 = 4;
@@ -88,8 +89,8 @@ impl Connection {
         loop {
             attempts += 1;
             let request = self.client.request(format!("{}.API.{path}", self.prefix), body.clone());
-            let error = match tokio::time::timeout(REQUEST_TIMEOUT, request).await {
-                Err(_) => failed(&"no answer; check the user's permissions"),
+            let error = match tokio::time::timeout(REQUEST_TIMEOUT * (1 << (attempts - 1)), request).await {
+                Err(_) => failed(&"no answer in time; check the servers and the user's permissions"),
                 Ok(Err(error)) => failed(&error),
                 Ok(Ok(answer)) => {
                     let envelope: Envelope =

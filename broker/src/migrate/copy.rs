@@ -48,6 +48,14 @@ impl Pair<'_> {
             let first_seq = info.state.first_seq.min(copy.last_seq + 1);
             copy = self.adjust(Adjust { first_seq, ..Adjust::default() }).await?;
         }
+        // The target lets a copy grow to twice `max_bytes`, so it must not start a round above the limit.
+        if u64::try_from(info.config.max_bytes).is_ok_and(|max| max > 0 && copy.bytes > max) {
+            let mut copied = StreamState { last_seq: copy.last_seq, ..info.state.clone() };
+            copy = match copied.num_deleted <= DELETED_LISTED_MAX {
+                true => self.remove_listed(&mut copied, copy).await?,
+                false => self.remove_scanned(&copied, copy).await?,
+            };
+        }
         let mut reader = Reader::new(self.source, self.name, &info.state, copy.last_seq);
         let (is_behind, mut reported) = (copy.last_seq < info.state.last_seq, Instant::now());
         while let Some(messages) = reader.next().await? {

@@ -23,6 +23,7 @@ const STREAMS_AT_ONCE: usize = 8;
 const FOLLOW_PAUSE: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(10)];
 const CUTOVER_PAUSE: Duration = Duration::from_millis(200);
 const STATUS_EVERY: Duration = Duration::from_secs(5);
+const NO_STREAMS: &str = "the source has no stream to copy; check its account and domain";
 const STILL_FENCED: &str = "some streams are still fenced; run --rollback";
 
 /// What a round does beyond copying.
@@ -175,21 +176,24 @@ impl Migration<'_> {
         let selection = &self.options.selection;
         let names = selected(&self.source, selection).await?;
         if names.is_empty() {
-            return Err(Error::Failed(
-                "the source has no stream to copy; check its account and domain".to_owned(),
-            ));
+            return Err(Error::Failed(NO_STREAMS.to_owned()));
         }
         let others = self.target.stream_names().await?.into_iter().filter(|name| !names.contains(name));
         let others = for_each(others, async |name| self.target.snapshot(name).await).await;
         let seen = for_each(names, async |name| self.observe(name).await).await;
         let mut problems = [others.errors, seen.errors].concat();
-        let others = others.done.into_values().filter(|other| !other.is_staged());
+        let is_orphan = |other: &Snapshot| other.is_staged() && selection.includes(&other.info.config.name);
+        for (name, _) in others.done.iter().filter(|(_, other)| is_orphan(other)) {
+            let verb = if self.options.prune { "delete" } else { "keep staged until --prune deletes it" };
+            print(&format!("{name}: {verb} (a copy of a stream that the source does not have)"));
+        }
+        let others = others.done.into_values().filter(|other| !(self.options.prune && is_orphan(other)));
         let others = Vec::from_iter(others.map(|other| other.info.config));
         let target = plan::Target { cluster: self.target.cluster(), account: self.target.account().await? };
         let mut new = Vec::new();
         for (name, (source, copy)) in &seen.done {
             let (config, state) = (plan::active_config(source, selection), &source.info.state);
-            let step = plan::step(source, copy.as_ref()).and_then(|step| match step {
+            let step = plan::step(source, copy.as_ref(), self.options.prune).and_then(|step| match step {
                 Step::Done => Ok(step),
                 _ => plan::obstacle(&config, &target, &others).map_or(Ok(step), Err),
             });
@@ -224,11 +228,14 @@ impl Migration<'_> {
         for_each(names, async |name| self.update(name, depth).await).await
     }
 
-    /// Deletes the staged copies of deleted streams, and returns the names of the source's streams.
+    /// With `--prune`, deletes the staged copies of deleted streams. Returns the names of the source's streams.
     async fn prune(&self) -> Result<BTreeSet<String>, Error> {
         let copies = selected(&self.target, &self.options.selection).await?;
         let names = selected(&self.source, &self.options.selection).await?;
-        for name in copies.difference(&names) {
+        if names.is_empty() {
+            return Err(Error::Failed(NO_STREAMS.to_owned()));
+        }
+        for name in copies.difference(&names).filter(|_| self.options.prune) {
             let copy = self.target.stream_info(name, &Value::Null).await?;
             if copy.is_some_and(|copy| copy["config"]["metadata"][staging::STAGED].is_string())
                 && self.source.stream_info(name, &Value::Null).await?.is_none()
@@ -243,7 +250,7 @@ impl Migration<'_> {
     /// One round for one stream.
     async fn update(&self, name: &str, depth: Depth) -> Result<Option<Outcome>, Error> {
         let Some((mut source, copy)) = self.observe(name).await? else { return Ok(None) };
-        let step = plan::step(&source, copy.as_ref()).map_err(Error::Failed)?;
+        let step = plan::step(&source, copy.as_ref(), self.options.prune).map_err(Error::Failed)?;
         // A fence means that a cutover is under way, and a following process must not disturb it.
         if step == Step::Done || depth == Depth::Follow && source.is_fenced {
             return Ok(Some(Outcome {
@@ -257,7 +264,7 @@ impl Migration<'_> {
         let config = plan::staged_config(&source, &self.options.selection);
         let mut copy = self.stage(&config, copy, step).await?;
         let lag = source.info.state.last_seq.saturating_sub(copy.info.state.last_seq);
-        if is_exact && source.is_open {
+        if is_exact && !source.is_fenced {
             reconfigure(&self.source, name, fence::fenced).await?;
         }
         copy.info.state = pair.copy_messages(&mut source.info, copy.info.state, is_exact).await?;
@@ -350,7 +357,8 @@ impl Migration<'_> {
                 ));
             }
         };
-        print(&format!("Verified {}.", totals(settled.values().map(|outcome| &outcome.source))));
+        let staged = settled.values().filter(|outcome| !outcome.is_active);
+        print(&format!("Verified {}.", totals(staged.map(|outcome| &outcome.source))));
         // Origins come first, so that mirrors and sources find them.
         for has_origins in [false, true] {
             let is_due =
@@ -390,7 +398,7 @@ impl Migration<'_> {
             let round = self.round(Depth::Exact).await;
             let staged = round.done.iter().filter(|(_, outcome)| !outcome.is_active);
             let seen = staged.map(|(name, outcome)| {
-                (name.clone(), (!outcome.source.is_open).then(|| verify::activity(&outcome.source)))
+                (name.clone(), outcome.source.is_fenced.then(|| verify::activity(&outcome.source)))
             });
             let seen = BTreeMap::from_iter(seen);
             let busy = seen.iter().filter(|(name, now)| now.is_none() || before.get(*name) != Some(*now));
@@ -415,7 +423,7 @@ impl Migration<'_> {
             self.retry("the copies are active, but the source cannot be read; run --verify", read).await?;
         let is_changed = |(name, now): &(&String, &Snapshot)| {
             let last = settled.get(*name).map(|outcome| outcome.source.info.state.last_seq);
-            now.is_open || last.is_none_or(|last| last != now.info.state.last_seq && !now.writes_itself())
+            !now.is_fenced || last.is_none_or(|last| last != now.info.state.last_seq && !now.writes_itself())
         };
         let changed = round.done.iter().filter(is_changed);
         let lines = changed.map(|(name, _)| format!("{name}: it may hold messages that the target lacks"));

@@ -1,7 +1,8 @@
 //! Stops publishes to a source stream, reversibly.
 //!
 //! A fenced stream listens on a placeholder subject, and its metadata keeps the real ones. It cannot acknowledge a
-//! message that its copy would miss. Configurations stay JSON here, so an update keeps every other field as it is.
+//! message that its copy would miss. A stream without subjects gets only the metadata, which tells a cutover that was
+//! rolled back from one that holds. Configurations stay JSON here, so an update keeps every other field as it is.
 
 use serde_json::{Map, Value, json};
 
@@ -14,27 +15,29 @@ fn placeholder(config: &Value) -> Value {
     json!([format!("_MIGRATED.{}", config["name"].as_str().unwrap_or_default())])
 }
 
-/// Whether clients can store messages in the stream under its real subjects.
-pub(super) fn is_open(config: &Value) -> bool {
-    let has_subjects = config["subjects"].as_array().is_some_and(|subjects| !subjects.is_empty());
-    has_subjects && config["sealed"] != true && unfenced(config).is_none()
+fn has_subjects(config: &Value) -> bool {
+    config["subjects"].as_array().is_some_and(|subjects| !subjects.is_empty())
 }
 
-/// The fenced form of an open stream's configuration.
+/// The fenced form of a configuration, or `None` if it is fenced already.
 pub(super) fn fenced(config: &Value) -> Option<Value> {
-    let mut fields = config.as_object().filter(|_| is_open(config))?.clone();
-    let saved: Map<_, _> = FIELDS.iter().filter_map(|name| fields.remove_entry(*name)).collect();
+    let mut fields = config.as_object().filter(|_| unfenced(config).is_none())?.clone();
+    let mut saved = Map::new();
+    if has_subjects(config) {
+        saved.extend(FIELDS.iter().filter_map(|name| fields.remove_entry(*name)));
+        fields.insert("subjects".to_owned(), placeholder(config));
+    }
     let mut metadata = config["metadata"].as_object().cloned().unwrap_or_default();
     metadata.insert(SAVED.to_owned(), Value::Object(saved).to_string().into());
-    fields.insert("subjects".to_owned(), placeholder(config));
     fields.insert("metadata".to_owned(), metadata.into());
     Some(fields.into())
 }
 
-/// The original form of a fenced stream's configuration.
+/// The original form of a fenced configuration.
 pub(super) fn unfenced(config: &Value) -> Option<Value> {
     // An application may have restored the subjects and left the metadata.
-    let mut fields = config.as_object().filter(|_| config["subjects"] == placeholder(config))?.clone();
+    let is_closed = !has_subjects(config) || config["subjects"] == placeholder(config);
+    let mut fields = config.as_object().filter(|_| is_closed)?.clone();
     let saved = fields.get_mut("metadata")?.as_object_mut()?.remove(SAVED)?;
     let saved: Map<String, Value> = serde_json::from_str(saved.as_str()?).ok()?;
     fields.extend(saved.into_iter().filter(|(name, _)| FIELDS.contains(&name.as_str())));
@@ -59,8 +62,10 @@ mod tests {
     }
 
     #[test]
-    fn streams_without_publishes_need_no_fence() {
-        assert_eq!(fenced(&json!({"name": "M", "mirror": {"name": "A"}})), None);
-        assert_eq!(fenced(&json!({"name": "S", "subjects": ["s"], "sealed": true})), None);
+    fn a_stream_without_subjects_is_only_marked() {
+        let config = json!({"name": "M", "mirror": {"name": "A"}, "metadata": {}});
+        let marked = fenced(&config).unwrap();
+        assert_eq!((marked.get("subjects"), fenced(&marked)), (None, None));
+        assert_eq!(unfenced(&marked), Some(config));
     }
 }

@@ -68,6 +68,8 @@ pub(super) struct Options {
     pub(super) from: Endpoint,
     pub(super) to: Endpoint,
     pub(super) selection: Selection,
+    /// Whether a copy may be deleted when the source no longer has its messages.
+    pub(super) prune: bool,
     pub(super) timeout: Duration,
 }
 
@@ -99,7 +101,14 @@ impl Options {
             no_placement: matches.get_flag("no-placement"),
         };
         let seconds = matches.get_one::<u32>("timeout").copied().unwrap_or_default();
-        Ok(Self { mode, from, to, selection, timeout: Duration::from_secs(seconds.into()) })
+        Ok(Self {
+            mode,
+            from,
+            to,
+            selection,
+            prune: matches.get_flag("prune"),
+            timeout: Duration::from_secs(seconds.into()),
+        })
     }
 }
 
@@ -152,6 +161,9 @@ fn command() -> Command {
                 .value_parser(value_parser!(i64).range(1..=5))
                 .help("Give every copy this many replicas"),
             plain("no-placement").action(ArgAction::SetTrue).help("Drop the streams' placement"),
+            plain("prune")
+                .action(ArgAction::SetTrue)
+                .help("Delete the copies of streams that the source has deleted, recreated or lost"),
             plain("timeout")
                 .value_name("SECONDS")
                 .value_parser(value_parser!(u32))

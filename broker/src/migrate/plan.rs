@@ -30,7 +30,7 @@ pub(super) enum Step {
 }
 
 /// The copy must be read before the source, or a second migration process could make it appear to be ahead.
-pub(super) fn step(source: &Snapshot, copy: Option<&Snapshot>) -> Result<Step, String> {
+pub(super) fn step(source: &Snapshot, copy: Option<&Snapshot>, may_prune: bool) -> Result<Step, String> {
     let name = &source.info.config.name;
     if name.starts_with("$MQTT_") {
         return Err("MQTT state is not copied; add --exclude '$MQTT_*', then let MQTT clients subscribe \
@@ -47,11 +47,14 @@ pub(super) fn step(source: &Snapshot, copy: Option<&Snapshot>) -> Result<Step, S
     let is_same = copy.info.created == source.info.created;
     match (copy.is_staged(), is_same) {
         (true, true) if copy.info.state.last_seq <= source.info.state.last_seq => Ok(Step::Resume),
-        (true, _) => Ok(Step::Recreate),
-        (false, true) if !source.is_open => Ok(Step::Done),
+        (true, _) if may_prune => Ok(Step::Recreate),
+        (true, _) => Err("it was recreated or has lost messages, so its copy may hold the only ones left; \
+                          add --prune to delete the copy and start again"
+            .to_owned()),
+        (false, true) if source.is_fenced => Ok(Step::Done),
         (false, true) => Err(format!(
-            "its copy is active, but the source takes publishes too; if --from and --to really are \
-             different systems, delete the copy to start again, or add --exclude {name}"
+            "its copy is active, but the source is in use again; add --exclude {name}, or, if --from and --to \
+             are different systems, delete the copy with everything published to it"
         )),
         (false, false) => {
             Err(format!("the target has another stream of this name; delete that, or add --exclude {name}"))
@@ -255,7 +258,7 @@ mod tests {
     use super::*;
 
     fn stream(created: i128, last_seq: u64, is_staged: bool) -> Snapshot {
-        let mut snapshot = Snapshot { is_open: true, ..Snapshot::default() };
+        let mut snapshot = Snapshot::default();
         (snapshot.info.created, snapshot.info.state.last_seq) = (Time::from_unix_nanos(created), last_seq);
         snapshot.info.config.metadata.extend(is_staged.then(|| (STAGED.to_owned(), String::new())));
         snapshot
@@ -264,14 +267,15 @@ mod tests {
     #[test]
     fn only_a_staged_copy_is_ever_replaced() {
         let source = stream(1, 10, false);
-        let step = |source: &Snapshot, copy: Snapshot| step(source, Some(&copy));
+        assert!(step(&source, Some(&stream(1, 11, true)), false).unwrap_err().contains("--prune"));
+        let step = |source: &Snapshot, copy: Snapshot| step(source, Some(&copy), true);
         assert_eq!(step(&source, stream(1, 10, true)), Ok(Step::Resume));
         assert!(step(&stream(1, 10, true), source.clone()).unwrap_err().contains("swapped"));
         assert_eq!(step(&source, stream(1, 11, true)), Ok(Step::Recreate));
         assert_eq!(step(&source, stream(2, 3, true)), Ok(Step::Recreate));
         assert!(step(&source, stream(2, 3, false)).unwrap_err().contains("another stream"));
-        assert!(step(&source, stream(1, 10, false)).unwrap_err().contains("takes publishes too"));
-        assert_eq!(step(&Snapshot { is_open: false, ..source }, stream(1, 12, false)), Ok(Step::Done));
+        assert!(step(&source, stream(1, 10, false)).unwrap_err().contains("in use again"));
+        assert_eq!(step(&Snapshot { is_fenced: true, ..source }, stream(1, 12, false)), Ok(Step::Done));
     }
 
     #[test]

@@ -15,8 +15,6 @@ use super::fence;
 pub(super) struct Snapshot {
     /// The configuration is without a fence and without the server's own metadata.
     pub(super) info: StreamInfo,
-    /// Whether the stream takes publishes.
-    pub(super) is_open: bool,
     pub(super) is_fenced: bool,
     /// The consumers whose position matters, by name. Each has a configuration that holds its name.
     pub(super) consumers: BTreeMap<String, ConsumerInfo>,
@@ -29,14 +27,14 @@ impl Snapshot {
         mut info: Value,
         consumers: impl Iterator<Item = Value>,
     ) -> Result<Self, serde_json::Error> {
-        let (is_open, original) = (fence::is_open(&info["config"]), fence::unfenced(&info["config"]));
+        let original = fence::unfenced(&info["config"]);
         let is_fenced = original.is_some();
         if let Some(original) = original {
             info["config"] = original;
         }
         let unknown = unknown_field::<StreamConfig>(&info["config"]).into_iter().collect();
         let info = serde_json::from_value(info)?;
-        let mut snapshot = Self { info, is_open, is_fenced, unknown, consumers: BTreeMap::new() };
+        let mut snapshot = Self { info, is_fenced, unknown, consumers: BTreeMap::new() };
         metadata::remove_all(&mut snapshot.info.config.metadata);
         for consumer in consumers {
             let unknown = unknown_field::<ConsumerConfig>(&consumer["config"]);

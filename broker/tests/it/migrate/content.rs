@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use testkit::jetstream::{CONFIG, JetStream};
 
-use super::{Sides, await_messages, durable, fetched, fill, info, messages, sequences};
+use super::{READY, Sides, assert_has, await_messages, durable, fetched, fill, info, messages, sequences};
 
 async fn assert_same(sides: &mut Sides, stream: &str) {
     assert_eq!(messages(&mut sides.old, stream).await, messages(&mut sides.new, stream).await, "{stream}");
@@ -20,7 +20,8 @@ async fn delete(js: &mut JetStream, stream: &str, sequence: u64) {
 
 #[tokio::test]
 async fn sequences_times_and_gaps_are_kept() {
-    let mut sides = Sides::start().await;
+    let config = format!("{CONFIG}max_payload: 16384");
+    let mut sides = Sides::with(&config, &config).await;
     let old = &mut sides.old;
     for name in ["GAPS", "PURGED", "UNUSED", "SEALED"] {
         old.stream(json!({"name": name})).await;
@@ -36,11 +37,15 @@ async fn sequences_times_and_gaps_are_kept() {
     old.ok("STREAM.UPDATE.SEALED", json!({"name": "SEALED", "sealed": true})).await;
     // With its headers and encoding, this exceeds `max_payload`.
     old.stream(json!({"name": "OBJ_b", "subjects": ["$O.b.>"], "allow_rollup_hdrs": true})).await;
-    old.publish("$O.b.C.1", &"x".repeat(1 << 20)).await;
+    old.publish("$O.b.C.1", &"x".repeat(16384)).await;
+    // Here the server adds a header to it.
+    old.stream(json!({"name": "SOURCED", "sources": [{"name": "OBJ_b", "filter_subject": "$O.b.C.>"}]}))
+        .await;
+    await_messages(old, "SOURCED", 1).await;
     old.publish_with("$O.b.M.a", &[("Z", "1"), ("Nats-Msg-Id", "é"), ("A", "2"), ("Z", "3")], "").await;
 
     sides.cut_over().await;
-    for name in ["GAPS", "PURGED", "UNUSED", "SEALED", "LATE", "OBJ_b"] {
+    for name in ["GAPS", "PURGED", "UNUSED", "SEALED", "LATE", "OBJ_b", "SOURCED"] {
         assert_same(&mut sides, name).await;
     }
     sides.migrate(&["--verify"]).expect(0).await;
@@ -84,7 +89,19 @@ async fn changes_on_the_source_are_followed() {
         old.stream(json!({"name": name})).await;
         fill(old, name, 5).await;
     }
-    sides.copy().await;
+    // The source may have lost these streams, so their copies stay unless the user says otherwise.
+    let output = sides.migrate(&[]).expect(1).await;
+    assert_has(&output, "AGAIN: it was recreated or has lost messages");
+    assert_has(&output, "GONE: keep staged until --prune deletes it");
+    let mut run = sides.migrate(&["--exclude", "AGAIN"]);
+    run.await_line(READY).await;
+    run.kill().await;
+    for name in ["GONE", "AGAIN"] {
+        assert_eq!(sequences(&mut sides.new, name).await, [1, 2, 3]);
+    }
+    let mut run = sides.migrate(&["--prune"]);
+    run.await_line(READY).await;
+    run.kill().await;
     sides.migrate(&["--verify"]).expect(0).await;
 
     sides.cut_over().await;
@@ -209,4 +226,24 @@ async fn counters_ttls_and_schedules_keep_working() {
     let last = info(new, "CRON").await["state"]["last_seq"].as_u64();
     new.until("STREAM.INFO.CRON", "the schedule fires", |info| info["state"]["last_seq"].as_u64() > last)
         .await;
+}
+
+#[tokio::test]
+async fn a_last_per_subject_consumer_still_skips_superseded_values() {
+    let mut sides = Sides::start().await;
+    sides.old.stream(json!({"name": "L", "subjects": ["l.*"]})).await;
+    for (subject, count) in [("l.rare", 1), ("l.hot", 5)] {
+        fill(&mut sides.old, subject, count).await;
+    }
+    for name in ["UNREAD", "BEGUN"] {
+        let mut config = durable(name);
+        (config["deliver_policy"], config["filter_subject"]) = ("last_per_subject".into(), "l.*".into());
+        sides.old.consumer("L", config).await;
+    }
+    let first = sides.old.fetch("L", "BEGUN", 1).await;
+    sides.old.ack(&first[0]).await;
+    fill(&mut sides.old, "l.hot", 2).await;
+    sides.cut_over().await;
+    assert_eq!(fetched(&mut sides.new, "L", "UNREAD").await, [1, 6, 7, 8]);
+    assert_eq!(fetched(&mut sides.new, "L", "BEGUN").await, [6, 7, 8]);
 }

@@ -58,6 +58,7 @@ async fn the_source_is_fenced_until_a_rollback() {
     let config = json!({"name": "A", "subjects": ["a.>"], "republish": {"src": "a.>", "dest": "out.>"}});
     let before = sides.old.stream(config).await;
     fill(&mut sides.old, "a.1", 2).await;
+    sides.old.stream(json!({"name": "M", "mirror": {"name": "A"}})).await;
     let mut following = sides.migrate(&[]);
     following.await_line(READY).await;
     sides.cut_over().await;
@@ -69,7 +70,16 @@ async fn the_source_is_fenced_until_a_rollback() {
     sides.migrate(&["--rollback"]).expect(0).await;
     assert_eq!(info(&mut sides.old, "A").await["config"], before["config"]);
     assert_eq!(sides.old.publish("a.1", "back").await, 3);
-    assert_has(&sides.migrate(&["--cutover"]).expect(1).await, "the source takes publishes too");
+    assert_has(
+        &sides.migrate(&["--cutover"]).expect(1).await,
+        "A: its copy is active, but the source is in use",
+    );
+    // The mirror's copy has followed the target, so it is as outdated as the origin's.
+    sides.new.ok("STREAM.DELETE.A", Value::Null).await;
+    assert_has(
+        &sides.migrate(&["--cutover"]).expect(1).await,
+        "M: its copy is active, but the source is in use",
+    );
 }
 
 #[tokio::test]

@@ -68,13 +68,14 @@ async fn a_staged_stream_is_inert_and_survives_a_crash() {
 async fn invalid_imports_change_nothing() {
     let server = jetstream::server(&myelin()).await;
     let mut js = JetStream::connect(&server).await;
-    js.stream(staged(json!({"name": "A"}))).await;
+    js.stream(staged(json!({"name": "A", "max_bytes": 50}))).await;
     js.ok("STREAM.IMPORT.A", append(0, &[1])).await;
     let one = |message: Value| json!({"append": {"after": 1, "messages": [message]}});
     let part =
         |offset: u64, total: u64| json!({"part": {"id": 1, "offset": offset, "total": total, "text": "{}"}});
     for (import, text) in [
         (append(0, &[2]), "wrong last sequence: 1"),
+        (append(1, &[2, 3, 4]), "124 bytes exceed twice the stream's max_bytes of 50"),
         (append(1, &[3, 3]), "message sequence 3 is out of order"),
         (append(1, &[2, u64::MAX]), "too high"),
         (one(json!({"seq": 2, "subject": "a b"})), "invalid subject"),

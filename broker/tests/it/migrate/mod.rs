@@ -5,6 +5,7 @@ mod content;
 mod cutover;
 mod guide;
 mod import;
+mod leafnode;
 
 use std::process::Stdio;
 use std::time::Duration;

@@ -5,7 +5,7 @@
 
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
-use api::jetstream::consumer::{Admission, ConsumerAction};
+use api::jetstream::consumer::{Admission, ConsumerAction, DeliverPolicy};
 use api::jetstream::name;
 use api::jetstream::staging::{Adjust, Import, ImportedConsumer};
 use api::jetstream::stream::{SEQUENCE_MAX, StoredMessage};
@@ -146,6 +146,11 @@ impl Stream {
             stores.push((store, size));
         }
         self.check_resources(outside, bytes)?;
+        // A copy briefly holds both the messages of the last round and those that replaced them.
+        let (max, total) = (self.facts.config.max_bytes, self.store.state().bytes + bytes);
+        if max > 0 && total > max.unsigned_abs() * 2 {
+            return Err(refused(format_args!("{total} bytes exceed twice the stream's max_bytes of {max}")));
+        }
         for (store, size) in stores {
             encode_store(&store, &mut effects.proposal);
             let (sequence, subject) = (store.sequence, Bytes::copy_from_slice(store.subject));
@@ -275,10 +280,15 @@ impl Stream {
         let position = Pair { consumer_seq, stream_seq };
         let state = ConsumerState { delivered: position, ack_floor: position, ..ConsumerState::default() };
         let (id, is_leading) = (self.consumers.next_id(), self.leading);
-        let consumer = Consumer::from_document(config, &state, (0, SEQUENCE_MAX), timestamp(created))
+        let is_selective = config.deliver_policy == DeliverPolicy::LastPerSubject;
+        let mut consumer = Consumer::from_document(config, &state, (0, SEQUENCE_MAX), timestamp(created))
             .map_err(|error| ApplyError::Consumer { id, reason: error.to_string() })?;
         self.dirty = true;
         let (consumers, mut ctx) = self.split(outside, effects);
+        if is_selective {
+            // It skips the values that were superseded when it was created.
+            consumer.reset(&mut ctx, stream_seq + 1)?;
+        }
         consumers.insert(&mut ctx, id, consumer, is_leading);
         Ok(())
     }
@@ -292,8 +302,9 @@ fn check_message(message: &StoredMessage, previous: u64, payload_max: usize) -> 
         Err("has an invalid subject")
     } else if !is_block(&message.hdrs) {
         Err("has invalid headers")
-    } else if message.hdrs.len() + message.data.len() > payload_max {
-        Err("exceeds this server's max_payload")
+    } else if message.data.len() > payload_max {
+        // Headers do not count, because servers add their own to a message of the full size.
+        Err("exceeds this server's max_payload; raise it")
     } else {
         Ok(())
     }
