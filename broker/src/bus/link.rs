@@ -1,7 +1,7 @@
 //! The shared write handle of a connection to another server.
 
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
@@ -22,6 +22,9 @@ use crate::base::clock;
 use crate::bus::{Account, Message, Received, Subscription};
 use crate::transport::flush::DirtySet;
 use crate::transport::outbound::{Appended, Outbound};
+
+/// Room in a line for its sizes and separators.
+const LINE_SYNTAX_BYTES: usize = 32;
 
 /// Interest of the peer as this connection brought it, by what its lines name.
 #[derive(Debug, PartialEq, Eq, Hash)]
@@ -116,6 +119,14 @@ impl<'a> Outgoing<'a> {
             payload,
         }
     }
+
+    /// An upper bound of the line's length, without prefixes and queue groups.
+    #[inline]
+    fn line_len(&self) -> usize {
+        let len = |part: Option<&[u8]>| part.map_or(0, <[u8]>::len);
+        let optional = len(self.origin) + len(self.reply) + len(self.stored_subject);
+        self.account.len() + self.subject.len() + optional + LINE_SYNTAX_BYTES
+    }
 }
 
 /// The links that have buffered changes of interest. A flush visits only these, however many links there are.
@@ -175,6 +186,9 @@ pub struct Link {
     pub(super) is_detached: AtomicBool,
     /// The hash of a route's server ID or of a gateway's name, as routed replies have it.
     pub(super) hash: Hash,
+    /// The longest line that the peer is assumed to accept. A longer one would close the connection.
+    pub(super) line_max: AtomicUsize,
+    has_reported_long_line: AtomicBool,
     unflushed: OnceLock<(Arc<Unflushed>, Weak<Self>)>,
     /// A route's import (`publish`) and export (`subscribe`) permissions.
     permissions: RwLock<Option<Arc<Permissions>>>,
@@ -197,6 +211,8 @@ impl Link {
             kind: Kind::Route,
             is_detached: AtomicBool::new(false),
             hash: routed_replies::hash(&agreement.peer_id),
+            line_max: AtomicUsize::new(usize::MAX),
+            has_reported_long_line: AtomicBool::new(false),
             unflushed: OnceLock::new(),
             peer,
             solicited: false,
@@ -287,6 +303,10 @@ impl Link {
 
     /// Buffers a line of interest, without checking permissions.
     pub(super) fn write_interest(&self, account: &str, Line { origin, subject, queue, count }: Line<'_>) {
+        let length = account.len() + origin.len() + subject.len() + queue.map_or(0, <[u8]>::len);
+        if length + LINE_SYNTAX_BYTES > self.line_max.load(Relaxed) {
+            return self.report_long_line(account, subject);
+        }
         let target = self.line(account, Some(origin).filter(|origin| !origin.is_empty()));
         let mut line = Vec::with_capacity(subject.len() + 64);
         if count == 0 {
@@ -325,7 +345,39 @@ impl Link {
         self.encode(&Outgoing { subject: &subject, reply: reply.as_deref(), ..*outgoing }, queues)
     }
 
+    /// Writes the queue groups that fit into the line, or nothing if the subjects alone are too long.
+    #[cold]
+    fn encode_shortened(&self, outgoing: &Outgoing<'_>, queues: &[&[u8]]) -> Appended {
+        self.report_long_line(outgoing.account, outgoing.subject);
+        let Some(mut room) = self.line_max.load(Relaxed).checked_sub(outgoing.line_len()) else {
+            return Appended::Closed;
+        };
+        let mut queues = queues.to_vec();
+        queues.sort_by_key(|name| name.len());
+        queues.retain(|name| room.checked_sub(name.len() + 1).map(|left| room = left).is_some());
+        self.encode(outgoing, &queues)
+    }
+
+    /// Logs once per connection, since a publisher could fill the log.
+    #[cold]
+    fn report_long_line(&self, account: &str, subject: &[u8]) {
+        if !self.has_reported_long_line.swap(true, Relaxed) {
+            tracing::warn!(
+                "{} - Subjects and queue groups of {:?} in account {account:?} exceed the {} bytes of a line to {:?} \
+                 and are not forwarded in full: shorten them, or raise max_control_line on all servers",
+                self.peer,
+                String::from_utf8_lossy(&subject[..subject.len().min(64)]),
+                self.line_max.load(Relaxed),
+                self.agreement.peer_name,
+            );
+        }
+    }
+
     fn encode(&self, outgoing: &Outgoing<'_>, queues: &[&[u8]]) -> Appended {
+        let names_len: usize = queues.iter().map(|name| name.len() + 1).sum();
+        if outgoing.line_len() + names_len > self.line_max.load(Relaxed) {
+            return self.encode_shortened(outgoing, queues);
+        }
         let Outgoing { account, origin, subject, reply, stored_subject, header_len, payload, .. } = *outgoing;
         let (header_len, payload) =
             if self.agreement.headers { (header_len, payload) } else { (0, &payload[header_len..]) };

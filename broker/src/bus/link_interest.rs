@@ -12,6 +12,8 @@ use routing::leaf_permission::LeafPermissions;
 use super::link::InterestKey;
 use super::{Account, Bus, Direction, Kind, Link, Sink, Subscription};
 
+/// Lines on routes and gateways may be this many times `max_control_line`, and those of leafnodes half as long.
+pub const CONTROL_LINE_FACTOR: usize = 16;
 /// Most subscriptions that one peer may announce on one connection.
 const SUBSCRIPTIONS_MAX: usize = 10_000_000;
 /// The origin with which nats-server marks the interest of a leafnode that has no cluster name.
@@ -125,6 +127,8 @@ impl Bus {
 
     /// Like [`Self::attach`], for an `announce` that wraps the link's own.
     pub fn attach_with(&self, link: &Arc<Link>, announce: Arc<dyn Announce>) {
+        let factor = if link.leafnode().is_some() { CONTROL_LINE_FACTOR / 2 } else { CONTROL_LINE_FACTOR };
+        link.line_max.store(self.options().limits.max_control_line as usize * factor, Relaxed);
         link.queue_flushes_in(&self.unflushed);
         match &link.kind {
             Kind::Route => {

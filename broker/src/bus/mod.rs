@@ -52,7 +52,7 @@ pub use frames::{FRAME_VERSIONS, FrameHandler, Lane, PeerInfo};
 pub use handler::{Delivery, Handler, Message, Origin};
 pub use layout::{Layout, Slot};
 pub use link::{Agreement, InterestKey, Link, RemoteInterest};
-pub use link_interest::{Rejected, Remote};
+pub use link_interest::{CONTROL_LINE_FACTOR, Rejected, Remote};
 pub use link_kind::{Direction, Gateway, GatewayFilter, Kind, Leafnode, Role};
 pub use links::{ClusterName, Conflict, Links};
 pub use mqtt_client::MqttClient;

@@ -242,9 +242,6 @@ impl Publisher {
         account.interest.remove(account.name(), subscription);
     }
 
-    /// Has no effect: every flush includes the links whose interest changed.
-    pub fn mark_interest_changed(&mut self) {}
-
     /// Includes a connection in the next flush.
     #[inline]
     pub fn mark_dirty(&mut self, outbound: &Arc<Outbound>) {

@@ -113,6 +113,11 @@ fn leafnode_info(link: &Link, brief: ClientInfo) -> ClientInfo {
     }
 }
 
+/// The payload with a header that names the account of `origin`, and the new length of its header block.
+pub(in crate::bus) fn mark(message: &Message<'_>, origin: Origin<'_>) -> (Vec<u8>, usize) {
+    set(message, &brief(origin).unwrap_or_default())
+}
+
 /// Gives the requester's account the name that it has on a leafnode. Returns the new payload and header length, or
 /// `None` if nothing changes.
 pub(in crate::bus) fn for_leafnode(message: &Message<'_>, leaf: &Leafnode) -> Option<(Vec<u8>, usize)> {

@@ -43,9 +43,9 @@ pub fn lower(options: &LatencyOptions) -> Latency {
     Latency { sampling, results: options.subject.as_bytes().into() }
 }
 
-/// Subscribes to the measurements of peers. Call it before routes open.
+/// Subscribes to the measurements of peers. Call it before routes and gateways open.
 pub fn start(bus: &Arc<Bus>) {
-    let Some(system) = bus.accounts.system().filter(|_| bus.options().cluster.is_some()) else { return };
+    let Some(system) = bus.accounts.system().filter(|_| bus.cluster_name().is_some()) else { return };
     let handler = Arc::new(RemoteHandler { id: bus.next_id(), bus: Arc::downgrade(bus) });
     let subject = format!("{REMOTE_PREFIX}{}", server_token(bus));
     let subscribed = bus.subscribe(&system, subject.as_bytes(), None, handler);

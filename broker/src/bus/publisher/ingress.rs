@@ -5,14 +5,16 @@ use std::sync::Arc;
 use protocol::peer::{self, Queues, ack_reply};
 use routing::account::Mapped;
 use routing::deliver::{self, REPLICATION_PREFIX, Source};
+use routing::leaf_permission::ROUTED_REPLY_PREFIX;
 use routing::session::client::is_reserved_subject;
 
 use super::Publisher;
 use crate::bus::accounts::deliver::Crossing;
+use crate::bus::accounts::request_info;
 use crate::bus::dispatch::Dispatch;
 use crate::bus::message_trace::{self, Start, Trace};
 use crate::bus::routed_replies::{self, Prefix};
-use crate::bus::{Account, Leafnode, Link, Message, Origin, Role, latency};
+use crate::bus::{Account, Leafnode, Link, Message, Origin, latency};
 
 /// A subject that a leafnode may not publish to. Its message was dropped.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -92,26 +94,44 @@ impl Publisher {
         };
         let account = &leaf.account;
         let arrival = self.receive(account, received, peer::Link::Leaf);
-        // A hub has checked a routed response against the permissions of this spoke.
-        let is_exempt = arrival.subject_prefix.is_some() && leaf.role() == Role::Spoke;
-        if !is_exempt && !leaf.may_receive(arrival.routed_by) {
+        if !leaf.may_receive(arrival.routed_by) {
             return Err(DeniedSubject(arrival.routed_by.to_vec()));
         }
-        if arrival.routed_by.starts_with(REPLICATION_PREFIX) && !account.is_system() {
+        if is_forbidden(account, arrival.routed_by) {
             return Ok(());
         }
-        let (origin, source) = (Origin::Leafnode(link), Source::Leaf(&leaf.origin));
-        if arrival.subject_prefix.is_some() {
-            self.route_response(account, origin, arrival);
-        } else if arrival.message.header_len > 0 || account.has_mappings() {
-            return self.send_from_leaf_slowly((link, leaf), arrival);
-        } else {
-            self.deliver(account, (origin, source), arrival);
+        let Arrival { message, routed_by, subject_prefix, .. } = arrival;
+        if !std::ptr::eq(message.subject, routed_by) {
+            return self.send_stored_from_leaf((link, leaf), arrival);
         }
+        if subject_prefix.is_some() || message.header_len > 0 || account.has_mappings() {
+            return self.send_from_leaf_slowly((link, leaf), arrival);
+        }
+        self.deliver(account, (Origin::Leafnode(link), Source::Leaf(&leaf.origin)), arrival);
         Ok(())
     }
 
-    /// The path of a leafnode's messages that may be traced or mapped.
+    /// Handles a delivery from a stream. The leafnode chooses the stored subject freely, so if its user may not
+    /// publish there, the message is marked like an imported one, which streams store under its routed subject.
+    #[inline(never)]
+    fn send_stored_from_leaf(
+        &mut self,
+        (link, leaf): (&Link, &Leafnode),
+        arrival: Arrival<'_>,
+    ) -> Result<(), DeniedSubject> {
+        let stored_subject = arrival.message.subject;
+        if !subject::is_valid(stored_subject) {
+            return Ok(());
+        }
+        if link.solicited || leaf.permits(|permissions| permissions.may_publish(stored_subject)) {
+            return self.send_from_leaf_slowly((link, leaf), arrival);
+        }
+        let (payload, header_len) = request_info::mark(&arrival.message, Origin::Leafnode(link));
+        let message = Message { header_len, payload: &payload, ..arrival.message };
+        self.send_from_leaf_slowly((link, leaf), Arrival { message, ..arrival })
+    }
+
+    /// The path of a leafnode's messages that may be routed responses, traced or mapped.
     #[inline(never)]
     fn send_from_leaf_slowly(
         &mut self,
@@ -119,6 +139,10 @@ impl Publisher {
         arrival: Arrival<'_>,
     ) -> Result<(), DeniedSubject> {
         let (account, from) = (&leaf.account, (Origin::Leafnode(link), Source::Leaf(&leaf.origin)));
+        if arrival.subject_prefix.is_some() {
+            self.route_response(account, from.0, arrival);
+            return Ok(());
+        }
         let mut trace = match self.start_trace(account, from.0, &arrival.message) {
             Start::Untraced | Start::Disabled => None,
             Start::Dropped => return Ok(()),
@@ -132,9 +156,9 @@ impl Publisher {
         }
         let mapped = match account.mappings().map(|all| all.select(arrival.routed_by, &mut self.random)) {
             None | Some(Mapped::Unchanged) => None,
-            Some(Mapped::To(subject)) => Some(subject),
+            Some(Mapped::To(subject)) if !is_forbidden(account, &subject) => Some(subject),
             // The empty subject matches no subscription.
-            Some(Mapped::Lost) => Some(Vec::new()),
+            Some(Mapped::To(_) | Mapped::Lost) => Some(Vec::new()),
         };
         if let (Some(trace), Some(subject)) = (&mut trace, &mapped) {
             trace.record_mapping(subject);
@@ -263,4 +287,12 @@ impl Publisher {
         }
         self.deliver(account, (origin, Source::RoutedReply), Arrival { queues: None, ..arrival })
     }
+}
+
+/// Whether no leafnode may publish to a subject, whatever its permissions. The next server would take a further
+/// prefix off, and deliver under a subject that was never checked.
+#[inline]
+fn is_forbidden(account: &Account, subject: &[u8]) -> bool {
+    subject.starts_with(ROUTED_REPLY_PREFIX)
+        || (subject.starts_with(REPLICATION_PREFIX) && !account.is_system())
 }
