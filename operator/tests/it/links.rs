@@ -2,16 +2,22 @@
 //!
 //! The stand-in kubelet has no DNS and drops TLS from links. The end-to-end tests cover it.
 
+use ::crd::jetstream::Stream;
+use ::crd::{NatsCluster, NatsUser};
 use k8s_openapi::api::core::v1::{Secret, Service};
 use kube::ResourceExt;
+use kube::api::DeleteParams;
 use operator::cluster::tls;
 use operator::objects::secrets::text;
 use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 
-use crate::jetstream::until_gone;
-use crate::support::apiserver;
+use crate::jetstream::{apply, until_gone, until_ready};
+use crate::lifecycle::event_reasons;
 use crate::support::objects::{spec, with};
 use crate::support::world::{World, context_at, message};
+use crate::support::{apiserver, until};
 
 const LINKS: &str = "LinksConnected";
 
@@ -113,4 +119,112 @@ async fn a_leaf_gets_the_ca_of_a_hub_that_allows_its_namespace() {
     edge.until_condition("edge", LINKS, "False", "GrantMissing").await;
     assert_eq!(value(&edge, "edge-config", "leafnode-up.ca.crt").await, None);
     assert_eq!(restart_hash(&edge, "edge").await, hash);
+}
+
+fn server_ids(cluster: &NatsCluster) -> Vec<String> {
+    cluster.status.iter().flat_map(|status| &status.servers).map(|it| it.server_id.clone().unwrap()).collect()
+}
+
+#[tokio::test]
+async fn a_leafnode_remote_is_reloaded_and_a_lost_hub_does_not_block_a_rollout() {
+    let world = World::with_servers().await;
+    world.secret("users", &[("app", "x")]).await;
+    world
+        .apply("hub", with(spec(1), json!({ "leafnodes": { "listener": { "noTls": true } } })))
+        .await
+        .unwrap();
+    world.apply("edge", with(spec(1), json!({ "leafnodes": {} }))).await.unwrap();
+    apply::<::crd::NatsAccount>(&world, "shop", json!({ "clusterRef": { "name": "hub" } })).await.unwrap();
+    let user = json!({ "accountRef": { "name": "shop" }, "connectionTypes": ["Leafnode"] });
+    apply::<NatsUser>(&world, "edge", user).await.unwrap();
+    let before = server_ids(&world.until_ready("edge").await);
+
+    // A server reports a remote by its configured address, which the stand-in kubelet would rewrite for a clusterRef.
+    world.until_ready("hub").await;
+    let url = format!("nats-leaf://{}", world.pods().await[1].status.clone().unwrap().pod_ip.unwrap());
+    let remote =
+        json!({ "name": "up", "account": "APP", "urls": [url], "authSecretRef": { "name": "edge-nats" } });
+    let leaf = with(spec(1), json!({ "leafnodes": { "remotes": [remote] } }));
+    world.apply("edge", leaf.clone()).await.unwrap();
+    let cluster = world.until_condition("edge", LINKS, "True", "Connected").await;
+    assert_eq!(server_ids(&cluster), before);
+    assert_eq!(cluster.status.unwrap().links[0].connected_servers, 1);
+
+    let asleep = json!({ "leafnodes": { "listener": { "noTls": true } }, "hibernate": true });
+    world.apply("hub", with(spec(1), asleep)).await.unwrap();
+    world.until_condition("edge", LINKS, "False", "Disconnected").await;
+    world.apply("edge", with(leaf, json!({ "podTemplate": { "labels": { "new": "yes" } } }))).await.unwrap();
+    assert_ne!(server_ids(&world.until_ready("edge").await), before);
+    let reasons = event_reasons(&world, "edge").await;
+    assert!(["LinkUp", "LinkDown"].iter().all(|it| reasons.contains(&(*it).to_owned())), "{reasons:?}");
+}
+
+#[tokio::test]
+async fn an_mqtt_client_logs_in_as_a_user_of_the_cluster() {
+    let world = World::with_servers().await;
+    world.secret("users", &[("app", "x")]).await;
+    world.apply("demo", with(spec(1), json!({ "jetstream": {}, "mqtt": {} }))).await.unwrap();
+    let endpoints = world.until_ready("demo").await.status.unwrap().endpoints.unwrap();
+    assert_eq!(endpoints.mqtt.unwrap(), format!("mqtt://demo-mqtt.{}.svc:1883", world.namespace));
+    let ip = world.pods().await[0].status.clone().unwrap().pod_ip.unwrap();
+    for (password, code) in [(b'x', 0), (b'y', 5)] {
+        let mut socket = TcpStream::connect((ip.as_str(), 1883)).await.unwrap();
+        let connect =
+            [b"\x10\x15\0\x04MQTT\x04\xc2\0\0\0\x01c\0\x03app\0\x01".as_slice(), &[password]].concat();
+        socket.write_all(&connect).await.unwrap();
+        let mut connack = [0; 4];
+        socket.read_exact(&mut connack).await.unwrap();
+        assert_eq!(connack, [0x20, 2, 0, code]);
+    }
+}
+
+async fn until_members(world: &World, cluster: &str, expected: &[&str]) {
+    until(&format!("{cluster} to see the members {expected:?}"), async || {
+        (world.cluster(cluster).await.status?.meta_group?.members == expected).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn clusters_that_share_a_meta_group_scale_and_roll_only_their_own_servers() {
+    let world = World::with_servers().await;
+    world.secret("users", &[("app", "x")]).await;
+    let member = |replicas, other| {
+        with(spec(replicas), json!({ "jetstream": {}, "gateway": gateway_to(&world, other) }))
+    };
+    world.apply("east", member(1, "west")).await.unwrap();
+    world.apply("west", member(2, "east")).await.unwrap();
+    let stream = json!({
+        "clusterRef": { "name": "east" }, "name": "orders", "storage": "file", "placement": { "cluster": "west" },
+    });
+    apply::<Stream>(&world, "orders", stream).await.unwrap();
+    until_ready::<Stream>(&world, "orders").await;
+    for name in ["east", "west"] {
+        until_members(&world, name, &["east-0", "west-0", "west-1"]).await;
+        world.until_condition(name, LINKS, "True", "Connected").await;
+    }
+    let east = server_ids(&world.until_ready("east").await);
+
+    world.apply("west", member(1, "east")).await.unwrap();
+    let west = world.until_ready("west").await;
+    assert_eq!(
+        (west.status.as_ref().unwrap().replicas, west.status.unwrap().jetstream.unwrap().streams),
+        (1, 1)
+    );
+    until_members(&world, "east", &["east-0", "west-0"]).await;
+    assert_eq!(server_ids(&world.until_ready("east").await), east);
+
+    world.api::<NatsCluster>().delete("west", &DeleteParams::default()).await.unwrap();
+    world.until_condition("east", "JetStreamHealthy", "False", "MetaLeaderMissing").await;
+    world
+        .apply("east", with(member(1, "west"), json!({ "podTemplate": { "labels": { "new": "yes" } } })))
+        .await
+        .unwrap();
+    until("the rollout", async || {
+        let status = world.cluster("east").await.status?;
+        status.servers.first()?.server_id.clone().filter(|id| *id != east[0])
+    })
+    .await;
+    let members = world.cluster("east").await.status.unwrap().meta_group.unwrap().members;
+    assert_eq!(members, ["east-0", "west-0"]);
 }

@@ -5,6 +5,7 @@ mod example;
 mod external_metrics;
 mod image;
 mod install;
+mod links;
 mod memory;
 mod refuse;
 mod reload;
@@ -98,6 +99,10 @@ pub(crate) const LANES: [&[Scenario]; 4] = [
         Scenario {
             name: "tenants_share_a_service_rotate_and_log_in_with_tokens",
             run: tenants::share_a_cluster,
+        },
+        Scenario {
+            name: "long_a_leaf_mirrors_a_stream_of_two_clusters_joined_by_gateways",
+            run: links::leaf_mirrors_a_stream_of_a_super_cluster,
         },
     ],
 ];
