@@ -67,6 +67,18 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.pod }} disconnected a slow {{ $labels.kind }}."
+      - alert: MyelinGatewayDown
+        expr: myelin_gateway_connected == 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.pod }} has no gateway to {{ $labels.remote_gateway_name }}."
+      - alert: MyelinLeafnodeDown
+        expr: myelin_leafnode_remote_connected == 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.pod }} is not connected to the hub {{ $labels.remote }}."
   - name: myelin-operator
     rules:
       - alert: MyelinResourceNotReady

@@ -18,6 +18,8 @@ tests:
       - { series: 'myelin_jetstream_leaderless_groups{nats_cluster="demo"}', values: 0x30 1x90 }
       - { series: 'myelin_jetstream_lagging_replicas{nats_cluster="demo"}', values: 0x30 1x90 }
       - { series: 'myelin_jetstream_digest_mismatches_total{nats_cluster="demo"}', values: 0x30 1+1x90 }
+      - { series: 'myelin_gateway_connected{nats_cluster="demo"}', values: 1x30 0x90 }
+      - { series: 'myelin_leafnode_remote_connected{nats_cluster="demo"}', values: 1x30 0x90 }
     promql_expr_test:
       - expr: ALERTS
         eval_time: 30m
@@ -38,3 +40,5 @@ tests:
           - { labels: '{alertname="MyelinLeaderlessStreams"}', value: 1 }
           - { labels: '{alertname="MyelinReplicasLagging"}', value: 1 }
           - { labels: '{alertname="MyelinReplicaDiverged"}', value: 1 }
+          - { labels: '{alertname="MyelinGatewayDown"}', value: 1 }
+          - { labels: '{alertname="MyelinLeafnodeDown"}', value: 1 }

@@ -13,7 +13,8 @@ use serde_json::{Value, json};
 
 use self::scraper::{Prometheus, get, promtool};
 use crate::chart::rendered;
-use crate::support::manual::{Example, INSTALL_GUIDE, examples, follow, repository};
+use crate::support::manual::{Example, INSTALL_GUIDE, examples, repository};
+use crate::support::objects::{spec, with};
 use crate::support::world::{World, context};
 use crate::support::{tools, until};
 
@@ -77,6 +78,30 @@ async fn nats(pod: &Pod, command: &str) {
     assert!(output.status.success(), "nats {command}: {}", String::from_utf8_lossy(&output.stderr));
 }
 
+/// The cluster of the install guide with MQTT, a gateway and a hub, so that it exports every metric.
+async fn create_linked_cluster(world: &World) {
+    let gateway = |name: &str| json!({ "remotes": [{ "name": name, "clusterRef": { "name": name } }] });
+    let open =
+        |more| with(with(spec(1), json!({ "auth": { "mode": "None", "allowAnonymous": true } })), more);
+    world.apply("west", open(json!({ "gateway": gateway("demo") }))).await.unwrap();
+    world
+        .apply("hub", open(json!({ "leafnodes": { "listener": { "allowAnonymous": true } } })))
+        .await
+        .unwrap();
+    for mut example in examples(INSTALL_GUIDE) {
+        if let Example::Manifest(object) = &mut example
+            && object["kind"] == "NatsCluster"
+        {
+            let remote = json!({ "name": "hub", "account": "APP", "clusterRef": { "name": "hub" } });
+            let links =
+                json!({ "mqtt": {}, "gateway": gateway("west"), "leafnodes": { "remotes": [remote] } });
+            object["spec"] = with(object["spec"].take(), links);
+        }
+        example.apply(world).await.unwrap();
+        example.until_ready(world).await;
+    }
+}
+
 #[tokio::test]
 async fn the_dashboard_alerts_and_reference_match_a_running_cluster() {
     let [dashboard, _, server_monitor, rules] = chart_objects();
@@ -84,8 +109,9 @@ async fn the_dashboard_alerts_and_reference_match_a_running_cluster() {
     let context = context(&world.namespace, None).await;
     let metrics = context.metrics.clone();
     world.run_operator(context);
-    follow(&world, INSTALL_GUIDE).await;
-    let pods = world.pods().await;
+    create_linked_cluster(&world).await;
+    let mut pods = world.pods().await;
+    pods.retain(|pod| pod.name_any().starts_with("demo-"));
     let any_port = "127.0.0.1:0".parse().unwrap();
     let operator = operator::telemetry::serve(any_port, metrics.clone(), Arc::default()).await.unwrap();
     let operator_job = json!({ "job_name": "operator", "static_configs": [{ "targets": [operator] }] });
