@@ -40,6 +40,12 @@ pub trait Driver: Send {
     /// The interval between PINGs, and how many may stay unanswered.
     fn ping_settings(&self, options: &Options) -> (Duration, u32);
 
+    /// Whether a message may be handled now. If not, it is offered again after [`Self::pause`].
+    #[inline]
+    fn admits(&mut self, _message: &Message<'_>) -> bool {
+        true
+    }
+
     /// Handles a message.
     fn message(&mut self, context: &mut Context, message: &Message<'_>) -> Flow;
 
@@ -125,6 +131,8 @@ pub struct Session<D> {
     paused: Vec<Congestion>,
     /// The frame being received, and its full size.
     frame: Option<(Vec<u8>, usize)>,
+    /// The buffer starts with a message that the driver has not admitted yet.
+    is_held: bool,
     ping_sent: Option<Instant>,
     first_ping: Duration,
 }
@@ -140,7 +148,15 @@ impl<D: Driver> Session<D> {
         let label = Label { kind, peer: link.peer, id: link.id };
         let publisher = Publisher::new(Arc::clone(&bus));
         let context = Context { bus, link, label, publisher, accounts: AccountCache::default() };
-        Self { driver, context, paused: Vec::new(), frame: None, ping_sent: None, first_ping: FIRST_PING }
+        Self {
+            driver,
+            context,
+            paused: Vec::new(),
+            frame: None,
+            is_held: false,
+            ping_sent: None,
+            first_ping: FIRST_PING,
+        }
     }
 
     /// Sends the first PING without delay, for a peer that is known to have finished its handshake by then.
@@ -160,6 +176,9 @@ impl<D: Driver> Session<D> {
             self.context.publisher.flush();
             while let Some(pause) = self.driver.pause(&mut self.context) {
                 Box::pin(sleep(pause)).await;
+            }
+            if std::mem::take(&mut self.is_held) {
+                continue;
             }
             self.update_flow();
             tokio::select! {
@@ -212,6 +231,10 @@ impl<D: Driver> Session<D> {
             }
             let (flow, consumed) = match parse(input.buffer.filled(), &input.limits) {
                 Ok(Step::Op { op: Op::Message(message), consumed }) => {
+                    if !self.driver.admits(&message) {
+                        self.is_held = true;
+                        break Flow::Continue;
+                    }
                     received.add(message.payload.len());
                     (self.driver.message(&mut self.context, &message), consumed)
                 }
