@@ -51,6 +51,12 @@ fn rows(reporter: &Reporter, options: &ConnzOptions) -> Vec<Row> {
             wanted.map(|client| Row { facts: Arc::new(Snapshot::open(&client)), client: Some(client) }),
         );
     }
+    // As in nats-server, an account's connections include its leafnodes.
+    if options.state != ConnState::Closed && !options.acc.is_empty() && options.filter_subject.is_empty() {
+        let leaves =
+            reporter.bus.leafnodes.all().into_iter().filter(|leaf| leaf.account.name() == options.acc);
+        rows.extend(leaves.map(|leaf| Row { facts: Arc::new(leaf.snapshot()), client: None }));
+    }
     // Of a closed client hardly any subscriptions are kept, so a question about them is about open ones.
     if options.state != ConnState::Open && options.filter_subject.is_empty() {
         rows.extend(reporter.bus.closed.all().into_iter().map(|facts| Row { facts, client: None }));
