@@ -54,8 +54,14 @@ pub fn is_wanted(options: &Options) -> bool {
         && options.jetstream.extension_hint != Some(ExtensionHint::NoExtend)
 }
 
-/// Whether the gateway that sent `info` has a JetStream of its own, which would answer the same requests.
+/// Whether the gateway that sent `info` may lead to another JetStream, which would answer the same requests.
+///
+/// Domains count even where JetStream is disabled, because other servers of those clusters may have it.
 pub fn is_boundary(options: &Options, info: &Info) -> bool {
-    let is_same_domain = options.jetstream.domain.as_deref().unwrap_or_default() == info.domain;
-    options.jetstream.enabled && info.jetstream && !(is_same_domain && info.myelin_frames.is_some())
+    let jetstream = &options.jetstream;
+    match info.myelin_frames {
+        Some(_) => jetstream.domain.as_deref().unwrap_or_default() != info.domain,
+        // nats-server tells gateways nothing about its JetStream.
+        None => jetstream.enabled || jetstream.domain.is_some(),
+    }
 }

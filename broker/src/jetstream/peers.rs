@@ -1,10 +1,11 @@
 //! Describes this server's routes, gateways and leafnode remotes to the engine.
 
 use config::options::Options;
-use engine::{RoutedPeer, Routes};
+use engine::{Extension, Gateway, GatewayState, RoutedPeer, Routes};
 
 use super::tunnel::{TunnelDriver, cluster_name};
-use crate::bus::{Bus, PeerInfo};
+use crate::base::clock;
+use crate::bus::{Bus, PeerInfo, extension};
 
 pub(super) fn routes(bus: &Bus, tunnel: Option<&TunnelDriver>) -> Routes {
     let options = bus.options();
@@ -30,10 +31,59 @@ pub(super) fn routes(bus: &Bus, tunnel: Option<&TunnelDriver>) -> Routes {
         peers,
         configured: if is_dialling { configured - own } else { 1 },
         reached,
-        ..Routes::default()
+        gateways: if tunnel.is_some() { gateways(bus, &options) } else { Vec::new() },
+        extension: extension(bus, &options),
+        unlinked_accounts: unlinked_accounts(bus),
     }
 }
 
 fn is_in_domain(options: &Options, peer: &PeerInfo) -> bool {
     peer.jetstream && peer.domain == options.jetstream.domain
+}
+
+fn gateways(bus: &Bus, options: &Options) -> Vec<Gateway> {
+    let Some(own) = &options.gateway else { return Vec::new() };
+    let connected = bus.gateways.peers();
+    let configured = own.remotes.iter().map(|remote| &remote.name);
+    let mut names: Vec<_> = configured.chain(connected.iter().map(|(name, _)| name)).collect();
+    names.sort_unstable();
+    names.dedup();
+    let describe = |name: &String| {
+        let state = match connected.iter().find(|(cluster, _)| cluster == name) {
+            None => GatewayState::Down,
+            Some((_, peer)) if is_in_domain(options, peer) && peer.frame_version.is_some() => {
+                GatewayState::SameDomain
+            }
+            Some(_) => GatewayState::Unrelated,
+        };
+        Gateway { name: name.clone(), state }
+    };
+    names.into_iter().filter(|name| **name != own.name).map(describe).collect()
+}
+
+fn extension(bus: &Bus, options: &Options) -> Extension {
+    if !extension::is_wanted(options) {
+        return Extension::No;
+    }
+    let mut remotes = bus.leafnodes.remotes();
+    remotes.retain(|remote| options.system_account_name() == Some(&remote.account));
+    if remotes.iter().any(|remote| remote.is_extended == Some(true)) {
+        Extension::Yes
+    } else if remotes.is_empty() || remotes.iter().any(|remote| remote.is_extended.is_none()) {
+        // The list is empty until the remotes are first dialled.
+        Extension::Undecided
+    } else {
+        Extension::No
+    }
+}
+
+fn unlinked_accounts(bus: &Bus) -> Vec<String> {
+    let mut remotes = bus.leafnodes.remotes();
+    remotes.retain(|remote| {
+        remote
+            .down_since
+            .zip(remote.migrate_after)
+            .is_some_and(|(since, delay)| clock::now().duration_since(since) >= delay)
+    });
+    remotes.into_iter().map(|remote| remote.account).collect()
 }

@@ -96,6 +96,8 @@ pub(crate) struct Hello {
     pub(crate) pinned_cluster: Option<u64>,
     pub(crate) node: Node,
     pub(crate) is_populated: bool,
+    /// The servers in its catalogue that may vote, online or not. Zero from releases that do not count them.
+    pub(crate) electorate: usize,
     /// The store that should found the cluster, in the sender's opinion.
     pub(crate) founder: u64,
     /// It has no cluster, and too few of its routes and gateways are connected to rule out an existing one.

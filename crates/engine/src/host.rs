@@ -179,9 +179,7 @@ pub enum GatewayState {
     Down,
     /// It runs Myelin's JetStream in this domain.
     SameDomain,
-    /// It has JetStream enabled in this domain, but exchanges no frames.
-    Incompatible,
-    /// It has another domain, or no JetStream. Other servers of its cluster may differ.
+    /// It is nats-server, or has another domain or no JetStream. Other servers of its cluster may differ.
     Unrelated,
 }
 

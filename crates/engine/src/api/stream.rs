@@ -8,7 +8,7 @@ use api::jetstream::advisory::Action;
 use api::jetstream::cluster::ClusterInfo;
 use api::jetstream::request::{MsgDelete, MsgGet, Purge, StreamInfoDetails};
 use api::jetstream::response::{self, Paged, SUBJECTS_LIMIT};
-use api::jetstream::staging::Imported;
+use api::jetstream::staging::{Imported, is_staged};
 use api::jetstream::stream::{StreamAlternate, StreamConfig, StreamInfo};
 use jetstream::{Request, Response};
 
@@ -53,7 +53,8 @@ pub(super) fn create(ctx: Ctx, outgoing: &mut Outgoing, name: &str) {
 /// The subjects that the stream's leader subscribes to.
 fn served_subjects(config: &StreamConfig) -> impl Iterator<Item = String> {
     let direct = config.allow_direct.then_some(&config.name).into_iter();
-    direct.map(|name| format!("$JS.API.DIRECT.GET.{name}.>")).chain(config.subjects.iter().cloned())
+    let subjects = if is_staged(config) { &[] } else { &config.subjects[..] };
+    direct.map(|name| format!("$JS.API.DIRECT.GET.{name}.>")).chain(subjects.iter().cloned())
 }
 
 pub(super) fn finish_create(mut ctx: Ctx, outgoing: &mut Outgoing, name: &str, is_restored: bool) {

@@ -76,7 +76,9 @@ impl Meta {
             let has_hub = members.iter().any(|hello| !hello.profile.is_extension);
             members.retain(|hello| !has_hub || !hello.profile.is_extension);
             let is_pinned = members.iter().any(|hello| hello.pinned_cluster == Some(cluster));
-            (has_hub, is_pinned, members.len(), Reverse(cluster))
+            // The recorded size does not change when a server stops, so a restart does not swap the roles.
+            let size = members.iter().map(|hello| hello.electorate).fold(members.len(), usize::max);
+            (has_hub, is_pinned, size, Reverse(cluster))
         };
         let is_winner = |peer: &Peer| {
             Self::is_equal(peer)

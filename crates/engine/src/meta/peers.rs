@@ -194,6 +194,7 @@ impl Meta {
             pinned_cluster: settings.cluster_id,
             node: identity.node,
             is_populated: self.is_populated(),
+            electorate: self.catalogue.servers.electorate().len(),
             founder: self.founder(),
             lacks_connections: identity.cluster == 0 && !self.has_connections(),
             unlinked_accounts: self.peers.routes.unlinked_accounts.clone(),

@@ -52,7 +52,7 @@ impl Meta {
             GatewayState::Down => true,
             _ if routes.peers.iter().any(|peer| peer.remote_cluster.as_ref() == Some(name)) => false,
             GatewayState::SameDomain => true,
-            GatewayState::Incompatible | GatewayState::Unrelated => {
+            GatewayState::Unrelated => {
                 self.peers.gateways_since.get(name).is_none_or(|since| self.ticks < since + DISCOVERY_TICKS)
             }
         })
@@ -126,20 +126,11 @@ impl Meta {
         })
     }
 
-    pub(super) fn link_problems(&self) -> Vec<String> {
-        let gateways = self.peers.routes.gateways.iter();
-        let incompatible = gateways.filter(|own| own.state == GatewayState::Incompatible).map(|own| {
-            format!(
-                "gateway {:?} has JetStream enabled in this domain but does not speak Myelin's replication \
-                 protocol, so its streams are separate; give it another domain, or disable JetStream on it",
-                own.name
-            )
-        });
-        let hub = self.peers.heard().find(|peer| self.is_populated() && self.is_foreign_hub(peer)).map(|_| {
+    pub(super) fn hub_conflict(&self) -> Option<String> {
+        (self.is_populated() && self.peers.heard().any(|peer| self.is_foreign_hub(peer))).then(|| {
             "this leafnode has streams of its own and cannot extend its hub's domain, so it serves none; give \
              it its own JetStream domain, or set jetstream.extension_hint to no_extend"
                 .to_owned()
-        });
-        hub.into_iter().chain(incompatible).collect()
+        })
     }
 }

@@ -181,7 +181,8 @@ impl Meta {
     fn problems(&self) -> Vec<String> {
         let own = self.identity.cluster;
         let pinned = self.shared.settings.load().cluster_id.filter(|_| self.shared.config.clustered);
-        let mut problems: Vec<String> = self.peers.refusal.iter().cloned().collect();
+        let mut problems: Vec<String> =
+            self.peers.refusal.iter().cloned().chain(self.hub_conflict()).collect();
         if let Some(pinned) = pinned.filter(|pinned| *pinned != own && self.is_populated()) {
             problems.push(format!(
                 "cluster_id is {pinned:016x}, but this store has streams and belongs to cluster {own:016x}; \
@@ -212,7 +213,6 @@ impl Meta {
                 ));
             }
         }
-        problems.extend(self.link_problems());
         problems.extend(self.formation_problem());
         problems
     }

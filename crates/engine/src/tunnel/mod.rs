@@ -63,6 +63,8 @@ struct Peer {
     /// The peer waits for a status.
     is_status_owed: bool,
     status_at: Duration,
+    /// A frame that can never be sent has been logged.
+    has_refused_size: bool,
     /// Number and start of the frame that is arriving.
     partial: (u64, Vec<u8>),
 }
@@ -156,12 +158,19 @@ impl Tunnel {
         let total: usize = parts.iter().map(|part| part.len()).sum();
         let all_in_flight: usize = self.peers.values().map(|peer| peer.in_flight_bytes).sum();
         let Some(peer) = self.peers.get_mut(server_id) else { return false };
+        let bytes_max = self.pending_max / 4 * 3;
+        if total > bytes_max && !std::mem::replace(&mut peer.has_refused_size, true) {
+            tracing::error!(
+                "JetStream cannot replicate {total} bytes at once to server {:?}; raise max_pending to twice that",
+                peer.announcement.name
+            );
+        }
         // Peers share connections. Heartbeats keep some room, and so does a peer while others are stalled.
         let share = self.pending_max / if lane == Lane::Control { 2 } else { 4 };
         let window = WINDOW_BYTES.min(self.pending_max / 8) * if lane == Lane::Control { 2 } else { 1 };
         let has_room = peer.in_flight_bytes < window
             && (all_in_flight < share || peer.in_flight_bytes < ACK_BYTES.min(window / 8))
-            && all_in_flight + total <= self.pending_max / 4 * 3;
+            && all_in_flight + total <= bytes_max;
         if !has_room || !(1..=FRAME_BYTES_MAX).contains(&total) {
             return false;
         }
