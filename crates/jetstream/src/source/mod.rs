@@ -558,7 +558,9 @@ impl Source {
         };
         let (answered, level, early, deliver) = (*answered, *level, *early, deliver.clone());
         let mut answer: Answer = serde_json::from_slice(&message.payload).unwrap_or_default();
-        let begun = answer.delivered.stream_seq;
+        // nats-server may describe an existing consumer after it has resumed. What it has delivered by then is
+        // on its way here, and must not be taken for messages before the start.
+        let begun = if answer.delivered.consumer_seq == 0 { answer.delivered.stream_seq } else { 0 };
         let (Some(config), None, ..=SEQUENCE_MAX) = (&answer.config, &answer.error, begun) else {
             self.failed(ctx, level, answer.error);
             return Outcome::Nothing;

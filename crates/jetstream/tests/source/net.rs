@@ -86,6 +86,8 @@ pub(crate) struct Net {
     next_token: u64,
     /// One of so many messages between streams is lost; zero for none.
     pub(crate) loss: u64,
+    /// Answers describe a consumer after it has delivered everything, as those of nats-server may.
+    pub(crate) answers_late: bool,
     /// Subjects of all requests, in order.
     pub(crate) requests: Vec<(String, String)>,
     /// What was published to nobody's knowledge: flow control answers and the like.
@@ -110,6 +112,7 @@ impl Net {
             replies: BTreeMap::new(),
             next_token: 0,
             loss: 0,
+            answers_late: false,
             requests: Vec::new(),
             sent: Vec::new(),
             held: BTreeSet::new(),
@@ -338,7 +341,11 @@ impl Net {
             return;
         };
         let (document, headers) = match result {
-            Ok(Response::Consumer(info)) => {
+            Ok(Response::Consumer(mut info)) => {
+                if self.answers_late {
+                    info.delivered.consumer_seq += info.num_pending;
+                    info.delivered.stream_seq += std::mem::take(&mut info.num_pending);
+                }
                 let identity = format!("Nats-Stream-Identity: {}", identity(self.nodes[name].created));
                 (serde_json::to_vec(&info), block(&[&identity]))
             }

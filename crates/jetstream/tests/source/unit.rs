@@ -416,3 +416,14 @@ fn an_origin_behind_a_cut_link_is_still_asked_every_few_seconds_after_a_long_tim
     net.pass(30 * SECOND);
     assert!((13..=15).contains(&net.sent.len()), "{} requests", net.sent.len());
 }
+
+#[test]
+fn messages_that_the_origin_sent_before_its_answer_are_not_skipped() {
+    for reader in [r#"{"name":"R","mirror":{"name":"O"}}"#, r#"{"name":"R","sources":[{"name":"O"}]}"#] {
+        let mut net = with_origin(3);
+        net.answers_late = true;
+        net.create(reader);
+        net.pass(SECOND);
+        assert_eq!(net.bodies("R"), ["m1", "m2", "m3"], "{reader}");
+    }
+}
