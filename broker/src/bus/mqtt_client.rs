@@ -28,6 +28,7 @@ pub struct MqttClient {
     /// The client identifier, once CONNECT has arrived.
     pub id: OnceLock<Box<str>>,
     is_accepted: AtomicBool,
+    is_logged_out: AtomicBool,
     /// Whether `State::holding` has entries. Changed under the lock.
     is_holding: AtomicBool,
     state: Mutex<State>,
@@ -157,6 +158,16 @@ impl MqttClient {
     pub fn accept(&self, out: &Outbound, session_present: bool) {
         self.is_accepted.store(true, Ordering::Release);
         out.append(&encode::accepted(session_present));
+    }
+
+    /// Records that the client's login is no longer valid, so that its will is not published.
+    pub fn log_out(&self) {
+        self.is_logged_out.store(true, Ordering::Release);
+    }
+
+    /// Whether [`Self::log_out`] was called.
+    pub fn is_logged_out(&self) -> bool {
+        self.is_logged_out.load(Ordering::Acquire)
     }
 
     /// The CONNACK for a client that is closed while it waits for one. MQTT 3.1.1 has no other error packet.

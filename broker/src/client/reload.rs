@@ -77,6 +77,11 @@ fn apply(
     if client.out.is_closing() {
         return true;
     }
+    if let Some(mqtt) = &client.mqtt
+        && !matches!(renewal, Renewal::Unchanged | Renewal::Changed(_))
+    {
+        mqtt.log_out();
+    }
     match renewal {
         Renewal::Unchanged => {}
         Renewal::Changed(new) => {

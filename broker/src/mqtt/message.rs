@@ -8,8 +8,6 @@ use protocol::mqtt::Qos;
 
 use crate::bus::{Message, MqttClient};
 
-/// The prefix of all internal subjects. MQTT clients can neither publish nor subscribe there.
-pub(super) const RESERVED: &str = "$MQTT.";
 /// The subject prefix of QoS 1 and 2 messages.
 pub(super) const MESSAGES: &str = "$MQTT.msgs.";
 /// The subject prefix of retained messages.
@@ -20,6 +18,12 @@ pub(super) const UNRELEASED: &str = "$MQTT.qos2.in.";
 const MESSAGE_ID: &str = "Nats-Msg-Id";
 const SUBJECT: &str = "Nmqtt-Subject";
 const RETAINED_FLAGS: &str = "Nmqtt-RFlags";
+
+/// Whether MQTT clients may neither publish nor subscribe there. Either would reach other clients' sessions.
+#[inline]
+pub(super) fn is_reserved(subject: &[u8]) -> bool {
+    subject.starts_with(b"$MQTT.") || subject.starts_with(b"$JS.")
+}
 
 /// A message in one allocation.
 #[derive(Debug, Clone)]

@@ -7,7 +7,7 @@ use config::options::Mqtt;
 use protocol::mqtt::{Qos, topic};
 use serde::{Deserialize, Serialize};
 
-use super::message::{MESSAGES, RESERVED};
+use super::message::{MESSAGES, is_reserved};
 
 /// The prefix of the subjects on which consumers deliver.
 const INBOXES: &str = "$MQTT.sub.";
@@ -90,7 +90,7 @@ impl Record {
         let prefix = format!("{}_", jetstream::source::short_hash(&record.id));
         let is_token = |name: &str| subject::is_literal(name.as_bytes()) && !name.contains('.');
         record.subs.retain(|subject, qos| {
-            subject::is_valid(subject.as_bytes()) && !subject.starts_with(RESERVED) && *qos <= 2
+            subject::is_valid(subject.as_bytes()) && !is_reserved(subject.as_bytes()) && *qos <= 2
         });
         let mut stored = std::mem::take(&mut record.cons);
         let with_consumers = record.subs.iter().filter(|(_, qos)| **qos > 0);

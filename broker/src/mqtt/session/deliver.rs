@@ -71,6 +71,9 @@ impl Session {
     }
 
     fn take_deliveries(&mut self) {
+        if !std::mem::replace(&mut self.are_inboxes_checked, true) {
+            self.detach_forbidden();
+        }
         // A repeated delivery may precede its confirmation, and must still find the exchange.
         let open = &mut self.confirmations.open;
         let is_answered = |_: &Source, (_, pending): &mut (Owned, Option<Pending>)| {
@@ -95,7 +98,10 @@ impl Session {
     fn offer(&mut self, sid: &str, mut outgoing: Outgoing) {
         let Some((source, ack)) = &outgoing.origin else { return };
         let is_current = self.record.cons.get(sid).is_some_and(|own| *own.durable_name == *source.consumer);
-        let Some(granted) = self.record.qos(sid).filter(|_| is_current) else { return };
+        let Some(granted) = self.record.qos(sid).filter(|_| is_current && self.inboxes.contains_key(sid))
+        else {
+            return;
+        };
         if self.may_receive(sid, outgoing.message.subject()) {
             outgoing.qos = outgoing.qos.min(granted);
             self.outbox.offer(outgoing, !self.client.out.is_backlogged());

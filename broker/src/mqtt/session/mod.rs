@@ -57,6 +57,8 @@ pub(super) struct Session {
 
     binding: Arc<Binding>,
     binding_epoch: u32,
+    /// Whether the inboxes were checked against this binding.
+    are_inboxes_checked: bool,
     guard: PublishGuard,
     mappings: Option<Arc<Mappings>>,
     throttle: Option<Box<Throttle>>,
@@ -129,6 +131,7 @@ impl Session {
             seat,
             publisher: Publisher::new(Arc::clone(clients.bus())),
             binding_epoch: 0,
+            are_inboxes_checked: false,
             guard: PublishGuard::default(),
             mappings: None,
             throttle: None,
@@ -173,6 +176,7 @@ impl Session {
         let options = bus.options();
         let mqtt = super::settings(&options);
         self.guard.rebind();
+        self.are_inboxes_checked = false;
         self.mappings = self.binding.account.mappings();
         self.throttle = bus.rate_limits.throttle(&self.binding, self.throttle.take().as_deref());
         self.publisher.set_drop_for_slow(options.listen.no_fast_producer_stall);
@@ -350,7 +354,9 @@ impl Session {
         if self.drain_pipeline().await.is_err() {
             self.pipeline = Pipeline::new(self.account.memory.share());
         }
-        if self.is_accepted && !is_replaced {
+        let is_logged_out = shared(&self.client).is_logged_out()
+            || self.client.out.close_reason() == Some(CloseReason::AuthenticationExpired);
+        if self.is_accepted && !is_replaced && !is_logged_out {
             let outcome = self.publish_will().await;
             self.log_failure("Cannot publish the will", outcome);
         }

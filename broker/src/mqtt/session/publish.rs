@@ -1,7 +1,7 @@
 //! Messages from the client.
 //!
 //! A persistent session stores a QoS 2 message under its packet identifier, and forwards it on PUBREL with a
-//! message id made from that copy's sequence. The copy is deleted only afterwards, so a PUBREL that is repeated
+//! message id made from that copy's position. The copy is deleted only afterwards, so a PUBREL that is repeated
 //! on another server neither loses nor duplicates the message. A clean session cannot be resumed, so it forwards
 //! the message at once and remembers only the identifier.
 
@@ -14,7 +14,7 @@ use super::Session;
 use crate::base::clock;
 use crate::bus::{Message, MqttClient};
 use crate::mqtt::close::{Close, quoted};
-use crate::mqtt::message::{Owned, Publication, RESERVED, UNRELEASED};
+use crate::mqtt::message::{Owned, Publication, UNRELEASED, is_reserved};
 use crate::mqtt::pipeline::{Entry, Purpose, Reply, Sender, Step};
 use crate::mqtt::store;
 
@@ -107,7 +107,7 @@ impl Session {
     #[inline]
     fn may_publish(&mut self, subject: &[u8]) -> bool {
         let rights = self.binding.permissions.as_deref().map(|permissions| (permissions, None));
-        let is_allowed = !subject.starts_with(RESERVED.as_bytes())
+        let is_allowed = !is_reserved(subject)
             && self.guard.check(&self.binding.account, rights, (subject, None), clock::now).is_ok();
         if !is_allowed {
             self.log_violation("Publish", subject);
@@ -163,10 +163,12 @@ impl Session {
         if let Some(stored) = self.account.store.last(store::UNRELEASED, &self.unreleased_subject(id)).await?
         {
             entry.released = Some(stored.seq);
+            // Sequences alone would repeat after the stream was recreated or restored.
+            let message_id = format!("q2-{}-{}", stored.seq, stored.time);
             match Publication::from_unreleased(&stored) {
                 // Permissions may have changed, and another user may have stored it.
                 Some(publication) if !self.may_publish(publication.subject) => {}
-                Some(publication) => self.forward(publication, &format!("q2-{}", stored.seq), &mut entry),
+                Some(publication) => self.forward(publication, &message_id, &mut entry),
                 None => self
                     .log_error(format_args!("Dropping the invalid message {} of $MQTT_qos2in", stored.seq)),
             }

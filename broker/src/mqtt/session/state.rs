@@ -10,9 +10,10 @@ use protocol::header;
 use protocol::mqtt::Qos;
 use protocol::mqtt::encode::Refusal;
 
+use super::subscribe::Refusals;
 use super::{Session, collision, shared};
 use crate::base::clock;
-use crate::mqtt::close::{Close, quoted};
+use crate::mqtt::close::Close;
 use crate::mqtt::outbox::{Action, Outbox, Source};
 use crate::mqtt::record::{Consumer, Exchange, Record, sids};
 use crate::mqtt::settings;
@@ -42,16 +43,15 @@ impl Session {
         }
         shared(&self.client).accept(&self.client.out, is_present);
         self.is_accepted = true;
-        let mut active = Vec::new();
+        let (mut active, mut refusals) = (Vec::new(), Refusals::default());
         for (subject, qos) in self.record.subs.clone() {
             match self.listen(&subject, qos > 0) {
                 Ok(()) => active.extend(sids(&subject).map(|(sid, _)| sid)),
                 // The consumer stays, so that a mistake in the permissions loses no messages.
-                Err(error) => {
-                    self.log_error(format_args!("Cannot resume {}: {error}", quoted(subject.as_bytes())))
-                }
+                Err(error) => refusals.add(&subject, error),
             }
         }
+        self.log_refusals("resume", refusals);
         self.flush();
         self.client.out.flush();
         for sid in active {

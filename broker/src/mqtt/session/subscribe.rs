@@ -3,7 +3,7 @@
 //! Each filter has a subscription on the bus for QoS 0 messages and, with QoS 1 or 2, a durable consumer. The
 //! record names a consumer before it is created and until it is deleted, so that a crash leaves none behind.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
 use protocol::mqtt::{Qos, encode, topic};
@@ -13,8 +13,8 @@ use super::{Session, shared};
 use crate::bus::{Sink, Subscription};
 use crate::mqtt::close::{Close, quoted};
 use crate::mqtt::mailbox::Inbox;
-use crate::mqtt::message::RESERVED;
-use crate::mqtt::record::{Consumer, sids};
+use crate::mqtt::message::is_reserved;
+use crate::mqtt::record::{Consumer, sids, subject_of};
 use crate::mqtt::requests::StoreError;
 use crate::mqtt::{settings, store};
 
@@ -35,7 +35,43 @@ struct Changes {
     deleted: Vec<String>,
 }
 
+/// The refused filters of one packet. They share a line in the log, which a client could flood otherwise.
+#[derive(Debug, Default)]
+pub(super) struct Refusals {
+    first: Option<String>,
+    count: usize,
+}
+
+impl Refusals {
+    pub(super) fn add(&mut self, filter: &str, error: impl std::fmt::Display) {
+        self.first.get_or_insert_with(|| format!("{}: {error}", quoted(filter.as_bytes())));
+        self.count += 1;
+    }
+}
+
 impl Session {
+    pub(super) fn log_refusals(&self, verb: &str, Refusals { first, count }: Refusals) {
+        let Some(first) = first else { return };
+        let others =
+            if count > 1 { format!(" ({} more filters were refused)", count - 1) } else { String::new() };
+        self.log_error(format_args!("Cannot {verb} {first}{others}"));
+    }
+
+    /// Stops the deliveries of subscriptions that a change of permissions has ended. Their consumers keep the
+    /// messages until the client reconnects or subscribes again.
+    pub(super) fn detach_forbidden(&mut self) {
+        let subscriptions = self.client.subscriptions.lock();
+        let active: HashSet<&[u8]> = subscriptions.iter().map(|subscription| &*subscription.sid).collect();
+        let rules = self.binding.permissions.as_deref();
+        let is_ended = |sid: &String, _: &mut Arc<Subscription>| {
+            !active.contains(sid.as_bytes())
+                || rules.is_some_and(|rules| !rules.can_subscribe(subject_of(sid).as_bytes(), None))
+        };
+        for (_, inbox) in self.inboxes.extract_if(is_ended) {
+            self.publisher.unsubscribe(&self.binding.account, &inbox);
+        }
+    }
+
     pub(super) async fn subscribe(&mut self, id: u16, filters: &[(String, Qos)]) -> Result<(), Close> {
         // The client's own retained messages are stored first.
         self.drain_pipeline().await?;
@@ -44,18 +80,17 @@ impl Session {
             ack_pending: self.record.cons.values().map(|consumer| u64::from(consumer.max_ack_pending)).sum(),
             ..Changes::default()
         };
+        let mut refusals = Refusals::default();
         let mut accepted = Vec::with_capacity(filters.len());
         for (filter, qos) in filters {
             let added = self.add_filter(filter, *qos, &mut changes);
-            let log = |error: &String| {
-                self.log_error(format_args!("Cannot subscribe to {}: {error}", quoted(filter.as_bytes())));
-            };
-            accepted.push(added.inspect_err(log).ok());
+            accepted.push(added.map_err(|error| refusals.add(filter, error)).ok());
             tokio::task::coop::consume_budget().await;
         }
         self.publisher.flush();
         self.store_changes(&mut changes).await?;
-        self.create_consumers(&mut changes).await?;
+        self.create_consumers(&mut changes, &mut refusals).await?;
+        self.log_refusals("subscribe to", refusals);
         let (mut granted, mut subscribed) = (Vec::with_capacity(accepted.len()), BTreeSet::new());
         for filter in accepted {
             let filter = filter.filter(|(subject, _)| self.record.subs.contains_key(subject));
@@ -88,8 +123,8 @@ impl Session {
         let missing =
             sids(&subject).filter(|(sid, _)| qos != Qos::AtMostOnce && !self.record.cons.contains_key(sid));
         let ack_pending = changes.ack_pending + missing.count() as u64 * u64::from(mqtt.max_ack_pending);
-        if subject.starts_with(RESERVED) {
-            return Err("topics under $MQTT are reserved".to_owned());
+        if is_reserved(subject.as_bytes()) {
+            return Err("topics under $MQTT and $JS are reserved".to_owned());
         } else if subject.len() > self.settings.subject_max {
             return Err(format!("its subject exceeds the max_control_line of {}", self.settings.subject_max));
         } else if filter_bytes > FILTER_BYTES_MAX {
@@ -203,15 +238,16 @@ impl Session {
     }
 
     /// Removes the filters whose consumer JetStream refuses, for example at the account's `max_consumers`.
-    async fn create_consumers(&mut self, changes: &mut Changes) -> Result<(), Close> {
+    async fn create_consumers(
+        &mut self,
+        changes: &mut Changes,
+        refusals: &mut Refusals,
+    ) -> Result<(), Close> {
         for (subject, sid) in std::mem::take(&mut changes.created) {
             let Some(consumer) = self.record.cons.get(&sid) else { continue };
             match self.account.store.create_consumer(consumer).await {
                 Err(error @ StoreError::Refused { .. }) if !error.is_transient() => {
-                    self.log_error(format_args!(
-                        "Cannot subscribe to {}: {error}",
-                        quoted(subject.as_bytes())
-                    ));
+                    refusals.add(&subject, error);
                     self.remove_filter(&subject, changes);
                 }
                 outcome => outcome?,

@@ -6,10 +6,10 @@ use serde_json::{Value, json};
 use testkit::certs::{self, Authority, Names};
 use testkit::jwt::{Key, Operator, now, payload};
 use testkit::websocket::{BINARY, WebSocket, frame, request};
-use testkit::{Builder, Client, Server, Target};
+use testkit::{Builder, Client, Server};
 
 use super::client::{Connect, Mqtt, QOS_1, QOS_2, RETAIN, publish};
-use super::{config, server};
+use super::{config, myelin, server};
 use crate::target;
 
 const WEBSOCKET: &str = "websocket { listen: \"127.0.0.1:-1\", no_tls: true }\n";
@@ -178,6 +178,10 @@ async fn internal_subjects_and_line_breaks_are_out_of_reach() {
     if target().is_myelin() {
         publisher.publish(QOS_1, "$MQTT/msgs/a", "forged").await;
         assert_eq!(client.subscribe_all(&[("*", 0), ("a/>", 0)]).await, [0x80, 0x80]);
+        assert_eq!(client.subscribe_all(&[("$JS/#", 0); 100]).await, [0x80; 100]);
+        server.await_log("$MQTT and $JS are reserved (99 more filters were refused)").await;
+        publisher.publish(0, "$JS/ACK/a", "").await;
+        server.await_log("Subject \"$JS.ACK.a\"").await;
     }
     publisher.publish(QOS_1, "a", "x").await;
     client.consume(QOS_1, "a", "x").await;
@@ -203,6 +207,36 @@ async fn a_reload_narrows_permissions_and_removes_users() {
 }
 
 #[tokio::test]
+async fn a_session_keeps_its_messages_while_its_filter_is_forbidden() {
+    let mut server = myelin("", &users("")).await;
+    let connect = Connect { id: "l", is_persistent: true, ..Connect::user("limited", "p") };
+    let (mut limited, mut all) = (connect.to(&server).await, Connect::user("all", "p").to(&server).await);
+    assert_eq!(limited.subscribe_all(&[("a", 1), ("b", 1)]).await, [1, 1]);
+    server.reload(&config("", &users("permissions { subscribe { deny: a } }"))).await.unwrap();
+    all.publish(QOS_1, "a", "kept").await;
+    all.publish(QOS_1, "b", "").await;
+    limited.consume(QOS_1, "b", "").await;
+    server.reload(&config("", &users(""))).await.unwrap();
+    limited.unsubscribe("b").await;
+    limited.disconnect().await;
+    assert_eq!(connect.to(&server).await.receive().await.payload, b"kept");
+}
+
+#[tokio::test]
+async fn a_removed_user_leaves_no_will() {
+    let mut server = myelin("", &users("")).await;
+    let mut all = Connect::user("all", "p").to(&server).await;
+    all.subscribe("will", 0).await;
+    let connect = Connect { id: "l", will: Some((0, "will", "")), ..Connect::user("limited", "p") };
+    let mut limited = connect.to(&server).await;
+    server.reload(&config("", "authorization { users: [{user: all, password: p}] }")).await.unwrap();
+    limited.expect_closed().await;
+    // The session is free only once its previous connection has finished.
+    Connect { id: "l", ..Connect::user("all", "p") }.to(&server).await;
+    all.expect_silence().await;
+}
+
+#[tokio::test]
 async fn connection_and_subscription_limits_apply() {
     let accounts =
         "accounts { A { jetstream: true, limits { max_connections: 1 }, users: [{user: a, password: p}] }
@@ -218,8 +252,7 @@ async fn connection_and_subscription_limits_apply() {
 
 #[tokio::test]
 async fn a_rate_limit_delays_messages_without_losing_any() {
-    let config = config("", &users("rate_limit { messages: 100 }"));
-    let server = Server::start(&Target::myelin(env!("CARGO_BIN_EXE_myelin")), &config).await;
+    let server = myelin("", &users("rate_limit { messages: 100 }")).await;
     let mut client = Connect::user("limited", "p").to(&server).await;
     client.subscribe("a", 0).await;
     let start = Instant::now();

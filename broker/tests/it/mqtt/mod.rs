@@ -4,6 +4,7 @@ mod access;
 mod client;
 mod cluster;
 mod connect;
+mod links;
 mod messages;
 mod programs;
 mod qos;
@@ -26,6 +27,11 @@ fn config(options: &str, top: &str) -> String {
 
 async fn server(options: &str, top: &str) -> Server {
     Builder::new(&target()).config(config(options, top)).monitoring().start().await
+}
+
+/// A server for behaviour that only Myelin has.
+async fn myelin(options: &str, top: &str) -> Server {
+    Server::start(&testkit::Target::myelin(env!("CARGO_BIN_EXE_myelin")), &config(options, top)).await
 }
 
 /// Sends `$JS.API.<path>` in the global account.

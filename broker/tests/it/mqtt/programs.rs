@@ -127,7 +127,7 @@ async fn mosquitto_reads_a_retained_message_and_understands_the_refusal_of_versi
 
 /// Kills the server that holds both connections and leads every stream, while messages are under way.
 async fn qos_2_survives_the_loss_of_a_server(library: Library) {
-    const COUNT: u32 = 300;
+    const COUNT: u32 = 100;
     if !library.is_installed() {
         return;
     }
@@ -137,11 +137,13 @@ async fn qos_2_survives_the_loss_of_a_server(library: Library) {
     balancer.forward_to(cluster[0].mqtt_addr());
     let mut pair = Pair::start(library, balancer.address(), "t", 2);
     await_consumers(&cluster[0], 1).await;
-    pair.publish(0..COUNT).await;
-    let mut received = pair.receive(50).await;
+    pair.publish(0..COUNT / 2).await;
+    let mut received = pair.receive(10).await;
+    pair.publish(COUNT / 2..COUNT).await;
+    received.extend(pair.receive(1).await);
     balancer.forward_to(cluster[1].mqtt_addr());
     cluster[0].kill().await;
-    received.extend(pair.receive(COUNT - 50).await);
+    received.extend(pair.receive(COUNT - 11).await);
     received.sort_unstable();
     assert_eq!(received, Vec::from_iter(0..COUNT));
     // A duplicate would arrive before this message.

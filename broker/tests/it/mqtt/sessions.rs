@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use testkit::{Builder, Server, Wire};
 
 use super::client::{Connect, DUP, PUBACK, PUBCOMP, PUBREC, PUBREL, QOS_1, QOS_2, RETAIN, publish};
-use super::{api, await_state, config, server};
+use super::{api, await_state, config, myelin, server};
 use crate::{reference, target};
 
 /// Myelin repeats unacknowledged messages on reconnect, nats-server only after `ack_wait`.
@@ -122,7 +122,12 @@ async fn a_release_that_was_forwarded_before_a_crash_is_not_forwarded_again() {
     publisher.expect_ack(PUBREC, 7).await;
     // The write of a server that failed before it deleted the unreleased copy.
     let mut wire = Wire::login(server.client_addr(), None).await.unwrap();
-    wire.ask("$MQTT.msgs.a", "r", "NATS/1.0\r\nNmqtt-Pub:2\r\nNats-Msg-Id:q2-1\r\n\r\n", "x").await.unwrap();
+    let held = api(&server, "STREAM.MSG.GET.$MQTT_qos2in", r#"{"seq": 1}"#).await;
+    let time = held["message"]["time"].as_str().unwrap();
+    let id = if target().is_myelin() { format!("q2-1-{time}") } else { "q2-1".to_owned() };
+    wire.ask("$MQTT.msgs.a", "r", &format!("NATS/1.0\r\nNmqtt-Pub:2\r\nNats-Msg-Id:{id}\r\n\r\n"), "x")
+        .await
+        .unwrap();
     client.consume(QOS_1, "a", "x").await;
     publisher.ack(PUBREL, 7).await;
     publisher.expect_ack(PUBCOMP, 7).await;
@@ -174,7 +179,7 @@ async fn the_record_of_another_identifier_is_not_resumed() {
 
 #[tokio::test]
 async fn deleted_consumers_and_streams_are_created_again() {
-    let server = Server::start(&testkit::Target::myelin(env!("CARGO_BIN_EXE_myelin")), &config("", "")).await;
+    let server = myelin("", "").await;
     let mut client = Connect::persistent("c").to(&server).await;
     client.subscribe("a", 1).await;
     client.disconnect().await;
@@ -187,6 +192,18 @@ async fn deleted_consumers_and_streams_are_created_again() {
         Connect::clean("").to(&server).await.publish(QOS_1, "a", stream).await;
         client.consume(QOS_1, "a", stream).await;
         client.disconnect().await;
+    }
+}
+
+#[tokio::test]
+async fn qos_2_is_delivered_after_its_stream_was_recreated() {
+    let server = myelin("", "").await;
+    let mut subscriber = Connect::clean("s").to(&server).await;
+    subscriber.subscribe("a", 1).await;
+    for id in ["before", "after"] {
+        Connect::persistent(id).eventually_to(&server).await.publish(QOS_2, "a", id).await;
+        subscriber.consume(QOS_1, "a", id).await;
+        assert_eq!(api(&server, "STREAM.DELETE.$MQTT_qos2in", "").await["success"], true);
     }
 }
 

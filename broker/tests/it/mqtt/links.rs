@@ -1,0 +1,54 @@
+//! MQTT on a server whose JetStream is behind a leafnode or a gateway.
+
+use testkit::jetstream_cluster::CONFIG;
+use testkit::{Network, Server, Site, Target};
+
+use super::block;
+use super::client::{Connect, QOS_1, QOS_2, RETAIN};
+use crate::{reference, target};
+
+/// Sends messages from `far` to a session on `near`, which `far` then takes over.
+async fn share_sessions(near: &Server, far: &Server) {
+    let mut first = Connect::persistent("c").eventually_to(near).await;
+    first.subscribe("a", 2).await;
+    let mut publisher = Connect::persistent("p").eventually_to(far).await;
+    publisher.publish(QOS_2, "a", "x").await;
+    first.consume(QOS_2, "a", "x").await;
+    publisher.publish(QOS_1 | RETAIN, "b", "kept").await;
+    first.subscribe("b", 0).await;
+    first.expect(RETAIN, "b", "kept").await;
+    first.unsubscribe("a").await;
+    assert!(Connect::persistent("c").eventually_to(far).await.session_present);
+    first.expect_closed().await;
+}
+
+async fn leaf_uses_the_domain_of(hub: &Target) {
+    let accounts = "accounts { A { jetstream: true, users: [{user: a, password: a}] } }, no_auth_user: a\n";
+    let jetstream = "jetstream { store_dir: \"%DIR%/js\", domain: hub }\n";
+    let network = Network::start(vec![
+        Site::new("hub", [hub]).top(&format!("{jetstream}{accounts}{}", block(""))).hub(""),
+        Site::new("edge", [&target()]).top(&block("js_domain: hub")).leaf_of("hub", "a:a@", ""),
+    ])
+    .await;
+    share_sessions(&network["edge"][0], &network["hub"][0]).await;
+}
+
+#[tokio::test]
+async fn a_leaf_without_jetstream_uses_the_domain_of_its_hub() {
+    leaf_uses_the_domain_of(&target()).await;
+}
+
+#[tokio::test]
+async fn a_leaf_shares_sessions_with_nats_server_as_its_hub() {
+    if let Some(reference) = reference() {
+        leaf_uses_the_domain_of(&reference).await;
+    }
+}
+
+#[tokio::test]
+async fn sessions_span_a_super_cluster() {
+    let top = format!("{CONFIG}accounts {{ $SYS {{}} }}\n{}", block("stream_replicas: 1"));
+    let site = |name| Site::new(name, [&target(), &target()]).top(&top).gateway("");
+    let network = Network::start(vec![site("east"), site("west")]).await;
+    share_sessions(&network["east"][0], &network["west"][0]).await;
+}
