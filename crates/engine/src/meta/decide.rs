@@ -127,14 +127,7 @@ impl Planner<'_> {
                 if let Ok(asset) = existing {
                     return Ok(Decision { asset: Some(Arc::clone(asset)), ..Decision::default() });
                 }
-                // An older replica cannot apply imports.
-                let mut versions = self.catalogue.servers.active().map(|server| server.profile.versions.1);
-                if api::jetstream::staging::is_staged(&config)
-                    && self.view.size > 1
-                    && versions.any(|version| version < crate::frame::SUPER_CLUSTER_VERSION)
-                {
-                    return Err(ErrorCode::STREAM_CREATE.because("upgrade every server before a migration"));
-                }
+                self.check_staging(&config)?;
                 let guard = dead_letter_cycles::check_stream(account, &config)?;
                 let nodes = match self.place_new(&config, origin, may_wait) {
                     Err(unplaced) if may_wait && unplaced.lacks_servers => return Ok(Decision::default()),
@@ -184,6 +177,18 @@ impl Planner<'_> {
             StreamChange::CancelMove => cancel_move(existing?),
             StreamChange::Rescue => self.rescue_stream(existing?),
         }
+    }
+
+    /// An older replica cannot apply the imports of a staged stream.
+    fn check_staging(&self, config: &StreamConfig) -> Result<(), ApiError> {
+        let mut versions = self.catalogue.servers.active().map(|server| server.profile.versions.1);
+        if api::jetstream::staging::is_staged(config)
+            && self.view.size > 1
+            && versions.any(|version| version < crate::frame::SUPER_CLUSTER_VERSION)
+        {
+            return Err(ErrorCode::STREAM_CREATE.because("upgrade every server before a migration"));
+        }
+        Ok(())
     }
 
     fn new_asset(&self, account: &AccountEntry, config: StreamConfig, nodes: &[Node]) -> Arc<Asset> {
