@@ -109,6 +109,26 @@ fn a_cluster_that_lacks_its_own_servers_does_not_let_another_one_found() {
 }
 
 #[test]
+fn of_two_clusters_with_streams_the_same_one_serves_while_its_servers_restart() {
+    let mut run = stopped(6);
+    for site in [EAST, WEST] {
+        let mut apart = Run::new(site as u64, None);
+        (0..3).for_each(|_| apart.cluster.add_server(false));
+        apart.await_convergence().unwrap();
+        apart.create(0, "S", 3, None);
+        for (from, to) in apart.cluster.servers.iter_mut().zip(&mut run.cluster.servers[site..]) {
+            from.kill();
+            (to.disk, to.keys) = (from.disk.clone(), from.keys.clone());
+        }
+    }
+    run.start_range(0..6);
+    let (serving, fenced) = if run.view(EAST).is_fenced { (WEST, EAST) } else { (EAST, WEST) };
+    run.cluster.servers[serving + 1].kill();
+    run.advance(6 * SECOND).unwrap();
+    assert_eq!((run.view(serving).is_fenced, run.view(fenced).is_fenced), (false, true));
+}
+
+#[test]
 fn a_stream_is_placed_in_the_named_cluster_or_else_in_the_requesters() {
     let mut run = running(9);
     for (via, cluster, expected, first) in [

@@ -1,0 +1,68 @@
+//! Leafnodes that extend their hub's JetStream domain.
+
+use serde_json::{Value, json};
+use testkit::Network;
+
+use super::{
+    assert_usable, await_health, await_info, await_one_meta_group, await_settled, create, leaf_of, publish,
+    request, site, try_request,
+};
+
+#[tokio::test]
+async fn a_leafnode_cluster_holds_streams_but_has_no_vote() {
+    let edge = leaf_of(site("edge", 3, "domain: d"), "hub", "");
+    let network = Network::start(vec![site("hub", 1, "domain: d").clustered().hub(""), edge]).await;
+    await_one_meta_group(&network).await;
+    let (hub, edge) = (&network["hub"][0], &network["edge"][0]);
+    for server in &network["edge"] {
+        let meta = &server.get_json("/jsz").await["meta_cluster"];
+        assert_eq!((&meta["non_voter"], &meta["quorum_needed"]), (&json!(true), &json!(1)));
+    }
+    let to_edge = json!({"placement": {"cluster": "edge"}});
+    let error = try_request(edge, "sys", "$JS.API.META.LEADER.STEPDOWN", &to_edge).await.unwrap_err();
+    assert!(error.contains("no replacement peer"), "{error}");
+    assert_usable(hub, "INEDGE", "edge").await;
+    assert_usable(edge, "INHUB", "hub").await;
+    create(edge, json!({"name": "S", "num_replicas": 3})).await;
+    await_settled(hub, "S", "edge").await;
+
+    network.cut("hub", true);
+    await_health(edge, 503, "meta leader").await;
+    assert_eq!(publish(edge, "S", "one").await["seq"], 1);
+    assert_eq!(create(hub, json!({"name": "T"})).await["cluster"]["name"], "hub");
+    network.heal();
+    await_one_meta_group(&network).await;
+    await_info(edge, "T", "the leafnode knows the new stream", |_| true).await;
+}
+
+#[tokio::test]
+async fn a_stream_moves_to_a_single_leafnode_behind_a_gateway() {
+    let edge = leaf_of(site("edge", 1, "extension_hint: will_extend"), "west", "");
+    let sites = vec![site("east", 1, "").gateway(""), site("west", 1, "").gateway("").hub(""), edge];
+    let network = Network::start(sites).await;
+    await_one_meta_group(&network).await;
+    let east = &network["east"][0];
+    create(east, json!({"name": "S"})).await;
+    publish(&network["edge"][0], "S", "one").await;
+    // A leafnode without a cluster block is a cluster with its own name.
+    let moved = json!({"name": "S", "placement": {"cluster": "edge-0"}});
+    request(east, "app", "$JS.API.STREAM.UPDATE.S", moved).await;
+    await_settled(east, "S", "edge-0").await;
+    assert_eq!(publish(east, "S", "two").await["seq"], 2);
+}
+
+#[tokio::test]
+async fn stream_leaders_leave_a_server_whose_remote_is_down() {
+    let edge = site("edge", 2, "domain: edge");
+    let edge = edge.leaf_of("hub", "app:app@", "account: APP, jetstream_cluster_migrate: true");
+    let mut network = Network::start(vec![site("hub", 1, "domain: hub").hub(""), edge]).await;
+    create(&network["edge"][0], json!({"name": "S", "num_replicas": 2})).await;
+    let info = await_settled(&network["edge"][0], "S", "edge").await;
+    let leader = usize::from(info["cluster"]["leader"] == "edge-1");
+    let config =
+        network.config("edge", leader).replace("app:app@", "app:wrong@").replace("%CLUSTER_PORT%", "-1");
+    network["edge"][leader].reload(&config).await.unwrap();
+    let has_moved = |info: &Value| info["cluster"]["leader"] == format!("edge-{}", 1 - leader);
+    await_info(&network["edge"][0], "S", "the leader has moved", has_moved).await;
+    assert_eq!(publish(&network["hub"][0], "S", "one").await["seq"], 1);
+}
