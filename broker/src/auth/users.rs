@@ -208,19 +208,33 @@ fn login_options(options: &Options, kind: ConnectionType) -> (&Credentials, &Opt
         ConnectionType::Mqtt | ConnectionType::MqttWebsocket => {
             options.mqtt.as_ref().map(|own| (&own.credentials, &own.no_auth_user))
         }
-        ConnectionType::LeafnodeWebsocket => {
-            websocket.filter(|own| own.no_auth_user.is_some()).map(|own| (general, &own.no_auth_user))
-        }
+        ConnectionType::LeafnodeWebsocket => websocket
+            .filter(|own| own.credentials != Credentials::Open || own.no_auth_user.is_some())
+            // A listener with credentials admits no anonymous leafnode, although nats-server's does.
+            .map(|own| {
+                (if *general == Credentials::Open { &own.credentials } else { general }, &own.no_auth_user)
+            }),
         ConnectionType::Standard | ConnectionType::InProcess | ConnectionType::Leafnode => None,
     };
     own.filter(|(credentials, no_auth_user)| **credentials != Credentials::Open || no_auth_user.is_some())
         .unwrap_or((general, &options.no_auth_user))
 }
 
+/// Whether a leafnode could avoid the certificate that its listener requires by connecting over WebSocket.
+fn skips_certificate_check(options: &Options, kind: ConnectionType) -> bool {
+    let verifies = |kind| tls_options(options, kind).is_some_and(|tls| tls.verify);
+    kind == ConnectionType::LeafnodeWebsocket && verifies(kind) && !verifies(ConnectionType::Websocket)
+}
+
 impl Listener {
     fn new(options: &Options, accounts: &Registry, kind: ConnectionType) -> Self {
         let (credentials, no_auth_user) = login_options(options, kind);
-        let grant = Grant::new(accounts.global());
+        let is_open = !options.is_auth_required() && options.no_auth_user.is_none();
+        // With users, the server is open only for the global account.
+        let named = options.leafnodes.authorization.account.as_deref();
+        let named = named.filter(|_| is_leafnode(kind) && is_open && options.users().next().is_none());
+        let grant =
+            Grant::new(named.and_then(|name| accounts.get(name)).unwrap_or_else(|| accounts.global()));
         let mut listener = Self {
             no_auth_user: no_auth_user.clone(),
             maps_certificates: tls_options(options, kind).is_some_and(|tls| tls.map),
@@ -235,12 +249,8 @@ impl Listener {
                 listener.single = Some(Entry { proof: Proof::Password(Password::new(password)), grant });
             }
             Credentials::Open | Credentials::Users(_) => {
-                if !options.is_auth_required() && no_auth_user.is_none() {
-                    // With users, the server is open only for the global account.
-                    let named = options.leafnodes.authorization.account.as_deref();
-                    let named = named.filter(|_| is_leafnode(kind) && options.users().next().is_none());
-                    let grant = named.map_or(Some(grant), |name| accounts.get(name).map(Grant::new));
-                    listener.open = grant.map(|grant| Entry { proof: Proof::Implicit, grant });
+                if is_open && no_auth_user.is_none() && !skips_certificate_check(options, kind) {
+                    listener.open = Some(Entry { proof: Proof::Implicit, grant });
                 }
             }
         }

@@ -59,8 +59,10 @@ impl Presented {
 
     /// The nkey or user name that the client claims, for logs and events.
     pub fn user(&self) -> Option<&str> {
+        // A leafnode sends its token as the user name too.
+        let user = self.user.as_deref().filter(|user| self.token.as_ref().map(Secret::expose) != Some(user));
         // A seed that was sent by mistake must not be shown.
-        self.nkey.as_deref().filter(|key| key.starts_with('U')).or(self.user.as_deref())
+        self.nkey.as_deref().filter(|key| key.starts_with('U')).or(user)
     }
 }
 

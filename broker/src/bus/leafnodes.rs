@@ -3,7 +3,7 @@
 //! A connection counts towards its account's limit for exactly as long as it is registered.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -36,6 +36,8 @@ pub struct Leaf {
     pub tls: Option<tls::Session>,
     /// The largest message that the peer may send.
     pub payload_max: AtomicUsize,
+    /// Set when the session must look up its rate limits again.
+    pub has_new_limits: AtomicBool,
 }
 
 /// The side that opened a leafnode connection.

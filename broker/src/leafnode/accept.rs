@@ -14,7 +14,7 @@ use tokio::net::{TcpListener, TcpStream};
 use super::permissions::{self, End};
 use super::register::{self, Agreed, Peer};
 use super::{LeafService, checks, connection_type, info, label, reload};
-use crate::auth::{Attempt, Authenticator, Library, Refusal};
+use crate::auth::{Attempt, Library, Refusal};
 use crate::base::convert::now;
 use crate::base::descriptors::Listener;
 use crate::bus::client_snapshot::Snapshot;
@@ -197,25 +197,14 @@ impl Incoming {
         handshake.input.read.limit_s2_blocks(None);
         let is_supported = !matches!(connect.compress_mode.as_str(), "" | "not supported");
         let level = level.unwrap_or(if is_supported { Compression::Off } else { Compression::NotSupported });
-        let confirmation = self.confirmation(&binding);
         let agreed = self.agree(connect, binding, level, attempt.credentials);
-        self.open_link(handshake, agreed, &auth, &confirmation).await
-    }
-
-    async fn open_link(
-        &self,
-        handshake: Handshake,
-        agreed: Agreed,
-        auth: &Arc<Authenticator>,
-        confirmation: &[u8],
-    ) -> Result<(), HandshakeError> {
         let pending = register::register(&self.service, handshake, agreed, None)?;
         // A reload or an account update during the handshake has missed this connection.
-        reload::catch_up(&self.service, pending.leaf(), &self.options, auth).await;
+        reload::catch_up(&self.service, pending.leaf(), &self.options, &auth).await;
         if let Some(reason) = pending.leaf().link.out.close_reason() {
             return Err(HandshakeError::Closed(reason));
         }
-        pending.leaf().link.out.append(confirmation);
+        pending.leaf().link.out.append(&self.confirmation(&pending.leaf().binding()));
         pending.start();
         Ok(())
     }
@@ -241,8 +230,6 @@ impl Incoming {
 
     fn refuse_login(&self, handshake: &Handshake, attempt: &Attempt, refusal: &Refusal) -> HandshakeError {
         let (text, reason) = refusal.outcome();
-        // nats-server sends a token as the user name too.
-        let user = attempt.credentials.user().filter(|_| attempt.credentials.token.is_none());
         let snapshot = Snapshot {
             kind: KIND,
             cid: self.id,
@@ -252,7 +239,7 @@ impl Incoming {
             stop: Some(now()),
             reason: reason.as_str(),
             name: checks::printable(attempt.library.name.as_deref().unwrap_or_default()),
-            user: checks::printable(user.unwrap_or_default()),
+            user: checks::printable(attempt.credentials.user().unwrap_or_default()),
             ..Snapshot::default()
         };
         tracing::error!("{} - {refusal} - User {:?}", handshake.label(), snapshot.user);

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::Ordering::{Relaxed, Release};
 
 use config::options::LeafCompression;
 use protocol::error::{self, CloseReason};
@@ -17,6 +17,7 @@ pub(super) fn apply_limits(bus: &Bus, leaf: &Leaf) {
     let (options, binding) = (bus.options(), leaf.binding());
     let payload_max = binding.payload_max().unwrap_or(usize::MAX).min(options.limits.max_payload as usize);
     leaf.payload_max.store(payload_max, Relaxed);
+    leaf.has_new_limits.store(true, Release);
     let max = binding.subscriptions_max().into_iter().chain(options.limits.max_subscriptions).min();
     leaf.link.leafnode().inspect(|leafnode| leafnode.set_subscriptions_max(max));
     if max.is_some_and(|max| leaf.link.interest.lock().len() > max as usize) {

@@ -1,7 +1,7 @@
 //! The steps that both sides of a handshake share, from the socket to a registered link.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::Duration;
 
 use config::options::Compression;
@@ -163,6 +163,7 @@ fn build(bus: &Bus, handshake: &Handshake, agreed: Agreed) -> Leaf {
         version: checks::printable(&peer.version).into(),
         tls,
         payload_max: AtomicUsize::new(0),
+        has_new_limits: AtomicBool::new(true),
     }
 }
 

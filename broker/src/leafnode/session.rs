@@ -1,7 +1,7 @@
 //! Handles the operations of a registered leafnode connection.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::Ordering::{Acquire, Relaxed};
 use std::time::Duration;
 
 use config::options::Options;
@@ -15,6 +15,7 @@ use super::remote::Remote;
 use super::{LeafService, checks, label, limits};
 use crate::auth::Expiry;
 use crate::bus::leafnodes::Leaf;
+use crate::bus::rate_limit::Throttle;
 use crate::bus::{Congestion, Publisher, Rejected, Remote as Interest, Role};
 use crate::peer::{Context, Driver};
 use crate::transport::Flow;
@@ -23,6 +24,8 @@ use crate::transport::Flow;
 const STALL: Duration = Duration::from_millis(5);
 /// Pauses per read, so that PINGs and the peer's other subjects still get through.
 const STALLS_MAX: u8 = 4;
+/// The interval at which a throttled connection checks whether it was closed or its limit has changed.
+const THROTTLE_POLL: Duration = Duration::from_millis(250);
 
 /// The leafnode part of a session. Dropping it removes the connection, also after a panic.
 pub(super) struct LeafDriver {
@@ -32,6 +35,8 @@ pub(super) struct LeafDriver {
     remote: Option<Arc<Remote>>,
     /// The receiver that this connection waits for, and the pauses so far.
     stall: Option<(Box<Congestion>, u8)>,
+    /// The publish rate limits of an accepted connection.
+    throttle: Option<Box<Throttle>>,
     /// The messages received until the last PING.
     messages_seen: u64,
     _expiry: Option<Expiry>,
@@ -45,7 +50,7 @@ impl LeafDriver {
                 leaf.refuse(error::USER_AUTHENTICATION_EXPIRED, CloseReason::AuthenticationExpired)
             })
         });
-        Self { service, leaf, remote, stall: None, messages_seen: 0, _expiry: expiry }
+        Self { service, leaf, remote, stall: None, throttle: None, messages_seen: 0, _expiry: expiry }
     }
 
     fn subscribe(&self, context: &mut Context, interest: &Interest<'_>, weight: u32) -> Flow {
@@ -73,7 +78,8 @@ impl LeafDriver {
     }
 
     /// Whether a denial closes the connection. Only the user's permissions do, because the peer was told them. Deny
-    /// lists and JetStream boundaries just drop traffic.
+    /// lists and JetStream boundaries just drop traffic, and so does a spoke, because a nats-server hub announces
+    /// its mappings and imports without checking them.
     fn violates(&self, is_denied: impl FnOnce(&Permissions) -> bool) -> bool {
         self.leaf.link.leafnode().is_some_and(|leafnode| leafnode.role() == Role::Hub)
             && self.leaf.binding().permissions.as_deref().is_some_and(is_denied)
@@ -123,6 +129,11 @@ impl Driver for LeafDriver {
     }
 
     #[inline]
+    fn admits(&mut self, message: &Message<'_>) -> bool {
+        self.throttle.as_mut().is_none_or(|throttle| throttle.admit(message.payload.len()))
+    }
+
+    #[inline]
     fn message(&mut self, context: &mut Context, message: &Message<'_>) -> Flow {
         match context.publisher.send_from_leaf(&context.link, message) {
             Err(denied) if self.violates(|user| !user.can_publish(&denied.0)) => {
@@ -165,11 +176,22 @@ impl Driver for LeafDriver {
         }
     }
 
-    fn update_limits(&mut self, _: &Context, limits: &mut PeerLimits) {
+    fn update_limits(&mut self, context: &Context, limits: &mut PeerLimits) {
+        if !context.link.solicited && self.leaf.has_new_limits.swap(false, Acquire) {
+            self.throttle = context.bus.rate_limits.throttle(&self.leaf.binding(), self.throttle.as_deref());
+        }
         limits.payload_max = Some(self.leaf.payload_max.load(Relaxed));
     }
 
     fn pause(&mut self, context: &mut Context) -> Option<Duration> {
+        if let Some(throttle) = self.throttle.as_mut().filter(|throttle| throttle.is_paused()) {
+            // The peer's PONGs queue up behind its messages, so the pause does not count as silence.
+            context.link.count_pings(0);
+            return throttle
+                .resume()
+                .filter(|_| !context.link.out.is_closing())
+                .map(|wait| wait.min(THROTTLE_POLL));
+        }
         if context.publisher.take_stalled() {
             self.stall = context.publisher.take_congestion().map(|congestion| (congestion, 1));
             return Some(STALL);

@@ -113,3 +113,38 @@ async fn a_silent_leafnode_is_closed() {
     super::expect_end(leaf.raw(), "Stale Connection").await;
     hub.await_json("/varz", "the count", |varz| varz["stale_connection_stats"]["leafs"] == 1).await;
 }
+
+#[tokio::test]
+async fn a_leafnode_that_does_not_read_is_closed_and_its_interest_removed() {
+    let hub = hub(&target(), "max_pending: 1MB", "", "write_deadline: 100ms\nwrite_timeout: close").await;
+    let mut leaf = super::raw_leaf(&hub, json!({})).await;
+    leaf.send("LS+ data\r\n").await;
+    leaf.flush().await;
+    let (mut publisher, payload) = (Client::ready(&hub).await, "x".repeat(500_000));
+    publisher.subscribe("reply", "1").await;
+    testkit::eventually("the request has no responders", async || {
+        publisher.request("data", "reply", &payload).await;
+        publisher.drain().await.pop()
+    })
+    .await;
+    hub.await_json("/varz", "the count", |varz| varz["slow_consumer_stats"]["leafs"].as_u64() > Some(0))
+        .await;
+    await_leaves(&hub, 0).await;
+}
+
+#[tokio::test]
+async fn lame_duck_mode_refuses_new_leafnodes_and_keeps_the_others() {
+    let hub = hub(&target(), "lame_duck_grace_period: 60s", "", "").await;
+    let spoke = spoke(&target(), "", remote(&hub, "", "")).await;
+    let (mut one, mut other) = (Client::ready(&hub).await, Client::ready(&spoke).await);
+    assert_joined(&mut one, &mut other).await;
+    let mut late = Client::open(hub.leafnode_addr()).await;
+    hub.signal(testkit::Signal::USR2);
+    while one.info()["ldm"] != true {
+        one.next_info().await;
+    }
+    // The handshake began before lame duck mode.
+    late.send("CONNECT {}\r\n").await;
+    late.read_to_end().await;
+    assert_joined(&mut one, &mut other).await;
+}

@@ -46,6 +46,9 @@ async fn endpoints_count_a_leafnode_and_its_traffic() {
     assert_eq!(stat["received"]["leafs"], json!({"msgs": 1, "bytes": 2}));
     assert_eq!(stat["sent"]["leafs"], json!({"msgs": 1, "bytes": 5}));
     assert_eq!(hub.get_json("/accountz?acc=A").await["account_detail"]["leafnode_connections"], 1);
+    let connz =
+        hub.await_json("/connz?acc=A", "only the leafnode", |page| page["num_connections"] == 1).await;
+    assert_has(&connz["connections"][0], &json!({"kind": "Leafnode", "name": "raw", "subscriptions": 2}));
     let varz = hub.get_json("/varz").await;
     assert_eq!(json!([varz["leafnodes"], varz["leaf"]["port"]]), json!([2, hub.leafnode_addr().port()]));
 }

@@ -70,3 +70,38 @@ async fn a_leafnode_has_the_subscription_limit_of_a_client() {
     assert!(lines.contains(&"-ERR 'maximum subscriptions exceeded'".to_owned()), "{lines:?}");
     assert_eq!(await_leaves(&hub, 1).await[0]["subscriptions"], 2);
 }
+
+#[tokio::test]
+async fn a_leafnode_gains_no_rights_by_claiming_to_be_the_hub() {
+    let hub = hub(&target(), USERS, "", "").await;
+    let mut observer = Client::user(&hub, "a", "a").await;
+    observer.subscribe(">", "1").await;
+    observer.flush().await;
+    let mut leaf = raw_leaf(&hub, json!({"user": "leaf", "pass": "p", "is_hub": true})).await;
+    leaf.send("LMSG up.secret 0\r\n\r\n").await;
+    leaf.send("LMSG up.a 0\r\n\r\n").await;
+    observer.expect("MSG up.a 1 0\r\n\r\n").await;
+}
+
+#[tokio::test]
+async fn a_rate_limit_slows_a_leafnode_down_without_loss() {
+    let config = |limit: &str| {
+        let users = format!(
+            "accounts {{ A {{ users: [{{user: a, password: a}}, {{user: leaf, password: p{limit}}}] }} }}"
+        );
+        super::hub_config(&users, "", "")
+    };
+    let mut hub = super::start(&testkit::Target::myelin(env!("CARGO_BIN_EXE_myelin")), config("")).await;
+    let mut leaf = raw_leaf(&hub, json!({"user": "leaf", "pass": "p"})).await;
+    let mut observer = Client::user(&hub, "a", "a").await;
+    observer.subscribe("data", "1").await;
+    observer.flush().await;
+    let started = std::time::Instant::now();
+    hub.reload(&config(", rate_limit: {messages: 100}")).await.unwrap();
+    leaf.send((0..150).map(|number| format!("LMSG data 3\r\n{number:03}\r\n")).collect::<String>()).await;
+    for number in 0..150 {
+        assert_eq!(observer.message().await.payload, format!("{number:03}"));
+    }
+    // The first 100 messages pass at once.
+    assert!(started.elapsed().as_millis() >= 490);
+}

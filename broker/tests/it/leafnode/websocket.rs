@@ -126,3 +126,21 @@ async fn a_remote_connects_through_an_http_or_https_proxy() {
         await_leaves(&hub, 0).await;
     }
 }
+
+#[tokio::test]
+async fn websocket_is_no_way_around_a_password_or_certificate() {
+    let (files, myelin) = (Files::new(), testkit::Target::myelin(env!("CARGO_BIN_EXE_myelin")));
+    let password = listener("no_tls: true\nauthorization { user: u, password: p }");
+    for (top, lines, has_login) in [
+        (password, String::new(), true),
+        (listener("no_tls: true"), files.block("hub", "verify: true"), false),
+    ] {
+        let hub = hub(&myelin, &top, "", &lines).await;
+        let url = |user: &str| format!("url: \"ws://{user}{}\"", hub.websocket_addr());
+        spoke(&myelin, "", url("")).await.await_log(super::VIOLATION).await;
+        if has_login {
+            let _spoke = spoke(&myelin, "", url("u:p@")).await;
+            await_leaves(&hub, 1).await;
+        }
+    }
+}

@@ -357,6 +357,15 @@ mod tests {
     }
 
     #[test]
+    fn a_server_reads_the_masked_control_frames_of_a_client() {
+        let (ping, close) = (control_frame(PING, b"hi"), close_frame(close::NORMAL, "bye"));
+        let mut masked = mask_control(&[ping, close.clone()].concat(), || [1, 2, 3, 4]);
+        let mut decoder = Decoder::default();
+        assert_eq!(decoder.next(&mut masked), Ok((8, Event::Ping(control_frame(PONG, b"hi")))));
+        assert_eq!(decoder.next(&mut masked[8..]), Ok((11, Event::Close(close))));
+    }
+
+    #[test]
     fn a_long_close_text_is_cut_between_characters() {
         let frame = close_frame(close::NORMAL, &"é".repeat(100));
         assert_eq!(frame[..4], [0x88, 124, 3, 232]);
