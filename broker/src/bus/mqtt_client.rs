@@ -34,13 +34,16 @@ pub struct MqttClient {
     state: Mutex<State>,
 }
 
+/// A subject and a payload.
+type Held = (Box<[u8]>, Box<[u8]>);
+
 #[derive(Debug, Default)]
 struct State {
     /// SIDs of the subscriptions that get QoS 1 and 2 messages from a consumer.
     with_consumer: HashSet<Box<[u8]>>,
     /// SIDs of the subscriptions whose messages must wait for SUBACK or retained messages.
     holding: HashSet<Box<[u8]>>,
-    held: Vec<(Box<[u8]>, Box<[u8]>)>,
+    held: Vec<Held>,
     held_bytes: usize,
 }
 
@@ -117,7 +120,7 @@ impl MqttClient {
         if !state.holding.contains(sid) {
             return None;
         }
-        state.held_bytes += size_of::<(Box<[u8]>, Box<[u8]>)>() + subject.len() + payload.len();
+        state.held_bytes += size_of::<Held>() + subject.len() + payload.len();
         if state.held_bytes > out.limits().pending_max {
             state.held = Vec::new();
             out.abort(CloseReason::SlowConsumerPendingBytes);

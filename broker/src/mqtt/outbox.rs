@@ -223,9 +223,12 @@ impl Outbox {
                 }
                 self.set_stage(id, Stage::Completed);
             }
-            (Ack::Received, Some(InFlight { qos: Qos::ExactlyOnce, stage, origin, .. }))
-                if matches!(stage, Stage::Parked | Stage::Published) =>
-            {
+            (
+                Ack::Received,
+                Some(InFlight {
+                    qos: Qos::ExactlyOnce, stage: Stage::Parked | Stage::Published, origin, ..
+                }),
+            ) => {
                 self.actions.extend(origin.clone().map(|(source, ack)| Action::Confirm(source, ack)));
                 self.actions.push(Action::Release(id));
                 self.must_save = true;

@@ -67,7 +67,8 @@ impl Consumer {
     /// A consumer for `subject` in the session with this `hash`. `unique` is a token that was never used.
     pub(super) fn new(settings: &Mqtt, (hash, is_clean): (&str, bool), subject: &str, unique: &str) -> Self {
         let nanos = |duration: Duration| u64::try_from(duration.as_nanos()).unwrap_or(i64::MAX as u64);
-        let threshold = settings.consumer_inactive_threshold.or(is_clean.then_some(CLEAN_INACTIVE_THRESHOLD));
+        let threshold =
+            settings.consumer_inactive_threshold.or_else(|| is_clean.then_some(CLEAN_INACTIVE_THRESHOLD));
         Self {
             durable_name: format!("{hash}_{unique}"),
             deliver_subject: format!("{INBOXES}{unique}"),

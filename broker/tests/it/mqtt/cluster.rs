@@ -14,8 +14,8 @@ const STREAMS: [&str; 4] = ["$MQTT_sess", "$MQTT_msgs", "$MQTT_rmsgs", "$MQTT_qo
 /// Three servers whose MQTT streams exist and have three replicas.
 pub(super) async fn start(target: &Target) -> JetStreamCluster {
     // nats-server would count the two configured routes.
-    let options = if target.is_myelin() { "ack_wait: 1h" } else { "stream_replicas: 3" };
-    let config = format!("{CONFIG}{ACCOUNTS}{}", block(options));
+    let replicas = if target.is_myelin() { "" } else { "stream_replicas: 3" };
+    let config = format!("{CONFIG}{ACCOUNTS}{}", block(replicas));
     let cluster = JetStreamCluster::start_with(target, 3, |_| config.clone()).await;
     Connect::clean("first").eventually_to(&cluster[0]).await.disconnect().await;
     for stream in STREAMS {
