@@ -31,8 +31,11 @@ impl Authenticator {
         let decode = |token: &'a Secret| (token, UserClaims::decode(token.expose()));
         // MQTT has no field for a JWT, so it travels as the password.
         let is_mqtt = matches!(attempt.connection_type, ConnectionType::Mqtt | ConnectionType::MqttWebsocket);
-        let presented =
-            attempt.credentials.jwt.as_ref().or(attempt.credentials.password.as_ref().filter(|_| is_mqtt));
+        let presented = attempt
+            .credentials
+            .jwt
+            .as_ref()
+            .or_else(|| attempt.credentials.password.as_ref().filter(|_| is_mqtt));
         let (token, claims) = match (presented.map(decode), &self.options.trust.default_sentinel) {
             (None | Some((_, Err(_))), Some(sentinel)) => decode(sentinel),
             (Some(presented), _) => presented,

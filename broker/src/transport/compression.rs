@@ -74,7 +74,7 @@ pub fn adjusted(
     rtt: Option<Duration>,
 ) -> Option<(Compression, Effort)> {
     let wanted = rtt.filter(|_| own == Compression::S2Auto).map_or(own, |rtt| level_for(rtt, thresholds));
-    effort(current).filter(|_| wanted != current).and(effort(wanted)).map(|effort| (wanted, effort))
+    effort(current).filter(|_| wanted != current).and_then(|_| effort(wanted)).map(|effort| (wanted, effort))
 }
 
 /// Whether a reload from mode `old` to `new` may make a connection start or stop compressing.

@@ -74,7 +74,6 @@ fn client(service: Service<'_>, attempt: &Attempt, credentials: &Presented) -> C
         client_type: client_type.to_owned(),
         mqtt_id: attempt.library.mqtt_id.clone().unwrap_or_default(),
         nonce: credentials.signature.as_ref().map(|_| attempt.nonce.to_string()).unwrap_or_default(),
-        ..ClientInformation::default()
     }
 }
 
