@@ -363,10 +363,13 @@ pub async fn ask_links(observed: &mut Observed, access: &Access) {
 
     let is_foreign =
         |name: &str| !name.is_empty() && observed.servers.iter().all(|server| server.name != name);
-    let follower = observed.servers.iter().find_map(|server| {
-        let leader = &server.meta().filter(|meta| is_foreign(&meta.leader))?.leader;
-        Some((access.target(server)?, leader.clone()))
-    });
+    // While a rollout repairs a link, only some servers can reach the leader.
+    let follower = observed
+        .servers
+        .iter()
+        .filter(|server| server.meta().is_some_and(|meta| is_foreign(&meta.leader)))
+        .max_by_key(|server| server.links.as_ref().map(|links| links.gateways.len() + links.hubs.len()))
+        .and_then(|server| Some((access.target(server)?, server.meta()?.leader.clone())));
     let Some((target, leader)) = follower else { return };
     match system::meta_view(&target, &leader).await {
         Ok(view) => observed.foreign_leader = view.filter(|view| view.leader == leader),

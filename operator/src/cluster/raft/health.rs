@@ -82,11 +82,13 @@ pub struct Health {
     pub span: i32,
     /// Whether the meta group has members in linked clusters. They are never waited for or removed.
     pub is_shared: bool,
-    /// Whether this cluster's servers answer and agree that the shared meta group has no leader that they can reach.
-    is_cut_off: bool,
     /// Whether one more failure would stop the meta group.
     has_weak_meta: bool,
     faults: Vec<Fault>,
+    /// Servers that answer but have no contact with the leader of a shared meta group.
+    cut_off: Vec<String>,
+    /// The faults that remain when being cut off is excused.
+    local_faults: Vec<Fault>,
 }
 
 /// The smallest StatefulSet size that includes all of `members`.
@@ -125,8 +127,6 @@ impl Health {
         };
         let groups = record(input, &mut meta, leader, views().map(|(_, view)| view.cluster_size).max());
         let is_shared = !meta.linked_members.is_empty();
-        let is_cut_off =
-            is_shared && !survivors.is_empty() && views().all(|(_, view)| view.leader.is_empty());
         let led = survivors.iter().filter_map(|server| server.jetstream()?.groups.as_ref()).flatten();
         let groups: Vec<&Group> = groups.iter().chain(led).collect();
         let at_risk: BTreeSet<_> =
@@ -134,12 +134,13 @@ impl Health {
         let has_weak_meta = at_risk.iter().any(|name| *name == META_GROUP);
         meta.groups_at_risk = at_risk.into_iter().take(NAMES_MAX).cloned().collect();
 
-        let faults = faults(input, &meta, &groups, is_cut_off);
+        let cut_off = if is_shared { cut_off(&survivors, leader) } else { Vec::new() };
+        let (faults, local_faults) =
+            (faults(input, &meta, &groups, &[]), faults(input, &meta, &groups, &cut_off));
         let offline = leader.iter().flat_map(|view| &view.replicas).filter(|peer| peer.offline);
         let is_stranger =
             |name: &String| ordinal(input.prefix, name).is_none() && !meta.linked_members.contains(name);
-        let strangers: Vec<String> =
-            offline.map(|peer| peer.name.clone()).filter(|name| is_stranger(name)).collect();
+        let strangers: Vec<String> = offline.map(|peer| peer.name.clone()).filter(is_stranger).collect();
         let quorum = views().map(|(_, view)| view.quorum_needed).max().filter(|needed| *needed > 0);
         let quorum = usize::try_from(quorum.unwrap_or(meta.size / 2 + 1)).unwrap_or(usize::MAX);
         let voters: Vec<String> =
@@ -160,17 +161,29 @@ impl Health {
         };
         let survivors = survivors.iter().map(|server| server.name.clone()).collect();
         let span = span(input.prefix, &meta.members);
-        Self { meta, state, survivors, voters, strangers, span, is_shared, is_cut_off, has_weak_meta, faults }
+        Self {
+            meta,
+            state,
+            survivors,
+            voters,
+            strangers,
+            span,
+            is_shared,
+            has_weak_meta,
+            faults,
+            cut_off,
+            local_faults,
+        }
     }
 
-    /// Why `server` cannot restart with its volume. A cluster that is cut off from its super-cluster does not wait
-    /// for a meta leader: its streams work without one, and the restart may be what repairs the link.
+    /// Why `server` cannot restart with its volume. One that is cut off from its super-cluster does not wait for
+    /// the meta group: it adds nothing to that quorum, and the restart may be what repairs the link.
     #[must_use]
     pub fn restart_obstacle(&self, server: &str) -> Option<String> {
-        if !self.is_cut_off {
+        if !self.cut_off.iter().any(|name| name == server) {
             return self.obstacle(Some(server));
         }
-        Some(self.faults.iter().find(|fault| fault.server != server)?.waiting_for.clone())
+        Some(self.local_faults.iter().find(|fault| fault.server != server)?.waiting_for.clone())
     }
 
     /// Why a shared meta group cannot afford that a server loses its data. Unlike a restart, that can cost the
@@ -250,6 +263,20 @@ fn record(
     Some(group)
 }
 
+/// The servers that know no meta leader or do not reach it. A link may be down in one direction only.
+fn cut_off(survivors: &[&Server], leader: Option<&MetaClusterInfo>) -> Vec<String> {
+    let is_cut_off = |server: &&&Server| {
+        let is_unheard = match leader {
+            Some(view) => view.replicas.iter().any(|peer| peer.offline && peer.name == server.name),
+            None => {
+                server.links.as_ref().is_some_and(|links| links.gateways.is_empty() && links.hubs.is_empty())
+            }
+        };
+        is_unheard || server.meta().is_some_and(|view| view.leader.is_empty())
+    };
+    survivors.iter().filter(is_cut_off).map(|server| server.name.clone()).collect()
+}
+
 /// The id of a super-cluster that all servers have joined. A cluster without streams gives up its own id for it.
 fn joined_id(input: &Input<'_>) -> Option<String> {
     let was_alone = input.linked_as.is_some() && input.recorded.linked_members.is_empty();
@@ -272,19 +299,21 @@ fn is_at_risk(group: &Group) -> bool {
 }
 
 /// At most one fault per server: its own report first, then the view of the groups' leaders.
-fn faults(input: &Input<'_>, meta: &MetaGroup, groups: &[&Group], is_cut_off: bool) -> Vec<Fault> {
+fn faults(input: &Input<'_>, meta: &MetaGroup, groups: &[&Group], excused: &[String]) -> Vec<Fault> {
     let mut faults = Vec::new();
     for ordinal in 0..input.replicas {
         let name = format!("{}{ordinal}", input.prefix);
         let server = input.servers.iter().find(|server| server.ordinal == ordinal);
-        if let Some(goal) = unmet(server, meta, is_cut_off) {
+        if let Some(goal) = unmet(server, meta, excused.contains(&name)) {
             faults.push(Fault { waiting_for: format!("{name} to {goal}"), server: name });
         }
     }
     for group in groups {
         // A server of another cluster matters only to a stream that depends on it, as during a move.
         let counts_all = group.name != META_GROUP && is_at_risk(group);
-        for server in group.behind.iter().filter(|name| counts_all || !meta.linked_members.contains(name)) {
+        let is_excused = |name: &String| group.name == META_GROUP && excused.contains(name);
+        let counts = |name: &&String| counts_all || !(meta.linked_members.contains(name) || is_excused(name));
+        for server in group.behind.iter().filter(counts) {
             if faults.iter().all(|fault| fault.server != *server) {
                 let waiting_for = format!("{server} to catch up on {}", group.name);
                 faults.push(Fault { server: server.clone(), waiting_for });

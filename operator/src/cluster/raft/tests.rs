@@ -516,6 +516,25 @@ fn a_cluster_that_is_cut_off_rolls_by_its_streams_and_offers_no_rescue() {
 }
 
 #[test]
+fn a_rollout_that_repairs_a_link_continues_after_the_first_server_has_reconnected() {
+    let repaired = || {
+        let mut cluster = super_cluster();
+        cluster.servers[2].revision = "new".to_owned();
+        for at in 0..2 {
+            take_offline(&mut cluster, &name(at));
+            cluster.jetstream(usize::try_from(at).unwrap()).trouble = Some("no meta leader".to_owned());
+        }
+        cluster.meta(0).leader.clear();
+        cluster
+    };
+    assert_eq!(repaired().roll().0, [1, 0]);
+
+    let mut cluster = repaired();
+    cluster.stream("A/s", &[2, 1, 0], |stream| stream.group.behind = [name(0)].into());
+    assert_eq!(cluster.roll(), (vec![], Step::Wait { waiting_for: "c-0 to catch up on A/s".to_owned() }));
+}
+
+#[test]
 fn a_cluster_without_streams_takes_the_id_of_the_super_cluster_that_it_joined() {
     let joined = |is_linked: bool, size: i64| {
         let mut cluster = Cluster::new(1, 0);
