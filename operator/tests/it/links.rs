@@ -67,6 +67,12 @@ async fn gateways_exchange_cas_only_while_both_clusters_list_each_other() {
     let certificate = value(&east, "east-gateway-tls", "tls.crt").await.unwrap();
     assert!(tls::read(&certificate).unwrap().names.contains(&format!("east-gateway.{}.svc", east.namespace)));
 
+    let moved = with(gateway_to(&east, "east"), json!({ "port": 7000 }));
+    west.apply("west", with(spec(1), json!({ "gateway": moved }))).await.unwrap();
+    let cluster = east.until_condition("east", LINKS, "False", "Incompatible").await;
+    assert!(message(&cluster, LINKS).contains("gateway port 7000"));
+    assert_eq!(restart_hash(&east, "east").await, hash);
+
     let mut other = with(spec(1), json!({ "gateway": gateway_to(&east, "east") }));
     other["auth"]["systemAccount"] = json!("ADMIN");
     west.apply("west", other).await.unwrap();

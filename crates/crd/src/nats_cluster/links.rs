@@ -69,6 +69,8 @@ pub struct Gateway {
 #[x_kube(
     validation = Rule::new("has(self.clusterRef) != has(self.urls)")
         .message("set exactly one of clusterRef and urls in a gateway remote"),
+    validation = Rule::new("has(self.clusterRef) || !has(self.port)")
+        .message("port applies to a clusterRef: put the port into each of urls"),
     validation = Rule::new("!has(self.clusterRef) || !has(self.caSecretRef)")
         .message("a clusterRef brings the CA of that cluster: remove caSecretRef")
 )]
@@ -79,6 +81,10 @@ pub struct GatewayRemote {
     /// A NatsCluster, which must list this cluster by clusterRef too.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster_ref: Option<Reference>,
+    /// The gateway port of that NatsCluster. Defaults to this cluster's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 65_535))]
+    pub port: Option<i32>,
     /// Gateway addresses, as `nats://host:7222`, without credentials.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(
@@ -128,7 +134,7 @@ pub struct LeafnodeListener {
     #[serde(default)]
     pub no_tls: bool,
     /// Confirms that leafnodes may connect without credentials. Required with auth.mode None or clients.noAuthUser,
-    /// unless tls.verify is set.
+    /// unless tls.verify is set and websocket is not.
     #[serde(default)]
     pub allow_anonymous: bool,
     /// Other namespaces whose NatsClusters may name this one in a clusterRef. They get its address and CA, and

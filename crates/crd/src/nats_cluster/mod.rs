@@ -92,12 +92,14 @@ pub const REPLICAS_MAX: i32 = 35;
         .message("give mqtt.port a number that no other listener uses"),
     validation = Rule::new("!has(self.leafnodes) || !has(self.leafnodes.listener) || !(self.leafnodes.listener.port in [self.clients.port, self.routes.port, self.monitoring.port, has(self.websocket) ? self.websocket.port : 0, has(self.gateway) ? self.gateway.port : 0, has(self.mqtt) ? self.mqtt.port : 0])")
         .message("give leafnodes.listener.port a number that no other listener uses"),
-    validation = Rule::new("!has(self.leafnodes) || !has(self.leafnodes.listener) || (self.auth.mode != 'None' && !has(self.clients.noAuthUser)) || self.leafnodes.listener.allowAnonymous || (has(self.leafnodes.listener.tls) && self.leafnodes.listener.tls.verify)")
-        .message("leafnodes could connect without credentials, as clients can: set leafnodes.listener.tls.verify, or confirm with leafnodes.listener.allowAnonymous"),
+    validation = Rule::new("!has(self.leafnodes) || !has(self.leafnodes.listener) || (self.auth.mode != 'None' && !has(self.clients.noAuthUser)) || self.leafnodes.listener.allowAnonymous || (has(self.leafnodes.listener.tls) && self.leafnodes.listener.tls.verify && !has(self.websocket))")
+        .message("leafnodes could connect without credentials, as clients can: set leafnodes.listener.tls.verify and no websocket, or confirm with leafnodes.listener.allowAnonymous"),
     validation = Rule::new("!has(self.leafnodes) || !has(self.leafnodes.remotes) || self.auth.mode == 'None' || self.leafnodes.remotes.all(r, has(r.account))")
         .message("set account in each of leafnodes.remotes to the local account that it connects"),
     validation = Rule::new("!has(self.mqtt) || (has(self.jetstream) && self.jetstream.enabled)")
         .message("MQTT stores its sessions in JetStream: set jetstream: {}, or remove mqtt"),
+    validation = Rule::new("!has(self.mqtt) || (self.auth.mode != 'None' && !has(self.clients.noAuthUser)) || self.mqtt.allowAnonymous || has(self.mqtt.noAuthUser) || (has(self.mqtt.tls) && self.mqtt.tls.verify && !has(self.websocket))")
+        .message("MQTT clients could connect without credentials: set mqtt.tls.verify and no websocket, or confirm with mqtt.allowAnonymous"),
     validation = Rule::new("!has(self.mqtt) || !has(self.mqtt.streamReplicas) || self.mqtt.streamReplicas <= self.replicas")
         .message("mqtt.streamReplicas exceeds the number of servers: lower it, or raise replicas"),
     validation = Rule::new("!has(self.mqtt) || !has(self.mqtt.noAuthUser) || self.auth.allowAnonymous")
@@ -142,7 +144,8 @@ pub struct NatsClusterSpec {
     #[serde(default)]
     pub routes: Routes,
 
-    /// WebSocket listener. Disabled if omitted.
+    /// WebSocket listener. Disabled if omitted. It also serves leafnodes and MQTT if their listeners are enabled,
+    /// and their tls and allowFrom do not apply to it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub websocket: Option<WebSocket>,
 
@@ -155,7 +158,7 @@ pub struct NatsClusterSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gateway: Option<Box<Gateway>>,
 
-    /// Leafnode listener and remotes. Each leafnode connection joins one account to a hub. Disabled if omitted.
+    /// Leafnode listener and remotes. Each leafnode connection joins one account to a hub. Adding or removing it restarts the servers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leafnodes: Option<Box<Leafnodes>>,
 

@@ -23,6 +23,10 @@ pub struct Mqtt {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 128))]
     pub no_auth_user: Option<String>,
+    /// Confirms that MQTT clients may connect without credentials. Required with auth.mode None or
+    /// clients.noAuthUser, unless noAuthUser is set here, or tls.verify is set and websocket is not.
+    #[serde(default)]
+    pub allow_anonymous: bool,
     /// Time after which an unacknowledged QoS 1 or 2 message is sent again. Defaults to 30s.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ack_wait: Option<Duration>,

@@ -87,22 +87,23 @@ impl Resolver<'_> {
         let Some(key) = remote.cluster_ref.as_ref().map(|reference| reference.resolve(self.cluster)) else {
             return Ok(());
         };
-        let url = |port| vec![peer::url(&key, GATEWAY, !settings.no_tls, port)];
-        // Clusters usually share a port number, so the peer's arrival changes no URL and restarts no server.
-        gateway.urls = url(settings.port);
+        // The URL depends on this spec alone, so no change to the peer restarts these servers.
+        let port = remote.port.unwrap_or(settings.port);
+        gateway.urls = vec![peer::url(&key, GATEWAY, !settings.no_tls, port)];
         let peer = Peer::gateway(self.context, self.cluster, &key).await?;
-        gateway.urls = url(peer.cluster().spec.gateway.as_ref().map_or(settings.port, |it| it.port));
-        self.check_gateway(&peer, remote)?;
+        self.check_gateway(&peer, remote, port)?;
         gateway.ca = peer.ca(self.context, GATEWAY).await?;
         Ok(())
     }
 
-    fn check_gateway(&self, peer: &Peer, remote: &GatewayRemote) -> Result<(), Problem> {
+    fn check_gateway(&self, peer: &Peer, remote: &GatewayRemote, port: i32) -> Result<(), Problem> {
         let (own, other) = (&self.cluster.spec, &peer.cluster().spec);
         peer.check_names(self.cluster)?;
         let name = peer.cluster().cluster_name();
         let problem = if name != remote.name {
             format!("has the cluster name `{name}`: give the remote that name")
+        } else if let Some(actual) = other.gateway.as_ref().map(|it| it.port).filter(|it| *it != port) {
+            format!("has the gateway port {actual}: set that as the remote's port")
         } else if own.gateway_certificate().is_some() != other.gateway_certificate().is_some() {
             "differs in gateway.noTls: use the same value on both".to_owned()
         } else if own.auth.jwt.is_none() && own.auth.system_account != other.auth.system_account {

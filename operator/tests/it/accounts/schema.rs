@@ -73,6 +73,8 @@ async fn links_and_mqtt_need_consistent_settings() {
     let gateway =
         |remote: Value| json!({ "gateway": { "remotes": [with(json!({ "name": "west" }), remote)] } });
     let leaf = |remote: Value| json!({ "leafnodes": { "remotes": [with(json!({ "name": "hub", "clusterRef": { "name": "hub" } }), remote)] } });
+    let listener = json!({ "listener": { "tls": { "builtin": {}, "verify": true } } });
+    let verified = json!({ "leafnodes": listener, "websocket": { "noTls": true } });
     let secret = || json!({ "name": "s" });
     let open = json!({ "auth": { "mode": "None", "allowAnonymous": true }, "leafnodes": { "listener": {} } });
     let cases = vec![
@@ -82,6 +84,9 @@ async fn links_and_mqtt_need_consistent_settings() {
         (gateway(json!({})), "exactly one of clusterRef and urls"),
         (gateway(json!({ "urls": ["nats://user:password@west"] })), "urls[0]"),
         (gateway(json!({ "clusterRef": { "name": "west" }, "caSecretRef": secret() })), "remove caSecretRef"),
+        (with(open.clone(), json!({ "leafnodes": {}, "mqtt": {} })), "confirm with mqtt.allowAnonymous"),
+        (with(open.clone(), verified), "confirm with leafnodes.listener.allowAnonymous"),
+        (gateway(json!({ "urls": ["nats://west"], "port": 1 })), "port applies to a clusterRef"),
         (open, "confirm with leafnodes.listener.allowAnonymous"),
         (
             json!({ "mqtt": {}, "leafnodes": { "listener": { "port": 1883 } } }),

@@ -1616,6 +1616,13 @@ spec:
                           minLength: 1
                           pattern: ^[A-Za-z0-9_-]+$
                           type: string
+                        port:
+                          description: The gateway port of that NatsCluster. Defaults to this cluster's.
+                          format: int32
+                          maximum: 65535.0
+                          minimum: 1.0
+                          nullable: true
+                          type: integer
                         urls:
                           description: Gateway addresses, as `nats://host:7222`, without credentials.
                           items:
@@ -1631,6 +1638,8 @@ spec:
                       x-kubernetes-validations:
                       - message: set exactly one of clusterRef and urls in a gateway remote
                         rule: has(self.clusterRef) != has(self.urls)
+                      - message: 'port applies to a clusterRef: put the port into each of urls'
+                        rule: has(self.clusterRef) || !has(self.port)
                       - message: 'a clusterRef brings the CA of that cluster: remove caSecretRef'
                         rule: '!has(self.clusterRef) || !has(self.caSecretRef)'
                     maxItems: 32
@@ -2074,7 +2083,7 @@ spec:
                 - message: lameDuck.gracePeriod must be shorter than lameDuck.duration
                   rule: self.duration.matches('[dw]') || self.gracePeriod.matches('[dw]') || duration(self.gracePeriod) < duration(self.duration)
               leafnodes:
-                description: Leafnode listener and remotes. Each leafnode connection joins one account to a hub. Disabled if omitted.
+                description: Leafnode listener and remotes. Each leafnode connection joins one account to a hub. Adding or removing it restarts the servers.
                 nullable: true
                 properties:
                   listener:
@@ -2093,7 +2102,7 @@ spec:
                         default: false
                         description: |-
                           Confirms that leafnodes may connect without credentials. Required with auth.mode None or clients.noAuthUser,
-                          unless tls.verify is set.
+                          unless tls.verify is set and websocket is not.
                         type: boolean
                       allowFrom:
                         description: |-
@@ -2582,6 +2591,12 @@ spec:
                     nullable: true
                     pattern: ^([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h|d|w))+$
                     type: string
+                  allowAnonymous:
+                    default: false
+                    description: |-
+                      Confirms that MQTT clients may connect without credentials. Required with auth.mode None or
+                      clients.noAuthUser, unless noAuthUser is set here, or tls.verify is set and websocket is not.
+                    type: boolean
                   allowFrom:
                     description: |-
                       Peers that the NetworkPolicy admits to the MQTT port. Defaults to this namespace and allowedNamespaces, or to
@@ -3803,7 +3818,9 @@ spec:
                     type: string
                 type: object
               websocket:
-                description: WebSocket listener. Disabled if omitted.
+                description: |-
+                  WebSocket listener. Disabled if omitted. It also serves leafnodes and MQTT if their listeners are enabled,
+                  and their tls and allowFrom do not apply to it.
                 nullable: true
                 properties:
                   advertise:
@@ -3958,12 +3975,14 @@ spec:
               rule: '!has(self.mqtt) || !(self.mqtt.port in [self.clients.port, self.routes.port, self.monitoring.port, has(self.websocket) ? self.websocket.port : 0, has(self.gateway) ? self.gateway.port : 0])'
             - message: give leafnodes.listener.port a number that no other listener uses
               rule: '!has(self.leafnodes) || !has(self.leafnodes.listener) || !(self.leafnodes.listener.port in [self.clients.port, self.routes.port, self.monitoring.port, has(self.websocket) ? self.websocket.port : 0, has(self.gateway) ? self.gateway.port : 0, has(self.mqtt) ? self.mqtt.port : 0])'
-            - message: 'leafnodes could connect without credentials, as clients can: set leafnodes.listener.tls.verify, or confirm with leafnodes.listener.allowAnonymous'
-              rule: '!has(self.leafnodes) || !has(self.leafnodes.listener) || (self.auth.mode != ''None'' && !has(self.clients.noAuthUser)) || self.leafnodes.listener.allowAnonymous || (has(self.leafnodes.listener.tls) && self.leafnodes.listener.tls.verify)'
+            - message: 'leafnodes could connect without credentials, as clients can: set leafnodes.listener.tls.verify and no websocket, or confirm with leafnodes.listener.allowAnonymous'
+              rule: '!has(self.leafnodes) || !has(self.leafnodes.listener) || (self.auth.mode != ''None'' && !has(self.clients.noAuthUser)) || self.leafnodes.listener.allowAnonymous || (has(self.leafnodes.listener.tls) && self.leafnodes.listener.tls.verify && !has(self.websocket))'
             - message: set account in each of leafnodes.remotes to the local account that it connects
               rule: '!has(self.leafnodes) || !has(self.leafnodes.remotes) || self.auth.mode == ''None'' || self.leafnodes.remotes.all(r, has(r.account))'
             - message: 'MQTT stores its sessions in JetStream: set jetstream: {}, or remove mqtt'
               rule: '!has(self.mqtt) || (has(self.jetstream) && self.jetstream.enabled)'
+            - message: 'MQTT clients could connect without credentials: set mqtt.tls.verify and no websocket, or confirm with mqtt.allowAnonymous'
+              rule: '!has(self.mqtt) || (self.auth.mode != ''None'' && !has(self.clients.noAuthUser)) || self.mqtt.allowAnonymous || has(self.mqtt.noAuthUser) || (has(self.mqtt.tls) && self.mqtt.tls.verify && !has(self.websocket))'
             - message: 'mqtt.streamReplicas exceeds the number of servers: lower it, or raise replicas'
               rule: '!has(self.mqtt) || !has(self.mqtt.streamReplicas) || self.mqtt.streamReplicas <= self.replicas'
             - message: 'mqtt.noAuthUser lets clients in without a password: set auth.allowAnonymous to true as well, or remove noAuthUser'
