@@ -30,7 +30,7 @@ async fn assert_separate(sides: [(&Server, &str); 2]) {
         for path in ["DIRECT.GET.KV_B.$KV.B.key".to_owned(), format!("CONSUMER.MSG.NEXT.KV_B.{own}")] {
             recovers(&path, async || {
                 let got = js.request(&format!("{prefix}.{path}"), "", "").await;
-                (got.payload == own).then_some(()).ok_or(format!("{got:?}"))
+                (got.payload == own).then_some(()).ok_or_else(|| format!("{got:?}"))
             })
             .await;
         }

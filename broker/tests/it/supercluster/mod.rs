@@ -85,7 +85,9 @@ async fn await_one_meta_group(network: &Network) {
             let (meta, health) =
                 (server.get_json("/jsz").await["meta_cluster"].take(), server.get("/healthz").await);
             let id = (meta["cluster_id"].clone(), meta["leader"].clone());
-            if health.status != 200 || meta["cluster_size"] != size || *first.get_or_insert(id.clone()) != id
+            if health.status != 200
+                || meta["cluster_size"] != size
+                || *first.get_or_insert_with(|| id.clone()) != id
             {
                 return Err(format!("{meta} {}", health.body));
             }

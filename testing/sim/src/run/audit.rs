@@ -294,7 +294,8 @@ impl Run {
         let world = self.cluster.world.lock();
         for (name, Replicas { config, images }) in survey {
             let sites = Vec::from_iter(images.iter().map(|image| world.site(image.server)));
-            let wanted = config.placement.as_ref().map(|own| own.cluster.as_str()).or(sites.first().copied());
+            let wanted =
+                config.placement.as_ref().map(|own| own.cluster.as_str()).or_else(|| sites.first().copied());
             ensure!(
                 sites.iter().all(|site| Some(*site) == wanted),
                 Catalogue,
