@@ -48,6 +48,7 @@ mod rate_limit;
 mod reload;
 mod replication;
 mod resolver;
+mod supercluster;
 mod system;
 mod tls;
 mod websocket;
