@@ -32,6 +32,7 @@ mod cli;
 mod cluster;
 mod compare;
 mod core_protocol;
+mod domains;
 mod gateway;
 mod jetstream;
 mod keda;
