@@ -52,6 +52,7 @@ mod resolver;
 mod supercluster;
 mod system;
 mod tls;
+mod topology;
 mod websocket;
 
 use testkit::{Builder, Server, Target};
