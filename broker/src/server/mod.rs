@@ -180,7 +180,7 @@ impl Server {
     async fn serve_reloads(self: Arc<Self>, mut requests: mpsc::Receiver<ReloadRequest>) {
         while let Some(request) = requests.recv().await {
             // The result is logged too, so it does not matter if the requester is gone.
-            let _ = request.send(reload::reload(&self).await.map_err(|error| error.to_string()));
+            let _ = request.send(Box::pin(reload::reload(&self)).await.map_err(|error| error.to_string()));
         }
     }
 

@@ -13,6 +13,13 @@ use crate::system::ocsp_events;
 use crate::transport::ocsp::{Listener, Ocsp, Prepared, StapleError};
 use crate::transport::tls::Acceptor;
 
+/// The TLS settings of connections to other servers.
+pub(super) struct LinkTls<'a> {
+    pub(super) routes: Option<&'a RouteTls>,
+    pub(super) gateways: &'a GatewayTls,
+    pub(super) leafnodes: &'a leafnode::Prepared,
+}
+
 /// Obtains the first staples, before any listener opens.
 pub(super) async fn start(server: &Arc<Server>) -> Result<(), StapleError> {
     let (ocsp, options) = (&server.reporter.ocsp, server.bus.options());
@@ -20,10 +27,8 @@ pub(super) async fn start(server: &Arc<Server>) -> Result<(), StapleError> {
         (server.client_service.tls(), server.http.tls(), server.route_service.tls());
     let leafnodes = server.leaf_service.settings();
     let gateways = server.gateway_service.tls();
-    ocsp.commit(
-        prepare(ocsp, &options, &clients, (*monitoring).as_ref(), (*routes).as_ref(), &gateways, &leafnodes)
-            .await?,
-    );
+    let links = LinkTls { routes: (*routes).as_ref(), gateways: &gateways, leafnodes: &leafnodes };
+    ocsp.commit(prepare(ocsp, &options, &clients, (*monitoring).as_ref(), links).await?);
     ocsp_events::start(&server.system);
     let server = Arc::clone(server);
     tokio::spawn(async move {
@@ -39,9 +44,7 @@ pub(super) async fn prepare(
     options: &Options,
     clients: &ClientTls,
     monitoring: Option<&Acceptor>,
-    routes: Option<&RouteTls>,
-    gateways: &GatewayTls,
-    leafnodes: &leafnode::Prepared,
+    LinkTls { routes, gateways, leafnodes }: LinkTls<'_>,
 ) -> Result<Prepared, StapleError> {
     let websocket_options = options.websocket.as_ref().and_then(|websocket| websocket.tls.as_ref());
     let route_options = options.cluster.as_ref().and_then(|cluster| cluster.tls.as_ref());

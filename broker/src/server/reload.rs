@@ -95,18 +95,10 @@ pub async fn reload(server: &Arc<Server>) -> Result<(), ReloadError> {
 /// The first pass.
 async fn prepare(server: &Arc<Server>) -> Result<(Prepared, PreparedOcsp), ReloadError> {
     let prepared = load(server).await?;
-    let Prepared { options, client_tls, monitoring_tls, route_tls, .. } = &prepared;
-    let (monitoring, routes) = (monitoring_tls.as_ref(), route_tls.as_ref());
-    let ocsp = ocsp::prepare(
-        &server.reporter.ocsp,
-        options,
-        client_tls,
-        monitoring,
-        routes,
-        &prepared.gateway_tls,
-        &prepared.leafnodes,
-    )
-    .await?;
+    let Prepared { options, client_tls, monitoring_tls, route_tls, gateway_tls, leafnodes, .. } = &prepared;
+    let links = ocsp::LinkTls { routes: route_tls.as_ref(), gateways: gateway_tls, leafnodes };
+    let ocsp =
+        ocsp::prepare(&server.reporter.ocsp, options, client_tls, monitoring_tls.as_ref(), links).await?;
     Ok((prepared, ocsp))
 }
 

@@ -50,7 +50,7 @@ impl Signals {
                     // A separate task, so that password hashing does not delay other signals.
                     tokio::spawn(async move {
                         // The result is logged.
-                        let _ = reload::reload(&server).await;
+                        let _ = Box::pin(reload::reload(&server)).await;
                     });
                 }
                 _ = self.user1.recv() => {

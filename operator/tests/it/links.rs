@@ -192,7 +192,8 @@ async fn until_members(world: &World, cluster: &str, expected: &[&str]) {
 }
 
 #[tokio::test]
-async fn clusters_that_share_a_meta_group_scale_and_roll_only_their_own_servers() {
+#[ignore = "long"]
+async fn long_clusters_that_share_a_meta_group_scale_and_roll_only_their_own_servers() {
     let world = World::with_servers().await;
     world.secret("users", &[("app", "x")]).await;
     let member = |replicas, other| {

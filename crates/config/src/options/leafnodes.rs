@@ -196,7 +196,7 @@ pub struct LeafRemote {
     pub dial_timeout: Option<Duration>,
     /// `disabled`.
     pub disabled: bool,
-    /// `proxy`. Only WebSocket URLs use it.
+    /// `proxy`.
     pub proxy: Option<HttpProxy>,
     /// `ignore_discovered_servers`.
     pub ignore_discovered_servers: bool,

@@ -50,7 +50,7 @@ pub(super) const KEYS: &[Key] = &[
     key(Section::LeafRemote, "first_info_timeout", &[], BLOCK, ["duration", "1s", "Time to wait for the hub's first INFO."]),
     key(Section::LeafRemote, "dial_timeout", &[], BLOCK, ["duration", "as the block", "Timeout for connecting."]),
     key(Section::LeafRemote, "disabled", &[], BLOCK, ["boolean", "false", "Do not connect."]),
-    key(Section::LeafRemote, "proxy", &[], BLOCK, ["map", "", "HTTP proxy for WebSocket URLs."]),
+    key(Section::LeafRemote, "proxy", &[], BLOCK, ["map", "", "HTTP proxy to connect through."]),
     key(Section::LeafRemote, "ignore_discovered_servers", &[], BLOCK, ["boolean", "false", "Dial only the configured URLs."]),
     key(Section::LeafMigrate, "leader_migrate_delay", &[], BLOCK, ["duration", "0", "Time for which the remote must be unreachable first."]),
     key(Section::LeafProxy, "url", &[], BLOCK, ["URL", "", "`http` or `https` URL of the proxy."]),

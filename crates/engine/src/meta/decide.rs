@@ -134,12 +134,8 @@ impl Planner<'_> {
                     placed => placed?,
                 };
                 let asset = self.new_asset(account, config, &nodes);
-                Ok(Decision::announced(
-                    &asset,
-                    Command::Create(Arc::clone(&asset)),
-                    Action::Create,
-                    Some(guard),
-                ))
+                let command = Command::Create(Arc::clone(&asset));
+                Ok(Decision::announced(&asset, command, Action::Create, Some(guard)))
             }
             StreamChange::Update(request, consumers) => {
                 let config = validate::update(self.catalogue, account, name, &request, &consumers)?;

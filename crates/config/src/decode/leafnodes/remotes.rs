@@ -75,8 +75,6 @@ fn check(remote: &LeafRemote, position: &Position, report: &mut Report) {
             position,
             format!("remote leaf node configuration cannot have a mix of websocket and non-websocket urls: {urls:?}"),
         );
-    } else if remote.proxy.is_some() && !first.is_websocket() {
-        report.warn(position, "proxy has no effect: only ws:// and wss:// URLs use it");
     }
 }
 
