@@ -294,5 +294,7 @@ impl Publisher {
 #[inline]
 fn is_forbidden(account: &Account, subject: &[u8]) -> bool {
     subject.starts_with(ROUTED_REPLY_PREFIX)
+        // The older prefix, which nats-server still takes off.
+        || subject.starts_with(b"$GR.")
         || (subject.starts_with(REPLICATION_PREFIX) && !account.is_system())
 }

@@ -41,13 +41,14 @@ async fn reply_prefixes_do_not_hide_a_denied_subject() {
     let sites = ["east", "west"].map(|name| Site::new(name, [&myelin]).top(&top).hub(HUB).gateway(""));
     let network = Network::start(sites.into()).await;
     let mut observer = login(&network["west"][0], "a").await;
-    observer.send("SUB secret 1\r\nSUB _GR_.> 2\r\nSUB end 3\r\n").await;
+    observer.send("SUB secret 1\r\nSUB _GR_.> 2\r\nSUB $GR.> 4\r\nSUB end 3\r\n").await;
     await_interest(&network["east"][0], "a", &mut observer).await;
     let (east, west) = (prefix("east"), prefix("west"));
     let mut leaf = leafnode(&network["east"][0], true).await;
     for start in [east.clone(), west.clone(), format!("{east}{west}"), format!("strip.{west}")] {
         leaf.send(format!("LMSG {start}secret 0\r\n\r\n")).await;
     }
+    leaf.send("LMSG $GR.abcd.secret 0\r\n\r\n").await;
     leaf.send(format!("LMSG {west}end 0\r\n\r\n")).await;
     assert_eq!(observer.message().await.subject, "end");
 }
