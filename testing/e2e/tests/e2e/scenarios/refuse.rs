@@ -105,7 +105,7 @@ fn bad_values() -> Vec<(Value, Value, &'static str, &'static str)> {
             "secret `demo-users`: has no key `nobody`: add it or correct the name",
         ),
         (
-            json!({"additionalConfig": {"leafnodes": {"port": 7422}}}),
+            json!({"additionalConfig": {"colour": "red"}}),
             json!({"additionalConfig": null}),
             "InvalidSpec",
             "the servers would refuse this configuration",
