@@ -105,7 +105,7 @@ impl Refusal {
 }
 
 /// Makes text that quotes untrusted input fit on one log line.
-pub(super) fn printable(text: &str) -> String {
+pub(crate) fn printable(text: &str) -> String {
     const CHARS_MAX: usize = 512;
     text.chars().take(CHARS_MAX).map(|char| if char.is_control() { ' ' } else { char }).collect()
 }

@@ -26,6 +26,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 pub use account_source::{AccountSource, AccountUpdates, Observer, Resolved};
+pub(crate) use attempt::printable;
 pub use attempt::{Attempt, Grant, Library, Refusal};
 use config::Secret;
 use config::options::{ConnectionType, Options};

@@ -189,7 +189,8 @@ fn is_named(grant: &Grant, name: &str) -> bool {
     grant.user.as_deref() == Some(name)
 }
 
-/// The `tls` block of a kind of connection. Over WebSocket, MQTT and leafnodes take only `verify_and_map` from it.
+/// The `tls` block of a kind of connection. For MQTT or a leafnode over WebSocket, this is the `mqtt` or
+/// `leafnodes` block, although the `websocket` block configures the TLS handshake.
 pub(super) fn tls_options(options: &Options, kind: ConnectionType) -> Option<&Tls> {
     match kind {
         ConnectionType::Standard | ConnectionType::InProcess => options.tls.as_ref(),
@@ -230,7 +231,7 @@ impl Listener {
     fn new(options: &Options, accounts: &Registry, kind: ConnectionType) -> Self {
         let (credentials, no_auth_user) = login_options(options, kind);
         let is_open = !options.is_auth_required() && options.no_auth_user.is_none();
-        // With users, the server is open only for the global account.
+        // An anonymous leafnode joins `leafnodes.authorization.account` only if no users are configured.
         let named = options.leafnodes.authorization.account.as_deref();
         let named = named.filter(|_| is_leafnode(kind) && is_open && options.users().next().is_none());
         let grant =

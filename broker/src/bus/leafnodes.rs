@@ -69,13 +69,12 @@ impl Leaf {
     pub fn snapshot(&self) -> Snapshot {
         let (link, binding) = (&self.link, self.binding());
         let (sent, reason) = (link.out.sent(), link.out.close_reason());
-        let active = i64::try_from(link.last_active().as_nanos()).unwrap_or(0);
         Snapshot {
             kind: KIND,
             cid: link.id,
             peer: link.peer,
             start: time(link.started_unix),
-            last_activity: time(link.started_unix.saturating_add(active)),
+            last_activity: time(link.last_active_unix()),
             stop: reason.map(|_| now()),
             reason: reason.map_or("", CloseReason::as_str),
             rtt: link.rtt(),

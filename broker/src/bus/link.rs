@@ -455,6 +455,11 @@ impl Link {
         Duration::from_millis(self.active_millis.load(Relaxed))
     }
 
+    /// Time of the last traffic, in Unix nanoseconds.
+    pub fn last_active_unix(&self) -> i64 {
+        self.started_unix.saturating_add(i64::try_from(self.last_active().as_nanos()).unwrap_or(0))
+    }
+
     /// Measured round trip, if any.
     pub fn rtt(&self) -> Option<Duration> {
         Some(self.rtt_nanos.load(Relaxed)).filter(|nanos| *nanos > 0).map(Duration::from_nanos)

@@ -105,7 +105,7 @@ impl ClientService {
                 break login;
             }
         };
-        // So may an account update.
+        // An account update during authentication may have missed this client.
         reload::renew_account(self, client);
         self.notify(|observer| observer.connected(client));
         // As in nats-server, a JWT that allows no subscriptions allows no connection.

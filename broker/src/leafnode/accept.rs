@@ -41,7 +41,7 @@ pub(super) async fn listen(service: Arc<LeafService>, listener: TcpListener) {
     }
 }
 
-/// Runs the handshake in a task of its own. The session gets another, which has no room for handshake state.
+/// Runs the handshake in a task of its own. The session runs in another, so the handshake's memory is freed.
 pub(super) fn spawn(service: &Arc<LeafService>, peer: SocketAddr, arrival: Arrival) {
     let Ok(permit) = Arc::clone(&service.handshakes).try_acquire_owned() else {
         return tracing::warn!("{peer} - Leafnode connection closed: too many handshakes in progress");

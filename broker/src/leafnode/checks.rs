@@ -5,6 +5,8 @@ use std::time::Duration;
 use protocol::error::{self, CloseReason, quote};
 use protocol::info::{ConnectOptions, Info, LeafConnect};
 
+pub(super) use crate::auth::printable;
+
 /// The pause before dialling again after a loop or a conflict of cluster names, as in nats-server.
 pub(super) const MISCONFIGURED_DELAY: Duration = Duration::from_secs(30);
 /// The pause after the hub has refused this server's version.
@@ -80,12 +82,6 @@ pub(super) fn delay_after(error: &str) -> Option<Duration> {
     [(LOOP, MISCONFIGURED_DELAY), (SAME_CLUSTER, MISCONFIGURED_DELAY), (VERSION_REJECTED, VERSION_DELAY)]
         .into_iter()
         .find_map(|(start, delay)| text.starts_with(start).then_some(delay))
-}
-
-/// Makes a peer's text fit on one log line.
-pub(super) fn printable(text: &str) -> String {
-    const CHARS_MAX: usize = 512;
-    text.chars().take(CHARS_MAX).map(|char| if char.is_control() { ' ' } else { char }).collect()
 }
 
 /// Major, minor and patch of a version such as `v2.11.0-RC.1`.

@@ -154,8 +154,8 @@ impl Connection {
         loop {
             let page: Value =
                 self.request(&format!("CONSUMER.LIST.{name}"), &json!({"offset": offset})).await?;
-            let is_absent = |list: &&Value| !list.is_null() && **list != json!([]) && **list != json!({});
-            if let Some(names) = [&page["missing"], &page["offline"]].into_iter().find(is_absent) {
+            let has_entries = |list: &&Value| !list.is_null() && **list != json!([]) && **list != json!({});
+            if let Some(names) = [&page["missing"], &page["offline"]].into_iter().find(has_entries) {
                 return Err(Error::Failed(format!("{}: consumers {names} do not answer", self.side)));
             }
             let listed = page["consumers"].as_array().map_or(&[][..], Vec::as_slice);

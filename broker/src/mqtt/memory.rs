@@ -50,7 +50,7 @@ impl Share {
         self.memory.used.load(Relaxed) > self.memory.outbound.budget() / 4
     }
 
-    /// Whether such a connection must drop what it can get again.
+    /// Whether a connection with a backlog must drop new deliveries, which JetStream redelivers.
     pub(super) fn is_exhausted(&self) -> bool {
         self.memory.used.load(Relaxed) > self.memory.outbound.budget() / 2
     }

@@ -18,7 +18,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::{Label, session};
 use crate::base::memory_limit;
-use crate::bus::Bus;
+use crate::bus::{Bus, CONTROL_LINE_FACTOR};
 use crate::transport::buffer::ReadBuffer;
 use crate::transport::chunks::Lease;
 use crate::transport::input::Input;
@@ -27,8 +27,6 @@ use crate::transport::stream::WriteHalf;
 
 /// The first version of the protocol between servers that has message tracing.
 pub const TRACING_PROTO: i32 = 3;
-/// The control line limit between servers, as a multiple of the limit for clients.
-const CONTROL_LINE_FACTOR: usize = 16;
 
 /// A handshake ended early.
 #[derive(Debug, thiserror::Error)]

@@ -55,8 +55,7 @@ pub fn gatewayz(reporter: &Reporter, options: &GatewayzOptions) -> Gatewayz {
 fn describe(connection: &Connection, now: Time) -> ConnInfo {
     let Connection { link, tls, .. } = connection;
     let start = time(link.started_unix);
-    let last =
-        time(link.started_unix.saturating_add(i64::try_from(link.last_active().as_nanos()).unwrap_or(0)));
+    let last = time(link.last_active_unix());
     let sent = link.out.sent();
     ConnInfo {
         cid: link.id,

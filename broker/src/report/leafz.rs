@@ -62,10 +62,10 @@ fn describe(leaf: &Leaf, options: &LeafzOptions) -> LeafInfo {
 /// The `leaf` block of `/varz`.
 pub(super) fn varz(reporter: &Reporter, options: &Leafnodes) -> LeafVarz {
     let remotes = options.remotes.iter().map(remote).collect();
-    let (Some(service), Some(listen)) = (reporter.leaf_service.get(), &options.listen) else {
+    let Some(listen) = &options.listen else {
         return LeafVarz { remotes, ..LeafVarz::default() };
     };
-    let tls = options.tls.as_ref();
+    let (service, tls) = (&reporter.leaf_service, options.tls.as_ref());
     LeafVarz {
         host: listen.host.clone(),
         port: service.address().map_or(0, |address| i32::from(address.port())),

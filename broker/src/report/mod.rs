@@ -88,13 +88,12 @@ pub struct Reporter {
     pub health: Arc<Health>,
     /// Address of the monitoring listener, once it is bound.
     pub http_address: OnceLock<SocketAddr>,
-    /// The leafnode listener and remotes.
-    pub leaf_service: OnceLock<Arc<LeafService>>,
     /// Staples and the cache of OCSP responses.
     pub ocsp: Ocsp,
     client_service: Arc<ClientService>,
     route_service: Arc<RouteService>,
     gateway_service: Arc<GatewayService>,
+    leaf_service: Arc<LeafService>,
     requests: Mutex<BTreeMap<&'static str, u64>>,
     usage: process::Usage,
     config_loaded: Mutex<(i64, Option<String>)>,
@@ -107,6 +106,7 @@ impl Reporter {
         client_service: Arc<ClientService>,
         route_service: Arc<RouteService>,
         gateway_service: Arc<GatewayService>,
+        leaf_service: Arc<LeafService>,
         digest: Option<String>,
     ) -> Self {
         Self {
@@ -114,11 +114,11 @@ impl Reporter {
             jetstream: OnceLock::new(),
             health: Arc::default(),
             http_address: OnceLock::new(),
-            leaf_service: OnceLock::new(),
             ocsp: Ocsp::default(),
             client_service,
             route_service,
             gateway_service,
+            leaf_service,
             requests: Mutex::default(),
             usage: process::Usage::default(),
             config_loaded: Mutex::new((clock::unix_nanos(), digest)),

@@ -32,8 +32,7 @@ pub fn routez(reporter: &Reporter, options: &RoutezOptions) -> Routez {
 
 fn describe(route: &Link, options: RoutezOptions, now: Time) -> RouteInfo {
     let start = time(route.started_unix);
-    let last =
-        time(route.started_unix.saturating_add(i64::try_from(route.last_active().as_nanos()).unwrap_or(0)));
+    let last = time(route.last_active_unix());
     let sent = route.out.sent();
     let mut info = RouteInfo {
         rid: route.id,

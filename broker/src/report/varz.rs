@@ -218,7 +218,7 @@ fn mqtt(reporter: &Reporter, options: &Options) -> MqttVarz {
         no_auth_user: mqtt.no_auth_user.clone().unwrap_or_default(),
         auth_timeout: mqtt.auth_timeout.unwrap_or_default().as_secs_f64(),
         tls_map: mqtt.tls.as_ref().is_some_and(|tls| tls.map),
-        tls_timeout: mqtt.tls.as_ref().map_or(TLS_TIMEOUT_DEFAULT, |tls| tls.timeout.as_secs_f64()),
+        tls_timeout: tls_timeout(mqtt.tls.as_ref()),
         tls_pinned_certs: mqtt.tls.iter().flat_map(|tls| &tls.pinned_certs).cloned().collect(),
         js_domain: mqtt.js_domain.clone().unwrap_or_default(),
         ack_wait: mqtt.ack_wait,

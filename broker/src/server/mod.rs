@@ -122,20 +122,20 @@ impl Server {
         let client_service = Arc::new(ClientService::new(Arc::clone(&bus))?);
         let route_service = Arc::new(RouteService::new(Arc::clone(&bus))?);
         let gateway_service = Arc::new(GatewayService::new(Arc::clone(&bus))?);
+        let leaf_service = Arc::new(LeafService::new(Arc::clone(&bus), client_service.auth())?);
         let reporter = Arc::new(Reporter::new(
             Arc::clone(&bus),
             Arc::clone(&client_service),
             Arc::clone(&route_service),
             Arc::clone(&gateway_service),
+            Arc::clone(&leaf_service),
             digest,
         ));
         let http = Arc::new(HttpService::new(Arc::clone(&reporter))?);
         let system = Arc::new(SystemService::new(Arc::clone(&reporter), reloads));
         crate::mqtt::install(&client_service);
         client_service.set_observer(Arc::clone(&system) as _);
-        let leaf_service = Arc::new(LeafService::new(Arc::clone(&bus), client_service.auth())?);
         leaf_service.set_observer(Arc::clone(&system) as _);
-        reporter.leaf_service.get_or_init(|| Arc::clone(&leaf_service));
         if bus.options().leafnodes.listen.is_some() {
             let service = Arc::clone(&leaf_service);
             client_service.serve_websocket(

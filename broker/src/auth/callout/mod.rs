@@ -27,7 +27,7 @@ use crate::base::clock;
 use crate::bus::{Account, Presented};
 
 impl Authenticator {
-    /// The configured callout, unless the claimed user bypasses it. `allowed_accounts` exempts no leafnode.
+    /// The configured callout, unless the claimed user bypasses it. Leafnodes ignore `allowed_accounts`.
     pub(super) fn callout_for(&self, attempt: &Attempt, claim: Option<Claim<'_>>) -> Option<&AuthCallout> {
         let callout = self.options.authorization.callout.as_ref()?;
         let bypasses = |grant: &Grant| {

@@ -101,7 +101,8 @@ impl Resolver {
         // A gateway counts as one receiver, but every server behind it may reply.
         let gateways = &self.bus.gateways;
         let more = gateways.servers().len().saturating_sub(gateways.outbounds().len());
-        for _ in 0..if receivers == 0 { 0 } else { receivers + more } {
+        let replies_max = if receivers == 0 { 0 } else { receivers + more };
+        for _ in 0..replies_max {
             let Some(message) = replies.next().await.filter(|message| !message.body.is_empty()) else {
                 continue;
             };

@@ -60,7 +60,12 @@ pub(super) fn describe(
 fn first(requester: Option<Requester<'_>>, request: &Request<'_>) -> ClientInfo {
     let mut info = ClientInfo { account: request.importer.to_owned(), ..ClientInfo::default() };
     if let Some(requester) = requester {
-        info.rtt = brief(requester.origin).unwrap_or_default().rtt;
+        let rtt = match requester.origin {
+            Origin::Client(client) => client.rtt(),
+            Origin::Leafnode(link) => link.rtt(),
+            _ => None,
+        };
+        info.rtt = rtt.unwrap_or_default();
         if request.shared_first {
             info = ClientInfo {
                 account: info.account,
@@ -108,7 +113,7 @@ fn leafnode_info(link: &Link, brief: ClientInfo) -> ClientInfo {
         id: link.id,
         user: link.leafnode().map(Leafnode::user).unwrap_or_default().to_owned(),
         name: link.agreement.peer_name.clone(),
-        kind: "Leafnode".to_owned(),
+        kind: crate::bus::leafnodes::KIND.to_owned(),
         ..brief
     }
 }

@@ -117,7 +117,7 @@ impl Session {
             && self.binding.permissions.as_ref().is_none_or(|rules| rules.can_subscribe(subject, None))
     }
 
-    /// Fixes the retained messages that a subscription is due. It precedes SUBACK, so that a message published
+    /// Records the range of retained messages to replay to a subscription. It precedes SUBACK, so that a message published
     /// afterwards is not sent as a retained one too.
     pub(super) async fn plan_replay(&mut self, sid: String) -> Result<(), Close> {
         let filter = retained_filter(&sid);
