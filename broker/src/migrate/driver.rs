@@ -230,12 +230,15 @@ impl Migration<'_> {
 
     /// With `--prune`, deletes the staged copies of deleted streams. Returns the names of the source's streams.
     async fn prune(&self) -> Result<BTreeSet<String>, Error> {
-        let copies = selected(&self.target, &self.options.selection).await?;
+        let copies = match self.options.prune {
+            true => selected(&self.target, &self.options.selection).await?,
+            false => BTreeSet::new(),
+        };
         let names = selected(&self.source, &self.options.selection).await?;
         if names.is_empty() {
             return Err(Error::Failed(NO_STREAMS.to_owned()));
         }
-        for name in copies.difference(&names).filter(|_| self.options.prune) {
+        for name in copies.difference(&names) {
             let copy = self.target.stream_info(name, &Value::Null).await?;
             if copy.is_some_and(|copy| copy["config"]["metadata"][staging::STAGED].is_string())
                 && self.source.stream_info(name, &Value::Null).await?.is_none()

@@ -6,7 +6,9 @@ use api::jetstream::account::AccountStats;
 use api::jetstream::consumer::{ConsumerConfig, ConsumerInfo, SequenceInfo};
 use api::jetstream::limits::tier_name;
 use api::jetstream::staging::{ImportedConsumer, STAGED};
-use api::jetstream::stream::{Storage, StreamConfig, StreamInfo, StreamSource, StreamSourceInfo};
+use api::jetstream::stream::{
+    Storage, StreamConfig, StreamInfo, StreamSource, StreamSourceInfo, StreamState,
+};
 
 use super::options::Selection;
 use super::snapshot::Snapshot;
@@ -46,7 +48,7 @@ pub(super) fn step(source: &Snapshot, copy: Option<&Snapshot>, may_prune: bool) 
     let Some(copy) = copy else { return Ok(Step::Create) };
     let is_same = copy.info.created == source.info.created;
     match (copy.is_staged(), is_same) {
-        (true, true) if copy.info.state.last_seq <= source.info.state.last_seq => Ok(Step::Resume),
+        (true, true) if continues(&source.info.state, &copy.info.state) => Ok(Step::Resume),
         (true, _) if may_prune => Ok(Step::Recreate),
         (true, _) => Err("it was recreated or has lost messages, so its copy may hold the only ones left; \
                           add --prune to delete the copy and start again"
@@ -60,6 +62,13 @@ pub(super) fn step(source: &Snapshot, copy: Option<&Snapshot>, may_prune: bool) 
             Err(format!("the target has another stream of this name; delete that, or add --exclude {name}"))
         }
     }
+}
+
+/// False if the source has reused sequences of the copy, as a memory stream does after a restart.
+fn continues(source: &StreamState, copy: &StreamState) -> bool {
+    let has_same_start = (source.first_seq, source.first_ts) == (copy.first_seq, copy.first_ts);
+    let overlaps = source.messages > 0 && source.first_seq <= copy.last_seq;
+    copy.last_seq <= source.last_seq && (!overlaps || has_same_start || source.first_ts <= copy.last_ts)
 }
 
 /// The configuration of the copy after the cutover.
@@ -276,6 +285,26 @@ mod tests {
         assert!(step(&source, stream(2, 3, false)).unwrap_err().contains("another stream"));
         assert!(step(&source, stream(1, 10, false)).unwrap_err().contains("in use again"));
         assert_eq!(step(&Snapshot { is_fenced: true, ..source }, stream(1, 12, false)), Ok(Step::Done));
+    }
+
+    #[test]
+    fn a_reset_source_that_has_overtaken_its_copy_is_refused() {
+        let holding = |(first_seq, first_ts), (last_seq, last_ts), is_staged| {
+            let mut snapshot = stream(1, last_seq, is_staged);
+            let [first_ts, last_ts] = [first_ts, last_ts].map(Time::from_unix_nanos);
+            let messages = last_seq + 1 - first_seq;
+            snapshot.info.state =
+                StreamState { messages, first_seq, first_ts, last_seq, last_ts, ..StreamState::default() };
+            snapshot
+        };
+        let copy = holding((3, 103), (10, 110), true);
+        let step = |first| step(&holding(first, (20, 220), false), Some(&copy), false);
+        for first in [(3, 103), (7, 107), (10, 110), (11, 211)] {
+            assert_eq!(step(first), Ok(Step::Resume), "{first:?}");
+        }
+        for first in [(1, 201), (3, 203), (10, 210)] {
+            assert!(step(first).unwrap_err().contains("--prune"), "{first:?}");
+        }
     }
 
     #[test]

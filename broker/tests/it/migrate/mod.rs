@@ -6,6 +6,7 @@ mod cutover;
 mod guide;
 mod import;
 mod leafnode;
+mod placement;
 
 use std::process::Stdio;
 use std::time::Duration;

@@ -1,0 +1,53 @@
+//! Sources and targets that differ in replicas, cluster or domain.
+
+use serde_json::json;
+use testkit::jetstream::{CONFIG, JetStream};
+use testkit::jetstream_cluster::JetStreamCluster;
+use testkit::{Client, Network, Server, Site};
+
+use super::{READY, Run, assert_has, fill, info, myelin, old_target, sequences, url};
+
+#[tokio::test]
+async fn a_placed_r3_stream_moves_to_a_standalone_server() {
+    let old = JetStreamCluster::start(&myelin(), 3).await;
+    let new = Server::start(&myelin(), CONFIG).await;
+    old.api(0, "STREAM.CREATE.A", &json!({"name": "A", "num_replicas": 3, "placement": {"cluster": "c1"}}))
+        .await;
+    old.await_replicas(0, "A").await;
+    fill(&mut JetStream::connect(&old[0]).await, "A", 3).await;
+    let migrate = |arguments: &[&str]| Run::start(&url(&old[0]), &url(&new), arguments);
+    assert_has(&migrate(&["--dry-run"]).expect(1).await, "3 replicas need a cluster; add --replicas 1");
+    let output = migrate(&["--dry-run", "--replicas", "1"]).expect(1).await;
+    assert_has(&output, "it is placed in cluster \"c1\", which is not the target; add --no-placement");
+    migrate(&["--cutover", "--replicas", "1", "--no-placement"]).expect(0).await;
+    let mut js = JetStream::connect(&new).await;
+    let config = info(&mut js, "A").await["config"].take();
+    assert!(config["num_replicas"] == 1 && config["placement"].is_null(), "{config}");
+    assert_eq!(js.publish("A", "x").await, 4);
+}
+
+#[tokio::test]
+async fn domains_select_both_sides_through_one_server() {
+    let top = |domain: &str| format!("jetstream {{ store_dir: \"%DIR%/js\", domain: {domain} }}");
+    let network = Network::start(vec![
+        Site::new("hub", [&myelin()]).top(&top("hub")).hub(""),
+        Site::new("old", [&old_target()]).top(&top("old")).leaf_of("hub", "", ""),
+        Site::new("new", [&myelin()]).top(&top("new")).leaf_of("hub", "", ""),
+    ])
+    .await;
+    let connect = async |site| JetStream::over(Client::ready(&network[site][0]).await, site).await;
+    let mut old = connect("old").await;
+    old.stream(json!({"name": "A"})).await;
+    fill(&mut old, "A", 3).await;
+    let hub = url(&network["hub"][0]);
+    let mut near = Client::ready(&network["hub"][0]).await;
+    for site in ["old", "new"] {
+        crate::cluster::settle(&mut near, &mut Client::ready(&network[site][0]).await).await;
+    }
+    let mut following = Run::start(&hub, &hub, &["--from-domain", "old", "--to-domain", "new"]);
+    following.await_line(READY).await;
+    following.kill().await;
+    Run::start(&hub, &hub, &["--cutover", "--from-domain", "old", "--to-domain", "new"]).expect(0).await;
+    assert_eq!(sequences(&mut connect("new").await, "A").await, [1, 2, 3]);
+    assert_eq!(connect("hub").await.ok("STREAM.NAMES", json!({})).await["total"], 0);
+}
