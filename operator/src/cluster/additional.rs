@@ -66,6 +66,7 @@ const OWNED: &[&str] = &[
     "leafnodes.port",
     "leafnodes.tls",
     "leafnodes.advertise",
+    "leafnodes.leafnode_advertise",
     "leafnodes.no_advertise",
     "leafnodes.remotes",
     "mqtt.listen",
@@ -271,6 +272,29 @@ mod tests {
         ] {
             assert!(merged(extra, false).unwrap_err().contains("set by the operator"));
         }
+    }
+
+    #[test]
+    fn every_alias_of_an_owned_option_is_owned() {
+        use config::schema::Section;
+        let mut missing = Vec::new();
+        for key in config::schema::keys() {
+            let prefix = match key.section {
+                Section::Top => "",
+                Section::Cluster => "cluster",
+                Section::Gateway => "gateway",
+                Section::JetStream => "jetstream",
+                Section::Leafnodes => "leafnodes",
+                Section::Mqtt => "mqtt",
+                Section::WebSocket => "websocket",
+                _ => continue,
+            };
+            if OWNED.contains(&join(prefix, key.name).as_str()) {
+                let paths = key.aliases.iter().map(|alias| join(prefix, alias));
+                missing.extend(paths.filter(|path| !OWNED.contains(&path.as_str())));
+            }
+        }
+        assert_eq!(missing, [""; 0]);
     }
 
     #[test]
