@@ -4,12 +4,14 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use config::Secret;
 use config::options::{Cluster, Compression, RouteUrl};
 use jetstream::snapshot::Effort;
 use protocol::error::{self, CloseReason};
 use protocol::info::{ConnectOptions, Info};
 use protocol::peer::{Link as LinkKind, encode};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::time::timeout_at;
 
 use super::info::{connect, for_route, route_address};
 use super::{compression, session};
@@ -252,7 +254,8 @@ async fn answer(
     let HandshakeOp::Connect(connect) = handshake.wire.receive().await? else {
         return Err(handshake.wire.refuse_unauthorized().into());
     };
-    authorize(&handshake, &handshake.wire.decode(&connect)?)?;
+    let connect = handshake.wire.decode(&connect)?;
+    authorize(&mut handshake, &connect).await?;
     handshake.wire.authorized = true;
     let mut info = handshake.wire.receive_info().await?;
     handshake.check(&info)?;
@@ -278,7 +281,7 @@ async fn answer(
 }
 
 /// Checks that the peer is a route and has valid credentials.
-fn authorize(handshake: &Handshake, connect: &ConnectOptions) -> Result<(), HandshakeError> {
+async fn authorize(handshake: &mut Handshake, connect: &ConnectOptions) -> Result<(), HandshakeError> {
     if connect.lang.as_deref().is_some_and(|lang| !lang.is_empty()) {
         return Err(handshake.refuse(error::CONNECTED_TO_ROUTE_PORT, CloseReason::IncorrectPort));
     }
@@ -292,8 +295,12 @@ fn authorize(handshake: &Handshake, connect: &ConnectOptions) -> Result<(), Hand
         return Ok(());
     }
     let user_matches = connect.user.as_deref() == Some(own.username.as_str());
-    let password = connect.pass.as_deref().unwrap_or_default();
-    let password_matches = own.password.matches(password.as_bytes());
+    let password = Secret::new(connect.pass.clone().unwrap_or_default());
+    // A server that dials a gossiped address has only the configured text, so a bcrypt hash matches itself too.
+    let password_matches = own.password.matches(password.expose().as_bytes()) || {
+        let configured = handshake.service.password(&own.password);
+        timeout_at(handshake.wire.deadline, configured.matches(password)).await.unwrap_or(false)
+    };
     if user_matches && password_matches {
         return Ok(());
     }

@@ -13,10 +13,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::ArcSwap;
+use config::Secret;
 use config::options::Options;
 use parking_lot::Mutex;
 use tokio::task::AbortHandle;
 
+use crate::auth::Password;
 use crate::bus::{Bus, ClusterName};
 use crate::transport::address::{self, BindError};
 use crate::transport::tls;
@@ -51,6 +53,8 @@ pub struct RouteService {
     address: Mutex<Option<SocketAddr>>,
     /// Dial tasks by target address. The accept task has the empty key.
     tasks: Mutex<HashMap<String, AbortHandle>>,
+    /// The configured route password, which remembers its last bcrypt check.
+    password: Mutex<Option<(Secret, Arc<Password>)>>,
     stopping: AtomicBool,
 }
 
@@ -61,6 +65,7 @@ impl RouteService {
             tls: ArcSwap::from_pointee(Self::prepare(&bus.options())?),
             address: Mutex::default(),
             tasks: Mutex::default(),
+            password: Mutex::default(),
             stopping: AtomicBool::new(false),
             bus,
         })
@@ -87,6 +92,12 @@ impl RouteService {
             dial::start(self, dial::Target::configured(url.clone()));
         }
         Ok(())
+    }
+
+    fn password(&self, configured: &Secret) -> Arc<Password> {
+        let mut cached = self.password.lock();
+        cached.take_if(|(secret, _)| secret != configured);
+        Arc::clone(&cached.get_or_insert_with(|| (configured.clone(), Arc::new(Password::new(configured)))).1)
     }
 
     /// Loads the certificates for a reload, without activating them.

@@ -16,6 +16,20 @@ async fn a_route_asks_for_credentials_when_it_needs_them() {
 }
 
 #[tokio::test]
+async fn a_route_password_may_be_a_bcrypt_hash() {
+    let hash = bcrypt::hash("p", 4).unwrap();
+    let server = alone("", &format!("authorization {{ user: r, password: \"{hash}\", timeout: 30 }}")).await;
+    Peer::connected_with(&server, json!({"user": "r", "pass": "p"}), json!({})).await;
+    let mut peer = Peer::dial(server.cluster_addr()).await;
+    peer.wire.send(connect_line(json!({"user": "r", "pass": "wrong"}))).await;
+    peer.wire.expect_fatal("Authorization Violation").await;
+    if server.target().is_myelin() {
+        let server = alone("", &format!("authorization {{ user: r, password: \"{hash}\" }}")).await;
+        Peer::connected_with(&server, json!({"user": "r", "pass": hash}), json!({})).await;
+    }
+}
+
+#[tokio::test]
 async fn wrong_or_missing_credentials_are_refused() {
     let server = alone("", AUTHORIZATION).await;
     for fields in [json!({}), json!({"user": "r", "pass": "wrong"}), json!({"user": "x", "pass": "p"})] {
