@@ -28,6 +28,9 @@ pub enum StoreDirError {
     /// This process may not write to it.
     #[error("JetStream storage: {0}; make the directory writable for user {uid}, in Kubernetes with securityContext.fsGroup", uid = rustix::process::geteuid().as_raw())]
     Denied(disk::Error),
+    /// The path, or one of its parents, is a file.
+    #[error("JetStream storage directory is not a directory: {0}; choose another store_dir")]
+    NotDirectory(disk::Error),
     /// Another process holds the lock.
     #[error("JetStream store {} is in use by another process; stop it or choose another store_dir", .0.display())]
     Locked(PathBuf),
@@ -38,10 +41,10 @@ pub enum StoreDirError {
 
 impl From<disk::Error> for StoreDirError {
     fn from(error: disk::Error) -> Self {
-        if error.source.kind() == ErrorKind::PermissionDenied {
-            Self::Denied(error)
-        } else {
-            Self::Disk(error)
+        match error.source.kind() {
+            ErrorKind::PermissionDenied => Self::Denied(error),
+            ErrorKind::NotADirectory | ErrorKind::AlreadyExists => Self::NotDirectory(error),
+            _ => Self::Disk(error),
         }
     }
 }

@@ -17,7 +17,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// A listener does not open.
 #[derive(Debug, thiserror::Error)]
-#[error("error listening on {address}: {source}")]
+#[error("Error listening on port: {address}: {source}")]
 pub struct BindError {
     /// The listen address.
     pub address: String,

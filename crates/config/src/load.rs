@@ -27,7 +27,13 @@ pub fn load(
 ) -> Result<Loaded, Vec<Diagnostic>> {
     match path {
         Some(path) => {
-            let tree = lang::parse_file(path, source).map_err(|error| vec![error])?;
+            let tree = lang::parse_file(path, source).map_err(|mut error| {
+                // Test harnesses for nats-server look for these words. An unreadable file has no position.
+                if error.position.is_some() {
+                    error.message.insert_str(0, "Parse error: ");
+                }
+                vec![error]
+            })?;
             load_from(&tree, source, Some(path), overrides)
         }
         None => {

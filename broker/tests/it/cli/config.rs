@@ -159,3 +159,18 @@ async fn an_unsupported_option_is_refused_by_name_with_file_and_line() {
     let finished = check("port: 4333\njetstream { tpm {} }").await;
     assert_eq!(finished.code, Some(0), "{finished:?}");
 }
+
+#[tokio::test]
+async fn startup_errors_have_the_words_that_client_suites_look_for() {
+    let running = Builder::new(&target()).start().await;
+    let taken = Builder::new(&target()).own_listen().config(format!("listen: \"{}\"", running.client_addr()));
+    let store_is_file =
+        Builder::new(&target()).file("js", "").config("jetstream { store_dir: \"%DIR%/js\" }");
+    for (finished, words) in [
+        (check("port: : \"x\"").await, "Parse error"),
+        (taken.run().await, "Error listening on port"),
+        (store_is_file.run().await, "storage directory is not a directory"),
+    ] {
+        assert!(finished.stderr.contains(words), "{finished:?}");
+    }
+}
