@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use config::options::{HandshakeFirst, Options, WriteTimeout as Configured};
 use protocol::error::{self, CloseReason};
-use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpStream};
 
 use super::{connection, websocket};
@@ -182,11 +181,11 @@ impl Handshake<'_> {
             HandshakeFirst::Off => false,
             HandshakeFirst::On => true,
             HandshakeFirst::Auto(wait) => {
-                let mut byte = sniff(&mut socket, wait).await;
+                let mut byte = socket.sniff(wait).await;
                 // A load balancer sends its header at once, whether or not the client waits for INFO.
                 if byte.is_some() && std::mem::take(&mut awaits_proxy) {
                     self.read_proxy_header(&mut socket).await?;
-                    byte = sniff(&mut socket, wait).await;
+                    byte = socket.sniff(wait).await;
                 }
                 byte == Some(tls::HANDSHAKE_RECORD)
             }
@@ -202,7 +201,7 @@ impl Handshake<'_> {
         let Some(acceptor) = acceptor else { return Ok(self.plain(socket)) };
         if !is_tls_first
             && self.options.listen.allow_non_tls
-            && sniff(&mut socket, acceptor.timeout()).await != Some(tls::HANDSHAKE_RECORD)
+            && socket.sniff(acceptor.timeout()).await != Some(tls::HANDSHAKE_RECORD)
         {
             return Ok(self.plain(socket));
         }
@@ -250,7 +249,7 @@ impl Handshake<'_> {
         let tls = self.service.tls();
         let mut acceptor = tls.mqtt.as_ref();
         if let Some(optional) = acceptor.filter(|_| self.options.listen.allow_non_tls)
-            && sniff(&mut socket, optional.timeout()).await != Some(tls::HANDSHAKE_RECORD)
+            && socket.sniff(optional.timeout()).await != Some(tls::HANDSHAKE_RECORD)
         {
             acceptor = None;
         }
@@ -293,18 +292,6 @@ impl Handshake<'_> {
         } else {
             tracing::error!("{} - cid:{} - {error}", self.peer, self.id);
         }
-    }
-}
-
-/// Waits for the first byte and gives it back to the socket.
-async fn sniff(socket: &mut Socket, wait: Duration) -> Option<u8> {
-    let mut byte = [0];
-    match tokio::time::timeout(wait, socket.read(&mut byte)).await {
-        Ok(Ok(1)) => {
-            socket.unread(&byte);
-            Some(byte[0])
-        }
-        _ => None,
     }
 }
 

@@ -2,15 +2,14 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
-use config::options::{Compression, HandshakeFirst, Options};
+use config::options::{Compression, HandshakeFirst, LeafCompression, Options};
 use protocol::client::encode;
 use protocol::error::{self, CloseReason};
 use protocol::info::{ConnectOptions, Info, LeafConnect};
-use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpStream};
 
+use super::handshake::{AcceptStep, Accepting};
 use super::permissions::{self, End};
 use super::register::{self, Agreed, Peer};
 use super::{LeafService, checks, connection_type, info, label, reload};
@@ -20,7 +19,7 @@ use crate::base::descriptors::Listener;
 use crate::bus::client_snapshot::Snapshot;
 use crate::bus::leafnodes::{KIND, Opener};
 use crate::bus::{Binding, Nonce, Presented, Role, Upgraded, WebSocketClient, extension};
-use crate::peer::{Handshake, HandshakeError, HandshakeOp};
+use crate::peer::{Handshake, HandshakeError};
 use crate::transport::stream::{ReadHalf, Socket, WriteHalf, split_tls};
 use crate::transport::tls::{self, TlsError};
 use crate::transport::{address, compression};
@@ -117,7 +116,7 @@ impl Incoming {
         let is_tls_first = match tls.handshake_first {
             HandshakeFirst::Off => false,
             HandshakeFirst::On => true,
-            HandshakeFirst::Auto(wait) => speaks_first(&mut socket, wait).await,
+            HandshakeFirst::Auto(wait) => socket.sniff(wait).await.is_some(),
         };
         if !is_tls_first {
             socket.write_all(&self.greeting(self.mode)).await?;
@@ -158,31 +157,32 @@ impl Incoming {
         encode::info(&Info { client_id: self.id, nonce, compression, ..info::common(&self.service) })
     }
 
-    /// Reads CONNECT. One INFO may precede it, to start compression. Returns the level too, if one was chosen.
+    /// Drives the state machine until it yields the JSON of CONNECT.
     async fn receive_connect(
         &self,
         handshake: &mut Handshake,
-    ) -> Result<(Vec<u8>, Option<Compression>), HandshakeError> {
-        let offer = match handshake.receive().await? {
-            HandshakeOp::Connect(json) => return Ok((json, None)),
-            HandshakeOp::Info(info) => info.compression,
-        };
-        let thresholds = &self.options.leafnodes.compression.rtt_thresholds;
-        let level = register::negotiate(handshake, self.mode, thresholds, &offer)?;
-        if let Some(effort) = compression::effort(level) {
-            handshake.start_compression(effort);
-            // Room for CONNECT. Otherwise a few bytes could claim a block of 4 MiB.
-            handshake.input.read.limit_s2_blocks(Some(2 * handshake.input.limits.control_line_max));
-            handshake.send(&self.greeting(register::announced(self.mode, level)));
-        }
-        match handshake.receive().await? {
-            HandshakeOp::Connect(json) => Ok((json, Some(level))),
-            HandshakeOp::Info(_) => Err(handshake.refuse_unauthorized()),
+        state: &mut Accepting,
+    ) -> Result<Vec<u8>, HandshakeError> {
+        loop {
+            let op = handshake.receive().await?;
+            let step = state.receive(op, handshake.started.elapsed());
+            match step.map_err(|(text, reason)| handshake.refuse(&text, reason))? {
+                AcceptStep::Wait => {}
+                AcceptStep::Compress(start) => {
+                    handshake.start_compression(start.effort);
+                    // Room for CONNECT. Otherwise a few bytes could claim a block of 4 MiB.
+                    handshake.input.read.limit_s2_blocks(Some(2 * handshake.input.limits.control_line_max));
+                    handshake.send(&self.greeting(start.announced));
+                }
+                AcceptStep::Authenticate(json) => return Ok(json),
+            }
         }
     }
 
     async fn log_in(&mut self, mut handshake: Handshake) -> Result<(), HandshakeError> {
-        let (json, level) = self.receive_connect(&mut handshake).await?;
+        let own = LeafCompression { mode: self.mode, ..self.options.leafnodes.compression.clone() };
+        let mut state = Accepting::Greeted(own);
+        let json = self.receive_connect(&mut handshake, &mut state).await?;
         let common: ConnectOptions = handshake.decode(&json)?;
         checks::check_kind(&common).map_err(|(text, reason)| handshake.refuse(&text, reason))?;
         let connect: LeafConnect = handshake.decode(&json)?;
@@ -192,11 +192,10 @@ impl Incoming {
             Err(refusal) => return Err(self.refuse_login(&handshake, &attempt, &refusal)),
         };
         let own_cluster = info::cluster_name(&self.service.bus);
-        checks::check_connect(&connect, &own_cluster, self.options.leafnodes.min_version)
+        let level = state
+            .finish(&connect, &own_cluster, self.options.leafnodes.min_version)
             .map_err(|(text, reason)| handshake.refuse(&text, reason))?;
         handshake.input.read.limit_s2_blocks(None);
-        let is_supported = !matches!(connect.compress_mode.as_str(), "" | "not supported");
-        let level = level.unwrap_or(if is_supported { Compression::Off } else { Compression::NotSupported });
         let agreed = self.agree(connect, binding, level, attempt.credentials);
         let pending = register::register(&self.service, handshake, agreed, None)?;
         // A reload or an account update during the handshake has missed this connection.
@@ -296,11 +295,4 @@ impl Incoming {
             tls: self.tls.take(),
         }
     }
-}
-
-/// Whether the peer sends a byte without waiting for INFO. The byte stays in the socket.
-async fn speaks_first(socket: &mut Socket, wait: Duration) -> bool {
-    let byte = tokio::time::timeout(wait, socket.read_u8()).await.ok().and_then(Result::ok);
-    socket.unread(byte.as_slice());
-    byte.is_some()
 }

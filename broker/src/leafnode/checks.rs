@@ -19,10 +19,10 @@ const VERSION_REJECTED: &str = "connection rejected since minimum version requir
 const LOOP: &str = "Loop detected";
 
 /// The `-ERR` text and close reason of a refused peer.
-pub(super) type Verdict = Result<(), (String, CloseReason)>;
+pub(super) type Rejection = (String, CloseReason);
 
 /// Recognizes clients and gateways that have dialled the leafnode port.
-pub(super) fn check_kind(connect: &ConnectOptions) -> Verdict {
+pub(super) fn check_kind(connect: &ConnectOptions) -> Result<(), Rejection> {
     if connect.lang.as_deref().is_some_and(|lang| !lang.is_empty()) {
         return Err((error::CONNECTED_TO_LEAFNODE_PORT.to_owned(), CloseReason::IncorrectPort));
     }
@@ -37,7 +37,7 @@ pub(super) fn check_connect(
     connect: &LeafConnect,
     own_cluster: &str,
     min_version: Option<[u32; 3]>,
-) -> Verdict {
+) -> Result<(), Rejection> {
     check_cluster_name(&connect.cluster)?;
     if !own_cluster.is_empty() && connect.cluster == own_cluster {
         return Err((SAME_CLUSTER.to_owned(), CloseReason::ClusterNamesIdentical));
@@ -57,7 +57,7 @@ pub(super) fn is_leafnode_port(info: &Info) -> bool {
 }
 
 /// The peer's cluster name becomes a token of route protocol lines, where `_` means "no cluster".
-pub(super) fn check_cluster_name(name: &str) -> Verdict {
+pub(super) fn check_cluster_name(name: &str) -> Result<(), Rejection> {
     let problem = if name.bytes().any(|byte| byte <= b' ' || byte == 0x7f) {
         "cluster name cannot contain spaces".to_owned()
     } else if name == "_" {

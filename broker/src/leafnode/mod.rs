@@ -1,6 +1,6 @@
 //! Leafnodes: connections that join one account of this server to one account of another server.
 //!
-//! `accept` and `solicit` run the two sides of the handshake, with the decisions in `checks` and `permissions`.
+//! `accept` and `solicit` drive the two state machines of `handshake`, which decide with `checks`.
 //! `register` turns a finished handshake into a link, and `session` reads it. The bus propagates interest and
 //! forwards messages.
 
@@ -8,6 +8,7 @@ mod accept;
 mod checks;
 mod credentials;
 mod dialler;
+mod handshake;
 mod info;
 mod limits;
 mod permissions;
@@ -23,7 +24,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
-use config::options::{ConnectionType, Options};
+use config::options::{ConnectionType, Options, authority};
 use parking_lot::Mutex;
 use protocol::error::CloseReason;
 use tokio::sync::Semaphore;
@@ -99,7 +100,7 @@ impl LeafService {
             let (listener, local) = address::bind(configured).await?;
             let (host, port) = info::advertised(&options.leafnodes, configured, local);
             if !options.leafnodes.no_advertise {
-                self.bus.leafnodes.set_own_url(urls::authority(&host, port));
+                self.bus.leafnodes.set_own_url(authority(&host, port));
             }
             self.listener.get_or_init(|| (local, host, port));
             tracing::info!(

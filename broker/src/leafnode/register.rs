@@ -19,7 +19,7 @@ use crate::peer::{self, Handshake, HandshakeError, Label, Session, TRACING_PROTO
 use crate::transport::chunks::Lease;
 use crate::transport::input::Input;
 use crate::transport::stream::{ReadHalf, WriteHalf};
-use crate::transport::{compression, tls, websocket};
+use crate::transport::{tls, websocket};
 
 /// The peer's description of itself, from its CONNECT or INFO.
 pub(super) struct Peer {
@@ -73,24 +73,6 @@ pub(super) fn begin(
     let mut handshake = Handshake::new(bus, label, input, out, timeout);
     handshake.authorized = is_solicited;
     handshake
-}
-
-/// Chooses the compression level, given the mode in the peer's INFO.
-pub(super) fn negotiate(
-    handshake: &Handshake,
-    own: Compression,
-    thresholds: &[Duration],
-    offer: &str,
-) -> Result<Compression, HandshakeError> {
-    compression::negotiate(own, thresholds, offer, handshake.started.elapsed()).ok_or_else(|| {
-        let text = error::unsupported_route_compression(&checks::printable(offer));
-        handshake.refuse(&text, CloseReason::ProtocolViolation)
-    })
-}
-
-/// The mode for INFO once compression is negotiated. The level that `s2_auto` chose is not announced.
-pub(super) fn announced(own: Compression, level: Compression) -> Compression {
-    if own == Compression::S2Auto { own } else { level }
 }
 
 /// A registered connection that carries no interest yet. Dropping it removes the connection.

@@ -13,6 +13,7 @@ use protocol::websocket::client::Offer;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::time::{Instant, timeout};
 
+use super::handshake::{SolicitStep, Soliciting};
 use super::permissions::End;
 use super::register::{self, Agreed, Peer, Pending};
 use super::remote::Remote;
@@ -69,16 +70,7 @@ pub(super) async fn connect(
     let mut outgoing = Outgoing { service, remote, settings, url, account, tls: None, deflates: false };
     let (socket, peer) = outgoing.dial().await?;
     let (mut handshake, greeting) = outgoing.open(socket, peer).await?;
-    let (greeting, level) = outgoing.negotiate(&mut handshake, greeting).await?;
-    handshake.send(&outgoing.connect(&greeting, level, cluster).await?.encode());
-    handshake.deadline = Instant::now() + CONFIRMATION_TIMEOUT.max(settings.options.first_info_timeout);
-    // Only this INFO is sure to have come through TLS, so it alone describes the hub.
-    let mut info = greeting;
-    info.connect_info = !info.info_on_connect;
-    while !info.connect_info {
-        info = handshake.receive_info().await?;
-    }
-    checks::check_cluster_name(&info.cluster).map_err(|(text, reason)| handshake.refuse(&text, reason))?;
+    let (info, level) = outgoing.log_in(&mut handshake, greeting, cluster).await?;
     let agreed = outgoing.agree(info, level);
     Ok(register::register(service, handshake, agreed, Some(Arc::clone(remote)))?)
 }
@@ -182,24 +174,44 @@ impl Outgoing<'_> {
         Ok(split_tls(stream.into()))
     }
 
-    /// Starts compression if both sides want it. The hub then repeats its INFO.
-    async fn negotiate(
+    /// Drives the state machine from the hub's first INFO. Returns the INFO that describes the hub, and the
+    /// compression level.
+    async fn log_in(
         &self,
         handshake: &mut Handshake,
-        greeting: Info,
+        mut info: Info,
+        cluster: &str,
     ) -> Result<(Info, Compression), DialError> {
-        if self.deflates {
-            return Ok((greeting, Compression::Off));
+        let options = &self.settings.options;
+        let mut state = Soliciting::Opened((!self.deflates).then(|| options.compression.clone()));
+        loop {
+            let step = state.receive(&info, handshake.started.elapsed());
+            match step.map_err(|(text, reason)| handshake.refuse(&text, reason))? {
+                SolicitStep::Wait => {}
+                SolicitStep::Compress(start) => {
+                    // The hub only needs the mode, and has not seen any credentials yet.
+                    let compression = compression::mode_name(start.announced).to_owned();
+                    handshake.send(&encode::info(&Info {
+                        client_id: handshake.id,
+                        compression,
+                        ..Info::default()
+                    }));
+                    handshake.start_compression(start.effort);
+                    handshake.deadline = Instant::now() + CONFIRMATION_TIMEOUT;
+                }
+                SolicitStep::Connect(level) => {
+                    handshake.send(&self.connect(&info, level, cluster).await?.encode());
+                    handshake.deadline =
+                        Instant::now() + CONFIRMATION_TIMEOUT.max(options.first_info_timeout);
+                }
+                SolicitStep::ConnectAndRegister(level) => {
+                    handshake.send(&self.connect(&info, level, cluster).await?.encode());
+                    return Ok((info, level));
+                }
+                SolicitStep::Register(level) => return Ok((info, level)),
+            }
+            info = handshake.receive_info().await?;
         }
-        let own = &self.settings.options.compression;
-        let level = register::negotiate(handshake, own.mode, &own.rtt_thresholds, &greeting.compression)?;
-        let Some(effort) = compression::effort(level) else { return Ok((greeting, level)) };
-        let compression = compression::mode_name(register::announced(own.mode, level)).to_owned();
-        // The hub only needs the mode, and has not seen any credentials yet.
-        handshake.send(&encode::info(&Info { client_id: handshake.id, compression, ..Info::default() }));
-        handshake.start_compression(effort);
-        handshake.deadline = Instant::now() + CONFIRMATION_TIMEOUT;
-        Ok((handshake.receive_info().await?, level))
     }
 
     async fn connect(

@@ -20,7 +20,7 @@ use crate::bus::{Agreement, ClusterName, Conflict, FRAME_VERSIONS, Link, Slot};
 use crate::peer::{self, HandshakeOp, Label, TRACING_PROTO};
 use crate::route::RouteService;
 use crate::transport::address::{self, canonical};
-use crate::transport::compression::{effort, mode_name, negotiate};
+use crate::transport::compression::{announced, effort, mode_name, negotiate};
 use crate::transport::input::Input;
 use crate::transport::stream::{ReadHalf, Socket, WriteHalf, split_tls};
 use crate::transport::tls::TlsError;
@@ -99,10 +99,8 @@ impl Handshake {
             .send(&protocol::client::encode::info(&Info { compression, ..for_route(&self.service, slot) }));
     }
 
-    /// The mode for INFO once compression is negotiated. The level that `s2_auto` chose is not announced.
     fn announced_mode(&self) -> Compression {
-        let is_auto = self.cluster.compression == Compression::S2Auto;
-        if is_auto { Compression::S2Auto } else { self.compression }
+        announced(self.cluster.compression, self.compression)
     }
 
     /// Chooses the compression mode from the peer's first INFO. Returns the effort if the route is compressed.

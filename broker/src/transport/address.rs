@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use config::options::Address;
+use config::options::{Address, authority};
 use socket2::{Domain, Protocol, Socket as RawSocket, Type};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -27,11 +27,7 @@ pub struct BindError {
 
 /// `host:port` with the port that was really taken.
 pub fn with_port(address: &Address, port: u16) -> String {
-    if address.host.contains(':') {
-        format!("[{}]:{port}", address.host)
-    } else {
-        format!("{}:{port}", address.host)
-    }
+    authority(&address.host, port)
 }
 
 /// Opens a listener. As in nats-server, `0.0.0.0` also accepts IPv6 where available.

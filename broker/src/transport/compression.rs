@@ -47,6 +47,11 @@ pub fn negotiate(
     })
 }
 
+/// The mode for INFO once compression is negotiated. The level that `s2_auto` chose is not announced.
+pub fn announced(own: Compression, level: Compression) -> Compression {
+    if own == Compression::S2Auto { own } else { level }
+}
+
 /// The encoder's setting for a level. `None` for modes that are not a level.
 pub const fn effort(mode: Compression) -> Option<Effort> {
     match mode {

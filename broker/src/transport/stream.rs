@@ -10,8 +10,9 @@ use std::net::Shutdown;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio_rustls::TlsStream;
@@ -43,6 +44,13 @@ impl Socket {
     /// Gives bytes back that were read to find out what the peer speaks.
     pub fn unread(&mut self, bytes: &[u8]) {
         self.ahead.splice(0..0, bytes.iter().copied());
+    }
+
+    /// Waits for the first byte, and leaves it in the socket.
+    pub async fn sniff(&mut self, wait: Duration) -> Option<u8> {
+        let byte = tokio::time::timeout(wait, self.read_u8()).await.ok()?.ok()?;
+        self.unread(&[byte]);
+        Some(byte)
     }
 
     /// Writes some bytes in clear, before any layer.

@@ -32,6 +32,7 @@ pub use authorization::{
 pub(crate) use authorization::{RESPONSES_EXPIRES_DEFAULT, RESPONSES_MAX_DEFAULT};
 pub use cluster::{
     Cluster, Compression, RTT_THRESHOLDS_DEFAULT, RouteAuthorization, RoutePermissions, RoutePool, RouteUrl,
+    authority,
 };
 pub(crate) use cluster::{PING_INTERVAL_MAX, POOL_SIZE_DEFAULT};
 pub use gateway::{Gateway, RemoteGateway};
