@@ -13,7 +13,6 @@ use std::time::{Duration, Instant};
 use hashbrown::HashMap;
 use parking_lot::{Mutex, RwLock};
 use routing::leaf_permission::ROUTED_REPLY_PREFIX as START;
-use sha2::{Digest, Sha256};
 
 use super::{Account, Link};
 use crate::base::clock;
@@ -36,9 +35,8 @@ pub(super) type Prefix = [u8; START.len() + 2 * (HASH_LEN + 1)];
 
 /// Hashes a name as nats-server does.
 pub(super) fn hash(name: &str) -> Hash {
-    const DIGITS: &[u8; 62] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
-    let digest = Sha256::digest(name);
-    std::array::from_fn(|index| DIGITS[usize::from(digest[index]) % DIGITS.len()])
+    let short = jetstream::source::short_hash(name);
+    std::array::from_fn(|index| short.as_bytes()[index])
 }
 
 /// Takes the prefix off a subject, if it has one.

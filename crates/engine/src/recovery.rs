@@ -204,8 +204,9 @@ fn check_membership(config: &Config, identity: &Identity, catalogue: &Catalogue)
         format!("it belongs to a cluster, but its identity is missing; {REJOIN}")
     } else if !config.clustered && !others.is_empty() {
         format!(
-            "it belongs to a cluster with {}, but the server has no `cluster` block; add the block, or the \
-             gateway or leafnode remote that led to them, and remove the other servers with `nats server cluster peer-remove` before running standalone",
+            "it belongs to a cluster with {}, but the server is configured to run standalone; restore its \
+             `cluster` block, gateway or leafnode remote. To run standalone, first remove the other servers with \
+             `nats server cluster peer-remove`",
             others.join(", ")
         )
     } else {

@@ -13,6 +13,7 @@ use super::credentials::{
 };
 use super::files::TlsFiles;
 use super::observe::Observed;
+use super::referenced_secrets::{missing, named};
 use super::render::{self, Login, RouteLogin};
 use super::{auth, certificates, files, jwts, links, token_keys};
 use crate::context::Context;
@@ -130,13 +131,6 @@ async fn protect_retained(context: &Context, identity: &Identity, observed: &Obs
     Ok(())
 }
 
-fn missing(secret: &str, key: &str) -> Error {
-    Error::Secret {
-        name: secret.to_owned(),
-        problem: format!("has no key `{key}`: add it or correct the name"),
-    }
-}
-
 /// The operator's own password and the seed of all salts, made at the first pass.
 async fn operator_secret(
     context: &Context,
@@ -175,13 +169,6 @@ async fn user_passwords(
         passwords.insert(user.name.clone(), without_line_end(&password).to_owned());
     }
     Ok(passwords)
-}
-
-async fn named(api: &Api<Secret>, name: &str) -> Result<Secret, Error> {
-    api.get_opt(name).await?.ok_or_else(|| Error::Secret {
-        name: name.to_owned(),
-        problem: "does not exist: create it or correct the name".to_owned(),
-    })
 }
 
 /// bcrypt is slow on purpose, so it runs where it holds up nobody.

@@ -23,6 +23,7 @@ pub mod pass;
 pub mod raft;
 pub mod reconcile;
 pub mod recovery;
+mod referenced_secrets;
 pub mod rejection;
 pub mod reload;
 pub mod render;

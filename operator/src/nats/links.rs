@@ -2,8 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::Deserialize;
-use serde::de::IgnoredAny;
+use api::monitor::{Gatewayz, Leafz};
 
 use super::client::{Connection, Error, Target};
 use super::system::{INBOX_PREFIX, ask};
@@ -17,31 +16,6 @@ pub struct Connections {
     pub hubs: BTreeSet<(String, String)>,
 }
 
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Gatewayz {
-    outbound_gateways: Option<BTreeMap<String, Outbound>>,
-}
-
-#[derive(Deserialize)]
-struct Outbound {
-    connection: Option<IgnoredAny>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Leafz {
-    leafs: Option<Vec<Leaf>>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Leaf {
-    account: String,
-    /// Absent for accepted connections.
-    remote: Option<String>,
-}
-
 /// The server's connected gateways if `gateways` is set, and its connected hubs if `hubs` is.
 ///
 /// # Errors
@@ -51,13 +25,14 @@ pub async fn connections(target: &Target, gateways: bool, hubs: bool) -> Result<
     let mut found = Connections::default();
     if gateways {
         let answer = ask::<Gatewayz>(&mut connection, "GATEWAYZ").await?.data.document();
-        let outbound = answer.and_then(|it| it.outbound_gateways).unwrap_or_default();
-        found.gateways = outbound.into_iter().filter_map(|(name, it)| it.connection.map(|_| name)).collect();
+        let outbound = answer.unwrap_or_default().outbound_gateways;
+        found.gateways =
+            outbound.into_iter().filter_map(|(name, it)| (it.connection.cid != 0).then_some(name)).collect();
     }
     if hubs {
         let answer = ask::<Leafz>(&mut connection, "LEAFZ").await?.data.document();
-        let leafs = answer.and_then(|it| it.leafs).unwrap_or_default();
-        found.hubs = leafs.into_iter().filter_map(|leaf| Some((leaf.account, leaf.remote?))).collect();
+        let leafs = answer.unwrap_or_default().leafs.into_iter().filter(|leaf| !leaf.remote.is_empty());
+        found.hubs = leafs.map(|leaf| (leaf.account, leaf.remote)).collect();
     }
     Ok(found)
 }

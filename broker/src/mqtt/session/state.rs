@@ -114,17 +114,26 @@ impl Session {
         if settings(&self.clients.bus().options()).downgrade_qos2_subscribe {
             subs.values_mut().for_each(|qos| *qos = (*qos).min(Qos::AtLeastOnce as u8));
         }
+        if pubrel.is_some() {
+            exchanges.extend(self.open_releases().await?);
+        }
+        let record = &mut self.record;
+        (record.subs, record.cons, record.pubrel, record.exchanges) = (subs, cons, pubrel, exchanges);
+        Ok(())
+    }
+
+    /// The PUBRELs that nats-server has stored for this session.
+    async fn open_releases(&self) -> Result<Vec<Exchange>, Close> {
         let (subject, mut next) = (format!("$MQTT.out.pubrel.{}", self.seat.hash), 1);
-        for _ in 0..if pubrel.is_some() { u16::MAX } else { 0 } {
+        let mut exchanges = Vec::new();
+        for _ in 0..u16::MAX {
             let Some(stored) = self.account.store.next_release(&subject, next).await? else { break };
             let id = header::find(&stored.hdrs, b"Nmqtt-PubRel")
                 .and_then(|id| str::from_utf8(id).ok()?.parse().ok());
             exchanges.extend(id.map(|id| Exchange(id, true, None)));
             next = stored.seq + 1;
         }
-        let record = &mut self.record;
-        (record.subs, record.cons, record.pubrel, record.exchanges) = (subs, cons, pubrel, exchanges);
-        Ok(())
+        Ok(exchanges)
     }
 
     /// Deletes everything of a session except its record.
@@ -162,11 +171,13 @@ impl Session {
         consumer: &Consumer,
         progress: &Progress,
     ) -> Result<(), Close> {
+        if progress.num_ack_pending == 0 {
+            return Ok(());
+        }
         let (mut next, last) =
             (progress.ack_floor.stream_seq.saturating_add(1), progress.delivered.stream_seq);
         let store = &self.account.store;
-        for _ in 0..if progress.num_ack_pending > 0 { progress.num_ack_pending + BLIND_RANGE_MAX } else { 0 }
-        {
+        for _ in 0..progress.num_ack_pending + BLIND_RANGE_MAX {
             if last.saturating_sub(next) > BLIND_RANGE_MAX {
                 let found = store.next(store::MESSAGES, &consumer.filter_subject, next).await?;
                 next = found.map_or(u64::MAX, |stored| stored.seq);

@@ -106,12 +106,6 @@ impl DataStats {
     pub fn total(msgs: i64, bytes: i64) -> Self {
         Self { msgs, bytes, ..Self::default() }
     }
-
-    /// Totals with the share of routes, and of the links that are not served, as accounts have them.
-    pub fn with_routes(msgs: i64, bytes: i64, routes: MsgBytes) -> Self {
-        let none = Some(MsgBytes::default());
-        Self { msgs, bytes, gateways: none, routes: Some(routes), leafs: none }
-    }
 }
 
 /// Periodic figures of a server, also the answer to a request for them.

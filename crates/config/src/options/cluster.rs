@@ -5,6 +5,7 @@ use std::num::NonZeroU32;
 use std::time::Duration;
 
 use super::authorization::SubjectPermission;
+use super::authorization::effective_timeout;
 use super::limits::WriteTimeout;
 use super::listen::Address;
 use super::tls::Tls;
@@ -167,8 +168,7 @@ pub struct Cluster {
 impl Cluster {
     /// Time a peer has to authenticate: as configured, else 2 s, or the TLS timeout and one second more.
     pub fn auth_timeout(&self) -> Duration {
-        let after_tls = self.tls.as_ref().map(|tls| tls.timeout + Duration::from_secs(1));
-        self.authorization.timeout.or(after_tls).unwrap_or(super::authorization::AUTH_TIMEOUT_DEFAULT)
+        effective_timeout(self.authorization.timeout, self.tls.as_ref())
     }
 
     /// `ping_interval` in effect, given the global one: never above 30 s.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::authorization::AUTH_TIMEOUT_DEFAULT;
+use super::authorization::effective_timeout;
 use super::cluster::{RouteAuthorization, RouteUrl};
 use super::limits::WriteTimeout;
 use super::listen::Address;
@@ -55,8 +55,7 @@ impl Gateway {
 
     /// Time for a gateway to authenticate: as configured, else the TLS timeout plus 1 s, else 2 s.
     pub fn auth_timeout(&self) -> Duration {
-        let after_tls = self.tls.as_ref().map(|tls| tls.timeout + Duration::from_secs(1));
-        self.authorization.timeout.or(after_tls).unwrap_or(AUTH_TIMEOUT_DEFAULT)
+        effective_timeout(self.authorization.timeout, self.tls.as_ref())
     }
 }
 

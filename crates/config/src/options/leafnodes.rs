@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use super::GLOBAL_ACCOUNT;
-use super::authorization::AUTH_TIMEOUT_DEFAULT;
+use super::authorization::effective_timeout;
 use super::cluster::{Compression, RTT_THRESHOLDS_DEFAULT, RouteUrl};
 use super::limits::WriteTimeout;
 use super::listen::Address;
@@ -72,8 +72,7 @@ impl Default for Leafnodes {
 impl Leafnodes {
     /// Time for a leafnode to authenticate: as configured, else the TLS timeout plus 1 s, else 2 s.
     pub fn auth_timeout(&self) -> Duration {
-        let after_tls = self.tls.as_ref().map(|tls| tls.timeout + Duration::from_secs(1));
-        self.authorization.timeout.or(after_tls).unwrap_or(AUTH_TIMEOUT_DEFAULT)
+        effective_timeout(self.authorization.timeout, self.tls.as_ref())
     }
 }
 

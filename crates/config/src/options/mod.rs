@@ -247,7 +247,6 @@ impl Options {
 
     /// Time a client has to send its CONNECT: as configured, else 2 s, or the TLS timeout and one second more.
     pub fn auth_timeout(&self) -> Duration {
-        let after_tls = self.tls.as_ref().map(|tls| tls.timeout + Duration::from_secs(1));
-        self.authorization.timeout.or(after_tls).unwrap_or(authorization::AUTH_TIMEOUT_DEFAULT)
+        authorization::effective_timeout(self.authorization.timeout, self.tls.as_ref())
     }
 }

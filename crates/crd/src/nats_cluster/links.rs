@@ -55,8 +55,8 @@ pub struct Gateway {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64))]
     pub allow_from: Vec<NetworkPolicyPeer>,
-    /// The other clusters. An entry with this cluster's own name is ignored. Adding or removing one restarts the
-    /// servers.
+    /// The other clusters. An entry with this cluster's own name is ignored. Adding or removing one, or changing
+    /// its credentials, restarts the servers.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
@@ -201,10 +201,10 @@ pub struct LeafnodeRemote {
     /// The NKey seed of a user on the hub.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub nkey_secret_ref: Option<KeyRef>,
-    /// The CA of the hub. Setting it requires TLS. Defaults to the CAs of the image.
+    /// The CA of the hub. With it, the link uses TLS. Defaults to the CAs of the image.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca_secret_ref: Option<CaRef>,
-    /// Secret with a client certificate, in tls.crt and tls.key. Setting it requires TLS.
+    /// Secret with a client certificate, in tls.crt and tls.key. With it, the link uses TLS.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub certificate_secret_name: Option<String>,

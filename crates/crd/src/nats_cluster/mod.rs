@@ -158,7 +158,8 @@ pub struct NatsClusterSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gateway: Option<Box<Gateway>>,
 
-    /// Leafnode listener and remotes. Each leafnode connection joins one account to a hub. Adding or removing it restarts the servers.
+    /// Leafnode listener and remotes. Each leafnode connection joins one account to a hub. Adding or
+    /// removing this section restarts the servers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leafnodes: Option<Box<Leafnodes>>,
 

@@ -32,8 +32,8 @@ impl Meta {
 
     /// The store that should found a cluster of empty servers.
     pub(super) fn founder(&self) -> u64 {
-        let equals = self.peers.heard().filter(|peer| Self::is_equal(peer));
-        equals.map(|peer| peer.hello.profile.store).fold(self.identity.store, u64::min)
+        let deciders = self.peers.heard().filter(|peer| Self::has_say(peer));
+        deciders.map(|peer| peer.hello.profile.store).fold(self.identity.store, u64::min)
     }
 
     pub(super) fn form_cluster(&mut self) {
@@ -50,7 +50,7 @@ impl Meta {
         let has_members = members().next().is_some();
         let is_preferred = |peer: &Peer| {
             let other = &peer.hello;
-            Self::is_equal(peer)
+            Self::has_say(peer)
                 && ![0, own].contains(&other.cluster)
                 && (other.is_populated || other.pinned_cluster.is_some() || other.cluster < own)
         };
@@ -81,7 +81,7 @@ impl Meta {
             (has_hub, is_pinned, size, Reverse(cluster))
         };
         let is_winner = |peer: &Peer| {
-            Self::is_equal(peer)
+            Self::has_say(peer)
                 && peer.hello.is_populated
                 && ![0, own.cluster].contains(&peer.hello.cluster)
                 && rank(peer.hello.cluster) > rank(own.cluster)
@@ -144,7 +144,7 @@ impl Meta {
         let mut peers = self.peers.routes.peers.iter().map(|routed| self.peers.all.get(&routed.server_id));
         !self.is_extension()
             && self.has_connections()
-            && peers.all(|peer| peer.is_some_and(|peer| !Self::is_equal(peer) || agrees(peer)))
+            && peers.all(|peer| peer.is_some_and(|peer| !Self::has_say(peer) || agrees(peer)))
     }
 
     /// Makes `next` this server's identity if it can be saved.

@@ -1,6 +1,6 @@
 //! The rules for servers that are reached through gateways and leafnodes.
 //!
-//! Clusters joined by gateways are equals. A leafnode that extends its hub's domain is not: it never founds the
+//! Clusters joined by gateways are deciders. A leafnode that extends its hub's domain is not: it never founds the
 //! meta group or votes in it, and nothing that it reports makes the hub give way or stop serving.
 
 use super::Meta;
@@ -70,7 +70,7 @@ impl Meta {
     }
 
     /// Whether the peer has a say in which meta group this server belongs to.
-    pub(super) fn is_equal(peer: &Peer) -> bool {
+    pub(super) fn has_say(peer: &Peer) -> bool {
         peer.remote_cluster.is_none() || !peer.hello.profile.is_extension
     }
 
@@ -106,7 +106,7 @@ impl Meta {
             );
         }
         if let Some(peer) =
-            self.peers.heard().find(|peer| Self::is_equal(peer) && peer.hello.profile.is_extension)
+            self.peers.heard().find(|peer| Self::has_say(peer) && peer.hello.profile.is_extension)
         {
             return Some(format!(
                 "server {:?} of this cluster extends a hub's domain; give this server the same leafnode remotes",

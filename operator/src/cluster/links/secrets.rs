@@ -6,6 +6,7 @@ use kube::Api;
 
 use super::remote::Credentials;
 use crate::cluster::credentials::without_line_end;
+use crate::cluster::referenced_secrets::{missing, named};
 use crate::error::Error;
 use crate::nats::trust;
 use crate::objects::secrets::text;
@@ -21,13 +22,11 @@ pub(super) async fn values<const N: usize>(
     name: &str,
     keys: [&str; N],
 ) -> Result<[String; N], Error> {
-    let missing = |problem: String| Error::Secret { name: name.to_owned(), problem };
-    let secret = api.get_opt(name).await?;
-    let secret = secret.ok_or_else(|| missing("does not exist: create it or correct the name".to_owned()))?;
+    let secret = named(api, name).await?;
     let values = keys.map(|key| text(&secret, key).unwrap_or_default());
     for (key, value) in keys.iter().zip(&values) {
         if without_line_end(value).is_empty() {
-            return Err(missing(format!("has no key `{key}`: add it or correct the name")));
+            return Err(missing(name, key));
         }
         if value.len() > VALUE_BYTES_MAX {
             return Err(invalid(name, format!("key `{key}` is larger than {VALUE_BYTES_MAX} bytes")));
