@@ -3,7 +3,6 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
 
 use config::options::{HandshakeFirst, Options, WriteTimeout as Configured};
 use protocol::error::{self, CloseReason};

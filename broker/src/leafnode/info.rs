@@ -44,7 +44,7 @@ pub(super) fn common(service: &LeafService) -> Info {
         version,
         proto: TRACING_PROTO,
         go,
-        ip: if host.is_empty() { String::new() } else { urls::authority(&host, port) },
+        ip: if host.is_empty() { String::new() } else { config::options::authority(&host, port) },
         host,
         port,
         headers,

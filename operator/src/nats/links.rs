@@ -1,6 +1,6 @@
 //! Asks one server which of its gateways and leafnode remotes are connected.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use api::monitor::{Gatewayz, Leafz};
 

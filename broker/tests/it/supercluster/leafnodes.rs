@@ -1,7 +1,7 @@
 //! Leafnodes that extend their hub's JetStream domain.
 
 use serde_json::{Value, json};
-use testkit::Network;
+use testkit::{Client, Network};
 
 use super::{
     assert_usable, await_health, await_info, await_one_meta_group, await_settled, create, leaf_of, publish,
@@ -65,4 +65,39 @@ async fn stream_leaders_leave_a_server_whose_remote_is_down() {
     let has_moved = |info: &Value| info["cluster"]["leader"] == format!("edge-{}", 1 - leader);
     await_info(&network["edge"][0], "S", "the leader has moved", has_moved).await;
     assert_eq!(publish(&network["hub"][0], "S", "one").await["seq"], 1);
+}
+
+/// The lines that a raw leafnode receives before the one that starts with `last`.
+async fn lines_until(leaf: &mut Client, last: &str) -> String {
+    let mut lines = String::new();
+    loop {
+        let line = leaf.next().await.line();
+        if line.starts_with(last) {
+            return lines;
+        }
+        lines += &format!("{line}\n");
+    }
+}
+
+#[tokio::test]
+async fn a_system_leafnode_that_does_not_extend_the_domain_can_neither_see_nor_send_replication() {
+    let network =
+        Network::start(vec![site("east", 1, "").gateway(""), site("west", 1, "").gateway("").hub("")]).await;
+    await_one_meta_group(&network).await;
+    let open = async |name: &str, extends: bool| {
+        let mut leaf = Client::open(network["west"][0].leafnode_addr()).await;
+        let connect =
+            json!({"user": "sys", "pass": "sys", "name": name, "server_id": name, "myelin_extend": extends});
+        leaf.send(format!("CONNECT {connect}\r\nLS+ $NRG.MY.>\r\nLS+ end.{name}\r\n")).await;
+        leaf.flush().await;
+        leaf
+    };
+    let (mut outsider, mut member) = (open("outsider", false).await, open("member", true).await);
+    assert_usable(&network["east"][0], "S", "west").await;
+    outsider.send("LMSG $NRG.MY.forged.all 0\r\n\r\nLMSG end.member 0\r\n\r\n").await;
+    let seen = lines_until(&mut member, "LMSG end.member").await;
+    assert!(seen.contains("LMSG $NRG.MY.") && !seen.contains("forged"), "{seen}");
+    member.send("LMSG end.outsider 0\r\n\r\n").await;
+    let seen = lines_until(&mut outsider, "LMSG end.outsider").await;
+    assert!(!seen.contains("LMSG $NRG."), "{seen}");
 }

@@ -4,6 +4,7 @@ mod domains;
 mod formation;
 mod gateways;
 mod leafnodes;
+mod upgrade;
 
 use serde_json::{Value, json};
 use testkit::jetstream::{JetStream, ack_subject};

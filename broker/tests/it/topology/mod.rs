@@ -4,6 +4,7 @@ mod bad_input;
 mod imports;
 mod queues;
 mod random;
+mod stalls;
 mod stored_messages;
 mod tracing;
 mod traffic;
