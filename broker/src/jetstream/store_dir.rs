@@ -16,8 +16,9 @@ pub(super) const WAL_DIR: &str = "log";
 const LOCK: &str = "lock";
 /// Servers without a `store_dir` that can run at the same time.
 const DEFAULT_DIRS_MAX: u32 = 1024;
-const MIGRATION: &str = "run `nats backup account` against nats-server for each account, start Myelin with an \
-                         empty store_dir, then run `nats backup restore account`";
+const MIGRATION: &str = "start Myelin with an empty store_dir, and copy each account from the running \
+                         nats-server with `myelin migrate`, or with `nats backup account` and \
+                         `nats backup restore account`";
 
 /// Why the store directory cannot be used.
 #[derive(Debug, thiserror::Error)]

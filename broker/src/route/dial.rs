@@ -163,9 +163,12 @@ async fn attempt(service: &Arc<RouteService>, target: &Target, slot: Slot) -> Re
     Err(if found_itself { HandshakeError::Itself } else { failure })
 }
 
-/// Logs the first failure, and then every `connect_error_reports` attempts.
+/// Logs the first failure, and then every `connect_error_reports` or `reconnect_error_reports` attempts.
 fn report(service: &RouteService, target: &Target, failures: u32, error: &HandshakeError) {
-    if dial::is_reported(failures, service.bus.options().connect_error_reports) {
+    let options = service.bus.options();
+    let is_known = target.peer_id.is_some();
+    let every = if is_known { options.reconnect_error_reports } else { options.connect_error_reports };
+    if dial::is_reported(failures, every) {
         tracing::error!("Error trying to connect to route (attempt {failures}) {}: {error}", target.url);
     } else {
         tracing::debug!("Error trying to connect to route (attempt {failures}) {}: {error}", target.url);

@@ -120,8 +120,8 @@ impl Meta {
                  streams; start that cluster, or correct or remove its entry in gateway.gateways"
             ),
             _ => format!(
-                "gateway {name:?} is connected, but its JetStream servers are not heard; check that it can \
-                 connect back to this cluster and has the same system account"
+                "gateway {name:?} is connected, but none of its JetStream servers has answered yet; if this \
+                 lasts, check that it can connect back to this cluster and has the same system account"
             ),
         })
     }
