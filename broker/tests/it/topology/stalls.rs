@@ -2,11 +2,12 @@
 
 use testkit::{Client, Network, Signal, Site, Target};
 
-use super::HUB;
 use crate::cluster::settle;
 
 /// Only `max_pending` can end the stall.
 const LIMITS: &str = "max_pending: 4MB\nwrite_deadline: 1h\nping_interval: 1h";
+/// Compressed, the messages would all fit into the socket buffers.
+const HUB: &str = "reconnect: '100ms'\ncompression: off";
 const MESSAGE_BYTES: usize = 512 << 10;
 const MESSAGES: usize = 256;
 
