@@ -215,6 +215,7 @@ impl ClusterView {
                     .map_or(0, |(own, all)| all.commit.saturating_sub(own.matched)),
                 peer: peer_id(self.server_name(node)),
                 cluster: if spans_clusters { self.cluster_of(node).to_owned() } else { String::new() },
+                non_voter: false,
                 pending,
             }
         };

@@ -84,6 +84,8 @@ pub struct Group {
     pub members: BTreeSet<String>,
     /// The members that are offline, lagging or not yet voting.
     pub behind: BTreeSet<String>,
+    /// The members of a meta group that are not meant to vote.
+    pub non_voters: BTreeSet<String>,
     /// The number of consumers of the stream.
     pub consumers: i64,
 }
@@ -98,6 +100,7 @@ impl Group {
             name,
             members: names.map(str::to_owned).collect(),
             behind: behind.map(|peer| peer.name.clone()).collect(),
+            non_voters: peers.iter().filter(|peer| peer.non_voter).map(|peer| peer.name.clone()).collect(),
             consumers: 0,
         }
     }

@@ -18,6 +18,11 @@ async fn a_leafnode_cluster_holds_streams_but_has_no_vote() {
         let meta = &server.get_json("/jsz").await["meta_cluster"];
         assert_eq!((&meta["non_voter"], &meta["quorum_needed"]), (&json!(true), &json!(1)));
     }
+    hub.await_json("/jsz", "the leader lists three non-voters", |jsz| {
+        let replicas = jsz["meta_cluster"]["replicas"].as_array().into_iter().flatten();
+        replicas.filter(|replica| replica["non_voter"] == true).count() == 3
+    })
+    .await;
     let to_edge = json!({"placement": {"cluster": "edge"}});
     let error = try_request(edge, "sys", "$JS.API.META.LEADER.STEPDOWN", &to_edge).await.unwrap_err();
     assert!(error.contains("no replacement peer"), "{error}");

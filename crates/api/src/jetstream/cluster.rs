@@ -59,6 +59,9 @@ pub struct PeerInfo {
     /// The server's cluster, in a meta group that spans several. A Myelin extension.
     #[serde(skip_serializing_if = "is_zero")]
     pub cluster: String,
+    /// It is a member of the meta group without a vote. A Myelin extension.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub non_voter: bool,
     /// It joins or leaves.
     #[serde(skip_serializing_if = "is_zero")]
     pub pending: bool,

@@ -173,7 +173,10 @@ impl Meta {
         };
         let replicas: Vec<_> =
             self.catalogue.servers.iter().filter(is_listed).map(|server| server.meta_replica).collect();
-        let cluster = view.describe("_meta_".to_owned(), &group, &replicas, &voters);
+        let mut cluster = view.describe("_meta_".to_owned(), &group, &replicas, &voters);
+        for replica in cluster.replicas.iter_mut().filter(|replica| !replica.pending) {
+            replica.non_voter = !view.meta_voters.iter().any(|node| view.server_name(*node) == replica.name);
+        }
         view.meta = GroupStatus { raft: group.status, cluster, problem, ..GroupStatus::default() };
         view
     }

@@ -295,7 +295,9 @@ fn agreed_id(servers: &[Server]) -> Option<String> {
 }
 
 fn is_at_risk(group: &Group) -> bool {
-    !group.behind.is_empty() && group.members.len() - group.behind.len() <= group.members.len() / 2 + 1
+    let [voters, behind] =
+        [&group.members, &group.behind].map(|all| all.difference(&group.non_voters).count());
+    behind > 0 && voters - behind <= voters / 2 + 1
 }
 
 /// At most one fault per server: its own report first, then the view of the groups' leaders.

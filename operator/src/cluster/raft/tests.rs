@@ -466,6 +466,20 @@ fn servers_of_other_clusters_are_neither_awaited_nor_removed() {
 }
 
 #[test]
+fn only_voters_put_the_meta_group_at_risk() {
+    for (non_voters, offline, is_at_risk) in
+        [(["w-1", "c-2"], &["w-1", "c-2"][..], false), (["c-1", "c-2"], &["w-1"], true)]
+    {
+        let mut cluster = super_cluster();
+        for peer in &mut cluster.foreign_leader.as_mut().unwrap().replicas {
+            peer.non_voter = non_voters.contains(&peer.name.as_str());
+            peer.offline = offline.contains(&peer.name.as_str());
+        }
+        assert_eq!(cluster.health().wipe_obstacle().is_some(), is_at_risk, "{offline:?}");
+    }
+}
+
+#[test]
 fn an_offline_member_of_our_own_cluster_that_is_not_a_pod_is_still_drift() {
     let mut cluster = super_cluster();
     let stranger =
