@@ -90,6 +90,14 @@ pub enum Error {
         "waiting for cert-manager to issue Certificate `{0}`: `kubectl describe certificate {0}` shows why"
     )]
     CertificatePending(String),
+    /// A new cluster cannot use the remote through which it may have to join its hub's meta group.
+    #[error("the first server waits for leafnode remote `{remote}` of the system account: {problem}")]
+    HubPending {
+        /// The name of the remote.
+        remote: String,
+        /// The cause and the remedy.
+        problem: String,
+    },
     /// The keys that sign ServiceAccount tokens are unknown.
     #[error(
         "auth.serviceAccounts: cannot read the token signing keys from the API server: {0}; the operator needs the ClusterRole system:service-account-issuer-discovery"
@@ -136,6 +144,7 @@ impl Error {
             Self::CertManagerMissing => Some("CertManagerMissing"),
             Self::Kube(_)
             | Self::CertificatePending(_)
+            | Self::HubPending { .. }
             | Self::TokenKeys(_)
             | Self::Certificate(_)
             | Self::Incomplete(_)
@@ -153,6 +162,7 @@ impl Error {
             Self::Kube(_) => "ApiError",
             Self::Timeout => "Timeout",
             Self::CertificatePending(_) => "CertificatePending",
+            Self::HubPending { .. } => "HubPending",
             _ => self.stalled_reason().unwrap_or("Failed"),
         }
     }

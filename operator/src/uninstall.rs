@@ -35,9 +35,10 @@ pub async fn run(client: Client, settings: &Settings, release_finalizers: bool) 
     }
     let shown: Vec<&str> = names.iter().take(NAMED_MAX).map(String::as_str).collect();
     anyhow::bail!(
-        "{} resources still have the operator's finalizer, including {}: delete them first. To leave servers \
-         and streams running without an operator, run `helm upgrade --reuse-values --set \
-         uninstall.releaseFinalizers=true` on this release and uninstall again",
+        "{} resources still have the operator's finalizer, including {}: delete them first, and uninstall again. \
+         To keep the release, run `helm rollback` to its current revision. To leave servers and streams running \
+         without an operator, roll back, run `helm upgrade --reuse-values --set \
+         uninstall.releaseFinalizers=true` and uninstall again",
         names.len(),
         shown.join(", ")
     );

@@ -245,6 +245,8 @@ pub struct Access {
     port: u16,
     login: Login,
     tls: Option<Arc<ClientConfig>>,
+    /// The spec asks for TLS, but its Secret does not exist. Only pods that do not mount it can be reached.
+    is_certificate_missing: bool,
     /// For the pods that mount a retired certificate. The rollout cannot replace them without their reports.
     retired: Vec<(TlsFiles, Arc<ClientConfig>)>,
     restart_hash: String,
@@ -282,9 +284,9 @@ impl Access {
             let config = trust(None, text(secret, &files.cert_key)?, text(secret, &files.key_key)?);
             Some((files.clone(), config.ok()?))
         });
-        let tls = match observed.certificates.iter().find(|(files, _)| files.listener == files::CLIENTS) {
-            None => None,
-            Some((_, None)) => return Ok(None),
+        let current = observed.certificates.iter().find(|(files, _)| files.listener == files::CLIENTS);
+        let tls = match current {
+            None | Some((_, None)) => None,
             Some((files, Some(secret))) => {
                 let (Some(chain), Some(key)) = (text(secret, &files.cert_key), text(secret, &files.key_key))
                 else {
@@ -300,17 +302,19 @@ impl Access {
             port: u16::try_from(cluster.spec.clients.port).unwrap_or_default(),
             login,
             tls,
+            is_certificate_missing: matches!(current, Some((_, None))),
             retired: retired.collect(),
             restart_hash: config.restart_hash.clone(),
         }))
     }
 
-    /// Where one server is; `None` while its pod has no address.
+    /// Where one server is; `None` while its pod has no address, or its certificate is unknown.
     #[must_use]
     pub fn target(&self, server: &Server) -> Option<Target> {
         let ip: IpAddr = server.ip.as_deref()?.parse().ok()?;
         let retired = self.retired.iter().find(|(files, _)| server.client_tls.as_ref() == Some(files));
         let tls = match retired.map(|(_, config)| config).or(self.tls.as_ref()) {
+            None if self.is_certificate_missing && server.client_tls.is_some() => return None,
             None => None,
             Some(config) => Some(Tls {
                 config: Arc::clone(config),

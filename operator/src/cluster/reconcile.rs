@@ -149,6 +149,9 @@ async fn advance(
     let plan = tenancy::prepare(pass, observed, &material.seeds).await?;
     material.auth.accounts = plan.blocks();
     check_leafnodes(pass, observed, &mut material);
+    if observed.stateful_set.is_none() {
+        observed.remotes.check_first_start(spec)?;
+    }
     let (mut size, mut change) = replication::plan(pass, observed);
     // A founding server must not wait for routes to pods that will only be created once it has founded.
     let planned = if change == Some(Change::Bootstrap) { size } else { spec.replicas.max(size) };

@@ -256,8 +256,11 @@ fn progressing(pass: &Pass<'_>, observed: &Observed, outcome: &Outcome) -> Findi
 
 /// `None` before there is a configuration to speak of.
 fn config_applied(pass: &Pass<'_>, observed: &Observed, outcome: &Outcome) -> Option<Finding> {
+    // An earlier failure must not keep its message once the reconcile waits for something else.
+    let mut conditions = pass.cluster.status.iter().flat_map(|status| &status.conditions);
+    let is_still_failed = outcome.config.is_none() && conditions.any(|it| it.reason == "RenderFailed");
     if let Some(error) = &outcome.error
-        && error.stalled_reason().is_some()
+        && (error.stalled_reason().is_some() || is_still_failed)
     {
         return Some(finding("ConfigApplied", false, "RenderFailed", error.to_string()));
     }

@@ -4,6 +4,7 @@
 
 use ::crd::jetstream::Stream;
 use ::crd::{NatsCluster, NatsUser};
+use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{Secret, Service};
 use kube::ResourceExt;
 use kube::api::DeleteParams;
@@ -125,6 +126,26 @@ async fn a_leaf_gets_the_ca_of_a_hub_that_allows_its_namespace() {
     edge.until_condition("edge", LINKS, "False", "GrantMissing").await;
     assert_eq!(value(&edge, "edge-config", "leafnode-up.ca.crt").await, None);
     assert_eq!(restart_hash(&edge, "edge").await, hash);
+}
+
+#[tokio::test]
+async fn a_new_leaf_starts_only_once_its_system_remote_is_resolved() {
+    let (world, _) = two_namespaces().await;
+    world.secret("login", &[("username", "sys"), ("password", "x")]).await;
+    let remote = json!({ "name": "sys", "account": "SYS", "clusterRef": { "name": "hub" }, "authSecretRef": { "name": "login" } });
+    let leaf = with(spec(1), json!({ "jetstream": {}, "leafnodes": { "remotes": [remote] } }));
+    world.apply("edge", leaf.clone()).await.unwrap();
+    let waiting = world.until_condition("edge", "Reconciled", "False", "HubPending").await;
+    assert!(message(&waiting, "Reconciled").contains("remote `sys`"));
+    assert!(world.api::<StatefulSet>().get_opt("edge").await.unwrap().is_none());
+
+    let independent = json!({ "additionalConfig": { "jetstream": { "extension_hint": "no_extend" } } });
+    world.apply("alone", with(leaf, independent)).await.unwrap();
+    world.until_condition("alone", "Reconciled", "True", "Success").await;
+
+    world.apply("hub", with(spec(1), json!({ "leafnodes": { "listener": {} } }))).await.unwrap();
+    world.until_condition("edge", "Reconciled", "True", "Success").await;
+    assert!(value(&world, "edge-config", "nats.conf").await.unwrap().contains("hub-leafnodes"));
 }
 
 fn server_ids(cluster: &NatsCluster) -> Vec<String> {

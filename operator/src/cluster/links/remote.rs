@@ -1,6 +1,9 @@
 //! A remote with its references resolved.
 
+use crd::nats_cluster::NatsClusterSpec;
 use crd::nats_cluster::links::{LEAFNODE_PORT, LeafnodeRemote};
+
+use crate::error::Error;
 
 /// Why a link is not configured as its spec says.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -111,6 +114,25 @@ impl Remotes {
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.gateways.is_empty() && self.leafnodes.is_empty()
+    }
+
+    /// Whether the first server may start. Without its remote for the system account, it would found a meta group
+    /// of its own, and could not join the hub's once it has streams.
+    ///
+    /// # Errors
+    /// If such a remote has a problem.
+    pub fn check_first_start(&self, spec: &NatsClusterSpec) -> Result<(), Error> {
+        let hint = spec.additional_config.as_ref().and_then(|it| it.get("jetstream")?.get("extension_hint"));
+        if spec.jetstream.is_none() || hint.is_some_and(|hint| hint == "no_extend") {
+            return Ok(());
+        }
+        let mut of_system = self.leafnodes.iter().filter(|it| it.account() == spec.auth.system_account);
+        match of_system.find_map(|it| Some((&it.spec.name, it.hub.as_ref().err()?))) {
+            Some((name, problem)) => {
+                Err(Error::HubPending { remote: name.clone(), problem: problem.message.clone() })
+            }
+            None => Ok(()),
+        }
     }
 
     /// Sets aside the leafnode remotes for which a server would refuse the whole configuration: those of an

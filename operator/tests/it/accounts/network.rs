@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use ::crd::jetstream::Stream;
 use ::crd::{NatsCluster, NatsUser};
 use k8s_openapi::api::core::v1::{ConfigMap, Secret, Service};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
@@ -19,8 +20,9 @@ use tokio::net::TcpStream;
 use super::client::login_of;
 use super::resources::{account, user};
 use super::{cert_manager, cluster, merge, server_id, server_ip, until_reason};
-use crate::jetstream::until_gone;
+use crate::jetstream::{apply, until_gone, until_ready};
 use crate::support::apiserver::Apiserver;
+use crate::support::objects::{spec, with};
 use crate::support::world::{World, context_at};
 use crate::support::{PATIENCE, until};
 
@@ -75,6 +77,22 @@ async fn certificates_services_and_the_network_policy_follow_the_spec() {
     until_gone::<NetworkPolicy>(&world, "demo").await;
     let issued = text(&world.api::<Secret>().get("demo-clients-tls").await.unwrap(), "tls.crt").unwrap();
     assert_eq!(tls::read(&issued).unwrap().names.last().unwrap(), "nats.example.com");
+}
+
+#[tokio::test]
+async fn streams_stay_managed_while_the_first_client_certificate_is_pending() {
+    let world = World::with_servers().await;
+    cert_manager::install(&world).await;
+    world.secret("users", &[("app", "x")]).await;
+    let plain = with(spec(1), json!({ "jetstream": {} }));
+    world.apply("demo", plain.clone()).await.unwrap();
+    world.until_ready("demo").await;
+    let tls = json!({ "clients": { "tls": { "certManager": { "issuerRef": { "name": "slow" } } } } });
+    world.apply("demo", with(plain, tls)).await.unwrap();
+    world.until_condition("demo", "Reconciled", "False", "CertificatePending").await;
+    let stream = json!({ "clusterRef": { "name": "demo" }, "name": "orders", "storage": "file" });
+    apply::<Stream>(&world, "orders", stream).await.unwrap();
+    until_ready::<Stream>(&world, "orders").await;
 }
 
 #[tokio::test]
