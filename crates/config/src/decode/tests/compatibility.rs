@@ -56,7 +56,7 @@ fn input_that_would_weaken_authentication_is_an_error() {
         (b"T: $V\nauthorization { token: $T }", "", "variable 'V' is empty"),
         (b"authorization { users: [{ user: a, password: $V }] }", "x,y", "could not be parsed"),
         (b"\rauthorization { token: 'a\xf6' }", "", ":2:26: Parse error: invalid UTF-8"),
-        (b"port: 7\n}\nauthorization { token: t }", "", ":2:1: expected a key"),
+        (b"port: 7\n}\nauthorization { token: t }", "", ":2:1: Parse error: expected a key"),
     ];
     for (file, variable, expected) in cases {
         let error = load(file, variable).unwrap_err();
