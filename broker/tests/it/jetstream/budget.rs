@@ -55,17 +55,20 @@ async fn requests_beyond_the_bound_are_refused_and_others_go_on() {
     let mut hog = JetStream::over(testkit::Client::ready(&server).await, "hog").await;
     let body = r#"{"batch":1,"expires":600000000000}"#;
     let pull = format!("PUB $JS.API.CONSUMER.MSG.NEXT.S.HOG _INBOX.hog.x {}\r\n{body}\r\n", body.len());
-    for _ in 0..MANY / 1_000 {
-        hog.client.send(pull.repeat(1_000)).await;
+    // Waiting in steps keeps each wait short on a loaded machine.
+    const STEP: usize = 10_000;
+    for sent in (STEP..=MANY).step_by(STEP) {
+        hog.client.send(pull.repeat(STEP)).await;
+        eventually_ok("all requests to be seen", async || {
+            let used = memory(&server).await;
+            let seen = number(&used, "pull_requests") + number(&used, "refused");
+            if seen == sent as u64 { Ok(()) } else { Err(used) }
+        })
+        .await;
     }
     let refusal = hog.client.message().await;
     assert_eq!(refusal.headers, "NATS/1.0 409 Exceeded MaxWaiting\r\n\r\n");
-    let used = eventually_ok("all requests to be seen", async || {
-        let used = memory(&server).await;
-        let seen = number(&used, "pull_requests") + number(&used, "refused");
-        if seen == MANY as u64 { Ok(used) } else { Err(used) }
-    })
-    .await;
+    let used = memory(&server).await;
     assert_eq!(number(&used, "max"), MEMORY);
     assert!(number(&used, "waiting") <= WAITING_MAX + 512, "{used}");
     assert!(number(&used, "pull_requests") > 1_000, "{used}");
