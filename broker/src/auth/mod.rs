@@ -41,7 +41,7 @@ use crate::transport::tls::check_pins;
 
 /// Added to the authentication timeout for the deadline of an attempt. Remote services have their own,
 /// shorter timeouts; this time is for waiting until a core is free to check a bcrypt hash.
-const QUEUE_TIME_MAX: Duration = Duration::from_secs(30);
+pub const QUEUE_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// The users and trust settings of one configuration. Immutable: a reload makes a new one.
 #[derive(Debug)]

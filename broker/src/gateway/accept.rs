@@ -8,7 +8,6 @@ use config::options::Tls;
 use protocol::info::ConnectOptions;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
-use tokio::time::timeout_at;
 
 use super::handshake::{self, Refusal};
 use super::session::{self, ConnectError};
@@ -59,7 +58,7 @@ async fn answer(running: &Arc<Running>, stream: TcpStream, peer: SocketAddr) -> 
     let connect: ConnectOptions = wire.decode(&json)?;
     let authenticated = authenticate(running, tls.options.as_ref().zip(session.as_ref()), &connect);
     if let Err(problem) =
-        timeout_at(wire.deadline, authenticated).await.unwrap_or(Err("the password check timed out"))
+        wire.await_password_check(authenticated).await.unwrap_or(Err("the password check timed out"))
     {
         tracing::error!("{} - authentication error: {problem}", wire.label());
         return Err(wire.refuse_unauthorized().into());

@@ -17,6 +17,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::{Instant, timeout_at};
 
 use super::{Label, session};
+use crate::auth::QUEUE_TIME_MAX;
 use crate::base::memory_limit;
 use crate::bus::{Bus, CONTROL_LINE_FACTOR};
 use crate::transport::buffer::ReadBuffer;
@@ -123,6 +124,14 @@ impl Handshake {
     /// Refuses a peer that has not authenticated.
     pub fn refuse_unauthorized(&self) -> HandshakeError {
         self.refuse(error::AUTHORIZATION_VIOLATION, CloseReason::AuthenticationFailure)
+    }
+
+    /// Runs a password check. It may wait for bcrypt behind clients, which does not count against the deadline.
+    pub async fn await_password_check<T>(&mut self, check: impl Future<Output = T>) -> Option<T> {
+        let began = Instant::now();
+        let result = timeout_at(self.deadline + QUEUE_TIME_MAX, check).await.ok();
+        self.deadline += began.elapsed();
+        result
     }
 
     /// Parses the JSON of CONNECT or INFO, and closes the connection if it is malformed.

@@ -74,6 +74,7 @@ fn parse_url(text: &str) -> Option<RouteUrl> {
 
 /// Keeps all slots to the target connected.
 async fn maintain(service: Arc<RouteService>, mut target: Target) {
+    let mut has_connected = false;
     let mut attempted: HashMap<Slot, Instant> = HashMap::new();
     let mut failures = 0;
     let mut changes = service.bus.links.changes();
@@ -100,7 +101,7 @@ async fn maintain(service: Arc<RouteService>, mut target: Target) {
         unreachable = matches!(outcome, Err(HandshakeError::Unreachable(_)));
         match outcome {
             Ok(peer_id) | Err(HandshakeError::Duplicate(peer_id)) => {
-                failures = 0;
+                (failures, has_connected) = (0, true);
                 service.bus.links.resolve_configured(&target.key(), &peer_id);
                 if target.peer_id.as_ref() != Some(&peer_id) {
                     // Attempts on a previous process must not delay the pool of this one.
@@ -114,7 +115,7 @@ async fn maintain(service: Arc<RouteService>, mut target: Target) {
             Err(HandshakeError::Stopping) => return,
             Err(e) => {
                 failures += 1;
-                report(&service, &target, failures, &e);
+                report(&service, &target, failures, has_connected, &e);
                 let retries =
                     service.bus.options().cluster.as_ref().map_or(0, |cluster| cluster.connect_retries);
                 let gone = target.peer_id.as_ref().is_none_or(|id| !service.bus.links.is_connected(id));
@@ -164,10 +165,15 @@ async fn attempt(service: &Arc<RouteService>, target: &Target, slot: Slot) -> Re
 }
 
 /// Logs the first failure, and then every `connect_error_reports` or `reconnect_error_reports` attempts.
-fn report(service: &RouteService, target: &Target, failures: u32, error: &HandshakeError) {
+fn report(
+    service: &RouteService,
+    target: &Target,
+    failures: u32,
+    has_connected: bool,
+    error: &HandshakeError,
+) {
     let options = service.bus.options();
-    let is_known = target.peer_id.is_some();
-    let every = if is_known { options.reconnect_error_reports } else { options.connect_error_reports };
+    let every = if has_connected { options.reconnect_error_reports } else { options.connect_error_reports };
     if dial::is_reported(failures, every) {
         tracing::error!("Error trying to connect to route (attempt {failures}) {}: {error}", target.url);
     } else {

@@ -11,7 +11,6 @@ use protocol::error::{self, CloseReason};
 use protocol::info::{ConnectOptions, Info};
 use protocol::peer::{Link as LinkKind, encode};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::time::timeout_at;
 
 use super::info::{connect, for_route, route_address};
 use super::{compression, session};
@@ -297,7 +296,7 @@ async fn authorize(handshake: &mut Handshake, connect: &ConnectOptions) -> Resul
     // A server that dials a gossiped address has only the configured text, so a bcrypt hash matches itself too.
     let password_matches = own.password.matches(password.expose().as_bytes()) || {
         let configured = handshake.service.password(&own.password);
-        timeout_at(handshake.wire.deadline, configured.matches(password)).await.unwrap_or(false)
+        handshake.wire.await_password_check(configured.matches(password)).await.unwrap_or(false)
     };
     if user_matches && password_matches {
         return Ok(());

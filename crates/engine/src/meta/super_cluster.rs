@@ -1,6 +1,6 @@
 //! The rules for servers that are reached through gateways and leafnodes.
 //!
-//! Clusters joined by gateways are deciders. A leafnode that extends its hub's domain is not: it never founds the
+//! Clusters joined by gateways are equals. A leafnode that extends its hub's domain is not: it never founds the
 //! meta group or votes in it, and nothing that it reports makes the hub give way or stop serving.
 
 use super::Meta;
