@@ -62,6 +62,8 @@ struct Migration<'a> {
     readers: Mutex<Vec<StreamConfig>>,
     /// For each stream, the sequence up to which this process has compared its messages.
     verified: Mutex<BTreeMap<String, u64>>,
+    /// Streams that were seen to be reset. Once a source has passed its copy, nothing else may show that.
+    reset: Mutex<BTreeSet<String>>,
 }
 
 pub(super) async fn run(options: &Options) -> Result<(), Error> {
@@ -76,8 +78,8 @@ pub(super) async fn run(options: &Options) -> Result<(), Error> {
         return Err(Error::Failed("the target (--to) is not a Myelin server".to_owned()));
     }
     let domain = target.account().await?.domain;
-    let (readers, verified) = Default::default();
-    let migration = Migration { options, source, target, domain, readers, verified };
+    let (readers, verified, reset) = Default::default();
+    let migration = Migration { options, source, target, domain, readers, verified, reset };
     if options.mode == Mode::Verify {
         return migration.verify().await;
     }
@@ -250,9 +252,22 @@ impl Migration<'_> {
         Ok(names)
     }
 
+    /// Without `--prune`, refuses a reset stream for as long as its staged copy exists.
+    fn check_reset(&self, source: &Snapshot, copy: Option<&Snapshot>) -> Result<(), Error> {
+        let (name, mut reset) = (&source.info.config.name, self.reset.lock());
+        match copy.filter(|copy| copy.is_staged() && !self.options.prune) {
+            None => _ = reset.remove(name),
+            Some(copy) => {
+                reset.extend(plan::is_reset(&source.info.state, &copy.info.state).then(|| name.clone()))
+            }
+        }
+        if reset.contains(name) { Err(Error::Failed(plan::WAS_RESET.to_owned())) } else { Ok(()) }
+    }
+
     /// One round for one stream.
     async fn update(&self, name: &str, depth: Depth) -> Result<Option<Outcome>, Error> {
         let Some((mut source, copy)) = self.observe(name).await? else { return Ok(None) };
+        self.check_reset(&source, copy.as_ref())?;
         let step = plan::step(&source, copy.as_ref(), self.options.prune).map_err(Error::Failed)?;
         // A fence means that a cutover is under way, and a following process must not disturb it.
         if step == Step::Done || depth == Depth::Follow && source.is_fenced {

@@ -13,6 +13,9 @@ use api::jetstream::stream::{
 use super::options::Selection;
 use super::snapshot::Snapshot;
 
+pub(super) const WAS_RESET: &str = "it was recreated or has lost messages, so its copy may hold the only ones \
+                                    left; add --prune to delete the copy and start again";
+
 /// Facts about the target.
 #[derive(Debug, Default)]
 pub(super) struct Target {
@@ -46,13 +49,12 @@ pub(super) fn step(source: &Snapshot, copy: Option<&Snapshot>, may_prune: bool) 
         return Err("it is a staged copy itself; check that --from and --to are not swapped".to_owned());
     }
     let Some(copy) = copy else { return Ok(Step::Create) };
+    let (offered, held) = (&source.info.state, &copy.info.state);
     let is_same = copy.info.created == source.info.created;
     match (copy.is_staged(), is_same) {
-        (true, true) if continues(&source.info.state, &copy.info.state) => Ok(Step::Resume),
+        (true, true) if held.last_seq <= offered.last_seq && !is_reset(offered, held) => Ok(Step::Resume),
         (true, _) if may_prune => Ok(Step::Recreate),
-        (true, _) => Err("it was recreated or has lost messages, so its copy may hold the only ones left; \
-                          add --prune to delete the copy and start again"
-            .to_owned()),
+        (true, _) => Err(WAS_RESET.to_owned()),
         (false, true) if source.is_fenced => Ok(Step::Done),
         (false, true) => Err(format!(
             "its copy is active, but the source is in use again; add --exclude {name}, or, if --from and --to \
@@ -64,11 +66,13 @@ pub(super) fn step(source: &Snapshot, copy: Option<&Snapshot>, may_prune: bool) 
     }
 }
 
-/// False if the source has reused sequences of the copy, as a memory stream does after a restart.
-fn continues(source: &StreamState, copy: &StreamState) -> bool {
+/// Whether the source has used sequences of the copy again, as a memory stream does after a restart. A leader that
+/// only lags has nothing newer than the copy.
+pub(super) fn is_reset(source: &StreamState, copy: &StreamState) -> bool {
     let has_same_start = (source.first_seq, source.first_ts) == (copy.first_seq, copy.first_ts);
     let overlaps = source.messages > 0 && source.first_seq <= copy.last_seq;
-    copy.last_seq <= source.last_seq && (!overlaps || has_same_start || source.first_ts <= copy.last_ts)
+    overlaps && !has_same_start && source.first_ts > copy.last_ts
+        || (1..copy.last_seq).contains(&source.last_seq) && source.last_ts > copy.last_ts
 }
 
 /// The configuration of the copy after the cutover.
@@ -305,6 +309,9 @@ mod tests {
         for first in [(1, 201), (3, 203), (10, 210)] {
             assert!(step(first).unwrap_err().contains("--prune"), "{first:?}");
         }
+        let is_reset = |source: Snapshot| is_reset(&source.info.state, &copy.info.state);
+        assert!(is_reset(holding((5, 0), (4, 204), false)), "a drained work queue");
+        assert!(!is_reset(holding((3, 103), (9, 109), false)), "a leader that lags");
     }
 
     #[test]
