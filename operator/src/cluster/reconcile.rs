@@ -149,8 +149,9 @@ async fn advance(
     let plan = tenancy::prepare(pass, observed, &material.seeds).await?;
     material.auth.accounts = plan.blocks();
     check_leafnodes(pass, observed, &mut material);
-    if observed.stateful_set.is_none() {
-        observed.remotes.check_first_start(spec)?;
+    if observed.stateful_set.is_none() && observed.servers.is_empty() && observed.claims.is_empty() {
+        let system = material.auth.jwt.as_ref().map_or(&spec.auth.system_account, |jwt| &jwt.system_account);
+        observed.remotes.check_first_start(spec, system)?;
     }
     let (mut size, mut change) = replication::plan(pass, observed);
     // A founding server must not wait for routes to pods that will only be created once it has founded.

@@ -5,7 +5,7 @@
 use ::crd::jetstream::Stream;
 use ::crd::{NatsCluster, NatsUser};
 use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::{Secret, Service};
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Secret, Service};
 use kube::ResourceExt;
 use kube::api::DeleteParams;
 use operator::cluster::tls;
@@ -146,6 +146,17 @@ async fn a_new_leaf_starts_only_once_its_system_remote_is_resolved() {
     world.apply("hub", with(spec(1), json!({ "leafnodes": { "listener": {} } }))).await.unwrap();
     world.until_condition("edge", "Reconciled", "True", "Success").await;
     assert!(value(&world, "edge-config", "nats.conf").await.unwrap().contains("hub-leafnodes"));
+
+    // A cluster that has volumes is not new, even without its StatefulSet.
+    until("the volume", async || world.api::<PersistentVolumeClaim>().get_opt("js-edge-0").await.unwrap())
+        .await;
+    world.api::<Secret>().delete("login", &DeleteParams::default()).await.unwrap();
+    world.until_condition("edge", LINKS, "False", "SecretMissing").await;
+    let sets = world.api::<StatefulSet>();
+    let old = sets.get("edge").await.unwrap().uid();
+    sets.delete("edge", &DeleteParams::default()).await.unwrap();
+    until("a new StatefulSet", async || sets.get_opt("edge").await.unwrap().filter(|set| set.uid() != old))
+        .await;
 }
 
 fn server_ids(cluster: &NatsCluster) -> Vec<String> {

@@ -121,12 +121,14 @@ impl Remotes {
     ///
     /// # Errors
     /// If such a remote has a problem.
-    pub fn check_first_start(&self, spec: &NatsClusterSpec) -> Result<(), Error> {
+    pub fn check_first_start(&self, spec: &NatsClusterSpec, system_account: &str) -> Result<(), Error> {
         let hint = spec.additional_config.as_ref().and_then(|it| it.get("jetstream")?.get("extension_hint"));
-        if spec.jetstream.is_none() || hint.is_some_and(|hint| hint == "no_extend") {
+        if spec.jetstream.is_none()
+            || hint.and_then(|hint| hint.as_str()).is_some_and(|hint| hint.eq_ignore_ascii_case("no_extend"))
+        {
             return Ok(());
         }
-        let mut of_system = self.leafnodes.iter().filter(|it| it.account() == spec.auth.system_account);
+        let mut of_system = self.leafnodes.iter().filter(|it| it.account() == system_account);
         match of_system.find_map(|it| Some((&it.spec.name, it.hub.as_ref().err()?))) {
             Some((name, problem)) => {
                 Err(Error::HubPending { remote: name.clone(), problem: problem.message.clone() })
