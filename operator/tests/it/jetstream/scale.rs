@@ -74,9 +74,16 @@ async fn count_ready<K>(api: &Api<K>) -> usize
 where
     K: operator::jetstream::asset::Asset,
 {
-    let parameters = ListParams::default();
-    let objects = api.list(&parameters).await.unwrap();
-    objects.items.iter().filter(|object| super::says(*object, "Ready", "True", "Ready")).count()
+    // In pages, because the API server cuts off a response after a minute.
+    let (mut page, mut ready) = (ListParams::default().limit(500), 0);
+    loop {
+        let objects = api.list(&page).await.unwrap();
+        ready += objects.items.iter().filter(|object| super::says(*object, "Ready", "True", "Ready")).count();
+        page.continue_token = objects.metadata.continue_.filter(|token| !token.is_empty());
+        if page.continue_token.is_none() {
+            return ready;
+        }
+    }
 }
 
 async fn create_all(world: &World, streams: usize, consumers: usize) {
