@@ -181,9 +181,14 @@ impl Migration<'_> {
             return Err(Error::Failed(NO_STREAMS.to_owned()));
         }
         let others = self.target.stream_names().await?.into_iter().filter(|name| !names.contains(name));
-        let others = for_each(others, async |name| self.target.snapshot(name).await).await;
-        let seen = for_each(names, async |name| self.observe(name).await).await;
-        let mut problems = [others.errors, seen.errors].concat();
+        let others = Vec::from_iter(others);
+        // Either side may be electing a leader just now.
+        let read_others =
+            async || for_each(others.clone(), async |name| self.target.snapshot(name).await).await;
+        let others = self.retry("cannot read the target", read_others).await?;
+        let read_both = async || for_each(names.clone(), async |name| self.observe(name).await).await;
+        let seen = self.retry("cannot read the streams", read_both).await?;
+        let mut problems = Vec::new();
         let is_orphan = |other: &Snapshot| other.is_staged() && selection.includes(&other.info.config.name);
         for (name, _) in others.done.iter().filter(|(_, other)| is_orphan(other)) {
             let verb = if self.options.prune { "delete" } else { "keep staged until --prune deletes it" };

@@ -164,11 +164,9 @@ fn command() -> Command {
             plain("prune")
                 .action(ArgAction::SetTrue)
                 .help("Delete the copies of streams that the source has deleted, recreated or lost"),
-            plain("timeout")
-                .value_name("SECONDS")
-                .value_parser(value_parser!(u32))
-                .default_value("60")
-                .help("How long --cutover waits for a quiet source, and retries after errors"),
+            plain("timeout").value_name("SECONDS").value_parser(value_parser!(u32)).default_value("60").help(
+                "How long to retry errors at the start and in the cutover, and to wait for a quiet source",
+            ),
         ]);
     for (flag, heading) in [("from", "Source"), ("to", "Target")] {
         let urls = "Comma-separated server URLs, with user:password@ or token@ if needed";
