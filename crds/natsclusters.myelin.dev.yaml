@@ -1539,8 +1539,8 @@ spec:
                     type: boolean
                   remotes:
                     description: |-
-                      The other clusters. An entry with this cluster's own name is ignored. Adding or removing one restarts the
-                      servers.
+                      The other clusters. An entry with this cluster's own name is ignored. Adding or removing one, or changing
+                      its credentials, restarts the servers.
                     items:
                       description: Another cluster of the super-cluster.
                       properties:
@@ -2077,7 +2077,9 @@ spec:
                 - message: lameDuck.gracePeriod must be shorter than lameDuck.duration
                   rule: self.duration.matches('[dw]') || self.gracePeriod.matches('[dw]') || duration(self.gracePeriod) < duration(self.duration)
               leafnodes:
-                description: Leafnode listener and remotes. Each leafnode connection joins one account to a hub. Adding or removing it restarts the servers.
+                description: |-
+                  Leafnode listener and remotes. Each leafnode connection joins one account to a hub. Adding or
+                  removing this section restarts the servers.
                 nullable: true
                 properties:
                   listener:
@@ -2432,7 +2434,7 @@ spec:
                           - name
                           type: object
                         caSecretRef:
-                          description: The CA of the hub. Setting it requires TLS. Defaults to the CAs of the image.
+                          description: The CA of the hub. With it, the link uses TLS. Defaults to the CAs of the image.
                           nullable: true
                           properties:
                             key:
@@ -2450,7 +2452,7 @@ spec:
                           - name
                           type: object
                         certificateSecretName:
-                          description: Secret with a client certificate, in tls.crt and tls.key. Setting it requires TLS.
+                          description: Secret with a client certificate, in tls.crt and tls.key. With it, the link uses TLS.
                           maxLength: 253
                           minLength: 1
                           nullable: true
