@@ -12,6 +12,7 @@ use tokio::sync::Semaphore;
 use super::handshake::{self, Refusal};
 use super::session::{self, ConnectError};
 use super::{Running, info};
+use crate::auth::QUEUE_TIME_MAX;
 use crate::base::descriptors::Listener;
 use crate::peer::HandshakeOp;
 use crate::transport::address;
@@ -57,8 +58,10 @@ async fn answer(running: &Arc<Running>, stream: TcpStream, peer: SocketAddr) -> 
     };
     let connect: ConnectOptions = wire.decode(&json)?;
     let authenticated = authenticate(running, tls.options.as_ref().zip(session.as_ref()), &connect);
-    if let Err(problem) =
-        wire.await_password_check(authenticated).await.unwrap_or(Err("the password check timed out"))
+    if let Err(problem) = wire
+        .await_password_check(authenticated, QUEUE_TIME_MAX)
+        .await
+        .unwrap_or(Err("the password check timed out"))
     {
         tracing::error!("{} - authentication error: {problem}", wire.label());
         return Err(wire.refuse_unauthorized().into());

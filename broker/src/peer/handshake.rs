@@ -17,7 +17,6 @@ use serde::de::DeserializeOwned;
 use tokio::time::{Instant, timeout_at};
 
 use super::{Label, session};
-use crate::auth::QUEUE_TIME_MAX;
 use crate::base::memory_limit;
 use crate::bus::{Bus, CONTROL_LINE_FACTOR};
 use crate::transport::buffer::ReadBuffer;
@@ -126,10 +125,14 @@ impl Handshake {
         self.refuse(error::AUTHORIZATION_VIOLATION, CloseReason::AuthenticationFailure)
     }
 
-    /// Runs a password check. It may wait for bcrypt behind clients, which does not count against the deadline.
-    pub async fn await_password_check<T>(&mut self, check: impl Future<Output = T>) -> Option<T> {
+    /// Runs a password check. It may wait `queue_time` for bcrypt, which does not count against the deadline.
+    pub async fn await_password_check<T>(
+        &mut self,
+        check: impl Future<Output = T>,
+        queue_time: Duration,
+    ) -> Option<T> {
         let began = Instant::now();
-        let result = timeout_at(self.deadline + QUEUE_TIME_MAX, check).await.ok();
+        let result = timeout_at(self.deadline + queue_time, check).await.ok();
         self.deadline += began.elapsed();
         result
     }

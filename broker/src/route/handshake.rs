@@ -14,6 +14,7 @@ use tokio::net::{TcpListener, TcpStream};
 
 use super::info::{connect, for_route, route_address};
 use super::{compression, session};
+use crate::auth::QUEUE_TIME_MAX;
 use crate::base::descriptors::Listener;
 use crate::bus::{Agreement, ClusterName, Conflict, FRAME_VERSIONS, Link, Slot};
 use crate::peer::{self, HandshakeOp, Label, TRACING_PROTO};
@@ -296,7 +297,11 @@ async fn authorize(handshake: &mut Handshake, connect: &ConnectOptions) -> Resul
     // A server that dials a gossiped address has only the configured text, so a bcrypt hash matches itself too.
     let password_matches = own.password.matches(password.expose().as_bytes()) || {
         let configured = handshake.service.password(&own.password);
-        handshake.wire.await_password_check(configured.matches(password)).await.unwrap_or(false)
+        handshake
+            .wire
+            .await_password_check(configured.matches(password), QUEUE_TIME_MAX)
+            .await
+            .unwrap_or(false)
     };
     if user_matches && password_matches {
         return Ok(());

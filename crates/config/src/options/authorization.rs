@@ -12,7 +12,8 @@ pub(crate) const AUTH_TIMEOUT_DEFAULT: Duration = Duration::from_secs(2);
 
 /// Time to authenticate: as configured, else the TLS timeout plus 1 s, else the default.
 pub(super) fn effective_timeout(configured: Option<Duration>, tls: Option<&super::tls::Tls>) -> Duration {
-    configured.or(tls.map(|tls| tls.timeout + Duration::from_secs(1))).unwrap_or(AUTH_TIMEOUT_DEFAULT)
+    let after_tls = tls.map(|tls| tls.timeout + Duration::from_secs(1));
+    configured.or(after_tls).unwrap_or(AUTH_TIMEOUT_DEFAULT)
 }
 /// Messages a reply permission allows.
 pub(crate) const RESPONSES_MAX_DEFAULT: u32 = 1;
