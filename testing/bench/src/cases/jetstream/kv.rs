@@ -9,6 +9,7 @@ use super::consume::replay;
 use super::publish::latencies;
 use super::{SIZE, STREAM as PLAIN, Storage, create, create_stream, expect_messages, fill, script, stored};
 use crate::cases::{STREAM_MESSAGES_MAX, Settings};
+use crate::cluster::lead_on_first;
 use crate::frames::{payload, publish};
 use crate::measure::{Measure, Meter, Target, memory_at_end};
 use crate::script::{Goal, printable};
@@ -57,6 +58,10 @@ pub(super) fn put(target: Target, settings: &Settings, window: usize) -> Result<
 
 pub(super) fn get(target: Target, settings: &Settings, window: usize) -> Result<Vec<Measure>> {
     let mut session = bucket(target, settings)?;
+    if target.replicas > 1 {
+        // Any replica may answer a direct get, so all must have caught up.
+        lead_on_first(&mut session, "STREAM", STREAM)?;
+    }
     let mut script = crate::script::Script::default();
     for number in 0..settings.keys {
         let key = key(number * STRIDE % settings.keys);
