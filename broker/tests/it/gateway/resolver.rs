@@ -102,27 +102,42 @@ async fn full_resolvers_of_two_clusters_synchronize() {
     }
 }
 
+/// Reads connection events until one of `server` has this count.
+async fn await_count(observer: &mut Client, server: &str, count: u64) {
+    loop {
+        let event: Value = serde_json::from_str(&observer.message().await.payload).unwrap();
+        if event["server"]["name"] == server && event["conns"] == count {
+            return;
+        }
+    }
+}
+
 #[tokio::test]
 async fn the_connection_limit_of_an_account_spans_the_clusters() {
     for targets in pairs() {
         let (operator, account) = (Operator::default(), Key::account());
         let token = operator.account(&account, json!({"nats": {"limits": {"conn": 1}}}));
         let mut network = Network::start(two_sites(&targets, &operator.memory_config(&[&token]), "")).await;
-        await_admitted(&network["east"][0], &account).await;
         let (mut east, mut west) = (
             operator.system_client(&network["east"][0]).await,
             operator.system_client(&network["west"][0]).await,
         );
-        settle(&mut west, &mut east).await;
-        let path = format!("/accountz?acc={}", account.public());
-        let is_idle = |page: &Value| page["account_detail"]["client_connections"] == 0;
-        network["east"][0].await_json(&path, "no client", is_idle).await;
+        // Each side closes its client if it hears of the other's, so every count must arrive before the next login.
+        let counts = format!("$SYS.SERVER.ACCOUNT.{}.CONNS", account.public());
+        west.subscribe(&counts, "1").await;
+        let mut probe = operator.system_client(&network["west"][0]).await;
+        settle(&mut east, &mut probe).await;
+        await_admitted(&network["east"][0], &account).await;
+        await_count(&mut west, "east-0", 0).await;
+        east.subscribe(&counts, "1").await;
+        settle(&mut probe, &mut operator.system_client(&network["east"][0]).await).await;
         let _far = eventually("a client in the other cluster", async || {
             let mut client = account.issue_user(json!({})).attempt(&network["west"][0]).await;
             client.read_until_pong().await.then_some(client)
         })
         .await;
-        // The client is refused or, if the count has not arrived yet, closed.
+        await_count(&mut east, "west-0", 1).await;
+        // The client is refused or, if the count has not been applied yet, closed.
         let mut near = account.issue_user(json!({})).attempt(&network["east"][0]).await;
         assert!(near.read_until_lost().await.contains("maximum account active connections exceeded"));
         if targets[0].is_myelin() {
