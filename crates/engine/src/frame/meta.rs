@@ -1,0 +1,123 @@
+//! Heartbeats, and the frames that the meta machines exchange.
+
+use std::sync::Arc;
+
+use api::jetstream::consumer::ConsumerConfig;
+use serde::{Deserialize, Serialize};
+
+use crate::catalogue::{Amnesia, Node, Profile, ReplicaId};
+use crate::identity::Boot;
+
+/// The periodic heartbeat between two servers. It also carries discovery and admission.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Hello {
+    /// Increases with every heartbeat of a process.
+    pub(crate) sequence: u64,
+    pub(crate) profile: Profile,
+    pub(crate) boot_number: u64,
+    /// Zero if the sender has not joined a cluster.
+    pub(crate) cluster: u64,
+    pub(crate) pinned_cluster: Option<u64>,
+    pub(crate) node: Node,
+    pub(crate) is_populated: bool,
+    /// The servers in its catalogue that may vote, online or not. Zero from releases that do not count them.
+    pub(crate) electorate: usize,
+    /// The store that should found the cluster, in the sender's opinion.
+    pub(crate) founder: u64,
+    /// It has no cluster, and too few of its routes and gateways are connected to rule out an existing one.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) lacks_connections: bool,
+    /// Accounts whose streams it should not lead, because their leafnode remote is down.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) unlinked_accounts: Vec<String>,
+    pub(crate) amnesia: Amnesia,
+    /// A meta replica id that the sender can no longer use.
+    pub(crate) retired_meta_replica: Option<ReplicaId>,
+    pub(crate) leads_meta: bool,
+    /// How good the sender's catalogue is for a rescue: last term and index of its log.
+    pub(crate) meta_log: (u64, u64),
+    /// Its WAL has failed or stalled.
+    pub(crate) is_unavailable: bool,
+    /// It is shutting down and takes no leaderships.
+    pub(crate) is_leaving: bool,
+    /// Changes when it stops a leader without a handover, so that sleeping followers wake.
+    pub(crate) stopped_leaders: u64,
+    /// Replicated streams that it leads.
+    pub(crate) leaders: u64,
+    pub(crate) memory_used: u64,
+    pub(crate) storage_used: u64,
+    /// Present while the sender hears the receiver.
+    pub(crate) echo: Option<Echo>,
+}
+
+/// What the sender of a heartbeat knows about its receiver.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Echo {
+    pub(crate) store: u64,
+    pub(crate) witness: Option<Boot>,
+    /// The sender has checked its own store against the receiver's witness.
+    pub(crate) is_verified: bool,
+    /// From the meta leader: the receiver's place in the cluster, or why it has none.
+    pub(crate) admission: Option<Result<Admission, String>>,
+}
+
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct Admission {
+    pub(crate) meta_replica: ReplicaId,
+    /// The incarnation that the id was given to.
+    pub(crate) incarnation: u64,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum MetaFrame {
+    /// Asks for a catalogue snapshot.
+    Fetch(ReplicaId),
+    /// The data is that snapshot.
+    Snapshot,
+    Reports(Vec<ReplicaReport>),
+    Usage(Vec<StreamUsage>),
+}
+
+/// A replica's message to the meta leader. Repeated until the catalogue reflects it.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct ReplicaReport {
+    pub(crate) group: u64,
+    /// The assignment version that it refers to.
+    pub(crate) version: u32,
+    pub(crate) replica: ReplicaId,
+    pub(crate) condition: Condition,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) enum Condition {
+    /// The group has committed the target membership.
+    Settled,
+    /// The replica has lost data and needs a new id.
+    Retired,
+    /// The replica has no leader.
+    Stranded(Survivor),
+}
+
+/// What a leaderless replica could contribute to a new epoch.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Survivor {
+    /// Epoch, last term and last index of its data. `None` if it has no usable data.
+    pub(crate) log: Option<(u32, u64, u64)>,
+    /// It still has every entry that it has acknowledged under its current id.
+    pub(crate) is_intact: bool,
+    /// Its voter sets: two during a membership change, none if it has not joined.
+    pub(crate) voters: Vec<Vec<ReplicaId>>,
+    /// Log index of that membership.
+    pub(crate) membership_index: u64,
+}
+
+/// Sent by a stream's leader to the servers that have no replica.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct StreamUsage {
+    pub(crate) group: u64,
+    pub(crate) bytes: u64,
+    pub(crate) consumers: i64,
+    pub(crate) dead_letter_writers: Vec<Arc<ConsumerConfig>>,
+}
