@@ -49,6 +49,8 @@ pub struct ServerView {
     pub is_online: bool,
     /// Its cluster's name.
     pub cluster: String,
+    /// Its highest peer protocol version. Zero while it is not heard.
+    pub(crate) version: u8,
     /// It is reached through gateways or leafnodes.
     pub(crate) is_remote: bool,
     pub(crate) is_extension: bool,
@@ -169,6 +171,11 @@ impl<'a> GroupView<'a> {
 impl ClusterView {
     pub(crate) fn is_online(&self, node: Node) -> bool {
         self.servers.get(&node).is_some_and(|server| server.is_online)
+    }
+
+    /// Whether the server is heard, and understands the frames of a peer protocol version.
+    pub(crate) fn supports(&self, node: Node, version: u8) -> bool {
+        self.servers.get(&node).is_some_and(|server| server.version >= version)
     }
 
     pub(crate) fn server_name(&self, node: Node) -> &str {

@@ -31,8 +31,11 @@ pub(crate) use stream::*;
 pub(crate) const VERSION: u8 = 1;
 /// The version that added servers of other clusters. Its frames have the same form, so its header says 1.
 pub(crate) const SUPER_CLUSTER_VERSION: u8 = 2;
+/// The version that added flow control, handovers with consumer state, and running digests. Its frames are sent
+/// only to servers that support it.
+pub(crate) const FLOW_CONTROL_VERSION: u8 = 3;
 /// The lowest and highest version that this release supports.
-pub(crate) const VERSIONS: (u8, u8) = (VERSION, SUPER_CLUSTER_VERSION);
+pub(crate) const VERSIONS: (u8, u8) = (VERSION, FLOW_CONTROL_VERSION);
 const HEADER_BYTES: usize = 25;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -19,6 +19,7 @@ fn describe(hello: &Hello) -> ServerView {
     ServerView {
         name: hello.profile.name.clone(),
         is_online: !hello.is_unavailable,
+        version: hello.profile.versions.1,
         is_leaving: hello.is_leaving,
         is_extension: hello.profile.is_extension,
         unlinked_accounts: hello.unlinked_accounts.clone(),
