@@ -7,6 +7,7 @@
 //! | `workload` | sends client requests, as subjects and JSON |
 //! | `history` | records the answers and checks them against each other and against the replicas |
 //! | `run` | alternates between rounds of faults and audits of the healed cluster |
+//! | `scripted` | tests that play one situation step by step, on a cluster with production settings |
 //! | `plant` | breaks the host or the disk on purpose, to show that each [`Rule`] can fail |
 
 mod cluster;
@@ -16,6 +17,8 @@ mod plant;
 mod random;
 mod rule;
 mod run;
+#[cfg(test)]
+mod scripted;
 mod time;
 mod workload;
 

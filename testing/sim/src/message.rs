@@ -1,5 +1,7 @@
 //! A NATS message, and the names that servers and clients agree on.
 
+use bytes::Bytes;
+
 pub(crate) const ACCOUNT: &str = "APP";
 pub(crate) const SYSTEM_ACCOUNT: &str = "SYS";
 /// Prefix of the clients' reply subjects. The number of the request follows.
@@ -15,13 +17,17 @@ pub(crate) struct Message {
     pub(crate) subject: String,
     pub(crate) reply: Option<String>,
     pub(crate) headers: String,
-    pub(crate) body: String,
+    pub(crate) body: Bytes,
 }
 
 impl Message {
     pub(crate) fn new(subject: impl Into<String>, body: impl ToString) -> Self {
         let subject = subject.into();
-        Self { to: subject.clone(), subject, body: body.to_string(), ..Self::default() }
+        Self { to: subject.clone(), subject, body: body.to_string().into(), ..Self::default() }
+    }
+
+    pub(crate) fn size(&self) -> usize {
+        self.to.len() + self.reply.as_ref().map_or(0, String::len) + self.headers.len() + self.body.len()
     }
 
     pub(crate) fn add_header(&mut self, name: &str, value: impl std::fmt::Display) {
@@ -34,7 +40,7 @@ pub(crate) fn is_for_clients(subject: &[u8]) -> bool {
     [INBOX, DEAD_LETTERS].iter().any(|prefix| subject.starts_with(prefix.as_bytes()))
 }
 
-/// The workload uses only text.
+/// Everything but the chunks of a backup is text.
 pub(crate) fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }

@@ -13,7 +13,8 @@ use parking_lot::Mutex;
 use store::Timestamp;
 use store::disk::fault::FaultDisk;
 
-use super::world::{ACCOUNT_LANE, Event, Subscriber, World};
+use super::link::Connection;
+use super::world::{Event, Output, Subscriber, World};
 use crate::message::{Message, is_for_clients, text};
 use crate::plant::{Plant, alter_append};
 use crate::time::EPOCH;
@@ -30,8 +31,9 @@ pub(super) struct SimHost {
 impl Host for SimHost {
     fn now(&self) -> Now {
         let world = self.world.lock();
-        let wall = (EPOCH + world.clock.now).cast_signed() + world.clock_offsets[self.server];
-        Now { monotonic: Duration::from_nanos(world.clock.now), wall: Timestamp(wall) }
+        let time = world.thread_time();
+        let wall = (EPOCH + time).cast_signed() + world.hardware[self.server].clock_offset;
+        Now { monotonic: Duration::from_nanos(time), wall: Timestamp(wall) }
     }
 
     fn random(&self) -> u64 {
@@ -55,34 +57,43 @@ impl Host for SimHost {
     }
 
     fn write_wal(&self, batch: Batch) {
-        let world = &mut *self.world.lock();
-        if world.endpoints[self.server].wal_queue.is_empty() {
-            let time = world.soon(world.conditions.wal_delay);
-            world.schedule(self.server, time, Event::WriteWal);
-        }
-        world.endpoints[self.server].wal_queue.push(batch);
+        self.world.lock().queue_batch(self.server, batch);
     }
 
+    /// The broker always writes in place when it can. Here a disk without latency mostly declines, so that the
+    /// WAL thread is used as often as on a real one.
     fn write_wal_in_place(&self, batch: &Batch) -> Option<bool> {
         let mut world = self.world.lock();
-        if !world.endpoints[self.server].wal_queue.is_empty() || !world.random.one_in(3) {
+        let declines = world.hardware[self.server].disk.sync_latency == 0 && !world.random.one_in(3);
+        if declines || !world.endpoints[self.server].wal.is_idle(world.thread_time()) {
             return None;
         }
         drop(world);
-        Some(self.wal.upgrade()?.lock().as_mut()?.write_in_place(batch))
+        let is_written = self.wal.upgrade()?.lock().as_mut()?.write_in_place(batch);
+        let mut world = self.world.lock();
+        world.endpoints[self.server].wal.busy_until = world.thread_time();
+        Some(is_written)
     }
 
     fn spawn(&self, job: Job) {
         let world = &mut *self.world.lock();
         assert!(!world.planted.is(Plant::JobsPanic), "planted panic");
         if !world.planted.is(Plant::JobsDropped) {
-            let time = world.soon(world.conditions.job_delay);
-            world.schedule(self.server, time, Event::Job(job));
+            let begins_at = world.soon(world.conditions.job_delay).max(world.thread_time());
+            let time = world.hardware[self.server].synced_at(begins_at);
+            world.schedule(self.server, time, Event::Job(begins_at, job));
         }
     }
 }
 
 impl SimHost {
+    /// Runs a task that began at `began`, and returns the time at which it ends.
+    pub(super) fn time_task(&self, began: u64, task: impl FnOnce()) -> u64 {
+        self.world.lock().begin_task(began);
+        task();
+        self.world.lock().end_task()
+    }
+
     fn has_subscriber(&self, account: &str, subject: &[u8], counts: impl Fn(&Subscriber) -> bool) -> bool {
         is_for_clients(subject)
             || self.world.lock().matching(self.server, account, subject).any(|(_, _, own)| counts(own))
@@ -93,14 +104,21 @@ impl Publisher for SimHost {
     fn send(&mut self, account: &str, message: &Outbound<'_>) {
         // The workload does not subscribe to advisories.
         if !self.disk.is_down() && !message.to.starts_with(b"$JS.EVENT.") {
-            let [to, subject, headers, body] =
-                [message.to, message.subject, message.headers, message.payload].map(text);
-            self.world.lock().publish(
-                self.server,
-                account,
-                Message { to, subject, reply: message.reply.map(text), headers, body },
-            );
+            let [to, subject, headers] = [message.to, message.subject, message.headers].map(text);
+            let (reply, body) = (message.reply.map(text), Bytes::copy_from_slice(message.payload));
+            let message = Box::new(Message { to, subject, reply, headers, body });
+            let mut world = self.world.lock();
+            world.charge_operation(self.server, message.size());
+            world.emit(self.server, Output::Message { account: account.to_owned(), message });
         }
+    }
+
+    fn is_congested(&mut self, account: &str, subject: &[u8]) -> bool {
+        let world = self.world.lock();
+        !is_for_clients(subject)
+            && world.matching(self.server, account, subject).any(|(server, _, own)| {
+                own.handler.is_congested() || world.network.is_stalled(self.server, server)
+            })
     }
 
     fn has_interest(&mut self, account: &str, subject: &[u8]) -> bool {
@@ -149,10 +167,18 @@ impl Publisher for SimHost {
 
     fn send_frame(&mut self, server_id: &str, lane: Lane<'_>, parts: &[&[u8]]) -> bool {
         let mut world = self.world.lock();
-        let to = world.endpoints.iter().position(|endpoint| endpoint.id.as_deref() == Some(server_id));
-        let to = to.filter(|to| world.is_connected(self.server, *to) && !self.disk.is_down());
-        let (Some(to), Some(from)) = (to, world.endpoints[self.server].id.clone()) else { return false };
-        world.record_traffic(parts);
+        let connection = match lane {
+            Lane::Account(_) => Connection::Account,
+            Lane::Control => Connection::Control,
+            Lane::Append => Connection::Append,
+            Lane::Bulk if world.planted.is(Plant::BulkLaneDropped) => return true,
+            Lane::Bulk => Connection::Bulk,
+        };
+        let has_room = |to: &usize| world.network.accepts_frame(self.server, *to, connection);
+        let Some(to) = world.reach(self.server, server_id).filter(|to| has_room(to) && !self.disk.is_down())
+        else {
+            return false;
+        };
         let mut frame = parts.concat();
         if lane == Lane::Append && world.planted.is(Plant::AppendsAltered) {
             alter_append(&mut frame[parts[0].len()..]);
@@ -160,18 +186,8 @@ impl Publisher for SimHost {
         if let Some(body) = parts.get(1).filter(|body| body.starts_with(b"{")) {
             tracing::trace!("frame to n{to}: {}", text(body));
         }
-        let lane = match lane {
-            Lane::Account(_) => ACCOUNT_LANE,
-            Lane::Control => 1,
-            Lane::Append => 2,
-            Lane::Bulk if world.planted.is(Plant::BulkLaneDropped) => return true,
-            Lane::Bulk => 3,
-        };
-        let bytes = Bytes::from(frame);
-        world.transmit(self.server, to, lane, || Event::Frame {
-            from: Arc::clone(&from),
-            bytes: bytes.clone(),
-        });
+        world.charge_operation(self.server, frame.len());
+        world.emit(self.server, Output::Frame { to: server_id.into(), connection, bytes: frame.into() });
         true
     }
 

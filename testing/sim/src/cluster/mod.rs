@@ -1,11 +1,16 @@
 //! Simulated servers that run the production engine, and the event loop that drives them.
 
+mod hardware;
 mod host;
 mod image;
 mod keys;
+mod link;
+mod network;
 mod process;
 mod server;
 mod sites;
+mod timed_disk;
+mod wal_thread;
 mod world;
 
 use std::sync::Arc;
@@ -16,10 +21,13 @@ use crate::plant::Planted;
 use crate::random::Random;
 use crate::rule::{Checked, ensure};
 use crate::time::Clock;
+pub(crate) use hardware::{CpuCost, DiskSpeed};
 pub(crate) use image::{Contents, Image};
+pub(crate) use link::LinkSpeed;
+pub(crate) use network::Outage;
 pub(crate) use server::{SEGMENT_BYTES, Server};
 pub(crate) use sites::LEAF;
-pub(crate) use world::{Conditions, Link, World, server_name};
+pub(crate) use world::{Conditions, World, server_name};
 
 /// A run with more events than this is in a busy loop.
 const EVENTS_MAX: u64 = 2_000_000;
@@ -55,9 +63,14 @@ impl Cluster {
                 .servers
                 .iter_mut()
                 .filter_map(|server| Some((server.process.as_mut()?.next_due(&mut world), server)));
-            let Some(((time, task), server)) =
-                due.min_by_key(|((time, _), _)| *time).filter(|((time, _), _)| *time <= deadline)
-            else {
+            let next = due.min_by_key(|((time, _), _)| *time).filter(|((time, _), _)| *time <= deadline);
+            let horizon = next.as_ref().map_or(deadline, |((time, _), _)| *time).max(world.clock.now);
+            if let Some((time, link)) = world.network.next_departure().filter(|(time, _)| *time <= horizon) {
+                world.clock.now = world.clock.now.max(time);
+                world.depart(link);
+                continue;
+            }
+            let Some(((time, task), server)) = next else {
                 world.clock.now = world.clock.now.max(deadline);
                 return Ok(false);
             };

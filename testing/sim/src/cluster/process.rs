@@ -7,6 +7,7 @@ use engine::{Config, Engine, Machine, Opened, Settings, StartError, Wait, WalWri
 use parking_lot::Mutex;
 
 use super::host::SimHost;
+use super::network::Packet;
 use super::world::{Event, World};
 use crate::message::Message;
 use crate::time::{NEVER, SECOND};
@@ -17,6 +18,7 @@ const HAND_OVER_TIME: u64 = SECOND;
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Task {
     Event,
+    WalCommit,
     WalTimeout,
     Machine(usize),
 }
@@ -34,6 +36,8 @@ struct Thread {
     is_shard: bool,
     is_woken: Arc<AtomicBool>,
     due: u64,
+    /// When its latest turn ends.
+    busy_until: u64,
 }
 
 pub(crate) struct Process {
@@ -60,7 +64,13 @@ impl Process {
             let (machine, is_woken) = (build(), Arc::new(AtomicBool::new(true)));
             let flag = Arc::clone(&is_woken);
             machine.set_waker(Box::new(move || flag.store(true, Relaxed)));
-            threads.push(Thread { machine, is_shard: name.starts_with("shard"), is_woken, due: NEVER });
+            threads.push(Thread {
+                machine,
+                is_shard: name.starts_with("shard"),
+                is_woken,
+                due: NEVER,
+                busy_until: 0,
+            });
         }
         Ok(Self {
             engine,
@@ -87,19 +97,25 @@ impl Process {
     }
 
     pub(super) fn next_due(&mut self, world: &mut World) -> (u64, Task) {
-        let event_due =
-            world.endpoints[self.host.server].events.first_key_value().map_or(NEVER, |((time, _), _)| *time);
-        let mut next = if event_due <= self.wal_due {
-            (event_due, Task::Event)
+        let endpoint = &world.endpoints[self.host.server];
+        let mut next = (endpoint.events.first_key_value().map_or(NEVER, |((time, _), _)| *time), Task::Event);
+        // A commit that has begun keeps the writer until its sync ends.
+        let timeout_due = self.wal_due.max(endpoint.wal.busy_until);
+        let wal = if timeout_due < endpoint.wal.begins_at() {
+            (timeout_due, Task::WalTimeout)
         } else {
-            (self.wal_due, Task::WalTimeout)
+            (world.commit_due(self.host.server), Task::WalCommit)
         };
+        if wal.0 < next.0 {
+            next = wal;
+        }
         for (number, thread) in self.threads.iter_mut().enumerate() {
             if thread.is_woken.load(Relaxed) {
                 thread.is_woken.store(false, Relaxed);
                 thread.due = thread.due.min(world.soon(world.conditions.thread_delay));
             }
             let due = if thread.is_shard { thread.due.max(self.shards_blocked_until) } else { thread.due };
+            let due = due.max(thread.busy_until);
             if due < next.0 {
                 next = (due, Task::Machine(number));
             }
@@ -111,7 +127,11 @@ impl Process {
     pub(super) fn run(&mut self, task: Task) -> bool {
         match task {
             Task::Event => self.handle_event(),
-            Task::WalTimeout => self.wal.lock().iter_mut().for_each(WalWriter::handle_timeout),
+            Task::WalCommit => self.commit(),
+            Task::WalTimeout => {
+                let now = self.host.world.lock().clock.now;
+                self.use_wal(now, WalWriter::handle_timeout);
+            }
             Task::Machine(number) => self.turn(number),
         }
         let now = self.host.world.lock().clock.now;
@@ -131,8 +151,11 @@ impl Process {
                 self.phase = Phase::Stopping;
             }
             Phase::Stopping if self.threads.is_empty() => {
-                self.write_wal();
-                self.wal.lock().iter_mut().for_each(WalWriter::close);
+                let batches = self.host.world.lock().endpoints[self.host.server].wal.take(NEVER);
+                self.use_wal(now, |writer| {
+                    writer.write(batches);
+                    writer.close();
+                });
                 return false;
             }
             _ => {}
@@ -142,11 +165,12 @@ impl Process {
 
     fn turn(&mut self, number: usize) {
         let thread = &mut self.threads[number];
-        thread.machine.turn();
+        let now = self.host.world.lock().clock.now;
+        let ended = self.host.time_task(now, || thread.machine.turn());
+        thread.busy_until = ended + self.host.world.lock().hardware[self.host.server].cpu.turn;
         thread.due = NEVER;
-        let now = u128::from(self.host.world.lock().clock.now);
         match thread.machine.wait() {
-            Wait::Until(due) if due.as_nanos() > now => {
+            Wait::Until(due) if due.as_nanos() > now.into() => {
                 thread.due = due.as_nanos().try_into().unwrap_or(NEVER)
             }
             Wait::Ready | Wait::Until(_) => thread.is_woken.store(true, Relaxed),
@@ -155,11 +179,18 @@ impl Process {
         }
     }
 
-    fn write_wal(&self) {
-        let batches = std::mem::take(&mut self.host.world.lock().endpoints[self.host.server].wal_queue);
-        if let Some(writer) = &mut *self.wal.lock() {
-            writer.write(batches);
-        }
+    fn commit(&self) {
+        let mut world = self.host.world.lock();
+        let wal = &mut world.endpoints[self.host.server].wal;
+        let began = wal.begins_at();
+        let batches = wal.take(began);
+        drop(world);
+        self.use_wal(began, |writer| writer.write(batches));
+    }
+
+    fn use_wal(&self, began: u64, work: impl FnOnce(&mut WalWriter)) {
+        let ended = self.host.time_task(began, || self.wal.lock().as_mut().map_or((), work));
+        self.host.world.lock().endpoints[self.host.server].wal.busy_until = ended;
     }
 
     fn handle_event(&self) {
@@ -167,8 +198,8 @@ impl Process {
             return;
         };
         match event {
-            Event::Frame { from, bytes } => self.engine.receive_frame(&from, bytes),
-            Event::Message { subscription, message, is_local } => {
+            Event::Arrival(Packet::Frame { from, bytes }) => self.engine.receive_frame(&from, bytes),
+            Event::Arrival(Packet::Message { subscription, message, is_local }) => {
                 self.deliver(subscription, &message, is_local)
             }
             Event::Interest { account, subject } => {
@@ -179,8 +210,8 @@ impl Process {
                     .for_each(|(_, observer)| observer(&subject));
             }
             Event::RoutesChanged => self.engine.routes_changed(),
-            Event::WriteWal => self.write_wal(),
-            Event::Job(job) => job(),
+            Event::Output(output) => self.host.world.lock().emit(self.host.server, output),
+            Event::Job(began, job) => drop(self.host.time_task(began, job)),
         }
     }
 
@@ -196,7 +227,7 @@ impl Process {
             subject: message.subject.as_bytes(),
             reply: message.reply.as_deref().map(str::as_bytes),
             header_len: message.headers.len(),
-            payload: &[message.headers.as_bytes(), message.body.as_bytes()].concat(),
+            payload: &[message.headers.as_bytes(), &message.body].concat(),
         };
         handler.deliver(&borrowed, is_local.then_some(1));
     }

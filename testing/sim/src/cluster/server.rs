@@ -10,17 +10,23 @@ use parking_lot::Mutex;
 use store::crypt::{Cipher, SeededEntropy};
 use store::disk::Disk;
 use store::disk::fault::{FaultDisk, Loss};
+use store::disk::reserve::ReserveDisk;
 use store::wal;
 
+use super::hardware::Hardware;
 use super::host::SimHost;
 use super::keys::Keys;
 use super::process::{Process, Task};
+use super::timed_disk::Timed;
 use super::world::{Endpoint, World, server_name};
 use crate::message::{ACCOUNT, SYSTEM_ACCOUNT};
 use crate::plant::Plant;
 
 /// Small, so that a short run recycles segments.
 pub(crate) const SEGMENT_BYTES: u64 = wal::SEGMENT_BYTES_MIN;
+
+/// Changes the configuration of each start.
+pub(crate) type Configure = Arc<dyn Fn(&mut Config, &mut Settings)>;
 
 pub(crate) struct Server {
     pub(crate) index: usize,
@@ -29,6 +35,9 @@ pub(crate) struct Server {
     pub(crate) process: Option<Process>,
     /// Disk operations may fail until the process ends.
     pub(crate) has_disk_errors: bool,
+    /// The size of the volume. A server that starts with one keeps a reserve, and watches its free space.
+    capacity: Option<u64>,
+    pub(crate) configure: Option<Configure>,
     /// The reports of ended processes, for [`Self::take_reports`].
     reports: Vec<(Report, bool)>,
     syncs_lazily: bool,
@@ -40,7 +49,7 @@ impl Server {
         let mut state = world.lock();
         let index = state.endpoints.len();
         state.endpoints.push(Endpoint::default());
-        state.clock_offsets.push(0);
+        state.hardware.push(Hardware::default());
         let needs_keys = state.planted.is(Plant::KeysKept);
         let random = &mut state.random;
         let cipher = random.choose([Cipher::ChaCha20Poly1305, Cipher::Aes256Gcm]);
@@ -54,6 +63,8 @@ impl Server {
             keys,
             process: None,
             has_disk_errors: false,
+            capacity: None,
+            configure: None,
             reports: Vec::new(),
             syncs_lazily,
             world,
@@ -63,6 +74,12 @@ impl Server {
     /// The engine, if it serves clients.
     pub(crate) fn engine(&self) -> Option<&Engine> {
         self.process.as_ref().filter(|process| process.is_serving()).map(|process| &process.engine)
+    }
+
+    /// Sets the size of the volume, which outlasts restarts.
+    pub(crate) fn set_capacity(&mut self, bytes: u64) {
+        self.capacity = Some(bytes);
+        self.disk.set_capacity(self.capacity);
     }
 
     /// Each start has its own number of shards, checkpoint interval and limit on bytes in flight.
@@ -76,6 +93,8 @@ impl Server {
             crypt: self.keys.as_ref().map(Keys::ring),
             ..wal::Options::new(Arc::new(SeededEntropy::new(random.next_u64())))
         };
+        let inner = world.planted.wrap_disk(self.disk.clone());
+        let disk = Arc::new(Timed { inner, world: Arc::clone(&self.world), server: self.index });
         Config {
             server_id: format!("{name}-{boot}"),
             clustered: world.endpoints.len() > 1,
@@ -91,17 +110,17 @@ impl Server {
             inflight_bytes_max: random.choose([2 << 10, 16 << 10, 64 << 20, 64 << 20]),
             append_backlog_bytes: 0,
             block_bytes: store::stream::BLOCK_BYTES_MIN,
-            ..Config::new(&name, world.planted.wrap_disk(self.disk.clone()), "/store".into(), wal)
+            ..Config::new(&name, disk, "/store".into(), wal)
         }
     }
 
     /// Starts the process. It stays stopped, without an error, if the power fails meanwhile.
     pub(crate) fn start(&mut self) -> Result<(), StartError> {
         let _span = tracing::info_span!("start", n = self.index).entered();
-        let config = self.config();
+        let mut config = self.config();
         let account =
             |name: &str, limits| AccountSettings { name: name.to_owned(), limits, imports_api: false };
-        let settings = Settings {
+        let mut settings = Settings {
             accounts: vec![account(ACCOUNT, Some(AccountLimits::default())), account(SYSTEM_ACCOUNT, None)],
             limits: ServerLimits {
                 clustered: config.clustered,
@@ -113,6 +132,8 @@ impl Server {
             },
             ..Settings::default()
         };
+        self.configure.iter().for_each(|configure| configure(&mut config, &mut settings));
+        self.disk.set_capacity(self.capacity);
         let host = SimHost {
             world: Arc::clone(&self.world),
             server: self.index,
@@ -122,6 +143,7 @@ impl Server {
         // The driver makes the store directory durable.
         let created = self.disk.create_dir_all(&config.dir).and_then(|()| self.disk.sync_dir(Path::new("/")));
         let started = created
+            .and_then(|()| self.capacity.map_or(Ok(()), |_| add_reserve(&mut config)))
             .map_err(StartError::from)
             .and_then(|()| Process::start(host, config, settings))
             .map(|process| self.process = Some(process));
@@ -158,6 +180,7 @@ impl Server {
         self.process = None;
         // Its jobs and handlers are dropped after the lock.
         let _endpoint = std::mem::take(&mut self.world.lock().endpoints[self.index]);
+        self.world.lock().network.disconnect(self.index);
     }
 
     pub(crate) fn cut_power(&mut self) {
@@ -184,6 +207,14 @@ impl Server {
         }
         reports
     }
+}
+
+/// Sets the space of two WAL segments aside.
+fn add_reserve(config: &mut Config) -> store::disk::Result<()> {
+    let (path, wal_dir) = (config.dir.join("reserve"), config.dir.join("log"));
+    let disk = ReserveDisk::new(Arc::clone(&config.disk), path, wal_dir, 2 * config.wal.segment_bytes)?;
+    (config.reserve, config.disk) = (Some(disk.clone()), Arc::new(disk));
+    Ok(())
 }
 
 impl Drop for Server {

@@ -1,21 +1,20 @@
 //! The clusters of a simulated super-cluster, and what each server's host reports about them.
 //!
-//! Up to five servers form one cluster. More form clusters of three: two joined by gateways, and then a leafnode
-//! cluster that extends their domain.
+//! Six or nine servers form clusters of three: two joined by gateways, and then a leafnode cluster that extends their
+//! domain. Any other number forms one cluster.
 
 use engine::{Extension, Gateway, GatewayState, RoutedPeer, Routes};
 
 use super::world::{World, server_name};
 use crate::message::ACCOUNT;
 
-const SINGLE_CLUSTER_MAX: usize = 5;
 const SITE_SERVERS: usize = 3;
 const GATEWAYS: [&str; 2] = ["east", "west"];
 pub(crate) const LEAF: &str = "edge";
 
 impl World {
     pub(crate) fn is_super_cluster(&self) -> bool {
-        self.endpoints.len() > SINGLE_CLUSTER_MAX
+        [2 * SITE_SERVERS, 3 * SITE_SERVERS].contains(&self.endpoints.len())
     }
 
     /// The name of a server's cluster.

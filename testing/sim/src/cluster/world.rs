@@ -1,30 +1,25 @@
 //! The state that all simulated servers share: time, randomness, routes, subscriptions and pending events.
 //!
-//! Interest spreads instantly. Messages keep their order on a route and may be lost; frames may also be repeated
-//! and reordered. Clients see a message as soon as it is sent, which is the strictest case for the checks.
+//! Interest spreads instantly. Clients see a message as soon as it is sent, which is the strictest case for the
+//! checks.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use engine::{Batch, Handler, InterestObserver, Job};
+use engine::{Handler, InterestObserver, Job};
 
-use crate::message::{Message, is_for_clients};
+use super::hardware::{Hardware, TaskClock};
+use super::link::Connection;
+use super::network::{Network, Packet};
+use super::wal_thread::WalThread;
+use crate::message::{Message, is_for_clients, text};
 use crate::plant::Planted;
 use crate::random::Random;
 use crate::time::{Clock, MICROSECOND};
 
 pub(crate) fn server_name(index: usize) -> String {
     format!("n{index}")
-}
-
-/// The state of one direction of a route.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Link {
-    /// Traffic is lost, but the route stays connected.
-    Silent,
-    /// Both ends know that the route is down.
-    Closed,
 }
 
 /// The longest delays, and fault rates in percent.
@@ -49,13 +44,23 @@ impl Conditions {
     };
 }
 
+/// A message or frame that a process sends.
+pub(super) enum Output {
+    Message { account: String, message: Box<Message> },
+    Frame { to: Arc<str>, connection: Connection, bytes: Bytes },
+}
+
 pub(super) enum Event {
-    Frame { from: Arc<str>, bytes: Bytes },
-    Message { subscription: u64, message: Box<Message>, is_local: bool },
-    Interest { account: String, subject: Vec<u8> },
+    Arrival(Packet),
+    /// The output of a thread whose clock was ahead.
+    Output(Output),
+    Interest {
+        account: String,
+        subject: Vec<u8>,
+    },
     RoutesChanged,
-    WriteWal,
-    Job(Job),
+    /// With the time at which it began.
+    Job(u64, Job),
 }
 
 pub(super) struct Subscriber {
@@ -74,13 +79,8 @@ pub(super) struct Endpoint {
     pub(super) events: BTreeMap<(u64, u64), Event>,
     pub(super) subscribers: BTreeMap<u64, Subscriber>,
     pub(super) observers: Vec<(String, Arc<InterestObserver>)>,
-    pub(super) wal_queue: Vec<Batch>,
-    /// The latest arrival time on each ordered connection, by sender and lane.
-    arrivals: BTreeMap<(usize, u8), u64>,
+    pub(super) wal: WalThread,
 }
-
-/// The lane of messages, and of the frames that are ordered with them.
-pub(super) const ACCOUNT_LANE: u8 = 0;
 
 pub(crate) struct World {
     pub(crate) clock: Clock,
@@ -93,9 +93,9 @@ pub(crate) struct World {
     /// Ended processes whose routes look open until this time, as after a power loss.
     pub(super) lingering: Vec<(usize, Arc<str>, u64)>,
     pub(super) endpoints: Vec<Endpoint>,
-    pub(super) clock_offsets: Vec<i64>,
-    /// Broken links by sender and receiver.
-    broken: BTreeMap<(usize, usize), Link>,
+    pub(crate) hardware: Vec<Hardware>,
+    pub(super) network: Network,
+    pub(super) task: Option<TaskClock>,
     last_id: u64,
 }
 
@@ -110,8 +110,9 @@ impl World {
             traffic: crc32fast::Hasher::new(),
             lingering: Vec::new(),
             endpoints: Vec::new(),
-            clock_offsets: Vec::new(),
-            broken: BTreeMap::new(),
+            hardware: Vec::new(),
+            network: Network::default(),
+            task: None,
             last_id: 0,
         }
     }
@@ -143,22 +144,6 @@ impl World {
         self.lingering.extend(self.endpoints[server].id.clone().map(|id| (server, id, now + duration)));
     }
 
-    pub(crate) fn step_clock(&mut self, server: usize, step: i64) {
-        self.clock_offsets[server] += step;
-        self.clock.skew += step.unsigned_abs();
-    }
-
-    pub(crate) fn break_link(&mut self, from: usize, to: usize, link: Link) {
-        self.broken.insert((from, to), link);
-        self.announce_routes();
-    }
-
-    pub(crate) fn repair_links(&mut self) {
-        if !std::mem::take(&mut self.broken).is_empty() {
-            self.announce_routes();
-        }
-    }
-
     pub(super) fn announce_routes(&mut self) {
         for server in 0..self.endpoints.len() {
             if self.endpoints[server].id.is_some() {
@@ -184,11 +169,10 @@ impl World {
         }
     }
 
-    pub(super) fn is_connected(&self, a: usize, b: usize) -> bool {
-        let is_open = |from: usize, to| {
-            self.endpoints[from].id.is_some() && self.broken.get(&(from, to)) != Some(&Link::Closed)
-        };
-        a == b || (is_open(a, b) && is_open(b, a))
+    /// The server that runs the process `id`, if `from` has a route to it.
+    pub(super) fn reach(&self, from: usize, id: &str) -> Option<usize> {
+        let to = self.endpoints.iter().position(|endpoint| endpoint.id.as_deref() == Some(id));
+        to.filter(|to| self.is_connected(from, *to))
     }
 
     /// The subscriptions that server `from` knows for a subject, each with its server and id.
@@ -213,13 +197,13 @@ impl World {
     /// Publishes a message on server `from`. Returns whether it has a receiver.
     pub(crate) fn publish(&mut self, from: usize, account: &str, mut message: Message) -> bool {
         self.planted.alter_message(&mut message);
-        self.record_traffic(&[&message.to, &message.headers, &message.body].map(String::as_bytes));
+        self.record_traffic(&[message.to.as_bytes(), message.headers.as_bytes(), &message.body]);
         tracing::trace!(
             "n{from} > {} {:?} {:?} {:.900}",
             message.to,
             message.reply,
             message.headers,
-            message.body.trim_end_matches('x')
+            text(&message.body).trim_end_matches('x')
         );
         if is_for_clients(message.to.as_bytes()) {
             self.client_inbox.push_back(message);
@@ -236,34 +220,30 @@ impl World {
             let local = members.iter().copied().find(|(server, _)| *server == from);
             receivers.extend(local.or_else(|| self.random.pick(members)));
         }
+        let message = Arc::new(message);
         for &(to, subscription) in &receivers {
-            let event =
-                || Event::Message { subscription, message: Box::new(message.clone()), is_local: from == to };
-            self.transmit(from, to, ACCOUNT_LANE, event);
+            let packet =
+                Packet::Message { subscription, message: Arc::clone(&message), is_local: from == to };
+            self.transmit(from, to, Connection::Account, packet);
         }
         !receivers.is_empty()
     }
 
-    pub(super) fn transmit(&mut self, from: usize, to: usize, lane: u8, event: impl Fn() -> Event) {
-        if from == to {
-            return self.schedule(to, self.clock.now, event());
+    /// Sends output of the running thread, once the true time has caught up with that thread.
+    pub(super) fn emit(&mut self, from: usize, output: Output) {
+        let time = self.thread_time();
+        if time > self.clock.now {
+            return self.schedule(from, time, Event::Output(output));
         }
-        let Conditions { network_delay, loss, reordering, .. } = self.conditions;
-        if self.broken.contains_key(&(from, to)) || self.random.below(100) < loss {
-            return;
-        }
-        if lane != ACCOUNT_LANE && self.random.below(100) < reordering {
-            let late = self.soon(20 * network_delay);
-            self.schedule(to, late, event());
-            if self.random.one_in(2) {
-                return;
+        match output {
+            Output::Message { account, message } => drop(self.publish(from, &account, *message)),
+            Output::Frame { to, connection, bytes } => {
+                if let Some((to, id)) = self.reach(from, &to).zip(self.endpoints[from].id.clone()) {
+                    self.record_traffic(&[&bytes]);
+                    self.transmit(from, to, connection, Packet::Frame { from: id, bytes });
+                }
             }
         }
-        let earliest = self.soon(network_delay);
-        let arrival = self.endpoints[to].arrivals.entry((from, lane)).or_default();
-        *arrival = earliest.max(*arrival);
-        let time = *arrival;
-        self.schedule(to, time, event());
     }
 }
 

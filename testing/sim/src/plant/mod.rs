@@ -6,10 +6,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use bytes::Bytes;
 use store::disk::Disk;
 use store::disk::fault::FaultDisk;
 
-use crate::message::{DEAD_LETTERS, Message};
+use crate::message::{DEAD_LETTERS, Message, text};
 use disk::{BrokenDisk, Defect};
 
 /// A planted bug.
@@ -52,9 +53,9 @@ pub(crate) struct Planted {
     /// The run is in its last phase.
     pub(crate) is_ending: Arc<AtomicBool>,
     /// Read requests by reply subject.
-    reads: BTreeMap<String, String>,
+    reads: BTreeMap<String, Bytes>,
     /// The first answer to each read request.
-    cache: BTreeMap<String, String>,
+    cache: BTreeMap<Bytes, Bytes>,
 }
 
 impl Planted {
@@ -85,7 +86,9 @@ impl Planted {
             (Some(Plant::HeaderIgnored(name)), _) => {
                 message.headers = message.headers.replace(name, "Ignored")
             }
-            (Some(Plant::BodyAltered(from, to)), _) => message.body = message.body.replace(from, to),
+            (Some(Plant::BodyAltered(from, to)), _) => {
+                message.body = text(&message.body).replace(from, to).into()
+            }
             (Some(Plant::RequestFaked(prefix)), Some(reply)) if message.to.starts_with(prefix) => {
                 let body = if prefix == DEAD_LETTERS { r#"{"stream":"DEAD","seq":1}"# } else { "{}" };
                 *message = Message::new(reply, body);

@@ -4,7 +4,7 @@ use serde_json::json;
 use store::disk::fault::{EIO, ENOSPC, Effect, Operation, Rule as DiskFault};
 
 use super::state::Run;
-use crate::cluster::{Conditions, Link, server_name};
+use crate::cluster::{Conditions, Outage, server_name};
 use crate::message::{ACCOUNT, SYSTEM_ACCOUNT};
 use crate::rule::{Checked, violation};
 use crate::time::{MILLISECOND, SECOND};
@@ -26,7 +26,7 @@ impl Run {
             12 if self.random.one_in(2) => self.block_shards(index),
             12 => self.pause(index),
             13 | 14 if !self.clients.sites.is_empty() => {
-                let link = self.random.choose([Link::Silent, Link::Closed]);
+                let link = self.random.choose([Outage::Silent, Outage::Closed]);
                 self.cut_site(index, link)
             }
             13..=16 => self.partition(index),
@@ -125,8 +125,11 @@ impl Run {
         let side = [index, if self.size() > 3 { self.random.index(self.size()) } else { index }];
         let (outbound, inbound) =
             self.random.choose([(true, true), (true, true), (true, false), (false, true)]);
-        let link =
-            if outbound && inbound { self.random.choose([Link::Silent, Link::Closed]) } else { Link::Silent };
+        let link = if outbound && inbound {
+            self.random.choose([Outage::Silent, Outage::Closed])
+        } else {
+            Outage::Silent
+        };
         let spared = self.random.index(2 * self.size());
         let mut world = self.cluster.world.lock();
         for other in (0..self.size()).filter(|other| !side.contains(other) && *other != spared) {
@@ -143,7 +146,7 @@ impl Run {
     }
 
     /// Separates a server's cluster from the other clusters.
-    pub(super) fn cut_site(&mut self, index: usize, link: Link) -> &'static str {
+    pub(super) fn cut_site(&mut self, index: usize, link: Outage) -> &'static str {
         let mut world = self.cluster.world.lock();
         let (inside, outside): (Vec<_>, Vec<_>) =
             (0..self.size()).partition(|server| world.site(*server) == world.site(index));

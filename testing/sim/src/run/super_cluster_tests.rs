@@ -8,7 +8,7 @@ use engine::ClusterView;
 use serde_json::{Value, json};
 
 use super::state::Run;
-use crate::cluster::{Link, server_name};
+use crate::cluster::{Outage, server_name};
 use crate::message::{ACCOUNT, SYSTEM_ACCOUNT};
 use crate::time::{MILLISECOND, SECOND};
 use crate::workload::Outgoing;
@@ -87,8 +87,8 @@ impl Run {
 #[test]
 fn no_meta_group_is_founded_while_a_gateway_or_the_hub_is_missing() {
     let mut run = stopped(9);
-    run.cut_site(EAST, Link::Closed);
-    run.cut_site(WEST, Link::Closed);
+    run.cut_site(EAST, Outage::Closed);
+    run.cut_site(WEST, Outage::Closed);
     run.start_range(0..9);
     for (server, text) in [(EAST, "gateway \"west\""), (WEST, "gateway \"east\""), (EDGE, "no_extend")] {
         let view = run.view(server);
@@ -215,7 +215,7 @@ fn every_server_but_a_leafnode_can_be_made_the_meta_leader() {
 fn a_leafnode_that_is_cut_off_serves_its_streams_and_elects_no_meta_leader() {
     let mut run = running(9);
     run.create(EDGE, "S", 3, None);
-    run.cut_site(EDGE, Link::Closed);
+    run.cut_site(EDGE, Outage::Closed);
     run.advance(5 * SECOND).unwrap();
     assert_eq!(run.meta_leader(EDGE), None);
     assert_eq!(run.ask(EDGE, ACCOUNT, "STREAM.INFO.S", "")["cluster"]["name"], "edge");
@@ -232,7 +232,7 @@ fn leaders_leave_a_server_whose_leafnode_remote_is_down() {
     for (own, hub) in
         (EDGE..9).filter(|own| *own != linked).flat_map(|own| (0..EDGE).map(move |hub| (own, hub)))
     {
-        run.cluster.world.lock().break_link(own, hub, Link::Closed);
+        run.cluster.world.lock().break_link(own, hub, Outage::Closed);
     }
     run.advance(3 * SECOND).unwrap();
     assert_eq!(run.ask(linked, ACCOUNT, "STREAM.INFO.S", "")["cluster"]["leader"], server_name(linked));

@@ -35,7 +35,7 @@ impl Clients {
                 self.consumer(&stream, &consumer).terminated.extend([(sequence, true)])
             }
             request => {
-                let answer: Value = serde_json::from_str(&message.body)
+                let answer: Value = serde_json::from_slice(&message.body)
                     .map_err(|error| violation!(Content, "answer {operation}: {error}"))?;
                 match answer.get("error") {
                     Some(error) => self.refused(&stream, request, error)?,
@@ -105,7 +105,7 @@ impl Clients {
         let tokens = AckSubject::parse(reply.as_bytes()).and_then(|subject| subject.tokens);
         let sequence =
             tokens.ok_or_else(|| violation!(Content, "{reply} is not an ack subject"))?.stream_sequence;
-        self.stream(&stream).check_message(sequence, &message.subject, &message.body)?;
+        self.stream(&stream).check_message(sequence, &message.subject, &text(&message.body))?;
         let may_forget = self.stream(&stream).may_lose_data;
         let history = self.consumer(&stream, &consumer);
         // A delivery to an earlier pull may have been decided before the acknowledgement.
@@ -125,7 +125,9 @@ impl Clients {
     /// Acts as the dead letter stream, which may refuse a message and whose answer may be lost.
     fn receive_dead_letter(&mut self, stream: &str, consumer: &str, message: &Message) {
         let is_stored = !self.random.one_in(4);
-        if let Some(operation) = operation_of(&message.body).filter(|_| self.streams.contains_key(stream)) {
+        if let Some(operation) =
+            operation_of(&text(&message.body)).filter(|_| self.streams.contains_key(stream))
+        {
             *self.consumer(stream, consumer).letters.entry(operation).or_default() |= is_stored;
         }
         let refusal =

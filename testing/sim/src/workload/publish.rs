@@ -5,7 +5,7 @@ use serde_json::json;
 use super::clients::{Clients, Request};
 use super::configs::{self, BUCKET};
 use crate::history::{Batch, FIRED, Published};
-use crate::message::Message;
+use crate::message::{Message, text};
 use crate::time::{SECOND, api_time};
 
 impl Clients {
@@ -26,7 +26,7 @@ impl Clients {
         let needing = stream.consumers.iter().filter(|(_, consumer)| consumer.will_need(&message.subject));
         let published = Published {
             subject: message.subject.clone(),
-            payload: message.body.clone(),
+            payload: text(&message.body),
             sent_at: self.clock.now,
             floor: stream.last_sequence,
             needed_by: needing.map(|(name, _)| name.clone()).collect(),

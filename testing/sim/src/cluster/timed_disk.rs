@@ -1,0 +1,88 @@
+//! A disk that charges the running task for each read, write and sync.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use store::disk::{Disk, File, Open, Result};
+
+use super::world::World;
+
+/// A disk or one of its files.
+pub(super) struct Timed<T: ?Sized> {
+    pub(super) inner: Arc<T>,
+    pub(super) world: Arc<Mutex<World>>,
+    pub(super) server: usize,
+}
+
+impl<T: std::fmt::Debug + ?Sized> std::fmt::Debug for Timed<T> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.inner.fmt(f)
+    }
+}
+
+impl File for Timed<dyn File> {
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> Result<usize> {
+        let count = self.inner.read_at(buffer, offset)?;
+        self.world.lock().charge_operation(self.server, count);
+        Ok(count)
+    }
+
+    fn write_at(&self, bytes: &[u8], offset: u64) -> Result<()> {
+        self.world.lock().charge_write(self.server, bytes.len());
+        self.inner.write_at(bytes, offset)
+    }
+
+    fn sync(&self) -> Result<()> {
+        self.world.lock().charge_sync(self.server);
+        self.inner.sync()
+    }
+
+    fn set_len(&self, len: u64) -> Result<()> {
+        self.inner.set_len(len)
+    }
+
+    fn allocate(&self, len: u64) -> Result<()> {
+        self.inner.allocate(len)
+    }
+
+    fn len(&self) -> Result<u64> {
+        self.inner.len()
+    }
+}
+
+impl Disk for Timed<dyn Disk> {
+    fn open(&self, path: &Path, how: Open) -> Result<Arc<dyn File>> {
+        let inner = self.inner.open(path, how)?;
+        Ok(Arc::new(Timed { inner, world: Arc::clone(&self.world), server: self.server }))
+    }
+
+    fn create_dir_all(&self, path: &Path) -> Result<()> {
+        self.inner.create_dir_all(path)
+    }
+
+    fn list(&self, path: &Path) -> Result<Vec<String>> {
+        self.inner.list(path)
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> Result<()> {
+        self.inner.rename(from, to)
+    }
+
+    fn remove_file(&self, path: &Path) -> Result<()> {
+        self.inner.remove_file(path)
+    }
+
+    fn remove_dir_all(&self, path: &Path) -> Result<()> {
+        self.inner.remove_dir_all(path)
+    }
+
+    fn sync_dir(&self, path: &Path) -> Result<()> {
+        self.world.lock().charge_sync(self.server);
+        self.inner.sync_dir(path)
+    }
+
+    fn free_space(&self, path: &Path) -> Result<Option<u64>> {
+        self.inner.free_space(path)
+    }
+}

@@ -1,0 +1,1 @@
+//! The meta group, membership and clocks.

@@ -1,0 +1,7 @@
+//! Tests that play one situation step by step on a [`testbed::Testbed`], in simulated time.
+
+mod meta;
+mod resources;
+mod shard;
+mod testbed;
+mod transport;

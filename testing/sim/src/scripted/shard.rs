@@ -1,0 +1,1 @@
+//! Replicas on their shard: slow and full disks, handovers and divergence.

@@ -1,0 +1,1 @@
+//! Replication over slow links.
