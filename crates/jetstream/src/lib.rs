@@ -3,10 +3,13 @@
 //! A leader decides: it checks what comes in against its view, writes time, sequence and verdict into a command and proposes it. `apply` obeys
 //! and gives the same result on every replica.
 
+mod clock;
 pub mod command;
 pub mod consumer;
 mod duration;
 pub mod effect;
+pub mod facts;
+mod headers;
 pub mod limits;
 pub mod outside;
 pub mod request;

@@ -8,6 +8,7 @@ use store::Timestamp;
 use store::stream::{Damage, Filter};
 
 use super::Stream;
+pub(crate) use crate::clock::api_time;
 use crate::outside::Outside;
 use crate::request::Response;
 
@@ -15,11 +16,6 @@ use crate::request::Response;
 const DELETED_MAX: usize = 1_000_000;
 /// The same for lost sequences, which stand in every info.
 const LOST_MAX: usize = 1_000;
-
-/// A time as documents carry it.
-pub(crate) fn api_time(time: Timestamp) -> Time {
-    Time::from_unix_nanos(i128::from(time.0))
-}
 
 impl Stream {
     /// Configuration and state. Members that concern the server (cluster, alternates) are left to the shell.

@@ -1,11 +1,11 @@
 //! Role changes of a replica. None of them changes committed state.
 
 use super::Stream;
-use super::clock::Clock;
 use super::counter::Counters;
 use super::deferred::Backlog;
 use super::expiry::Expiries;
 use super::flight::{Flight, Flights};
+use crate::clock::Clock;
 use crate::command::Command;
 use crate::effect::Effects;
 use crate::outside::Outside;

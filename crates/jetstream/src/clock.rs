@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use api::Time;
 use store::Timestamp;
 
 /// A log that is further ahead was written with a broken clock, and its time is not continued.
@@ -14,25 +15,25 @@ const SLEW: i64 = 10;
 
 /// Converts between server time and stream time.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Clock {
+pub(crate) struct Clock {
     /// Server time at which both are equal again, if they ever differed.
     meets_at: Option<Timestamp>,
 }
 
 impl Clock {
     /// A clock that shows at least `logged` at the server time `now`.
-    pub(super) fn continuing(logged: Timestamp, now: Timestamp) -> Self {
+    pub(crate) fn continuing(logged: Timestamp, now: Timestamp) -> Self {
         let ahead = now < logged && logged <= now.saturating_add(SKEW_MAX);
         Self { meets_at: ahead.then(|| Timestamp(now.0.saturating_add((logged.0 - now.0) * SLEW))) }
     }
 
     #[inline]
-    pub(super) fn stream_time(self, server: Timestamp) -> Timestamp {
+    pub(crate) fn stream_time(self, server: Timestamp) -> Timestamp {
         Timestamp(server.0 + self.remaining(server) / SLEW)
     }
 
     /// A server time at which stream time has just reached `stream`.
-    pub(super) fn server_time(self, stream: Timestamp) -> Timestamp {
+    pub(crate) fn server_time(self, stream: Timestamp) -> Timestamp {
         Timestamp(stream.0.saturating_sub(self.remaining(stream) / (SLEW - 1)))
     }
 
@@ -40,6 +41,11 @@ impl Clock {
     fn remaining(self, time: Timestamp) -> i64 {
         self.meets_at.map_or(0, |end| end.0.saturating_sub(time.0).max(0))
     }
+}
+
+/// Converts a stored time for an API document.
+pub(crate) fn api_time(time: Timestamp) -> Time {
+    Time::from_unix_nanos(i128::from(time.0))
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use api::jetstream::stream::StreamConfig;
 use store::Timestamp;
 
-use super::clock::Clock;
+use crate::clock::Clock;
 use crate::outside::Outside;
 
 /// Who a stream is. None of it changes while the stream lives.
@@ -32,7 +32,7 @@ pub struct StreamFacts {
     pub config: Arc<StreamConfig>,
     /// The stream's Raft group has other members.
     pub replicated: bool,
-    pub(super) clock: Clock,
+    pub(crate) clock: Clock,
 }
 
 impl StreamFacts {
