@@ -142,8 +142,10 @@ impl Stream {
         let republish = kept && self.leading && self.rules.republish.is_some();
         let previous =
             if republish { self.store.subject_state(subject).map_or(0, |state| state.last) } else { 0 };
-        if sequence <= self.opened_at {
-            // It is there already, or was lost with damage that was told.
+        let is_used = sequence <= self.store.state().last_sequence;
+        if is_used {
+            // The store lost its checkpoint and kept its blocks, or an older leader assigned a sequence below
+            // a new `first_seq`.
         } else if kept && self.discarded.is_none() {
             self.store.append(Append { sequence, timestamp, subject, headers, payload, expiry })?;
         } else {
@@ -185,6 +187,7 @@ impl Stream {
         }
         if let Some(Flight::Message(message)) = flight {
             assert!(message.sequence == sequence, "{} in flight, {sequence} applied", message.sequence);
+            assert!(!is_used, "the leader assigned the used sequence {sequence}");
             self.tell_stored(effects, (message.ack, sequence, subject));
         }
         Ok(())

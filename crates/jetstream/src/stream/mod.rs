@@ -149,8 +149,6 @@ pub struct Stream {
     begun: bool,
     /// The same, because `first_seq` was configured when this replica became leader.
     led_with_first_seq: bool,
-    /// Last sequence of the store when it was opened: what is replayed is above, unless the store lost its checkpoint and kept its blocks.
-    opened_at: u64,
 }
 
 /// What opening a stream can stumble over.
@@ -189,7 +187,6 @@ impl Stream {
             acks: PubAcks::new(&identity),
             facts: StreamFacts::new(identity, config),
             flights: Flights::new(store.state().last_sequence),
-            opened_at: store.state().last_sequence,
             store,
             rules,
             consumers: Consumers::default(),

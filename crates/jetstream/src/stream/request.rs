@@ -194,9 +194,14 @@ impl Stream {
 
     fn propose_update(&mut self, effects: &mut Effects, token: Token, config: &StreamConfig, version: u64) {
         match serde_json::to_vec(config) {
-            Ok(config) => {
-                Command::Update { config: &config, version }.encode(&mut effects.proposal);
+            Ok(encoded) => {
+                Command::Update { config: &encoded, version }.encode(&mut effects.proposal);
                 self.flights.push(Flight::Removal(Some(token)));
+                // An update in the first entry moves an unused stream to its `first_seq`. The entry's end is
+                // not known here, so the move is made explicit.
+                if self.fresh && self.flights.last_sequence() == 0 {
+                    self.propose_first_sequence(effects, config.first_seq);
+                }
             }
             Err(error) => {
                 let error = ErrorCode::STREAM_UPDATE.because(error);

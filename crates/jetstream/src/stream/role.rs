@@ -35,7 +35,9 @@ impl Stream {
         self.settle(outside);
         self.led_with_first_seq = self.facts.config.first_seq > 0;
         self.propose_initial_config(effects);
-        self.propose_first_sequence(effects);
+        if state.messages == 0 {
+            self.propose_first_sequence(effects, self.facts.config.first_seq);
+        }
         let (consumers, mut ctx) = self.split(outside, effects);
         let ended = consumers.lead(&mut ctx);
         self.start_sources(outside, effects);
@@ -56,9 +58,8 @@ impl Stream {
     }
 
     /// Moves an empty stream forward to its configured `first_seq`.
-    fn propose_first_sequence(&mut self, effects: &mut Effects) {
-        let (state, first) = (self.store.state(), self.facts.config.first_seq);
-        if state.messages == 0 && first > state.last_sequence + 1 {
+    pub(super) fn propose_first_sequence(&mut self, effects: &mut Effects, first: u64) {
+        if first > self.flights.last_sequence() + 1 {
             Command::Purge { filter: b"", below: first, keep: 0 }.encode(&mut effects.proposal);
             self.flights.raise(first - 1);
             self.flights.push(Flight::Removal(None));

@@ -1,10 +1,15 @@
 //! Requests that change a stream count for the very next message.
 
 use api::jetstream::request::Purge;
-use bytes::Bytes;
+use api::jetstream::stream::StreamConfig;
+use bytes::{Bytes, BytesMut};
 use jetstream::Request;
+use jetstream::command::{Command, Store, Traits};
+use store::Timestamp;
+use store::stream::Expiry;
 
-use crate::harness::{Bench, block};
+use crate::bounds::answers_with;
+use crate::harness::{Bench, START, block};
 
 #[test]
 fn a_counter_begins_anew_behind_a_purge_in_flight() {
@@ -14,4 +19,61 @@ fn a_counter_begins_anew_behind_a_purge_in_flight() {
     bench.publish("s.a", block(&["Nats-Incr: +1"]), Bytes::new(), None);
     bench.settle();
     assert_eq!(bench.stream.store().load(2).unwrap().unwrap().payload, r#"{"val":"1"}"#);
+}
+
+fn with_first_seq(config: &StreamConfig) -> Box<StreamConfig> {
+    Box::new(StreamConfig { first_seq: 1000, ..config.clone() })
+}
+
+fn new_config() -> StreamConfig {
+    serde_json::from_str(r#"{"name":"S","subjects":["s"],"num_replicas":1}"#).unwrap()
+}
+
+#[test]
+fn a_first_sequence_set_right_after_creation_counts_wherever_the_first_entry_ends() {
+    for ends_before_update in [false, true] {
+        let mut bench = Bench::new(new_config());
+        if ends_before_update {
+            bench.held.push(bench.effects.proposal.split().freeze());
+        }
+        bench.request(Request::UpdateStream { config: with_first_seq(&bench.config), version: 0 });
+        bench.publish("s", Bytes::new(), Bytes::new(), Some("r"));
+        assert_eq!(answers_with(&bench.settle(), r#""seq":1000}"#), 1);
+        assert_eq!(bench.replayed().content_digest().unwrap(), bench.stream.content_digest().unwrap());
+    }
+}
+
+#[test]
+fn a_first_sequence_set_behind_a_publish_in_flight_removes_nothing() {
+    let mut bench = Bench::new(new_config());
+    bench.publish("s", Bytes::new(), Bytes::new(), None);
+    bench.request(Request::UpdateStream { config: with_first_seq(&bench.config), version: 0 });
+    bench.publish("s", Bytes::new(), Bytes::new(), None);
+    bench.settle();
+    assert_eq!((bench.stream.state().messages, bench.stream.state().last_sequence), (2, 2));
+}
+
+/// Release c2b5ce5 wrote this log and could not apply it, so the message was never acknowledged.
+#[test]
+fn a_log_with_a_message_below_the_first_sequence_is_replayed() {
+    let mut bench = Bench::follower(new_config());
+    let mut entry = BytesMut::new();
+    for config in [&bench.config, &*with_first_seq(&bench.config)] {
+        Command::Update { config: &serde_json::to_vec(config).unwrap(), version: 0 }.encode(&mut entry);
+    }
+    bench.log.push((1, entry.split().freeze()));
+    let store = Store {
+        sequence: 1,
+        timestamp: Timestamp(START),
+        expiry: Expiry::MaxAge,
+        traits: Traits::default(),
+        subject: b"s",
+        headers: b"",
+        payload: b"x",
+    };
+    Command::Store(store).encode(&mut entry);
+    bench.log.push((2, entry.freeze()));
+    bench.restart();
+    bench.publish("s", Bytes::new(), Bytes::new(), Some("r"));
+    assert_eq!(answers_with(&bench.settle(), r#""seq":1000}"#), 1);
 }
