@@ -4,6 +4,7 @@
 //! path writes have a fixed width. A kind is never given another meaning: a changed command is a new kind, and what a release can write the next
 //! one can read.
 
+use api::jetstream::stream::SEQUENCE_MAX;
 use bytes::{BufMut, BytesMut};
 use store::Timestamp;
 use store::stream::Expiry;
@@ -12,6 +13,9 @@ use store::stream::Expiry;
 const LENGTH: usize = 4;
 /// Longest subject of a stored message.
 pub(crate) const SUBJECT_BYTES_MAX: usize = u16::MAX as usize;
+/// Highest sequence that a stream can hold. Publishes stop at `SEQUENCE_MAX`, but the rest of an atomic batch,
+/// scheduled messages and delete markers may follow.
+pub(crate) const STORED_SEQUENCE_MAX: u64 = SEQUENCE_MAX + SEQUENCE_MAX / 2;
 
 const STORE: u8 = 1;
 const SKIP: u8 = 2;
@@ -286,6 +290,12 @@ impl Command<'_> {
             }
         }
     }
+}
+
+/// Whether a stream can hold a message with this subject. Publishers may use wildcard tokens and control characters,
+/// and a transform can produce empty tokens. Only the protocol's separators never occur.
+pub(crate) fn is_storable_subject(subject: &[u8]) -> bool {
+    subject.len() <= SUBJECT_BYTES_MAX && memchr::memchr3(b' ', b'\t', b'\n', subject).is_none()
 }
 
 /// Leaves room for the length of a command.

@@ -79,7 +79,7 @@ async fn invalid_imports_change_nothing() {
         (append(1, &[3, 3]), "message sequence 3 is out of order"),
         (append(1, &[2, u64::MAX]), "too high"),
         (one(json!({"seq": 2, "subject": "a b"})), "invalid subject"),
-        (one(json!({"seq": 2, "subject": "a", "hdrs": "eA=="})), "invalid headers"),
+        (one(json!({"seq": 2, "subject": "a", "hdrs": "eHh4".repeat(22_000)})), "too large"),
         (json!({"adjust": {"last_seq": u64::MAX}}), "is above"),
         (json!({"adjust": {"first_seq": 3}}), "0 to 2 is not a range up to 1"),
         (json!({"adjust": {"remove": [[1, 0]]}}), "1 to 0 is not a range"),

@@ -16,7 +16,7 @@ use api::jetstream::consumer::{
 use api::jetstream::limits::{AccountLimits, ServerLimits, tier_name};
 use api::jetstream::metadata;
 use api::jetstream::response::ConsumerPause;
-use api::jetstream::stream::Retention;
+use api::jetstream::stream::{Retention, StreamConfig};
 use bytes::Bytes;
 use store::stream::Filter;
 
@@ -99,12 +99,13 @@ impl Stream {
     pub(super) fn admit_consumer(
         &self,
         outside: &dyn Outside,
+        stream: &StreamConfig,
         request: (&ConsumerConfig, ConsumerAction, bool),
     ) -> Result<Admission, ApiError> {
         let (config, action, pedantic) = request;
         let limits = outside.limits();
         let view = StreamView {
-            config: &self.facts.config,
+            config: stream,
             consumers: &Present { consumers: &self.consumers, outside },
             server: &server_limits(limits),
             limits: &account_limits(limits),
@@ -126,7 +127,7 @@ impl Stream {
                     // The other side uses one name for all its attempts.
                     config.name = format!("{}-{}", config.name, self.new_name(outside));
                 }
-                match self.admit_consumer(outside, (&config, action, pedantic)) {
+                match self.admit_consumer(outside, &self.facts.config, (&config, action, pedantic)) {
                     Ok(admission) => self.propose_admission(outside, effects, (token, admission)),
                     Err(error) => Some(Err(error)),
                 }

@@ -17,9 +17,9 @@ use super::apply::{ApplyError, answer_request};
 use super::flight::{Ack, Flight, Message};
 use super::get::timestamp;
 use super::headers::Known;
-use super::restore::is_block;
+use super::ingest::HEADERS_MAX;
 use super::ttl::Ttl;
-use crate::command::{Command, SUBJECT_BYTES_MAX, Store, Traits, encode_store};
+use crate::command::{Command, Store, Traits, encode_store, is_storable_subject};
 use crate::consumer::{Consumer, RemoveReason};
 use crate::effect::{Effect, Effects};
 use crate::outside::Outside;
@@ -164,7 +164,7 @@ impl Stream {
     fn imported_store<'a>(&self, outside: &dyn Outside, message: &'a StoredMessage) -> Store<'a> {
         let (config, known) = (&self.facts.config, Known::parse(&message.hdrs));
         let timestamp = timestamp(message.time);
-        let ttl = known.ttl.filter(|_| config.allow_msg_ttl).and_then(|ttl| Ttl::parse(ttl).ok());
+        let ttl = Ttl::of_stored(&known, config);
         Store {
             sequence: message.seq,
             timestamp,
@@ -203,7 +203,11 @@ impl Stream {
         if !name::is_valid(&name) || consumer.stream_seq.max(consumer.consumer_seq) > SEQUENCE_MAX {
             return Err(refused(format_args!("consumer {name:?} has an invalid name or position")));
         }
-        match self.admit_consumer(outside, (&consumer.config, ConsumerAction::Create, false))? {
+        match self.admit_consumer(
+            outside,
+            &self.facts.config,
+            (&consumer.config, ConsumerAction::Create, false),
+        )? {
             Admission::Create(config) => consumer.config = config,
             Admission::Update(_) => return Err(ErrorCode::CONSUMER_ALREADY_EXISTS.into()),
         }
@@ -298,10 +302,10 @@ fn check_message(message: &StoredMessage, previous: u64, payload_max: usize) -> 
     let subject = message.subject.as_bytes();
     if message.seq <= previous || message.seq > SEQUENCE_MAX {
         Err("is out of order or too high")
-    } else if subject.len() > SUBJECT_BYTES_MAX || !subject::is_valid(subject) {
+    } else if !is_storable_subject(subject) {
         Err("has an invalid subject")
-    } else if !is_block(&message.hdrs) {
-        Err("has invalid headers")
+    } else if message.hdrs.len() > HEADERS_MAX {
+        Err("has headers that are too large")
     } else if message.data.len() > payload_max {
         // Headers do not count, because servers add their own to a message of the full size.
         Err("exceeds this server's max_payload; raise it")

@@ -12,13 +12,14 @@ use api::error::jetstream::ErrorCode;
 use api::jetstream::consumer::{Admission, ConsumerAction, ConsumerConfig};
 use api::jetstream::decode::{self, DecodeError, Mode};
 use api::jetstream::name;
-use api::jetstream::stream::{SEQUENCE_MAX, Storage, StreamState};
+use api::jetstream::stream::{Retention, Storage, StreamConfig, StreamState};
 use store::Timestamp;
 use store::stream::{Append, Error as StoreError, Expiry};
 
 use super::Stream;
 use super::headers::Known;
 use super::ttl::Ttl;
+use crate::command::{STORED_SEQUENCE_MAX, is_storable_subject};
 use crate::consumer::{Consumer, DocumentError};
 use crate::effect::Effects;
 use crate::outside::Outside;
@@ -28,8 +29,10 @@ use crate::snapshot::{self, Entry, Reader, Unpacker};
 
 /// Largest document of an archive: a consumer with a million messages pending needs this much.
 const DOCUMENT_BYTES_MAX: usize = 64 << 20;
-/// Largest header block.
-const HEADERS_MAX: usize = u16::MAX as usize;
+/// Messages of this size are restored even if `max_payload` was lowered after they were published.
+const PAYLOAD_BYTES_ALWAYS: usize = 8 << 20;
+/// Room for the headers that sources, schedules and counters add to a message of the full size.
+const ADDED_HEADER_BYTES_MAX: usize = 1 << 20;
 /// Most bytes that a stream may be said to hold.
 const BYTES_MAX: u64 = i64::MAX as u64 / 8;
 
@@ -95,9 +98,14 @@ pub enum RestoreError {
         /// What is wrong.
         problem: &'static str,
     },
-    /// The life that a message asks for cannot be read.
-    #[error("failed to parse message TTL: {}", .0.description)]
-    Ttl(ApiError),
+    /// A message is larger than this server could have stored.
+    #[error("message sequence {sequence} exceeds maximum payload size; raise max_payload to {size}")]
+    MessageSize {
+        /// Its sequence.
+        sequence: u64,
+        /// Bytes of its headers and body.
+        size: usize,
+    },
     /// The stream's indexes do not fit into memory or onto the disk.
     #[error("{}", .0.description)]
     Overhead(ApiError),
@@ -271,7 +279,7 @@ impl Restore {
         }
         self.state = decode::decode(&entry.payload, Mode::Lenient).map_err(RestoreError::State)?;
         let StreamState { first_seq, last_seq, bytes, consumer_count, .. } = self.state;
-        if last_seq > SEQUENCE_MAX || first_seq > last_seq.saturating_add(1) {
+        if last_seq > STORED_SEQUENCE_MAX || first_seq > last_seq.saturating_add(1) {
             return Err(RestoreError::Range(first_seq..last_seq));
         }
         if bytes > BYTES_MAX {
@@ -315,7 +323,11 @@ impl Restore {
         if !name::is_valid(name) || config.effective_name() != name {
             return Err(failed("failed to add", &"its name is invalid or does not match its entry"));
         }
-        let admitted = self.stream.admit_consumer(outside, (&config, ConsumerAction::Create, false));
+        let stream = without_consumer_rules(self.stream.config());
+        if config.num_replicas > stream.num_replicas || stream.retention != Retention::Limits {
+            config.num_replicas = config.num_replicas.min(1) * stream.num_replicas;
+        }
+        let admitted = self.stream.admit_consumer(outside, &stream, (&config, ConsumerAction::Create, false));
         let refused = |error: ApiError| {
             failed("failed to add", &format_args!("{} ({})", error.description, error.err_code))
         };
@@ -341,16 +353,14 @@ impl Restore {
         }
         let refuse = |problem| Err(RestoreError::Message { sequence, problem });
         let size = headers.saturating_add(payload);
-        if size > self.payload_max {
-            return refuse("exceeds maximum payload size");
-        }
-        if size > self.stream.rules.message_size_max {
-            return refuse("exceeds maximum message size");
+        // The stream's `max_msg_size` is not checked: lowering it removes no messages.
+        if size > self.payload_max.max(PAYLOAD_BYTES_ALWAYS) + ADDED_HEADER_BYTES_MAX {
+            return Err(RestoreError::MessageSize { sequence, size });
         }
         if sequence <= self.last {
             return refuse("out of order");
         }
-        if sequence > SEQUENCE_MAX {
+        if sequence > STORED_SEQUENCE_MAX {
             return refuse("exceeds the maximum sequence");
         }
         Ok(())
@@ -364,12 +374,8 @@ impl Restore {
     ) -> Result<(), RestoreError> {
         let Entry { name: subject, sequence, headers, payload, .. } = entry;
         let (sequence, timestamp) = (*sequence, Timestamp(entry.timestamp));
-        let refuse = |problem| Err(RestoreError::Message { sequence, problem });
-        if !subject::is_literal(subject) {
-            return refuse("has a subject that is not valid");
-        }
-        if !is_block(headers) {
-            return refuse("has headers that are not valid");
+        if !is_storable_subject(subject) {
+            return Err(RestoreError::Message { sequence, problem: "has a subject that is not valid" });
         }
         let size = self.stream.rules.stored_size(subject, headers, payload);
         if size > self.held {
@@ -378,8 +384,8 @@ impl Restore {
         }
         let stream = &mut self.stream;
         let known = Known::parse(headers);
-        let ttl = known.ttl.map(Ttl::parse).transpose().map_err(|code| RestoreError::Ttl(code.into()))?;
-        let own = ttl.map_or(Expiry::MaxAge, |ttl| ttl.expiry(timestamp));
+        let ttl = Ttl::of_stored(&known, &stream.facts.config);
+        let expiry = ttl.map_or(Expiry::MaxAge, |ttl| ttl.expiry(timestamp));
         // The message's own bytes are held already.
         stream.check_overhead(outside.limits(), subject, 1, ttl.is_some()).map_err(RestoreError::Overhead)?;
         self.last = sequence;
@@ -387,17 +393,16 @@ impl Restore {
         if !stream.positions.is_empty() {
             stream.note_source(headers);
         }
-        if let Expiry::At(time) = own
+        if let Expiry::At(time) = expiry
             && time <= outside.now()
         {
             stream.store.skip_to(sequence, timestamp)?;
         } else {
-            let expiry = if stream.facts.config.allow_msg_ttl { own } else { Expiry::MaxAge };
             stream.store.append(Append { sequence, timestamp, subject, headers, payload, expiry })?;
             if known.schedule.is_some() && stream.facts.config.allow_msg_schedules {
                 stream.schedules.insert(subject, sequence, (headers, timestamp));
             }
-            if self.legacy.is_none() {
+            if self.legacy.is_none() && !stream.rules.is_staged {
                 stream.enforce_limits_now(outside, effects, subject)?;
             }
             stream.settle(outside);
@@ -445,10 +450,15 @@ fn check_document(header: &Header) -> Result<(), RestoreError> {
     if size > DOCUMENT_BYTES_MAX { Err(RestoreError::TooLarge { size }) } else { Ok(()) }
 }
 
-/// Is it a header block, or nothing? Receivers take blocks apart by their lines.
-pub(super) fn is_block(headers: &[u8]) -> bool {
-    let framed = headers.starts_with(b"NATS/1.0") && headers.ends_with(b"\r\n\r\n");
-    headers.is_empty() || (framed && headers.len() <= HEADERS_MAX)
+/// The configuration without the rules for new consumers that an update can tighten. Existing consumers outlive
+/// such an update, so a backup may hold them. The limits of server and account still apply.
+fn without_consumer_rules(config: &StreamConfig) -> StreamConfig {
+    StreamConfig {
+        subjects: Vec::new(),
+        max_consumers: if config.max_consumers > 0 { i64::MAX } else { config.max_consumers },
+        consumer_limits: Default::default(),
+        ..config.clone()
+    }
 }
 
 fn timestamp(time: api::Time) -> Timestamp {

@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use api::error::jetstream::ErrorCode;
+use api::jetstream::stream::StreamConfig;
 use store::Timestamp;
 use store::stream::Expiry;
 
 use crate::duration;
+use crate::headers::Known;
 
 const NANOS_PER_SECOND: i64 = 1_000_000_000;
 
@@ -33,6 +35,11 @@ impl Ttl {
             None => None,
         };
         seconds.filter(|seconds| *seconds > 0).map(Self::Seconds).ok_or(ErrorCode::MESSAGE_TTL_INVALID)
+    }
+
+    /// The TTL of a message that another stream has stored. A stream without TTLs stores the header unchecked.
+    pub(crate) fn of_stored(known: &Known<'_>, config: &StreamConfig) -> Option<Self> {
+        known.ttl.filter(|_| config.allow_msg_ttl).and_then(|ttl| Self::parse(ttl).ok())
     }
 
     /// No shorter than this.

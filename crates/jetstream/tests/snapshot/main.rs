@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod legacy;
+mod round_trip;
 
 use std::sync::Arc;
 
@@ -235,9 +236,6 @@ fn limits_of_the_new_configuration_hold() {
     assert_eq!((stream.state().messages, stream.state().first_sequence), (3, 10));
     let one_each = StreamConfig { max_msgs_per_subject: 1, ..config() };
     assert_eq!(make(&mut world, one_each, REFERENCE, 1000).unwrap().state().messages, 3);
-    let small = StreamConfig { max_msg_size: 10, ..config() };
-    let said = make(&mut world, small, REFERENCE, 1000).unwrap_err().to_string();
-    assert_eq!(said, "message sequence 1 exceeds maximum message size");
 }
 
 #[test]
@@ -273,11 +271,13 @@ fn refusals_name_the_reason() {
     assert_eq!(said(&[one()]), "EOF");
     assert_eq!(said(&[one(), document("a", "")]), "expected message sequence");
     assert_eq!(
-        said(&[one(), message(1, "a.*", "", "")]),
+        said(&[one(), message(1, "a b", "", "")]),
         "message sequence 1 has a subject that is not valid"
     );
-    assert_eq!(said(&[one(), message(1, "", "", "")]), "message sequence 1 has a subject that is not valid");
-    assert_eq!(said(&[one(), message(1, "a", "x", "")]), "message sequence 1 has headers that are not valid");
+    assert_eq!(
+        said(&[one(), message(1, "a", "", &"x".repeat(10 << 20))]),
+        "message sequence 1 exceeds maximum payload size; raise max_payload to 10485760"
+    );
     assert_eq!(
         said(&[one(), message(2, "a", "", ""), message(2, "a", "", "")]),
         "message sequence 2 out of order"
@@ -285,11 +285,6 @@ fn refusals_name_the_reason() {
     assert_eq!(
         said(&[one(), message(u64::MAX, "a", "", "")]),
         format!("message sequence {} exceeds the maximum sequence", u64::MAX)
-    );
-    let ttl = "NATS/1.0\r\nNats-TTL: soon\r\n\r\n";
-    assert_eq!(
-        said(&[one(), message(1, "a", ttl, "")]),
-        "failed to parse message TTL: invalid per-message TTL"
     );
     let with = |name: &str, json: &str| said(&[state(0, 1, 0, 1), document(name, json)]);
     assert_eq!(with("../C", "{}"), r#"expected consumer, found "../C""#);

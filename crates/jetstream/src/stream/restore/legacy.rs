@@ -4,11 +4,11 @@
 //! are therefore stored first. Stream limits apply at the end, so a deleted message never displaces a live one.
 
 use api::jetstream::decode::{self, Mode};
-use api::jetstream::stream::SEQUENCE_MAX;
 use store::Timestamp;
 use store::stream::Filter;
 
 use super::{Restore, RestoreError, Stage};
+use crate::command::STORED_SEQUENCE_MAX;
 use crate::consumer::RemoveReason;
 use crate::effect::Effects;
 use crate::outside::Outside;
@@ -57,7 +57,7 @@ impl Restore {
 
     /// Raises the stream's last sequence.
     fn extend_to(&mut self, sequence: u64, timestamp: i64) -> Result<(), RestoreError> {
-        if sequence > SEQUENCE_MAX {
+        if sequence > STORED_SEQUENCE_MAX {
             return Err(RestoreError::Message { sequence, problem: "exceeds the maximum sequence" });
         }
         if sequence > self.state.last_seq {
