@@ -28,16 +28,6 @@ use crate::snapshot::document::{ConsumerState, Pair};
 use crate::source::index_name;
 use crate::source::mark::Position;
 
-/// An import in parts may have twice `max_payload`, for the encoding, and this much more.
-const PARTS_EXTRA_BYTES: usize = 1 << 20;
-
-/// The text received so far of an import that comes in parts. Only the leader has it.
-#[derive(Debug)]
-pub(super) struct Parts {
-    id: u64,
-    text: String,
-}
-
 /// The error for requests that a staged stream does not serve.
 pub(super) fn staged_error() -> ApiError {
     ErrorCode::STREAM_OFFLINE_REASON.because("it is staged until `myelin migrate --cutover` activates it")
@@ -84,7 +74,8 @@ impl Stream {
         if self.flights.has_changes() {
             return Err(ErrorCode::CLUSTER_NOT_AVAIL.into());
         }
-        let change = match self.join_parts(import, payload_max)? {
+        let now = self.facts.now(outside);
+        let change = match self.parts.join(import, payload_max, &self.facts.config, outside.limits(), now)? {
             None => return Ok(None),
             Some(Import::Part { .. }) => return Err(refused("a part must not contain parts")),
             Some(Import::Append { after, messages }) => {
@@ -101,27 +92,6 @@ impl Stream {
         };
         let Ok(text) = serde_json::to_vec(&change) else { unreachable!("plain data has a JSON form") };
         Ok(Some(text))
-    }
-
-    fn join_parts(&mut self, import: Import, payload_max: usize) -> Result<Option<Import>, ApiError> {
-        let Import::Part { id, offset, total, text } = import else { return Ok(Some(import)) };
-        let total_max = payload_max.saturating_mul(2).saturating_add(PARTS_EXTRA_BYTES);
-        if total > total_max {
-            return Err(refused(format_args!(
-                "import of {total} bytes exceeds {total_max}; raise max_payload"
-            )));
-        }
-        let mut parts = match self.parts.take() {
-            _ if offset == 0 => Box::new(Parts { id, text: String::new() }),
-            Some(parts) if parts.id == id && parts.text.len() == offset => parts,
-            _ => return Err(refused(format_args!("part at offset {offset} is out of order; start again"))),
-        };
-        parts.text.push_str(&text);
-        if parts.text.len() < total {
-            self.parts = Some(parts);
-            return Ok(None);
-        }
-        serde_json::from_str(&parts.text).map_err(|error| ErrorCode::INVALID_JSON.because(error))
     }
 
     /// Proposes all messages or none.

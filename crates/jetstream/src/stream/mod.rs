@@ -23,6 +23,7 @@ mod flight;
 mod get;
 mod held;
 mod import;
+mod import_parts;
 mod imported;
 pub(crate) mod info;
 mod ingest;
@@ -73,6 +74,7 @@ use direct::Direct;
 use expiry::Expiries;
 use flight::{Flights, Notice};
 use held::Held;
+use import_parts::ImportParts;
 pub use ingest::Publish;
 use latest::Latest;
 pub use purge::check_purgeable;
@@ -125,7 +127,7 @@ pub struct Stream {
     batches: Batches,
     expiries: Expiries,
     held: Held,
-    parts: Option<Box<import::Parts>>,
+    parts: ImportParts,
     direct: Direct,
     /// Where messages come from while this replica leads.
     sources: Sources,
@@ -211,7 +213,7 @@ impl Stream {
             batches: Batches::default(),
             expiries: Expiries::default(),
             held: Held::default(),
-            parts: None,
+            parts: ImportParts::default(),
             direct: Direct::default(),
             sources: Sources::default(),
             positions: Positions::default(),
@@ -330,7 +332,7 @@ impl Stream {
         if self.failed.is_some() {
             return None;
         }
-        let local = [self.dedupe.poll_timeout(), self.checkpoint_due];
+        let local = [self.dedupe.poll_timeout(), self.checkpoint_due, self.parts.poll_timeout()];
         let leader = self.is_working().then(|| {
             [
                 self.expiry_timeout(),
@@ -347,6 +349,7 @@ impl Stream {
     /// Time has come for something.
     pub fn handle_timeout(&mut self, outside: &mut dyn Outside, effects: &mut Effects) {
         self.dedupe.handle_timeout(self.facts.now(outside));
+        self.parts.handle_timeout(self.facts.now(outside));
         if !self.is_working() || self.failed.is_some() {
             return;
         }
@@ -419,6 +422,7 @@ impl Stream {
     pub(crate) fn fail(&mut self, effects: &mut Effects, cause: &dyn std::error::Error) {
         self.failed = Some(Failure::of(cause));
         self.abandon_apply();
+        self.parts.clear();
         let error = ErrorCode::STREAM_STORE_FAILED.because(cause);
         self.refuse_waiting(effects, &error, &error);
     }

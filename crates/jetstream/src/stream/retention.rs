@@ -183,7 +183,7 @@ impl Stream {
         self.store.set_compression(compression(&self.facts.config));
         self.expiries.wake();
         self.dirty = true;
-        self.parts = None;
+        self.parts.clear();
         if before.retention != self.facts.config.retention {
             let (consumers, mut ctx) = self.split(outside, effects);
             consumers.retention_changed(&mut ctx);

@@ -90,7 +90,7 @@ impl Stream {
         self.dedupe.truncate(self.flights.last_sequence());
         self.counters = Counters::default();
         self.deferred = Backlog::default();
-        self.parts = None;
+        self.parts.clear();
         self.pauses.clear();
         self.after.clear();
         self.waiting_notices = 0;

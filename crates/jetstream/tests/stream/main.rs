@@ -6,6 +6,7 @@ mod bounds;
 mod changes;
 mod consumers;
 mod harness;
+mod import;
 mod inactivity;
 mod model;
 mod overhead;
