@@ -11,8 +11,6 @@ use std::time::Duration;
 use api::jetstream::feature::Features;
 use api::jetstream::stream::Storage;
 
-pub use crate::waiting::Waiting;
-
 /// Most replicas of a stream, hence the number of tiers.
 pub const REPLICAS_MAX: usize = 5;
 
@@ -264,6 +262,39 @@ impl Bytes {
         } else {
             self.of(storage).fetch_sub(before - after, Relaxed);
         }
+    }
+}
+
+/// Working memory that leaders hold for clients: pull requests, pending acks, open batches and message ids.
+#[derive(Debug, Default)]
+pub struct Waiting {
+    pub(crate) bytes: AtomicU64,
+    pub(crate) pulls: AtomicU64,
+    pub(crate) acks: AtomicU64,
+    /// Bytes of deduplication windows.
+    pub(crate) id_bytes: AtomicU64,
+    /// Bytes of deduplication windows that do not count as working memory.
+    pub id_allowance: AtomicU64,
+    /// Requests refused because it was used up.
+    pub refused: AtomicU64,
+    /// Times that a consumer paused delivery because it was used up.
+    pub held: AtomicU64,
+}
+
+impl Waiting {
+    /// Bytes, roughly.
+    pub fn bytes(&self) -> u64 {
+        self.bytes.load(Relaxed) + self.id_bytes.load(Relaxed).saturating_sub(self.id_allowance.load(Relaxed))
+    }
+
+    /// Requests that wait.
+    pub fn pulls(&self) -> u64 {
+        self.pulls.load(Relaxed)
+    }
+
+    /// Messages that wait for their acknowledgement.
+    pub fn acks(&self) -> u64 {
+        self.acks.load(Relaxed)
     }
 }
 

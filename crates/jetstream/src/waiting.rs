@@ -18,46 +18,13 @@ pub(crate) const BATCH_BYTES_FREE: u64 = 64 << 10;
 /// Pause before a consumer that was stopped for want of memory tries again.
 pub(crate) const PAUSE: Duration = Duration::from_millis(100);
 
-/// Memory for what leaders hold because of clients; see the module.
-#[derive(Debug, Default)]
-pub struct Waiting {
-    bytes: AtomicU64,
-    pulls: AtomicU64,
-    acks: AtomicU64,
-    /// Bytes of deduplication windows.
-    pub(crate) id_bytes: AtomicU64,
-    /// Bytes of deduplication windows that do not count as working memory.
-    pub id_allowance: AtomicU64,
-    /// Requests refused because it was used up.
-    pub refused: AtomicU64,
-    /// Times that a consumer paused delivery because it was used up.
-    pub held: AtomicU64,
-}
-
-impl Waiting {
-    /// Bytes, roughly.
-    pub fn bytes(&self) -> u64 {
-        self.bytes.load(Relaxed) + self.id_bytes.load(Relaxed).saturating_sub(self.id_allowance.load(Relaxed))
-    }
-
-    /// Requests that wait.
-    pub fn pulls(&self) -> u64 {
-        self.pulls.load(Relaxed)
-    }
-
-    /// Messages that wait for their acknowledgement.
-    pub fn acks(&self) -> u64 {
-        self.acks.load(Relaxed)
-    }
-}
-
 /// Memory that one acknowledgement takes while it is waited for: its entries in the committed and the
 /// working state, and its deadline.
 const ACK_BYTES: u64 = 96;
 /// Memory that a request takes while it waits, without its reply subject.
 const PULL_BYTES: u64 = 256;
 
-/// What one consumer or batch has of [`Waiting`]; given back when this goes.
+/// What one consumer or batch has of the working memory; given back when this goes.
 #[derive(Debug)]
 pub(crate) struct Charge {
     usage: Arc<ServerUsage>,

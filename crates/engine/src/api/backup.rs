@@ -13,7 +13,8 @@ use api::jetstream::request::Snapshot;
 use api::jetstream::response;
 use jetstream::Stream;
 use jetstream::snapshot::archive::MAGIC;
-use jetstream::snapshot::{Entry, Image, Packer};
+use jetstream::snapshot::{Entry, Packer};
+use jetstream::stream::backup::Image;
 
 use super::context::{Ctx, plain_info};
 use super::transfers::{Slot, Transfer, Transfers};

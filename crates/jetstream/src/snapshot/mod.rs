@@ -10,13 +10,12 @@ mod block;
 mod crc;
 pub mod document;
 pub mod frame;
-pub mod image;
 pub(crate) mod legacy;
 mod search;
 
+pub use crate::stream::backup::Image;
 pub use archive::{Entry, Reader};
 pub use frame::{Effort, Packer, Unpacker};
-pub use image::Image;
 
 /// Why an archive cannot be read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

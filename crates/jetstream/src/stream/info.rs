@@ -4,7 +4,6 @@ use api::Time;
 use api::jetstream::request::StreamInfoDetails;
 use api::jetstream::response::SUBJECTS_LIMIT;
 use api::jetstream::stream::{LostMessages, StreamInfo, StreamState};
-use store::Timestamp;
 use store::stream::{Damage, Filter};
 
 use super::Stream;

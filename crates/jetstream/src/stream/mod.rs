@@ -9,6 +9,7 @@
 
 mod ack;
 mod apply;
+pub mod backup;
 mod batch;
 mod checkpoint;
 mod consumer_request;

@@ -4,7 +4,8 @@ use api::jetstream::consumer::ConsumerAction;
 use api::jetstream::stream::{SEQUENCE_MAX, StreamConfig};
 use bytes::Bytes;
 use jetstream::effect::{Effect, Effects};
-use jetstream::snapshot::{Entry, Image};
+use jetstream::snapshot::Entry;
+use jetstream::stream::backup::Image;
 use jetstream::{Publish, Request, Stream, Token};
 
 use crate::{World, config, entries, make, message, pack, restore, state, world};

@@ -4,8 +4,8 @@ use api::jetstream::stream::{StreamConfig, StreamState};
 use bytes::Bytes;
 use store::stream::{Error as StoreError, Snapshot};
 
-use super::archive::{CONSUMER, Entry, STATE};
 use crate::consumer::{Consumer, Position, StateError};
+use crate::snapshot::archive::{CONSUMER, Entry, STATE};
 use crate::stream::Stream;
 use crate::stream::transfer::ExportError;
 
