@@ -30,7 +30,7 @@ const SCRATCH_REST_BYTES: usize = 256;
 pub(super) const POSITION_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Status for clients whose requests end with the leadership.
-pub(crate) const LEADERSHIP_CHANGE: &[u8] = b"NATS/1.0 409 Leadership Change\r\n\r\n";
+const LEADERSHIP_CHANGE: &[u8] = b"NATS/1.0 409 Leadership Change\r\n\r\n";
 
 /// Why deliveries stopped.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

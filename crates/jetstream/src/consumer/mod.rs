@@ -42,7 +42,6 @@ pub use ack::{AckSubject, AckTokens, Acknowledgement, FlowControlSubject};
 pub use codec::StateError;
 pub use command::CommandError;
 pub use document::DocumentError;
-pub(crate) use lead::LEADERSHIP_CHANGE;
 pub use state::Position;
 
 use crate::effect::Effects;

@@ -1,19 +1,21 @@
-//! What comes over a source's subscription: stored messages with their place in the reply subject, heartbeats, flow control.
+//! Parses the messages of the origin's consumer: deliveries, heartbeats and flow control requests.
 
 use api::jetstream::stream::SEQUENCE_MAX;
+use bytes::Bytes;
 use store::Timestamp;
 
 use crate::stream::headers;
 
 const ACK: &[u8] = b"$JS.ACK.";
 const STATUS: &[u8] = b"NATS/1.0 100 ";
+const LEADERSHIP_CHANGE: &[u8] = b"NATS/1.0 409 Leadership Change\r\n\r\n";
 const LAST_CONSUMER: &[u8] = b"Nats-Last-Consumer";
 const STALLED: &[u8] = b"Nats-Consumer-Stalled";
 
 /// Tokens that follow stream and consumer in a reply subject.
 const NUMBERS: usize = 5;
 
-/// The place of a delivered message.
+/// The fields of an ack subject.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Delivery<'a> {
     /// Consumer that delivers it.
@@ -22,7 +24,7 @@ pub(crate) struct Delivery<'a> {
     pub(crate) deliveries: u64,
     /// Its sequence in the origin.
     pub(crate) stream: u64,
-    /// Number of the delivery.
+    /// The consumer sequence.
     pub(crate) number: u64,
     /// When the origin stored it.
     pub(crate) timestamp: Timestamp,
@@ -31,7 +33,7 @@ pub(crate) struct Delivery<'a> {
 }
 
 impl<'a> Delivery<'a> {
-    /// Reads a reply subject of either form. `None` if it is none, or names a place that no stream has.
+    /// Parses an ack subject of either form. `None` if it is malformed or its sequence is out of range.
     pub(crate) fn parse(reply: &'a [u8]) -> Option<Self> {
         let rest = reply.strip_prefix(ACK)?;
         // The longer form has domain and account in front, and perhaps more at the end.
@@ -55,28 +57,33 @@ impl<'a> Delivery<'a> {
     }
 }
 
-/// A message of the consumer itself.
+/// A status message.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Control<'a> {
-    /// Tell how far you are, to the reply subject.
-    FlowControl,
-    /// The consumer lives.
+    FlowControl {
+        reply: &'a Bytes,
+    },
+    /// The consumer has ended with the origin's leader.
+    LeadershipChange,
     Heartbeat {
-        /// Number of the last delivery; zero if it does not say.
+        /// Consumer sequence of the last delivery; zero if absent.
         last: u64,
-        /// It waits for an answer to this subject.
+        /// The reply subject of an unanswered flow control request.
         stalled: Option<&'a [u8]>,
     },
 }
 
 impl<'a> Control<'a> {
-    /// Reads what came. `None` if it is a stored message.
-    pub(crate) fn parse(block: &'a [u8], payload: &[u8], has_reply: bool) -> Option<Self> {
+    /// `None` for a stored message.
+    pub(crate) fn parse(block: &'a [u8], payload: &[u8], reply: Option<&'a Bytes>) -> Option<Self> {
+        if reply.is_none() && block == LEADERSHIP_CHANGE {
+            return Some(Self::LeadershipChange);
+        }
         if !payload.is_empty() || !block.starts_with(STATUS) {
             return None;
         }
-        if has_reply {
-            return Some(Self::FlowControl);
+        if let Some(reply) = reply {
+            return Some(Self::FlowControl { reply });
         }
         let last = headers::find(block, LAST_CONSUMER).and_then(decimal).unwrap_or(0);
         let stalled = headers::find(block, STALLED).filter(|subject| !subject.is_empty());
@@ -126,13 +133,14 @@ mod tests {
     #[test]
     fn control_messages_are_told_from_stored_ones() {
         let beat = b"NATS/1.0 100 Idle Heartbeat\r\nNats-Last-Consumer: 7\r\nNats-Last-Stream: 9\r\n\r\n";
-        assert_eq!(Control::parse(beat, b"", false), Some(Control::Heartbeat { last: 7, stalled: None }));
-        assert_eq!(Control::parse(beat, b"x", false), None);
+        assert_eq!(Control::parse(beat, b"", None), Some(Control::Heartbeat { last: 7, stalled: None }));
+        assert_eq!(Control::parse(beat, b"x", None), None);
         let flow = b"NATS/1.0 100 FlowControl Request\r\n\r\n";
-        assert_eq!(Control::parse(flow, b"", true), Some(Control::FlowControl));
+        let reply = &Bytes::from_static(b"$JS.FC.O.c.i");
+        assert_eq!(Control::parse(flow, b"", Some(reply)), Some(Control::FlowControl { reply }));
         let stalled = b"NATS/1.0 100 Idle Heartbeat\r\nNats-Last-Consumer: 7\r\nNats-Consumer-Stalled: $JS.FC.O.c.i\r\n\r\n";
         let expected = Control::Heartbeat { last: 7, stalled: Some(b"$JS.FC.O.c.i") };
-        assert_eq!(Control::parse(stalled, b"", false), Some(expected));
-        assert_eq!(Control::parse(b"NATS/1.0\r\nA: b\r\n\r\n", b"", false), None);
+        assert_eq!(Control::parse(stalled, b"", None), Some(expected));
+        assert_eq!(Control::parse(b"NATS/1.0\r\nA: b\r\n\r\n", b"", None), None);
     }
 }

@@ -1,6 +1,7 @@
-//! The header that tells where a sourced message comes from, and how far each source is because of it.
+//! The `Nats-Stream-Source` header, and the committed source positions that follow from it.
 //!
-//! Every replica notes what it stores, so a new leader goes on where the old one stopped, whatever has been removed meanwhile.
+//! Every replica records the header of each stored message, so a new leader continues at the right position even
+//! if the messages have been removed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,18 +16,18 @@ pub(crate) const SOURCE: &[u8] = b"Nats-Stream-Source";
 /// Version of the item in a checkpoint.
 const VERSION: u8 = 1;
 
-/// What the header says: `<stream> <sequence> <filters> <destinations> <subject> [<identity>]`.
+/// The parsed header: `<stream> <sequence> <filters> <destinations> <subject> [<identity>]`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Mark<'a> {
-    /// Name of the origin, and what tells it from others of that name.
+    /// Name of the origin, with hashes of its API prefix and configured consumer.
     pub(crate) origin: &'a [u8],
-    /// Sequence there.
+    /// Sequence in the origin.
     pub(crate) sequence: u64,
     filters: &'a [u8],
     destinations: &'a [u8],
-    /// Subject there. Older headers lack it.
+    /// Subject in the origin. Older headers lack it.
     pub(crate) subject: Option<&'a [u8]>,
-    /// Which of all streams of that name it was; empty if it is not known.
+    /// Identity of the origin; empty if unknown.
     identity: &'a [u8],
 }
 
@@ -44,7 +45,7 @@ impl<'a> Mark<'a> {
         })
     }
 
-    /// Is it of this source?
+    /// Whether it names the source with this index name.
     pub(crate) fn is_of(&self, index: &str) -> bool {
         index.split(' ').map(str::as_bytes).eq([self.origin, self.filters, self.destinations])
     }
@@ -68,12 +69,12 @@ pub(crate) fn value(index: &str, sequence: u64, subject: &[u8], identity: &str) 
     value
 }
 
-/// How far a source is.
+/// The committed position of a source.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Position {
-    /// Sequence in the origin of the last message taken; zero for none.
+    /// Sequence in the origin of the last stored message; zero for none.
     pub(crate) sequence: u64,
-    /// Which of all streams of that name it was.
+    /// Identity of the origin; empty if unknown.
     pub(crate) identity: Box<str>,
 }
 
@@ -83,7 +84,7 @@ impl From<Mark<'_>> for Position {
     }
 }
 
-/// How far the sources of a stream are, by index name.
+/// The positions of a stream's sources, by index name.
 #[derive(Debug, Default)]
 pub(crate) struct Positions {
     known: BTreeMap<Box<str>, Position>,
@@ -93,18 +94,17 @@ pub(crate) struct Positions {
 }
 
 impl Positions {
-    /// Does the stream have sources?
+    /// Whether the stream has no sources.
     #[inline]
     pub(crate) fn is_empty(&self) -> bool {
         self.known.is_empty()
     }
 
-    /// How far a source is.
     pub(crate) fn get(&self, index: &str) -> Option<&Position> {
         self.known.get(index)
     }
 
-    /// A message with this header block value was stored.
+    /// Records a stored message with this value of the header.
     pub(crate) fn note(&mut self, value: &[u8]) {
         let Some(mark) = Mark::parse(value) else { return };
         self.scratch.clear();
@@ -120,7 +120,7 @@ impl Positions {
         self.dirty = true;
     }
 
-    /// Keeps those that are configured. Returns the ones that are new.
+    /// Keeps only the given sources, and returns those that are new.
     pub(crate) fn configure(&mut self, indexes: &[Box<str>]) -> Vec<Box<str>> {
         let configured: BTreeSet<&Box<str>> = indexes.iter().collect();
         self.known.retain(|index, _| configured.contains(index));
@@ -131,7 +131,7 @@ impl Positions {
         fresh
     }
 
-    /// What was found out about a new one.
+    /// Sets the position that was found for a new source.
     pub(crate) fn set(&mut self, index: &str, position: Position) {
         if let Some(known) = self.known.get_mut(index) {
             *known = position;
@@ -200,7 +200,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn header_is_that_of_the_reference_and_comes_back() {
+    fn the_header_equals_that_of_nats_server_and_parses_back() {
         let text = value("O o.* >", 2, b"o.2", "4zXHBLdM");
         assert_eq!(text, b"O 2 o.* > o.2 4zXHBLdM");
         let mark = Mark::parse(&text).unwrap();
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn positions_follow_what_is_stored_of_known_sources() {
+    fn positions_follow_stored_messages_of_configured_sources() {
         let mut positions = Positions::default();
         assert_eq!(positions.configure(&["O > >".into(), "P > >".into()]).len(), 2);
         positions.note(b"O 5 > > o id1");

@@ -1,4 +1,4 @@
-//! What an origin is asked for: the consumer of a mirror or source, its name, and the request that makes it or sets it back.
+//! Requests to the origin, and the names of the consumers that they create.
 
 use api::Time;
 use api::duration::Nanos;
@@ -7,54 +7,56 @@ use api::jetstream::request::CreateConsumerRequest;
 use api::jetstream::stream::{StreamConfig, StreamSource};
 use bytes::Bytes;
 
-use super::{HEARTBEAT, INACTIVE_THRESHOLD, Kind, hash};
+use super::hash;
+use super::message::Kind;
+use crate::effect::Send;
 use crate::stream::facts::StreamFacts;
 use crate::stream::headers::Builder;
 
 const API: &str = "$JS.API";
 const API_LEVEL: &[u8] = b"Nats-Required-Api-Level";
-/// Header that names the stream an origin must still be.
+/// The header with the identity of the origin, in requests and responses.
 pub(crate) const IDENTITY: &[u8] = b"Nats-Stream-Identity";
-/// No acknowledgement is waited for, so this is as good as never.
+const HEARTBEAT: Nanos = Nanos(1_000_000_000);
+/// The origin deletes the consumer after this long without a subscriber.
+const INACTIVE_THRESHOLD: Nanos = Nanos(10_000_000_000);
+/// The value that nats-server sends. It has no effect without acknowledgements.
 const ACK_WAIT: Nanos = Nanos(22 * 3_600_000_000_000);
 
-/// What the origin is expected to understand.
+/// The features that a request needs. A source steps down through them until the origin accepts one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Level {
-    /// That it may have been made anew.
+    /// Stream identities, which reveal a recreated origin.
     Identity,
-    /// Lasting consumers of mirrors and sources.
+    /// Durable consumers on interest and work queue origins.
     Sourcing,
-    /// Nothing of that.
+    /// Neither.
     Plain,
 }
 
-/// Where an origin begins.
+/// Where a consumer starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Start {
-    /// At its first message.
     First,
-    /// At this sequence.
     Sequence(u64),
-    /// At this time.
     Time(Time),
 }
 
-/// Who asks whom, and how.
+/// A request that creates a consumer, or resets the configured one.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Ask<'a> {
+pub(super) struct ConsumerRequest<'a> {
     pub(super) facts: &'a StreamFacts,
     pub(super) kind: Kind,
     pub(super) source: &'a StreamSource,
     pub(super) level: Level,
     pub(super) start: Start,
-    /// What the origin was when it was heard of last; empty if it never was.
+    /// The last known identity of the origin; empty if there is none.
     pub(super) identity: &'a str,
-    /// Random characters: for the deliver subject, and for the name where the other end does not make it unique.
+    /// Random suffixes for the deliver subject, and for the name if the origin does not add one.
     pub(super) unique: (&'a str, &'a str),
 }
 
-/// Name that tells a source from all others of its stream. It is in stored headers.
+/// The name of a source that is unique in its stream. Stored headers contain it.
 pub(crate) fn index_name(source: &StreamSource) -> String {
     let mut name = source.name.clone();
     if let Some(external) = &source.external {
@@ -75,12 +77,12 @@ pub(crate) fn index_name(source: &StreamSource) -> String {
     format!("{name} {} {}", filters.join("\u{c}"), destinations.join("\u{c}"))
 }
 
-/// Name of the consumer that this stream wants; the origin appends to it unless it keeps messages for it.
+/// The name of a source's consumer. An origin with limits retention adds a random suffix.
 pub(crate) fn consumer_name(facts: &StreamFacts, kind: Kind, source: &StreamSource) -> String {
     name_for(&facts.config, (facts.account(), facts.domain()), kind, source)
 }
 
-/// The names of the consumers that a stream of this account and domain wants, each with the origin it is for.
+/// The mirror and sources of a stream, each with the name of its consumer.
 pub fn consumer_names<'a>(
     config: &'a StreamConfig,
     account: &'a str,
@@ -112,14 +114,17 @@ fn name_for(
     format!("JS_SRC_{}", hash::short(&id))
 }
 
-/// Subject of an API of the origin.
-pub(super) fn api_subject(source: &StreamSource, rest: &str) -> Bytes {
+/// Subject of the request that deletes a consumer. `None` if the source has a configured one.
+pub(super) fn delete_subject(source: &StreamSource, name: &str) -> Option<Bytes> {
+    source.consumer.is_none().then(|| api_subject(source, &format!("CONSUMER.DELETE.{}.{name}", source.name)))
+}
+
+fn api_subject(source: &StreamSource, rest: &str) -> Bytes {
     let prefix = source.external.as_ref().map_or(API, |external| external.api.as_str());
     format!("{prefix}.{rest}").replace("..", ".").into()
 }
 
-impl Ask<'_> {
-    /// Where messages shall go.
+impl ConsumerRequest<'_> {
     pub(super) fn deliver_subject(&self) -> String {
         if let Some(consumer) = &self.source.consumer {
             return consumer.deliver_subject.clone();
@@ -130,12 +135,11 @@ impl Ask<'_> {
         format!("{prefix}.{letter}.{}", self.unique.0).replace("..", ".")
     }
 
-    /// Subject, header block and body of the request.
-    pub(super) fn request(&self) -> (Bytes, Bytes, Bytes) {
-        let headers = self.headers();
+    pub(super) fn message(&self, reply: Bytes) -> Send {
+        let (reply, headers) = (Some(reply), self.headers());
         if let Some(consumer) = &self.source.consumer {
             let rest = format!("CONSUMER.RESET.{}.{}", self.source.name, consumer.name);
-            return (api_subject(self.source, &rest), headers, Bytes::new());
+            return Send { subject: api_subject(self.source, &rest), reply, headers, payload: Bytes::new() };
         }
         let config = self.config();
         let rest = if config.filter_subject.is_empty() {
@@ -149,7 +153,7 @@ impl Ask<'_> {
             ..CreateConsumerRequest::default()
         };
         let Ok(body) = serde_json::to_vec(&request) else { unreachable!("plain data has a JSON form") };
-        (api_subject(self.source, &rest), headers, body.into())
+        Send { subject: api_subject(self.source, &rest), reply, headers, payload: body.into() }
     }
 
     fn headers(&self) -> Bytes {
@@ -186,11 +190,11 @@ impl Ask<'_> {
             ack_policy: AckPolicy::None,
             ack_wait: ACK_WAIT,
             max_deliver: 1,
-            idle_heartbeat: HEARTBEAT.into(),
+            idle_heartbeat: HEARTBEAT,
             flow_control: true,
             direct: true,
             sourcing: self.level != Level::Plain,
-            inactive_threshold: INACTIVE_THRESHOLD.into(),
+            inactive_threshold: INACTIVE_THRESHOLD,
             metadata,
             ..ConsumerConfig::default()
         };

@@ -1,0 +1,72 @@
+//! A source's view of its stream and server during one call.
+
+use bytes::Bytes;
+use store::Timestamp;
+use store::stream::State;
+
+use super::hash::ALPHABET;
+use crate::effect::{Effect, Effects, Send};
+use crate::outside::Outside;
+use crate::stream::facts::StreamFacts;
+
+/// Length of a generated name.
+const NAME_LENGTH: usize = 8;
+
+/// A source's view of its stream and server.
+pub(crate) struct Context<'a> {
+    pub(crate) outside: &'a mut dyn Outside,
+    pub(crate) effects: &'a mut Effects,
+    pub(crate) facts: &'a StreamFacts,
+    /// The counters of the stream's store.
+    pub(crate) state: State,
+    /// The last assigned sequence, which may not be committed yet.
+    pub(crate) last_sequence: u64,
+}
+
+impl Context<'_> {
+    pub(super) fn now(&self) -> Timestamp {
+        self.facts.now(self.outside)
+    }
+
+    pub(super) fn random_name(&mut self) -> String {
+        let mut letter = || ALPHABET[(self.outside.random() % ALPHABET.len() as u64) as usize];
+        (0..NAME_LENGTH).map(|_| char::from(letter())).collect()
+    }
+
+    /// A new subject for the response to an API request.
+    pub(super) fn reply_subject(&mut self) -> Bytes {
+        format!("$JSC.R.{}", self.random_name()).into()
+    }
+
+    pub(super) fn send(&mut self, message: Send) {
+        self.effects.push(Effect::Send(message));
+    }
+
+    pub(super) fn unsubscribe(&mut self, inbox: u64) {
+        self.effects.push(Effect::Unsubscribe(inbox));
+    }
+}
+
+/// Numbers the subscriptions of one source. The upper half of a number is the source's id.
+#[derive(Debug)]
+pub(super) struct Inboxes {
+    source: u32,
+    count: u32,
+}
+
+impl Inboxes {
+    pub(super) fn new(source: u32) -> Self {
+        Self { source, count: 0 }
+    }
+
+    pub(super) fn source(&self) -> u32 {
+        self.source
+    }
+
+    pub(super) fn subscribe(&mut self, ctx: &mut Context<'_>, subject: Bytes) -> u64 {
+        self.count = self.count.wrapping_add(1);
+        let inbox = u64::from(self.source) << 32 | u64::from(self.count);
+        ctx.effects.push(Effect::Subscribe { inbox, subject });
+        inbox
+    }
+}

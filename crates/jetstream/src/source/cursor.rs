@@ -1,0 +1,115 @@
+//! How far a source has read its origin, and which delivery it expects next.
+
+use api::Time;
+use api::jetstream::stream::StreamSource;
+
+use super::context::Context;
+use super::delivery::Delivery;
+use super::mark::Position;
+use super::message::Kind;
+use super::origin::Start;
+
+/// How a delivery relates to those before it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Order {
+    Next,
+    /// It was accepted before, or comes from a consumer that was replaced.
+    Stale,
+    /// Deliveries were lost on the way, or the origin has forgotten some.
+    Gap,
+}
+
+/// The read position of a source. It runs ahead of the committed [`Position`].
+#[derive(Debug, Default)]
+pub(super) struct Cursor {
+    /// Name of the consumer that delivers; empty if there is none.
+    pub(super) consumer: Box<str>,
+    /// Sequence in the origin of the last accepted message.
+    pub(super) sequence: u64,
+    /// Consumer sequence of the last delivery.
+    pub(super) delivered: u64,
+    /// Messages that the origin has yet to deliver.
+    pub(super) lag: u64,
+    /// Tells the origin from earlier streams of its name; empty if unknown.
+    identity: Box<str>,
+    /// The origin was recreated, and no consumer exists on the new stream yet.
+    is_recreated: bool,
+}
+
+impl Cursor {
+    pub(super) fn new(position: Position) -> Self {
+        Self { sequence: position.sequence, identity: position.identity, ..Self::default() }
+    }
+
+    pub(super) fn identity(&self) -> &str {
+        &self.identity
+    }
+
+    /// Whether a committed position refers to the current origin.
+    pub(super) fn is_same_origin(&self, position: &Position) -> bool {
+        !self.is_recreated && (position.identity.is_empty() || position.identity == self.identity)
+    }
+
+    /// Records the identity that the origin has reported. Another stream is read from its start.
+    pub(super) fn identify(&mut self, identity: &str) {
+        let is_other = !identity.is_empty() && !self.identity.is_empty() && *self.identity != *identity;
+        if self.is_recreated || is_other {
+            self.sequence = 0;
+        }
+        self.identity = identity.into();
+        self.is_recreated = false;
+    }
+
+    /// The origin has refused the known identity.
+    pub(super) fn forget_origin(&mut self) {
+        (self.sequence, self.delivered) = (0, 0);
+        self.identity = Box::default();
+        self.is_recreated = true;
+    }
+
+    /// Moves past a delivery if it is the next one.
+    pub(super) fn advance(&mut self, delivery: &Delivery<'_>) -> Order {
+        if delivery.consumer != self.consumer.as_bytes() || delivery.deliveries > 1 {
+            return Order::Stale;
+        }
+        let is_next = delivery.number == self.delivered + 1;
+        self.lag = delivery.pending.saturating_sub(1);
+        if delivery.stream <= self.sequence {
+            self.delivered += u64::from(is_next);
+            return Order::Stale;
+        }
+        if !is_next {
+            return Order::Gap;
+        }
+        (self.delivered, self.sequence) = (delivery.number, delivery.stream);
+        Order::Next
+    }
+
+    /// Where a new consumer starts.
+    pub(super) fn start(&self, ctx: &Context<'_>, kind: Kind, config: &StreamSource) -> Start {
+        let wanted = config.opt_start_time;
+        if kind == Kind::Mirror {
+            let is_new = ctx.last_sequence == 0 && ctx.state.messages == 0;
+            return match (is_new, config.opt_start_seq, wanted) {
+                (false, ..) => Start::Sequence(ctx.last_sequence + 1),
+                (true, sequence @ 1.., _) => Start::Sequence(sequence),
+                (true, 0, Some(time)) => Start::Time(time),
+                (true, 0, None) => Start::First,
+            };
+        }
+        if self.sequence > 0 {
+            return Start::Sequence(self.sequence + 1);
+        }
+        if config.opt_start_seq > 0 {
+            return Start::Sequence(config.opt_start_seq);
+        }
+        // A stream that has removed messages is assumed to have had everything older than its last one.
+        let last = ctx.state.last_timestamp.map(|time| Time::from_unix_nanos(i128::from(time.0)));
+        match (wanted, last) {
+            (Some(time), Some(last)) if time < last => Start::Time(last),
+            (Some(time), _) => Start::Time(time),
+            (None, Some(last)) if ctx.state.first_sequence > 1 && !self.is_recreated => Start::Time(last),
+            (None, _) => Start::First,
+        }
+    }
+}
