@@ -11,6 +11,7 @@ mod codec;
 mod command;
 mod deliver;
 mod document;
+mod flow_control;
 mod inactivity;
 mod info;
 mod keys;

@@ -4,6 +4,7 @@ use api::jetstream::consumer::AckPolicy;
 use bytes::Bytes;
 use store::Timestamp;
 
+use super::flow_control::FlowControl;
 use super::lead::send_status;
 use super::priority::random_text;
 use super::pull::heartbeat;
@@ -11,10 +12,6 @@ use super::state::Position;
 use super::{Consumer, Context};
 use crate::effect::{Effect, Send};
 
-/// Most bytes on their way under flow control.
-const WINDOW_MAX: u64 = 32 * 1024 * 1024;
-/// The window begins at this part of it.
-const WINDOW_START: u64 = WINDOW_MAX / 16;
 /// Characters that tell one flow control request from another.
 const FLOW_ID_LENGTH: usize = 4;
 /// Gaps shorter than this are not replayed.
@@ -33,20 +30,7 @@ pub(super) struct Push {
     /// The last turn in which the receiver was checked for congestion.
     pub(super) seen: u64,
     heartbeat_at: Option<Timestamp>,
-    flow: Option<Flow>,
-}
-
-/// Flow control.
-#[derive(Debug)]
-struct Flow {
-    /// Bytes that may be on their way.
-    window: u64,
-    /// Bytes on their way.
-    outstanding: u64,
-    /// Subject that answers the open request, if there is one.
-    open: Option<Bytes>,
-    /// Bytes that its answer tells to have arrived.
-    covered: u64,
+    flow: Option<FlowControl>,
 }
 
 /// Pacing of deliveries, for push consumers by rate and for all by original gaps.
@@ -96,7 +80,7 @@ impl Push {
 
     /// Whether a message may be sent to the subject now.
     pub(super) fn is_open(&self) -> bool {
-        self.active && self.flow.as_ref().is_none_or(|flow| flow.outstanding <= flow.window)
+        self.active && self.flow.as_ref().is_none_or(FlowControl::is_open)
     }
 }
 
@@ -112,13 +96,12 @@ impl Consumer {
         }
         let subject = Bytes::copy_from_slice(self.config.deliver_subject.as_bytes());
         let silence = self.config.idle_heartbeat.0;
-        let flow = Flow { window: WINDOW_START, outstanding: 0, open: None, covered: 0 };
         lead.push = Some(Box::new(Push {
             subject: subject.clone(),
             active: is_heard,
             seen: 0,
             heartbeat_at: (silence > 0).then(|| Timestamp(now.0.saturating_add(silence))),
-            flow: self.config.flow_control.then_some(flow),
+            flow: self.config.flow_control.then(FlowControl::default),
         }));
         ctx.effects.push(Effect::Watch(subject));
     }
@@ -139,7 +122,7 @@ impl Consumer {
         push.active = present;
         // Whoever was to answer has gone, or another one has come: nothing is on its way to anybody.
         if let Some(flow) = &mut push.flow {
-            (flow.outstanding, flow.open, flow.covered) = (0, None, 0);
+            flow.forget_outstanding();
         }
         lead.ready |= present;
         self.arm_inactive(ctx, now);
@@ -157,14 +140,8 @@ impl Consumer {
         if silence > 0 {
             push.heartbeat_at = Some(Timestamp(now.0.saturating_add(silence)));
         }
-        let Some(flow) = &mut push.flow else { return };
-        flow.outstanding += size;
-        if flow.open.is_none() {
-            if flow.outstanding > flow.window / 2 {
-                self.ask_flow(ctx);
-            }
-        } else if flow.outstanding - flow.covered.min(flow.outstanding) >= flow.window {
-            flow.covered += size;
+        if push.flow.as_mut().is_some_and(|flow| flow.handle_sent(size)) {
+            self.ask_flow(ctx);
         }
     }
 
@@ -174,8 +151,7 @@ impl Consumer {
         let subject = Bytes::from(format!("$JS.FC.{}.{}.{id}", ctx.stream_tokens(), self.name));
         let Some(push) = self.lead.as_mut().and_then(|lead| lead.push.as_mut()) else { return };
         let Some(flow) = &mut push.flow else { return };
-        flow.covered = flow.outstanding;
-        flow.open = Some(subject.clone());
+        flow.handle_request(subject.clone(), ctx.now());
         let message = Send {
             subject: push.subject.clone(),
             reply: Some(subject),
@@ -188,7 +164,7 @@ impl Consumer {
     /// Messages wait for their acknowledgement, which only an answer to flow control brings.
     pub(super) fn ask_flow_for_acks(&mut self, ctx: &mut Context<'_>) {
         let Some(push) = self.lead.as_ref().and_then(|lead| lead.push.as_ref()) else { return };
-        let silent = push.flow.as_ref().is_some_and(|flow| flow.open.is_none());
+        let silent = push.flow.as_ref().is_some_and(|flow| flow.request().is_none());
         if push.active && silent && self.settings.ack == AckPolicy::FlowControl {
             self.ask_flow(ctx);
         }
@@ -198,15 +174,15 @@ impl Consumer {
     pub fn handle_flow_control(&mut self, ctx: &mut Context<'_>, subject: &[u8], headers: &[u8]) {
         let Some(lead) = &mut self.lead else { return };
         let Some(flow) = lead.push.as_mut().and_then(|push| push.flow.as_mut()) else { return };
-        if flow.open.as_deref() != Some(subject) {
+        if flow.request() != Some(subject) {
             return;
         }
-        let window_max =
-            (ctx.outside.limits().server.queue_bytes_max as u64 / 4).clamp(WINDOW_START, WINDOW_MAX);
-        flow.window = (flow.window * 2).min(window_max);
-        flow.outstanding = flow.outstanding.saturating_sub(flow.covered);
-        (flow.open, flow.covered) = (None, 0);
+        flow.handle_response(ctx.now(), ctx.outside.limits().server.queue_bytes_max);
         lead.ready = true;
+        // A window that has shrunk may be full already, and only another response opens it.
+        if !flow.is_open() {
+            self.ask_flow(ctx);
+        }
         if self.settings.ack == AckPolicy::FlowControl
             && let Some(sequence) = header_number(headers, b"\r\nNats-Last-Stream:")
         {
@@ -229,7 +205,7 @@ impl Consumer {
         }
         push.heartbeat_at = (silence > 0).then(|| Timestamp(now.0.saturating_add(silence)));
         if push.active {
-            let stalled = push.flow.as_ref().and_then(|flow| flow.open.as_deref());
+            let stalled = push.flow.as_ref().and_then(FlowControl::request);
             let headers = heartbeat(last, stalled);
             send_status(ctx, push.subject.clone(), headers);
             if !self.state.pending.is_empty() {

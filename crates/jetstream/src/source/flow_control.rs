@@ -6,7 +6,7 @@ use super::cursor::Cursor;
 use crate::effect::{Effect, Effects, Send};
 use crate::stream::headers;
 
-/// Consecutive heartbeats that name the same unanswered request before the consumer counts as stalled.
+/// Heartbeats that name an answered request before the response is suspected to be lost.
 const STALLED_HEARTBEATS: u32 = 3;
 
 /// A request that is answered once the messages before it are stored.
@@ -25,6 +25,17 @@ struct Request {
 struct Stall {
     reply: Bytes,
     heartbeats: u32,
+    evidence: Evidence,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Evidence {
+    /// The heartbeats may be older than the response.
+    None,
+    /// All heartbeats that are older than the response have arrived.
+    Drained,
+    /// A newer heartbeat names the request too.
+    Confirmed,
 }
 
 /// Flow control of one consumer.
@@ -57,16 +68,31 @@ impl FlowControl {
     }
 
     /// A heartbeat names an unanswered request. Repeats the response if it was sent, since it may have been lost.
-    pub(super) fn handle_stalled(&mut self, effects: &mut Effects, reply: &[u8]) {
+    /// Returns true when a probe should find out.
+    pub(super) fn handle_stalled(&mut self, effects: &mut Effects, reply: &[u8]) -> bool {
         if self.request.as_ref().is_some_and(|request| request.reply == reply) {
-            return;
+            return false;
         }
-        let known = self.stall.take().filter(|stall| stall.reply == reply);
-        let mut stall =
-            known.unwrap_or_else(|| Stall { reply: Bytes::copy_from_slice(reply), heartbeats: 0 });
+        self.stall.take_if(|stall| stall.reply != reply);
+        let stall = self.stall.get_or_insert_with(|| Stall {
+            reply: Bytes::copy_from_slice(reply),
+            heartbeats: 0,
+            evidence: Evidence::None,
+        });
         stall.heartbeats = stall.heartbeats.saturating_add(1);
+        if stall.evidence == Evidence::Drained {
+            stall.evidence = Evidence::Confirmed;
+        }
         respond(effects, stall.reply.clone(), Bytes::new());
-        self.stall = Some(stall);
+        stall.heartbeats == STALLED_HEARTBEATS
+    }
+
+    /// The probe for a stall has been answered.
+    pub(super) fn handle_drained(&mut self) {
+        // A stall with fewer heartbeats began after the probe was sent.
+        if let Some(stall) = self.stall.as_mut().filter(|stall| stall.heartbeats >= STALLED_HEARTBEATS) {
+            stall.evidence = Evidence::Drained;
+        }
     }
 
     /// The consumer has delivered a message, or has none to deliver.
@@ -76,7 +102,7 @@ impl FlowControl {
 
     /// Whether responses do not reach the consumer.
     pub(super) fn is_stalled(&self) -> bool {
-        self.stall.as_ref().is_some_and(|stall| stall.heartbeats >= STALLED_HEARTBEATS)
+        self.stall.as_ref().is_some_and(|stall| stall.evidence == Evidence::Confirmed)
     }
 }
 

@@ -18,7 +18,8 @@ use super::flow_control::FlowControl;
 use super::mark::Position;
 use super::message::{Kind, Outcome, Sourced, Taken};
 use super::origin::{self, ConsumerRequest, Level};
-use super::retry::{Retry, SILENCE_MAX};
+use super::probe::{Probe, Suspicion};
+use super::retry::Retry;
 use super::rewrite::Rewriter;
 use crate::effect::{Effect, Effects, Send};
 use crate::stream::facts::StreamFacts;
@@ -32,10 +33,7 @@ const CAUGHT_UP_LAG: u64 = 10;
 #[derive(Debug)]
 enum Phase {
     /// Waits for the time to request a consumer.
-    Waiting {
-        /// A subscription on which any message shows that a configured consumer is alive.
-        listener: Option<u64>,
-    },
+    Waiting,
     /// Waits for the response on `inbox`.
     Requested {
         inbox: u64,
@@ -44,6 +42,8 @@ enum Phase {
         /// The subscription for deliveries, which may overtake the response. A configured consumer gets none yet,
         /// because it would still deliver from its old position.
         early: Option<u64>,
+        /// Whether a link led to the origin when the request was sent.
+        was_reachable: bool,
     },
     /// Receives deliveries on `inbox`.
     Active { inbox: u64, since: Timestamp },
@@ -72,6 +72,7 @@ pub(crate) struct Source {
     timeout: Timestamp,
     cursor: Cursor,
     flow_control: FlowControl,
+    probe: Probe,
     retry: Retry,
     /// Messages that arrived before the response.
     early: VecDeque<Sourced>,
@@ -98,10 +99,11 @@ impl Source {
             rewriter: Rewriter::new(kind, &config),
             config,
             inboxes: Inboxes::new(id),
-            phase: Phase::Waiting { listener: None },
+            phase: Phase::Waiting,
             timeout: retry.next_request(ctx),
             cursor: Cursor::new(position.cloned().unwrap_or_default()),
             flow_control: FlowControl::default(),
+            probe: Probe::default(),
             retry,
             early: VecDeque::new(),
             early_bytes: 0,
@@ -136,13 +138,14 @@ impl Source {
             return;
         }
         match self.phase {
-            Phase::Waiting { .. } if self.kind == Kind::Mirror => self.request(ctx, Level::Sourcing),
-            Phase::Waiting { .. } => self.request(ctx, Level::Identity),
-            Phase::Requested { .. } => self.handle_unanswered(ctx),
+            Phase::Waiting if self.kind == Kind::Mirror => self.request(ctx, Level::Sourcing),
+            Phase::Waiting => self.request(ctx, Level::Identity),
+            Phase::Requested { was_reachable, .. } => self.handle_silence(ctx, was_reachable),
             Phase::Active { since, .. } => {
-                self.timeout = self.heard_at.map_or(since, |at| at.max(since)).saturating_add(SILENCE_MAX);
+                let silent_since = self.heard_at.map_or(since, |at| at.max(since));
+                self.timeout = silent_since.saturating_add(self.retry.silence_timeout());
                 if self.timeout <= now {
-                    self.restart(ctx);
+                    self.handle_silence(ctx, true);
                 }
             }
         }
@@ -162,12 +165,15 @@ impl Source {
                     self.early.push_back(message);
                 }
             }
-            Phase::Waiting { listener: Some(own) } if own == inbox => {
-                self.retry.failures = 0;
-                self.restart(ctx);
-            }
-            // The subscription has ended.
-            _ => {}
+            _ => match self.probe.handle_response(ctx, inbox) {
+                Some(Suspicion::Silence) => {
+                    self.retry.handle_lost();
+                    self.restart(ctx);
+                }
+                Some(Suspicion::Stall) => self.flow_control.handle_drained(),
+                // The subscription has ended.
+                None => {}
+            },
         }
         Outcome::Nothing
     }
@@ -183,6 +189,7 @@ impl Source {
     pub(crate) fn refused(&mut self, ctx: &mut Context<'_>, sequence: u64) {
         self.cursor.sequence = self.cursor.sequence.min(sequence.saturating_sub(1));
         self.restart(ctx);
+        self.timeout = self.timeout.saturating_add(self.retry.handle_refused(sequence));
     }
 
     /// The stream has stored its messages up to this sequence.
@@ -195,18 +202,12 @@ impl Source {
         self.flow_control.postpone(sequence);
     }
 
-    /// Ends all subscriptions. Flow control is not answered, because the messages before it may not be stored.
+    /// Ends the source's work on this server.
     pub(crate) fn stop(&mut self, ctx: &mut Context<'_>) {
-        let inboxes = match std::mem::replace(&mut self.phase, Phase::Waiting { listener: None }) {
-            Phase::Waiting { listener } => [listener, None],
-            Phase::Requested { inbox, early, .. } => [Some(inbox), early],
-            Phase::Active { inbox, .. } => [Some(inbox), None],
-        };
-        inboxes.into_iter().flatten().for_each(|inbox| ctx.unsubscribe(inbox));
-        (self.early, self.early_bytes) = Default::default();
-        self.flow_control = FlowControl::default();
-        self.timeout = ctx.now();
-        self.serve_direct_gets(ctx, false);
+        self.disconnect(ctx);
+        if std::mem::take(&mut self.serves_direct_gets) {
+            ctx.effects.push(Effect::AnswerForOrigin(false));
+        }
     }
 
     /// Stops for good and deletes the consumer, for which the origin may keep messages. `kept` lists the
@@ -271,7 +272,7 @@ impl Source {
 
     /// Asks the origin to create a consumer, or to reset the configured one.
     fn request(&mut self, ctx: &mut Context<'_>, level: Level) {
-        self.stop(ctx);
+        self.disconnect(ctx);
         if self.kind == Kind::Mirror {
             self.cursor.sequence = ctx.last_sequence;
         }
@@ -291,37 +292,46 @@ impl Source {
         let reply = ctx.reply_subject();
         let inbox = self.inboxes.subscribe(ctx, reply.clone());
         let message = request.message(reply);
-        // While no link leads to the origin, timeouts say nothing about its speed. Short ones let the source
-        // resume as soon as the link is back.
-        if self.config.external.is_some() && !ctx.outside.has_interest(&message.subject) {
-            self.retry.unanswered = 0;
-        }
-        self.phase = Phase::Requested { inbox, level, deliver, early };
-        self.timeout = self.retry.handle_request(ctx.now(), is_reset);
+        let was_reachable = origin::is_reachable(ctx, self.kind, &self.config);
+        self.phase = Phase::Requested { inbox, level, deliver, early, was_reachable };
+        self.timeout = self.retry.handle_request(ctx.now());
         self.error = None;
         ctx.send(message);
     }
 
+    /// Ends all subscriptions. Flow control is not answered, because the messages before it may not be stored.
+    fn disconnect(&mut self, ctx: &mut Context<'_>) {
+        let inboxes = match std::mem::replace(&mut self.phase, Phase::Waiting) {
+            Phase::Waiting => [None, None],
+            Phase::Requested { inbox, early, .. } => [Some(inbox), early],
+            Phase::Active { inbox, .. } => [Some(inbox), None],
+        };
+        inboxes.into_iter().flatten().for_each(|inbox| ctx.unsubscribe(inbox));
+        self.probe.cancel(ctx);
+        (self.early, self.early_bytes) = Default::default();
+        self.flow_control = FlowControl::default();
+        self.timeout = ctx.now();
+    }
+
     /// Abandons the consumer, and requests another one after a pause.
     fn restart(&mut self, ctx: &mut Context<'_>) {
-        self.stop(ctx);
+        self.disconnect(ctx);
         self.timeout = self.retry.next_request(ctx);
     }
 
-    fn handle_unanswered(&mut self, ctx: &mut Context<'_>) {
-        let Some(consumer) = &self.config.consumer else {
-            self.retry.unanswered += 1;
-            self.retry.failures = 0;
-            return self.restart(ctx);
-        };
-        let subject = consumer.deliver_subject.clone().into();
-        self.retry.failures += 1;
-        self.restart(ctx);
-        self.phase = Phase::Waiting { listener: Some(self.inboxes.subscribe(ctx, subject)) };
+    /// A response or heartbeat is overdue. Unless the link was down, it may still be on its way.
+    fn handle_silence(&mut self, ctx: &mut Context<'_>, was_reachable: bool) {
+        if was_reachable && origin::is_reachable(ctx, self.kind, &self.config) {
+            self.probe.send(ctx, &mut self.inboxes, (self.kind, &self.config), Suspicion::Silence);
+            self.timeout = self.retry.handle_probe(ctx.now());
+        } else {
+            self.retry.handle_unreachable();
+            self.restart(ctx);
+        }
     }
 
     fn handle_response(&mut self, ctx: &mut Context<'_>, message: &Sourced) -> Outcome {
-        let Phase::Requested { inbox, level, ref deliver, early } = self.phase else {
+        let Phase::Requested { inbox, level, ref deliver, early, .. } = self.phase else {
             return Outcome::Nothing;
         };
         let deliver = deliver.clone();
@@ -343,7 +353,7 @@ impl Source {
         }
         let now = ctx.now();
         ctx.unsubscribe(inbox);
-        self.retry.handle_success();
+        self.handle_heard(ctx);
         self.cursor.consumer = response.name.into();
         (self.cursor.delivered, self.cursor.lag) = (0, response.num_pending);
         match self.kind {
@@ -357,7 +367,7 @@ impl Source {
         }
         let inbox = early.unwrap_or_else(|| self.inboxes.subscribe(ctx, deliver));
         self.phase = Phase::Active { inbox, since: now };
-        self.timeout = now.saturating_add(SILENCE_MAX);
+        self.timeout = now.saturating_add(self.retry.silence_timeout());
         // The configuration may have changed since the request.
         self.replace_if_renamed(ctx);
         self.handle_lag(ctx, response.num_pending);
@@ -399,6 +409,7 @@ impl Source {
     /// Handles a message from the consumer.
     fn receive(&mut self, ctx: &mut Context<'_>, message: Sourced) -> Outcome {
         self.heard_at = Some(ctx.now());
+        self.handle_heard(ctx);
         let reply = message.reply.as_ref().filter(|reply| !reply.is_empty());
         if let Some(control) = Control::parse(&message.headers, &message.payload, reply) {
             self.handle_control(ctx, control);
@@ -413,7 +424,7 @@ impl Source {
                 return Outcome::Nothing;
             }
         }
-        self.flow_control.handle_progress();
+        self.handle_progress(ctx, delivery.pending);
         self.handle_lag(ctx, delivery.pending);
         let (sequence, identity) = (delivery.stream, self.cursor.identity());
         Outcome::Store(Taken {
@@ -435,26 +446,37 @@ impl Source {
             Control::LeadershipChange => self.restart(ctx),
             Control::Heartbeat { last, .. } if last > 0 && last != self.cursor.delivered => self.restart(ctx),
             Control::Heartbeat { stalled: Some(reply), .. } => {
-                self.flow_control.handle_stalled(ctx.effects, reply);
+                if self.flow_control.handle_stalled(ctx.effects, reply) {
+                    self.probe.send(ctx, &mut self.inboxes, (self.kind, &self.config), Suspicion::Stall);
+                }
             }
             Control::Heartbeat { stalled: None, .. } => {
                 self.cursor.lag = 0;
-                self.flow_control.handle_progress();
+                self.handle_progress(ctx, 0);
             }
+        }
+    }
+
+    fn handle_heard(&mut self, ctx: &mut Context<'_>) {
+        self.probe.refute(ctx, Suspicion::Silence);
+        self.retry.handle_heard();
+    }
+
+    /// The consumer is not waiting for flow control, and has `lag` messages left.
+    fn handle_progress(&mut self, ctx: &mut Context<'_>, lag: u64) {
+        self.probe.refute(ctx, Suspicion::Stall);
+        self.flow_control.handle_progress();
+        if lag == 0 {
+            self.retry.handle_caught_up();
         }
     }
 
     /// The origin has reported how many messages it has yet to deliver.
     fn handle_lag(&mut self, ctx: &mut Context<'_>, lag: u64) {
-        if lag < CAUGHT_UP_LAG && ctx.facts.config.mirror_direct {
-            self.serve_direct_gets(ctx, true);
-        }
-    }
-
-    fn serve_direct_gets(&mut self, ctx: &mut Context<'_>, serves: bool) {
-        if self.kind == Kind::Mirror && self.serves_direct_gets != serves {
-            self.serves_direct_gets = serves;
-            ctx.effects.push(Effect::AnswerForOrigin(serves));
+        // The mirror keeps serving when it loses its consumer: reads matter most while the origin is down.
+        let serves = self.kind == Kind::Mirror && ctx.facts.config.mirror_direct && lag < CAUGHT_UP_LAG;
+        if serves && !std::mem::replace(&mut self.serves_direct_gets, true) {
+            ctx.effects.push(Effect::AnswerForOrigin(true));
         }
     }
 }

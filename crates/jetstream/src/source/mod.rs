@@ -2,7 +2,8 @@
 //!
 //! The stream's leader creates a push consumer on the origin, subscribes to its deliver subject, and passes each
 //! message to the stream once and in order. After any loss it creates another consumer, which starts behind the
-//! last accepted message.
+//! last accepted message. It needs evidence of the loss: a gap in the deliveries, or the response to a `probe`.
+//! A timeout alone never replaces a consumer that can be reached.
 //!
 //! Flow control is answered only when the earlier messages are stored here. Memory is therefore bounded by the
 //! origin's window, and an origin that removes acknowledged messages loses none.
@@ -16,6 +17,7 @@ mod machine;
 pub(crate) mod mark;
 mod message;
 mod origin;
+mod probe;
 mod retry;
 mod rewrite;
 

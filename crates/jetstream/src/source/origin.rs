@@ -7,6 +7,7 @@ use api::jetstream::request::CreateConsumerRequest;
 use api::jetstream::stream::{StreamConfig, StreamSource};
 use bytes::Bytes;
 
+use super::context::Context;
 use super::hash;
 use super::message::Kind;
 use crate::effect::Send;
@@ -15,6 +16,8 @@ use crate::stream::headers::Builder;
 
 const API: &str = "$JS.API";
 const API_LEVEL: &[u8] = b"Nats-Required-Api-Level";
+/// An API level that no server has.
+const API_LEVEL_REFUSED: &[u8] = b"1000000";
 /// The header with the identity of the origin, in requests and responses.
 pub(crate) const IDENTITY: &[u8] = b"Nats-Stream-Identity";
 const HEARTBEAT: Nanos = Nanos(1_000_000_000);
@@ -119,9 +122,68 @@ pub(super) fn delete_subject(source: &StreamSource, name: &str) -> Option<Bytes>
     source.consumer.is_none().then(|| api_subject(source, &format!("CONSUMER.DELETE.{}.{name}", source.name)))
 }
 
+/// Whether a request can reach the origin. A link that goes down takes its queue with it.
+pub(super) fn is_reachable(ctx: &Context<'_>, kind: Kind, source: &StreamSource) -> bool {
+    source.external.is_none()
+        || ctx.outside.has_interest(&request_subject(source, &consumer_name(ctx.facts, kind, source)))
+}
+
+/// A request without effect that the origin's leader answers. For an external origin it uses the subject of the
+/// request for a consumer, because exports and permissions may allow no other.
+pub(super) fn probe(facts: &StreamFacts, kind: Kind, source: &StreamSource, reply: Bytes) -> Send {
+    let name = consumer_name(facts, kind, source);
+    let subject = request_subject(source, &name);
+    let mut probe = Send { subject, reply: Some(reply), headers: Bytes::new(), payload: Bytes::new() };
+    match (&source.consumer, &source.external) {
+        // Every server refuses a direct consumer without a deliver subject.
+        (None, _) => {
+            let filter_subject = single_filter(source).to_owned();
+            let config = ConsumerConfig { name, filter_subject, direct: true, ..ConsumerConfig::default() };
+            probe.payload = create_body(source, config);
+        }
+        (Some(consumer), None) => {
+            probe.subject = api_subject(source, &format!("CONSUMER.INFO.{}.{}", source.name, consumer.name));
+        }
+        // Every server that can reset a consumer also checks this header.
+        (Some(_), Some(_)) => {
+            let mut built = Builder::new(64);
+            built.line(API_LEVEL, API_LEVEL_REFUSED);
+            probe.headers = built.finish().into();
+        }
+    }
+    probe
+}
+
+/// Subject of the request that creates the consumer of this name, or resets the configured one.
+fn request_subject(source: &StreamSource, name: &str) -> Bytes {
+    let stream = &source.name;
+    let rest = match (&source.consumer, single_filter(source)) {
+        (Some(consumer), _) => format!("CONSUMER.RESET.{stream}.{}", consumer.name),
+        (None, "") => format!("CONSUMER.CREATE.{stream}"),
+        (None, filter) => format!("CONSUMER.CREATE.{stream}.{name}.{filter}"),
+    };
+    api_subject(source, &rest)
+}
+
 fn api_subject(source: &StreamSource, rest: &str) -> Bytes {
     let prefix = source.external.as_ref().map_or(API, |external| external.api.as_str());
     format!("{prefix}.{rest}").replace("..", ".").into()
+}
+
+/// The source's filter; empty if it has none or several.
+fn single_filter(source: &StreamSource) -> &str {
+    match source.subject_transforms.as_slice() {
+        [] => &source.filter_subject,
+        [one] => &one.source,
+        _ => "",
+    }
+}
+
+fn create_body(source: &StreamSource, config: ConsumerConfig) -> Bytes {
+    let stream_name = source.name.clone();
+    let request = CreateConsumerRequest { stream_name, config, ..CreateConsumerRequest::default() };
+    let Ok(body) = serde_json::to_vec(&request) else { unreachable!("plain data has a JSON form") };
+    body.into()
 }
 
 impl ConsumerRequest<'_> {
@@ -136,24 +198,11 @@ impl ConsumerRequest<'_> {
     }
 
     pub(super) fn message(&self, reply: Bytes) -> Send {
-        let (reply, headers) = (Some(reply), self.headers());
-        if let Some(consumer) = &self.source.consumer {
-            let rest = format!("CONSUMER.RESET.{}.{}", self.source.name, consumer.name);
-            return Send { subject: api_subject(self.source, &rest), reply, headers, payload: Bytes::new() };
-        }
         let config = self.config();
-        let rest = if config.filter_subject.is_empty() {
-            format!("CONSUMER.CREATE.{}", self.source.name)
-        } else {
-            format!("CONSUMER.CREATE.{}.{}.{}", self.source.name, config.name, config.filter_subject)
-        };
-        let request = CreateConsumerRequest {
-            stream_name: self.source.name.clone(),
-            config,
-            ..CreateConsumerRequest::default()
-        };
-        let Ok(body) = serde_json::to_vec(&request) else { unreachable!("plain data has a JSON form") };
-        Send { subject: api_subject(self.source, &rest), reply, headers, payload: body.into() }
+        let subject = request_subject(self.source, &config.name);
+        let is_reset = self.source.consumer.is_some();
+        let payload = if is_reset { Bytes::new() } else { create_body(self.source, config) };
+        Send { subject, reply: Some(reply), headers: self.headers(), payload }
     }
 
     fn headers(&self) -> Bytes {
@@ -185,6 +234,7 @@ impl ConsumerRequest<'_> {
         }
         let mut config = ConsumerConfig {
             name,
+            filter_subject: single_filter(self.source).to_owned(),
             deliver_subject: self.deliver_subject(),
             deliver_policy: DeliverPolicy::All,
             ack_policy: AckPolicy::None,
@@ -209,10 +259,8 @@ impl ConsumerRequest<'_> {
                 config.opt_start_time = Some(time);
             }
         }
-        match self.source.subject_transforms.as_slice() {
-            [] => config.filter_subject.clone_from(&self.source.filter_subject),
-            [one] => config.filter_subject.clone_from(&one.source),
-            more => config.filter_subjects = more.iter().map(|pair| pair.source.clone()).collect(),
+        if let transforms @ [_, _, ..] = self.source.subject_transforms.as_slice() {
+            config.filter_subjects = transforms.iter().map(|pair| pair.source.clone()).collect();
         }
         config
     }

@@ -1,4 +1,7 @@
 //! The timeouts of a source, and its pauses between requests.
+//!
+//! A timeout only starts a probe, which costs little. Every new consumer costs a window of deliveries, so all
+//! repeated requests for one back off.
 
 use std::time::Duration;
 
@@ -8,34 +11,41 @@ use store::Timestamp;
 
 use super::context::Context;
 
-/// A consumer that is silent for longer is replaced.
-pub(super) const SILENCE_MAX: Duration = Duration::from_secs(5);
-/// Timeout of the first create request. It is short because restarts and elections lose requests.
-const CREATE_MIN: Duration = Duration::from_secs(2);
-/// Each unanswered request adds this to the timeout, so that a slow origin succeeds eventually.
-const CREATE_STEP: Duration = Duration::from_millis(500);
-const CREATE_MAX: Duration = Duration::from_secs(30);
-/// Timeout of a request that resets a configured consumer.
-const RESET_MAX: Duration = Duration::from_secs(5);
-/// Shortest time between two requests for a consumer.
+/// A consumer that is silent for this long is probed. Its heartbeat interval is one second.
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(5);
+/// A request that is unanswered for this long is probed. It is short because restarts and elections lose requests.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Both timeouts double with each replacement, up to this.
+const TIMEOUT_MAX: Duration = Duration::from_secs(30);
+/// Shortest time between two requests for a consumer, and between two probes.
 const REQUEST_PAUSE: Duration = Duration::from_secs(2);
+/// Each unanswered probe adds this to the pause before the next one.
+const PROBE_PAUSE_STEP: Duration = Duration::from_millis(500);
+const PROBE_PAUSE_MAX: Duration = Duration::from_secs(10);
 /// The first failure adds this to the pause, and each further one doubles it.
 const BACKOFF_MIN: Duration = Duration::from_secs(2);
 const BACKOFF_MAX: Duration = Duration::from_secs(60);
+/// The backoff after refusals ends earlier, because a full work queue should be refilled soon after it is drained.
+const REFUSAL_BACKOFF_MAX: Duration = Duration::from_secs(8);
 /// Requests wait one to two times this many nanoseconds, so that many sources do not send them at once.
 const JITTER_NANOS: u64 = 100_000_000;
 /// Errors of an origin that is restarting or electing a leader. They are retried without backoff.
 const TRANSIENT: [ErrorCode; 3] =
     [ErrorCode::CLUSTER_NOT_AVAIL, ErrorCode::CLUSTER_NOT_LEADER, ErrorCode::STREAM_OFFLINE];
 
-/// The recent attempts of one source to get a consumer.
+/// The recent attempts of one source to get a working consumer.
 #[derive(Debug, Default)]
 pub(super) struct Retry {
     requested_at: Option<Timestamp>,
-    /// Consecutive requests that failed.
-    pub(super) failures: u32,
-    /// Consecutive create requests that timed out.
-    pub(super) unanswered: u32,
+    /// Consecutive requests that were answered with an error.
+    failures: u32,
+    /// Probes since the origin was last heard.
+    probes: u32,
+    /// Consumers and requests that were given up after a probe since the source last caught up. A response that
+    /// overtakes deliveries gives up a working consumer, and longer timeouts keep that from repeating.
+    replacements: u32,
+    /// The origin sequence of the message that the stream refused last, and how often it has refused it again.
+    refused: (u64, u32),
 }
 
 impl Retry {
@@ -44,28 +54,61 @@ impl Retry {
         let now = ctx.now();
         let allowed = self.requested_at.map_or(now, |at| at.saturating_add(REQUEST_PAUSE)).max(now);
         let jitter = Duration::from_nanos(JITTER_NANOS + ctx.outside.random() % JITTER_NANOS);
-        allowed.saturating_add(backoff(self.failures) + jitter)
+        allowed.saturating_add(backoff(self.failures).min(BACKOFF_MAX) + jitter)
+    }
+
+    pub(super) fn silence_timeout(&self) -> Duration {
+        doubled(SILENCE_TIMEOUT, self.replacements).min(TIMEOUT_MAX)
     }
 
     /// Records a request for a consumer, and returns when it times out.
-    pub(super) fn handle_request(&mut self, now: Timestamp, is_reset: bool) -> Timestamp {
-        self.requested_at = Some(now);
-        let create = CREATE_MAX.min(CREATE_MIN + CREATE_STEP * self.unanswered);
-        now.saturating_add(if is_reset { RESET_MAX } else { create })
+    pub(super) fn handle_request(&mut self, now: Timestamp) -> Timestamp {
+        (self.requested_at, self.probes) = (Some(now), 0);
+        now.saturating_add(doubled(RESPONSE_TIMEOUT, self.replacements).min(TIMEOUT_MAX))
     }
 
-    pub(super) fn handle_success(&mut self) {
-        (self.failures, self.unanswered) = (0, 0);
+    /// Records a probe, and returns when the next one is due.
+    pub(super) fn handle_probe(&mut self, now: Timestamp) -> Timestamp {
+        let pause = REQUEST_PAUSE + PROBE_PAUSE_STEP * self.probes;
+        self.probes = self.probes.saturating_add(1);
+        now.saturating_add(pause.min(PROBE_PAUSE_MAX))
+    }
+
+    /// The origin has created the consumer, or the consumer has sent a message.
+    pub(super) fn handle_heard(&mut self) {
+        (self.failures, self.probes) = (0, 0);
+    }
+
+    pub(super) fn handle_caught_up(&mut self) {
+        self.replacements = 0;
+    }
+
+    /// A probe has shown that the consumer or the request was lost.
+    pub(super) fn handle_lost(&mut self) {
+        self.failures = 0;
+        self.replacements = self.replacements.saturating_add(1);
+    }
+
+    /// No link leads to the origin. Requests cost nothing then, and frequent ones resume as soon as it is back.
+    pub(super) fn handle_unreachable(&mut self) {
+        (self.failures, self.replacements) = (0, 0);
     }
 
     pub(super) fn handle_error(&mut self, error: &ApiError) {
         let is_transient = TRANSIENT.iter().any(|code| code.is(error));
         self.failures = if is_transient { 0 } else { self.failures.saturating_add(1) };
     }
+
+    /// Records that the stream has refused a message, and returns the additional pause.
+    pub(super) fn handle_refused(&mut self, sequence: u64) -> Duration {
+        let (last, repeats) = self.refused;
+        self.refused = (sequence, if last == sequence { repeats.saturating_add(1) } else { 0 });
+        backoff(self.refused.1).min(REFUSAL_BACKOFF_MAX)
+    }
 }
 
 fn backoff(failures: u32) -> Duration {
-    failures.checked_sub(1).map_or(Duration::ZERO, |times| doubled(BACKOFF_MIN, times).min(BACKOFF_MAX))
+    failures.checked_sub(1).map_or(Duration::ZERO, |times| doubled(BACKOFF_MIN, times))
 }
 
 fn doubled(time: Duration, times: u32) -> Duration {

@@ -2,6 +2,8 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "helpers of tests")]
 
+mod link;
 mod model;
 mod net;
+mod slow_link;
 mod unit;

@@ -19,6 +19,8 @@ use jetstream::{Outside, Request, Response, Stream, Token};
 use store::Timestamp;
 use store::stream::{Filter, MemoryStore, Message, Recovered};
 
+use crate::link::Link;
+
 /// 2026-01-01.
 pub(crate) const START: i64 = 1_767_225_600_000_000_000;
 pub(crate) const SECOND: i64 = 1_000_000_000;
@@ -67,7 +69,7 @@ struct Node {
 
 /// A message on its way.
 #[derive(Debug, Clone)]
-struct Wire {
+pub(crate) struct Wire {
     to: Bytes,
     subject: Bytes,
     reply: Option<Bytes>,
@@ -86,6 +88,9 @@ pub(crate) struct Net {
     next_token: u64,
     /// One of so many messages between streams is lost; zero for none.
     pub(crate) loss: u64,
+    /// Carries everything that streams whose name begins with `O` send.
+    pub(crate) link: Option<Link<Wire>>,
+    pub(crate) loses_flow_control: bool,
     /// Answers describe a consumer after it has delivered everything, as those of nats-server may.
     pub(crate) answers_late: bool,
     /// Subjects of all requests, in order.
@@ -112,6 +117,8 @@ impl Net {
             replies: BTreeMap::new(),
             next_token: 0,
             loss: 0,
+            link: None,
+            loses_flow_control: false,
             answers_late: false,
             requests: Vec::new(),
             sent: Vec::new(),
@@ -121,6 +128,11 @@ impl Net {
 
     pub(crate) fn random(&mut self) -> u64 {
         self.world.random()
+    }
+
+    /// The number of requests that have created or reset a consumer, or tried to.
+    pub(crate) fn consumer_requests(&self) -> usize {
+        self.requests.iter().filter(|(operation, _)| matches!(&**operation, "CREATE" | "RESET")).count()
     }
 
     pub(crate) fn now(&self) -> i64 {
@@ -314,10 +326,10 @@ impl Net {
             Effect::Send(send) => {
                 self.sent.push(send.clone());
                 let Send { subject, reply, headers, payload } = send;
-                self.wires.push_back(Wire { to: subject.clone(), subject, reply, headers, payload });
+                self.transmit(name, Wire { to: subject.clone(), subject, reply, headers, payload });
             }
             Effect::Deliver(Deliver { to, subject, reply, headers, payload }) => {
-                self.wires.push_back(Wire { to, subject, reply: Some(reply), headers, payload });
+                self.transmit(name, Wire { to, subject, reply: Some(reply), headers, payload });
             }
             Effect::Subscribe { inbox, subject } => {
                 self.subscriptions.insert((subject, name.to_owned(), inbox), ());
@@ -354,7 +366,7 @@ impl Net {
             Err(error) => (serde_json::to_vec(&serde_json::json!({ "error": error })), Bytes::new()),
         };
         let payload = document.expect("document").into();
-        self.wires.push_back(Wire { to: to.clone(), subject: to, reply: None, headers, payload });
+        self.transmit(name, Wire { to: to.clone(), subject: to, reply: None, headers, payload });
     }
 
     fn refresh_interest(&mut self) {
@@ -370,17 +382,28 @@ impl Net {
         }
     }
 
-    fn route(&mut self, wire: &Wire) {
+    fn transmit(&mut self, sender: &str, wire: Wire) {
         if self.loss > 0 && self.world.random().is_multiple_of(self.loss) {
             return;
         }
+        let Some(link) = self.link.as_mut().filter(|_| sender.starts_with('O')) else {
+            return self.wires.push_back(wire);
+        };
+        let parts = [&wire.to, &wire.subject, &wire.headers, &wire.payload].into_iter().chain(&wire.reply);
+        link.send(self.world.now, parts.map(|part| part.len() as u64).sum(), wire);
+    }
+
+    fn route(&mut self, wire: &Wire) {
         let text = String::from_utf8_lossy(&wire.to).into_owned();
         let tokens: Vec<&str> = text.split('.').collect();
         match tokens[..] {
             ["$JS", "API", "CONSUMER", operation, stream, ..] => {
-                self.requests.push((operation.to_owned(), text.clone()));
+                let request = serde_json::from_slice::<CreateConsumerRequest>(&wire.payload);
+                let is_probe = request.is_ok_and(|request| request.config.is_pull());
+                self.requests.push((if is_probe { "PROBE" } else { operation }.to_owned(), text.clone()));
                 self.serve(wire, (operation, stream, tokens.get(5).copied().unwrap_or_default()));
             }
+            ["$JS", "FC", ..] if self.loses_flow_control => {}
             ["$JS", "FC", stream, ..] => {
                 let answer =
                     Incoming { subject: &wire.to, reply: None, headers: &wire.headers, payload: b"" };
@@ -413,13 +436,10 @@ impl Net {
         let refuse = |net: &mut Self, code: u16| {
             let error = serde_json::json!({ "error": { "code": 400, "err_code": code } }).to_string();
             let (to, payload) = (reply.clone(), error.into());
-            net.wires.push_back(Wire {
-                to: to.clone(),
-                subject: to,
-                reply: None,
-                headers: Bytes::new(),
-                payload,
-            });
+            net.transmit(
+                stream,
+                Wire { to: to.clone(), subject: to, reply: None, headers: Bytes::new(), payload },
+            );
         };
         let Some(node) = self.nodes.get(stream) else { return refuse(self, 10059) };
         let expected = header(&wire.headers, "Nats-Stream-Identity");
@@ -434,6 +454,7 @@ impl Net {
                 let config = Box::new(request.config);
                 Request::CreateConsumer { config, action: ConsumerAction::default(), pedantic: false }
             }
+            "INFO" => Request::ConsumerInfo { consumer: consumer.into() },
             "RESET" => Request::ResetConsumer { consumer: consumer.into(), sequence: 0 },
             _ => Request::DeleteConsumer { consumer: consumer.into() },
         };
@@ -448,12 +469,16 @@ impl Net {
         let end = self.world.now + nanos;
         self.settle();
         for _ in 0..STEPS_MAX {
-            let due = self.nodes.values().filter_map(|node| node.stream.poll_timeout()).min();
+            let arrival = self.link.as_ref().and_then(Link::next_arrival).map(Timestamp);
+            let due = self.nodes.values().filter_map(|node| node.stream.poll_timeout()).chain(arrival).min();
             let Some(due) = due.filter(|due| due.0 <= end) else {
                 self.world.now = end;
                 return;
             };
             self.world.now = self.world.now.max(due.0);
+            while let Some(wire) = self.link.as_mut().and_then(|link| link.receive(self.world.now)) {
+                self.wires.push_back(wire);
+            }
             for name in self.names() {
                 self.with(&name, |stream, outside, effects| stream.handle_timeout(outside, effects));
             }

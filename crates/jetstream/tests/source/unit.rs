@@ -16,10 +16,6 @@ fn with_origin(messages: u64) -> Net {
     net
 }
 
-fn created(net: &Net) -> usize {
-    net.requests.iter().filter(|(operation, _)| operation == "CREATE").count()
-}
-
 #[test]
 fn mirror_has_sequences_times_and_gaps_of_its_origin() {
     let mut net = with_origin(6);
@@ -34,7 +30,7 @@ fn mirror_has_sequences_times_and_gaps_of_its_origin() {
     let (mirror, state) = (net.mirror("M"), net.stream("M").state());
     assert_eq!((mirror.lag, mirror.error), (0, None));
     assert_eq!((state.first_sequence, state.last_sequence, state.deleted), (2, 7, 1));
-    assert_eq!(created(&net), 1);
+    assert_eq!(net.consumer_requests(), 1);
 }
 
 #[test]
@@ -198,9 +194,9 @@ fn origin_that_vanishes_is_asked_again_and_followed_when_it_is_back() {
     let (mirror, source) = (net.mirror("M"), net.info("S").sources.remove(0));
     assert_eq!(mirror.error.map(|error| error.err_code), Some(10059));
     assert_eq!(source.error.map(|error| error.err_code), Some(10059));
-    let before = created(&net);
+    let before = net.consumer_requests();
     net.pass(600 * SECOND);
-    let tries = created(&net) - before;
+    let tries = net.consumer_requests() - before;
     assert!((2 * 9..=2 * 12).contains(&tries), "{tries} requests in ten minutes");
     net.create(ORIGIN);
     for number in 1..=4 {
@@ -259,7 +255,7 @@ fn duplicates_are_left_out_without_asking_again() {
     net.publish("O", "o.2", &["Nats-Msg-Id: 2"], "new");
     assert_eq!(net.bodies("S"), ["own", "new"]);
     net.pass(20 * SECOND);
-    assert_eq!(created(&net), 1);
+    assert_eq!(net.consumer_requests(), 1);
 }
 
 #[test]
@@ -344,14 +340,14 @@ fn silence_and_lost_messages_end_in_one_new_consumer_each() {
     let mut net = with_origin(3);
     net.create(r#"{"name":"M","mirror":{"name":"O"}}"#);
     net.pass(SECOND);
-    let before = created(&net);
+    let before = net.consumer_requests();
     net.loss = 1;
     net.publish("O", "o.4", &[], "m4");
     net.loss = 0;
     net.publish("O", "o.5", &[], "m5");
     net.pass(5 * SECOND);
     assert_eq!(net.bodies("M"), ["m1", "m2", "m3", "m4", "m5"]);
-    assert_eq!(created(&net) - before, 1);
+    assert_eq!(net.consumer_requests() - before, 1);
     net.loss = 1;
     net.pass(15 * SECOND);
     net.loss = 0;
