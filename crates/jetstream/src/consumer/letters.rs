@@ -18,7 +18,7 @@ use super::command::Operation;
 use super::state::Cause;
 use super::{Consumer, Context};
 use crate::effect::{Advisory, Effect, Send};
-use crate::stream::headers::{self, Builder};
+use crate::headers::{self, Builder};
 
 /// How long the other stream's answer is waited for, and how long after a refusal the letter is published again.
 const RETRY: Duration = Duration::from_secs(5);

@@ -46,8 +46,8 @@ pub use document::DocumentError;
 pub use state::Position;
 
 use crate::effect::Effects;
+use crate::facts::StreamFacts;
 use crate::outside::Outside;
-use crate::stream::facts::StreamFacts;
 use lead::Lead;
 use settings::Settings;
 use state::State;

@@ -6,8 +6,8 @@ use store::stream::State;
 
 use super::hash::ALPHABET;
 use crate::effect::{Effect, Effects, Send};
+use crate::facts::StreamFacts;
 use crate::outside::Outside;
-use crate::stream::facts::StreamFacts;
 
 /// Length of a generated name.
 const NAME_LENGTH: usize = 8;

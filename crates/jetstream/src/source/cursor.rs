@@ -1,6 +1,5 @@
 //! How far a source has read its origin, and which delivery it expects next.
 
-use api::Time;
 use api::jetstream::stream::StreamSource;
 
 use super::context::Context;
@@ -8,6 +7,7 @@ use super::delivery::Delivery;
 use super::mark::Position;
 use super::message::Kind;
 use super::origin::Start;
+use crate::clock::api_time;
 
 /// How a delivery relates to those before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -104,7 +104,7 @@ impl Cursor {
             return Start::Sequence(config.opt_start_seq);
         }
         // A stream that has removed messages is assumed to have had everything older than its last one.
-        let last = ctx.state.last_timestamp.map(|time| Time::from_unix_nanos(i128::from(time.0)));
+        let last = ctx.state.last_timestamp.map(api_time);
         match (wanted, last) {
             (Some(time), Some(last)) if time < last => Start::Time(last),
             (Some(time), _) => Start::Time(time),

@@ -4,7 +4,7 @@ use api::jetstream::stream::SEQUENCE_MAX;
 use bytes::Bytes;
 use store::Timestamp;
 
-use crate::stream::headers;
+use crate::headers;
 
 const ACK: &[u8] = b"$JS.ACK.";
 const STATUS: &[u8] = b"NATS/1.0 100 ";

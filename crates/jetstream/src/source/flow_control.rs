@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::cursor::Cursor;
 use crate::effect::{Effect, Effects, Send};
-use crate::stream::headers;
+use crate::headers;
 
 /// Heartbeats that name an answered request before the response is suspected to be lost.
 const STALLED_HEARTBEATS: u32 = 3;

@@ -22,8 +22,8 @@ use super::probe::{Probe, Suspicion};
 use super::retry::Retry;
 use super::rewrite::Rewriter;
 use crate::effect::{Effect, Effects, Send};
-use crate::stream::facts::StreamFacts;
-use crate::stream::headers;
+use crate::facts::StreamFacts;
+use crate::headers;
 
 /// Bytes of deliveries that may arrive before the response. The origin's first window is smaller.
 const EARLY_BYTES_MAX: usize = 8 << 20;

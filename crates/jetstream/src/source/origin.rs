@@ -11,8 +11,8 @@ use super::context::Context;
 use super::hash;
 use super::message::Kind;
 use crate::effect::Send;
-use crate::stream::facts::StreamFacts;
-use crate::stream::headers::Builder;
+use crate::facts::StreamFacts;
+use crate::headers::Builder;
 
 const API: &str = "$JS.API";
 const API_LEVEL: &[u8] = b"Nats-Required-Api-Level";

@@ -7,7 +7,7 @@ use subject::Transform;
 use super::mark;
 use super::message::Kind;
 use super::origin::index_name;
-use crate::stream::headers;
+use crate::headers;
 
 /// Rewrites the messages of one source.
 #[derive(Debug)]

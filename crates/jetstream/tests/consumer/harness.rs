@@ -9,9 +9,9 @@ use api::jetstream::stream::{Retention, StreamConfig};
 use bytes::{Bytes, BytesMut};
 use jetstream::consumer::{AckSubject, Acknowledgement, Applied, Budget, Consumer, Context, RemoveReason};
 use jetstream::effect::{Deliver, Effect, Effects};
+use jetstream::facts::{Identity, StreamFacts};
 use jetstream::limits::Limits;
 use jetstream::outside::Outside;
-use jetstream::stream::facts::{Identity, StreamFacts};
 use store::Timestamp;
 use store::stream::{Append, Expiry, MemoryStore, StreamStore};
 
