@@ -2,308 +2,325 @@
 //!
 //! A turn handles queued input, proposes the resulting commands, applies committed ones, and then pays once
 //! for what can be shared: one WAL batch, and one flush per receiver.
+//!
+//! Each [`Replica`] is a state machine of its own. The shard looks it up and passes it the [`Context`], which has
+//! everything that replicas share.
 
-mod applying;
+mod agenda;
+mod balance;
 mod catch_up;
-mod checkpoint;
+mod context;
 mod direct_get;
-mod effects;
-mod failure;
 mod input;
-mod interest;
-mod leadership;
 mod lifecycle;
 mod maintenance;
-mod offline_purge;
 mod raft;
-mod reopen;
-mod repair;
+mod reopens;
 mod replica;
+mod replicas;
+mod reports;
+mod scrub;
+mod sessions;
 mod snapshot_source;
-mod status;
+mod space;
+mod tasks;
+mod wal_queue;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use api::ApiError;
-use hashbrown::HashMap;
-use jetstream::effect::Effects;
-use jetstream::{Outside, Stream};
-use multiraft::NodeConfig;
-use store::Timestamp;
+use jetstream::Stream;
+use multiraft::{GroupId, NodeId};
 use store::disk::Failure;
 
+use crate::advisory;
 use crate::clock::TICK;
-use crate::host::{Machine, Now, Outgoing, Wait, Waker};
-use crate::input::{Assign, ShardInput, Task};
-use crate::mailbox::Mailbox;
+use crate::cluster::GroupStatus;
+use crate::directory::AccountEntry;
+use crate::health::{Fault, Report};
+use crate::host::{Machine, Now, Wait, Waker};
+use crate::input::{PeerEvent, ShardInput, ShardView, StreamInput, WalEvent};
 use crate::shared::Shared;
-use crate::wal_batch::{Batch, Owner};
-use replica::Replica;
+use crate::wal_batch::Receipt;
+use context::{Context, Phase};
+use maintenance::Maintenance;
+use replica::{Replica, Stage};
+use replicas::Replicas;
+use tasks::Tasks;
 
 /// In a turn with at most this many inputs, the shard may write the WAL itself.
 const SMALL_TURN_INPUTS: usize = 8;
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Phase {
-    Running,
-    /// Waiting for the last proposals to be synced.
-    Flushing,
-    /// Waiting for the last checkpoints.
-    Checkpointing,
-    Finished,
-}
+/// How often handovers are checked.
+const TRANSFER_POLL: Duration = Duration::from_millis(5);
 
 pub(crate) struct Shard {
     number: usize,
-    shared: Arc<Shared>,
-    mailbox: Arc<Mailbox<ShardInput>>,
+    replicas: Replicas,
+    tasks: Tasks,
+    maintenance: Maintenance,
+    /// Empty between turns, and kept for its allocation.
     inputs: VecDeque<ShardInput>,
-    outgoing: Box<Outgoing>,
-    raft: multiraft::Node,
-    replicas: HashMap<u64, Box<Replica>>,
-    /// Streams that could not be opened, with the error for their requests.
-    unopened: HashMap<u64, ApiError>,
-    /// Destroyed replicas whose checkpoint job is still running, with a successor that waits for it.
-    dying: BTreeMap<u64, Option<Box<Assign>>>,
-    /// Replicas that may have commands or effects.
-    touched: Vec<u64>,
-    /// Replicas with more to deliver than one turn's budget.
-    unfinished: BTreeSet<u64>,
-    /// Replicas with a partly applied entry.
-    applying: BTreeSet<u64>,
-    deadlines: BTreeSet<(Timestamp, u64)>,
-    /// Each with its group and its next call.
-    tasks: Vec<(u64, Duration, Box<dyn Task>)>,
-    /// Replicas that are handing over their leadership.
-    transferring: BTreeSet<u64>,
-    wal: raft::WalQueue,
-    wal_failure: Option<Failure>,
-    /// Bytes proposed to replicated groups and not yet committed.
-    uncommitted_bytes: u64,
-    /// The sum of `Replica::retained_bytes`.
-    retained_bytes: usize,
     /// Bytes of the Raft batches in this turn.
     received_bytes: usize,
-    /// Leaders without a quorum that can append. They refuse messages, and do not count as uncommitted.
-    blocked: BTreeSet<u64>,
-    /// Running checkpoint jobs.
-    jobs: usize,
-    catch_ups: catch_up::CatchUps,
-    exports: snapshot_source::Exports,
-    scrub: repair::Scrub,
-    reopens: reopen::Reopens,
-    maintenance: maintenance::Maintenance,
     is_small_turn: bool,
-    now: Now,
     next_tick: Duration,
-    phase: Phase,
 }
 
 impl Shard {
     pub(crate) fn new(number: usize, shared: Arc<Shared>) -> Self {
-        let mut config = NodeConfig::new(shared.host.random());
-        // The shard holds clients back instead: a refused proposal would lose assigned sequences.
-        config.limits.inflight_bytes_max = u64::MAX;
-        config.handover_ticks = leadership::HANDOVER_TICKS;
-        config.limits.cache_bytes_max = shared.config.inflight_bytes_max / 2;
         Self {
             number,
-            mailbox: Arc::clone(&shared.shards[number]),
+            replicas: Replicas::new(Context::new(number, shared)),
+            tasks: Tasks::default(),
+            maintenance: Maintenance::default(),
             inputs: VecDeque::new(),
-            outgoing: shared.host.publisher(),
-            raft: multiraft::Node::new(config),
-            replicas: HashMap::new(),
-            unopened: HashMap::new(),
-            dying: BTreeMap::new(),
-            touched: Vec::new(),
-            unfinished: BTreeSet::new(),
-            applying: BTreeSet::new(),
-            deadlines: BTreeSet::new(),
-            tasks: Vec::new(),
-            transferring: BTreeSet::new(),
-            wal: raft::WalQueue::new(Batch { owner: Owner::Shard(number), ..Batch::default() }),
-            wal_failure: None,
-            uncommitted_bytes: 0,
-            retained_bytes: 0,
             received_bytes: 0,
-            blocked: BTreeSet::new(),
-            jobs: 0,
-            catch_ups: catch_up::CatchUps::default(),
-            exports: snapshot_source::Exports::default(),
-            scrub: repair::Scrub::default(),
-            reopens: reopen::Reopens::default(),
-            maintenance: maintenance::Maintenance::default(),
             is_small_turn: false,
-            now: shared.now(),
             next_tick: Duration::ZERO,
-            phase: Phase::Running,
-            shared,
         }
     }
 
-    /// The groups whose replica satisfies `filter`, in a deterministic order.
-    fn groups_where(&self, filter: impl Fn(&Replica) -> bool) -> Vec<u64> {
-        let selected = self.replicas.iter().filter(|(_, replica)| filter(replica));
-        let mut groups: Vec<u64> = selected.map(|(group, _)| *group).collect();
-        groups.sort_unstable();
-        groups
-    }
-
-    /// Calls a stream's state machine. Its commands and effects are handled before the turn ends.
-    fn drive(&mut self, group: u64, work: impl FnOnce(&mut Stream, &mut dyn Outside, &mut Effects)) {
-        let Some(replica) = self.replicas.get_mut(&group) else { return };
-        replica.with(&mut *self.outgoing, self.now, work);
-        self.touch(group);
-    }
-
-    fn touch(&mut self, group: u64) {
-        let Some(replica) = self.replicas.get_mut(&group) else { return };
-        if !std::mem::replace(&mut replica.is_touched, true) {
-            self.touched.push(group);
-        }
-        if replica.effects.is_entry_full() {
-            self.propose(group);
+    fn handle(&mut self, input: ShardInput) {
+        let replicas = &mut self.replicas;
+        let cx = &mut replicas.cx;
+        match input {
+            ShardInput::Stream(group, input) => {
+                input::handle(replicas, &mut self.tasks, GroupId(group), input)
+            }
+            ShardInput::Raft(from, batch) => {
+                self.received_bytes += batch.len();
+                if let Err(error) = cx.raft.step(NodeId(from), batch) {
+                    tracing::debug!("JetStream ignored a Raft batch from node {from}: {error}");
+                }
+            }
+            ShardInput::Wal(WalEvent::Persisted(receipt)) => self.wal_confirmed(receipt),
+            ShardInput::Wal(WalEvent::Entries { group, first, entries }) => {
+                raft::supply(cx, GroupId(group), first, entries);
+            }
+            ShardInput::Wal(WalEvent::Reclaim { group }) => space::reclaim(replicas, GroupId(group)),
+            ShardInput::Wal(WalEvent::Failed(failure)) => self.wal_failed(&failure),
+            ShardInput::Peer(node, event) => {
+                event.apply(&mut cx.raft, node);
+                if matches!(event, PeerEvent::Up) {
+                    self.maintenance.peer_came_online();
+                }
+            }
+            ShardInput::ServingChanged => {
+                replicas.for_each(|replica| replica.stage() == Stage::Leading, Replica::update_serving);
+            }
+            ShardInput::Settle(account, respond) => {
+                input::settle_account(replicas, account.as_deref(), respond)
+            }
+            ShardInput::OutOfSpace => advisory::out_of_space(&cx.shared, &mut *cx.outgoing, ""),
+            ShardInput::Inspect(inspect) => inspect(self),
+            ShardInput::Wake => self.tasks.wake(),
+            ShardInput::HandOver => balance::hand_over_all(replicas),
+            ShardInput::TakeLeave(done) => {
+                let is_leading = |replica: &Replica| replica.stream.is_leading();
+                replicas.for_each(is_leading, |replica, cx| replica.drive(cx, Stream::take_leave));
+                self.settle();
+                done();
+            }
+            ShardInput::Stop => cx.phase = Phase::Flushing,
         }
     }
 
     /// Works until no group has output left, then pays for the sockets and the WAL.
     fn settle(&mut self) {
         loop {
-            while let Some(group) = self.touched.pop() {
-                self.finish_group(group);
+            let replicas = &mut self.replicas;
+            while let Some(group) = replicas.cx.agenda.touched.pop() {
+                replicas.with(group, Replica::finish_turn);
             }
-            if self.drain_raft() || !self.touched.is_empty() {
+            let has_worked = raft::drain(replicas);
+            catch_up::begin_sessions(replicas);
+            if has_worked || !replicas.cx.agenda.touched.is_empty() {
                 continue;
             }
-            self.send_reports();
-            self.outgoing.flush();
+            reports::send_conditions(replicas);
+            replicas.cx.outgoing.flush();
             if !self.write_wal() {
                 break;
             }
         }
     }
 
+    /// Hands the batch to the WAL writer. A shard with nothing else to do writes it itself, which saves two
+    /// thread switches; it then returns true, because Raft has new output.
+    fn write_wal(&mut self) -> bool {
+        let cx = &mut self.replicas.cx;
+        if cx.phase == Phase::Running && cx.wal.may_wait(cx.now.monotonic) {
+            return false;
+        }
+        let is_awaited = cx.wal.is_awaited;
+        let Some(batch) = cx.wal.take() else { return false };
+        let is_idle = is_awaited
+            && self.is_small_turn
+            && cx.agenda.unfinished.is_empty()
+            && cx.agenda.applying.is_empty()
+            && cx.mailbox.is_empty();
+        let written = if is_idle { cx.shared.host.write_wal_in_place(&batch) } else { None };
+        match written {
+            Some(true) => self.wal_confirmed(batch.receipt),
+            Some(false) => {}
+            None => cx.shared.host.write_wal(batch),
+        }
+        written == Some(true)
+    }
+
+    fn wal_confirmed(&mut self, receipt: Receipt) {
+        let cx = &mut self.replicas.cx;
+        cx.wal.confirm(&receipt);
+        for (group, ticket) in receipt.tickets {
+            cx.raft.persisted(group, ticket);
+        }
+        for (group, session) in receipt.sessions {
+            self.replicas.with(GroupId(group), |replica, cx| catch_up::fetch(replica, cx, session));
+        }
+    }
+
+    fn wal_failed(&mut self, failure: &Failure) {
+        let cx = &mut self.replicas.cx;
+        cx.wal.fail(failure);
+        // Every shard gets this input, and one speaks for the server.
+        if self.number == 0 {
+            advisory::fault(&cx.shared, &mut *cx.outgoing, Report::of_log(Fault::Failed(failure.clone())));
+        }
+        let needs_wal = |replica: &Replica| replica.is_durable() || replica.is_replicated();
+        self.replicas.for_each(needs_wal, |replica, cx| replica.fail(cx, failure));
+    }
+
     fn run_timers(&mut self) {
-        while let Some((at, group)) = self.deadlines.first().copied()
-            && at <= self.now.wall
-        {
-            self.deadlines.pop_first();
-            let Some(replica) = self.replicas.get_mut(&group) else { continue };
-            replica.deadline = None;
-            self.drive(group, |stream, outside, effects| stream.handle_timeout(outside, effects));
+        let replicas = &mut self.replicas;
+        let now = replicas.cx.now;
+        while let Some(group) = replicas.cx.agenda.pop_due(now.wall) {
+            replicas.with(group, Replica::handle_timeout);
         }
-        if self.next_tick <= self.now.monotonic {
+        if self.next_tick <= now.monotonic {
             // Missed ticks are not made up for: a paused server must not take its peers for silent.
-            self.next_tick = self.now.monotonic + TICK;
-            self.raft.tick();
-            self.update_blocked();
-            self.tick_catch_ups();
-            self.tick_exports();
-            self.send_usage();
+            self.next_tick = now.monotonic + TICK;
+            replicas.cx.raft.tick();
+            raft::update_blocked(replicas);
+            catch_up::tick(replicas);
+            snapshot_source::tick(replicas);
+            reports::send_usage(replicas);
         }
-        self.advance_transfers();
-        self.maintain();
-        self.advance_reopens();
-        self.tasks.retain_mut(|(group, due, task)| {
-            if *due > self.now.monotonic
-                || self.replicas.get(group).is_some_and(|own| own.stream.is_applying())
-            {
-                return true;
-            }
-            let replica = self.replicas.get_mut(group).filter(|replica| replica.is_readable());
-            let stream = replica.map(|replica| &mut replica.stream);
-            task.poll(stream, &mut *self.outgoing, self.now).map(|next| *due = next).is_some()
-        });
+        for group in replicas.cx.agenda.transferring.clone() {
+            replicas.with(group, Replica::advance_handover);
+        }
+        self.maintenance.run(replicas, self.number);
+        lifecycle::advance_reopens(replicas);
+        self.tasks.poll(replicas);
     }
 
     /// Takes the last checkpoints, so that the next start replays nothing.
     fn advance_shutdown(&mut self) {
-        let is_flushed = self.wal.unconfirmed == 0 || self.wal_failure.is_some();
-        if self.phase == Phase::Flushing && is_flushed && self.applying.is_empty() {
-            self.phase = Phase::Checkpointing;
-            for group in self.groups_where(|_| true) {
-                self.final_checkpoint(group);
-            }
+        let cx = &mut self.replicas.cx;
+        if cx.phase == Phase::Flushing && cx.wal.is_flushed() && cx.agenda.applying.is_empty() {
+            cx.phase = Phase::Checkpointing;
+            self.replicas.for_each(|_| true, Replica::final_checkpoint);
         }
-        if self.phase == Phase::Checkpointing && self.jobs == 0 {
+        if self.replicas.cx.phase == Phase::Checkpointing && self.replicas.cx.jobs == 0 {
             self.write_wal();
-            self.phase = Phase::Finished;
+            self.replicas.cx.phase = Phase::Finished;
         }
     }
 
     fn holds_clients_back(&self) -> bool {
-        let limit = self.shared.config.inflight_bytes_max;
-        self.phase != Phase::Running
-            || self.jobs > 0 && self.shared.wal.is_overfull.load(Relaxed)
-            || self.wal.unsynced_bytes > limit
-            || self.has_commit_backlog()
+        let cx = &self.replicas.cx;
+        cx.phase != Phase::Running
+            || cx.jobs > 0 && cx.shared.wal.is_overfull.load(Relaxed)
+            || cx.wal.unsynced_bytes() > cx.shared.config.inflight_bytes_max
+            || cx.has_commit_backlog()
     }
 
     fn deadline(&self) -> Option<Duration> {
-        let Now { monotonic, wall } = self.now;
-        let stream = self.deadlines.first().map(|(at, _)| *at);
-        let by_wall = stream.into_iter().chain(self.shared.memory.deadline(&self.shared.storage.cache));
-        let needs_tick = !self.raft.is_idle() || !self.exports.is_empty() || self.maintenance.has_usage();
+        let Context { shared, agenda, now: Now { monotonic, wall }, .. } = &self.replicas.cx;
+        let cx = &self.replicas.cx;
+        let by_wall = agenda.next_deadline().into_iter().chain(shared.memory.deadline(&shared.storage.cache));
+        let needs_tick = !cx.raft.is_idle() || !cx.exports.is_empty() || !agenda.usage.is_empty();
         let others = [
-            self.wal.due,
-            self.reopens.due,
+            cx.wal.due(),
+            cx.reopens.due(),
+            self.tasks.due(),
             needs_tick.then_some(self.next_tick),
-            (!self.transferring.is_empty()).then(|| monotonic + leadership::TRANSFER_POLL),
-            self.shared.config.clustered.then_some(self.maintenance.due),
+            (!agenda.transferring.is_empty()).then(|| *monotonic + TRANSFER_POLL),
+            shared.config.clustered.then(|| self.maintenance.due()),
         ];
-        let tasks = self.tasks.iter().map(|(_, due, _)| *due);
-        by_wall
-            .map(|at| monotonic + at.saturating_since(wall))
-            .chain(others.into_iter().flatten())
-            .chain(tasks)
-            .min()
+        by_wall.map(|at| *monotonic + at.saturating_since(*wall)).chain(others.into_iter().flatten()).min()
     }
 }
 
 impl Machine for Shard {
     fn turn(&mut self) {
         let mut inputs = std::mem::take(&mut self.inputs);
-        self.mailbox.take(&mut inputs, self.holds_clients_back());
-        self.now = self.shared.now();
+        self.replicas.cx.mailbox.take(&mut inputs, self.holds_clients_back());
+        self.replicas.cx.now = self.replicas.cx.shared.now();
         self.is_small_turn = inputs.len() <= SMALL_TURN_INPUTS;
-        let was_running = self.phase == Phase::Running;
-        for input in inputs.drain(..).filter(|input| was_running || input::is_needed_to_stop(input)) {
+        let was_running = self.replicas.cx.phase == Phase::Running;
+        for input in inputs.drain(..).filter(|input| was_running || is_needed_to_stop(input)) {
             self.handle(input);
         }
         self.inputs = inputs;
-        self.continue_applying();
-        if self.phase == Phase::Running {
+        for group in std::mem::take(&mut self.replicas.cx.agenda.applying) {
+            self.replicas.with(group, Replica::continue_applying);
+        }
+        if self.replicas.cx.phase == Phase::Running {
             self.run_timers();
-            for group in std::mem::take(&mut self.unfinished) {
-                self.touch(group);
+            for group in std::mem::take(&mut self.replicas.cx.agenda.unfinished) {
+                self.replicas.with(group, Replica::touch);
             }
         }
         self.settle();
-        let received = std::mem::take(&mut self.received_bytes);
-        self.shared.shard_loads[self.number].finish_turn(received, self.wal.unsynced_bytes);
+        let (received, cx) = (std::mem::take(&mut self.received_bytes), &self.replicas.cx);
+        cx.shared.shard_loads[self.number].finish_turn(received, cx.wal.unsynced_bytes());
         self.advance_shutdown();
-        self.shared.memory.balance(&self.shared.storage.cache, &self.shared.usage.waiting, self.now.wall);
+        let Context { shared, now, .. } = &self.replicas.cx;
+        shared.memory.balance(&shared.storage.cache, &shared.usage.waiting, now.wall);
     }
 
     fn wait(&mut self) -> Wait {
-        match self.phase {
+        let cx = &self.replicas.cx;
+        match cx.phase {
             Phase::Finished => Wait::Finished,
-            _ if !self.applying.is_empty() => Wait::Ready,
-            Phase::Flushing | Phase::Checkpointing => self.mailbox.wait(None, true),
-            Phase::Running if !self.unfinished.is_empty() => Wait::Ready,
-            Phase::Running => self.mailbox.wait(self.deadline(), self.holds_clients_back()),
+            _ if !cx.agenda.applying.is_empty() => Wait::Ready,
+            Phase::Flushing | Phase::Checkpointing => cx.mailbox.wait(None, true),
+            Phase::Running if !cx.agenda.unfinished.is_empty() => Wait::Ready,
+            Phase::Running => cx.mailbox.wait(self.deadline(), self.holds_clients_back()),
         }
     }
 
     fn set_waker(&self, waker: Waker) {
-        self.mailbox.set_waker(waker);
+        self.replicas.cx.mailbox.set_waker(waker);
     }
 
     fn expects_input(&self) -> bool {
+        let cx = &self.replicas.cx;
         // With one shard there is no other core to bring the next request.
-        self.is_small_turn && self.wal.unsynced_bytes == 0 && self.shared.shards.len() > 1
+        self.is_small_turn && cx.wal.unsynced_bytes() == 0 && cx.shared.shards.len() > 1
     }
+}
+
+impl ShardView for Shard {
+    fn streams(&self) -> Vec<(&AccountEntry, &Stream)> {
+        self.replicas.iter().map(|replica| (&*replica.account, &replica.stream)).collect()
+    }
+
+    fn groups(&self) -> Vec<GroupStatus> {
+        let groups = self.replicas.select(|replica| replica.entry.is_local());
+        groups
+            .into_iter()
+            .filter_map(|group| Some(self.replicas.get(group)?.status(&self.replicas.cx)))
+            .collect()
+    }
+}
+
+fn is_needed_to_stop(input: &ShardInput) -> bool {
+    matches!(
+        input,
+        ShardInput::Wal(WalEvent::Persisted(_) | WalEvent::Failed(_))
+            | ShardInput::Stream(_, StreamInput::CheckpointDone(_))
+    )
 }

@@ -1,4 +1,4 @@
-//! Describes replicas for API responses, advisories and monitoring.
+//! Describes a replica for API responses, advisories and monitoring.
 
 use std::sync::Arc;
 
@@ -9,86 +9,93 @@ use api::jetstream::cluster::{
     ClusterInfo, DesiredClusterInfo, DesiredOrigin, DesiredPeerInfo, DesiredStatus, MigrationStep,
 };
 use api::jetstream::consumer::{ConsumerConfig, ConsumerInfo};
+use jetstream::Response;
 use jetstream::effect::Advisory;
-use jetstream::{Response, Stream};
 use store::Timestamp;
 
-use super::Shard;
-use super::replica::{Replica, Role};
+use super::{Replica, Stage};
 use crate::advisory;
 use crate::catalogue::Assignment;
 use crate::clock::api_time;
 use crate::cluster::{ClusterView, GroupStatus, GroupView, consumer_replicas, peer_id};
-use crate::directory::AccountEntry;
 use crate::host::Outgoing;
-use crate::input::ShardView;
+use crate::shard::context::Context;
 use crate::shared::Shared;
 
-impl Shard {
-    fn group_view(&self, replica: &Replica) -> GroupView<'_> {
-        GroupView::new(&self.raft, replica.entry.group, replica.commit_marks[0])
+impl Replica {
+    pub(super) fn group_view<'a>(&self, cx: &'a Context) -> GroupView<'a> {
+        GroupView::new(&cx.raft, self.group.0, self.leader_watch.recent_commit())
     }
 
-    fn cluster_info(&self, replica: &Replica) -> ClusterInfo {
-        let view = self.shared.cluster.load();
-        let (asset, assignment) = (&replica.asset, &replica.asset.assignment);
+    pub(in crate::shard) fn status(&self, cx: &Context) -> GroupStatus {
+        GroupStatus {
+            account: Arc::clone(&self.account.name),
+            stream: self.entry.name.to_string(),
+            raft: cx.raft.status(self.group),
+            cluster: self.cluster_info(cx),
+            problem: self.problem(cx),
+        }
+    }
+
+    fn cluster_info(&self, cx: &Context) -> ClusterInfo {
+        let view = cx.shared.cluster.load();
+        let (asset, assignment) = (&self.asset, &self.asset.assignment);
         if assignment.is_sole() {
-            let leader = self.shared.config.server_name.clone();
+            let leader = cx.shared.config.server_name.clone();
             return ClusterInfo { name: view.name.clone(), leader, ..ClusterInfo::default() };
         }
-        let storage = if replica.is_durable() { 'F' } else { 'M' };
+        let storage = if self.is_durable() { 'F' } else { 'M' };
         let name = format!("S-R{}{storage}-{:08x}", asset.config.num_replicas, asset.group);
-        let info = view.describe(name, &self.group_view(replica), &assignment.replicas, &assignment.target);
+        let info = view.describe(name, &self.group_view(cx), &assignment.replicas, &assignment.target);
         ClusterInfo {
-            leader_since: replica.role.is_leader().then(|| api_time(replica.leader_since)),
+            leader_since: self.stage().is_leader().then(|| api_time(self.leader_watch.since())),
             system_account: true,
-            traffic_account: self.shared.config.system_account.clone().unwrap_or_default(),
+            traffic_account: cx.shared.config.system_account.clone().unwrap_or_default(),
             desired: desired(&view, assignment),
             ..info
         }
     }
 
     /// Adds the group's state to stream and consumer information.
-    pub(super) fn with_cluster_info(&self, group: u64, mut response: Response) -> Response {
-        let Some(replica) = self.replicas.get(&group).filter(|_| self.shared.config.clustered) else {
+    pub(super) fn with_cluster_info(&self, cx: &Context, mut response: Response) -> Response {
+        if !cx.shared.config.clustered {
             return response;
-        };
+        }
         let consumers: &mut [ConsumerInfo] = match &mut response {
             Response::Stream(info) | Response::StreamPage { info, .. } => {
-                info.cluster = Some(self.cluster_info(replica));
+                info.cluster = Some(self.cluster_info(cx));
                 return response;
             }
             Response::Consumer(info) | Response::Reset { info, .. } => std::slice::from_mut(info),
             Response::Consumers { infos, .. } => infos,
             _ => return response,
         };
-        let stream = self.cluster_info(replica);
+        let stream = self.cluster_info(cx);
         for consumer in consumers {
-            let own = consumer.config.as_ref().map(|config| consumer_cluster(replica, &stream, config));
+            let own = consumer.config.as_ref().map(|config| consumer_cluster(self, &stream, config));
             consumer.cluster = Some(own.unwrap_or_else(|| stream.clone()));
         }
         response
     }
 
-    fn problem(&self, replica: &Replica) -> Option<&'static str> {
-        let group = self.group_view(replica);
-        let id = replica.descriptor.replica;
-        if replica.role == Role::Abstaining {
+    fn problem(&self, cx: &Context) -> Option<&'static str> {
+        let group = self.group_view(cx);
+        let id = self.descriptor.replica;
+        if self.stage() == Stage::Abstaining {
             Some("group node missing")
         } else if group.leader().is_none() {
             Some("group node unhealthy")
         } else {
-            let is_behind = replica.role == Role::Installing || replica.applied.index < group.recent_commit;
-            let is_learner = replica.asset.assignment.target.contains(&id) && !group.is_voter(id);
+            let is_behind = self.stage() == Stage::Installing || self.applied.index < group.recent_commit;
+            let is_learner = self.asset.assignment.target.contains(&id) && !group.is_voter(id);
             (is_behind || is_learner).then_some("stream catching up")
         }
     }
 
     /// Publishes an advisory of the stream's state machine. A new replicated consumer also gets its leader announced.
-    pub(super) fn advise(&mut self, group: u64, event: Advisory) {
-        let Some(replica) = self.replicas.get(&group) else { return };
+    pub(super) fn advise(&self, cx: &mut Context, event: Advisory) {
         let created = match &event {
-            Advisory::Consumer(body) if replica.is_replicated && body.action == Action::Create => replica
+            Advisory::Consumer(body) if self.is_replicated() && body.action == Action::Create => self
                 .entry
                 .consumers
                 .read()
@@ -97,20 +104,19 @@ impl Shard {
                 .map(|config| (body.consumer.clone(), config)),
             _ => None,
         };
-        advisory::from_stream(&self.shared, &mut *self.outgoing, &replica.account.name, event);
+        advisory::from_stream(&cx.shared, &mut *cx.outgoing, &self.account.name, event);
         if let Some((name, config)) = created {
-            let cluster = consumer_cluster(replica, &self.cluster_info(replica), &config);
-            announce_consumer_leader(&self.shared, &mut *self.outgoing, replica, &name, cluster);
+            let cluster = consumer_cluster(self, &self.cluster_info(cx), &config);
+            announce_consumer_leader(&cx.shared, &mut *cx.outgoing, self, &name, cluster);
         }
     }
 
-    pub(super) fn announce_leader(&mut self, group: u64) {
-        let Some(replica) = self.replicas.get(&group) else { return };
-        tracing::debug!("{replica} is now led by this server");
-        let cluster = self.cluster_info(replica);
-        let (shared, outgoing, name) = (&self.shared, &mut *self.outgoing, &replica.entry.name);
+    pub(super) fn announce_leader(&self, cx: &mut Context) {
+        tracing::debug!("{self} is now led by this server");
+        let cluster = self.cluster_info(cx);
+        let (shared, outgoing, name) = (&cx.shared, &mut *cx.outgoing, &self.entry.name);
         let subject = format!("ADVISORY.STREAM.LEADER_ELECTED.{name}");
-        advisory::publish_twice(shared, outgoing, &replica.account.name, &subject, |account| {
+        advisory::publish_twice(shared, outgoing, &self.account.name, &subject, |account| {
             StreamLeaderElected {
                 account,
                 stream: name.to_string(),
@@ -119,17 +125,16 @@ impl Shard {
                 domain: shared.domain(),
             }
         });
-        for consumer in replica.stream.consumers() {
-            let cluster = consumer_cluster(replica, &cluster, consumer.config());
-            announce_consumer_leader(shared, outgoing, replica, consumer.name(), cluster);
+        for consumer in self.stream.consumers() {
+            let cluster = consumer_cluster(self, &cluster, consumer.config());
+            announce_consumer_leader(shared, outgoing, self, consumer.name(), cluster);
         }
     }
 
-    pub(super) fn announce_quorum_lost(&mut self, group: u64) {
-        let Some(replica) = self.replicas.get(&group) else { return };
-        tracing::warn!("{replica} has no quorum: a majority of its replicas must be reachable");
-        let replicas = self.shared.cluster.load().with_self(self.cluster_info(replica).replicas);
-        let (shared, outgoing, name) = (&self.shared, &mut *self.outgoing, &replica.entry.name);
+    pub(in crate::shard) fn announce_quorum_lost(&self, cx: &mut Context) {
+        tracing::warn!("{self} has no quorum: a majority of its replicas must be reachable");
+        let replicas = cx.shared.cluster.load().with_self(self.cluster_info(cx).replicas);
+        let (shared, outgoing, name) = (&cx.shared, &mut *cx.outgoing, &self.entry.name);
         let subject = format!("ADVISORY.STREAM.QUORUM_LOST.{name}");
         let body = |account| StreamQuorumLost {
             account,
@@ -137,10 +142,10 @@ impl Shard {
             replicas: replicas.clone(),
             domain: shared.domain(),
         };
-        advisory::publish_twice(shared, outgoing, &replica.account.name, &subject, body);
-        for consumer in replica.stream.consumers() {
+        advisory::publish_twice(shared, outgoing, &self.account.name, &subject, body);
+        for consumer in self.stream.consumers() {
             let subject = format!("ADVISORY.CONSUMER.QUORUM_LOST.{name}.{}", consumer.name());
-            advisory::publish_twice(shared, outgoing, &replica.account.name, &subject, |account| {
+            advisory::publish_twice(shared, outgoing, &self.account.name, &subject, |account| {
                 let StreamQuorumLost { account, stream, replicas, domain } = body(account);
                 ConsumerQuorumLost { account, stream, consumer: consumer.name().to_owned(), replicas, domain }
             });
@@ -209,24 +214,4 @@ fn desired(view: &ClusterView, assignment: &Assignment) -> Option<DesiredCluster
         }),
         status: Some(DesiredStatus { description, step, error: String::new() }),
     })
-}
-
-impl ShardView for Shard {
-    fn streams(&self) -> Vec<(&AccountEntry, &Stream)> {
-        self.replicas.values().map(|replica| (&*replica.account, &replica.stream)).collect()
-    }
-
-    fn groups(&self) -> Vec<GroupStatus> {
-        let describe = |group| {
-            let replica = &self.replicas[&group];
-            GroupStatus {
-                account: Arc::clone(&replica.account.name),
-                stream: replica.entry.name.to_string(),
-                raft: self.raft.status(multiraft::GroupId(group)),
-                cluster: self.cluster_info(replica),
-                problem: self.problem(replica),
-            }
-        };
-        self.groups_where(|replica| replica.entry.is_local()).into_iter().map(describe).collect()
-    }
 }

@@ -1,0 +1,44 @@
+//! The replicas that a shard has to come back to, in this turn or later.
+
+use std::collections::BTreeSet;
+
+use multiraft::GroupId;
+use store::Timestamp;
+
+/// Each collection may name groups that have been removed since.
+#[derive(Default)]
+pub(super) struct Agenda {
+    /// Replicas that may have commands or effects.
+    pub(super) touched: Vec<GroupId>,
+    /// Replicas with more to deliver than one turn's budget.
+    pub(super) unfinished: BTreeSet<GroupId>,
+    /// Replicas with a partly applied entry.
+    pub(super) applying: BTreeSet<GroupId>,
+    /// Leaders that are handing over.
+    pub(super) transferring: BTreeSet<GroupId>,
+    /// Replicas that may have something to report to the meta leader.
+    pub(super) reports: BTreeSet<GroupId>,
+    /// Leaders whose usage the servers without a replica should learn.
+    pub(super) usage: BTreeSet<GroupId>,
+    deadlines: BTreeSet<(Timestamp, GroupId)>,
+}
+
+impl Agenda {
+    /// Replaces the deadline of a stream's timers.
+    pub(super) fn move_deadline(&mut self, group: GroupId, old: Option<Timestamp>, new: Option<Timestamp>) {
+        if let Some(old) = old {
+            self.deadlines.remove(&(old, group));
+        }
+        self.deadlines.extend(new.map(|at| (at, group)));
+    }
+
+    pub(super) fn next_deadline(&self) -> Option<Timestamp> {
+        self.deadlines.first().map(|(at, _)| *at)
+    }
+
+    /// Removes the earliest deadline if it is due.
+    pub(super) fn pop_due(&mut self, now: Timestamp) -> Option<GroupId> {
+        self.next_deadline().filter(|at| *at <= now)?;
+        self.deadlines.pop_first().map(|(_, group)| group)
+    }
+}

@@ -1,0 +1,90 @@
+//! Moves leaderships: to even them out, and away from this server where it cannot serve them well.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering::Relaxed;
+
+use multiraft::GroupId;
+
+use super::context::Context;
+use super::replica::{Replica, Stage};
+use super::replicas::Replicas;
+use crate::catalogue::ReplicaId;
+use crate::cluster::{ClusterView, GroupView};
+
+/// Handovers per round for balancing.
+const BALANCE_MAX: u64 = 32;
+/// Handovers of a stream whose account is not loaded here. They are limited because no server may have it.
+const UNRESOLVED_HANDOVERS_MAX: u8 = 5;
+
+/// The handovers since a server last came online.
+#[derive(Default)]
+pub(super) struct Balancer {
+    /// Each group is balanced only once, because its successor hands it back if it cannot load the account.
+    balanced: BTreeSet<GroupId>,
+    /// Handovers per group that were made because its account is not loaded here.
+    unresolved: BTreeMap<GroupId, u8>,
+}
+
+impl Balancer {
+    /// A leader cannot serve an account that its resolver has not loaded, but another replica may be able to.
+    pub(super) fn hand_over_unresolved(&mut self, replica: &mut Replica, cx: &mut Context) {
+        if !replica.is_replicated() || !replica.account.is_unresolved.load(Relaxed) {
+            return;
+        }
+        let count = self.unresolved.get(&replica.group).copied().unwrap_or(0);
+        if count < UNRESOLVED_HANDOVERS_MAX && replica.step_down(cx, None).is_ok() {
+            self.unresolved.insert(replica.group, count + 1);
+        }
+    }
+
+    /// Moves idle streams to servers that lead fewer. A busy stream stays: its clients would notice.
+    pub(super) fn balance(&mut self, replicas: &mut Replicas) {
+        let mut view = ClusterView::clone(&replicas.cx.shared.cluster.load());
+        let before = replicas.cx.shared.counters.leaders.load(Relaxed);
+        if !view.servers.values().any(|server| server.is_online && server.leaders + 1 < before) {
+            return;
+        }
+        let mut own = before;
+        let is_movable = |replica: &Replica| {
+            replica.is_replicated() && replica.is_serving() && replica.asset.assignment.is_settled
+        };
+        for group in replicas.select(|replica| is_movable(replica) && !self.balanced.contains(&replica.group))
+        {
+            replicas.with(group, |replica, cx| {
+                let status = cx.raft.status(group).filter(|status| status.hibernates)?;
+                let account = &replica.account.name;
+                let to = view.successor(&GroupView::new(&cx.raft, group.0, status.commit), account, None);
+                let to = to.ok().filter(|to| !view.is_unlinked(to.node(), account))?;
+                let server = view.servers.get_mut(&to.node()).filter(|server| server.leaders + 1 < own)?;
+                (server.leaders, own) = (server.leaders + 1, own - 1);
+                self.balanced.insert(group);
+                replica.begin_handover(cx, to);
+                Some(())
+            });
+            if before - own >= BALANCE_MAX {
+                break;
+            }
+        }
+    }
+}
+
+pub(super) fn hand_over_all(replicas: &mut Replicas) {
+    replicas.for_each(Replica::is_replicated, Replica::try_step_down);
+}
+
+/// Hands over the streams of accounts whose leafnode remote is down, where a replica's server still has one.
+pub(super) fn hand_over_unlinked(replicas: &mut Replicas) {
+    let view = replicas.cx.shared.cluster.load_full();
+    let Some(own) = view.servers.get(&view.node).filter(|own| !own.unlinked_accounts.is_empty()) else {
+        return;
+    };
+    let is_unlinked = |replica: &Replica| {
+        replica.is_replicated() && replica.stage() == Stage::Leading && own.is_unlinked(&replica.account.name)
+    };
+    replicas.for_each(is_unlinked, |replica, cx| {
+        let is_linked = |to: &ReplicaId| !view.is_unlinked(to.node(), &replica.account.name);
+        if let Some(to) = replica.successor(cx, None).ok().filter(is_linked) {
+            replica.begin_handover(cx, to);
+        }
+    });
+}

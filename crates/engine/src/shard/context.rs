@@ -1,0 +1,121 @@
+//! The part of a shard that its replicas share.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use multiraft::{GroupId, NodeConfig};
+
+use super::agenda::Agenda;
+use super::reopens::Reopens;
+use super::sessions::{CatchUps, Exports};
+use super::wal_queue::WalQueue;
+use crate::advisory;
+use crate::catalogue::{Asset, Node};
+use crate::frame::{Body, StreamFrame};
+use crate::health::{Fault, Report};
+use crate::host::{Lane, Now, Outgoing};
+use crate::input::ShardInput;
+use crate::mailbox::Mailbox;
+use crate::shared::Shared;
+
+/// Raft leaves the handover of a removed leader to the shard for this many ticks, longer than draining takes.
+const HANDOVER_TICKS: u32 = 7;
+
+/// How far the shard is with shutting down.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Phase {
+    Running,
+    /// Waiting for the last proposals to be synced.
+    Flushing,
+    /// Waiting for the last checkpoints.
+    Checkpointing,
+    Finished,
+}
+
+/// Everything that a replica may use besides its own state. It gives no access to other replicas.
+pub(super) struct Context {
+    pub(super) shared: Arc<Shared>,
+    pub(super) mailbox: Arc<Mailbox<ShardInput>>,
+    pub(super) outgoing: Box<Outgoing>,
+    pub(super) raft: multiraft::Node,
+    pub(super) wal: WalQueue,
+    pub(super) agenda: Agenda,
+    pub(super) catch_ups: CatchUps,
+    pub(super) exports: Exports,
+    pub(super) reopens: Reopens,
+    /// Bytes proposed to replicated groups and not yet committed.
+    pub(super) uncommitted_bytes: u64,
+    /// Leaders without a quorum that can append. They refuse messages, and do not count as uncommitted.
+    pub(super) blocked: BTreeSet<GroupId>,
+    /// The size of all retained logs of memory streams.
+    pub(super) retained_bytes: usize,
+    /// Running background jobs.
+    pub(super) jobs: usize,
+    /// The time at the start of the turn.
+    pub(super) now: Now,
+    pub(super) phase: Phase,
+}
+
+impl Context {
+    pub(super) fn new(number: usize, shared: Arc<Shared>) -> Self {
+        let mut config = NodeConfig::new(shared.host.random());
+        // The shard holds clients back instead: a refused proposal would lose assigned sequences.
+        config.limits.inflight_bytes_max = u64::MAX;
+        config.handover_ticks = HANDOVER_TICKS;
+        config.limits.cache_bytes_max = shared.config.inflight_bytes_max / 2;
+        Self {
+            mailbox: Arc::clone(&shared.shards[number]),
+            outgoing: shared.host.publisher(),
+            raft: multiraft::Node::new(config),
+            wal: WalQueue::new(number),
+            agenda: Agenda::default(),
+            catch_ups: CatchUps::default(),
+            exports: Exports::default(),
+            reopens: Reopens::default(),
+            uncommitted_bytes: 0,
+            blocked: BTreeSet::new(),
+            retained_bytes: 0,
+            jobs: 0,
+            now: shared.now(),
+            phase: Phase::Running,
+            shared,
+        }
+    }
+
+    /// Reports a fault in the server log, in `/healthz` and by advisory.
+    pub(super) fn report(&mut self, asset: &Asset, fault: Fault) {
+        self.shared.health.report(Report::new(&asset.account, &asset.config.name, fault));
+        advisory::new_faults(&self.shared, &mut *self.outgoing);
+    }
+
+    /// Sends a frame to the group's replica on another server. Returns false if it was not sent.
+    pub(super) fn send(
+        &mut self,
+        (group, to): (GroupId, Node),
+        lane: Lane<'_>,
+        frame: StreamFrame,
+        data: &[u8],
+    ) -> bool {
+        self.shared.send(&mut *self.outgoing, to, lane, Body::Stream(group.0, frame), data)
+    }
+
+    /// Ends the group's snapshot transfers in both directions.
+    pub(super) fn cancel_snapshots(&mut self, group: GroupId) {
+        self.catch_ups.cancel(group);
+        self.exports.cancel(group);
+    }
+
+    /// The index after which live followers and snapshot transfers need the group's log.
+    pub(super) fn retention_floor(&self, group: GroupId) -> u64 {
+        let view = self.shared.cluster.load();
+        let followers = self.raft.progress(group).into_iter().filter(|progress| {
+            let node = progress.peer.node().0;
+            node != view.node && view.is_online(node) && !progress.needs_snapshot
+        });
+        followers.map(|progress| progress.matched).chain(self.exports.pinned(group)).min().unwrap_or(u64::MAX)
+    }
+
+    pub(super) fn has_commit_backlog(&self) -> bool {
+        self.uncommitted_bytes > self.shared.config.inflight_bytes_max / 2
+    }
+}

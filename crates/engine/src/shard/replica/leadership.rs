@@ -1,0 +1,229 @@
+//! Gaining, losing and handing over the leadership of a stream.
+
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::time::Duration;
+
+use api::ApiError;
+use api::error::jetstream::ErrorCode;
+use api::jetstream::stream::Placement;
+use jetstream::{Request, Stream};
+
+use super::read_barriers::{ReadBarriers, is_output};
+use super::requests::NO_REPLY;
+use super::role::Leader;
+use super::{Replica, Stage};
+use crate::catalogue::ReplicaId;
+use crate::shard::context::Context;
+
+/// After unsubscribing, a leader serves this much longer: messages may be on their way from other servers.
+const DRAIN_MIN: Duration = Duration::from_millis(20);
+/// It hands over after this time even with work in flight.
+const DRAIN_MAX: Duration = Duration::from_millis(500);
+
+impl Replica {
+    pub(in crate::shard) fn role_changed(&mut self, cx: &mut Context, role: multiraft::Role) {
+        if let Some(status) = cx.raft.status(self.group).filter(|status| status.leader.is_some()) {
+            self.leader_watch.leader_changed(&status, cx.now.wall);
+        }
+        match (role, self.stage()) {
+            (_, Stage::Installing | Stage::Abstaining) => self.publish_leader(cx),
+            (multiraft::Role::Leader, _) => {
+                self.stop_serving(cx, &ErrorCode::CLUSTER_NOT_AVAIL.into());
+                self.set_stage(cx, Stage::Leading);
+                self.update_serving(cx);
+                if self.is_replicated() {
+                    cx.shared.counters.elections.fetch_add(1, Relaxed);
+                    self.announce_leader(cx);
+                }
+            }
+            (_, Stage::Starting) if !self.is_replicated() => {}
+            _ => self.set_stage(cx, Stage::Following),
+        }
+        cx.agenda.reports.insert(self.group);
+    }
+
+    /// Changes the role, with everything that follows from it.
+    pub(super) fn set_stage(&mut self, cx: &mut Context, stage: Stage) {
+        if !matches!(stage, Stage::Leading | Stage::Draining { .. } | Stage::Starting) {
+            self.stop_serving(cx, &ErrorCode::CLUSTER_NOT_AVAIL.into());
+            self.refuse_early(cx, &ErrorCode::CLUSTER_NOT_LEADER.into());
+            self.recovered(cx);
+        }
+        if !stage.applies() {
+            self.finish_applying(cx);
+        }
+        if let Some(leader) = self.role.enter(stage) {
+            refund(*leader, cx);
+        }
+        if matches!(stage, Stage::Draining { .. } | Stage::Transferring) {
+            cx.agenda.transferring.insert(self.group);
+        } else {
+            cx.agenda.transferring.remove(&self.group);
+        }
+        self.count_uncommitted(cx);
+        self.update_interest(cx);
+        self.publish_leader(cx);
+        self.touch(cx);
+    }
+
+    /// Tells the API machine where this stream's requests go.
+    pub(super) fn publish_leader(&mut self, cx: &Context) {
+        let (own, is_replicated) = (self.descriptor.replica.node(), self.is_replicated());
+        let leader = if self.is_serving() || self.failure().is_some() && !is_replicated {
+            Some(own)
+        } else {
+            let leader = cx.raft.status(self.group).and_then(|status| status.leader);
+            leader.map(|peer| peer.node().0).filter(|node| *node != own)
+        };
+        self.entry.leader.store(leader.unwrap_or(0), SeqCst);
+        self.entry.is_running.store(self.stage() != Stage::Abstaining, SeqCst);
+        if let Some(leader) = self.role.leader_mut() {
+            match (std::mem::replace(&mut leader.is_counted, is_replicated), is_replicated) {
+                (false, true) => drop(cx.shared.counters.leaders.fetch_add(1, Relaxed)),
+                (true, false) => drop(cx.shared.counters.leaders.fetch_sub(1, Relaxed)),
+                _ => {}
+            }
+        }
+        cx.shared.wake_api();
+    }
+
+    /// Starts or stops serving a stream that this replica leads.
+    pub(in crate::shard) fn update_serving(&mut self, cx: &mut Context) {
+        let is_enabled = self.account.is_enabled();
+        // An election already proves that a replicated stream is not outdated.
+        let may_be_outdated = !self.is_replicated() && !cx.shared.is_serving.load(SeqCst);
+        if !is_enabled || may_be_outdated || cx.shared.cluster.load().is_fenced {
+            let code =
+                if is_enabled { ErrorCode::CLUSTER_NOT_LEADER } else { ErrorCode::NOT_ENABLED_FOR_ACCOUNT };
+            self.stop_serving(cx, &code.into());
+            self.refuse_early(cx, &code.into());
+            self.update_interest(cx);
+            self.publish_leader(cx);
+            return self.recovered(cx);
+        }
+        let is_behind = cx.raft.status(self.group).is_none_or(|status| status.last > self.applied.index);
+        if self.stream.is_leading() || is_behind || self.stream.is_applying() {
+            return;
+        }
+        let early = self.requests.take_early();
+        self.drive(cx, Stream::lead);
+        self.reconfigure(cx);
+        // A new stream's first entry is not synced on its own, so it must not carry clients' commands.
+        self.propose(cx);
+        self.run_effects(cx);
+        self.publish_leader(cx);
+        self.recovered(cx);
+        for input in early {
+            self.handle(cx, input);
+        }
+    }
+
+    /// Ends the stream's leadership. Commands in flight may still commit, so their publishers get no answer.
+    fn stop_serving(&mut self, cx: &mut Context, error: &ApiError) {
+        if !self.stream.is_leading() {
+            return;
+        }
+        self.requests.refuse_taken(&mut *cx.outgoing, error);
+        if let Some(leader) = self.role.leader_mut() {
+            leader.barriers = ReadBarriers::default();
+        }
+        if self.is_replicated() && self.effects.needs_barrier {
+            self.effects.queue.retain(|effect| !is_output(effect));
+        }
+        self.call(cx, Stream::follow);
+        self.effects.proposal.clear();
+        // Clients that hear of the change retry at once, and must not reach this server.
+        self.update_interest(cx);
+        self.run_effects(cx);
+        self.touch(cx);
+    }
+
+    /// Brings the leader's subscriptions and configuration in line with the catalogue.
+    pub(super) fn reconfigure(&mut self, cx: &mut Context) {
+        self.update_interest(cx);
+        if !self.is_serving() {
+            return;
+        }
+        let asset = self.entry.asset.load_full();
+        let (version, applied) = (asset.config_version, self.stream.config_version());
+        // Stores from before replication have no versions.
+        if version > applied || applied == 0 && asset.config != *self.stream.config() {
+            let request = Request::UpdateStream { config: Box::new((*asset.config).clone()), version };
+            self.drive(cx, |stream, outside, effects| {
+                stream.handle_request(outside, effects, NO_REPLY, request)
+            });
+        }
+    }
+
+    /// Counts the stream as recovered, once.
+    pub(super) fn recovered(&mut self, cx: &Context) {
+        if std::mem::take(&mut self.is_recovering) {
+            cx.shared.health.recovered();
+        }
+    }
+
+    pub(in crate::shard) fn successor(
+        &self,
+        cx: &Context,
+        wanted: Option<&Placement>,
+    ) -> Result<ReplicaId, ApiError> {
+        cx.shared.cluster.load().successor(&self.group_view(cx), &self.account.name, wanted)
+    }
+
+    /// Starts a handover. For an R1 stream it succeeds without effect.
+    pub(in crate::shard) fn step_down(
+        &mut self,
+        cx: &mut Context,
+        wanted: Option<&Placement>,
+    ) -> Result<(), ApiError> {
+        if self.stage() != Stage::Leading {
+            return Err(ErrorCode::CLUSTER_NOT_LEADER.into());
+        }
+        if self.is_replicated() {
+            let to = self.successor(cx, wanted)?;
+            self.begin_handover(cx, to);
+        }
+        Ok(())
+    }
+
+    /// Hands over if there is a successor, and otherwise keeps leading.
+    pub(in crate::shard) fn try_step_down(&mut self, cx: &mut Context) {
+        if let Err(error) = self.step_down(cx, None) {
+            tracing::trace!("{self} keeps its role: {error}");
+        }
+    }
+
+    pub(in crate::shard) fn begin_handover(&mut self, cx: &mut Context, to: ReplicaId) {
+        self.set_stage(cx, Stage::Draining { since: cx.now.monotonic, to });
+    }
+
+    /// Transfers the leadership once the leader has drained, and resumes it if the transfer has failed.
+    pub(in crate::shard) fn advance_handover(&mut self, cx: &mut Context) {
+        let Stage::Draining { since, to } = self.stage() else {
+            let status = cx.raft.status(self.group);
+            if status.is_some_and(|status| status.role == multiraft::Role::Leader && !status.is_transferring)
+            {
+                self.set_stage(cx, Stage::Leading);
+            }
+            return;
+        };
+        let has_held_output = self.role.leader().is_some_and(|leader| !leader.barriers.is_empty());
+        let is_busy = self.stream.has_in_flight() || has_held_output || self.is_touched;
+        if cx.now.monotonic >= since + if is_busy { DRAIN_MAX } else { DRAIN_MIN } {
+            self.drive(cx, Stream::prepare_transfer);
+            self.propose(cx);
+            // Proposing may have failed the replica.
+            if self.stage().is_leader() {
+                self.set_stage(cx, Stage::Transferring);
+                cx.raft.transfer(self.group, Some(to.peer()));
+            }
+        }
+    }
+}
+
+/// Takes a former leader out of the totals of the shard and the server.
+fn refund(leader: Leader, cx: &mut Context) {
+    leader.retained.discard(&mut cx.retained_bytes);
+    cx.uncommitted_bytes -= leader.uncommitted_bytes;
+    cx.shared.counters.leaders.fetch_sub(leader.is_counted.into(), Relaxed);
+}

@@ -1,0 +1,237 @@
+//! Opens a replica from its files and its log, and closes it.
+
+use std::sync::Arc;
+
+use api::error::jetstream::ErrorCode;
+use api::jetstream::stream::PersistMode;
+use jetstream::stream::OpenError;
+use jetstream::{Response, Stream};
+use multiraft::Position;
+use store::disk::Failure;
+use store::stream::{CHECKPOINT, Damage};
+
+use super::condition::StoreCondition;
+use super::{Replica, Replication, Stage};
+use crate::catalogue::{Assignment, ReplicaId};
+use crate::health::Fault;
+use crate::input::Assign;
+use crate::raft_log::{Descriptor, GroupLog};
+use crate::shard::context::Context;
+use crate::storage::OpenHints;
+
+/// What opening found out, for [`Replica::start`].
+pub(in crate::shard) struct Findings {
+    /// The replica may continue under the id in its descriptor.
+    is_usable: bool,
+    damage: Vec<Damage>,
+    /// The files from before the opening, if the catalogue has removed their replica.
+    old_files: Option<Vec<String>>,
+}
+
+/// Why there is no replica.
+pub(in crate::shard) struct Unopened {
+    pub(in crate::shard) error: OpenError,
+    pub(in crate::shard) is_only_copy: bool,
+    /// Disk space or file descriptors ran out, so a later attempt may succeed.
+    pub(in crate::shard) is_shortage: bool,
+}
+
+impl Replica {
+    /// Opens the stream at its last checkpoint. If its peers can replace files that cannot be opened, a
+    /// placeholder takes their place.
+    pub(in crate::shard) fn open(
+        cx: &mut Context,
+        assign: &mut Assign,
+    ) -> Result<(Box<Self>, Findings), Unopened> {
+        let asset = Arc::clone(&assign.asset);
+        let own = asset.assignment.replica_on(cx.shared.cluster.load().node);
+        let descriptor =
+            assign.log.descriptor.clone().unwrap_or_else(|| initial_descriptor(&asset.assignment, own));
+        let is_member = own == Some(descriptor.replica);
+        let is_usable = is_member && !assign.is_suspended && !descriptor.is_retired;
+        let is_alone = is_usable && descriptor.is_alone();
+        let hints = OpenHints {
+            confirmed: assign.log.checkpoint,
+            is_replayed: assign.is_replayed,
+            is_replicated: !is_alone,
+        };
+        // Opening removes and creates files, so they are listed first.
+        let old_files = (!is_member).then(|| cx.shared.storage.stream_files(asset.group));
+        let opened = match assign.draft.take().and_then(|draft| draft.adopt()) {
+            Some(stream) => Ok((stream, Vec::new())),
+            None => cx.shared.storage.open_stream(&asset, hints),
+        };
+        let (mut stream, damage, condition) = match opened {
+            Ok((stream, damage)) => (stream, damage, StoreCondition::Intact),
+            Err(error) => {
+                let failure = Failure::of(&error);
+                let (is_only_copy, is_shortage) =
+                    (is_alone || asset.assignment.replicas.len() == 1, failure.is_shortage);
+                cx.report(&asset, Fault::Lost(failure));
+                let placeholder = if is_only_copy || is_shortage {
+                    Err(error)
+                } else {
+                    cx.shared.storage.placeholder(&asset)
+                };
+                let stream = placeholder.map_err(|error| Unopened { error, is_only_copy, is_shortage })?;
+                (stream, Vec::new(), StoreCondition::Missing)
+            }
+        };
+        stream.set_initial_version(asset.config_version);
+        let replication = if is_alone { Replication::Alone } else { Replication::Quorum };
+        let replica = Box::new(Self { condition, replication, ..Self::new(stream, descriptor, assign) });
+        Ok((replica, Findings { is_usable, damage, old_files }))
+    }
+
+    /// Joins the Raft group with the entries that the checkpoint does not cover.
+    pub(in crate::shard) fn start(&mut self, cx: &mut Context, log: &GroupLog, findings: Findings) {
+        if self.asset.config.persist_mode == PersistMode::Async {
+            tracing::warn!("{self} has persist_mode async: a crash can lose acknowledged messages");
+        }
+        self.list_consumers();
+        self.call(cx, |stream, outside, _| stream.settle(outside));
+        self.report_found_damage(cx, findings.damage, findings.old_files.as_deref());
+        if self.is_replicated() {
+            self.start_replicated(cx, log, findings.is_usable);
+        } else {
+            self.start_alone(cx, log);
+        }
+        self.reconcile(cx);
+    }
+
+    /// An interrupted deletion explains a missing file, and any damage if the checkpoint is missing. Other damage is
+    /// reported.
+    fn report_found_damage(&self, cx: &mut Context, found: Vec<Damage>, old_files: Option<&[String]>) {
+        let is_deleted = |file: &str| {
+            !file.is_empty() && old_files.is_some_and(|files| files.iter().all(|own| own != file))
+        };
+        for damage in found {
+            if !is_deleted(&damage.file) && !is_deleted(CHECKPOINT) {
+                cx.report(&self.asset, Fault::Damaged(damage));
+            } else {
+                tracing::info!("{self} has an incomplete old copy: {damage}");
+            }
+        }
+    }
+
+    /// Starts the only copy of a stream, salvaging what it can.
+    fn start_alone(&mut self, cx: &mut Context, log: &GroupLog) {
+        let mut tail = log.tail(self.stream.applied(), self.stream.newest_checkpoint());
+        self.role.enter(Stage::Starting);
+        self.stream.cover(tail.base.index);
+        if log.end().index == 0 && tail.base.index == 0 && self.stream.is_bare() {
+            self.replication = Replication::New;
+        }
+        if self.is_durable() && log.descriptor.is_none() && self.descriptor.replica != ReplicaId::STANDALONE {
+            cx.wal.push(self.group, self.descriptor.record());
+            cx.wal.lazy += 1;
+        }
+        let is_purged = cx.reopens.has_purge(self.group);
+        if tail.hole.is_some() || is_purged {
+            // The log continues after everything that it ever held, because the WAL refuses a reused index.
+            let end = std::cmp::max_by_key(log.end(), tail.base, |position| position.index);
+            (self.salvage, tail.base) = (std::mem::take(&mut tail.entries), end);
+            if let Some(first) = tail.hole {
+                let damage = Damage::somewhere(format!("WAL entries from index {first} are missing"));
+                cx.report(&self.asset, Fault::Damaged(damage));
+            }
+            let is_applied = if is_purged {
+                self.purge_salvage(cx, end)
+            } else {
+                self.apply_salvage(cx, end, |_, _, _| Ok(()))
+            };
+            if !is_applied {
+                return;
+            }
+        }
+        self.continue_after(tail.base);
+        let start = tail.start(&self.descriptor, log.hard_state);
+        // The WAL may end before the checkpoint, and has to know where the log continues.
+        self.release(cx, u64::MAX);
+        self.join_group(cx, start, Stage::Starting);
+    }
+
+    /// Applies the salvaged log up to `end` and the waiting purges. Returns false if the stream has failed again.
+    fn purge_salvage(&mut self, cx: &mut Context, end: Position) -> bool {
+        self.stream.discard_messages();
+        let mut purged = 0;
+        let is_done = self.apply_salvage(cx, end, |stream, outside, effects| {
+            stream.purge_discarded(outside, effects).map(|count| purged = count)
+        });
+        if is_done {
+            for respond in cx.reopens.take_purges(self.group) {
+                respond(&mut *cx.outgoing, Ok(Response::Purged(std::mem::take(&mut purged))));
+            }
+        }
+        is_done
+    }
+
+    /// Starts a replica that has peers. Nothing is salvaged: what is missing comes from the leader.
+    fn start_replicated(&mut self, cx: &mut Context, log: &GroupLog, is_usable: bool) {
+        let tail = log.tail(self.stream.applied(), self.stream.newest_checkpoint());
+        let is_installing = self.descriptor.is_installing || self.stream.is_installing();
+        self.continue_after(tail.base);
+        if self.stream.needs_rebuild() || !is_installing && tail.base.index < log.released.index {
+            self.condition.require_wipe();
+        }
+        let descriptor = &self.descriptor;
+        let has_lost_entries = log.has_hole() || !is_installing && tail.base.index > log.end().index;
+        if !is_usable || descriptor.has_joined() && has_lost_entries {
+            self.salvage = tail.entries;
+            self.retire(cx);
+        } else if !descriptor.has_joined() {
+            self.salvage = tail.entries;
+            let start = descriptor.start_at(Position::default(), log.hard_state);
+            self.join_group(cx, start, Stage::Installing);
+        } else if is_installing || self.condition.needs_wipe() {
+            let start = log.tail(log.released.index, 0).start(descriptor, log.hard_state);
+            self.join_group(cx, start, Stage::Installing);
+        } else {
+            let is_first = log.descriptor.is_none();
+            let campaigns = is_first && self.asset.assignment.founders.first() == Some(&descriptor.replica);
+            if is_first && self.is_durable() {
+                cx.wal.push(self.group, descriptor.record());
+            }
+            self.stream.cover(tail.base.index);
+            let start = tail.start(descriptor, log.hard_state);
+            self.join_group(cx, start, Stage::Following);
+            if campaigns {
+                cx.raft.campaign(self.group);
+            }
+        }
+    }
+
+    /// Ends the stream's consumers and sources because it is deleted. The replica still has to be closed.
+    pub(in crate::shard) fn delete(&mut self, cx: &mut Context) {
+        self.drive(cx, Stream::delete);
+        self.update_interest(cx);
+        self.run_effects(cx);
+        self.barrier_passed(cx, u64::MAX);
+    }
+
+    /// Leaves the group, unsubscribes, and answers open requests with `error`. The log and the files stay.
+    pub(in crate::shard) fn close(&mut self, cx: &mut Context, error: ErrorCode) {
+        cx.raft.remove_group(self.group);
+        cx.cancel_snapshots(self.group);
+        self.set_stage(cx, Stage::Abstaining);
+        self.drive(cx, Stream::close);
+        self.run_effects(cx);
+        self.entry.clear_consumers();
+        cx.agenda.move_deadline(self.group, self.deadline.take(), None);
+        self.interest.clear(&mut *cx.outgoing, &self.account.name);
+        self.requests.refuse_taken(&mut *cx.outgoing, &error.into());
+    }
+}
+
+/// The descriptor of a replica that has none in the WAL. Any but a founder has yet to join.
+fn initial_descriptor(assignment: &Assignment, own: Option<ReplicaId>) -> Descriptor {
+    match own {
+        Some(id) if assignment.is_sole() => {
+            Descriptor { epoch: assignment.epoch, ..Descriptor::founder(id, &[id], assignment.version) }
+        }
+        Some(id) if assignment.epoch == 0 && assignment.founders.contains(&id) => {
+            Descriptor::founder(id, &assignment.founders, 0)
+        }
+        _ => Descriptor::default(),
+    }
+}

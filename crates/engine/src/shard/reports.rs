@@ -1,0 +1,55 @@
+//! What a shard tells the meta leader about its replicas, and other servers about their usage.
+
+use std::collections::BTreeMap;
+
+use super::replicas::Replicas;
+use crate::catalogue::Node;
+use crate::directory::dead_letter_subject;
+use crate::frame::{Body, MetaFrame, StreamUsage};
+use crate::host::Lane;
+
+pub(super) fn send_conditions(replicas: &mut Replicas) {
+    if replicas.cx.agenda.reports.is_empty() {
+        return;
+    }
+    let groups = std::mem::take(&mut replicas.cx.agenda.reports);
+    let reports: Vec<_> =
+        groups.into_iter().filter_map(|group| replicas.get(group)?.report(&replicas.cx)).collect();
+    let cx = &mut replicas.cx;
+    if let Some(leader) = cx.shared.cluster.load().meta_leader.filter(|_| !reports.is_empty()) {
+        cx.shared.send(
+            &mut *cx.outgoing,
+            leader,
+            Lane::Control,
+            Body::Meta(MetaFrame::Reports(reports)),
+            b"",
+        );
+    }
+}
+
+/// Tells servers without a replica what a stream uses, so that they can enforce the account's limits.
+pub(super) fn send_usage(replicas: &mut Replicas) {
+    let view = replicas.cx.shared.cluster.load();
+    let mut frames: BTreeMap<Node, Vec<StreamUsage>> = BTreeMap::new();
+    for group in std::mem::take(&mut replicas.cx.agenda.usage) {
+        let Some(replica) = replicas.get(group) else { continue };
+        let is_remote =
+            |node: &&Node| view.is_online(**node) && replica.asset.assignment.replica_on(**node).is_none();
+        for node in view.servers.keys().filter(is_remote) {
+            let configs = || replica.stream.consumers().map(|consumer| consumer.config());
+            frames.entry(*node).or_default().push(StreamUsage {
+                group: group.0,
+                bytes: replica.stream.account_bytes(),
+                consumers: configs().count() as i64,
+                dead_letter_writers: configs()
+                    .filter(|own| dead_letter_subject(own).is_some())
+                    .cloned()
+                    .collect(),
+            });
+        }
+    }
+    let cx = &mut replicas.cx;
+    for (node, usage) in frames {
+        cx.shared.send(&mut *cx.outgoing, node, Lane::Control, Body::Meta(MetaFrame::Usage(usage)), b"");
+    }
+}
