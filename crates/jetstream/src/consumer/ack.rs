@@ -189,7 +189,7 @@ impl Consumer {
             Verb::Nak(delay) => self.refuse_message(ctx, delivery, delay, now),
             Verb::Progress => {
                 self.postpone(ctx, sequence, now);
-                self.mark_delivered(now);
+                self.activity.delivered_at = Some(now);
             }
             // A letter is what its confirmation promises.
             Verb::Terminate(_) if self.is_passed_over(ctx, sequence) => return,
@@ -259,9 +259,7 @@ impl Consumer {
             return self.finish_acked(ctx, sequence, now);
         }
         self.condemn(sequence, Some(reason), now);
-        if let Some(lead) = &mut self.lead {
-            lead.acked_at = Some(now);
-        }
+        self.activity.acked_at = Some(now);
     }
 
     fn finish_acked(&mut self, ctx: &mut Context<'_>, sequence: u64, now: Timestamp) {
@@ -269,9 +267,7 @@ impl Consumer {
             AckPolicy::All | AckPolicy::FlowControl => self.ack_up_to(ctx, sequence),
             AckPolicy::Explicit | AckPolicy::None => self.ack_one(ctx, sequence),
         }
-        if let Some(lead) = &mut self.lead {
-            lead.acked_at = Some(now);
-        }
+        self.activity.acked_at = Some(now);
     }
 
     fn is_sampled(&self, ctx: &mut Context<'_>) -> bool {
@@ -336,7 +332,7 @@ impl Consumer {
             return;
         }
         if let Some(lead) = &mut self.lead {
-            lead.acked_at = Some(now);
+            self.activity.acked_at = Some(now);
             lead.record(Operation::AckedUpTo { sequence }, now);
             lead.ready = true;
         }
@@ -367,7 +363,7 @@ impl Consumer {
             lead.deadlines.trim(&self.state, &self.settings);
             lead.deadlines.push(Timestamp(now.0.saturating_add(delay)), sequence);
         }
-        self.mark_delivered(now);
+        self.activity.delivered_at = Some(now);
     }
 
     /// The wait for the message's acknowledgement begins at this time. One that is queued already keeps its place.
@@ -380,13 +376,6 @@ impl Consumer {
         pending.at = at;
         let Some(lead) = &mut self.lead else { return };
         lead.record(Operation::Moved { sequence, at }, now);
-    }
-
-    /// The newest delivery shows as active for people.
-    fn mark_delivered(&mut self, now: Timestamp) {
-        if let Some(lead) = &mut self.lead {
-            lead.delivered_at = Some(now);
-        }
     }
 }
 

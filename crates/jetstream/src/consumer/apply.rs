@@ -19,6 +19,7 @@ impl Consumer {
     ) -> Result<Applied, CommandError> {
         let mut operations = Operations::read(command)?;
         let unacknowledged = self.is_unacknowledged();
+        let is_follower = self.lead.is_none();
         let state = self.lead.as_mut().map_or(&mut self.state, |lead| &mut lead.committed);
         // A reset cancels commands that were written before it, wherever they are in the log.
         let current = operations.generation == state.generation;
@@ -26,9 +27,14 @@ impl Consumer {
         let mut transition = Transition { state, store: ctx.store, unacknowledged, applied };
         while let Some(operation) = operations.next() {
             let operation = operation?;
-            if current {
-                transition.apply(operation, operations.at, operations.cause.take());
+            let cause = operations.cause.take();
+            if !current {
+                continue;
             }
+            if is_follower {
+                self.activity.observe(operation, cause.as_ref(), operations.at, !unacknowledged);
+            }
+            transition.apply(operation, operations.at, cause);
         }
         let applied = transition.applied;
         self.dirty = true;

@@ -8,6 +8,7 @@ use api::jetstream::decode::{DecodeError, Mode, decode};
 use store::Timestamp;
 
 use super::Consumer;
+use super::activity::Activity;
 use super::command::{put_cause, read_cause};
 use super::settings::Settings;
 use super::state::{Chosen, Letters, Pending, Position, State};
@@ -203,6 +204,7 @@ impl Consumer {
             state,
             dirty: false,
             fresh: false,
+            activity: Activity::default(),
             lead: None,
         })
     }

@@ -285,7 +285,7 @@ impl Consumer {
     fn record_delivery(&mut self, ctx: &Context<'_>, candidate: &Candidate, position: u64, now: Timestamp) {
         let tracked = !self.is_unacknowledged();
         let sequence = candidate.message.sequence;
-        let Self { lead, state, settings, config, .. } = self;
+        let Self { lead, state, settings, config, activity, .. } = self;
         let Some(lead) = lead else { return };
         let at = lead.batch.time(now);
         let operation = if candidate.delivery == 1 {
@@ -307,7 +307,7 @@ impl Consumer {
         {
             lead.deadlines.push(Timestamp(at.0.saturating_add(wait)), sequence);
         }
-        lead.delivered_at = Some(now);
+        activity.delivered_at = Some(now);
         if lead.logged {
             lead.record(operation, now);
         } else if (ctx.facts.replicated && !config.direct) || lead.committed.chosen.is_some() {

@@ -10,6 +10,7 @@ use api::jetstream::consumer::{AckPolicy, ConsumerConfig};
 use store::Timestamp;
 
 use super::Consumer;
+use super::activity::Activity;
 use super::settings::Settings;
 use super::state::{Pending, Position, State};
 use crate::snapshot::document::{ConsumerDocument, ConsumerState, Pair, PendingMessage};
@@ -93,6 +94,7 @@ impl Consumer {
             state,
             dirty: true,
             fresh: true,
+            activity: Activity::default(),
             lead: None,
         })
     }

@@ -46,6 +46,17 @@ impl FlowControl {
         self.outstanding_bytes <= self.window_bytes
     }
 
+    pub(super) fn window_bytes(&self) -> u64 {
+        self.window_bytes
+    }
+
+    /// Takes over the window of the previous leader, unless deliveries have begun with another one.
+    pub(super) fn continue_with(&mut self, window_bytes: u64) {
+        if self.outstanding_bytes == 0 {
+            self.window_bytes = window_bytes.clamp(WINDOW_BYTES_MIN, WINDOW_BYTES_MAX);
+        }
+    }
+
     /// The reply subject of the unanswered request.
     pub(super) fn request(&self) -> Option<&[u8]> {
         self.request.as_ref().map(|request| &*request.reply)

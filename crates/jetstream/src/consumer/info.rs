@@ -7,7 +7,7 @@ use api::jetstream::consumer::{
 };
 use store::Timestamp;
 
-use super::{Consumer, Context};
+use super::{Consumer, Context, Position};
 
 fn time(timestamp: Timestamp) -> Time {
     Time::from_unix_nanos(i128::from(timestamp.0))
@@ -40,19 +40,14 @@ impl Consumer {
             subjects_ack_pending: self.subjects_told(),
             ..ConsumerInfo::default()
         };
-        let state = &self.state;
-        let floor = self.ack_floor();
-        info.delivered = SequenceInfo {
-            consumer_seq: state.delivered.consumer,
-            stream_seq: state.delivered.stream,
-            last_active: None,
+        let describe = |position: Position, at: Option<Timestamp>| SequenceInfo {
+            consumer_seq: position.consumer,
+            stream_seq: position.stream,
+            last_active: at.map(time),
         };
-        info.ack_floor =
-            SequenceInfo { consumer_seq: floor.consumer, stream_seq: floor.stream, last_active: None };
-        let Some(lead) = &mut self.lead else { return info };
-        info.delivered.last_active = lead.delivered_at.map(time);
-        info.ack_floor.last_active = lead.acked_at.map(time);
-        info.num_waiting = lead.pulls.sweep(ctx, now) as i64;
+        info.delivered = describe(self.state.delivered, self.activity.delivered_at);
+        info.ack_floor = describe(self.ack_floor(), self.activity.acked_at);
+        info.num_waiting = self.lead.as_mut().map_or(0, |lead| lead.pulls.sweep(ctx, now) as i64);
         info
     }
 

@@ -30,7 +30,8 @@ const SCRATCH_REST_BYTES: usize = 256;
 pub(super) const POSITION_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Status for clients whose requests end with the leadership.
-const LEADERSHIP_CHANGE: &[u8] = b"NATS/1.0 409 Leadership Change\r\n\r\n";
+pub(super) const LEADERSHIP_CHANGE: &[u8] = b"NATS/1.0 409 Leadership Change\r\n\r\n";
+pub(super) const CONSUMER_DELETED: &[u8] = b"NATS/1.0 409 Consumer Deleted\r\n\r\n";
 
 /// Why deliveries stopped.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -78,9 +79,8 @@ pub(super) struct Lead {
     pub(super) ready: bool,
     /// Changes whenever `deliver` is called, so that interest is looked up once a call.
     pub(super) turn: u64,
-    /// Time of the last delivery, and of the last acknowledgement, for people.
-    pub(super) delivered_at: Option<Timestamp>,
-    pub(super) acked_at: Option<Timestamp>,
+    /// When this replica became the leader.
+    pub(super) since: Timestamp,
     /// When it is looked whether anybody still uses the consumer.
     pub(super) inactive_at: Option<Timestamp>,
     pub(super) active_at: Timestamp,
@@ -167,8 +167,7 @@ impl Consumer {
             position_due: None,
             ready: true,
             turn: 0,
-            delivered_at: None,
-            acked_at: None,
+            since: now,
             inactive_at: None,
             active_at: now,
             wants_deletion: false,
@@ -253,7 +252,7 @@ impl Consumer {
         if let Some(lead) = self.lead.as_mut().filter(|lead| lead.held_bytes > 0) {
             lead.release_all(ctx);
         }
-        self.leave(ctx, b"NATS/1.0 409 Consumer Deleted\r\n\r\n");
+        self.leave(ctx, CONSUMER_DELETED);
     }
 
     fn leave(&mut self, ctx: &mut Context<'_>, status: &'static [u8]) {

@@ -10,6 +10,7 @@ use store::Timestamp;
 use store::stream::{Error as StoreError, Removed};
 
 use super::ack::nanos;
+use super::activity::Activity;
 use super::advise::Delivery;
 use super::settings::{Settings, keeps_messages};
 use super::start::choose;
@@ -52,7 +53,7 @@ impl Consumer {
             lead.ready = true;
         }
         if exhausted && matches!(reason, RemoveReason::Deleted | RemoveReason::SubjectPurged) {
-            lead.acked_at = Some(ctx.now());
+            self.activity.acked_at = Some(ctx.now());
         }
         if exhausted && matches!(reason, RemoveReason::Purged | RemoveReason::SubjectPurged) {
             // It was given up and held the floor down; now it is not there to be seen.
@@ -66,7 +67,7 @@ impl Consumer {
         if reason == RemoveReason::Acked {
             return;
         }
-        lead.acked_at = Some(ctx.now());
+        self.activity.acked_at = Some(ctx.now());
         if reason == RemoveReason::Purged {
             return;
         }
@@ -99,7 +100,7 @@ impl Consumer {
         lead.next = lead.next.max(up_to.saturating_add(1));
         lead.finished(&self.state, up_to);
         if waited {
-            lead.acked_at = Some(now);
+            self.activity.acked_at = Some(now);
         }
         lead.ready = true;
         self.recount();
@@ -191,6 +192,7 @@ impl Consumer {
             _ => None,
         };
         self.change_states(|state| state.reset(start, chosen.clone()));
+        self.activity = Activity::default();
         let Some(lead) = &mut self.lead else { return Ok(()) };
         lead.next = start;
         lead.floor = self.state.floor();
@@ -200,7 +202,6 @@ impl Consumer {
         lead.ready = true;
         lead.deadlines.rebuild(&self.state, &self.settings);
         lead.letters = None;
-        (lead.delivered_at, lead.acked_at) = (None, None);
         self.recount();
         self.count_keys(ctx);
         Ok(())

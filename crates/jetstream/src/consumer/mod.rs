@@ -5,6 +5,7 @@
 //! one command per turn (`take_command`). Stepping down discards the copy.
 
 mod ack;
+mod activity;
 mod advise;
 mod apply;
 mod codec;
@@ -12,6 +13,7 @@ mod command;
 mod deliver;
 mod document;
 mod flow_control;
+mod handover;
 mod inactivity;
 mod info;
 mod keys;
@@ -43,11 +45,13 @@ pub use ack::{AckSubject, AckTokens, Acknowledgement, FlowControlSubject};
 pub use codec::StateError;
 pub use command::CommandError;
 pub use document::DocumentError;
+pub use handover::{Clients, HANDOVER_BYTES_MAX, Handover, HandoverError, HandoverWriter, cancel_handover};
 pub use state::Position;
 
 use crate::effect::Effects;
 use crate::facts::StreamFacts;
 use crate::outside::Outside;
+use activity::Activity;
 use lead::Lead;
 use settings::Settings;
 use state::State;
@@ -142,6 +146,7 @@ pub struct Consumer {
     dirty: bool,
     /// It never led: whoever listens is told if it begins paused.
     fresh: bool,
+    activity: Activity,
     lead: Option<Box<Lead>>,
 }
 
@@ -155,7 +160,17 @@ impl Consumer {
     ) -> Result<Self, StoreError> {
         let settings = Settings::new(&config);
         let state = start::state(ctx.store, &config, &settings.filter)?;
-        Ok(Self { name, created, config, settings, state, dirty: true, fresh: true, lead: None })
+        Ok(Self {
+            name,
+            created,
+            config,
+            settings,
+            state,
+            dirty: true,
+            fresh: true,
+            activity: Activity::default(),
+            lead: None,
+        })
     }
 
     /// Its name.

@@ -45,18 +45,18 @@ pub(super) struct Pull {
     /// Bytes still wanted; below one without limit.
     pub(super) bytes: i64,
     /// Messages it got.
-    delivered: u64,
-    expires: Option<Timestamp>,
-    no_wait: bool,
+    pub(super) delivered: u64,
+    pub(super) expires: Option<Timestamp>,
+    pub(super) no_wait: bool,
     /// Nanoseconds of silence; below one for any.
-    heartbeat: i64,
-    heartbeat_at: Option<Timestamp>,
+    pub(super) heartbeat: i64,
+    pub(super) heartbeat_at: Option<Timestamp>,
     /// Value of `Lead::turn` in which interest was looked up.
-    seen: u64,
+    pub(super) seen: u64,
     pub(super) id: Box<str>,
-    min_pending: i64,
-    min_ack_pending: i64,
-    priority: i64,
+    pub(super) min_pending: i64,
+    pub(super) min_ack_pending: i64,
+    pub(super) priority: i64,
 }
 
 /// Who gets the next message.
@@ -138,8 +138,24 @@ impl Pulls {
         self.reply_bytes
     }
 
-    pub(super) fn drain(&mut self) -> impl Iterator<Item = Pull> {
+    pub(super) fn drain(&mut self) -> impl Iterator<Item = Pull> + use<> {
         std::mem::take(self).waiting.into_iter()
+    }
+
+    /// Removes requests from the front while `accept` takes them, and returns their number.
+    pub(super) fn remove_while(&mut self, mut accept: impl FnMut(&Pull) -> bool) -> usize {
+        let before = self.len();
+        while self.waiting.front().is_some_and(&mut accept) {
+            self.take(0);
+        }
+        before - self.len()
+    }
+
+    /// Adds requests that have waited longer than the present ones.
+    pub(super) fn prepend(&mut self, pulls: Vec<Pull>, policy: PriorityPolicy) {
+        for pull in pulls.into_iter().chain(self.drain()) {
+            self.add(pull, policy);
+        }
     }
 
     pub(super) fn first_timeout(&self) -> Option<Timestamp> {

@@ -29,8 +29,8 @@ pub(super) struct Push {
     pub(super) active: bool,
     /// The last turn in which the receiver was checked for congestion.
     pub(super) seen: u64,
-    heartbeat_at: Option<Timestamp>,
-    flow: Option<FlowControl>,
+    pub(super) heartbeat_at: Option<Timestamp>,
+    pub(super) flow: Option<FlowControl>,
 }
 
 /// Pacing of deliveries, for push consumers by rate and for all by original gaps.

@@ -28,6 +28,15 @@ impl Queue {
         self.0.as_ref().is_some_and(|order| order.numbers.contains_key(&sequence))
     }
 
+    /// The sequences in the order of their redelivery.
+    pub(super) fn iter(&self) -> impl Iterator<Item = u64> {
+        self.0.iter().flat_map(|order| {
+            let places =
+                order.places.iter().filter(|(sequence, number)| order.numbers.get(sequence) == Some(number));
+            places.map(|(sequence, _)| *sequence)
+        })
+    }
+
     /// Puts a message behind all others.
     pub(super) fn push(&mut self, sequence: u64) {
         self.0.get_or_insert_default().push(sequence);

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "helpers of tests")]
 
+mod handover;
 mod harness;
 mod model;
 mod replicas;

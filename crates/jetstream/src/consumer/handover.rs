@@ -1,0 +1,340 @@
+//! Carries the clients of a consumer to the next leader in a planned leader change, so that they notice nothing.
+//!
+//! 1. The old leader calls [`Consumer::export`], which moves the waiting pull requests into a [`HandoverWriter`] and
+//!    pauses deliveries. It should transfer the leadership only after its commands in flight are applied, because a
+//!    client whose deliveries still wait for their commit gets a 409 status.
+//! 2. The next leader, which is the old one if the transfer fails, calls [`Consumer::resume`] and imports each
+//!    [`Clients`] of the [`Handover`].
+//! 3. If no leader can import it, [`cancel_handover`] ends the pull requests.
+//!
+//! Exactly one of steps 2 and 3 should happen. A lost handover leaves clients waiting until their own timeouts, and one
+//! that is imported twice delivers more messages than were requested. Neither affects the committed state.
+//!
+//! An open flow control request is not carried. Its response may arrive while no leader is subscribed, which would
+//! stall the consumer until its next heartbeat.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use store::Timestamp;
+
+use super::activity::Activity;
+use super::lead::{CONSUMER_DELETED, LEADERSHIP_CHANGE};
+use super::priority::Pin;
+use super::pull::Pull;
+use super::wire::{Put, Reader};
+use super::{Consumer, Context};
+use crate::effect::{Effect, Effects, Send};
+
+const VERSION: u8 = 1;
+/// The size limit of a handover, enough for about 50,000 pull requests. Those that do not fit stay with the old
+/// leader, which ends them with a 409 status.
+pub const HANDOVER_BYTES_MAX: usize = 4 << 20;
+/// Queued redeliveries that are carried for one consumer. The others are repeated when their ack wait ends.
+const REDELIVERIES_MAX: usize = 4_096;
+/// The longest time that a leader change is expected to take. Deliveries resume after it even without an import.
+const TRANSFER_MAX: Duration = Duration::from_secs(5);
+
+/// Tags of the records. A record belongs to the last `CONSUMER` before it.
+const CONSUMER: u8 = 1;
+const PIN: u8 = 2;
+const PUSH: u8 = 3;
+const PULL: u8 = 4;
+const REDELIVERY: u8 = 5;
+
+/// The bytes are not a handover that this server can read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum HandoverError {
+    /// A newer server wrote it.
+    #[error("consumer handover has version {found}, and this server reads version {VERSION}; upgrade it")]
+    Version {
+        /// The version found.
+        found: u8,
+    },
+    /// It is truncated, too large or malformed.
+    #[error("damaged consumer handover of {size} bytes")]
+    Damaged {
+        /// Its length.
+        size: usize,
+    },
+}
+
+/// Encodes the clients of a stream's consumers.
+#[derive(Debug)]
+pub struct HandoverWriter {
+    bytes: Vec<u8>,
+}
+
+impl HandoverWriter {
+    /// An empty handover. `now` is the stream's time.
+    pub fn new(now: Timestamp) -> Self {
+        let mut bytes = vec![VERSION];
+        bytes.put_signed(now.0);
+        Self { bytes }
+    }
+
+    /// The encoded handover, of at most [`HANDOVER_BYTES_MAX`].
+    pub fn finish(self) -> Bytes {
+        self.bytes.into()
+    }
+
+    /// Appends a record. Returns false if it does not fit.
+    fn record(&mut self, tag: u8, write: impl FnOnce(&mut Vec<u8>)) -> bool {
+        let start = self.bytes.len();
+        self.bytes.put_byte(tag);
+        write(&mut self.bytes);
+        let fits = self.bytes.len() <= HANDOVER_BYTES_MAX;
+        if !fits {
+            self.bytes.truncate(start);
+        }
+        fits
+    }
+}
+
+/// What the old leader knew about the clients of one consumer.
+#[derive(Debug, Default)]
+pub struct Clients {
+    activity: Activity,
+    pin: Option<Box<Pin>>,
+    push: Option<PushTimers>,
+    pulls: Vec<Pull>,
+    redeliveries: Vec<u64>,
+}
+
+#[derive(Debug)]
+struct PushTimers {
+    heartbeat_at: Option<Timestamp>,
+    /// The flow control window; zero without flow control.
+    window_bytes: u64,
+}
+
+impl Clients {
+    /// Ends the pull requests of a consumer that was deleted during the leader change.
+    pub fn end_deleted(self, effects: &mut Effects) {
+        self.end(effects, CONSUMER_DELETED);
+    }
+
+    fn end(self, effects: &mut Effects, status: &'static [u8]) {
+        for pull in self.pulls {
+            let headers = Bytes::from_static(status);
+            effects.push(Effect::Send(Send {
+                subject: pull.reply,
+                reply: None,
+                headers,
+                payload: Bytes::new(),
+            }));
+        }
+    }
+}
+
+/// A decoded handover: the clients of each consumer, with its id.
+#[derive(Debug, Default)]
+pub struct Handover(Vec<(u64, Clients)>);
+
+impl Handover {
+    /// Decodes a handover at the stream's time `now`. Empty bytes are an empty handover.
+    pub fn decode(bytes: &[u8], now: Timestamp) -> Result<Self, HandoverError> {
+        let damaged = HandoverError::Damaged { size: bytes.len() };
+        let mut reader = Reader(bytes);
+        match reader.byte() {
+            None => return Ok(Self::default()),
+            Some(VERSION) if bytes.len() <= HANDOVER_BYTES_MAX => {}
+            Some(VERSION) => return Err(damaged),
+            Some(found) => return Err(HandoverError::Version { found }),
+        }
+        let exported_at = Timestamp(reader.signed().ok_or(damaged)?);
+        // If the two clocks disagree, deadlines keep the time that they had left.
+        let is_plausible = (exported_at..=exported_at.saturating_add(TRANSFER_MAX)).contains(&now);
+        let skew = if is_plausible { 0 } else { now.0.saturating_sub(exported_at.0) };
+        let mut decoder = Decoder { reader, skew };
+        let mut handover = Self::default();
+        while let Some(tag) = decoder.reader.byte() {
+            decoder.record(tag, &mut handover.0).ok_or(damaged)?;
+        }
+        Ok(handover)
+    }
+}
+
+impl IntoIterator for Handover {
+    type Item = (u64, Clients);
+    type IntoIter = std::vec::IntoIter<Self::Item>;
+
+    fn into_iter(self) -> Self::IntoIter {
+        self.0.into_iter()
+    }
+}
+
+/// Ends the pull requests of a handover that no leader will import, with `409 Leadership Change`.
+pub fn cancel_handover(effects: &mut Effects, bytes: &[u8]) -> Result<(), HandoverError> {
+    for (_, clients) in Handover::decode(bytes, Timestamp::default())? {
+        clients.end(effects, LEADERSHIP_CHANGE);
+    }
+    Ok(())
+}
+
+impl Consumer {
+    /// Moves the clients into a handover, logs the position, and pauses deliveries until `resume`. A second export
+    /// moves the pull requests that have arrived since.
+    pub fn export(&mut self, ctx: &mut Context<'_>, id: u64, out: &mut HandoverWriter) {
+        if self.ends_with_leader(ctx) {
+            return;
+        }
+        self.prepare_transfer(ctx);
+        let Some(lead) = &mut self.lead else { return };
+        let resume_at = ctx.now().saturating_add(TRANSFER_MAX);
+        lead.pace.not_before = Some(resume_at);
+        let fits = out.record(CONSUMER, |out| {
+            out.put_number(id);
+            put_time(out, self.activity.delivered_at);
+            put_time(out, self.activity.acked_at);
+        });
+        if !fits || lead.pin.as_ref().is_some_and(|pin| !out.record(PIN, |out| put_pin(out, pin))) {
+            return;
+        }
+        if let Some(push) = &lead.push {
+            out.record(PUSH, |out| {
+                put_time(out, push.heartbeat_at);
+                out.put_number(push.flow.as_ref().map_or(0, |flow| flow.window_bytes()));
+            });
+        }
+        if lead.pulls.remove_while(|pull| out.record(PULL, |out| put_pull(out, pull))) > 0 {
+            // The exported requests keep the consumer from being deleted as inactive.
+            lead.pulls.active_at = resume_at;
+        }
+        for sequence in lead.queue.iter().take(REDELIVERIES_MAX) {
+            out.record(REDELIVERY, |out| out.put_number(sequence));
+        }
+        lead.account(&self.state);
+    }
+
+    /// Ends the pause that `export` began.
+    pub fn resume(&mut self) {
+        if let Some(lead) = &mut self.lead {
+            (lead.pace.not_before, lead.ready) = (None, true);
+        }
+    }
+
+    /// Takes over exported clients. Their pull requests go before those that have reached this leader already.
+    pub fn import(&mut self, ctx: &mut Context<'_>, clients: Clients) {
+        let Some(lead) = &mut self.lead else { return clients.end(ctx.effects, LEADERSHIP_CHANGE) };
+        let Clients { activity, pin, push, pulls, redeliveries } = clients;
+        // The old leader's times are exact. Those derived from the log can be later, since positions are logged late.
+        let merge = |own: Option<Timestamp>, carried| own.filter(|at| *at > lead.since).or(carried).or(own);
+        self.activity = Activity {
+            delivered_at: merge(self.activity.delivered_at, activity.delivered_at),
+            acked_at: merge(self.activity.acked_at, activity.acked_at),
+        };
+        lead.pin = lead.pin.take().or(pin);
+        if let (Some(own), Some(carried)) = (&mut lead.push, push) {
+            own.heartbeat_at = own.heartbeat_at.map(|at| at.min(carried.heartbeat_at.unwrap_or(at)));
+            if let Some(flow) = &mut own.flow {
+                flow.continue_with(carried.window_bytes);
+            }
+        }
+        lead.pulls.prepend(pulls, self.settings.priority);
+        lead.pulls.active_at = ctx.now();
+        for sequence in redeliveries {
+            if self.state.pending.contains_key(&sequence) && !self.state.is_given_up(sequence) {
+                lead.queue.push(sequence);
+            }
+        }
+        lead.account(&self.state);
+        lead.ready = true;
+    }
+}
+
+fn put_time(out: &mut Vec<u8>, time: Option<Timestamp>) {
+    out.put_byte(time.is_some().into());
+    if let Some(time) = time {
+        out.put_signed(time.0);
+    }
+}
+
+fn put_pin(out: &mut Vec<u8>, pin: &Pin) {
+    out.put_string(pin.id.as_bytes());
+    put_time(out, Some(pin.since));
+    put_time(out, Some(pin.until));
+}
+
+fn put_pull(out: &mut Vec<u8>, pull: &Pull) {
+    out.put_string(&pull.reply);
+    out.put_string(pull.id.as_bytes());
+    out.put_byte(pull.no_wait.into());
+    out.put_number(pull.delivered);
+    put_time(out, pull.expires);
+    put_time(out, pull.heartbeat_at);
+    for number in
+        [pull.batch, pull.bytes, pull.heartbeat, pull.min_pending, pull.min_ack_pending, pull.priority]
+    {
+        out.put_signed(number);
+    }
+}
+
+/// Reads records. Every method returns `None` for damaged bytes.
+struct Decoder<'a> {
+    reader: Reader<'a>,
+    /// Nanoseconds that are added to deadlines.
+    skew: i64,
+}
+
+impl Decoder<'_> {
+    fn record(&mut self, tag: u8, consumers: &mut Vec<(u64, Clients)>) -> Option<()> {
+        if tag == CONSUMER {
+            let id = self.reader.number()?;
+            let activity = Activity { delivered_at: self.time()?, acked_at: self.time()? };
+            consumers.push((id, Clients { activity, ..Clients::default() }));
+            return Some(());
+        }
+        let (_, clients) = consumers.last_mut()?;
+        match tag {
+            PIN => {
+                let pin = Pin { id: self.text()?, since: self.time()??, until: self.deadline()?? };
+                clients.pin = Some(Box::new(pin));
+            }
+            PUSH => {
+                let heartbeat_at = self.deadline()?;
+                clients.push = Some(PushTimers { heartbeat_at, window_bytes: self.reader.number()? });
+            }
+            PULL => clients.pulls.push(self.pull()?),
+            REDELIVERY => clients.redeliveries.push(self.reader.number()?),
+            _ => return None,
+        }
+        Some(())
+    }
+
+    fn pull(&mut self) -> Option<Pull> {
+        let pull = Pull {
+            reply: Bytes::copy_from_slice(self.reader.string()?),
+            id: self.text()?,
+            no_wait: self.flag()?,
+            delivered: self.reader.number()?,
+            expires: self.deadline()?,
+            heartbeat_at: self.deadline()?,
+            batch: self.reader.signed()?,
+            bytes: self.reader.signed()?,
+            heartbeat: self.reader.signed()?,
+            min_pending: self.reader.signed()?,
+            min_ack_pending: self.reader.signed()?,
+            priority: self.reader.signed()?,
+            seen: 0,
+        };
+        // A heartbeat without an interval would be due for ever.
+        (!pull.reply.is_empty() && pull.heartbeat_at.is_some() == (pull.heartbeat > 0)).then_some(pull)
+    }
+
+    fn flag(&mut self) -> Option<bool> {
+        self.reader.byte().filter(|byte| *byte <= 1).map(|byte| byte == 1)
+    }
+
+    fn text(&mut self) -> Option<Box<str>> {
+        std::str::from_utf8(self.reader.string()?).ok().map(Box::from)
+    }
+
+    fn time(&mut self) -> Option<Option<Timestamp>> {
+        Some(if self.flag()? { Some(Timestamp(self.reader.signed()?)) } else { None })
+    }
+
+    fn deadline(&mut self) -> Option<Option<Timestamp>> {
+        Some(self.time()?.map(|time| Timestamp(time.0.saturating_add(self.skew))))
+    }
+}
