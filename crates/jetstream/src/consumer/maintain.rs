@@ -7,13 +7,13 @@ use api::error::jetstream::ErrorCode;
 use api::jetstream::consumer::{ConsumerConfig, DeliverPolicy};
 use bytes::Bytes;
 use store::Timestamp;
-use store::stream::{Error as StoreError, Removed};
+use store::stream::{Error as StoreError, Removed, StreamStore};
 
 use super::ack::nanos;
 use super::activity::Activity;
 use super::advise::Delivery;
-use super::settings::{Settings, keeps_messages};
-use super::start::choose;
+use super::settings::{Settings, keeps_messages, timestamp_of};
+use super::start::Start;
 use super::{Consumer, Context, RemoveReason, State};
 use crate::effect::Effect;
 
@@ -184,17 +184,23 @@ impl Consumer {
 
     /// Starts over at `start`, which is above zero.
     pub fn reset(&mut self, ctx: &mut Context<'_>, start: u64) -> Result<(), StoreError> {
-        let chosen = match self.config.deliver_policy {
-            DeliverPolicy::LastPerSubject => {
-                let at_creation = ctx.store.sequence_at(self.created)?.saturating_sub(1);
-                choose(ctx.store, &self.settings.filter, start..=at_creation)?
-            }
-            _ => None,
-        };
-        self.change_states(|state| state.reset(start, chosen.clone()));
-        self.activity = Activity::default();
-        let Some(lead) = &mut self.lead else { return Ok(()) };
-        lead.next = start;
+        let start = self.begin_reset(ctx.store, start)?.complete(ctx.store)?;
+        self.finish_reset(ctx, start);
+        Ok(())
+    }
+
+    /// Begins a reset to `sequence` in steps. Nothing changes before `finish_reset`.
+    pub fn begin_reset(&self, store: &dyn StreamStore, sequence: u64) -> Result<Start, StoreError> {
+        Start::reset(store, self.config.deliver_policy, &self.settings.filter, self.created, sequence)
+    }
+
+    /// Starts over at a start whose steps have been taken.
+    pub fn finish_reset(&mut self, ctx: &mut Context<'_>, start: Start) {
+        self.state = State { generation: self.state.generation + 1, ..start.into_state() };
+        (self.activity, self.dirty) = (Activity::default(), true);
+        let Some(lead) = &mut self.lead else { return };
+        lead.committed = self.state.clone();
+        lead.next = self.state.delivered.stream.saturating_add(1);
         lead.floor = self.state.floor();
         lead.queue.clear();
         lead.batch.forget_operations();
@@ -204,7 +210,6 @@ impl Consumer {
         lead.letters = None;
         self.recount();
         self.count_keys(ctx);
-        Ok(())
     }
 
     /// Whether a client may set the consumer back to `sequence` (zero: to the first message that is not done), and where it goes on then.
@@ -218,9 +223,7 @@ impl Consumer {
             DeliverPolicy::ByStartSequence if sequence >= self.config.opt_start_seq => Ok(sequence),
             DeliverPolicy::ByStartSequence => Err(refused("below start seq")),
             DeliverPolicy::ByStartTime => {
-                let nanos = self.config.opt_start_time.map_or(0, api::Time::unix_nanos);
-                let time = i64::try_from(nanos).unwrap_or(if nanos < 0 { i64::MIN } else { i64::MAX });
-                match ctx.store.sequence_at(Timestamp(time)) {
+                match ctx.store.sequence_at(timestamp_of(self.config.opt_start_time)) {
                     Ok(first) if sequence >= first => Ok(sequence),
                     Ok(_) => Err(refused("below start time")),
                     Err(error) => Err(refused(&error.to_string())),
@@ -243,8 +246,7 @@ impl Consumer {
 
     /// End of the configured pause; in the past if there is none.
     pub(super) fn pause_end(&self) -> Timestamp {
-        let until = self.config.pause_until.map_or(0, api::Time::unix_nanos);
-        Timestamp(i64::try_from(until).unwrap_or(if until < 0 { i64::MIN } else { i64::MAX }))
+        timestamp_of(self.config.pause_until)
     }
 
     /// The pause may be over.

@@ -19,6 +19,7 @@ mod info;
 mod keys;
 mod lead;
 mod letters;
+mod listing;
 mod maintain;
 mod output;
 mod pending;
@@ -46,6 +47,7 @@ pub use codec::StateError;
 pub use command::CommandError;
 pub use document::DocumentError;
 pub use handover::{Clients, HANDOVER_BYTES_MAX, Handover, HandoverError, HandoverWriter, cancel_handover};
+pub use start::Start;
 pub use state::Position;
 
 use crate::effect::Effects;
@@ -158,19 +160,14 @@ impl Consumer {
         config: Arc<ConsumerConfig>,
         created: Timestamp,
     ) -> Result<Self, StoreError> {
-        let settings = Settings::new(&config);
-        let state = start::state(ctx.store, &config, &settings.filter)?;
-        Ok(Self {
-            name,
-            created,
-            config,
-            settings,
-            state,
-            dirty: true,
-            fresh: true,
-            activity: Activity::default(),
-            lead: None,
-        })
+        let start = Start::new(ctx.store, &config)?.complete(ctx.store)?;
+        Ok(Self::started(name, config, created, start))
+    }
+
+    /// Like `new`, with a start whose steps have been taken.
+    pub fn started(name: Arc<str>, config: Arc<ConsumerConfig>, created: Timestamp, start: Start) -> Self {
+        let (settings, state, activity) = (Settings::new(&config), start.into_state(), Activity::default());
+        Self { name, created, config, settings, state, dirty: true, fresh: true, activity, lead: None }
     }
 
     /// Its name.

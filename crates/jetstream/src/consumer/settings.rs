@@ -2,6 +2,7 @@
 
 use api::jetstream::consumer::{AckPolicy, ConsumerConfig, PriorityPolicy, ReplayPolicy};
 use api::jetstream::stream::Retention;
+use store::Timestamp;
 use store::stream::Filter;
 
 use super::Context;
@@ -38,19 +39,13 @@ pub(super) struct Settings {
 
 impl Settings {
     pub(super) fn new(config: &ConsumerConfig) -> Self {
-        let filters = config.filters();
-        let filter = if filters.is_empty() || filters.iter().any(|filter| filter == ">") {
-            Filter::All
-        } else {
-            Filter::Any(filters.iter().collect())
-        };
         let unlimited = |value: i64| match usize::try_from(value) {
             Ok(0) | Err(_) => usize::MAX,
             Ok(limit) => limit,
         };
         let explicit = config.ack_policy == AckPolicy::Explicit;
         Self {
-            filter,
+            filter: filter_of(config),
             ack: config.ack_policy,
             ack_wait: if config.ack_policy == AckPolicy::None { 0 } else { config.ack_wait.0.max(0) },
             backoff: config.backoff.iter().map(|wait| wait.0.max(0)).collect(),
@@ -81,6 +76,18 @@ impl Settings {
     pub(super) fn is_logged(config: &ConsumerConfig, ctx: &Context<'_>) -> bool {
         config.ack_policy != AckPolicy::None || !(config.mem_storage || config.direct) || keeps_messages(ctx)
     }
+}
+
+pub(super) fn filter_of(config: &ConsumerConfig) -> Filter {
+    let filters = config.filters();
+    let is_all = filters.is_empty() || filters.iter().any(|filter| filter == ">");
+    if is_all { Filter::All } else { Filter::Any(filters.iter().collect()) }
+}
+
+/// A configured time, clamped to the range of timestamps. The epoch if it is absent.
+pub(super) fn timestamp_of(time: Option<api::Time>) -> Timestamp {
+    let nanos = time.map_or(0, api::Time::unix_nanos);
+    Timestamp(i64::try_from(nanos).unwrap_or(if nanos < 0 { i64::MIN } else { i64::MAX }))
 }
 
 /// Whether acknowledgements decide what the stream keeps.

@@ -1,52 +1,77 @@
-//! Where a new consumer begins.
-
-use std::collections::VecDeque;
-use std::ops::RangeInclusive;
+//! Where a new or reset consumer starts. That depends only on the store, so it is the same on every replica.
 
 use api::jetstream::consumer::{ConsumerConfig, DeliverPolicy};
 use store::Timestamp;
 use store::stream::{Error, Filter, StreamStore};
 
+use super::listing::Listing;
+use super::settings::{filter_of, timestamp_of};
 use super::state::{Chosen, State};
 
-/// The state of a consumer made now, decided by what the store holds: the same on every replica.
-pub(super) fn state(
-    store: &dyn StreamStore,
-    config: &ConsumerConfig,
-    filter: &Filter,
-) -> Result<State, Error> {
-    let held = store.state();
-    let end = held.last_sequence.saturating_add(1);
-    let begin = held.first_sequence.min(end);
-    let start = match config.deliver_policy {
-        DeliverPolicy::All => begin,
-        DeliverPolicy::New => end,
-        DeliverPolicy::Last => store.last(filter, held.last_sequence)?.unwrap_or(begin),
-        // Beyond the end it waits for that sequence.
-        DeliverPolicy::ByStartSequence => config.opt_start_seq.max(begin),
-        DeliverPolicy::ByStartTime => {
-            let nanos = config.opt_start_time.map_or(0, api::Time::unix_nanos);
-            let time = i64::try_from(nanos).unwrap_or(if nanos < 0 { i64::MIN } else { i64::MAX });
-            store.sequence_at(Timestamp(time))?.clamp(begin, end)
-        }
-        DeliverPolicy::LastPerSubject => {
-            let chosen = choose(store, filter, begin..=held.last_sequence)?;
-            let first = chosen.as_ref().and_then(|chosen| chosen.sequences.front().copied());
-            return Ok(State::starting_at(first.unwrap_or(end), chosen));
-        }
-    };
-    Ok(State::starting_at(start, None))
+/// The search for a consumer's start. The store must not change until [`Start::step`] has returned true.
+#[derive(Debug)]
+pub struct Start {
+    /// The first sequence to deliver. `None` for the first one of the listing.
+    sequence: Option<u64>,
+    listing: Option<Listing>,
 }
 
-/// The last message of each subject among these sequences; `None` if there is none.
-pub(super) fn choose(
-    store: &dyn StreamStore,
-    filter: &Filter,
-    among: RangeInclusive<u64>,
-) -> Result<Option<Chosen>, Error> {
-    let up_to = *among.end();
-    let mut sequences =
-        VecDeque::from(store.last_per_subject(filter, up_to, usize::MAX)?.unwrap_or_default());
-    sequences.retain(|sequence| among.contains(sequence));
-    Ok((!sequences.is_empty()).then_some(Chosen { sequences, up_to }))
+impl Start {
+    /// Begins the search for a new consumer.
+    pub fn new(store: &dyn StreamStore, config: &ConsumerConfig) -> Result<Self, Error> {
+        let stored = store.state();
+        let end = stored.last_sequence.saturating_add(1);
+        let begin = stored.first_sequence.min(end);
+        let sequence = match config.deliver_policy {
+            DeliverPolicy::All => begin,
+            DeliverPolicy::New => end,
+            DeliverPolicy::Last => store.last(&filter_of(config), stored.last_sequence)?.unwrap_or(begin),
+            // A start beyond the end waits for that sequence.
+            DeliverPolicy::ByStartSequence => config.opt_start_seq.max(begin),
+            DeliverPolicy::ByStartTime => {
+                store.sequence_at(timestamp_of(config.opt_start_time))?.clamp(begin, end)
+            }
+            DeliverPolicy::LastPerSubject => {
+                let listing = Listing::new(&filter_of(config), begin..=stored.last_sequence);
+                return Ok(Self { sequence: None, listing: Some(listing) });
+            }
+        };
+        Ok(Self { sequence: Some(sequence), listing: None })
+    }
+
+    /// Begins the search for a reset to `sequence`. `last_per_subject` applies to the messages from before `created`.
+    pub(super) fn reset(
+        store: &dyn StreamStore,
+        policy: DeliverPolicy,
+        filter: &Filter,
+        created: Timestamp,
+        sequence: u64,
+    ) -> Result<Self, Error> {
+        let listing = match policy {
+            DeliverPolicy::LastPerSubject => {
+                Some(Listing::new(filter, sequence..=store.sequence_at(created)?.saturating_sub(1)))
+            }
+            _ => None,
+        };
+        Ok(Self { sequence: Some(sequence), listing })
+    }
+
+    /// Searches as far as `allowance` reaches, and reduces it by the work done. Returns true when the start is found.
+    pub fn step(&mut self, store: &dyn StreamStore, allowance: &mut u64) -> Result<bool, Error> {
+        self.listing.as_mut().map_or(Ok(true), |listing| listing.step(store, allowance))
+    }
+
+    /// Takes all remaining steps.
+    pub(super) fn complete(mut self, store: &dyn StreamStore) -> Result<Self, Error> {
+        let mut allowance = u64::MAX;
+        self.step(store, &mut allowance)?;
+        Ok(self)
+    }
+
+    /// The state of a consumer that has delivered nothing.
+    pub(super) fn into_state(self) -> State {
+        let (sequences, up_to) = self.listing.map(Listing::finish).unwrap_or_default();
+        let sequence = self.sequence.or(sequences.front().copied()).unwrap_or(up_to.saturating_add(1));
+        State::starting_at(sequence, (!sequences.is_empty()).then_some(Chosen { sequences, up_to }))
+    }
 }

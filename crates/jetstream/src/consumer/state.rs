@@ -279,12 +279,6 @@ impl State {
         self.applied = self.applied.max(up_to);
         self.pass(up_to);
     }
-
-    /// Starts over: the next message is the first at or after `start`.
-    pub(super) fn reset(&mut self, start: u64, chosen: Option<Chosen>) {
-        let generation = self.generation + 1;
-        *self = Self { generation, ..Self::starting_at(start, chosen) };
-    }
 }
 
 #[cfg(test)]

@@ -7,4 +7,5 @@ mod harness;
 mod model;
 mod replicas;
 mod script;
+mod start;
 mod unit;

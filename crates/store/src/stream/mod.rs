@@ -309,6 +309,16 @@ pub trait StreamStore: ReplicaStore + fmt::Debug + Send {
     /// than `max` subjects.
     fn last_per_subject(&self, filter: &Filter, up_to: u64, max: usize) -> Result<Option<Vec<u64>>, Error>;
 
+    /// A part of `last_per_subject`, in no order. It examines the subjects from `start` on, in byte order, and stops
+    /// before the first one that `proceed` refuses.
+    fn last_per_subject_from(
+        &self,
+        filter: &Filter,
+        up_to: u64,
+        start: &[u8],
+        proceed: &mut dyn FnMut(&[u8]) -> bool,
+    ) -> Result<Vec<u64>, Error>;
+
     /// Number of messages in the range of sequences that the filter lets through.
     fn count(&self, filter: &Filter, range: RangeInclusive<u64>) -> Result<u64, Error>;
 

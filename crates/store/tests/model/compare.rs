@@ -36,6 +36,9 @@ pub(crate) fn sample(store: &dyn StreamStore, model: &Model, subjects: &Subjects
         "{filter:?} up to {at}, {max} at most"
     );
     assert_eq!(store.deleted(at, max), model.deleted(at, max), "from {at}, {max} at most");
+    if max > 3 {
+        last_per_subject_in_parts(store, model, filter, at, max);
+    }
     times(store, model, numbers, max);
     for_each_subject(store, model, filter, max + 1);
     if max == 0 {
@@ -121,6 +124,27 @@ fn search(store: &dyn StreamStore, model: &Model, filter: &Filter, (start, end):
     let mut expected = model.sequences();
     expected.retain(|at| (start..=end).contains(at) && filter.matches(&model.load(*at).unwrap().subject));
     assert_eq!(found, expected, "{filter:?} in {start}..={end}, {max} per step");
+}
+
+fn last_per_subject_in_parts(
+    store: &dyn StreamStore,
+    model: &Model,
+    filter: &Filter,
+    up_to: u64,
+    size: usize,
+) {
+    let (mut found, mut next) = (Vec::new(), Some(Vec::new()));
+    while let Some(start) = next.take() {
+        let mut examined = 0;
+        let mut proceed = |subject: &[u8]| {
+            examined += 1;
+            next = (examined > size).then(|| subject.to_vec());
+            next.is_none()
+        };
+        found.extend(store.last_per_subject_from(filter, up_to, &start, &mut proceed).unwrap());
+    }
+    found.sort_unstable();
+    assert_eq!(Some(found), model.last_per_subject(filter, up_to, usize::MAX), "{filter:?} up to {up_to}");
 }
 
 fn for_each_count(store: &dyn StreamStore, model: &Model, start: &[u8]) {

@@ -234,6 +234,16 @@ impl StreamStore for FileStore {
         self.last_of_each(filter, up_to, max)
     }
 
+    fn last_per_subject_from(
+        &self,
+        filter: &Filter,
+        up_to: u64,
+        start: &[u8],
+        proceed: &mut dyn FnMut(&[u8]) -> bool,
+    ) -> Result<Vec<u64>, Error> {
+        self.last_of_each_from(filter, up_to, start, proceed)
+    }
+
     fn count(&self, filter: &Filter, range: RangeInclusive<u64>) -> Result<u64, Error> {
         self.count_in(filter, range)
     }

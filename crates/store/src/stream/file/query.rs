@@ -212,6 +212,40 @@ impl FileStore {
         Ok(Some(found))
     }
 
+    pub(super) fn last_of_each_from(
+        &self,
+        filter: &Filter,
+        up_to: u64,
+        start: &[u8],
+        proceed: &mut dyn FnMut(&[u8]) -> bool,
+    ) -> Result<Vec<u64>, Error> {
+        let (mut found, mut open) = (Vec::new(), Vec::new());
+        self.subjects.for_each_from(start, |id, name| {
+            if !proceed(name) {
+                return false;
+            }
+            let state = self.subjects.state(id);
+            if bound(state.first) > up_to || !filter.matches(name) {
+                return true;
+            }
+            if !is_stale(state.last) && state.last <= up_to {
+                found.push(state.last);
+            } else {
+                open.push(([Box::from(name)], state));
+            }
+            true
+        });
+        // Each search stays between the bounds of its subject, so a part does not read the index of every block.
+        for (subject, SubjectState { first, last, .. }) in open {
+            found.extend(self.blocks.seek_down(
+                Query::Subjects(&subject),
+                bound(last).min(up_to),
+                bound(first),
+            )?);
+        }
+        Ok(found)
+    }
+
     /// Adds the newest message at or before a sequence of each of these subjects that has one.
     fn newest_of(&self, mut open: HashSet<Box<[u8]>>, up_to: u64, found: &mut Vec<u64>) -> Result<(), Error> {
         let Some(start) = self.blocks.position(up_to) else { return Ok(()) };

@@ -195,6 +195,24 @@ impl StreamStore for MemoryStore {
         Ok(self.last_of_each(filter, up_to, max))
     }
 
+    fn last_per_subject_from(
+        &self,
+        filter: &Filter,
+        up_to: u64,
+        start: &[u8],
+        proceed: &mut dyn FnMut(&[u8]) -> bool,
+    ) -> Result<Vec<u64>, Error> {
+        let mut found = Vec::new();
+        self.subjects.index().for_each_from(start, |id, literal| {
+            let proceeds = proceed(literal);
+            if proceeds && filter.matches(literal) {
+                found.extend(self.subjects.previous(id, up_to));
+            }
+            proceeds
+        });
+        Ok(found)
+    }
+
     fn count(&self, filter: &Filter, range: RangeInclusive<u64>) -> Result<u64, Error> {
         Ok(if range.is_empty() { 0 } else { self.count_in(filter, &range) })
     }

@@ -137,13 +137,18 @@ impl SubjectIndex {
 
     /// Calls `visit` with each subject from `start` on, in byte order, and its message count, until it returns false.
     pub fn for_each_count(&self, start: &[u8], visit: &mut dyn FnMut(&[u8], u64) -> bool) {
+        self.for_each_from(start, |id, literal| visit(literal, self.state(id).messages));
+    }
+
+    /// Calls `visit` with each subject from `start` on, in byte order, until it returns false.
+    pub(crate) fn for_each_from(&self, start: &[u8], mut visit: impl FnMut(SubjectId, &[u8]) -> bool) {
         let (mut position, mut bytes) = (self.seek(start), Vec::new());
         while let Some((ids, next)) = self.order.run(position) {
             position = next;
             for id in ids {
                 bytes.clear();
                 self.append_bytes(*id, &mut bytes);
-                if !visit(&bytes, self.state(*id).messages) {
+                if !visit(*id, &bytes) {
                     return;
                 }
             }
