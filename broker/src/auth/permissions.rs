@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use routing::permission::{Pattern, Permissions, ResponseLimit, Rules};
+use routing::permission::{Pattern, PatternList, Permissions, ResponseLimit, Rules};
 
 /// Allow and deny lists of one direction in the routing core's form.
 pub fn lower_rules(side: &config::options::SubjectPermission) -> Rules {
-    let rules = |rules: &[config::options::SubjectRule]| -> Vec<Pattern> {
+    let rules = |rules: &[config::options::SubjectRule]| -> PatternList {
         let pattern = |rule: &config::options::SubjectRule| Pattern {
             subject: rule.subject.as_bytes().into(),
             queue: rule.queue.as_deref().map(|queue| queue.as_bytes().into()),
@@ -27,10 +27,9 @@ pub(super) fn from_config(permissions: &config::options::Permissions) -> Arc<Per
 
 /// `None` if the claims specify no permissions.
 pub(super) fn from_claims(permissions: &jwt::Permissions) -> Option<Arc<Permissions>> {
-    let patterns = |rules: &[String]| rules.iter().map(|rule| Pattern::parse(rule)).collect();
     let rules = |side: &jwt::Permission| Rules {
-        allow: (!side.allow.is_empty()).then(|| patterns(&side.allow)),
-        deny: patterns(&side.deny),
+        allow: (!side.allow.is_empty()).then(|| PatternList::parse(&side.allow)),
+        deny: PatternList::parse(&side.deny),
     };
     // Zero selects the default, and a negative value is unlimited.
     let defaults = config::options::ResponsePermission::default();
@@ -48,12 +47,13 @@ pub(super) fn from_claims(permissions: &jwt::Permissions) -> Option<Arc<Permissi
 fn combine(mut publish: Rules, subscribe: Rules, responses: Option<ResponseLimit>) -> Arc<Permissions> {
     if responses.is_some() && publish.allow.is_none() {
         // `allow_responses` without an allow list denies all other publishing.
-        publish.allow = Some(Vec::new());
+        publish.allow = Some(PatternList::default());
     }
     Arc::new(Permissions { publish, subscribe, responses })
 }
 
 /// Adds a subject to the publish deny list.
 pub(super) fn deny_publish(permissions: &mut Option<Arc<Permissions>>, subject: &str) {
-    Arc::make_mut(permissions.get_or_insert_default()).publish.deny.push(Pattern::parse(subject));
+    let deny = &mut Arc::make_mut(permissions.get_or_insert_default()).publish.deny;
+    *deny = deny.with([Pattern::parse(subject)]);
 }

@@ -5,8 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
+use config::options::Options;
 use parking_lot::Mutex;
 use protocol::error::CloseReason;
+use routing::domain::DomainAliases;
 use routing::permission::{Permissions, Responses};
 use routing::session::client::{Settings, Subscriptions};
 
@@ -35,6 +37,14 @@ pub struct Binding {
 }
 
 impl Binding {
+    /// The JetStream domains to which the user's permissions for the plain subjects extend.
+    pub fn domain_aliases(&self, options: &Options) -> DomainAliases {
+        match self.permissions {
+            Some(_) => super::domain_aliases(options, self.account.name()),
+            None => DomainAliases::default(),
+        }
+    }
+
     /// The lower of the account's and the user's limit on the size of a message.
     pub fn payload_max(&self) -> Option<usize> {
         let own = self.jwt.as_ref().and_then(|jwt| jwt.payload_max);

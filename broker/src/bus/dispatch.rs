@@ -76,14 +76,19 @@ impl Dispatch<'_> {
     /// Publishes a latency measurement. It is flushed together with this message.
     #[cold]
     pub(super) fn publish(&mut self, report: &latency::Report) {
-        let subject = &*report.subject;
-        let (_, plan) = report.account.interest.plan(subject);
+        self.publish_in(&report.account, &report.subject, &report.payload);
+    }
+
+    /// Publishes a message of the server's own. It is flushed together with this message.
+    #[cold]
+    pub(super) fn publish_in(&mut self, account: &Account, subject: &[u8], payload: &[u8]) {
+        let (_, plan) = account.interest.plan(subject);
         let mut dispatch = Dispatch {
-            message: Message { subject, reply: None, header_len: 0, payload: &report.payload },
+            message: Message { subject, reply: None, header_len: 0, payload },
             routed_by: subject,
             subject_prefix: None,
             reply_prefix: None,
-            account: &report.account,
+            account,
             origin: Origin::Internal,
             skip: None,
             ..self.with_payload(b"", 0)
@@ -114,6 +119,13 @@ impl Dispatch<'_> {
         self.origin.link().is_some()
             && self.routed_by != self.message.subject
             && request_info::is_present(&self.message)
+    }
+
+    /// Whether the subscriber's deny rules withhold the message. A stored message shows another subject than
+    /// the one that routes it, and both count.
+    #[inline]
+    pub(super) fn is_denied_to(&self, subscription: &Subscription) -> bool {
+        subscription.denies(self.routed_by, self.message.subject)
     }
 
     /// Asks the publisher to wait for a receiver. Services inside the server check before they send instead.
@@ -189,7 +201,7 @@ impl Dispatch<'_> {
 impl Deliver<Sink> for Dispatch<'_> {
     #[inline]
     fn local(&mut self, subscription: &Arc<Subscription>) -> bool {
-        if subscription.denies(self.routed_by) {
+        if self.is_denied_to(subscription) {
             return false;
         }
         match &subscription.sink {

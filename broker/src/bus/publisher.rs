@@ -17,6 +17,7 @@ use subject::InvalidSubject;
 
 use super::accounts::deliver::Crossing;
 use super::congestion::{Congestion, Stall, is_congested, paces_consumer};
+use super::dead_letter_guard::may_create_consumer;
 use super::dispatch::{Dispatch, Finished, remove_finished};
 use super::message_trace::{self, Trace};
 use super::routed_replies::{INTERNAL, Prefix};
@@ -113,10 +114,31 @@ impl Publisher {
     /// receivers.
     #[inline]
     pub fn send_from_client(&mut self, account: &Arc<Account>, client: &Client, message: Message<'_>) -> u32 {
+        if may_create_consumer(message.subject, &message)
+            && self.refuses_dead_letters(account, message, Origin::Client(client))
+        {
+            return 1;
+        }
         if self.trace.is_some() {
             return self.dispatch_traced(account, message, client);
         }
         self.dispatch(account, message, message.subject, Origin::Client(client))
+    }
+
+    /// See [`Dispatch::refuses_dead_letters`].
+    #[cold]
+    #[inline(never)]
+    fn refuses_dead_letters(
+        &mut self,
+        account: &Arc<Account>,
+        message: Message<'_>,
+        origin: Origin<'_>,
+    ) -> bool {
+        let refusals =
+            self.with_dispatch(account, (message, None), message.subject, origin, |_, _, dispatch| {
+                u32::from(dispatch.refuses_dead_letters(None))
+            });
+        refusals > 0
     }
 
     /// Traces the next [`Self::send_from_client`]. The caller must then call [`Self::end_trace`].

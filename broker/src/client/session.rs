@@ -299,7 +299,9 @@ impl Session {
     fn take_binding(&mut self, epoch: u32) {
         self.binding_epoch = epoch;
         self.binding = self.client.binding();
-        self.guard.rebind();
+        let aliases =
+            self.binding.as_ref().map(|binding| binding.domain_aliases(&self.service.bus.options()));
+        self.guard.rebind(aliases.unwrap_or_default());
         self.update_throttle();
         self.mappings = self.binding.as_ref().and_then(|binding| binding.account.mappings());
         let server_max = self.service.bus.options().limits.max_payload as usize;

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use config::options::{LeafRemote, Options};
 use protocol::info::{Info, SubjectPermission};
-use routing::permission::{Pattern, Permissions, Rules};
+use routing::permission::{Pattern, PatternList, Permissions, Rules};
 
-use crate::bus::{Account, LeafPermissions};
+use crate::bus::{Account, LeafPermissions, domain_aliases};
 
 /// Subjects that each JetStream domain serves for itself.
 const JETSTREAM_API: [&str; 3] = ["$JS.API.>", "$KV.>", "$OBJ.>"];
@@ -30,16 +30,25 @@ impl End<'_> {
         deny_pub: &[String],
     ) -> Option<Arc<LeafPermissions>> {
         let Permissions { publish, subscribe, .. } = user.cloned().unwrap_or_default();
-        self.finish(denying(subscribe, deny_pub), publish)
+        // The index is by subject, so the peer could make entries with a queue slow. It filters those itself.
+        let plain = deny_pub.iter().map(|text| Pattern::parse(text)).filter(|entry| entry.queue.is_none());
+        let user_deny = publish.deny.clone();
+        self.finish(Rules { deny: subscribe.deny.with(plain), ..subscribe }, publish, user_deny)
     }
 
     /// The permissions of a connection that this server dialled, given the hub's INFO.
     pub(super) fn solicited(self, remote: &LeafRemote, info: &Info) -> Option<Arc<LeafPermissions>> {
         let (send, receive) = (from_wire(info.export.as_ref()), from_wire(info.import.as_ref()));
-        self.finish(denying(send, &remote.deny_exports), denying(receive, &remote.deny_imports))
+        let (send, receive) = (denying(send, &remote.deny_exports), denying(receive, &remote.deny_imports));
+        self.finish(send, receive, PatternList::default())
     }
 
-    fn finish(self, mut send: Rules, mut receive: Rules) -> Option<Arc<LeafPermissions>> {
+    fn finish(
+        self,
+        mut send: Rules,
+        mut receive: Rules,
+        user_deny: PatternList,
+    ) -> Option<Arc<LeafPermissions>> {
         let (is_system, jetstream) = (self.account.is_system(), &self.options.jetstream);
         let passes_api = !is_system
             && self.options.default_js_domain.get(self.account.name()).is_some_and(String::is_empty);
@@ -53,7 +62,10 @@ impl End<'_> {
             }
         }
         let is_open = send == Rules::default() && receive == Rules::default();
-        (!is_open).then(|| Arc::new(LeafPermissions { send, announce: receive.clone(), receive }))
+        let aliases = domain_aliases(self.options, self.account.name());
+        (!is_open).then(|| {
+            Arc::new(LeafPermissions { send, announce: receive.clone(), receive, user_deny, aliases })
+        })
     }
 }
 
@@ -64,7 +76,7 @@ pub(super) fn to_wire(rules: &Rules) -> Option<SubjectPermission> {
         String::from_utf8_lossy(&words.collect::<Vec<_>>().join(&b' ')).into_owned()
     };
     let wire = SubjectPermission {
-        allow: rules.allow.iter().flatten().map(text).collect(),
+        allow: rules.allow.as_deref().unwrap_or_default().iter().map(text).collect(),
         deny: rules.deny.iter().map(text).collect(),
     };
     (wire != SubjectPermission::default()).then_some(wire)
@@ -72,12 +84,11 @@ pub(super) fn to_wire(rules: &Rules) -> Option<SubjectPermission> {
 
 fn from_wire(wire: Option<&SubjectPermission>) -> Rules {
     let Some(wire) = wire else { return Rules::default() };
-    let allow =
-        (!wire.allow.is_empty()).then(|| wire.allow.iter().map(|text| Pattern::parse(text)).collect());
-    denying(Rules { allow, deny: Vec::new() }, &wire.deny)
+    let allow = (!wire.allow.is_empty()).then(|| PatternList::parse(&wire.allow));
+    Rules { allow, deny: PatternList::parse(&wire.deny) }
 }
 
 fn denying(mut rules: Rules, subjects: &[impl AsRef<str>]) -> Rules {
-    rules.deny.extend(subjects.iter().map(|text| Pattern::parse(text.as_ref())));
+    rules.deny = rules.deny.with(subjects.iter().map(|text| Pattern::parse(text.as_ref())));
     rules
 }

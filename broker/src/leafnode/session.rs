@@ -117,8 +117,8 @@ impl LeafDriver {
 /// Whether the user may subscribe to a subject in some way. Queue names do not restrict a leafnode.
 fn may_receive(user: &Permissions, subject: &[u8]) -> bool {
     let rules = &user.subscribe;
-    rules.allow.as_ref().is_none_or(|allow| allow.iter().any(|rule| subject::matches(subject, &rule.subject)))
-        && !rules.deny.iter().any(|rule| rule.queue.is_none() && subject::matches(subject, &rule.subject))
+    rules.allow.as_ref().is_none_or(|allow| allow.any_covering(subject, |_| true))
+        && !rules.deny.any_covering(subject, |rule| rule.queue.is_none())
 }
 
 impl Driver for LeafDriver {

@@ -69,15 +69,17 @@ fn pattern(pattern: &Pattern) -> String {
 
 #[cfg(test)]
 mod tests {
+    use routing::permission::PatternList;
+
     use super::*;
 
     #[test]
     fn rights_are_written_as_they_are_configured() {
         let all = Permissions {
-            publish: Rules { allow: Some(vec![Pattern::parse("x.>")]), deny: Vec::new() },
+            publish: Rules { allow: Some(PatternList::parse(&["x.>"])), ..Rules::default() },
             subscribe: Rules {
-                allow: Some(vec![Pattern::parse("foo q")]),
-                deny: vec![Pattern::parse("foo")],
+                allow: Some(PatternList::parse(&["foo q"])),
+                deny: PatternList::parse(&["foo"]),
             },
             responses: Some(ResponseLimit { messages_max: Some(3), expires: Duration::from_secs(5) }),
         };

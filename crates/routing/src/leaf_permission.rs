@@ -1,7 +1,8 @@
 //! The subjects that may cross a leafnode connection.
 
+use crate::domain::DomainAliases;
 use crate::interest::LOOP_PREFIX;
-use crate::permission::Rules;
+use crate::permission::{PatternList, Rules};
 
 /// Start of a reply subject that names the requester's cluster and server.
 pub const ROUTED_REPLY_PREFIX: &[u8] = b"_GR_.";
@@ -17,6 +18,10 @@ pub struct LeafPermissions {
     pub receive: Rules,
     /// Interest that this server announces to the peer.
     pub announce: Rules,
+    /// The publish deny list of the peer's user. Unlike the rules of the link, it extends to `aliases`.
+    pub user_deny: PatternList,
+    /// The domains that stand for the plain JetStream subjects.
+    pub aliases: DomainAliases,
 }
 
 impl LeafPermissions {
@@ -38,6 +43,7 @@ impl LeafPermissions {
     pub fn may_publish(&self, subject: &[u8]) -> bool {
         (self.receive.allows(subject, None) || subject.starts_with(MQTT_PREFIX))
             && !self.receive.denies(subject, None)
+            && (self.user_deny.is_empty() || !self.aliases.is_denied_alias(&self.user_deny, subject))
     }
 
     /// Whether the peer's interest is accepted. Wildcards always are, because each message is checked.
@@ -49,11 +55,10 @@ impl LeafPermissions {
     /// Whether the peer is told of interest. It is enough that some matching subject is allowed.
     #[must_use]
     pub fn may_announce(&self, subject: &[u8], queue: Option<&[u8]>) -> bool {
-        let mut allowed = self.announce.allow.iter().flatten();
+        let overlaps = |allow: &PatternList| allow.any_overlapping(subject, |entry| entry.queue.is_none());
         let is_allowed = self.announce.allows(subject, queue)
             || subject.starts_with(MQTT_PREFIX)
-            || (subject::has_wildcard(subject)
-                && allowed.any(|entry| entry.queue.is_none() && subject::overlaps(subject, &entry.subject)));
+            || (subject::has_wildcard(subject) && self.announce.allow.as_ref().is_some_and(overlaps));
         is_internal(subject) || (is_allowed && !self.announce.denies(subject, queue))
     }
 
@@ -75,12 +80,15 @@ fn is_internal(subject: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::permission::Pattern;
 
     fn all(allow: Option<&[&str]>, deny: &[&str]) -> LeafPermissions {
-        let patterns = |list: &[&str]| list.iter().map(|text| Pattern::parse(text)).collect();
-        let rules = Rules { allow: allow.map(patterns), deny: patterns(deny) };
-        LeafPermissions { send: rules.clone(), receive: rules.clone(), announce: rules }
+        let rules = Rules { allow: allow.map(PatternList::parse), deny: PatternList::parse(deny) };
+        LeafPermissions {
+            send: rules.clone(),
+            receive: rules.clone(),
+            announce: rules,
+            ..LeafPermissions::default()
+        }
     }
 
     #[test]

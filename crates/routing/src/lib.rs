@@ -6,9 +6,11 @@
 
 pub mod account;
 pub mod deliver;
+pub mod domain;
 pub mod imports;
 pub mod interest;
 pub mod leaf_permission;
+mod patterns;
 pub mod permission;
 pub mod random;
 pub mod rate_limit;

@@ -9,41 +9,24 @@ use std::time::{Duration, Instant};
 use hashbrown::HashMap;
 use parking_lot::Mutex;
 
+pub use crate::patterns::{Pattern, PatternList};
+
 /// Replies remembered per connection; beyond it the oldest right is dropped, so a flood of requests cannot grow memory.
 const RESPONSES_MAX: usize = 65_536;
-
-/// One subject pattern of a rule, for subscriptions with an optional queue pattern (`"orders.* workers"`).
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Pattern {
-    /// Subject, wildcards allowed.
-    pub subject: Box<[u8]>,
-    /// Queue name pattern; `None` speaks of plain and queue subscriptions alike.
-    pub queue: Option<Box<[u8]>>,
-}
-
-impl Pattern {
-    /// Splits `"subject"` or `"subject queue"`.
-    #[must_use]
-    pub fn parse(text: &str) -> Self {
-        let mut words = text.split_ascii_whitespace();
-        let subject = words.next().unwrap_or("").as_bytes().into();
-        Self { subject, queue: words.next().map(|queue| queue.as_bytes().into()) }
-    }
-}
 
 /// Allow and deny lists of one direction. `allow: None` allows everything, an empty list nothing.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Rules {
     /// Patterns of which one must match.
-    pub allow: Option<Vec<Pattern>>,
+    pub allow: Option<PatternList>,
     /// Patterns of which none may match.
-    pub deny: Vec<Pattern>,
+    pub deny: PatternList,
 }
 
 impl Rules {
     /// Whether the allow list covers a subject, which may have wildcards.
     pub(crate) fn allows(&self, subject: &[u8], queue: Option<&[u8]>) -> bool {
-        self.allow.as_deref().is_none_or(|allow| {
+        self.allow.as_ref().is_none_or(|allow| {
             let verdict = Verdict::of(allow, subject, queue);
             if verdict.has_queue_entries { verdict.queue } else { verdict.plain }
         })
@@ -80,8 +63,8 @@ impl Permissions {
     /// May this literal subject be published to, answers aside?
     #[must_use]
     pub fn can_publish(&self, subject: &[u8]) -> bool {
-        let matching = |patterns: &[Pattern]| patterns.iter().any(|p| subject::matches(subject, &p.subject));
-        self.publish.allow.as_deref().is_none_or(matching) && !matching(&self.publish.deny)
+        self.publish.allow.as_ref().is_none_or(|allow| allow.matches(subject))
+            && !self.publish.deny.matches(subject)
     }
 
     /// May this subject, with wildcards, be subscribed to?
@@ -93,14 +76,14 @@ impl Permissions {
     /// The denies that a subscription with wildcards covers in part: what it must not be given.
     #[must_use]
     pub fn delivery_filter(&self, subject: &[u8], queue: Option<&[u8]>) -> Option<DeliveryFilter> {
-        let denied: Vec<_> = self
-            .subscribe
-            .deny
-            .iter()
-            .filter(|p| queue_applies(p, queue) && subject::overlaps(&p.subject, subject))
-            .map(|p| p.subject.clone())
-            .collect();
-        (!denied.is_empty()).then(|| DeliveryFilter { denied: Box::new(denied) })
+        let mut denied = Vec::new();
+        self.subscribe.deny.any_overlapping(subject, |entry| {
+            if queue_applies(entry, queue) {
+                denied.push(entry.subject.clone());
+            }
+            false
+        });
+        (!denied.is_empty()).then(|| DeliveryFilter { denied: Box::new(denied.into_iter().collect()) })
     }
 }
 
@@ -121,9 +104,9 @@ struct Verdict {
 }
 
 impl Verdict {
-    fn of(patterns: &[Pattern], subject: &[u8], queue: Option<&[u8]>) -> Self {
+    fn of(patterns: &PatternList, subject: &[u8], queue: Option<&[u8]>) -> Self {
         let mut verdict = Self { plain: false, queue: false, has_queue_entries: false };
-        for pattern in patterns.iter().filter(|p| subject::is_subset(subject, &p.subject)) {
+        patterns.any_covering(subject, |pattern| {
             match (&pattern.queue, queue) {
                 (None, _) => verdict.plain = true,
                 (Some(pattern), Some(queue)) => {
@@ -132,7 +115,9 @@ impl Verdict {
                 }
                 (Some(_), None) => {}
             }
-        }
+            // No further entry can change the verdict.
+            verdict.queue || (verdict.plain && queue.is_none())
+        });
         verdict
     }
 }
@@ -140,15 +125,15 @@ impl Verdict {
 /// Subjects that a wildcard subscription covers but its user is denied.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeliveryFilter {
-    #[expect(clippy::box_collection, reason = "every subscription has room for a filter, so it is one word")]
-    denied: Box<Vec<Box<[u8]>>>,
+    /// Boxed, because every subscription has room for a filter.
+    denied: Box<subject::Patterns>,
 }
 
 impl DeliveryFilter {
     /// Must a message with this subject be kept from the subscription?
     #[must_use]
     pub fn denies(&self, subject: &[u8]) -> bool {
-        self.denied.iter().any(|pattern| subject::matches(subject, pattern))
+        self.denied.matches(subject)
     }
 }
 
@@ -209,8 +194,8 @@ impl Responses {
 mod tests {
     use super::*;
 
-    fn patterns(list: &[&str]) -> Vec<Pattern> {
-        list.iter().map(|text| Pattern::parse(text)).collect()
+    fn patterns(list: &[&str]) -> PatternList {
+        PatternList::parse(list)
     }
 
     fn subscribe(allow: Option<&[&str]>, deny: &[&str]) -> Permissions {
@@ -227,7 +212,7 @@ mod tests {
         assert!(permissions.can_publish(b"a.c"));
         assert!(!permissions.can_publish(b"a.b"));
         assert!(!permissions.can_publish(b"b"));
-        permissions.publish.allow = Some(Vec::new());
+        permissions.publish.allow = Some(PatternList::default());
         assert!(!permissions.can_publish(b"a.c"));
     }
 

@@ -59,7 +59,7 @@ fn to_client(
 ) -> Result<(), &'static str> {
     if dispatch.skip == Some(client.id) {
         Err(NO_ECHO)
-    } else if subscription.denies(dispatch.routed_by) {
+    } else if dispatch.is_denied_to(subscription) {
         Err(DENIED)
     } else if client.out.is_closing() {
         Err(CLOSED)

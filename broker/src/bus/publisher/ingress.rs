@@ -11,6 +11,7 @@ use routing::session::client::is_reserved_subject;
 use super::Publisher;
 use crate::bus::accounts::deliver::Crossing;
 use crate::bus::accounts::request_info;
+use crate::bus::dead_letter_guard::may_create_consumer;
 use crate::bus::dispatch::Dispatch;
 use crate::bus::message_trace::{self, Start, Trace};
 use crate::bus::routed_replies::{self, Prefix};
@@ -104,7 +105,11 @@ impl Publisher {
         if !std::ptr::eq(message.subject, routed_by) {
             return self.send_stored_from_leaf((link, leaf), arrival);
         }
-        if subject_prefix.is_some() || message.header_len > 0 || account.has_mappings() {
+        if subject_prefix.is_some()
+            || message.header_len > 0
+            || account.has_mappings()
+            || may_create_consumer(routed_by, &message)
+        {
             return self.send_from_leaf_slowly((link, leaf), arrival);
         }
         self.deliver(account, (Origin::Leafnode(link), Source::Leaf(&leaf.origin)), arrival);
@@ -131,7 +136,7 @@ impl Publisher {
         self.send_from_leaf_slowly((link, leaf), Arrival { message, ..arrival })
     }
 
-    /// The path of a leafnode's messages that may be routed responses, traced or mapped.
+    /// The path of a leafnode's messages that may be routed responses, traced, mapped or requests for consumers.
     #[inline(never)]
     fn send_from_leaf_slowly(
         &mut self,
@@ -140,7 +145,9 @@ impl Publisher {
     ) -> Result<(), DeniedSubject> {
         let (account, from) = (&leaf.account, (Origin::Leafnode(link), Source::Leaf(&leaf.origin)));
         if arrival.subject_prefix.is_some() {
-            self.route_response(account, from.0, arrival);
+            if !self.refuses_leaf_dead_letters(account, from.0, arrival) {
+                self.route_response(account, from.0, arrival);
+            }
             return Ok(());
         }
         let mut trace = match self.start_trace(account, from.0, &arrival.message) {
@@ -164,11 +171,24 @@ impl Publisher {
             trace.record_mapping(subject);
         }
         let arrival = mapped.as_deref().map_or(arrival, |subject| arrival.mapped(subject));
+        if self.refuses_leaf_dead_letters(account, from.0, arrival) {
+            return Ok(());
+        }
         match trace {
             Some(trace) => self.deliver_traced(account, from, arrival, trace),
             None => self.deliver(account, from, arrival),
         };
         Ok(())
+    }
+
+    fn refuses_leaf_dead_letters(
+        &mut self,
+        account: &Arc<Account>,
+        origin: Origin<'_>,
+        arrival: Arrival<'_>,
+    ) -> bool {
+        may_create_consumer(arrival.routed_by, &arrival.message)
+            && self.refuses_dead_letters(account, arrival.message, origin)
     }
 
     /// Routes and gateways are trusted: the first server has checked permissions and applied mappings.

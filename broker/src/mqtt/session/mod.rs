@@ -175,7 +175,7 @@ impl Session {
         let bus = self.clients.bus();
         let options = bus.options();
         let mqtt = super::settings(&options);
-        self.guard.rebind();
+        self.guard.rebind(self.binding.domain_aliases(&options));
         self.are_inboxes_checked = false;
         self.mappings = self.binding.account.mappings();
         self.throttle = bus.rate_limits.throttle(&self.binding, self.throttle.take().as_deref());

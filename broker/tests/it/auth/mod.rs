@@ -2,6 +2,8 @@
 
 mod accounts;
 mod credentials;
+mod dead_letters;
+mod domains;
 mod imports_cluster;
 mod imports_config;
 mod imports_mappings;
@@ -9,6 +11,7 @@ mod imports_services;
 mod imports_streams;
 mod permissions;
 mod queue_permissions;
+mod stored_messages;
 mod system_account;
 
 use serde_json::Value;
@@ -34,4 +37,18 @@ async fn let_in(server: &Server, fields: Value) -> Client {
 /// Requires that this CONNECT is refused.
 async fn refused(server: &Server, fields: Value) {
     attempt(server, fields).await.expect_fatal("Authorization Violation").await;
+}
+
+/// Myelin, whatever the target of the run, for behaviour that nats-server does not have.
+fn myelin() -> testkit::Target {
+    testkit::Target::myelin(env!("CARGO_BIN_EXE_myelin"))
+}
+
+/// A leafnode connection that has logged in.
+async fn leafnode(hub: &Server, user: &str, password: &str) -> Client {
+    let mut leaf = Client::open(hub.leafnode_addr()).await;
+    let fields = serde_json::json!({"name": "leaf", "version": "2.15.1", "user": user, "pass": password});
+    leaf.send(format!("CONNECT {fields}\r\n")).await;
+    assert_eq!(leaf.next_info().await["connect_info"], true);
+    leaf
 }

@@ -62,6 +62,27 @@ async fn a_leafnode_that_ignores_its_permissions_is_closed() {
 }
 
 #[tokio::test]
+async fn the_length_of_a_deny_list_adds_no_work_per_message() {
+    let hub = hub(&target(), "max_control_line: 65536", "", "").await;
+    let mut publisher = Client::ready(&hub).await;
+    let mut costs = Vec::new();
+    for entries in [1, 7000] {
+        let deny = Vec::from_iter((0..entries).map(|number| number.to_string()));
+        let mut leaf = raw_leaf(&hub, json!({"deny_pub": deny, "name": format!("n{entries}")})).await;
+        leaf.send(format!("LS+ data{entries}\r\nLS+ *\r\n")).await;
+        leaf.drain().await;
+        let before = hub.cpu_time();
+        publisher.send(format!("PUB data{entries} 0\r\n\r\n").repeat(20_000)).await;
+        publisher.publish("0", "").await;
+        publisher.flush().await;
+        costs.push(hub.cpu_time() - before);
+        let received = leaf.drain().await;
+        assert_eq!(received.iter().filter(|frame| frame.line().starts_with("LMSG")).count(), 20_000);
+    }
+    assert!(costs[1] < 5 * costs[0] + std::time::Duration::from_millis(300), "{costs:?}");
+}
+
+#[tokio::test]
 async fn a_leafnode_has_the_subscription_limit_of_a_client() {
     let hub = hub(&target(), "max_subscriptions: 2", "", "").await;
     let mut leaf = raw_leaf(&hub, json!({})).await;

@@ -27,6 +27,22 @@ async fn the_block_may_replace_the_credentials_of_the_server() {
     }
 }
 
+#[tokio::test]
+async fn a_domain_prefix_does_not_bypass_a_deny_rule_for_a_bucket() {
+    let users = "authorization { users: [{user: root, password: p}
+        {user: u, password: p, permissions: {publish: {deny: '$KV.b.secret'}}}] }";
+    let config = config("", users).replace("store_dir", "domain: hub, store_dir");
+    let server = Server::start(&target(), &config).await;
+    let mut root = testkit::jetstream::JetStream::user(&server, "root", "p").await;
+    root.stream(json!({"name": "KV_b", "subjects": ["$KV.b.>"]})).await;
+    let mut device = Connect::user("u", "p").to(&server).await;
+    for topic in ["$JS/hub/API/$KV/b/secret", "$KV/b/open"] {
+        device.publish(0, topic, "x").await;
+    }
+    root.until("STREAM.INFO.KV_b", "a key is stored", |info| info["state"]["messages"] != 0).await;
+    assert_eq!(root.ok("STREAM.MSG.GET.KV_b", json!({"seq": 1})).await["message"]["subject"], "$KV.b.open");
+}
+
 /// The bytes that answer CONNECT over WebSocket, and the connection.
 async fn over_websocket(server: &Server, connect: Connect<'_>) -> (Vec<u8>, WebSocket) {
     let upgrade = request("Sec-WebSocket-Protocol: mqtt\r\n").replacen('/', "/mqtt", 1);

@@ -7,7 +7,7 @@ use super::*;
 use crate::account::{Account, Limits};
 use crate::deliver::{Deliver, from_client, from_route};
 use crate::interest::{Side, Subscription};
-use crate::permission::{Pattern, Permissions, Rules};
+use crate::permission::{PatternList, Permissions, Rules};
 use crate::random::Random;
 use crate::session::client::Subscriptions;
 
@@ -139,7 +139,7 @@ fn a_shadow_hands_over_to_the_subscription_as_it_is_now() {
     let mut table = Subscriptions::default();
     let subscription = Subscription::local(Sink::Client(1), b"in.*", None, b"1");
     table.add(&a, subscription, None, (None, None)).unwrap();
-    let deny = vec![Pattern::parse("in.x")];
+    let deny = PatternList::parse(&["in.x"]);
     let denying = Permissions { subscribe: Rules { allow: None, deny }, ..Permissions::default() };
     assert!(table.retain_permitted(&a, &denying).is_empty());
     assert_eq!(shadows(&b), ["pub.*"]);
@@ -148,7 +148,7 @@ fn a_shadow_hands_over_to_the_subscription_as_it_is_now() {
     let Import::Shadow(shadow) = &**import else { panic!("{import:?}") };
     let original = shadow.original();
     assert_eq!(shadow.local_subject(b"pub.x", &original).as_deref(), Some(b"in.x".as_slice()));
-    assert!(original.denies(b"in.x") && !original.denies(b"in.y"));
+    assert!(original.denies(b"in.x", b"in.x") && !original.denies(b"in.y", b"in.y"));
     assert_eq!(shadow.importer().unwrap().name(), "A");
     table.clear(&a, true);
     assert!(b.interest.is_empty());

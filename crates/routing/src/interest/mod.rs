@@ -194,10 +194,11 @@ impl<S> Subscription<S> {
         }
     }
 
-    /// The filter's word on a message.
+    /// Whether the filter withholds a message, by the subject that routes it or the one that it shows.
     #[inline]
-    pub fn denies(&self, subject: &[u8]) -> bool {
-        self.filter.as_ref().is_some_and(|filter| filter.denies(subject))
+    pub fn denies(&self, routed_by: &[u8], shown: &[u8]) -> bool {
+        let Some(filter) = &self.filter else { return false };
+        filter.denies(routed_by) || (shown != routed_by && filter.denies(shown))
     }
 }
 

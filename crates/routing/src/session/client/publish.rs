@@ -6,6 +6,7 @@ use hashbrown::HashMap;
 
 use crate::account::Account;
 use crate::deliver::REPLICATION_PREFIX;
+use crate::domain::DomainAliases;
 use crate::permission::{Permissions, Responses};
 
 /// Verdicts kept per connection.
@@ -24,11 +25,14 @@ pub enum Denied {
 #[derive(Debug, Default)]
 pub struct PublishGuard {
     verdicts: HashMap<Box<[u8]>, bool>,
+    /// Boxed and optional, because most connections have none.
+    aliases: Option<Box<DomainAliases>>,
 }
 
 impl PublishGuard {
-    /// Forgets what depends on account and rights.
-    pub fn rebind(&mut self) {
+    /// Starts over for another account or other permissions.
+    pub fn rebind(&mut self, aliases: DomainAliases) {
+        self.aliases = (aliases != DomainAliases::default()).then(|| Box::new(aliases));
         self.verdicts.clear();
     }
 
@@ -63,7 +67,10 @@ impl PublishGuard {
         if self.verdicts.len() >= VERDICTS_MAX {
             self.verdicts.clear();
         }
-        let verdict = permissions.can_publish(subject);
+        let verdict = match &self.aliases {
+            Some(aliases) => aliases.can_publish(permissions, subject),
+            None => permissions.can_publish(subject),
+        };
         self.verdicts.insert(subject.into(), verdict);
         verdict
     }
@@ -102,7 +109,7 @@ fn is_reserved_reply(reply: &[u8]) -> bool {
 mod tests {
     use super::*;
     use crate::account::Limits;
-    use crate::permission::{Pattern, Rules};
+    use crate::permission::{PatternList, Rules};
 
     fn check(subject: &[u8], reply: Option<&[u8]>, permissions: Option<&Permissions>) -> Result<(), Denied> {
         let account = Account::<u32>::new("A", false, Limits::default());
@@ -124,9 +131,9 @@ mod tests {
 
     #[test]
     fn verdicts_are_remembered_and_bounded() {
-        let allow = Some(vec![Pattern::parse("ok.>")]);
+        let allow = Some(PatternList::parse(&["ok.>"]));
         let permissions =
-            Permissions { publish: Rules { allow, deny: Vec::new() }, ..Permissions::default() };
+            Permissions { publish: Rules { allow, ..Rules::default() }, ..Permissions::default() };
         assert_eq!(check(b"ok.1", None, Some(&permissions)), Ok(()));
         let account = Account::<u32>::new("A", false, Limits::default());
         let mut publisher = PublishGuard::default();

@@ -211,7 +211,7 @@ fn denied(subject: &[u8], queue: Option<&[u8]>) -> SubscribeError {
 mod tests {
     use super::*;
     use crate::account::Limits;
-    use crate::permission::{Pattern, Rules};
+    use crate::permission::{PatternList, Rules};
 
     const UNLIMITED: (Option<u32>, Option<usize>) = (None, None);
 
@@ -224,7 +224,7 @@ mod tests {
     }
 
     fn denying(subject: &str) -> Permissions {
-        let deny = vec![Pattern::parse(subject)];
+        let deny = PatternList::parse(&[subject]);
         Permissions { subscribe: Rules { allow: None, deny }, ..Permissions::default() }
     }
 
@@ -293,11 +293,11 @@ mod tests {
         table.iter().next().unwrap().count();
         assert!(table.retain_permitted(&account, &denying("a.b")).is_empty());
         let held = Arc::clone(table.iter().next().unwrap());
-        assert!(held.denies(b"a.b") && !held.denies(b"a.c"));
+        assert!(held.denies(b"a.b", b"a.b") && held.denies(b"a.c", b"a.b") && !held.denies(b"a.c", b"a.c"));
         assert_eq!((held.delivered(), held.max(), account.interest.len()), (1, 3, 1));
         account.interest.for_each(|entry| assert!(Arc::ptr_eq(entry, &held)));
         assert!(table.retain_permitted(&account, &Permissions::default()).is_empty());
-        assert!(!table.iter().next().unwrap().denies(b"a.b"));
+        assert!(!table.iter().next().unwrap().denies(b"a.b", b"a.b"));
         table.clear(&account, true);
         assert!(account.interest.is_empty());
     }

@@ -1,0 +1,113 @@
+//! The creator of a consumer must have the right to publish to its dead-letter subject.
+
+use serde_json::{Value, json};
+use testkit::jetstream::JetStream;
+use testkit::jetstream_cluster::{CONFIG, JetStreamCluster};
+use testkit::{Server, eventually_ok};
+
+use super::myelin;
+
+const ACCOUNTS: &str = "accounts {
+    A { jetstream: on, exports: [{service: '$JS.API.CONSUMER.>'}, {service: 'dead.>'}], users: [
+        {user: root, password: p}
+        {user: u, password: p, permissions: {publish: ['$JS.API.>', '$JS.hub.API.>', 'dead.u']}}] }
+    B { users: [
+        {user: b, password: p}
+        {user: narrow, password: p, permissions: {publish: {deny: 'dead.>'}}}
+      ], imports: [
+        {service: {account: A, subject: '$JS.API.CONSUMER.>'}, to: 'a.CONSUMER.>'}
+        {service: {account: A, subject: 'dead.b'}}] } }\n";
+const CREATE: &str = "$JS.API.CONSUMER.DURABLE.CREATE.S.c";
+
+fn body(dead_letter_subject: &str) -> String {
+    let config =
+        json!({"durable_name": "c", "ack_policy": "explicit", "dead_letter_subject": dead_letter_subject});
+    json!({"stream_name": "S", "config": config}).to_string()
+}
+
+/// The error code of the answer, or null.
+async fn outcome(user: &mut JetStream, subject: &str, body: &str) -> Value {
+    let answer: Value = serde_json::from_str(&user.request(subject, "", body).await.payload).unwrap();
+    assert_eq!(answer["type"], "io.nats.jetstream.api.v1.consumer_create_response");
+    answer["error"]["err_code"].clone()
+}
+
+async fn server_with_stream() -> (Server, JetStream) {
+    let top = "jetstream { store_dir: '%DIR%/js', domain: hub }\nleafnodes { listen: '127.0.0.1:-1' }\n";
+    let server = Server::start(&myelin(), &format!("{top}{ACCOUNTS}")).await;
+    let mut root = JetStream::user(&server, "root", "p").await;
+    root.stream(json!({"name": "S"})).await;
+    (server, root)
+}
+
+async fn stored_subject(root: &mut JetStream) -> Value {
+    root.api("CONSUMER.INFO.S.c", &Value::Null).await["config"]["dead_letter_subject"].take()
+}
+
+#[tokio::test]
+async fn create_and_update_need_the_right_to_publish_there() {
+    let (server, mut root) = server_with_stream().await;
+    let mut user = JetStream::user(&server, "u", "p").await;
+    for _ in ["create", "update"] {
+        for subject in [CREATE, "$JS.API.CONSUMER.CREATE.S.c", "$JS.hub.API.CONSUMER.CREATE.S.c"] {
+            assert_eq!(outcome(&mut user, subject, &body("$KV.cfg.db")).await, 20_001, "{subject}");
+        }
+        let escaped = body("dead.other").replace("dead_letter", "dead\\u005fletter");
+        assert_eq!(outcome(&mut user, CREATE, &escaped).await, 20_001);
+        assert_eq!(outcome(&mut user, CREATE, &body("dead.u")).await, Value::Null);
+    }
+    assert_eq!(stored_subject(&mut root).await, "dead.u");
+    assert_eq!(outcome(&mut root, CREATE, &body("_GR_.x")).await, 20_001);
+    assert_eq!(outcome(&mut root, CREATE, &body("$KV.cfg.db")).await, Value::Null);
+}
+
+#[tokio::test]
+async fn another_account_must_import_the_subject() {
+    let (server, mut root) = server_with_stream().await;
+    let create = "a.CONSUMER.DURABLE.CREATE.S.c";
+    for (user, subject, expected) in
+        [("b", "dead.b", Value::Null), ("b", "dead.u", json!(20_001)), ("narrow", "dead.b", json!(20_001))]
+    {
+        let mut client = JetStream::user(&server, user, "p").await;
+        assert_eq!(outcome(&mut client, create, &body(subject)).await, expected, "{user} {subject}");
+    }
+    assert_eq!(stored_subject(&mut root).await, "dead.b");
+}
+
+#[tokio::test]
+async fn a_leafnode_is_held_to_its_users_permissions() {
+    let (server, mut root) = server_with_stream().await;
+    root.client.subscribe("answer", "leaf").await;
+    root.client.flush().await;
+    let mut leaf = super::leafnode(&server, "u", "p").await;
+    for (subject, expected) in [("dead.other", json!(20_001)), ("dead.u", Value::Null)] {
+        let body = body(subject);
+        leaf.send(format!("LMSG $JS.hub.API.CONSUMER.CREATE.S.c answer {}\r\n{body}\r\n", body.len())).await;
+        let answer: Value = serde_json::from_str(&root.client.message().await.payload).unwrap();
+        assert_eq!(answer["error"]["err_code"], expected, "{answer}");
+    }
+}
+
+#[tokio::test]
+async fn every_server_of_a_cluster_checks_its_own_clients() {
+    let mut cluster = JetStreamCluster::plan(3).await;
+    for jetstream in [CONFIG, CONFIG, ""] {
+        cluster.add(&myelin(), &format!("{jetstream}{ACCOUNTS}")).await;
+    }
+    let mut root = JetStream::user(&cluster[0], "root", "p").await;
+    testkit::jetstream_cluster::recovers("the stream is created", async || {
+        let answer = root.api("STREAM.CREATE.S", &json!({"name": "S"})).await;
+        answer.get("error").map_or(Ok(()), |error| Err(error.to_string()))
+    })
+    .await;
+    for server in cluster.servers() {
+        let mut user = JetStream::user(server, "u", "p").await;
+        eventually_ok("the server reaches the stream", async || {
+            let answer = user.api_text("STREAM.INFO.S", "").await;
+            if answer.contains("\"state\"") { Ok(()) } else { Err(answer) }
+        })
+        .await;
+        assert_eq!(outcome(&mut user, CREATE, &body("$KV.cfg.db")).await, 20_001);
+        assert_eq!(outcome(&mut user, CREATE, &body("dead.u")).await, Value::Null);
+    }
+}
