@@ -8,7 +8,7 @@ use config::options::{ConnectionType, GLOBAL_ACCOUNT, Leafnodes};
 use hashbrown::HashMap;
 
 use super::attempt::{Attempt, Grant, Refusal};
-use super::password::Password;
+use super::password::{Occasion, Password};
 use super::renew::Renewal;
 use super::{Authenticator, signature};
 use crate::bus::{Account, Binding};
@@ -70,9 +70,9 @@ impl LeafUsers {
 
 impl LeafUser {
     /// As in nats-server, a user that a certificate selected must still send its password, if it has one.
-    async fn is_proven(&self, name: &str, attempt: &Attempt) -> bool {
+    async fn is_proven(&self, name: &str, attempt: &Attempt, occasion: Occasion) -> bool {
         match &self.password {
-            Some(own) => own.matches(attempt.credentials.password.clone().unwrap_or_default()).await,
+            Some(own) => own.check(attempt.credentials.password.clone().unwrap_or_default(), occasion).await,
             None => signature::is_signed_by(attempt, name),
         }
     }
@@ -90,7 +90,7 @@ impl Authenticator {
         attempt: &Attempt,
     ) -> Result<Grant, Refusal> {
         let (name, user) = users.find(attempt).ok_or(Refusal::Violation)?;
-        if !user.is_proven(name, attempt).await {
+        if !user.is_proven(name, attempt, Occasion::Login).await {
             return Err(Refusal::Violation);
         }
         let account = self.account(&user.account).await.map_err(Refusal::token)?;
@@ -114,7 +114,7 @@ impl Authenticator {
         else {
             return Some(Renewal::Gone);
         };
-        Some(if !user.is_proven(name, attempt).await {
+        Some(if !user.is_proven(name, attempt, Occasion::Reload).await {
             Renewal::Refused(Refusal::Violation)
         } else if user.proxy_required && binding.proxy.is_none() {
             Renewal::Refused(Refusal::ProxyRequired)

@@ -31,6 +31,7 @@ pub use attempt::{Attempt, Grant, Library, Refusal};
 use config::Secret;
 use config::options::{ConnectionType, Options};
 pub use expiry::Expiry;
+use password::Occasion;
 pub use password::Password;
 pub use permissions::lower_rules;
 pub use renew::Renewal;
@@ -59,7 +60,7 @@ pub struct Authenticator {
 struct Shared {
     bus: Arc<Bus>,
     resolver: OnceLock<Arc<dyn AccountSource>>,
-    callouts: callout::Slots,
+    callouts: callout::Windows,
     pinned_account_fails: AtomicU64,
 }
 
@@ -69,7 +70,7 @@ impl Authenticator {
         let shared = Shared {
             bus,
             resolver: OnceLock::new(),
-            callouts: callout::Slots::default(),
+            callouts: callout::Windows::default(),
             pinned_account_fails: AtomicU64::new(0),
         };
         Self::build(Arc::new(shared), None)
@@ -189,7 +190,7 @@ impl Authenticator {
         let claim = self.users.find(attempt);
         match self.callout_for(attempt, claim) {
             Some(callout) => self.call_out(callout, attempt, claim).await,
-            None => claim.ok_or(Refusal::Violation)?.verify(attempt).await,
+            None => claim.ok_or(Refusal::Violation)?.verify(attempt, Occasion::Login).await,
         }
     }
 

@@ -9,14 +9,24 @@ use std::sync::{Arc, LazyLock};
 use config::Secret;
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
-use tokio::sync::Semaphore;
+
+use crate::base::gate::{CLIENT_TIMEOUT, Gate};
 
 /// Longest password that is hashed; bcrypt itself looks at 72 bytes.
 const PASSWORD_MAX: usize = 1024;
 
 /// Runs one bcrypt check per core, so that failed logins cannot take the CPU from connected clients.
-static HASHING: LazyLock<Semaphore> =
-    LazyLock::new(|| Semaphore::new(std::thread::available_parallelism().map_or(1, NonZero::get)));
+static HASHING: LazyLock<Gate> =
+    LazyLock::new(|| Gate::new(std::thread::available_parallelism().map_or(1, NonZero::get)));
+
+/// The reason for a check, which decides its place in the queue for hashing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Occasion {
+    /// The peer soon gives up and dials again.
+    Login,
+    /// The reload waits for the result, however long that takes.
+    Reload,
+}
 
 /// A configured password or token.
 pub struct Password {
@@ -37,8 +47,12 @@ impl Password {
         Self { secret: secret.clone(), accepted: secret.is_bcrypt().then(Arc::default) }
     }
 
-    /// Whether `candidate` is the password. Hashing runs on a blocking thread.
+    /// Whether a login has the password. Hashing runs on a blocking thread.
     pub async fn matches(&self, candidate: Secret) -> bool {
+        self.check(candidate, Occasion::Login).await
+    }
+
+    pub(super) async fn check(&self, candidate: Secret, occasion: Occasion) -> bool {
         let Some(accepted) = &self.accepted else {
             return self.secret.matches(candidate.expose().as_bytes());
         };
@@ -50,7 +64,7 @@ impl Password {
         if is_remembered() {
             return true;
         }
-        let Ok(permit) = HASHING.acquire().await else { return false };
+        let permit = HASHING.enter((occasion == Occasion::Login).then_some(CLIENT_TIMEOUT)).await;
         if is_remembered() {
             return true;
         }
@@ -88,7 +102,10 @@ mod tests {
         }
 
         let cores = std::thread::available_parallelism().unwrap().get();
-        let _busy = HASHING.acquire_many(cores.try_into().unwrap()).await.unwrap();
+        let mut busy = Vec::new();
+        for _ in 0..cores {
+            busy.push(HASHING.enter(None).await);
+        }
         let poll = |candidate: &str| {
             let check = std::pin::pin!(password.matches(Secret::new(candidate)));
             check.poll(&mut Context::from_waker(Waker::noop()))

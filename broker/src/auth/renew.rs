@@ -7,6 +7,7 @@ use std::sync::Arc;
 use super::Authenticator;
 use super::attempt::{Attempt, Grant, Refusal};
 use super::operator::is_revoked;
+use super::password::Occasion;
 use crate::bus::Binding;
 use crate::bus::credentials::UserJwt;
 
@@ -78,7 +79,7 @@ impl Authenticator {
         claim.is_proven |= verified.is_some_and(|before| {
             before.entry.grant.user == claim.entry.grant.user && before.has_same_proof(&claim)
         });
-        Some(claim.verify(attempt).await)
+        Some(claim.verify(attempt, Occasion::Reload).await)
     }
 
     /// The service's decision stands while the same service is responsible for the client.

@@ -8,7 +8,7 @@ use hashbrown::HashMap;
 
 use super::attempt::{Attempt, Grant, Refusal};
 use super::leafnode::is_leafnode;
-use super::password::Password;
+use super::password::{Occasion, Password};
 use super::{permissions, signature};
 use crate::bus::Presented;
 use crate::bus::accounts::Registry;
@@ -261,12 +261,14 @@ impl Listener {
 
 impl Claim<'_> {
     /// Checks the client's proof.
-    pub(super) async fn verify(self, attempt: &Attempt) -> Result<Grant, Refusal> {
+    pub(super) async fn verify(self, attempt: &Attempt, occasion: Occasion) -> Result<Grant, Refusal> {
         let (credentials, grant) = (&attempt.credentials, &self.entry.grant);
         let is_proven = self.is_proven
             || match &self.entry.proof {
-                Proof::Password(own) => own.matches(credentials.password.clone().unwrap_or_default()).await,
-                Proof::Token(own) => own.matches(credentials.token.clone().unwrap_or_default()).await,
+                Proof::Password(own) => {
+                    own.check(credentials.password.clone().unwrap_or_default(), occasion).await
+                }
+                Proof::Token(own) => own.check(credentials.token.clone().unwrap_or_default(), occasion).await,
                 Proof::Signature => {
                     grant.user.as_deref().is_some_and(|key| signature::is_signed_by(attempt, key))
                 }

@@ -3,6 +3,7 @@
 pub mod clock;
 pub mod convert;
 pub mod descriptors;
+pub mod gate;
 mod identity;
 mod life;
 pub mod logging;

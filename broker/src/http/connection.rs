@@ -17,6 +17,7 @@ use tokio::time::timeout;
 
 use super::pages::{self, Page};
 use crate::base::descriptors::Listener;
+use crate::base::gate::{CLIENT_TIMEOUT, Gate};
 use crate::http::HttpService;
 use crate::transport::address;
 use crate::transport::stream::Socket;
@@ -37,11 +38,11 @@ const FAREWELL: Duration = Duration::from_secs(10);
 /// Accepts connections until the task is aborted.
 pub(super) async fn accept(service: Arc<HttpService>, listener: TcpListener, with_tls: bool) {
     let connections = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    let makers = Arc::new(Semaphore::new(PAGES_MAX));
+    let makers = Gate::new(PAGES_MAX);
     loop {
         let (stream, _) = address::accept(&listener, Listener::Monitoring).await;
         let Ok(permit) = Arc::clone(&connections).try_acquire_owned() else { continue };
-        let (service, makers) = (Arc::clone(&service), Arc::clone(&makers));
+        let (service, makers) = (Arc::clone(&service), makers.clone());
         tokio::spawn(async move {
             serve(service, stream, makers, with_tls).await;
             drop(permit);
@@ -49,7 +50,7 @@ pub(super) async fn accept(service: Arc<HttpService>, listener: TcpListener, wit
     }
 }
 
-async fn serve(service: Arc<HttpService>, stream: TcpStream, makers: Arc<Semaphore>, with_tls: bool) {
+async fn serve(service: Arc<HttpService>, stream: TcpStream, makers: Gate, with_tls: bool) {
     if !with_tls {
         return connection(service, TokioIo::new(stream), makers).await;
     }
@@ -61,12 +62,12 @@ async fn serve(service: Arc<HttpService>, stream: TcpStream, makers: Arc<Semapho
     }
 }
 
-async fn connection<I>(service: Arc<HttpService>, io: I, makers: Arc<Semaphore>)
+async fn connection<I>(service: Arc<HttpService>, io: I, makers: Gate)
 where
     I: hyper::rt::Read + hyper::rt::Write + Unpin,
 {
     let service = service_fn(move |request| {
-        let (service, makers) = (Arc::clone(&service), Arc::clone(&makers));
+        let (service, makers) = (Arc::clone(&service), makers.clone());
         async move { Ok::<_, Infallible>(answer(service, makers, &request).await) }
     });
     let connection = http1::Builder::new()
@@ -84,7 +85,7 @@ where
 
 async fn answer(
     service: Arc<HttpService>,
-    makers: Arc<Semaphore>,
+    makers: Gate,
     request: &Request<Incoming>,
 ) -> Response<Full<Bytes>> {
     let options = service.reporter.bus.options();
@@ -96,8 +97,13 @@ async fn answer(
         return respond(pages::make(&service.reporter, name, &query));
     }
     // Large documents are slow to build, so they use a blocking thread.
-    let _permit = makers.acquire().await;
-    let page = tokio::task::spawn_blocking(move || pages::make(&service.reporter, name, &query)).await;
+    let permit = makers.enter(Some(CLIENT_TIMEOUT)).await;
+    let page = tokio::task::spawn_blocking(move || {
+        // Held here, because the thread goes on when the client disconnects.
+        let _permit = permit;
+        pages::make(&service.reporter, name, &query)
+    });
+    let page = page.await;
     respond(page.unwrap_or_else(|_| Page::text(500, "internal server error\n")))
 }
 

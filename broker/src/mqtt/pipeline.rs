@@ -252,8 +252,8 @@ impl Pipeline {
             sender.store.invalidate();
             return Err(StoreError::Unavailable(quoted(oldest.request.subject())));
         }
-        if open.any(Write::is_unsent) {
-            self.retry_at.get_or_insert(now + RETRY_PAUSE);
+        if let Some(unsent) = open.find(|write| write.is_unsent()) {
+            self.retry_at.get_or_insert(now + requests::pause_after(unsent.attempts));
         }
         let is_due = self.retry_at.is_some_and(|at| at <= now);
         let is_silent = (is_due && std::mem::take(&mut self.is_leaderless))

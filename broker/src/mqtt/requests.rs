@@ -9,19 +9,27 @@ use api::error::jetstream::ErrorCode;
 use hashbrown::HashMap;
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
-use tokio::sync::{Notify, Semaphore, oneshot};
+use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::close::quoted;
 use super::message::Owned;
+use crate::base::gate::Gate;
 use crate::bus::{Account, Bus, Delivery, Envelope, Handler, Publisher};
 
 /// The pause before a request that found no leader is sent again.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// The longest pause after JetStream has refused a request for now.
+const REFUSED_PAUSE_MAX: Duration = Duration::from_millis(800);
 /// Concurrent [`Requests::call`]s per account, so that many connecting clients cannot fill the API queue.
 const CALLS_MAX: usize = 256;
 /// The token of nats-server's reply subjects for a publish. Only that of a session claim has a meaning here.
 pub(super) const PLAIN: &str = "MS";
+
+/// The pause after a number of transient refusals. It grows, because JetStream may be overloaded.
+pub(super) fn pause_after(refusals: u32) -> Duration {
+    RETRY_PAUSE.saturating_mul(2_u32.saturating_pow(refusals.saturating_sub(1))).min(REFUSED_PAUSE_MAX)
+}
 
 /// A request to JetStream failed.
 #[derive(Debug, thiserror::Error)]
@@ -83,7 +91,7 @@ pub(super) struct Requests {
     /// `$MQTT.JSA.<server>.`
     reply_prefix: String,
     replies: Arc<Replies>,
-    calls: Semaphore,
+    calls: Gate,
 }
 
 impl Requests {
@@ -96,7 +104,7 @@ impl Requests {
         let subscribed =
             bus.subscribe(account, format!("{reply_prefix}>").as_bytes(), None, Arc::clone(&replies) as _);
         assert!(subscribed.is_ok(), "a hash is a valid token");
-        let calls = Semaphore::new(CALLS_MAX);
+        let calls = Gate::new(CALLS_MAX);
         Self { bus: Arc::clone(bus), account: Arc::clone(account), reply_prefix, replies, calls }
     }
 
@@ -144,9 +152,10 @@ impl Requests {
         let deadline = Instant::now() + timeout;
         let mut failure = None;
         let attempts = async {
-            let _permit = self.calls.acquire().await;
+            let _permit = self.calls.enter(Some(timeout)).await;
             // The reply to an earlier attempt still counts, since JetStream may only be slow.
             let mut earlier: Option<Pending> = None;
+            let mut refusals = 0;
             loop {
                 let mut sent = self.send(&mut Publisher::new(Arc::clone(&self.bus)), request, kind, None);
                 let wait = if sent.is_some() { timeout / 2 } else { RETRY_PAUSE };
@@ -163,7 +172,8 @@ impl Requests {
                     Err(error) if error.is_transient() => failure = Some(error),
                     outcome => return outcome,
                 }
-                sleep(RETRY_PAUSE).await;
+                refusals += 1;
+                sleep(pause_after(refusals)).await;
             }
         };
         let outcome = timeout_at(deadline, attempts).await;

@@ -65,11 +65,9 @@ impl SystemService {
     pub fn start(self: &Arc<Self>) {
         crate::bus::latency::start(&self.bus);
         let Some(account) = self.bus.accounts.system() else { return };
-        let (handler, queue) = queue::QueueHandler::new(self.bus.next_id(), QUEUE_MAX);
-        let handler = Arc::new(handler);
+        let queue = Arc::new(queue::Queue::new(self.bus.next_id(), QUEUE_MAX));
         for subject in requests::subjects(&self.bus.identity.id) {
-            let subscribed =
-                self.bus.subscribe(&account, subject.as_bytes(), None, Arc::clone(&handler) as _);
+            let subscribed = self.bus.subscribe(&account, subject.as_bytes(), None, Arc::clone(&queue) as _);
             assert!(subscribed.is_ok(), "invalid system subject {subject:?}");
         }
         tokio::spawn(requests::serve(Arc::clone(self), queue));

@@ -11,10 +11,9 @@ use api::monitor::{
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::sync::mpsc::Receiver;
 
 use super::account_requests::{self, AccountHandler};
-use super::queue::Delivered;
+use super::queue::{Delivered, Queue};
 use super::{actions, demand, events, server_info, subscribers, user};
 use crate::report::{
     PageError, accounts, connz, gatewayz, health, jsz, leafz, raftz, routez, statsz, subsz, varz,
@@ -140,8 +139,9 @@ fn find<T: Copy>(table: &[(&str, T)], name: &str) -> Option<T> {
 }
 
 /// Answers requests one after the other, for the life of the server.
-pub(super) async fn serve(service: Arc<SystemService>, mut queue: Receiver<Delivered>) {
-    while let Some(message) = queue.recv().await {
+pub(super) async fn serve(service: Arc<SystemService>, queue: Arc<Queue>) {
+    loop {
+        let message = queue.next().await;
         match Request::parse(&message.subject) {
             None => {}
             Some(Request::Reload) => {

@@ -8,7 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
 
-use super::queue::{Delivered, QueueHandler};
+use super::queue::{Delivered, Queue};
 use super::requests::encode;
 use crate::bus::{Account, Sink};
 use crate::system::SystemService;
@@ -86,9 +86,10 @@ pub(super) fn count_everywhere(service: &Arc<SystemService>, message: &Delivered
 
 async fn ask(service: &SystemService, account: &Arc<Account>, question: &Question) -> u64 {
     let Some(body) = encode(question) else { return 0 };
-    let (handler, mut answers) = QueueHandler::new(service.bus.next_id(), ANSWERS_MAX);
-    let inbox = format!("$SYS._INBOX.{}.{}", service.bus.identity.id, handler.id);
-    let Ok(subscription) = service.bus.subscribe(account, inbox.as_bytes(), None, Arc::new(handler)) else {
+    let answers = Arc::new(Queue::new(service.bus.next_id(), ANSWERS_MAX));
+    let inbox = format!("$SYS._INBOX.{}.{}", service.bus.identity.id, answers.id);
+    let Ok(subscription) = service.bus.subscribe(account, inbox.as_bytes(), None, Arc::clone(&answers) as _)
+    else {
         return 0;
     };
     let subject = format!("$SYS.REQ.ACCOUNT.{COUNT_HERE}");
@@ -97,7 +98,7 @@ async fn ask(service: &SystemService, account: &Arc<Account>, question: &Questio
     let mut total = 0u64;
     // This server answers its own question.
     for _ in 0..=service.bus.links.peer_count() + service.bus.gateways.servers().len() {
-        let Ok(Some(answer)) = timeout_at(deadline, answers.recv()).await else { break };
+        let Ok(answer) = timeout_at(deadline, answers.next()).await else { break };
         let count = std::str::from_utf8(&answer.body).ok().and_then(|text| text.trim().parse::<u32>().ok());
         total += u64::from(count.unwrap_or(0));
     }

@@ -2,37 +2,16 @@
 
 use std::sync::Arc;
 
-use hashbrown::HashMap;
 use nkeys::XKey;
 use parking_lot::Mutex;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::sync::oneshot;
 
 use crate::bus::{Account, Bus, Delivery, Envelope, Handler, Publisher, Subscription};
 
 /// The subject of requests, in the service's account.
 pub(super) const SUBJECT: &str = "$SYS.REQ.USER.AUTH";
-/// Unanswered requests per account. Further logins wait for a slot, within their timeout.
-const PENDING_MAX: usize = 256;
 /// The start of every JWT: `{"` in base64.
 const JWT_PREFIX: &[u8] = b"eyJ";
-
-/// Limits concurrent requests for each account, so that a slow service delays only its own clients.
-#[derive(Debug, Default)]
-pub(in crate::auth) struct Slots(Mutex<HashMap<String, Arc<Semaphore>>>);
-
-impl Slots {
-    /// Waits for a slot. The semaphores are never closed, so the result is always a permit.
-    pub(super) async fn acquire(&self, account: &str) -> Option<OwnedSemaphorePermit> {
-        let slots = {
-            let mut accounts = self.0.lock();
-            if !accounts.contains_key(account) {
-                accounts.retain(|_, slots| Arc::strong_count(slots) > 1);
-            }
-            Arc::clone(accounts.entry_ref(account).or_insert_with(|| Arc::new(Semaphore::new(PENDING_MAX))))
-        };
-        slots.acquire_owned().await.ok()
-    }
-}
 
 /// A response whose claims have not been checked.
 #[derive(Debug)]

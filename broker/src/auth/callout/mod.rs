@@ -6,6 +6,7 @@
 mod exchange;
 mod request;
 mod service;
+mod window;
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -14,8 +15,8 @@ use config::options::AuthCallout;
 use jwt::{AuthorizationResponseClaims, UserClaims};
 
 use exchange::SUBJECT;
-pub(super) use exchange::Slots;
 use service::Service;
+pub(super) use window::Windows;
 
 use super::attempt::{Attempt, Grant, Refusal, printable};
 use super::leafnode::is_leafnode;
@@ -100,14 +101,20 @@ impl Authenticator {
         credentials: &Presented,
     ) -> Result<Arc<UserClaims>, String> {
         let (bus, timeout) = (&self.shared.bus, self.options.auth_timeout());
-        let exchange = async {
-            let _slot = self.shared.callouts.acquire(account.name()).await;
-            let user_key = nkeys::KeyPair::new_user().public_key();
-            let request = request::encode(bus, service, attempt, credentials, &user_key, timeout)?;
-            let response = exchange::send(bus, account, &request, service.xkey()).await?;
-            Ok::<_, String>((user_key, response))
-        };
-        let (user_key, response) = tokio::time::timeout(timeout, exchange).await.map_err(|_| {
+        let exchange =
+            self.shared.callouts.get(account.name()).run(timeout, || {
+                let user_key = nkeys::KeyPair::new_user().public_key();
+                let request = request::encode(bus, service, attempt, credentials, &user_key, timeout)?;
+                let (bus, account, xkey) =
+                    (Arc::clone(bus), Arc::clone(account), service.xkey().map(str::to_owned));
+                Ok(
+                    async move {
+                        Ok((user_key, exchange::send(&bus, &account, &request, xkey.as_deref()).await?))
+                    },
+                )
+            });
+        let outcome = tokio::time::timeout(timeout, exchange).await.ok().flatten();
+        let (user_key, response) = outcome.ok_or_else(|| {
             format!("Auth callout service did not respond within {} ms", timeout.as_millis())
         })??;
 

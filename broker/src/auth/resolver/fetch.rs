@@ -61,7 +61,7 @@ impl Resolver {
         request: impl Future<Output = Result<T, LookupError>>,
     ) -> Result<T, LookupError> {
         let limited = async {
-            let _permit = self.remote.acquire().await;
+            let _permit = self.remote.enter(Some(self.timeout())).await;
             request.await
         };
         tokio::time::timeout(self.timeout(), limited).await.unwrap_or(Err(LookupError::Timeout))

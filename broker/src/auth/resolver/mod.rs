@@ -39,6 +39,7 @@ use self::installer::Job;
 use self::key::AccountKey;
 use super::account_source::{AccountSource, Observer, Resolved};
 use crate::base::clock;
+use crate::base::gate::Gate;
 use crate::bus::accounts::{AccountLoader, Entry};
 use crate::bus::{Bus, PeerInfo};
 use crate::transport::http_client::{HttpClient, Limits};
@@ -102,7 +103,7 @@ pub struct Resolver {
     jobs: mpsc::Sender<Job>,
     /// Held from a write to the directory until its job is queued, so that both have the same order.
     writes: Mutex<changes::Recent>,
-    remote: Semaphore,
+    remote: Gate,
     blocking: Semaphore,
     observers: Mutex<Vec<Observer>>,
 }
@@ -130,7 +131,7 @@ impl Resolver {
             flights: Flights::default(),
             jobs,
             writes: Mutex::default(),
-            remote: Semaphore::new(REMOTE_MAX),
+            remote: Gate::new(REMOTE_MAX),
             blocking: Semaphore::new(BLOCKING_MAX),
             observers: Mutex::default(),
         });

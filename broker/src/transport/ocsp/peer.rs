@@ -40,7 +40,7 @@ pub struct Rejection {
 #[derive(Debug, thiserror::Error)]
 enum Failure {
     #[error("{source}")]
-    Unreachable { source: FetchError, was_revoked: bool },
+    Unreachable { source: Arc<FetchError>, was_revoked: bool },
     #[error(transparent)]
     Invalid(#[from] pki::ocsp::Error),
     #[error("the OCSP response is expired or not valid yet")]
@@ -81,7 +81,7 @@ impl Resolver {
     }
 
     async fn fetch(&self, query: &Query, was_revoked: bool) -> Result<Status, Failure> {
-        let fetched = self.responders.fetch(query).await;
+        let fetched = self.responders.fetch_shared(query).await;
         let der = fetched.map_err(|source| Failure::Unreachable { source, was_revoked })?;
         let now = unix_seconds();
         let answer = query.verify(&der, now)?;

@@ -1,17 +1,23 @@
 //! Requests to OCSP responders over HTTP (RFC 6960, appendix A).
 
+use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use pki::ocsp::Query;
+use tokio::sync::OnceCell;
 
 use crate::transport::http_client::{HttpClient, HttpError, Limits, Response, redact};
 
 /// Limit of a response. TLS 1.3 cannot staple much more than this.
 pub(super) const RESPONSE_BYTES_MAX: usize = 60 * 1024;
+/// Statuses of an overloaded responder, which a second request with the other method would only burden.
+const OVERLOADED: [u16; 2] = [429, 503];
 
 /// No responder returned a response.
 #[derive(Debug, thiserror::Error)]
@@ -46,12 +52,25 @@ pub(super) struct Responders {
     method: Method,
     /// If not empty, these replace the responders that a certificate names.
     urls: Vec<String>,
+    /// The requests in progress, by certificate.
+    flights: Mutex<HashMap<Vec<u8>, Arc<Flight>>>,
 }
+
+type Flight = OnceCell<Result<Bytes, Arc<FetchError>>>;
 
 impl Responders {
     pub(super) fn new(urls: &[String], method: Method, timeout: Duration) -> Self {
         let client = HttpClient::with_system_roots(Limits { timeout, body_bytes_max: RESPONSE_BYTES_MAX });
-        Self { client, method, urls: urls.to_vec() }
+        Self { client, method, urls: urls.to_vec(), flights: Mutex::default() }
+    }
+
+    /// Like [`Self::fetch`], but concurrent calls for one certificate share a request. Peers that reconnect together
+    /// usually have an intermediate certificate in common.
+    pub(super) async fn fetch_shared(&self, query: &Query) -> Result<Bytes, Arc<FetchError>> {
+        let certificate = query.certificate().to_vec();
+        let flight = Arc::clone(self.flights.lock().entry(certificate.clone()).or_default());
+        let share = Share { responders: self, certificate, flight };
+        share.flight.get_or_init(async || self.fetch(query).await.map_err(Arc::new)).await.clone()
     }
 
     /// The unverified response of the first responder that returns one.
@@ -60,7 +79,7 @@ impl Responders {
         let mut error = FetchError::NoResponder;
         for url in if self.urls.is_empty() { query.responders() } else { &self.urls } {
             let mut response = self.send(url, self.method, &request).await;
-            if matches!(response, Err(HttpError::Status(_))) {
+            if matches!(response, Err(HttpError::Status(status)) if !OVERLOADED.contains(&status)) {
                 let other = if self.method == Method::Get { Method::Post } else { Method::Get };
                 response = self.send(url, other, &request).await;
             }
@@ -81,5 +100,24 @@ impl Responders {
             }
         };
         response.and_then(Response::ok)
+    }
+}
+
+/// One caller's part in a request. The request is forgotten when it has ended or its last caller has left.
+struct Share<'a> {
+    responders: &'a Responders,
+    certificate: Vec<u8>,
+    flight: Arc<Flight>,
+}
+
+impl Drop for Share<'_> {
+    fn drop(&mut self) {
+        let mut flights = self.responders.flights.lock();
+        // Released under the lock, so that the count is exact.
+        let own = std::mem::take(&mut self.flight);
+        let is_over = own.initialized() || Arc::strong_count(&own) == 2;
+        if is_over && flights.get(&self.certificate).is_some_and(|flight| Arc::ptr_eq(flight, &own)) {
+            flights.remove(&self.certificate);
+        }
     }
 }

@@ -160,7 +160,7 @@ async fn an_absent_or_late_service_admits_no_client() {
 }
 
 #[tokio::test]
-async fn waiting_logins_are_limited_and_do_not_block_other_users() {
+async fn a_slow_service_gets_all_requests_and_does_not_block_other_users() {
     const CLIENTS: usize = 270;
     let (server, mut service, issuer) = start("120", "").await;
     let mut clients = Vec::new();
@@ -168,17 +168,13 @@ async fn waiting_logins_are_limited_and_do_not_block_other_users() {
         clients.push(attempt(&server, |_| ann()).await);
     }
     let mut requests = Vec::new();
-    for _ in 0..if target().is_myelin() { 256 } else { CLIENTS } {
+    for _ in 0..CLIENTS {
         requests.push(service.next().await);
     }
     Client::user(&server, "auth", "secret").await;
     service.client.expect_silence().await;
     for request in &requests {
         service.allow(request, &issuer, json!({"aud": "APP"})).await;
-    }
-    for _ in requests.len()..CLIENTS {
-        let request = service.next().await;
-        service.allow(&request, &issuer, json!({"aud": "APP"})).await;
     }
     for client in &mut clients {
         client.expect("PONG\r\n").await;

@@ -38,6 +38,7 @@ pub(crate) struct State {
     pub(crate) signer: Option<&'static str>,
     pub(crate) revoked: Vec<&'static str>,
     pub(crate) unknown: Vec<&'static str>,
+    pub(crate) received: usize,
     pub(crate) answered: usize,
     /// Names in the order of their serial numbers, from 16.
     issued: Vec<&'static str>,
@@ -134,6 +135,7 @@ impl Authority {
             request =
                 STANDARD.decode(percent_encoding::percent_decode_str(path).collect::<Vec<_>>()).unwrap();
         }
+        self.state().received += 1;
         let service = self.state().service;
         let (status, body) = match service {
             Service::Hanging => return std::future::pending().await,

@@ -52,6 +52,21 @@ async fn the_status_and_the_options_decide_on_a_client() {
 }
 
 #[tokio::test]
+async fn an_overloaded_responder_gets_one_request_for_a_certificate_at_a_time() {
+    let authority = authority(&["client"]).await;
+    let config = checking_config(&authority, "ca_timeout: 3", NO_CACHE);
+    let server =
+        testkit::Server::start(&testkit::Target::myelin(env!("CARGO_BIN_EXE_myelin")), &config).await;
+    let peer = Peer::new(&authority, "client");
+    authority.state().service = Service::Hanging;
+    let served = tokio::join!(peer.is_served(&server), peer.is_served(&server), peer.is_served(&server));
+    assert_eq!((served, authority.state().received), ((false, false, false), 1));
+    authority.state().service = Service::Down;
+    assert!(!peer.is_served(&server).await);
+    assert_eq!(authority.state().received, 2);
+}
+
+#[tokio::test]
 async fn a_resumed_session_is_checked_again() {
     let authority = authority(&["client"]).await;
     let (server, peer) = (checking(&authority, "", NO_CACHE).await, Peer::new(&authority, "client"));
