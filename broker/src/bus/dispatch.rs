@@ -262,6 +262,11 @@ impl Deliver<Sink> for Dispatch<'_> {
         }
     }
 
+    #[inline]
+    fn is_silent(&self, route: &Sink) -> bool {
+        matches!(route, Sink::Link(link) if self.bus.silent_routes.contains(link))
+    }
+
     fn distance(&self, route: &Sink) -> Duration {
         let Sink::Link(link) = route else { return Duration::MAX };
         link.rtt().unwrap_or(Duration::MAX)

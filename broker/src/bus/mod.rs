@@ -31,6 +31,7 @@ mod mqtt_client;
 mod publisher;
 pub mod rate_limit;
 mod routed_replies;
+mod silence;
 mod sink;
 pub mod trace;
 mod websocket_client;
@@ -63,6 +64,7 @@ pub use protocol::peer::FRAME_BYTES_MAX;
 pub use publisher::{DeniedSubject, Envelope, Publisher};
 pub use routing::interest::{Announce, InterestObserver, Side};
 pub use routing::leaf_permission::LeafPermissions;
+pub use silence::watch_routes;
 pub use sink::{Account, Sink, Subscription};
 pub use websocket_client::{Upgraded, WebSocketClient};
 
@@ -105,6 +107,7 @@ pub struct Bus {
     /// Address of the WebSocket listener, once it is bound.
     pub websocket_address: OnceLock<SocketAddr>,
     replies: routed_replies::RoutedReplies,
+    silent_routes: silence::SilentRoutes,
     unflushed: Arc<link::Unflushed>,
     options: ArcSwap<Options>,
     info: RwLock<Info>,
@@ -125,6 +128,7 @@ impl Bus {
         let gateway_name = options.gateway.as_ref().map(|gateway| gateway.name.as_str());
         Self {
             replies: routed_replies::RoutedReplies::new(gateway_name, &identity.id),
+            silent_routes: silence::SilentRoutes::default(),
             unflushed: Arc::default(),
             identity,
             lifecycle: Lifecycle::default(),

@@ -112,6 +112,7 @@ impl Server {
         server.bus.lifecycle.advance(Life::Running);
         server.client_service.start(listener);
         tokio::spawn(Arc::clone(&server).serve_reloads(reload_requests));
+        tokio::spawn(crate::bus::watch_routes(Arc::clone(&server.bus)));
         tokio::spawn(clean_up(Arc::clone(&server.bus)));
         Ok(server)
     }

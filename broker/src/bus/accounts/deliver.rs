@@ -294,6 +294,10 @@ impl Deliver<Sink> for Crossing<'_, '_> {
         (self.via.is_none() || matches!(route, Sink::Link(_))) && self.dispatch.accepts(route, queue)
     }
 
+    fn is_silent(&self, route: &Sink) -> bool {
+        self.dispatch.is_silent(route)
+    }
+
     fn distance(&self, route: &Sink) -> Duration {
         self.dispatch.distance(route)
     }

@@ -44,6 +44,42 @@ async fn each_message_goes_to_one_member_of_the_whole_cluster() {
 }
 
 #[tokio::test]
+async fn a_silent_server_gets_messages_only_when_no_other_member_is_left() {
+    let cluster = Cluster::of(3, &testkit::Target::myelin(env!("CARGO_BIN_EXE_myelin"))).await;
+    let mut publisher = Client::ready(&cluster[0]).await;
+    let mut members = Vec::new();
+    for server in &cluster.servers()[1..] {
+        let mut member = Client::ready(server).await;
+        member.queue_subscribe("job", "workers", "1").await;
+        settle(&mut publisher, &mut member).await;
+        members.push(member);
+    }
+    members[1].queue_subscribe("other", "workers", "2").await;
+    settle(&mut publisher, &mut members[1]).await;
+    members[0].subscribe("end", "2").await;
+    settle(&mut publisher, &mut members[0]).await;
+    cluster[2].signal(testkit::Signal::STOP);
+    testkit::eventually("the live member gets every message", async || {
+        publisher.send("PUB job 0\r\n\r\n".repeat(30) + "PUB end 0\r\n\r\n").await;
+        let mut count = 0;
+        while members[0].message().await.subject == "job" {
+            count += 1;
+        }
+        (count == 30).then_some(())
+    })
+    .await;
+    publisher.publish("other", "").await;
+    publisher.flush().await;
+    cluster[2].signal(testkit::Signal::CONT);
+    while members[1].message().await.subject != "other" {}
+    testkit::eventually("the server gets its share again", async || {
+        publisher.publish("job", "").await;
+        members[1].drain().await.pop()
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn a_server_with_more_members_gets_more_messages() {
     let cluster = Cluster::of(2, &target()).await;
     let mut publisher = Client::ready(&cluster[0]).await;

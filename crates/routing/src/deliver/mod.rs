@@ -2,8 +2,8 @@
 //!
 //! A `Plan` is made once per subject and generation and then used for every message. [`Source`] says which links a
 //! message may take. The only choice per message is the member of each queue group: first among the members in the
-//! cluster, then among those on leafnodes, both uniformly, and last the nearest other cluster. A message from a
-//! peer serves only the groups that the peer named, so each group is served once.
+//! cluster, then among those on leafnodes, both uniformly, then the nearest other cluster, and last a server that has
+//! stopped answering. A message from a peer serves only the groups that the peer named, so each group is served once.
 
 mod cache;
 mod plan;
@@ -34,6 +34,11 @@ pub trait Deliver<S> {
     /// Whether a link is open and may carry the message for this queue group.
     fn accepts(&self, _route: &S, _queue: &[u8]) -> bool {
         true
+    }
+
+    /// Whether the server behind a route has stopped answering.
+    fn is_silent(&self, _route: &S) -> bool {
+        false
     }
 
     /// The round-trip time of a gateway.
@@ -142,8 +147,8 @@ fn pick<S>(
         let start = random.below(total);
         if let Some(position) = start.checked_sub(local) {
             let drawn = weighted(group.routes.iter().copied(), position);
-            if let Some(index) = drawn.filter(|index| deliver.accepts(&plan.routes[*index].sink, &group.name))
-            {
+            let is_usable = |sink| deliver.accepts(sink, &group.name) && !deliver.is_silent(sink);
+            if let Some(index) = drawn.filter(|index| is_usable(&plan.routes[*index].sink)) {
                 return Some(Picked::Route(index));
             }
             if pick_local(&group.local, random, deliver) {
@@ -156,7 +161,8 @@ fn pick<S>(
     pick_remote(source, plan, group, random, deliver).map(Picked::Route)
 }
 
-/// The link that serves a group when no local member does: any route, else a leafnode, else a gateway.
+/// The link that serves a group when no local member does: a route, else a leafnode, else a gateway. A silent
+/// server is the last resort, because it may only be paused.
 fn pick_remote<S>(
     source: Source<'_>,
     plan: &Plan<S>,
@@ -164,18 +170,20 @@ fn pick_remote<S>(
     random: &mut Random,
     deliver: &impl Deliver<S>,
 ) -> Option<usize> {
-    let is_usable = |index: &usize| {
+    let is_open = |index: &usize| {
         let route = &plan.routes[*index];
         source.reaches(&route.hop) && deliver.accepts(&route.sink, &group.name)
     };
+    let is_usable = |index: &usize| is_open(index) && !deliver.is_silent(&plan.routes[*index].sink);
     let leafs = group.leafs.iter().filter(|members| !source.came_from(&members.origin));
     let leafs = leafs.map(|members| (members.route, members.weight));
     let distance = |index: &usize| deliver.distance(&plan.routes[*index].sink);
-    (group.routes.iter().map(|(index, _)| *index).find(is_usable))
+    draw(group.routes.iter().copied().filter(|(index, _)| is_usable(index)), random)
         // Usually the first draw is usable, which saves checking the permissions of every leafnode.
         .or_else(|| draw(leafs.clone(), random).filter(is_usable))
-        .or_else(|| draw(leafs.filter(|(index, _)| is_usable(index)), random))
+        .or_else(|| draw(leafs.clone().filter(|(index, _)| is_usable(index)), random))
         .or_else(|| group.gateways.iter().copied().filter(is_usable).min_by_key(distance))
+        .or_else(|| group.routes.iter().copied().chain(leafs).map(|(index, _)| index).find(is_open))
 }
 
 /// Draws a link with a probability in proportion to its weight.

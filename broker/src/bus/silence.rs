@@ -1,0 +1,150 @@
+//! Finds routes whose server has stopped answering, so that queue groups can avoid them.
+//!
+//! A machine that loses power leaves its connections open until the regular PINGs run out, which takes minutes. A
+//! server that is sent messages and sends nothing back is therefore probed. Any byte on any of its routes counts as
+//! an answer, and time is counted in checks, so neither a slow link nor a pause of this server makes a peer silent.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
+
+use hashbrown::{HashMap, HashSet};
+use parking_lot::RwLock;
+use protocol::client::encode;
+
+use super::{Bus, Link};
+use crate::base::Life;
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// Checks without input after which a peer is probed.
+const QUIET_CHECKS: u32 = 2;
+/// The time to answer a probe, in addition to [`ROUND_TRIPS`] of the route's.
+const ANSWER_TIME: Duration = Duration::from_secs(1);
+const ROUND_TRIPS: u32 = 4;
+
+/// The routes of silent servers, by connection ID.
+#[derive(Debug, Default)]
+pub(super) struct SilentRoutes {
+    /// Spares the publish path the lock.
+    is_any: AtomicBool,
+    ids: RwLock<HashSet<u64>>,
+}
+
+impl SilentRoutes {
+    #[inline]
+    pub(super) fn contains(&self, link: &Link) -> bool {
+        self.is_any.load(Relaxed) && self.ids.read().contains(&link.id)
+    }
+}
+
+/// Watches the routes for the life of the server.
+pub async fn watch_routes(bus: Arc<Bus>) {
+    let mut watches = HashMap::<String, Watch>::new();
+    while bus.options().cluster.is_some() && bus.life() < Life::Stopping {
+        tokio::time::sleep(CHECK_INTERVAL).await;
+        let (mut earlier, mut silent) = (std::mem::take(&mut watches), HashSet::new());
+        let mut all = bus.links.all();
+        all.sort_by(|one, other| one.agreement.peer_id.cmp(&other.agreement.peer_id));
+        let peers = bus.links.peers();
+        for routes in all.chunk_by(|one, other| one.agreement.peer_id == other.agreement.peer_id) {
+            let id = &routes[0].agreement.peer_id;
+            // JetStream's heartbeats show a loss before any message is sent into it.
+            let has_heartbeats = bus.options().jetstream.enabled
+                && peers
+                    .iter()
+                    .any(|peer| peer.server_id == *id && peer.jetstream && peer.frame_version.is_some());
+            let watch = watches.entry_ref(id.as_str()).or_insert(earlier.remove(id).unwrap_or_default());
+            let rtt = routes.iter().filter_map(|route| route.rtt()).min().unwrap_or_default();
+            match watch.check(Traffic::of(routes), has_heartbeats, rtt) {
+                Verdict::Answering => {}
+                Verdict::Probe => routes.iter().for_each(|route| probe(route)),
+                Verdict::Silent => silent.extend(routes.iter().map(|route| route.id)),
+            }
+        }
+        bus.silent_routes.is_any.store(!silent.is_empty(), Relaxed);
+        *bus.silent_routes.ids.write() = silent;
+    }
+}
+
+fn probe(route: &Link) {
+    route.out.append(encode::PING);
+    route.out.flush();
+}
+
+/// The counters of all routes to one server.
+#[derive(Debug, Clone, Copy, Default)]
+struct Traffic {
+    reads: u64,
+    messages_sent: u64,
+}
+
+impl Traffic {
+    fn of(routes: &[Arc<Link>]) -> Self {
+        Self {
+            reads: routes.iter().map(|route| route.reads()).sum(),
+            messages_sent: routes.iter().map(|route| route.out.sent().messages).sum(),
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Verdict {
+    Answering,
+    Probe,
+    Silent,
+}
+
+/// The state of one peer.
+#[derive(Debug, Default)]
+struct Watch {
+    /// The counters when the peer was last heard.
+    heard: Traffic,
+    quiet_checks: u32,
+    /// Checks since the probe was sent.
+    probe_checks: Option<u32>,
+}
+
+impl Watch {
+    fn check(&mut self, traffic: Traffic, has_heartbeats: bool, rtt: Duration) -> Verdict {
+        if traffic.reads != self.heard.reads {
+            *self = Self { heard: traffic, ..Self::default() };
+            return Verdict::Answering;
+        }
+        self.quiet_checks = self.quiet_checks.saturating_add(1);
+        if let Some(checks) = &mut self.probe_checks {
+            *checks = checks.saturating_add(1);
+            let is_overdue = CHECK_INTERVAL * *checks >= ANSWER_TIME + rtt * ROUND_TRIPS;
+            return if is_overdue { Verdict::Silent } else { Verdict::Answering };
+        }
+        let is_used = has_heartbeats || traffic.messages_sent != self.heard.messages_sent;
+        if is_used && self.quiet_checks >= QUIET_CHECKS {
+            self.probe_checks = Some(0);
+            return Verdict::Probe;
+        }
+        Verdict::Answering
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The number of checks until the verdict, if it is reached.
+    fn checks_until(watch: &mut Watch, traffic: Traffic, rtt_millis: u64, verdict: Verdict) -> Option<u32> {
+        (1..100).find(|_| watch.check(traffic, false, Duration::from_millis(rtt_millis)) == verdict)
+    }
+
+    #[test]
+    fn a_peer_is_silent_only_after_it_has_left_a_probe_unanswered() {
+        for (rtt_millis, checks) in [(0, 4), (500, 12)] {
+            let (mut watch, used) = (Watch::default(), Traffic { reads: 0, messages_sent: 1 });
+            assert_eq!(checks_until(&mut watch, Traffic::default(), rtt_millis, Verdict::Probe), None);
+            assert_eq!(checks_until(&mut watch, used, rtt_millis, Verdict::Probe), Some(1));
+            assert_eq!(checks_until(&mut watch, used, rtt_millis, Verdict::Silent), Some(checks));
+            assert_eq!(
+                checks_until(&mut watch, Traffic { reads: 1, ..used }, rtt_millis, Verdict::Silent),
+                None
+            );
+        }
+    }
+}
