@@ -5,3 +5,4 @@ mod faults;
 mod features;
 mod formation;
 mod leftovers;
+mod offline_reads;

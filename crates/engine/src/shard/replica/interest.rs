@@ -7,6 +7,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use api::jetstream::staging::is_staged;
 
 use super::{Replica, Stage};
+use crate::catalogue::Asset;
+use crate::cluster::ClusterView;
 use crate::directory::StreamEntry;
 use crate::handlers::{ApiHandler, BUCKETS, PublishHandler, Subscriptions, api_prefixes, takes_acks};
 use crate::host::{Outgoing, Subscription};
@@ -43,6 +45,16 @@ impl Interest {
         }
         sources.into_values().for_each(|subscription| outgoing.unsubscribe(account, subscription));
     }
+}
+
+/// Whether a stream answers direct gets in this cluster, so that its mirrors need not. Without a majority it has no
+/// leader, and its remaining replicas answer only if they were current.
+fn answers_direct_gets(origin: &Asset, view: &ClusterView) -> bool {
+    let replicas = &origin.assignment.replicas;
+    let online = replicas.iter().filter(|id| view.is_online(id.node())).count();
+    origin.config.allow_direct
+        && view.cluster_of_stream(&origin.assignment) == view.name
+        && 2 * online > replicas.len()
 }
 
 fn direct_subjects(shared: &Shared, stream: Option<&str>) -> Vec<String> {
@@ -110,7 +122,7 @@ impl Replica {
     }
 
     /// Direct gets that no stream leader answers: those of a leaderless stream, and those for a mirror's origin
-    /// that is in another cluster or domain, or does not allow them.
+    /// that is offline, is in another cluster or domain, or does not allow them.
     pub(super) fn update_fallback_interest(&mut self, cx: &mut Context) {
         if !cx.shared.config.clustered {
             return;
@@ -122,10 +134,8 @@ impl Replica {
             && self.leader_watch.leaderless_rounds() >= STANDBY_ROUNDS
             && was_current;
         let own = (is_standby && config.allow_direct).then_some(config.name.as_str());
-        let answers_nearby = |origin: Arc<StreamEntry>| {
-            let (asset, view) = (origin.asset.load(), shared.cluster.load());
-            asset.config.allow_direct && view.cluster_of_stream(&asset.assignment) == view.name
-        };
+        let answers_nearby =
+            |origin: Arc<StreamEntry>| answers_direct_gets(&origin.asset.load(), &shared.cluster.load());
         let origin = config.mirror.as_ref().map(|mirror| mirror.name.as_str()).filter(|origin| {
             self.is_serving()
                 && self.entry.answers_for_origin.load(Relaxed)
