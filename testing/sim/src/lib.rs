@@ -19,6 +19,7 @@ mod rule;
 mod run;
 #[cfg(test)]
 mod scripted;
+mod testbed;
 mod time;
 mod workload;
 

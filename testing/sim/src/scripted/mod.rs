@@ -3,5 +3,6 @@
 mod meta;
 mod resources;
 mod shard;
-mod testbed;
 mod transport;
+
+use crate::testbed;

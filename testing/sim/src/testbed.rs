@@ -19,8 +19,8 @@ use crate::plant::Planted;
 use crate::random::Random;
 use crate::time::{MILLISECOND, SECOND};
 
-pub(super) const KIB: usize = 1 << 10;
-pub(super) const MIB: usize = 1 << 20;
+pub(crate) const KIB: usize = 1 << 10;
+pub(crate) const MIB: usize = 1 << 20;
 const SEGMENT_BYTES: u64 = 4 << 20;
 const CAPACITY: u64 = 4 << 30;
 /// How long the client waits for an answer, and the testbed for a step of its own.
@@ -29,36 +29,36 @@ const POLL_INTERVAL: u64 = 50 * MILLISECOND;
 
 /// A message that the client has sent.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Ticket(usize);
+pub(crate) struct Ticket(usize);
 
 #[derive(Debug)]
-pub(super) struct Answer {
-    pub(super) message: Message,
+pub(crate) struct Answer {
+    pub(crate) message: Message,
     /// The time since the request was sent.
-    pub(super) latency: u64,
+    pub(crate) latency: u64,
 }
 
 impl Answer {
     /// The body, or `null` if that is not JSON.
-    pub(super) fn json(&self) -> Value {
+    pub(crate) fn json(&self) -> Value {
         serde_json::from_slice(&self.message.body).unwrap_or_default()
     }
 }
 
-pub(super) struct Testbed {
-    pub(super) cluster: Cluster,
+pub(crate) struct Testbed {
+    pub(crate) cluster: Cluster,
     /// By ticket, the time of sending and the answers.
     requests: Vec<(u64, Vec<Answer>)>,
 }
 
 impl Testbed {
     /// A formed cluster whose servers have one shard each. Six and nine servers form a super-cluster.
-    pub(super) fn new(servers: usize) -> Self {
+    pub(crate) fn new(servers: usize) -> Self {
         Self::with(servers, 1, |_, _| {})
     }
 
     /// Like [`Self::new`], with a seed for all delays, and with changes to the configuration of every start.
-    pub(super) fn with(
+    pub(crate) fn with(
         servers: usize,
         seed: u64,
         configure: impl Fn(&mut Config, &mut Settings) + 'static,
@@ -96,43 +96,43 @@ impl Testbed {
     }
 
     /// Links, hardware and clocks. Drop the guard before the next call.
-    pub(super) fn world(&self) -> MutexGuard<'_, World> {
+    pub(crate) fn world(&self) -> MutexGuard<'_, World> {
         self.cluster.world.lock()
     }
 
-    pub(super) fn now(&self) -> u64 {
+    pub(crate) fn now(&self) -> u64 {
         self.cluster.clock().now
     }
 
-    pub(super) fn engine(&self, server: usize) -> &Engine {
+    pub(crate) fn engine(&self, server: usize) -> &Engine {
         self.cluster.servers[server].engine().unwrap_or_else(|| panic!("n{server} does not serve"))
     }
 
-    pub(super) fn kill(&mut self, server: usize) {
+    pub(crate) fn kill(&mut self, server: usize) {
         self.cluster.servers[server].kill();
     }
 
     /// Starts a stopped server, and runs until it serves.
-    pub(super) fn start(&mut self, server: usize) {
+    pub(crate) fn start(&mut self, server: usize) {
         self.cluster.servers[server].start().unwrap();
         let serves = |bed: &mut Self| bed.cluster.servers[server].engine().is_some();
         assert!(self.run_until(TIMEOUT, serves), "n{server} does not serve");
     }
 
     /// Kills a server and gives it an empty disk. Returns the old one.
-    pub(super) fn wipe(&mut self, server: usize) -> FaultDisk {
+    pub(crate) fn wipe(&mut self, server: usize) -> FaultDisk {
         self.kill(server);
         let empty = FaultDisk::new(self.world().random.next_u64());
         std::mem::replace(&mut self.cluster.servers[server].disk, empty)
     }
 
     /// Resizes a server's volume so that `bytes` are free.
-    pub(super) fn leave_free(&mut self, server: usize, bytes: usize) {
+    pub(crate) fn leave_free(&mut self, server: usize, bytes: usize) {
         let server = &mut self.cluster.servers[server];
         server.set_capacity(server.disk.used() + bytes as u64);
     }
 
-    pub(super) fn run_for(&mut self, duration: u64) {
+    pub(crate) fn run_for(&mut self, duration: u64) {
         let deadline = self.now() + duration;
         while self.cluster.run_until(deadline).unwrap() {
             let (now, inbox) = (self.now(), std::mem::take(&mut self.world().client_inbox));
@@ -147,7 +147,7 @@ impl Testbed {
 
     /// Runs until the condition holds. Returns false if that takes longer than `limit`.
     #[must_use]
-    pub(super) fn run_until(&mut self, limit: u64, mut holds: impl FnMut(&mut Self) -> bool) -> bool {
+    pub(crate) fn run_until(&mut self, limit: u64, mut holds: impl FnMut(&mut Self) -> bool) -> bool {
         let (deadline, mut pause) = (self.now() + limit, MILLISECOND);
         while !holds(self) {
             if self.now() >= deadline {
@@ -160,48 +160,48 @@ impl Testbed {
     }
 
     /// A new inbox, whose messages count as answers to the ticket.
-    pub(super) fn inbox(&mut self) -> (Ticket, String) {
+    pub(crate) fn inbox(&mut self) -> (Ticket, String) {
         let ticket = self.requests.len();
         self.requests.push((self.now(), Vec::new()));
         (Ticket(ticket), format!("{INBOX}{ticket}"))
     }
 
     /// Sends a request from a client of server `via`, without waiting.
-    pub(super) fn send(&mut self, via: usize, account: &str, message: Message) -> Ticket {
+    pub(crate) fn send(&mut self, via: usize, account: &str, message: Message) -> Ticket {
         let (ticket, inbox) = self.inbox();
         self.world().publish(via, account, Message { reply: Some(inbox), ..message });
         ticket
     }
 
     /// Publishes so many bytes to `<stream>.data`, without waiting.
-    pub(super) fn publish(&mut self, via: usize, stream: &str, bytes: usize) -> Ticket {
+    pub(crate) fn publish(&mut self, via: usize, stream: &str, bytes: usize) -> Ticket {
         self.send(via, ACCOUNT, Message::new(format!("{stream}.data"), "x".repeat(bytes)))
     }
 
-    pub(super) fn answers(&self, ticket: Ticket) -> &[Answer] {
+    pub(crate) fn answers(&self, ticket: Ticket) -> &[Answer] {
         &self.requests[ticket.0].1
     }
 
     /// The latency of a publish, if it has been acknowledged without an error.
-    pub(super) fn acked(&self, ticket: Ticket) -> Option<u64> {
+    pub(crate) fn acked(&self, ticket: Ticket) -> Option<u64> {
         let answer = self.answers(ticket).first()?;
         answer.json()["seq"].as_u64().filter(|sequence| *sequence > 0).map(|_| answer.latency)
     }
 
     /// Runs until the request is answered. Returns the answer, or `null` after a timeout.
-    pub(super) fn wait(&mut self, ticket: Ticket) -> Value {
+    pub(crate) fn wait(&mut self, ticket: Ticket) -> Value {
         let is_answered = self.run_until(TIMEOUT, |bed| !bed.answers(ticket).is_empty());
         if is_answered { self.answers(ticket)[0].json() } else { Value::Null }
     }
 
     /// Requests `$JS.API.<path>` and waits for the answer.
-    pub(super) fn api(&mut self, via: usize, account: &str, path: &str, body: impl ToString) -> Value {
+    pub(crate) fn api(&mut self, via: usize, account: &str, path: &str, body: impl ToString) -> Value {
         let ticket = self.send(via, account, Message::new(format!("$JS.API.{path}"), body));
         self.wait(ticket)
     }
 
     /// Creates a file stream on `<name>.>`, and waits for it. `fields` add to its configuration or replace parts.
-    pub(super) fn create_stream(&mut self, name: &str, replicas: usize, fields: Value) -> Value {
+    pub(crate) fn create_stream(&mut self, name: &str, replicas: usize, fields: Value) -> Value {
         let mut config = json!({"name": name, "subjects": [format!("{name}.>")], "storage": "file", "num_replicas": replicas});
         fields.as_object().into_iter().flatten().for_each(|(key, value)| config[key] = value.clone());
         let answer = self.api(self.first_serving(), ACCOUNT, &format!("STREAM.CREATE.{name}"), &config);
@@ -210,7 +210,7 @@ impl Testbed {
     }
 
     /// Runs until all running servers have described their replicas. A blocked shard may be missing.
-    pub(super) fn images(&mut self, with_contents: bool) -> Vec<Image> {
+    pub(crate) fn images(&mut self, with_contents: bool) -> Vec<Image> {
         let (sender, receiver) = channel();
         for server in &self.cluster.servers {
             if let Some(engine) = server.engine() {
@@ -232,20 +232,20 @@ impl Testbed {
     }
 
     /// The replicas of a stream with their messages, by server. Some time passes.
-    pub(super) fn replicas(&mut self, stream: &str) -> BTreeMap<usize, Image> {
+    pub(crate) fn replicas(&mut self, stream: &str) -> BTreeMap<usize, Image> {
         let own = self.images(true).into_iter().filter(|image| image.config.name == stream);
         own.map(|image| (image.server, image)).collect()
     }
 
     /// The server that leads a stream in the highest term. Some time passes.
-    pub(super) fn leader(&mut self, stream: &str) -> Option<usize> {
+    pub(crate) fn leader(&mut self, stream: &str) -> Option<usize> {
         let leaders =
             self.images(false).into_iter().filter(|own| own.config.name == stream && own.is_leading);
         leaders.max_by_key(|image| image.status.raft.map(|raft| raft.term)).map(|image| image.server)
     }
 
     /// Runs until `server` leads the stream.
-    pub(super) fn move_leader(&mut self, stream: &str, server: usize) {
+    pub(crate) fn move_leader(&mut self, stream: &str, server: usize) {
         let body = json!({"placement": {"preferred": server_name(server)}});
         let leads = self.run_until(TIMEOUT, |bed| {
             let leads = bed.leader(stream) == Some(server);
@@ -258,14 +258,14 @@ impl Testbed {
     }
 
     /// The meta leader that server `via` knows.
-    pub(super) fn meta_leader(&self, via: usize) -> Option<usize> {
+    pub(crate) fn meta_leader(&self, via: usize) -> Option<usize> {
         let view = self.engine(via).cluster();
         let name = &view.servers.get(&view.meta_leader?)?.name;
         (0..self.cluster.servers.len()).find(|server| server_name(*server) == *name)
     }
 
     /// A count that grows with each new leader of a stream or of the meta group, while no server restarts.
-    pub(super) fn elections(&self) -> u64 {
+    pub(crate) fn elections(&self) -> u64 {
         let engines = || self.cluster.servers.iter().filter_map(|server| server.engine());
         let meta_term = engines().filter_map(|engine| Some(engine.cluster().meta.raft?.term)).max();
         engines().map(|engine| engine.counters().elections.load(Relaxed)).chain(meta_term).sum()
