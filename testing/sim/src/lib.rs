@@ -7,10 +7,13 @@
 //! | `workload` | sends client requests, as subjects and JSON |
 //! | `history` | records the answers and checks them against each other and against the replicas |
 //! | `run` | alternates between rounds of faults and audits of the healed cluster |
-//! | `scripted` | tests that play one situation step by step, on a cluster with production settings |
+//! | `testbed` | a cluster with production settings, and a client that follows a script |
+//! | `drill` | puts the testbed through one kind of trouble, and bounds the time and traffic that it takes |
+//! | `scripted` | tests that play one fixed situation on the testbed |
 //! | `plant` | breaks the host or the disk on purpose, to show that each [`Rule`] can fail |
 
 mod cluster;
+mod drill;
 mod history;
 mod message;
 mod plant;
@@ -23,6 +26,7 @@ mod testbed;
 mod time;
 mod workload;
 
+pub use drill::Drill;
 pub use plant::Plant;
 pub use rule::{Rule, Violation};
 pub use run::{Outcome, Scenario};

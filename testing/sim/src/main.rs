@@ -6,17 +6,18 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::process::ExitCode;
 
-use sim::Scenario;
+use sim::{Drill, Scenario};
 use tracing::Level;
 
-const USAGE: &str =
-    "usage: sim [--seeds FROM..TO | --seed SEED] [--servers 1|3|5|6|9] [--log info|debug|trace]";
+const USAGE: &str = "usage: sim [--seeds FROM..TO | --seed SEED] [--servers 1|3|5|6|7|9 | --drill NAME|all] \
+                     [--log info|debug|trace]";
 /// Seeds between progress lines.
 const PROGRESS_INTERVAL: u64 = 1000;
 
 struct Arguments {
     seeds: Range<u64>,
     servers: Option<usize>,
+    drills: Vec<Drill>,
     log: Option<Level>,
 }
 
@@ -33,8 +34,10 @@ impl Arguments {
                 self.seeds = Some(from.parse().ok()?..to.parse().ok()?).filter(|seeds| !seeds.is_empty())?;
             }
             "--servers" => {
-                self.servers = Some(value.parse().ok().filter(|count| [1, 3, 5, 6, 9].contains(count))?)
+                self.servers = Some(value.parse().ok().filter(|count| [1, 3, 5, 6, 7, 9].contains(count))?)
             }
+            "--drill" if value == "all" => self.drills.extend(Drill::ALL),
+            "--drill" => self.drills.push(Drill::named(value)?),
             "--log" => self.log = Some(value.parse().ok()?),
             _ => return None,
         }
@@ -43,20 +46,27 @@ impl Arguments {
 }
 
 fn main() -> ExitCode {
-    let mut arguments = Arguments { seeds: 0..1000, servers: None, log: None };
+    let mut arguments = Arguments { seeds: 0..1000, servers: None, drills: Vec::new(), log: None };
     let mut words = std::env::args().skip(1);
     while let Some(flag) = words.next() {
         let value = words.next().unwrap_or_default();
         if arguments.set(&flag, &value).is_none() {
-            eprintln!("invalid argument: {flag} {value}\n{USAGE}");
+            let drills = Vec::from_iter(Drill::ALL.iter().map(|drill| drill.name)).join(", ");
+            eprintln!("invalid argument: {flag} {value}\n{USAGE}\ndrills: {drills}");
             return ExitCode::FAILURE;
         }
     }
     if let Some(level) = arguments.log {
         tracing_subscriber::fmt().with_max_level(level).without_time().with_target(false).init();
     }
+    let failed = if arguments.drills.is_empty() { run_scenarios(&arguments) } else { run_drills(&arguments) };
+    if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+/// Returns the number of failures.
+fn run_scenarios(arguments: &Arguments) -> u64 {
     let (mut done, mut failed, mut totals) = (0_u64, 0, BTreeMap::<_, u64>::new());
-    for seed in arguments.seeds {
+    for seed in arguments.seeds.clone() {
         let mut scenario = Scenario::new(seed);
         scenario.servers = arguments.servers.unwrap_or(scenario.servers);
         let outcome = scenario.run();
@@ -72,5 +82,21 @@ fn main() -> ExitCode {
     }
     let totals = Vec::from_iter(totals.iter().map(|(what, count)| format!("{count} {what}")));
     println!("{done} seeds, {failed} failed: {}", totals.join(", "));
-    if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    failed
+}
+
+/// Returns the number of failures.
+fn run_drills(arguments: &Arguments) -> u64 {
+    let (mut done, mut failed) = (0_u64, 0);
+    for drill in &arguments.drills {
+        for seed in arguments.seeds.clone() {
+            done += 1;
+            if let Some(violation) = drill.run(seed) {
+                failed += 1;
+                println!("--drill {} --seed {seed}: {violation}", drill.name);
+            }
+        }
+    }
+    println!("{done} drills, {failed} failed");
+    failed
 }

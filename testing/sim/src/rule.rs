@@ -1,6 +1,7 @@
 //! The invariants that a run checks.
 
 use std::fmt;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
 /// A way in which a run can fail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,6 +44,16 @@ pub enum Rule {
     Pending,
     /// The cluster does not recover or answer after the faults have stopped.
     Stuck,
+    /// A leader changed although nothing had failed.
+    NeedlessElection,
+    /// Less than 80 % of the bytes of a transfer were useful.
+    WastedTransfer,
+    /// A stream does not work, or not at the pace of a majority of its replicas, although that majority could.
+    NoProgress,
+    /// One stream's load or request delayed another stream beyond the bound.
+    Interference,
+    /// One wrong clock made a message expire early, or stamped it in the future.
+    WrongTime,
     /// The WAL keeps growing.
     LogGrows,
     /// The engine panicked.
@@ -84,3 +95,12 @@ macro_rules! ensure {
 }
 
 pub(crate) use {ensure, violation};
+
+/// Turns a panic of the run into a violation.
+pub(crate) fn catch_panic(run: impl FnOnce() -> Checked) -> Checked {
+    catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|panic| {
+        let text = panic.downcast_ref::<String>().map(String::as_str);
+        let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
+        Err(violation!(Panic, "{}", text.unwrap_or("no message")))
+    })
+}

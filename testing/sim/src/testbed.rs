@@ -52,12 +52,13 @@ pub(crate) struct Testbed {
 }
 
 impl Testbed {
-    /// A formed cluster whose servers have one shard each. Six and nine servers form a super-cluster.
+    /// A formed cluster. Each server has one shard, and its name as a tag. Six and nine form a super-cluster.
+    #[cfg(test)]
     pub(crate) fn new(servers: usize) -> Self {
         Self::with(servers, 1, |_, _| {})
     }
 
-    /// Like [`Self::new`], with a seed for all delays, and with changes to the configuration of every start.
+    /// A formed cluster, with a seed for all delays, and with changes to the configuration of every start.
     pub(crate) fn with(
         servers: usize,
         seed: u64,
@@ -80,7 +81,7 @@ impl Testbed {
             server.keys = None;
             server.configure = Some(configure.clone());
             server.set_capacity(CAPACITY);
-            server.start().unwrap();
+            server.start().unwrap_or_else(|error| panic!("n{} does not start: {error}", server.index));
         }
         let mut bed = Self { cluster, requests: Vec::new() };
         let has_joined = |engine: &Engine| {
@@ -112,9 +113,18 @@ impl Testbed {
         self.cluster.servers[server].kill();
     }
 
+    /// Runs until the server has shut down.
+    pub(crate) fn stop(&mut self, server: usize) {
+        self.cluster.servers[server].process.iter_mut().for_each(|process| process.shut_down());
+        let has_ended = |bed: &mut Self| bed.cluster.servers[server].process.is_none();
+        assert!(self.run_until(TIMEOUT, has_ended), "n{server} does not stop");
+    }
+
     /// Starts a stopped server, and runs until it serves.
     pub(crate) fn start(&mut self, server: usize) {
-        self.cluster.servers[server].start().unwrap();
+        self.cluster.servers[server]
+            .start()
+            .unwrap_or_else(|error| panic!("n{server} does not start: {error}"));
         let serves = |bed: &mut Self| bed.cluster.servers[server].engine().is_some();
         assert!(self.run_until(TIMEOUT, serves), "n{server} does not serve");
     }
@@ -134,7 +144,7 @@ impl Testbed {
 
     pub(crate) fn run_for(&mut self, duration: u64) {
         let deadline = self.now() + duration;
-        while self.cluster.run_until(deadline).unwrap() {
+        while self.cluster.run_until(deadline).unwrap_or_else(|violation| panic!("{violation}")) {
             let (now, inbox) = (self.now(), std::mem::take(&mut self.world().client_inbox));
             for message in inbox {
                 let ticket = message.to.strip_prefix(INBOX).and_then(|number| number.parse::<usize>().ok());
@@ -194,9 +204,14 @@ impl Testbed {
         if is_answered { self.answers(ticket)[0].json() } else { Value::Null }
     }
 
+    /// Requests `$JS.API.<path>`, without waiting.
+    pub(crate) fn send_api(&mut self, via: usize, account: &str, path: &str, body: impl ToString) -> Ticket {
+        self.send(via, account, Message::new(format!("$JS.API.{path}"), body))
+    }
+
     /// Requests `$JS.API.<path>` and waits for the answer.
     pub(crate) fn api(&mut self, via: usize, account: &str, path: &str, body: impl ToString) -> Value {
-        let ticket = self.send(via, account, Message::new(format!("$JS.API.{path}"), body));
+        let ticket = self.send_api(via, account, path, body);
         self.wait(ticket)
     }
 
@@ -258,6 +273,7 @@ impl Testbed {
     }
 
     /// The meta leader that server `via` knows.
+    #[cfg(test)]
     pub(crate) fn meta_leader(&self, via: usize) -> Option<usize> {
         let view = self.engine(via).cluster();
         let name = &view.servers.get(&view.meta_leader?)?.name;
@@ -272,13 +288,14 @@ impl Testbed {
     }
 
     fn first_serving(&self) -> usize {
-        self.cluster.servers.iter().position(|server| server.engine().is_some()).expect("a running server")
+        self.cluster.servers.iter().position(|server| server.engine().is_some()).unwrap_or(0)
     }
 }
 
 /// Replaces the tiny random sizes of the seeded runs.
 fn use_production_sizes(config: &mut Config, settings: &mut Settings) {
     let defaults = Config::new("", Arc::clone(&config.disk), config.dir.clone(), config.wal.clone());
+    settings.tags = vec![config.server_name.clone()];
     config.shards = defaults.shards;
     config.inflight_bytes_max = defaults.inflight_bytes_max;
     config.append_backlog_bytes = defaults.append_backlog_bytes;

@@ -3,6 +3,7 @@
 pub(crate) const MICROSECOND: u64 = 1000;
 pub(crate) const MILLISECOND: u64 = 1000 * MICROSECOND;
 pub(crate) const SECOND: u64 = 1000 * MILLISECOND;
+pub(crate) const DAY: u64 = 24 * 3600 * SECOND;
 pub(crate) const NEVER: u64 = u64::MAX;
 
 /// The start of every run, 2026-01-01, in Unix nanoseconds.

@@ -17,6 +17,7 @@ pub(crate) struct Image {
     pub(crate) status: GroupStatus,
     pub(crate) config: Arc<StreamConfig>,
     pub(crate) applied: u64,
+    pub(crate) messages: u64,
     pub(crate) is_leading: bool,
     /// It has applied nothing but configurations, and has no checkpoint.
     pub(crate) is_bare: bool,
@@ -71,6 +72,7 @@ impl Image {
             group: stream.facts().identity.group,
             config: Arc::clone(stream.config()),
             applied: stream.applied(),
+            messages: stream.state().messages,
             is_leading: stream.is_leading(),
             is_bare: stream.newest_checkpoint() == BARE,
             digest: (is_intact && is_in_step).then(|| stream.digest()),

@@ -10,10 +10,9 @@ mod super_cluster_tests;
 mod tests;
 
 use std::collections::BTreeMap;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use crate::plant::Plant;
-use crate::rule::{Violation, violation};
+use crate::rule::{Violation, catch_panic};
 use state::Run;
 
 /// Everything that determines a run.
@@ -21,7 +20,7 @@ use state::Run;
 pub struct Scenario {
     /// Decides every random choice.
     pub seed: u64,
-    /// The number of servers: 1, 3 or 5 in one cluster, 6 in two clusters, or 9 with a leafnode cluster.
+    /// The number of servers: 1, 3, 5 or 7 in one cluster, 6 in two clusters, or 9 with a leafnode cluster.
     pub servers: usize,
     /// A bug to plant.
     pub plant: Option<Plant>,
@@ -49,13 +48,7 @@ impl Scenario {
     #[must_use]
     pub fn run(self) -> Outcome {
         let mut run = Run::new(self.seed, self.plant);
-        let result = catch_unwind(AssertUnwindSafe(|| run.execute(self.servers))).unwrap_or_else(|panic| {
-            let text = panic
-                .downcast_ref::<String>()
-                .map(String::as_str)
-                .or_else(|| panic.downcast_ref::<&str>().copied());
-            Err(violation!(Panic, "{}", text.unwrap_or("no message")))
-        });
+        let result = catch_panic(|| run.execute(self.servers));
         run.counts
             .extend([("acknowledged publishes", run.clients.acknowledged), ("events", run.cluster.events)]);
         let traffic = run.cluster.world.lock().traffic.clone().finalize();

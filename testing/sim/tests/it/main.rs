@@ -1,5 +1,6 @@
 //! The engine passes the simulation, and the simulation finds planted bugs.
 
+mod drills;
 mod planted;
 
 use std::collections::BTreeSet;

@@ -1,0 +1,56 @@
+//! Drills: one kind of trouble on an otherwise healthy cluster, with bounds on time and traffic.
+//!
+//! Under overlapping faults almost any delay is legitimate, so these bounds need runs of their own. A seed chooses
+//! the sizes, the speeds and the affected servers.
+
+mod clocks;
+mod isolation;
+mod majority;
+mod probes;
+mod stores;
+mod transfers;
+
+use crate::random::Random;
+use crate::rule::{Checked, Violation, catch_panic};
+
+/// A kind of trouble, and the rules that must hold during it.
+#[derive(Debug, Clone, Copy)]
+pub struct Drill {
+    /// Its name on the command line.
+    pub name: &'static str,
+    play: fn(&mut Random) -> Checked,
+}
+
+impl Drill {
+    /// All drills.
+    pub const ALL: &[Self] = &[
+        Self { name: "burst", play: transfers::burst },
+        Self { name: "catch-up", play: transfers::catch_up },
+        Self { name: "scale-up", play: transfers::scale_up },
+        Self { name: "mirrors", play: transfers::mirrors },
+        Self { name: "lost-minority", play: majority::lost_minority },
+        Self { name: "slow-disk", play: majority::slow_disk },
+        Self { name: "full-disk", play: majority::full_disk },
+        Self { name: "successive-losses", play: majority::successive_losses },
+        Self { name: "memory-restart", play: majority::memory_restart },
+        Self { name: "lost-origin", play: majority::lost_origin },
+        Self { name: "busy-neighbour", play: isolation::busy_neighbour },
+        Self { name: "long-request", play: isolation::long_request },
+        Self { name: "syncing-neighbour", play: isolation::syncing_neighbour },
+        Self { name: "wrong-clock", play: clocks::wrong_clock },
+        Self { name: "rollback", play: stores::rollback },
+        Self { name: "missing-volume", play: stores::missing_volume },
+    ];
+
+    /// The drill with this name.
+    #[must_use]
+    pub fn named(name: &str) -> Option<Self> {
+        Self::ALL.iter().copied().find(|drill| drill.name == name)
+    }
+
+    /// Runs the drill, and returns the first violation.
+    #[must_use]
+    pub fn run(self, seed: u64) -> Option<Violation> {
+        catch_panic(|| (self.play)(&mut Random::new(seed))).err()
+    }
+}
