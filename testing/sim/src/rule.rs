@@ -44,6 +44,10 @@ pub enum Rule {
     Pending,
     /// The cluster does not recover or answer after the faults have stopped.
     Stuck,
+    /// A backup fails, or cannot be restored.
+    Backup,
+    /// An account has more streams than its limit allows.
+    OverLimit,
     /// A leader changed although nothing had failed.
     NeedlessElection,
     /// Less than 80 % of the bytes of a transfer were useful.

@@ -101,7 +101,7 @@ impl World {
         self.task.iter_mut().for_each(|task| task.now = self.hardware[server].synced_at(task.now));
     }
 
-    /// Moves a server's wall clock.
+    /// Moves a server's wall clock. The history allows for the step.
     pub(crate) fn step_clock(&mut self, server: usize, step: i64) {
         self.hardware[server].clock_offset += step;
         self.clock.skew += step.unsigned_abs();

@@ -65,7 +65,7 @@ impl Host for SimHost {
     fn write_wal_in_place(&self, batch: &Batch) -> Option<bool> {
         let mut world = self.world.lock();
         let declines = world.hardware[self.server].disk.sync_latency == 0 && !world.random.one_in(3);
-        if declines || !world.endpoints[self.server].wal.is_idle(world.thread_time()) {
+        if declines || !world.endpoints[self.server].wal.is_idle(world.clock.now) {
             return None;
         }
         drop(world);

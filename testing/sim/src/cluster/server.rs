@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use engine::{AccountSettings, Config, Engine, Report, Settings, StartError, SyncPolicy};
-use jetstream::limits::{AccountLimits, ServerLimits};
+use jetstream::limits::{AccountLimits, ServerLimits, TierLimits};
 use parking_lot::Mutex;
 use store::crypt::{Cipher, SeededEntropy};
 use store::disk::Disk;
@@ -38,6 +38,7 @@ pub(crate) struct Server {
     /// The size of the volume. A server that starts with one keeps a reserve, and watches its free space.
     capacity: Option<u64>,
     pub(crate) configure: Option<Configure>,
+    account_limits: TierLimits,
     /// The reports of ended processes, for [`Self::take_reports`].
     reports: Vec<(Report, bool)>,
     syncs_lazily: bool,
@@ -65,6 +66,7 @@ impl Server {
             has_disk_errors: false,
             capacity: None,
             configure: None,
+            account_limits: TierLimits::default(),
             reports: Vec::new(),
             syncs_lazily,
             world,
@@ -80,6 +82,25 @@ impl Server {
     pub(crate) fn set_capacity(&mut self, bytes: u64) {
         self.capacity = Some(bytes);
         self.disk.set_capacity(self.capacity);
+    }
+
+    /// Reloads a serving engine. One that still recovers keeps the old limits until the next call.
+    pub(crate) fn set_account_limits(&mut self, limits: &TierLimits) {
+        self.account_limits = limits.clone();
+        let Some(engine) = self.engine() else { return };
+        let settings = Settings { accounts: self.accounts(), ..Settings::clone(&engine.settings()) };
+        if settings.accounts[0].limits != engine.settings().accounts[0].limits {
+            engine.reload(settings);
+        }
+    }
+
+    fn accounts(&self) -> Vec<AccountSettings> {
+        let account =
+            |name: &str, limits| AccountSettings { name: name.to_owned(), limits, imports_api: false };
+        vec![
+            account(ACCOUNT, Some(AccountLimits::Flat(self.account_limits.clone()))),
+            account(SYSTEM_ACCOUNT, None),
+        ]
     }
 
     /// Each start has its own number of shards, checkpoint interval and limit on bytes in flight.
@@ -118,10 +139,8 @@ impl Server {
     pub(crate) fn start(&mut self) -> Result<(), StartError> {
         let _span = tracing::info_span!("start", n = self.index).entered();
         let mut config = self.config();
-        let account =
-            |name: &str, limits| AccountSettings { name: name.to_owned(), limits, imports_api: false };
         let mut settings = Settings {
-            accounts: vec![account(ACCOUNT, Some(AccountLimits::default())), account(SYSTEM_ACCOUNT, None)],
+            accounts: self.accounts(),
             limits: ServerLimits {
                 clustered: config.clustered,
                 memory_bytes_max: 1 << 30,

@@ -10,7 +10,7 @@ use super::stream::{Batch, StreamHistory, operation_of};
 use crate::cluster::Contents;
 use crate::message::text;
 use crate::rule::{Checked, ensure};
-use crate::time::{Clock, SECOND};
+use crate::time::{Clock, EPOCH, SECOND};
 
 impl StreamHistory {
     /// Checks the catalogue's entry, and resolves unconfirmed changes.
@@ -40,6 +40,13 @@ impl StreamHistory {
         for (sequence, message) in &contents.messages {
             self.check_message(*sequence, &text(&message.subject), &text(&message.payload))?;
             ensure!(!self.removed.contains(sequence), Returned, "{}: {sequence} is back", self.name);
+            let stamp = message.timestamp.0.cast_unsigned().saturating_sub(EPOCH);
+            ensure!(
+                clock.may_have_reached(stamp.saturating_sub(SECOND)),
+                WrongTime,
+                "{}: {sequence} is stamped in the future",
+                self.name
+            );
         }
         self.last_sequence = contents.last_sequence;
         self.check_losses(contents, clock)?;
@@ -86,6 +93,7 @@ impl StreamHistory {
     fn forget_promises(&mut self, contents: &Contents) -> Checked {
         let old = std::mem::replace(self, Self::new(self.config.clone()));
         (self.existence, self.is_damaged, self.published) = (old.existence, old.is_damaged, old.published);
+        self.first_sequence_min = old.first_sequence_min;
         for message in self.published.values_mut() {
             (message.sequence, message.floor, message.expected) = (None, 0, None);
             message.needed_by.clear();
@@ -208,7 +216,7 @@ impl StreamHistory {
                     .is_none_or(|operation| consumer.matches(&self.published[operation].subject))
         };
         let first_open =
-            (self.config.first_seq.max(1)..=self.last_sequence).find(may_be_pending).unwrap_or(u64::MAX);
+            (self.first_sequence_min.max(1)..=self.last_sequence).find(may_be_pending).unwrap_or(u64::MAX);
         consumer.confirmed.range(..first_open).next_back().map_or(0, |(sequence, _)| *sequence)
     }
 

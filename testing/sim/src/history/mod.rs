@@ -12,4 +12,5 @@ mod removal;
 mod stream;
 
 pub(crate) use consumer::{ConsumerHistory, ConsumerKind, Existence};
+pub(crate) use digests::Digests;
 pub(crate) use stream::{Batch, FIRED, Published, Purge, StreamHistory, operation_of};

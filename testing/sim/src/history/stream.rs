@@ -93,13 +93,21 @@ pub(crate) struct StreamHistory {
     pub(crate) registers: BTreeMap<String, Register>,
     pub(crate) digests: Digests,
     pub(crate) last_sequence: u64,
+    /// The lowest `first_seq` that was requested.
+    pub(crate) first_sequence_min: u64,
     /// The sequence that each schedule produced.
     pub(super) fired: BTreeMap<u64, u64>,
 }
 
 impl StreamHistory {
     pub(crate) fn new(config: StreamConfig) -> Self {
-        Self { name: config.name.clone(), recent_configs: vec![config.clone()], config, ..Self::default() }
+        Self {
+            name: config.name.clone(),
+            first_sequence_min: config.first_seq,
+            recent_configs: vec![config.clone()],
+            config,
+            ..Self::default()
+        }
     }
 
     pub(crate) fn fewest_replicas(&self) -> usize {

@@ -109,6 +109,7 @@ impl Run {
         let deadline = self.cluster.clock().now + RECOVERY_TIME;
         loop {
             self.start_all()?;
+            self.lift_resource_limits();
             let problem = match self.meta_problem() {
                 Some(problem) => problem,
                 None => {
@@ -124,7 +125,7 @@ impl Run {
         }
     }
 
-    fn meta_problem(&self) -> Option<String> {
+    pub(super) fn meta_problem(&self) -> Option<String> {
         let mut agreed = None;
         for server in &self.cluster.servers {
             let Some(engine) = server.engine() else {
@@ -248,6 +249,8 @@ impl Run {
     }
 
     fn audit_streams(&mut self, survey: &Survey) -> Checked {
+        let streams_max = usize::try_from(self.limits.streams_max).unwrap_or(usize::MAX);
+        ensure!(survey.len() <= streams_max, OverLimit, "the account has {} streams", survey.len());
         for (name, replicas) in survey {
             ensure!(
                 self.clients.streams.contains_key(name) || self.is_catalogue_damaged,

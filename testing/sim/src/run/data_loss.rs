@@ -152,7 +152,7 @@ impl Run {
             .disk
             .files()
             .into_iter()
-            .filter(|file| !file.to_string_lossy().contains("spare-"))
+            .filter(|file| !file.to_string_lossy().contains("spare-") && !file.ends_with("reserve"))
     }
 
     fn pick_file(&mut self, server: usize) -> Option<PathBuf> {

@@ -14,6 +14,7 @@ impl Run {
         let index = self.random.index(self.size());
         let choice = self.random.below(if self.size() == 1 { 12 } else { 24 });
         let what = match choice {
+            _ if self.random.one_in(6) => self.limit_a_resource(index),
             0..=5 => self.stop_server(index),
             6 | 7 => self.break_disk(index),
             8 => self.pause(index),
@@ -180,7 +181,10 @@ impl Run {
                 &format!("ACCOUNT.STREAM.MOVE.{ACCOUNT}.{stream}"),
                 json!({"server": name}),
             ),
-            4 => self.clients.administer(SYSTEM_ACCOUNT, "SERVER.EVACUATE", json!({"peer": name})),
+            4 => {
+                self.has_evacuated = true;
+                self.clients.administer(SYSTEM_ACCOUNT, "SERVER.EVACUATE", json!({"peer": name}))
+            }
             _ => {
                 self.clients.update_stream(&stream);
                 return "scale requests";
@@ -223,6 +227,7 @@ impl Run {
         world.repair_links();
         world.conditions = Conditions::CALM;
         drop(world);
+        self.lift_resource_limits();
         for server in &mut self.cluster.servers {
             // This postpones a planned power loss beyond the run.
             server.disk.crash_at(u64::from(u32::MAX));

@@ -1,8 +1,11 @@
 //! One run: rounds of client requests under faults, each followed by recovery and an audit.
 
 mod audit;
+mod backup;
 mod data_loss;
 mod faults;
+mod rescue;
+mod resources;
 mod state;
 #[cfg(test)]
 mod super_cluster_tests;
@@ -41,7 +44,8 @@ impl Scenario {
     /// A scenario without a planted bug, whose number of servers follows from the seed.
     #[must_use]
     pub fn new(seed: u64) -> Self {
-        Self { seed, servers: [1, 3, 3, 5][(seed % 4) as usize], plant: None }
+        let servers = if seed % 16 == 15 { 7 } else { [1, 3, 3, 5][(seed % 4) as usize] };
+        Self { seed, servers, plant: None }
     }
 
     /// Runs the scenario.

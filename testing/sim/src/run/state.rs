@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
 use api::jetstream::stream::Storage;
+use jetstream::limits::TierLimits;
 
 use crate::cluster::{Cluster, Image};
 use crate::plant::{Plant, Planted};
@@ -14,6 +15,8 @@ use crate::time::MILLISECOND;
 use crate::workload::{Clients, Outgoing};
 
 const ROUNDS: usize = 3;
+/// Far more than a run writes.
+const VOLUME_BYTES: u64 = 1 << 30;
 
 /// The faults since the last audit.
 #[derive(Default)]
@@ -36,10 +39,14 @@ pub(super) struct Run {
     pub(super) counts: BTreeMap<&'static str, u64>,
     /// Whether the servers use `sync_interval`.
     pub(super) syncs_lazily: bool,
+    /// The limits of the account while no fault tightens them.
+    pub(super) limits: TierLimits,
     /// Servers whose files have been tampered with.
     pub(super) damaged_servers: BTreeSet<usize>,
     /// A single server's WAL or catalogue has been tampered with.
     pub(super) is_catalogue_damaged: bool,
+    /// An evacuation was requested, so placement may avoid a server.
+    pub(super) has_evacuated: bool,
     /// The last operation that a single server may leave unanswered.
     pub(super) last_excused: u64,
     samples: (Sender<Image>, Receiver<Image>),
@@ -54,8 +61,10 @@ impl Run {
             round: Round::default(),
             counts: BTreeMap::new(),
             syncs_lazily: random.one_in(8),
+            limits: TierLimits::default(),
             damaged_servers: BTreeSet::new(),
             is_catalogue_damaged: false,
+            has_evacuated: false,
             last_excused: 0,
             samples: channel(),
             random,
@@ -63,6 +72,9 @@ impl Run {
     }
 
     pub(super) fn execute(&mut self, servers: usize) -> Checked {
+        if self.random.one_in(6) {
+            (self.limits.streams_max, self.limits.consumers_max) = (3, 3);
+        }
         if servers > 1 && !self.syncs_lazily && self.random.one_in(6) {
             self.grow_to(1)?;
             self.work(40, 20)?;
@@ -74,6 +86,11 @@ impl Run {
             self.clients.create_streams();
             self.play_round()?;
             self.recover_and_audit()?;
+            match self.random.below(12) {
+                0 | 1 => self.restore_a_stream()?,
+                2 if servers > 1 && self.clients.sites.is_empty() => self.rescue_from_a_minority()?,
+                _ => {}
+            }
         }
         self.end_with_power_loss()
     }
@@ -96,7 +113,13 @@ impl Run {
 
     pub(super) fn grow_to(&mut self, servers: usize) -> Checked {
         self.cluster.servers.iter_mut().for_each(|server| server.kill());
-        (self.size()..servers).for_each(|_| self.cluster.add_server(self.syncs_lazily));
+        for index in self.size()..servers {
+            self.cluster.add_server(self.syncs_lazily);
+            self.cluster.servers[index].set_account_limits(&self.limits);
+            if self.random.one_in(2) {
+                self.cluster.servers[index].set_capacity(VOLUME_BYTES);
+            }
+        }
         // In a cluster with `sync_interval`, only replicated streams survive a power loss.
         let fewest = if self.syncs_lazily { 3 } else { 1 };
         let world = self.cluster.world.lock();

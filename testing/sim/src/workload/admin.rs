@@ -18,9 +18,16 @@ impl Clients {
             if !self.streams.contains_key(name) && !self.random.one_in(3) {
                 let config = configs::stream(name, self.some_replica_count(), &mut self.random);
                 self.create_stream(config);
+                // These requests do not wait for the answer.
+                if self.random.one_in(3) {
+                    self.update_stream(name);
+                }
+                if name != BUCKET && self.random.one_in(3) {
+                    self.publish(name);
+                }
             }
         }
-        if self.streams.contains_key(BUCKET) && !self.streams.contains_key(COPY) && self.random.one_in(6) {
+        if self.streams.contains_key(BUCKET) && !self.streams.contains_key(COPY) && self.random.one_in(3) {
             let config = configs::copy_of_bucket(self.some_replica_count(), &mut self.random);
             self.create_stream(config);
         }
@@ -48,6 +55,11 @@ impl Clients {
             config.placement = Some(Placement { cluster, ..Placement::default() });
         } else {
             config.num_replicas = self.some_replica_count();
+        }
+        if name != COPY && self.random.one_in(2) {
+            config.first_seq = self.random.below(50);
+            let stream = self.stream(name);
+            stream.first_sequence_min = stream.first_sequence_min.min(config.first_seq);
         }
         config.description = format!("after operation {}", self.last_operation);
         self.call(name, &format!("STREAM.UPDATE.{name}"), json!(config), Request::UpdateStream);

@@ -22,6 +22,10 @@ impl Clients {
         let Some(operation) = message.to.strip_prefix(INBOX).and_then(|number| number.parse().ok()) else {
             return Ok(());
         };
+        if let Some(inbox) = self.inboxes.get_mut(&operation) {
+            inbox.push_back(message);
+            return Ok(());
+        }
         let Some((stream, request)) = self.requests.get(&operation).cloned() else { return Ok(()) };
         let last_operation = self.last_operation;
         match request {

@@ -1,6 +1,6 @@
 //! The state of all clients, and the choice of their next request.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use serde_json::Value;
 
@@ -74,6 +74,8 @@ pub(crate) struct Clients {
     /// The requests since the last audit, with their streams.
     pub(super) requests: BTreeMap<u64, (String, Request)>,
     pub(super) deliveries: Vec<Delivery>,
+    /// The unread messages of each open inbox.
+    pub(super) inboxes: BTreeMap<u64, VecDeque<Message>>,
 }
 
 impl Clients {
@@ -90,6 +92,7 @@ impl Clients {
             random,
             requests: BTreeMap::new(),
             deliveries: Vec::new(),
+            inboxes: BTreeMap::new(),
         }
     }
 
@@ -150,6 +153,22 @@ impl Clients {
         operation
     }
 
+    /// An inbox whose messages bypass the history, with its subject. It is open until the next audit.
+    pub(crate) fn open_inbox(&mut self) -> (u64, String) {
+        self.last_operation += 1;
+        self.inboxes.insert(self.last_operation, VecDeque::new());
+        (self.last_operation, format!("{INBOX}{}", self.last_operation))
+    }
+
+    pub(crate) fn take_message(&mut self, inbox: u64) -> Option<Message> {
+        self.inboxes.get_mut(&inbox)?.pop_front()
+    }
+
+    /// Queues a message that bypasses the history.
+    pub(crate) fn post(&mut self, message: Message) {
+        self.send("", message, None);
+    }
+
     /// A request to an intact stream, later than operation `after`, that has no answer.
     pub(crate) fn unanswered(&self, after: u64) -> Option<String> {
         let mut open = self.requests.range(after + 1..).filter(|(operation, (stream, request))| {
@@ -171,5 +190,6 @@ impl Clients {
         });
         self.deliveries.retain(|delivery| self.streams.contains_key(&delivery.stream));
         self.answers.clear();
+        self.inboxes.clear();
     }
 }

@@ -44,7 +44,9 @@ impl Clients {
     }
 
     pub(super) fn publish(&mut self, name: &str) {
-        let subject = configs::subject(name, &mut self.random);
+        // Clients can publish to a subject with a wildcard token, and streams store it.
+        let has_star = self.random.one_in(30);
+        let subject = if has_star { format!("{name}.*") } else { configs::subject(name, &mut self.random) };
         let (mut message, mut details) = (self.compose(subject), Published::default());
         if self.random.one_in(3) {
             message.add_header("Nats-Msg-Id", details.id.insert(self.random.below(8)));
@@ -54,7 +56,7 @@ impl Clients {
             message.add_header("Nats-TTL", format!("{seconds}s"));
             details.expires = Some(self.clock.now + seconds * SECOND);
         }
-        if self.random.one_in(40) {
+        if self.random.one_in(40) && !has_star {
             message.add_header("Nats-Rollup", "sub");
             details.rolls_up = true;
         }
