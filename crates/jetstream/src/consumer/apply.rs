@@ -71,7 +71,7 @@ impl Consumer {
 /// Whether a matching message that was not delivered yet will be.
 fn will_deliver(state: &State, sequence: u64) -> bool {
     match &state.chosen {
-        Some(chosen) if sequence <= chosen.up_to => chosen.sequences.binary_search(&sequence).is_ok(),
+        Some(chosen) if sequence <= chosen.up_to => chosen.sequences.contains(sequence),
         _ => true,
     }
 }

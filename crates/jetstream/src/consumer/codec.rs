@@ -1,6 +1,6 @@
 //! A consumer as bytes, for checkpoints and snapshots.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use api::jetstream::consumer::ConsumerConfig;
@@ -101,7 +101,7 @@ impl State {
         match chosen {
             Some(chosen) => {
                 out.put_number(chosen.up_to);
-                put_ascending(out, chosen.sequences.len(), chosen.sequences.iter().copied());
+                put_ascending(out, chosen.sequences.len(), chosen.sequences.after(0));
             }
             None => out.put_number(0),
         }
@@ -141,7 +141,7 @@ impl State {
         let unapplied: BTreeSet<u64> = ascending(reader)?.into_iter().collect();
         let chosen = match reader.number()? {
             0 => None,
-            up_to => Some(Box::new(Chosen { sequences: VecDeque::from(ascending(reader)?), up_to })),
+            up_to => Some(Box::new(Chosen { sequences: ascending(reader)?.into(), up_to })),
         };
         let letters = if version == VERSION_LETTERS { Some(Box::new(letters(reader)?)) } else { None };
         let redelivered = pending.values().filter(|pending| pending.count > 1).count() as u64;

@@ -193,6 +193,7 @@ impl Consumer {
         if let Some(candidate) = self.queued(ctx) {
             return Ok(candidate);
         }
+        self.count_keys(ctx);
         if self.state.pending.len() >= self.settings.pending_max {
             return Err(Idle::Blocked);
         }
@@ -266,7 +267,7 @@ impl Consumer {
             lead.keys.forget_freed(sequence);
         }
         if let Some(chosen) = &self.state.chosen {
-            for sequence in chosen.after(self.state.delivered.stream) {
+            for sequence in chosen.sequences.after(self.state.delivered.stream) {
                 if let Some(message) = ctx.store.load(sequence)? {
                     return Ok(Some(message));
                 }
@@ -341,7 +342,7 @@ impl Consumer {
     pub fn num_pending(&mut self, ctx: &mut Context<'_>) -> u64 {
         let State { chosen, parked, delivered, .. } = &self.state;
         let passed = chosen.as_ref().map_or(0, |chosen| chosen.up_to).max(delivered.stream);
-        let chosen = chosen.as_ref().map_or(0, |chosen| chosen.after(delivered.stream).len());
+        let chosen = chosen.as_ref().map_or(0, |chosen| chosen.sequences.count_after(delivered.stream));
         let own = (chosen + parked.len()) as u64;
         let mut uncounted = Remaining::from(passed.saturating_add(1));
         let remaining = self.lead.as_mut().map_or(&mut uncounted, |lead| &mut lead.remaining);

@@ -22,6 +22,7 @@ impl Consumer {
     fn describe(&mut self, ctx: &mut Context<'_>) -> ConsumerInfo {
         let now = ctx.now();
         let num_pending = self.num_pending(ctx);
+        self.count_keys(ctx);
         let paused = self.pause_remaining(now);
         let mut info = ConsumerInfo {
             stream_name: ctx.facts.name().to_owned(),

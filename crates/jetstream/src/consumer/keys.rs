@@ -23,9 +23,16 @@ pub(super) struct Keys {
     parked: BTreeMap<Bytes, BTreeSet<u64>>,
     /// Passed over, but there is a place now.
     freed: BTreeSet<u64>,
+    /// The fields above match the state. Otherwise they are rebuilt before their next use.
+    is_valid: bool,
 }
 
 impl Keys {
+    /// The state has changed in a way that was not tracked.
+    pub(super) fn invalidate(&mut self) {
+        *self = Self::default();
+    }
+
     /// Subjects with pending messages.
     pub(super) fn subjects_pending(&self) -> usize {
         self.pending.len()
@@ -126,10 +133,10 @@ impl Consumer {
         }
     }
 
-    /// Finds the subjects of all messages that are pending or passed over.
+    /// Looks up the subjects of all pending and parked messages, if the counts are invalid.
     pub(super) fn count_keys(&mut self, ctx: &mut Context<'_>) {
-        let Some(lead) = &mut self.lead else { return };
-        lead.keys = Keys::default();
+        let Some(lead) = self.lead.as_mut().filter(|lead| !lead.keys.is_valid) else { return };
+        lead.keys = Keys { is_valid: true, ..Keys::default() };
         if self.settings.pending_per_subject_max == usize::MAX {
             // Without a limit everything that was passed over may go.
             lead.keys.freed = self.state.parked.clone();

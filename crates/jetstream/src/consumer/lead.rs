@@ -186,7 +186,6 @@ impl Consumer {
             self.log_position(now);
         }
         self.recount();
-        self.count_keys(ctx);
         self.resume_letters(ctx, now);
         self.start_push(ctx, now);
         self.set_pause(now);

@@ -42,7 +42,7 @@ pub(super) struct Listing {
     runs: Vec<VecDeque<u64>>,
     /// The first sequence of each run that is not merged yet, with the run's index.
     heads: BinaryHeap<Reverse<(u64, usize)>>,
-    merged: VecDeque<u64>,
+    merged: Vec<u64>,
 }
 
 impl Listing {
@@ -101,7 +101,7 @@ impl Listing {
 
     fn merge(&mut self, allowance: &mut u64) -> bool {
         if self.runs.len() == 1 && self.heads.pop().is_some() {
-            self.merged = self.runs.remove(0);
+            self.merged = self.runs.remove(0).into();
         }
         if self.merged.is_empty() {
             self.merged.reserve_exact(self.runs.iter().map(VecDeque::len).sum());
@@ -121,7 +121,7 @@ impl Listing {
     }
 
     /// The ascending sequences of a complete list, and the end of the range that it covers.
-    pub(super) fn finish(self) -> (VecDeque<u64>, u64) {
+    pub(super) fn finish(self) -> (Vec<u64>, u64) {
         assert!(self.spans.is_empty() && self.heads.is_empty(), "the listing has steps left");
         (self.merged, *self.among.end())
     }

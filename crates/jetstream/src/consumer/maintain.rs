@@ -1,11 +1,8 @@
 //! What happens to a consumer from outside: its messages go, its configuration changes, it is paused or set back.
 
-use std::sync::Arc;
-
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
-use api::jetstream::consumer::{ConsumerConfig, DeliverPolicy};
-use bytes::Bytes;
+use api::jetstream::consumer::DeliverPolicy;
 use store::Timestamp;
 use store::stream::{Error as StoreError, Removed, StreamStore};
 
@@ -15,7 +12,6 @@ use super::advise::Delivery;
 use super::settings::{Settings, keeps_messages, timestamp_of};
 use super::start::Start;
 use super::{Consumer, Context, RemoveReason, State};
-use crate::effect::Effect;
 
 /// Why a message that left the stream is not delivered again.
 const REMOVED_TEXT: &str = "Unacknowledged message was deleted";
@@ -76,10 +72,16 @@ impl Consumer {
         self.advise_terminated(ctx, delivery, REMOVED_TEXT);
     }
 
-    /// Messages left the store, in ascending order. The cost depends only on those that the consumer holds.
+    /// Messages left the store, in ascending order. The cost follows their number or that of the held ones among
+    /// them, whichever is smaller.
     pub fn handle_removed_many(&mut self, ctx: &mut Context<'_>, removed: &[Removed], reason: RemoveReason) {
-        let committed = self.lead.as_ref().map(|lead| &lead.committed);
-        let mut held = Vec::from_iter([&self.state].into_iter().chain(committed).flat_map(State::held));
+        let (Some(first), Some(last)) = (removed.first(), removed.last()) else { return };
+        let states = [&self.state].into_iter().chain(self.lead.as_ref().map(|lead| &lead.committed));
+        let held = states.flat_map(|state| state.held(first.sequence..=last.sequence));
+        let mut held = Vec::from_iter(held.take(removed.len()));
+        if held.len() == removed.len() {
+            held = removed.iter().map(|message| message.sequence).collect();
+        }
         held.sort_unstable();
         held.dedup();
         for sequence in held {
@@ -103,16 +105,8 @@ impl Consumer {
             self.activity.acked_at = Some(now);
         }
         lead.ready = true;
+        lead.keys.invalidate();
         self.recount();
-        self.count_keys(ctx);
-    }
-
-    /// A new configuration is proposed. With another filter nothing new is delivered until it is in force: what the old one passes over is needed by the
-    /// new one as far as the log says, and would be passed over all the same.
-    pub fn announce(&mut self, config: &ConsumerConfig) {
-        if let Some(lead) = &mut self.lead {
-            lead.refiltering |= self.config.filters() != config.filters();
-        }
     }
 
     /// The stream keeps messages by another rule.
@@ -123,63 +117,6 @@ impl Consumer {
             // Unlogged deliveries now count as acknowledgements.
             self.log_position(ctx.now());
         }
-    }
-
-    /// A new configuration is in force; pausing is one.
-    pub fn update(&mut self, ctx: &mut Context<'_>, config: Arc<ConsumerConfig>) -> Result<(), StoreError> {
-        let before = std::mem::replace(&mut self.config, config);
-        self.settings = Settings::new(&self.config);
-        self.dirty = true;
-        let refiltered = before.filters() != self.config.filters();
-        if refiltered {
-            self.restrict_chosen(ctx)?;
-        }
-        let now = ctx.now();
-        if self.lead.is_none() {
-            return Ok(());
-        }
-        if before.deliver_subject != self.config.deliver_subject {
-            ctx.effects.push(Effect::Unwatch(Bytes::copy_from_slice(before.deliver_subject.as_bytes())));
-            self.start_push(ctx, now);
-        }
-        if let Some(lead) = &mut self.lead {
-            lead.deadlines.rebuild(&self.state, &self.settings);
-            lead.refiltering = false;
-            if refiltered {
-                // What the old filter let the search pass over behind the last delivery may match now; a new leader would find it too.
-                lead.next = self.state.delivered.stream.saturating_add(1);
-            }
-            lead.ready = true;
-        }
-        self.recount();
-        self.count_keys(ctx);
-        self.send_letters(ctx, now);
-        if before.inactive_threshold != self.config.inactive_threshold
-            || before.deliver_subject != self.config.deliver_subject
-        {
-            self.arm_inactive(ctx, now);
-        }
-        if before.pause_until != self.config.pause_until {
-            self.set_pause(now);
-            self.advise_paused(ctx, now);
-        }
-        Ok(())
-    }
-
-    /// Of the messages chosen at the start only those that match now are left.
-    fn restrict_chosen(&mut self, ctx: &Context<'_>) -> Result<(), StoreError> {
-        let committed = self.lead.as_mut().and_then(|lead| lead.committed.chosen.as_mut());
-        for chosen in self.state.chosen.iter_mut().chain(committed) {
-            let mut kept = std::collections::VecDeque::new();
-            for sequence in &chosen.sequences {
-                let subject = ctx.store.subject_of(*sequence)?;
-                if subject.is_some_and(|subject| self.settings.filter.matches(&subject)) {
-                    kept.push_back(*sequence);
-                }
-            }
-            chosen.sequences = kept;
-        }
-        Ok(())
     }
 
     /// Starts over at `start`, which is above zero.
@@ -208,8 +145,8 @@ impl Consumer {
         lead.ready = true;
         lead.deadlines.rebuild(&self.state, &self.settings);
         lead.letters = None;
+        lead.keys.invalidate();
         self.recount();
-        self.count_keys(ctx);
     }
 
     /// Whether a client may set the consumer back to `sequence` (zero: to the first message that is not done), and where it goes on then.

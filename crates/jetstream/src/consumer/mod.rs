@@ -28,9 +28,11 @@ mod pull;
 mod push;
 mod queue;
 mod redeliver;
+mod sequence_list;
 mod settings;
 mod start;
 mod state;
+mod update;
 mod wire;
 
 use std::collections::VecDeque;
@@ -49,6 +51,7 @@ pub use document::DocumentError;
 pub use handover::{Clients, HANDOVER_BYTES_MAX, Handover, HandoverError, HandoverWriter, cancel_handover};
 pub use start::Start;
 pub use state::Position;
+pub use update::Update;
 
 use crate::effect::Effects;
 use crate::facts::StreamFacts;

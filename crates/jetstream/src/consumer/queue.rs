@@ -60,7 +60,7 @@ impl Queue {
     /// Takes out all messages up to this one.
     pub(super) fn remove_up_to(&mut self, sequence: u64) {
         let Some(order) = &mut self.0 else { return };
-        order.numbers = order.numbers.split_off(&sequence.saturating_add(1));
+        order.numbers.extract_if(..=sequence, |_, _| true).for_each(drop);
         if order.numbers.is_empty() {
             self.clear();
         }

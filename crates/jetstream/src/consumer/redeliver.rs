@@ -67,8 +67,10 @@ impl Consumer {
     /// The message is pending and was lost to damage, so nobody will acknowledge it.
     pub(super) fn write_off(&mut self, ctx: &mut Context<'_>, sequence: u64) {
         self.exhaust(ctx, sequence, ctx.now());
-        // The store may not know its subject any more.
-        self.count_keys(ctx);
+        if let Some(lead) = &mut self.lead {
+            // The store may not know its subject any more.
+            lead.keys.invalidate();
+        }
     }
 
     /// The message is not delivered any more, and stays in the stream.

@@ -71,7 +71,10 @@ impl Start {
     /// The state of a consumer that has delivered nothing.
     pub(super) fn into_state(self) -> State {
         let (sequences, up_to) = self.listing.map(Listing::finish).unwrap_or_default();
-        let sequence = self.sequence.or(sequences.front().copied()).unwrap_or(up_to.saturating_add(1));
-        State::starting_at(sequence, (!sequences.is_empty()).then_some(Chosen { sequences, up_to }))
+        let sequence = self.sequence.or(sequences.first().copied()).unwrap_or(up_to.saturating_add(1));
+        State::starting_at(
+            sequence,
+            (!sequences.is_empty()).then(|| Chosen { sequences: sequences.into(), up_to }),
+        )
     }
 }

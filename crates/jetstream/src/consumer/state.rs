@@ -3,9 +3,12 @@
 //! Checkpoints of the first release hold the leader's working copy, so replay may repeat changes that they
 //! already contain. Every change is therefore idempotent.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 
 use store::Timestamp;
+
+use super::sequence_list::SequenceList;
 
 /// A point in a consumer's work, counted both ways.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -31,16 +34,9 @@ pub(super) struct Pending {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Chosen {
     /// Those not delivered yet, ascending; without acknowledgements those whose delivery is not applied yet.
-    pub(super) sequences: VecDeque<u64>,
+    pub(super) sequences: SequenceList,
     /// Last sequence of the stream at that time.
     pub(super) up_to: u64,
-}
-
-impl Chosen {
-    /// Those not delivered yet, if the newest delivery was this one.
-    pub(super) fn after(&self, delivered: u64) -> impl ExactSizeIterator<Item = u64> + '_ {
-        self.sequences.range(self.sequences.partition_point(|chosen| *chosen <= delivered)..).copied()
-    }
 }
 
 /// What a delivery waits for.
@@ -158,9 +154,7 @@ impl State {
     /// Of the messages chosen at the start those up to this one are done.
     fn choose_after(&mut self, sequence: u64) {
         let Some(chosen) = &mut self.chosen else { return };
-        while chosen.sequences.front().is_some_and(|first| *first <= sequence) {
-            chosen.sequences.pop_front();
-        }
+        chosen.sequences.remove_up_to(sequence);
         if sequence >= chosen.up_to {
             self.chosen = None;
         }
@@ -239,11 +233,16 @@ impl State {
         open.contains(&false) || chosen.is_some()
     }
 
-    /// The messages that the state refers to, in no order.
-    pub(super) fn held(&self) -> impl Iterator<Item = u64> {
+    /// The messages in a range that the state refers to, in no order.
+    pub(super) fn held(&self, range: RangeInclusive<u64>) -> impl Iterator<Item = u64> {
         let Self { pending, exhausted, parked, unapplied, chosen, .. } = self;
-        let chosen = chosen.iter().flat_map(|chosen| &chosen.sequences);
-        pending.keys().chain(exhausted.keys()).chain(parked).chain(unapplied).chain(chosen).copied()
+        let (first, last) = range.into_inner();
+        let pending = pending.range(first..=last).map(|(sequence, _)| sequence);
+        let exhausted = exhausted.range(first..=last).map(|(sequence, _)| sequence);
+        let others = parked.range(first..=last).chain(unapplied.range(first..=last));
+        let chosen =
+            chosen.iter().flat_map(move |chosen| chosen.sequences.between(first.saturating_sub(1), last));
+        pending.chain(exhausted).chain(others).copied().chain(chosen)
     }
 
     /// Whether the state may refer to this message.
@@ -257,25 +256,23 @@ impl State {
         self.unapplied.remove(&sequence);
         self.exhausted.remove(&sequence);
         self.parked.remove(&sequence);
-        if let Some(chosen) = &mut self.chosen
-            && let Ok(index) = chosen.sequences.binary_search(&sequence)
-        {
-            chosen.sequences.remove(index);
+        if let Some(chosen) = &mut self.chosen {
+            chosen.sequences.remove(sequence);
         }
         self.finish(sequence)
     }
 
-    /// All messages up to this one left the stream.
+    /// All messages up to this one left the stream. The cost does not depend on the later ones.
     pub(super) fn purge(&mut self, up_to: u64) {
-        let next = up_to.saturating_add(1);
-        self.pending = self.pending.split_off(&next);
-        self.exhausted = self.exhausted.split_off(&next);
-        self.parked = self.parked.split_off(&next);
-        self.unapplied = self.unapplied.split_off(&next);
-        if let Some(letters) = &mut self.letters {
-            letters.open = letters.open.split_off(&next);
+        let Self { pending, exhausted, parked, unapplied, letters, .. } = self;
+        let purged = pending.extract_if(..=up_to, |_, _| true);
+        self.redelivered -= purged.filter(|(_, pending)| pending.count > 1).count() as u64;
+        exhausted.extract_if(..=up_to, |_, _| true).for_each(drop);
+        parked.extract_if(..=up_to, |_| true).for_each(drop);
+        unapplied.extract_if(..=up_to, |_| true).for_each(drop);
+        if let Some(letters) = letters {
+            letters.open.extract_if(..=up_to, |_, _| true).for_each(drop);
         }
-        self.redelivered = self.pending.values().filter(|pending| pending.count > 1).count() as u64;
         self.applied = self.applied.max(up_to);
         self.pass(up_to);
     }

@@ -7,9 +7,9 @@ use api::jetstream::stream::Retention;
 use jetstream::consumer::{AckSubject, Consumer, RemoveReason, Start};
 use jetstream::outside::Outside;
 use store::Timestamp;
-use store::stream::StreamStore;
+use store::stream::{Filter, StreamStore};
 
-use crate::harness::{Entry, Harness, START, World};
+use crate::harness::{Entry, Harness, Replica, START, World};
 
 const MESSAGES: u64 = 600;
 
@@ -94,4 +94,20 @@ fn a_narrow_filter_does_not_pay_for_the_other_subjects() {
     let store = bucket(&config).replica.store;
     assert!(store.state().subjects > 150);
     assert_eq!(search(&mut Start::new(&store, &config).unwrap(), &store, 42), 1);
+}
+
+#[test]
+fn a_new_filter_is_applied_to_the_undelivered_messages_in_steps() {
+    let mut harness = bucket(&watcher(&[]));
+    harness.pull("in", "20");
+    harness.turn();
+    assert_eq!(harness.deliveries().len(), 20);
+    let Replica { consumer, store, .. } = &harness.replica;
+    let mut expected = store.last_per_subject(&Filter::one("b.>"), MESSAGES, usize::MAX).unwrap().unwrap();
+    expected.retain(|sequence| *sequence > consumer.delivered().stream);
+    let mut update = consumer.begin_update(watcher(&["b.>"]).into());
+    let steps = (1..1_000).find(|_| update.step(store, &mut 10).unwrap());
+    assert_eq!(steps, Some(store.state().subjects.div_ceil(10)));
+    harness.with(|consumer, ctx| consumer.finish_update(ctx, update));
+    assert_eq!(delivered(&mut harness), expected);
 }

@@ -1,0 +1,110 @@
+//! Changes of a consumer's configuration.
+
+use std::sync::Arc;
+
+use api::jetstream::consumer::ConsumerConfig;
+use bytes::Bytes;
+use store::stream::{Error as StoreError, Filter, StreamStore};
+
+use super::sequence_list::SequenceList;
+use super::settings::{Settings, filter_of};
+use super::{Consumer, Context};
+use crate::effect::Effect;
+
+/// A configuration change that is being applied. The store and the consumer's committed state must not change until
+/// [`Update::step`] has returned true.
+#[derive(Debug)]
+pub struct Update {
+    config: Arc<ConsumerConfig>,
+    refilter: Option<Refilter>,
+}
+
+/// Checks the undelivered messages of a `last_per_subject` consumer against a new filter.
+#[derive(Debug)]
+struct Refilter {
+    filter: Filter,
+    kept: SequenceList,
+    checked_up_to: u64,
+}
+
+impl Update {
+    /// Spends one unit of `allowance` for each message that it checks. Returns true when none is left.
+    pub fn step(&mut self, store: &dyn StreamStore, allowance: &mut u64) -> Result<bool, StoreError> {
+        let Some(Refilter { filter, kept, checked_up_to }) = &mut self.refilter else { return Ok(true) };
+        loop {
+            let Some(sequence) = kept.after(*checked_up_to).next() else { return Ok(true) };
+            let Some(rest) = allowance.checked_sub(1) else { return Ok(false) };
+            if !store.subject_of(sequence)?.is_some_and(|subject| filter.matches(&subject)) {
+                kept.remove(sequence);
+            }
+            (*allowance, *checked_up_to) = (rest, sequence);
+        }
+    }
+}
+
+impl Consumer {
+    /// A configuration has been proposed. If it has another filter, new deliveries stop until it is applied: the old
+    /// filter would skip messages that, by the order of the log, the new one has to deliver.
+    pub fn announce(&mut self, config: &ConsumerConfig) {
+        if let Some(lead) = &mut self.lead {
+            lead.refiltering |= self.config.filters() != config.filters();
+        }
+    }
+
+    /// Applies a configuration at once. Pausing is a configuration change too.
+    pub fn update(&mut self, ctx: &mut Context<'_>, config: Arc<ConsumerConfig>) -> Result<(), StoreError> {
+        let (mut update, mut allowance) = (self.begin_update(config), u64::MAX);
+        update.step(ctx.store, &mut allowance)?;
+        self.finish_update(ctx, update);
+        Ok(())
+    }
+
+    /// Begins to apply a configuration in steps. Nothing changes before `finish_update`.
+    pub fn begin_update(&self, config: Arc<ConsumerConfig>) -> Update {
+        let chosen = self.committed().chosen.as_ref().filter(|_| self.config.filters() != config.filters());
+        let refilter = chosen.map(|chosen| Refilter {
+            filter: filter_of(&config),
+            kept: chosen.sequences.clone(),
+            checked_up_to: 0,
+        });
+        Update { config, refilter }
+    }
+
+    /// Applies a configuration whose steps have been taken.
+    pub fn finish_update(&mut self, ctx: &mut Context<'_>, update: Update) {
+        let before = std::mem::replace(&mut self.config, update.config);
+        self.settings = Settings::new(&self.config);
+        self.change_states(|state| {
+            if let (Some(chosen), Some(refilter)) = (&mut state.chosen, &update.refilter) {
+                // The working state may have delivered some of them.
+                let done = chosen.sequences.first().map_or(u64::MAX, |first| first - 1);
+                chosen.sequences.clone_from(&refilter.kept);
+                chosen.sequences.remove_up_to(done);
+            }
+        });
+        let now = ctx.now();
+        let Some(lead) = &mut self.lead else { return };
+        lead.deadlines.rebuild(&self.state, &self.settings);
+        lead.keys.invalidate();
+        (lead.refiltering, lead.ready) = (false, true);
+        if before.filters() != self.config.filters() {
+            // Messages that the old filter skipped after the last delivery may match now. A new leader would find
+            // them too.
+            lead.next = self.state.delivered.stream.saturating_add(1);
+        }
+        let is_redirected = before.deliver_subject != self.config.deliver_subject;
+        if is_redirected {
+            ctx.effects.push(Effect::Unwatch(Bytes::copy_from_slice(before.deliver_subject.as_bytes())));
+            self.start_push(ctx, now);
+        }
+        self.recount();
+        self.send_letters(ctx, now);
+        if is_redirected || before.inactive_threshold != self.config.inactive_threshold {
+            self.arm_inactive(ctx, now);
+        }
+        if before.pause_until != self.config.pause_until {
+            self.set_pause(now);
+            self.advise_paused(ctx, now);
+        }
+    }
+}
