@@ -78,7 +78,7 @@ pub(crate) struct Shared {
     /// The API machine has requests that wait for a leader or for the catalogue.
     pub(crate) is_api_waiting: AtomicBool,
     request_memory: Quota,
-    clock: SteadyClock,
+    pub(crate) clock: SteadyClock,
 }
 
 impl Shared {
