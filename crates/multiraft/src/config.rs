@@ -1,5 +1,6 @@
 //! Timing and limits of a node.
 
+use crate::network::{Network, SlowPeer, Unlimited};
 use crate::types::{NodeId, PeerId};
 
 /// Limits of a node, per group unless stated otherwise. A single entry may exceed any byte limit.
@@ -69,6 +70,9 @@ pub(crate) struct Shared {
     pub(crate) config: NodeConfig,
     /// Servers that the owner reported down.
     pub(crate) down: Vec<NodeId>,
+    pub(crate) network: Box<dyn Network>,
+    /// The network's report at the last tick.
+    pub(crate) slow_peers: Vec<SlowPeer>,
     /// Bytes of entries that each group may cache now.
     pub(crate) tail_bytes: u64,
     /// Discards the log lines of raft-rs; the owner logs role changes itself.
@@ -80,6 +84,8 @@ impl Shared {
         Self {
             config,
             down: Vec::new(),
+            network: Box::new(Unlimited),
+            slow_peers: Vec::new(),
             tail_bytes: config.limits.tail_bytes_max,
             logger: slog::Logger::root(slog::Discard, slog::o!()),
         }
@@ -87,5 +93,21 @@ impl Shared {
 
     pub(crate) fn is_down(&self, peer: PeerId) -> bool {
         self.down.contains(&peer.node())
+    }
+
+    /// The shortest election timeout of a replica that waits for `peer`.
+    pub(crate) fn election_ticks(&self, peer: PeerId) -> u32 {
+        self.slow_peer(peer).map_or(0, |slow| slow.election_ticks).max(self.config.election_ticks)
+    }
+
+    /// Ticks without a response after which a follower no longer counts towards its leader's quorum.
+    pub(crate) fn response_ticks(&self, peer: PeerId) -> u32 {
+        let reported = self.slow_peer(peer).map_or(0, |slow| slow.response_ticks);
+        reported.max(self.election_ticks(peer).saturating_mul(2))
+    }
+
+    /// A server that is down is not waited for, however slow it was.
+    fn slow_peer(&self, peer: PeerId) -> Option<&SlowPeer> {
+        self.slow_peers.iter().find(|slow| slow.node == peer.node() && !self.is_down(peer))
     }
 }

@@ -205,7 +205,8 @@ impl Group {
             replica.send_hibernate();
             return false;
         }
-        replica.tick(shared);
+        let is_vote_unsent = self.outstanding.iter().flat_map(|write| &write.messages).any(Message::is_vote);
+        replica.tick(shared, is_vote_unsent);
         true
     }
 

@@ -24,6 +24,13 @@
 //! [`Node::restore`]. If a crash leaves a log that does not contain the snapshot's position, the owner resets the
 //! log to that position before it starts the group again.
 //!
+//! # Slow links
+//!
+//! A leader asks the owner's [`Network`] before each append, so that the groups share a link and its queue stays
+//! bounded. Heartbeats, votes and responses are never held back. The network also reports slow servers, whose
+//! groups get longer timeouts. A replica doubles its election timeout after repeated failed elections, and does not
+//! count the time in which its own disk holds back a vote.
+//!
 //! # Hibernation
 //!
 //! A leader that was unused for an election timeout, and whose reachable followers are up to date, tells them to
@@ -37,6 +44,7 @@ mod group;
 mod log;
 mod membership;
 mod message;
+mod network;
 mod node;
 mod outbox;
 mod output;
@@ -51,7 +59,8 @@ mod types;
 pub use codec::DecodeError;
 pub use config::{Limits, NodeConfig};
 pub use membership::{MEMBERS_MAX, Membership, SnapshotMeta};
-pub use message::{split_batch, without_appends};
+pub use message::{Append, separate_appends, split_batch, without_appends};
+pub use network::{Network, SlowPeer};
 pub use node::Node;
 pub use output::{Output, Progress, ProposeError, Role, Status, Ticket};
 pub use start::{Start, StartError};

@@ -107,6 +107,11 @@ impl Message {
         self.flags & flag != 0
     }
 
+    /// Whether it requests a vote or grants one.
+    pub(crate) fn is_vote(&self) -> bool {
+        self.kind == Kind::Vote || (self.kind == Kind::VoteResponse && !self.has(flag::REJECT))
+    }
+
     /// Appends the message to a batch, which may be empty.
     pub(crate) fn encode(&self, out: &mut BytesMut) {
         out.reserve(self.entries.iter().map(|entry| entry.payload.len() + 8).sum::<usize>() + 64);
@@ -260,18 +265,48 @@ pub fn split_batch(
 /// responses remain. The copy ends at the first malformed frame.
 #[must_use]
 pub fn without_appends(batch: &[u8]) -> Bytes {
-    let is_append = |mut body: &[u8]| {
-        (0..3).all(|_| take_number(&mut body, u64::MAX).is_ok())
-            && body.first() == Some(&(Kind::Append as u8))
+    partition(batch, |_, _| {}).into()
+}
+
+/// One append of a batch. `prefix` followed by `frame` is a batch of its own.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Append {
+    /// The group that sends it.
+    pub group: GroupId,
+    /// The start of a batch.
+    pub prefix: &'static [u8],
+    /// The encoded message.
+    pub frame: Bytes,
+}
+
+/// Takes the appends out of a batch from [`crate::Output::Send`], so that they can wait for a slow link while
+/// the other messages go ahead. Returns a batch of those, if there are any. Large appends are not copied.
+#[must_use]
+pub fn separate_appends(batch: &Bytes) -> (Option<Bytes>, Vec<Append>) {
+    let mut appends = Vec::new();
+    let others = partition(batch, |group, frame| {
+        let is_small = frame.len() * SHARED_FRACTION < batch.len();
+        let frame = if is_small { Bytes::copy_from_slice(frame) } else { batch.slice_ref(frame) };
+        appends.push(Append { group, prefix: &[VERSION], frame });
+    });
+    ((others.len() > 1).then(|| others.into()), appends)
+}
+
+/// Passes the frames of appends to `take`, and returns a batch of the other frames.
+fn partition<'a>(batch: &'a [u8], mut take: impl FnMut(GroupId, &'a [u8])) -> Vec<u8> {
+    let append_group = |mut body: &[u8]| {
+        let [group, from, to] = [(); 3].map(|()| take_number(&mut body, u64::MAX).ok());
+        group.filter(|_| from.and(to).is_some() && body.first() == Some(&(Kind::Append as u8)))
     };
     let (version, mut input) = batch.split_at(batch.len().min(1));
-    let mut kept = version.to_vec();
+    let mut others = version.to_vec();
     while let Ok(frame) = take_frame(&mut input) {
-        if !is_append(&frame[FRAME_HEADER_LEN..]) {
-            kept.extend_from_slice(frame);
+        match append_group(&frame[FRAME_HEADER_LEN..]) {
+            Some(group) => take(GroupId(group), frame),
+            None => others.extend_from_slice(frame),
         }
     }
-    kept.into()
+    others
 }
 
 #[cfg(test)]
@@ -367,6 +402,22 @@ mod tests {
         let all = Kind::ALL.map(|kind| message(300, kind));
         let mixed = [&all[..], &[append("payload".into(), false)], &all].concat();
         assert_eq!(without_appends(&batch(&mixed)), batch(&[&all[1..], &all[1..]].concat()));
+    }
+
+    #[test]
+    fn separated_appends_are_batches_of_their_own() {
+        let (large, small) = (append(vec![1; 400].into(), false), message(3, Kind::Append));
+        let heartbeat = message(3, Kind::Heartbeat);
+        let mixed = batch(&[heartbeat.clone(), large.clone(), small.clone()]);
+        let (others, appends) = separate_appends(&mixed);
+        assert_eq!(others, Some(batch(&[heartbeat])));
+        for (append, expected) in appends.iter().zip([&large, &small]) {
+            assert_eq!(append.group, expected.group);
+            assert_eq!([append.prefix, &append.frame].concat(), batch(std::slice::from_ref(expected)));
+        }
+        let is_shared = |append: &Append| mixed.as_ptr_range().contains(&append.frame.as_ptr());
+        assert_eq!(Vec::from_iter(appends.iter().map(is_shared)), [true, false]);
+        assert_eq!(separate_appends(&batch(&[large])).0, None);
     }
 
     #[test]

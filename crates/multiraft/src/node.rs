@@ -10,6 +10,7 @@ use crate::config::{NodeConfig, Shared};
 use crate::group::{Group, Stepped};
 use crate::membership::{MEMBERS_MAX, Membership, SnapshotMeta};
 use crate::message::{Kind, Message, decode_batch};
+use crate::network::Network;
 use crate::outbox::Outbox;
 use crate::output::{Output, Progress, ProposeError, Status, Ticket};
 use crate::replica::Replica;
@@ -90,6 +91,13 @@ impl Node {
             early_messages: VecDeque::new(),
             ticks: 0,
         }
+    }
+
+    /// Replaces the default network, which always has room and is never slow.
+    #[must_use]
+    pub fn with_network(mut self, network: impl Network + 'static) -> Self {
+        self.shared.network = Box::new(network);
+        self
     }
 
     /// The number of groups.
@@ -200,6 +208,7 @@ impl Node {
     /// Advances time by one tick. Hibernating groups cost nothing.
     pub fn tick(&mut self) {
         self.ticks += 1;
+        self.shared.slow_peers = self.shared.network.slow_peers();
         self.early_messages.retain(|(expiry, _)| *expiry > self.ticks);
         let limits = &self.shared.config.limits;
         let share = limits.cache_bytes_max / self.schedule.awake.len().max(1) as u64;
@@ -250,7 +259,14 @@ impl Node {
     pub fn supply_entries(&mut self, id: GroupId, first: u64, entries: Vec<Entry>) -> bool {
         let Some(group) = self.groups.get_mut(&id) else { return false };
         self.schedule.mark(id, group);
-        group.replica_mut().is_none_or(|replica| replica.supply(&self.shared.config.limits, first, &entries))
+        group.replica_mut().is_none_or(|replica| replica.supply(&self.shared, first, &entries))
+    }
+
+    /// Reports that the [`Network`] has room for an append that it refused to this group.
+    pub fn resume(&mut self, id: GroupId) {
+        if let Some(group) = self.groups.get_mut(&id) {
+            self.schedule.mark(id, group);
+        }
     }
 
     /// The next output, or `None` at the end of the turn. Batches for other servers come last.

@@ -1,13 +1,16 @@
 //! Tests that drive one node with hand-made messages.
 
+use std::cell::Cell;
+use std::rc::Rc;
+
 use bytes::{Bytes, BytesMut};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
 use crate::message::{Kind, Message, decode_batch, flag};
 use crate::{
-    Entry, GroupId, HardState, Membership, Node, NodeConfig, Output, PeerId, Position, Role, SnapshotMeta,
-    Start,
+    Entry, GroupId, HardState, Membership, Network, Node, NodeConfig, NodeId, Output, PeerId, Position, Role,
+    SlowPeer, SnapshotMeta, Start,
 };
 
 const GROUP: GroupId = GroupId(1);
@@ -326,4 +329,152 @@ fn arbitrary_messages_keep_the_log_indexes_in_order() {
             );
         }
     }
+}
+
+/// A network whose room, in appends, and whose timeouts the test sets.
+#[derive(Clone, Default)]
+struct Scripted {
+    appends: Rc<Cell<u32>>,
+    slow_peer: Rc<Cell<Option<SlowPeer>>>,
+}
+
+impl Scripted {
+    fn slow(election_ticks: u32, response_ticks: u32) -> Self {
+        let slow_peer = SlowPeer { node: PEER.node(), election_ticks, response_ticks };
+        Self { appends: Rc::new(u32::MAX.into()), slow_peer: Rc::new(Some(slow_peer).into()) }
+    }
+}
+
+impl Network for Scripted {
+    fn admit(&self, node: NodeId, _: GroupId, _: u64) -> bool {
+        node == PEER.node() && self.appends.replace(self.appends.get().saturating_sub(1)) > 0
+    }
+
+    fn reserve(&self, node: NodeId, group: GroupId, bytes: u64) -> bool {
+        self.admit(node, group, bytes)
+    }
+
+    fn slow_peers(&self) -> Vec<SlowPeer> {
+        self.slow_peer.get().into_iter().collect()
+    }
+}
+
+fn kinds(messages: &[Message]) -> Vec<Kind> {
+    messages.iter().map(|message| message.kind).collect()
+}
+
+/// Ticks until the node sends a message of this kind to the peer.
+fn ticks_until(node: &mut Node, kind: Kind) -> u32 {
+    let sends = |_: &u32| {
+        node.tick();
+        kinds(&sent_to_peer(&settle(node))).contains(&kind)
+    };
+    (1..1000).find(sends).unwrap()
+}
+
+#[test]
+fn a_full_network_holds_back_appends_and_probes_but_not_heartbeats() {
+    let network = Scripted::default();
+    let mut node = leader().with_network(network.clone());
+    (0..3).for_each(|_| node.propose(GROUP, vec![0; 1 << 20].into()).unwrap());
+    for _ in 0..50 {
+        (0..2).for_each(|_| node.tick());
+        assert_eq!(kinds(&sent_to_peer(&settle(&mut node))), [Kind::Heartbeat]);
+        assert_eq!(exchange(&mut node, &message(Kind::HeartbeatResponse)), []);
+    }
+    network.appends.set(1);
+    node.resume(GROUP);
+    let sent = sent_to_peer(&settle(&mut node));
+    assert_eq!(Vec::from_iter(sent.iter().map(|append| (append.index, append.entries.len()))), [(1, 1)]);
+}
+
+#[test]
+fn entries_are_read_only_when_the_network_has_room_for_them() {
+    let network = Scripted::default();
+    let mut node = leader().with_network(network.clone());
+    let large = Entry { payload: vec![0; 2 << 20].into(), ..entry(2, 1) };
+    node.propose(GROUP, large.payload.clone()).unwrap();
+    settle(&mut node);
+    deliver(&mut node, &Message { from: PeerId(3), ..ack(2) });
+    let is_read = |output: &Output| matches!(output, Output::NeedEntries { first: 2, .. });
+    assert!(!settle(&mut node).iter().any(is_read));
+    network.appends.set(1);
+    node.resume(GROUP);
+    assert!(settle(&mut node).iter().any(is_read));
+    assert!(node.supply_entries(GROUP, 2, vec![large]));
+    assert_eq!(sent_to_peer(&settle(&mut node))[0].entries.len(), 1);
+}
+
+#[test]
+fn a_follower_gives_a_slow_leader_a_longer_timeout_and_lease() {
+    let mut node = node(trio()).with_network(Scripted::slow(50, 0));
+    exchange(&mut node, &message(Kind::Heartbeat));
+    (0..40).for_each(|_| node.tick());
+    settle(&mut node);
+    deliver(&mut node, &Message { from: PeerId(3), term: 2, ..message(Kind::PreVote) });
+    assert_eq!(settle(&mut node), []);
+    assert!((10..60).contains(&ticks_until(&mut node, Kind::PreVote)));
+}
+
+#[test]
+fn a_leader_waits_longer_for_a_slow_or_busy_quorum_unless_that_is_down() {
+    for (network, is_down, expected) in [
+        (Scripted::slow(30, 0), false, 60),
+        (Scripted::slow(0, 100), false, 100),
+        (Scripted::slow(30, 100), true, 20),
+    ] {
+        let mut node = leader().with_network(network);
+        node.propose(GROUP, "x".into()).unwrap();
+        if is_down {
+            node.peer_down(PEER.node());
+        }
+        assert_eq!(ticks_until(&mut node, Kind::Wake), expected);
+    }
+}
+
+#[test]
+fn failed_elections_back_off_until_a_leader_is_known() {
+    let mut node = node(trio());
+    ticks_until(&mut node, Kind::PreVote);
+    assert!(ticks_until(&mut node, Kind::PreVote) < 20);
+    for (term, shortest) in (1..).zip([10, 10, 20, 40, 80, 80]) {
+        exchange(&mut node, &Message { term, ..message(Kind::PreVoteResponse) });
+        let ticks = ticks_until(&mut node, Kind::PreVote);
+        assert!((shortest..2 * shortest).contains(&ticks), "term {term}: {ticks}");
+    }
+    exchange(&mut node, &Message { term: 7, ..message(Kind::Heartbeat) });
+    assert!(ticks_until(&mut node, Kind::PreVote) < 20);
+}
+
+#[test]
+fn an_election_does_not_time_out_while_the_vote_waits_for_the_disk() {
+    let mut node = node(trio());
+    ticks_until(&mut node, Kind::PreVote);
+    deliver(&mut node, &message(Kind::PreVoteResponse));
+    let write = poll(&mut node);
+    for _ in 0..100 {
+        node.tick();
+        assert_eq!(poll(&mut node), []);
+    }
+    confirm(&mut node, &write);
+    exchange(&mut node, &message(Kind::VoteResponse));
+    exchange(&mut node, &ack(1));
+    assert_eq!(node.status(GROUP).unwrap().role, Role::Leader);
+}
+
+#[test]
+fn a_transfer_outlasts_the_sync_of_a_slow_leader() {
+    let mut node = leader();
+    node.propose(GROUP, "x".into()).unwrap();
+    assert!(node.transfer(GROUP, Some(PEER)));
+    let write = poll(&mut node);
+    for _ in 0..50 {
+        for from in [PEER, PeerId(3)] {
+            deliver(&mut node, &Message { from, ..ack(2) });
+        }
+        node.tick();
+        poll(&mut node);
+    }
+    confirm(&mut node, &write);
+    assert!(kinds(&sent_to_peer(&settle(&mut node))).contains(&Kind::TimeoutNow));
 }

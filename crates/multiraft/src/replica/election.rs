@@ -10,6 +10,8 @@ use crate::types::PeerId;
 
 /// Quick repeats of an early election. The other voters may notice the leader's failure a little later.
 const EARLY_RETRIES: u32 = 4;
+/// How often failed elections may double the election timeout.
+const BACKOFF_DOUBLINGS_MAX: u32 = 3;
 
 impl Replica {
     /// Campaigns in this turn, or as soon as the log is durable.
@@ -63,7 +65,11 @@ impl Replica {
 
     pub(super) fn on_pre_vote(&mut self, shared: &Shared, message: Message) {
         self.on_leader_missed(shared, message.from, message.term - 1);
-        if self.has_forgotten {
+        // raft-rs knows only the configured length of the leader's lease.
+        let has_lease = self
+            .followed()
+            .is_some_and(|leader| self.raft.election_elapsed < shared.election_ticks(leader) as usize);
+        if self.has_forgotten || (has_lease && message.term > self.raft.term) {
             return;
         }
         let can_win = message.term > self.raft.term
@@ -84,11 +90,24 @@ impl Replica {
         self.step_raft(MessageType::MsgRequestPreVote, message);
     }
 
+    /// The shortest election timeout. Without a leader, it allows for the slowest voter. One failed election is
+    /// usually a split vote, so only further ones back off.
+    fn shortest_timeout(&self, shared: &Shared) -> u64 {
+        let ticks = match self.followed() {
+            Some(leader) => shared.election_ticks(leader),
+            None => {
+                let voters = self.membership.all_voters().map(|peer| shared.election_ticks(peer));
+                voters.fold(shared.config.election_ticks, u32::max)
+            }
+        };
+        u64::from(ticks) << self.failed_elections.saturating_sub(1).min(BACKOFF_DOUBLINGS_MAX)
+    }
+
     pub(super) fn tick_election(&mut self, shared: &Shared) {
         self.raft.election_elapsed += 1;
-        let (elapsed, shortest) =
-            (self.raft.election_elapsed as u64, u64::from(shared.config.election_ticks));
-        if elapsed.is_multiple_of(shortest / 2) || (elapsed == 1 && self.followed().is_none()) {
+        let (elapsed, shortest) = (self.raft.election_elapsed as u64, self.shortest_timeout(shared));
+        let asking_ticks = u64::from(shared.config.election_ticks / 2);
+        if elapsed.is_multiple_of(asking_ticks) || (elapsed == 1 && self.followed().is_none()) {
             self.ask_for_heartbeat();
         }
         if let Some(early) = self.early_election.as_mut().filter(|early| early.ticks > 0) {
@@ -111,6 +130,9 @@ impl Replica {
             return;
         }
         let early = self.early_election.take();
+        if self.raft.state == StateRole::Candidate {
+            self.failed_elections = self.failed_elections.saturating_add(1);
+        }
         self.timeout_seed = mix(self.timeout_seed);
         self.raft.election_elapsed = 0;
         if let Some(early) = early.filter(|early| early.retries > 0) {

@@ -38,7 +38,7 @@ impl Replica {
             self.become_follower(message.term, Some(from));
             self.report_pause = 0;
         }
-        self.raft.election_elapsed = 0;
+        (self.raft.election_elapsed, self.failed_elections) = (0, 0);
         // A requested takeover stays scheduled until the leader resumes appending.
         self.early_election.take_if(|early| !early.is_transfer || !message.entries.is_empty());
         self.leader_commit = self.leader_commit.max(message.commit).max(message.hint);

@@ -48,7 +48,7 @@ impl Replica {
             }
         }
         self.tick_transfer();
-        if !self.has_quorum(|follower| follower.silent_ticks < 2 * config.election_ticks) {
+        if !self.has_quorum(|follower| follower.silent_ticks < shared.response_ticks(follower.id)) {
             self.step_down();
         }
     }

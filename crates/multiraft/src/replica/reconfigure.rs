@@ -86,7 +86,7 @@ impl Replica {
     fn is_responsive(&self, shared: &Shared, peer: PeerId) -> bool {
         !shared.is_down(peer)
             && self.follower(peer).is_some_and(|follower| {
-                follower.silent_ticks < shared.config.election_ticks
+                follower.silent_ticks < shared.election_ticks(peer)
                     && !follower.is_behind_log
                     && follower.flags & (flag::HELD | flag::FORGOT) == 0
             })
@@ -119,7 +119,7 @@ impl Replica {
         let to = to.or_else(|| self.best_successor(shared)).filter(|peer| self.can_succeed(shared, *peer));
         let (Some(to), Some(leadership)) = (to, &mut self.leadership) else { return false };
         leadership.transfer =
-            Some(Transfer { to, is_flexible, ticks_left: shared.config.election_ticks, is_sent: false });
+            Some(Transfer { to, is_flexible, ticks_left: shared.election_ticks(to), is_sent: false });
         true
     }
 
@@ -145,11 +145,14 @@ impl Replica {
         }
     }
 
+    /// The time in which the transfer waits only for this leader's own disk does not count.
     pub(super) fn tick_transfer(&mut self) {
+        let waits_for_disk =
+            self.commit() == self.log().last() && self.raft.raft_log.persisted < self.commit();
         let Some(leadership) = &mut self.leadership else { return };
         let Some(transfer) = &mut leadership.transfer else { return };
+        transfer.ticks_left -= u32::from(transfer.is_sent || !waits_for_disk);
         transfer.is_sent = false;
-        transfer.ticks_left -= 1;
         if transfer.ticks_left == 0 {
             leadership.transfer = None;
             // The owner did not ask for an outgoing leader's transfer, so it always ends in a role change.

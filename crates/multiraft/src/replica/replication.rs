@@ -4,11 +4,21 @@ use raft::ProgressState;
 use raft::eraftpb::MessageType;
 
 use super::state::{Follower, Replica};
-use crate::config::Limits;
+use crate::config::Shared;
 use crate::log::measure;
 use crate::message::{Kind, Message, flag};
 use crate::output::Output;
 use crate::types::{Entry, PeerId};
+
+/// Why a leader sends a follower no further entries in this turn.
+enum Pause {
+    /// The follower has everything, is being probed, or has to acknowledge earlier appends.
+    Follower,
+    /// The network has no room.
+    Network,
+    /// The entry at this index has to be read from the WAL.
+    Read(u64),
+}
 
 impl Replica {
     /// The progress of a member.
@@ -21,23 +31,19 @@ impl Replica {
     }
 
     /// Sends every follower the messages it is due. `supplied` holds entries that were read from the WAL.
-    pub(super) fn replicate(&mut self, limits: &Limits, supplied: &[Entry]) {
+    pub(super) fn replicate(&mut self, shared: &Shared, supplied: &[Entry]) {
         let Some(mut leadership) = self.leadership.take() else { return };
         for follower in &mut leadership.followers {
             if follower.flags & (flag::HELD | flag::FORGOT) == 0 {
-                self.probe(follower);
-                if let Some(first) = self.send_entries(follower, limits, supplied)
-                    && !leadership.has_read_failed
-                    && !leadership.requested.contains(&first)
-                {
-                    leadership.requested.push(first);
-                    let (last, bytes_max) = (self.log().first_cached() - 1, limits.append_bytes_max);
-                    self.effects.events.push(Output::NeedEntries {
-                        group: self.group,
-                        first,
-                        last,
-                        bytes_max,
-                    });
+                self.rewind_to_log_start(follower);
+                match self.send_entries(shared, follower, supplied) {
+                    Pause::Follower => self.probe(shared, follower),
+                    Pause::Read(first)
+                        if !leadership.has_read_failed && !leadership.requested.contains(&first) =>
+                    {
+                        leadership.requested.extend(self.request_entries(shared, follower, first));
+                    }
+                    Pause::Read(_) | Pause::Network => {}
                 }
             }
             // While entries are uncommitted, a later message will carry the commit index anyway.
@@ -58,6 +64,16 @@ impl Replica {
         self.leadership = Some(leadership);
     }
 
+    /// Asks the owner for entries, once the network has reserved room for them. Returns `first` if it did.
+    fn request_entries(&mut self, shared: &Shared, follower: &mut Follower, first: u64) -> Option<u64> {
+        let (last, bytes_max) = (self.log().first_cached() - 1, shared.config.limits.append_bytes_max);
+        follower.has_reservation = shared.network.reserve(follower.id.node(), self.group, bytes_max);
+        follower.has_reservation.then(|| {
+            self.effects.events.push(Output::NeedEntries { group: self.group, first, last, bytes_max });
+            first
+        })
+    }
+
     /// The last index that a follower has, unless messages were lost.
     fn sent_through(&self, peer: PeerId) -> u64 {
         let progress = self.tracked(peer);
@@ -70,8 +86,8 @@ impl Replica {
         Message { index, log_term, commit, commit_term, hint: self.commit(), ..self.message(to, kind) }
     }
 
-    /// Sends an append without payload, to find where the follower's log ends.
-    fn probe(&mut self, follower: &mut Follower) {
+    /// Probes at the start of the log if the follower's next entry has been compacted.
+    fn rewind_to_log_start(&mut self, follower: &mut Follower) {
         let start = self.log().start().index;
         let progress = self.tracked_mut(follower.id);
         if progress.next_idx <= start {
@@ -81,17 +97,23 @@ impl Replica {
             follower.window.clear();
             follower.needs_probe |= !follower.is_behind_log;
         }
-        if std::mem::take(&mut follower.needs_probe) {
+    }
+
+    /// Sends an append without payload if one is due, to find where the follower's log ends. It waits while the
+    /// network holds earlier appends of the group, which are late and not lost.
+    fn probe(&mut self, shared: &Shared, follower: &mut Follower) {
+        if follower.needs_probe && shared.network.admit(follower.id.node(), self.group, 0) {
             // Including a new leader's empty entry saves a round trip after each election.
-            let next = progress.next_idx;
+            let next = self.tracked(follower.id).next_idx;
             let first = self.log().cached_from(next).and_then(|mut entries| entries.next());
             let entries = first.filter(|entry| entry.payload.is_empty()).cloned().into_iter().collect();
             self.send_append(follower, next, entries);
         }
     }
 
-    /// Fills the follower's window. Returns the next index if that entry must be read from the WAL.
-    fn send_entries(&mut self, follower: &mut Follower, limits: &Limits, supplied: &[Entry]) -> Option<u64> {
+    /// Fills the follower's window.
+    fn send_entries(&mut self, shared: &Shared, follower: &mut Follower, supplied: &[Entry]) -> Pause {
+        let limits = &shared.config.limits;
         loop {
             let progress = self.tracked(follower.id);
             let next = progress.next_idx;
@@ -100,15 +122,20 @@ impl Replica {
                 || follower.window.len() >= limits.appends_max
                 || follower.window.iter().map(|(_, bytes)| bytes).sum::<u64>() >= limits.window_bytes_max
             {
-                return None;
+                return Pause::Follower;
             }
             let (entries, bytes) = if let Some(cached) = self.log().cached_from(next) {
                 take_within(cached, limits.append_bytes_max)
             } else if let Ok(offset) = supplied.binary_search_by_key(&next, |entry| entry.index) {
                 take_within(supplied[offset..].iter(), limits.append_bytes_max)
             } else {
-                return Some(next);
+                return Pause::Read(next);
             };
+            if !std::mem::take(&mut follower.has_reservation)
+                && !shared.network.admit(follower.id.node(), self.group, bytes)
+            {
+                return Pause::Network;
+            }
             let last = next + entries.len() as u64 - 1;
             self.tracked_mut(follower.id).optimistic_update(last);
             follower.window.push_back((last, bytes));
@@ -118,6 +145,8 @@ impl Replica {
 
     fn send_append(&mut self, follower: &mut Follower, next: u64, entries: Vec<Entry>) {
         let (index, commit) = (next - 1, self.commit());
+        // Any append finds a gap in the follower's log.
+        follower.needs_probe = false;
         follower.sent_commit = commit.min(index + entries.len() as u64);
         let log_term = self.log().term_at(index).unwrap_or(0);
         // A pipelined append can be rejected merely because it overtook another.
@@ -130,7 +159,7 @@ impl Replica {
     }
 
     /// Handles the answer to `NeedEntries`. Returns false if the entries are not from this log.
-    pub(crate) fn supply(&mut self, limits: &Limits, first: u64, entries: &[Entry]) -> bool {
+    pub(crate) fn supply(&mut self, shared: &Shared, first: u64, entries: &[Entry]) -> bool {
         let is_valid = entries.iter().zip(first..).all(|(entry, index)| {
             entry.index == index
                 && (index <= self.log().start().index || self.log().term_at(index) == Some(entry.term))
@@ -140,7 +169,7 @@ impl Replica {
             leadership.has_read_failed |= !is_valid || entries.is_empty();
         }
         if is_valid {
-            self.replicate(limits, entries);
+            self.replicate(shared, entries);
         }
         is_valid
     }
@@ -209,6 +238,8 @@ impl Replica {
         }
         follower.is_behind_log &= index < start;
         follower.is_stalled = false;
+        // A probe that waited for the network is not needed once the follower acknowledges again.
+        follower.needs_probe &= progress.state != ProgressState::Replicate;
         while follower.window.front().is_some_and(|(last, _)| *last <= index) {
             follower.window.pop_front();
         }

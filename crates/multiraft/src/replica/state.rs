@@ -38,6 +38,8 @@ pub(crate) struct Replica {
     pub(super) early_election: Option<EarlyElection>,
     /// Seeds the current election timeout.
     pub(super) timeout_seed: u64,
+    /// Elections that timed out since this replica last knew a leader. Pre-votes do not count.
+    pub(super) failed_elections: u32,
     pub(super) is_held: bool,
     pub(super) has_forgotten: bool,
     /// Ticks until `NeedSnapshot` or `Forgot` may be reported again.
@@ -128,6 +130,8 @@ pub(super) struct Follower {
     pub(super) is_behind_log: bool,
     /// It has acknowledged nothing since the last periodic heartbeat, although it lacked entries then.
     pub(super) is_stalled: bool,
+    /// The network has reserved room for its next append, whose entries are being read.
+    pub(super) has_reservation: bool,
     pub(super) needs_probe: bool,
     pub(super) needs_heartbeat: bool,
 }
@@ -178,6 +182,7 @@ impl Replica {
             leadership: None,
             early_election: None,
             timeout_seed: mix(shared.config.seed ^ mix(id.0 ^ mix(group.0))),
+            failed_elections: 0,
             is_held: false,
             has_forgotten: false,
             report_pause: 0,
@@ -288,9 +293,15 @@ impl Replica {
         true
     }
 
-    pub(crate) fn tick(&mut self, shared: &Shared) {
+    /// `is_vote_unsent` tells that a vote or a request for one waits for the disk. The election cannot succeed
+    /// before that sync, and another election would only add a write.
+    pub(crate) fn tick(&mut self, shared: &Shared, is_vote_unsent: bool) {
         self.report_pause = self.report_pause.saturating_sub(1);
-        if self.leadership.is_some() { self.tick_leader(shared) } else { self.tick_election(shared) }
+        if self.leadership.is_some() {
+            self.tick_leader(shared);
+        } else if !is_vote_unsent {
+            self.tick_election(shared);
+        }
     }
 
     /// Takes the decisions that are made once per turn.
@@ -298,7 +309,7 @@ impl Replica {
         self.campaign_if_due();
         self.reconfigure(shared, target);
         self.advance_reads();
-        self.replicate(&shared.config.limits, &[]);
+        self.replicate(shared, &[]);
         self.advance_transfer(shared);
     }
 
@@ -352,6 +363,7 @@ impl Replica {
             self.leadership = None;
         } else if self.leadership.is_none() {
             self.leadership = Some(Box::default());
+            self.failed_elections = 0;
             self.track_followers();
         }
     }
