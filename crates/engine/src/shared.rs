@@ -49,6 +49,8 @@ pub struct Counters {
     pub digest_mismatches: AtomicU64,
     /// Raft batches whose appends were dropped, because the receiving shard was too far behind.
     pub shed_batches: AtomicU64,
+    /// Streams whose waiting pull requests this server has yet to pass to the next leader.
+    pub handovers: AtomicU64,
     pub(crate) stopped_leaders: AtomicU64,
 }
 
