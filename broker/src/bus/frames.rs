@@ -9,7 +9,9 @@ use bytes::Bytes;
 use protocol::info::VersionRange;
 
 /// Frame versions that this server advertises in route INFO. Version 2 adds the `FLOW` operation.
-pub const FRAME_VERSIONS: VersionRange = VersionRange { min: 1, max: 2 };
+pub const FRAME_VERSIONS: VersionRange = VersionRange { min: 1, max: REPLICATION_SLOT_VERSION };
+/// The frame version that adds a connection for replication.
+pub const REPLICATION_SLOT_VERSION: u32 = 3;
 
 /// Selects the connection that carries a frame, so that small frames do not wait behind large ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,7 +20,7 @@ pub enum Lane<'a> {
     Control,
     /// Log replication.
     Append,
-    /// Snapshots and repair.
+    /// Snapshots and repair. It shares the replication connection with `Append`, if the peer has one.
     Bulk,
     /// The connection that carries this account, in order with its messages and interest.
     Account(&'a str),

@@ -9,30 +9,40 @@ pub enum Slot {
     Pool(u32),
     /// A connection of one account alone.
     Account(String),
+    /// A connection for the frames of JetStream replication. It carries no account.
+    Replication,
 }
 
 /// Pool size and pinned accounts, as configured or negotiated.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Layout {
     /// Connections of the pool; `None` is one connection that carries everything.
     pub pool: Option<u32>,
     /// Accounts with a connection of their own.
     pub pinned: BTreeSet<String>,
+    /// Whether there is a [`Slot::Replication`].
+    pub has_replication: bool,
 }
 
 impl Layout {
     /// Negotiates the larger pool, or a single connection if either server has pooling off.
-    pub fn agree(&self, peer_pool: Option<u32>) -> Self {
+    /// `peer_replicates` tells that the peer runs JetStream and supports a connection for replication.
+    pub fn agree(&self, peer_pool: Option<u32>, peer_replicates: bool) -> Self {
         match (self.pool, peer_pool) {
-            (Some(own), Some(peer)) => Self { pool: Some(own.max(peer)), pinned: self.pinned.clone() },
-            _ => Self { pool: None, pinned: BTreeSet::new() },
+            (Some(own), Some(peer)) => Self {
+                pool: Some(own.max(peer)),
+                pinned: self.pinned.clone(),
+                has_replication: self.has_replication && peer_replicates,
+            },
+            _ => Self::default(),
         }
     }
 
     /// All slots.
     pub fn slots(&self) -> Vec<Slot> {
         let pool = (0..self.pool.unwrap_or(1)).map(Slot::Pool);
-        pool.chain(self.pinned.iter().cloned().map(Slot::Account)).collect()
+        let pinned = self.pinned.iter().cloned().map(Slot::Account);
+        pool.chain(pinned).chain(self.has_replication.then_some(Slot::Replication)).collect()
     }
 
     /// The slot that carries `account`.
@@ -55,7 +65,7 @@ mod tests {
     use super::*;
 
     fn layout(pool: Option<u32>, pinned: &[&str]) -> Layout {
-        Layout { pool, pinned: pinned.iter().map(|name| (*name).to_owned()).collect() }
+        Layout { pool, pinned: pinned.iter().map(|name| (*name).to_owned()).collect(), has_replication: true }
     }
 
     #[test]
@@ -68,9 +78,10 @@ mod tests {
     #[test]
     fn the_larger_pool_wins_and_a_peer_without_one_gets_a_single_connection() {
         let own = layout(Some(3), &["$SYS"]);
-        assert_eq!(own.agree(Some(5)).pool, Some(5));
-        assert_eq!(own.agree(Some(1)).slots().len(), 4);
-        let single = own.agree(None);
+        assert_eq!(own.agree(Some(5), false).pool, Some(5));
+        assert_eq!(own.agree(Some(1), false).slots().len(), 4);
+        assert_eq!(own.agree(Some(1), true).slots()[4..], [Slot::Replication]);
+        let single = own.agree(None, true);
         assert_eq!(single.slots(), [Slot::Pool(0)]);
         assert_eq!(single.slot("$SYS"), Slot::Pool(0));
     }

@@ -75,7 +75,7 @@ impl Agreement {
             peer_id,
             peer_name,
             slot: Slot::Pool(0),
-            layout: Layout { pool: None, pinned: Default::default() },
+            layout: Layout::default(),
             headers: false,
             traces: false,
             origin_unsub: false,
@@ -277,7 +277,7 @@ impl Link {
     pub fn account(&self) -> Option<&str> {
         match &self.agreement.slot {
             Slot::Account(name) => Some(name),
-            Slot::Pool(_) => None,
+            Slot::Pool(_) | Slot::Replication => None,
         }
     }
 

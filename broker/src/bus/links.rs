@@ -106,17 +106,13 @@ impl Links {
 
     /// The configured layout.
     pub fn wanted_layout(&self, options: &Options) -> Layout {
-        let Some(cluster) = &options.cluster else {
-            return Layout { pool: None, pinned: Default::default() };
-        };
-        let RoutePool::Size(size) = cluster.pool else {
-            return Layout { pool: None, pinned: Default::default() };
-        };
+        let Some(cluster) = &options.cluster else { return Layout::default() };
+        let RoutePool::Size(size) = cluster.pool else { return Layout::default() };
         let mut pinned: std::collections::BTreeSet<String> =
             cluster.pinned_accounts.iter().cloned().collect();
         // The system account never waits behind the traffic of others.
         pinned.extend(options.system_account_name().map(ToOwned::to_owned));
-        Layout { pool: Some(size.get()), pinned }
+        Layout { pool: Some(size.get()), pinned, has_replication: options.jetstream.enabled }
     }
 
     /// Registers a connection after its handshake. Returns whether the peer is new.
@@ -210,6 +206,14 @@ impl Links {
     /// All connections.
     pub fn all(&self) -> Vec<Arc<Link>> {
         self.peers.read().values().flat_map(|peer| peer.slots.values().cloned()).collect()
+    }
+
+    /// The connections that carry accounts. Monitoring lists only these as routes, as tools expect the count that
+    /// `pool_size` and `accounts` imply.
+    pub fn routes(&self) -> Vec<Arc<Link>> {
+        let mut links = self.all();
+        links.retain(|link| link.agreement.slot != Slot::Replication);
+        links
     }
 
     /// One connection of every peer but `except`.
@@ -338,6 +342,7 @@ impl Links {
         let preferred = match lane {
             Lane::Account(name) => return usable(&peer.layout.slot(name)).cloned(),
             Lane::Control => self.control_slot.as_ref().and_then(usable),
+            Lane::Append | Lane::Bulk if peer.layout.has_replication => usable(&Slot::Replication),
             Lane::Append => usable(&Slot::Pool(last.saturating_sub(1))),
             Lane::Bulk => usable(&Slot::Pool(last)),
         };

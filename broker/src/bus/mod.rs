@@ -52,7 +52,7 @@ pub use closed::ClosedClients;
 pub use congestion::{Congestion, PAUSED_MAX};
 pub use credentials::Presented;
 pub use domain_aliases::domain_aliases;
-pub use frames::{FRAME_VERSIONS, FrameHandler, Lane, PeerInfo};
+pub use frames::{FRAME_VERSIONS, FrameHandler, Lane, PeerInfo, REPLICATION_SLOT_VERSION};
 pub use handler::{Delivery, Handler, Message, Origin};
 pub use layout::{Layout, Slot};
 pub use link::{Agreement, InterestKey, Link, RemoteInterest};

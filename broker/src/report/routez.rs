@@ -16,7 +16,7 @@ use crate::transport::compression::mode_name;
 pub fn routez(reporter: &Reporter, options: &RoutezOptions) -> Routez {
     let configured = reporter.bus.options();
     let permissions = configured.cluster.as_ref().and_then(|cluster| cluster.permissions.as_ref());
-    let mut routes = reporter.bus.links.all();
+    let mut routes = reporter.bus.links.routes();
     routes.sort_unstable_by_key(|route| route.id);
     let now = now();
     Routez {

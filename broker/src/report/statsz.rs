@@ -17,7 +17,7 @@ pub fn statsz(reporter: &Reporter) -> ServerStats {
         DataStats::total(signed(messages.load(Relaxed)), signed(bytes.load(Relaxed)))
     };
     let (slow, stale) = (slow_consumers(stats), stale_connections(stats));
-    let mut routes = reporter.bus.links.all();
+    let mut routes = reporter.bus.links.routes();
     routes.sort_unstable_by_key(|route| route.id);
     let cores = i32::try_from(process::cores()).unwrap_or(i32::MAX);
     ServerStats {

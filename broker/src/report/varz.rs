@@ -55,7 +55,7 @@ pub fn varz(reporter: &Reporter) -> Varz {
         gomaxprocs: cores,
         cpu: figures.cpu,
         connections: signed(reporter.bus.clients.count() as u64),
-        routes: signed(reporter.bus.links.all().len() as u64),
+        routes: signed(reporter.bus.links.routes().len() as u64),
         remotes: signed(reporter.bus.links.peer_count() as u64),
         subscriptions: subsz::total(reporter),
         http_req_stats: reporter.requests.lock().iter().map(|(path, n)| ((*path).to_owned(), *n)).collect(),

@@ -12,11 +12,13 @@ use protocol::info::{ConnectOptions, Info};
 use protocol::peer::{Link as LinkKind, encode};
 use tokio::net::{TcpListener, TcpStream};
 
-use super::info::{connect, for_route, route_address};
+use super::info::{REPLICATION_POOL_INDEX, connect, for_route, route_address};
 use super::{compression, session};
 use crate::auth::QUEUE_TIME_MAX;
 use crate::base::descriptors::Listener;
-use crate::bus::{Agreement, ClusterName, Conflict, FRAME_VERSIONS, Link, Slot};
+use crate::bus::{
+    Agreement, ClusterName, Conflict, FRAME_VERSIONS, Layout, Link, REPLICATION_SLOT_VERSION, Slot,
+};
 use crate::peer::{self, HandshakeOp, Label, TRACING_PROTO};
 use crate::route::RouteService;
 use crate::transport::address::{self, canonical};
@@ -27,6 +29,7 @@ use crate::transport::tls::TlsError;
 
 /// Time that an existing connection has to answer a PING when a new one conflicts with it.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+const POOL_INDEX_OUT_OF_RANGE: &str = "route pool index is out of range";
 
 /// A route handshake failed.
 #[derive(Debug, thiserror::Error)]
@@ -140,17 +143,27 @@ impl Handshake {
         Err(self.refuse(&text, CloseReason::ClusterNameConflict))
     }
 
+    /// Refuses a dedicated connection that the negotiated layout does not have.
+    fn check_slot(&self, slot: &Slot, layout: &Layout) -> Result<(), HandshakeError> {
+        match slot {
+            Slot::Account(name) if !layout.pinned.contains(name) => {
+                Err(self.refuse(&error::no_route_for_account(name), CloseReason::RouteRemoved))
+            }
+            Slot::Replication if !layout.has_replication => {
+                Err(self.refuse(POOL_INDEX_OUT_OF_RANGE, CloseReason::ProtocolViolation))
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Negotiates the layout, registers the link and starts its session.
     fn register(self, info: Info, slot: Slot, origin: Origin) -> Result<String, HandshakeError> {
         let options = self.service.bus.options();
-        let pool = pool_size(&info);
-        let layout = self.service.bus.links.wanted_layout(&options).agree(pool);
+        let frame_version = info.myelin_frames.and_then(|versions| versions.negotiate(FRAME_VERSIONS));
+        let replicates = info.jetstream && frame_version >= Some(REPLICATION_SLOT_VERSION);
+        let layout = self.service.bus.links.wanted_layout(&options).agree(pool_size(&info), replicates);
         let slot = if layout.pool.is_none() { Slot::Pool(0) } else { slot };
-        if let Slot::Account(name) = &slot
-            && !layout.pinned.contains(name)
-        {
-            return Err(self.refuse(&error::no_route_for_account(name), CloseReason::RouteRemoved));
-        }
+        self.check_slot(&slot, &layout)?;
         let agreement = Agreement {
             peer_id: info.server_id.clone(),
             peer_name: info.server_name.clone(),
@@ -159,7 +172,7 @@ impl Handshake {
             headers: info.headers,
             traces: info.headers && info.proto >= TRACING_PROTO,
             origin_unsub: info.lnocu,
-            frame_version: info.myelin_frames.and_then(|versions| versions.negotiate(FRAME_VERSIONS)),
+            frame_version,
             tls: self.wire.out.is_tls(),
         };
         let mut route = Link::new(self.wire.id, self.wire.peer, Arc::clone(&self.wire.out), agreement);
@@ -265,15 +278,15 @@ async fn answer(
         handshake.check(&info)?;
     }
     info.ip = route_address(&info, peer);
-    let slot = if info.route_account.is_empty() {
-        Slot::Pool(u32::try_from(info.route_pool_idx).unwrap_or(u32::MAX))
-    } else {
-        Slot::Account(info.route_account.clone())
+    let slot = match info.route_pool_idx {
+        _ if !info.route_account.is_empty() => Slot::Account(info.route_account.clone()),
+        REPLICATION_POOL_INDEX => Slot::Replication,
+        index => Slot::Pool(u32::try_from(index).unwrap_or(u32::MAX)),
     };
     let own_pool = service.bus.links.wanted_layout(&service.bus.options()).pool;
     let pool = pool_size(&info).max(own_pool).unwrap_or(1);
     if matches!(slot, Slot::Pool(index) if index >= pool) {
-        return Err(handshake.refuse("route pool index is out of range", CloseReason::ProtocolViolation));
+        return Err(handshake.refuse(POOL_INDEX_OUT_OF_RANGE, CloseReason::ProtocolViolation));
     }
     handshake.register(info, slot, Origin::Accepted)
 }

@@ -11,6 +11,9 @@ use crate::route::RouteService;
 use crate::transport::address::with_default_port;
 use crate::transport::compression::mode_name;
 
+/// The pool index that names [`Slot::Replication`].
+pub(super) const REPLICATION_POOL_INDEX: i32 = -1;
+
 /// INFO of this server for a connection at `slot`.
 pub(super) fn for_route(service: &RouteService, slot: &Slot) -> Info {
     let options = service.bus.options();
@@ -62,6 +65,7 @@ pub(super) fn for_route(service: &RouteService, slot: &Slot) -> Info {
     match slot {
         Slot::Pool(index) => info.route_pool_idx = i32::try_from(*index).unwrap_or(i32::MAX),
         Slot::Account(name) => info.route_account = name.clone(),
+        Slot::Replication => info.route_pool_idx = REPLICATION_POOL_INDEX,
     }
     info
 }

@@ -47,7 +47,7 @@ async fn frames_ignore_message_limits_and_are_dropped_under_backlog() {
     let peer = b.bus.links.peers().remove(0);
     assert_eq!(
         (peer.jetstream, peer.domain.as_deref(), peer.frame_version, peer.tls),
-        (true, Some("hub"), Some(2), false)
+        (true, Some("hub"), Some(3), false)
     );
 
     let mut publisher = Publisher::new(Arc::clone(&b.bus));
@@ -80,6 +80,28 @@ async fn frames_ignore_message_limits_and_are_dropped_under_backlog() {
     eventually("the peer is down", async || (!events.connected.load(Ordering::SeqCst)).then_some(())).await;
     assert!(!publisher.send_frame(&peer.server_id, Lane::Control, &[]));
     assert_eq!(b.bus.links.configured_routes(), (0, 0, 1));
+}
+
+#[tokio::test]
+async fn replication_passes_while_the_connections_of_accounts_are_full() {
+    let (a, received) = start("server_name: a, jetstream {}", None).await;
+    let (b, _) = start("server_name: b, jetstream {}", a.address()).await;
+    let peer = &a.bus.identity.id;
+    eventually("the pool is complete", async || (b.bus.links.all().len() == 5).then_some(())).await;
+    assert_eq!(b.bus.links.routes().len(), 4);
+    for route in b.bus.links.routes() {
+        route.out.append(&b"PONG\r\n".repeat(8 << 10));
+    }
+    let mut publisher = Publisher::new(Arc::clone(&b.bus));
+    assert!(!publisher.send_frame(peer, Lane::Account("$G"), &[b"dropped"]));
+    assert!(publisher.send_frame(peer, Lane::Append, &[b"append"]));
+    assert!(publisher.send_frame(peer, Lane::Bulk, &[b"snapshot"]));
+    publisher.flush();
+    let frames = eventually("the frames arrive", async || {
+        Some(received.frames.lock().clone()).filter(|frames| frames.len() == 2)
+    })
+    .await;
+    assert_eq!([&frames[0].1, &frames[1].1], ["append", "snapshot"]);
 }
 
 #[derive(Debug)]
