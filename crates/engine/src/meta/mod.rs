@@ -77,6 +77,7 @@ impl Meta {
     pub(crate) fn new(shared: Arc<Shared>, recovered: Recovered) -> Self {
         let mut config = NodeConfig::new(shared.host.random());
         config.limits.inflight_bytes_max = u64::MAX;
+        config.handover_ticks = stepdown::HANDOVER_TICKS;
         let is_catalogue_suspect = recovered.identity.has_peers
             && (recovered.identity.is_meta_retired || recovered.meta.start.is_none());
         let mut meta = Self {

@@ -12,6 +12,8 @@ use crate::cluster::GroupView;
 
 /// Ticks that a learner has to become a voter.
 const PROMOTION_TICKS: u64 = 100;
+/// Ticks that a leader who is no longer a voter has to choose its successor, before Raft does.
+pub(super) const HANDOVER_TICKS: u32 = 3;
 
 impl Meta {
     pub(super) fn step_down(&mut self, wanted: Option<&Placement>) -> Result<(), ApiError> {
@@ -42,11 +44,14 @@ impl Meta {
     }
 
     pub(super) fn advance_promotion(&mut self) {
-        let is_settled = self.raft.is_settled(GROUP);
+        // If the new voter replaces this leader, the change of members completes only after the handover.
+        let own = self.identity.meta_replica.peer();
+        let is_ready = self.raft.is_settled(GROUP)
+            || self.raft.membership(GROUP).is_some_and(|members| !members.voters.contains(&own));
         let Some(leader) = &mut self.leader else { return };
         leader.promotion.take_if(|(_, until)| *until <= self.ticks);
         let voters = &self.shared.cluster.load().meta_voters;
-        let promoted = leader.promotion.take_if(|(node, _)| is_settled && voters.contains(node));
+        let promoted = leader.promotion.take_if(|(node, _)| is_ready && voters.contains(node));
         if let Some(server) = promoted.and_then(|(node, _)| self.catalogue.servers.get(node)) {
             self.raft.transfer(GROUP, Some(server.meta_replica.peer()));
         }
