@@ -38,6 +38,7 @@ pub(super) fn from_options(bus: &Bus, options: &Options, capacity: Capacity) -> 
         ha_assets_max: jetstream.limits.max_ha_assets,
         catchup_bytes_max: capacity.catchup_bytes(jetstream),
         cluster_id: jetstream.cluster_id,
+        election_timeout: jetstream.election_timeout.unwrap_or(engine::ELECTION_TIMEOUT_DEFAULT),
     }
 }
 

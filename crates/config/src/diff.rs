@@ -290,6 +290,12 @@ impl Differ {
         self.compare("jetstream.unique_tag", "JetStreamUniqueTag", &from.unique_tag, &to.unique_tag);
         let id = |options: &JetStream| options.cluster_id.map(|id| format!("{id:016x}"));
         self.compare("jetstream.cluster_id", "JetStreamClusterID", &id(from), &id(to));
+        self.compare(
+            "jetstream.election_timeout",
+            "JetStreamElectionTimeout",
+            &from.election_timeout,
+            &to.election_timeout,
+        );
         self.jetstream_queues(from, to);
         self.compare_block("jetstream.limits", "JetStreamLimits", &from.limits, &to.limits);
     }

@@ -17,7 +17,8 @@ use crate::cluster::ClusterView;
 use crate::directory::{Directory, StreamEntry};
 use crate::health::{Health, Progress};
 use crate::host::{Host, Machine};
-use crate::input::{ApiInput, MetaInput, ShardInput, ShardView, StreamInput};
+use crate::input::{ApiInput, LinkInput, MetaInput, ShardInput, ShardView, StreamInput};
+use crate::link_driver::LinkDriver;
 use crate::meta::Meta;
 use crate::recovery::{self, StartError};
 use crate::settings::{AccountSettings, Config, Settings};
@@ -68,6 +69,10 @@ impl Engine {
             let shared = Arc::clone(&shared);
             machines
                 .push((format!("shard-{number}"), Box::new(move || Box::new(Shard::new(number, shared)))));
+        }
+        if shared.config.clustered {
+            let shared = Arc::clone(&shared);
+            machines.push(("links".to_owned(), Box::new(|| Box::new(LinkDriver::new(shared)))));
         }
         let wal = WalWriter::new(wal, Arc::clone(&shared));
         Ok(Opened { engine: Self { shared, accounts: Mutex::new(accounts) }, wal, machines })
@@ -142,6 +147,7 @@ impl Engine {
         self.shared.wal.is_stopping.store(true, Relaxed);
         self.shared.api.push(ApiInput::Stop);
         self.shared.meta.push(MetaInput::Stop);
+        self.shared.link_driver.push(LinkInput::Stop);
         self.shared.post_to_shards(|| ShardInput::Stop);
     }
 

@@ -132,11 +132,12 @@ pub trait Handler: Send + Sync {
 /// The connection that a frame takes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lane<'a> {
-    /// Heartbeats and the meta group.
+    /// Heartbeats between servers, and the Raft messages that must not wait behind appends.
     Control,
-    /// Raft traffic of streams.
+    /// Raft traffic.
     Append,
-    /// Snapshots and repairs.
+    /// Snapshots and repairs. Flow control measures them together with [`Lane::Append`], so for a server that
+    /// supports it the two lanes should be one connection.
     Bulk,
     /// Within a cluster, in order with the messages of this account.
     Account(&'a str),

@@ -17,8 +17,9 @@ use crate::catalogue::{Asset, Node};
 use crate::cluster::GroupStatus;
 use crate::directory::{AccountEntry, StreamEntry};
 use crate::draft::Draft;
-use crate::frame::{Hello, MetaFrame, StreamFrame};
+use crate::frame::{Flow, Hello, MetaFrame, StreamFrame};
 use crate::host::{Now, Outgoing};
+use crate::link::Link;
 use crate::mailbox::Weighted;
 use crate::message::{Ack, Inbound};
 use crate::raft_log::GroupLog;
@@ -72,6 +73,8 @@ pub(crate) enum PeerEvent {
     Down,
     /// It has stopped a leader without a handover.
     StoppedLeader,
+    /// The link to it has room for a flow that had to wait.
+    Room(Flow),
 }
 
 impl PeerEvent {
@@ -81,6 +84,8 @@ impl PeerEvent {
             Self::Up => raft.peer_up(node),
             Self::Down => raft.peer_down(node),
             Self::StoppedLeader => raft.wake_followers_of(node),
+            Self::Room(Flow::Log(group)) => raft.resume(multiraft::GroupId(group)),
+            Self::Room(Flow::Transfer(_)) => {}
         }
     }
 }
@@ -247,6 +252,18 @@ pub(crate) enum ApiInput {
 }
 
 impl Weighted for ApiInput {}
+
+pub(crate) enum LinkInput {
+    /// A mark has arrived.
+    Mark(Arc<Link>, u64),
+    /// The window has room for queued frames.
+    Room(Arc<Link>),
+    /// A connection had no room for a frame that its link holds.
+    Refused,
+    Stop,
+}
+
+impl Weighted for LinkInput {}
 
 /// Responds once every clone has finished.
 #[derive(Clone)]

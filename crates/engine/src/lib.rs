@@ -5,7 +5,8 @@
 //! - the [`WalWriter`], with the batches passed to [`Host::write_wal`];
 //! - the jobs passed to [`Host::spawn`];
 //! - every [`Machine`]: the shards, which own the stream replicas; the meta machine, which owns the
-//!   catalogue and tracks the other servers; and the API machine, which routes and parses requests.
+//!   catalogue and tracks the other servers; the API machine, which routes and parses requests; and, in a
+//!   cluster, the link driver, which paces the traffic to other servers.
 //!
 //! Machines exchange work through mailboxes, so they can run on one thread each or all on the same one.
 //! `docs/replication.md` describes the cluster protocol.
@@ -19,6 +20,7 @@ mod cluster;
 mod dead_letter_cycles;
 mod directory;
 mod draft;
+mod flow_control;
 mod frame;
 mod handle;
 mod handlers;
@@ -26,12 +28,15 @@ mod health;
 mod host;
 mod identity;
 mod input;
+mod link;
+mod link_driver;
 mod mailbox;
 mod memory;
 mod message;
 mod meta;
 mod placement;
 mod raft_log;
+mod raft_network;
 mod recovery;
 mod relayed_answer;
 mod request;
@@ -41,6 +46,7 @@ mod shard_load;
 mod shared;
 mod slow;
 mod storage;
+mod timeouts;
 pub mod tunnel;
 mod validate;
 mod wal_batch;
@@ -58,7 +64,7 @@ pub use input::ShardView;
 pub use memory::waiting_max;
 pub use message::{Message, Outbound};
 pub use recovery::StartError;
-pub use settings::{AccountSettings, Config, Settings, SyncPolicy};
+pub use settings::{AccountSettings, Config, ELECTION_TIMEOUT_DEFAULT, Settings, SyncPolicy};
 pub use shared::Counters;
 pub use slow::SlowWatch;
 pub use wal_batch::{Batch, SYNC_BUCKETS, WalStats};

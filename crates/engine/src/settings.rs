@@ -9,6 +9,9 @@ use store::disk::Disk;
 use store::disk::reserve::ReserveDisk;
 use store::wal;
 
+/// The default and lowest value of [`Settings::election_timeout`].
+pub const ELECTION_TIMEOUT_DEFAULT: Duration = Duration::from_secs(1);
+
 /// When the WAL is synced. Replicated groups always sync before they acknowledge.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SyncPolicy {
@@ -121,6 +124,8 @@ pub struct Settings {
     pub catchup_bytes_max: u64,
     /// The only cluster that this server may belong to. It then never founds one.
     pub cluster_id: Option<u64>,
+    /// The shortest election timeout. The other timeouts between servers grow with it.
+    pub election_timeout: Duration,
 }
 
 impl Default for Settings {
@@ -137,6 +142,7 @@ impl Default for Settings {
             ha_assets_max: None,
             catchup_bytes_max: 64 << 20,
             cluster_id: None,
+            election_timeout: ELECTION_TIMEOUT_DEFAULT,
         }
     }
 }

@@ -9,6 +9,8 @@ pub(crate) struct ShardLoad {
     queued: AtomicU64,
     /// Bytes that it has handed to the WAL and that are not synced yet.
     unsynced: AtomicU64,
+    /// Turns in which it has handled Raft batches.
+    turns: AtomicU64,
     /// Maintenance rounds so far. The count stands still while the shard's thread is blocked.
     pub(crate) rounds: AtomicU64,
 }
@@ -16,6 +18,14 @@ pub(crate) struct ShardLoad {
 impl ShardLoad {
     pub(crate) fn bytes(&self) -> u64 {
         self.queued.load(Relaxed) + self.unsynced.load(Relaxed)
+    }
+
+    pub(crate) fn has_queued(&self) -> bool {
+        self.queued.load(Relaxed) > 0
+    }
+
+    pub(crate) fn turns(&self) -> u64 {
+        self.turns.load(Relaxed)
     }
 
     pub(crate) fn enqueue(&self, bytes: usize) {
@@ -26,6 +36,7 @@ impl ShardLoad {
         self.unsynced.store(unsynced, Relaxed);
         if handled > 0 {
             self.queued.fetch_sub(handled as u64, Relaxed);
+            self.turns.fetch_add(1, Relaxed);
         }
     }
 }

@@ -13,10 +13,11 @@ use crate::catalogue::{META_GROUP, Node};
 use crate::clock::SteadyClock;
 use crate::cluster::ClusterView;
 use crate::directory::Directory;
-use crate::frame::{self, ApiFrame, Body, Header};
+use crate::frame::{self, ApiFrame, Body, Header, LinkFrame};
 use crate::health::Health;
 use crate::host::{Host, Lane, Now, Outgoing};
-use crate::input::{ApiInput, MetaInput, ShardInput, StreamInput, WalEvent};
+use crate::input::{ApiInput, LinkInput, MetaInput, ShardInput, StreamInput, WalEvent};
+use crate::link::Links;
 use crate::mailbox::Mailbox;
 use crate::memory::WorkingMemory;
 use crate::message::Inbound;
@@ -71,6 +72,8 @@ pub(crate) struct Shared {
     pub(crate) shard_loads: Vec<ShardLoad>,
     pub(crate) meta: Mailbox<MetaInput>,
     pub(crate) api: Mailbox<ApiInput>,
+    pub(crate) link_driver: Mailbox<LinkInput>,
+    pub(crate) links: Links,
     pub(crate) started: Timestamp,
     /// The catalogue index that the directory reflects.
     pub(crate) meta_index: AtomicU64,
@@ -100,6 +103,8 @@ impl Shared {
             shard_loads: (0..config.shards).map(|_| ShardLoad::default()).collect(),
             meta: Mailbox::new(0, 0),
             api: Mailbox::new(config.requests_max, 0),
+            link_driver: Mailbox::new(0, 0),
+            links: Links::default(),
             settings: ArcSwap::from_pointee(settings),
             directory: Directory::default(),
             cluster: ArcSwap::default(),
@@ -200,7 +205,8 @@ impl Shared {
         Header { cluster: view.id, from: view.node, position }
     }
 
-    /// Sends a frame to a server of the cluster, which may be this one. Returns false if it was not sent.
+    /// Sends a frame to a server of the cluster, which may be this one. Returns false if it was neither sent nor
+    /// queued. On [`Lane::Append`] and [`Lane::Bulk`] it waits for its turn on the link.
     pub(crate) fn send(
         &self,
         outgoing: &mut Outgoing,
@@ -217,35 +223,57 @@ impl Shared {
         let Some(contact) = view.servers.get(&to).and_then(|server| server.contact.as_ref()) else {
             return false;
         };
-        let body = body.encode();
-        outgoing.send_frame(&contact.server_id, lane, &[&self.header(&view).encode(body.len()), &body, data])
+        let (flow, body) = (body.flow(lane), body.encode());
+        let header = self.header(&view).encode(body.len());
+        if let Some(flow) = flow
+            && let Some(link) = self.link(&view, to)
+        {
+            let parts = [[&header[..], &body].concat().into(), Bytes::copy_from_slice(data)];
+            return self.send_in_flow(outgoing, &link, flow, parts);
+        }
+        outgoing.send_frame(&contact.server_id, lane, &[&header, &body, data])
     }
 
-    pub(crate) fn send_raft(&self, outgoing: &mut Outgoing, to: Node, lane: Lane<'_>, batch: &[u8]) {
+    /// Sends a Raft batch. `lane` is for a server without flow control.
+    pub(crate) fn send_raft(&self, outgoing: &mut Outgoing, to: Node, lane: Lane<'_>, batch: &Bytes) {
         let view = self.cluster.load();
         let contact = view.servers.get(&to).and_then(|server| server.contact.as_ref());
-        if let Some(contact) = contact.filter(|_| !view.is_stalled) {
-            outgoing.send_frame(&contact.server_id, lane, &[&self.header(&view).encode(0), batch]);
+        let Some(contact) = contact.filter(|_| !view.is_stalled) else { return };
+        let header = self.header(&view).encode(0);
+        if let Some(link) = self.link(&view, to) {
+            self.send_batch(outgoing, &link, &header, batch);
+        } else {
+            outgoing.send_frame(&contact.server_id, lane, &[&header, batch]);
         }
     }
 
     /// Passes a frame from another server to the machines that it concerns. `add_account` creates the entry
     /// of an account if it is missing.
-    pub(crate) fn receive(&self, server_id: &str, frame: Bytes, add_account: impl FnOnce(&str)) {
+    pub(crate) fn receive(&self, server_id: &str, frame: Bytes, add_account: impl Fn(&str)) {
+        if let Some(joined) = self.receive_part(server_id, frame, &add_account) {
+            self.receive_part(server_id, joined, &add_account);
+        }
+    }
+
+    /// Handles a frame or a fragment. Returns the frame that a fragment completes.
+    fn receive_part(&self, server_id: &str, frame: Bytes, add_account: &dyn Fn(&str)) -> Option<Bytes> {
         let Some((Header { cluster, from, position }, body, data)) = frame::decode(frame) else {
-            return tracing::debug!("JetStream ignored an unreadable frame from server {server_id}");
+            tracing::debug!("JetStream ignored an unreadable frame from server {server_id}");
+            return None;
         };
         if let Some(Body::Hello(hello)) = body {
-            return self.meta.push(MetaInput::Hello { server_id: server_id.into(), position, hello });
+            self.meta.push(MetaInput::Hello { server_id: server_id.into(), position, hello });
+            return None;
         }
         let view = self.cluster.load();
         let contact = view.servers.get(&from).and_then(|server| server.contact.as_ref());
-        let Some(contact) = contact.filter(|contact| cluster == view.id && *contact.server_id == *server_id)
-        else {
-            return;
-        };
-        contact.is_heard.store(true, Relaxed);
+        let contact = contact.filter(|contact| cluster == view.id && *contact.server_id == *server_id)?;
+        // A link driver keeps running when the rest of its server hangs.
+        if !matches!(body, Some(Body::Link(LinkFrame::Status(..) | LinkFrame::MarkAck(_)))) {
+            contact.is_heard.store(true, Relaxed);
+        }
         contact.position.fetch_max(position, Relaxed);
+        let link = self.link(&view, from).inspect(|link| link.heard(self.host.now().monotonic));
         if let Some(Body::Api(frame)) = &body
             && let ApiFrame::Forward { account, .. } = &**frame
             && self.settings.load().resolves_accounts
@@ -254,10 +282,12 @@ impl Shared {
             add_account(account);
         }
         match body {
+            Some(Body::Link(frame)) => return self.receive_link_frame(link?, frame, &data),
             Some(body) => self.dispatch(from, body, data),
             None if view.is_stalled => {}
             None => self.dispatch_raft(from, data),
         }
+        None
     }
 
     fn dispatch_raft(&self, from: Node, batch: Bytes) {
@@ -289,7 +319,7 @@ impl Shared {
 
     fn dispatch(&self, from: Node, body: Body, mut data: Bytes) {
         match body {
-            Body::Hello(_) => {}
+            Body::Hello(_) | Body::Link(_) => {}
             Body::Meta(frame) => self.meta.push(MetaInput::Frame(frame, data)),
             Body::Stream(group, frame) => self.post(group, StreamInput::Frame(from, Box::new(frame), data)),
             Body::Api(frame) => match *frame {

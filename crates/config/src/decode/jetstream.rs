@@ -161,6 +161,7 @@ fn placement(field: &Field<'_>, options: &mut JetStream, report: &mut Report) ->
             None => {}
         },
         "cluster_id" => options.cluster_id = cluster_id(field, report),
+        "election_timeout" => options.election_timeout = election_timeout(field, report),
         "unique_tag" => {
             let tag = field.text(report).map(|text| text.trim().to_lowercase());
             set(&mut options.unique_tag, tag.map(|tag| (!tag.is_empty()).then_some(tag)));
@@ -188,6 +189,16 @@ fn cluster_id(field: &Field<'_>, report: &mut Report) -> Option<u64> {
         report.error(&field.value.position, message);
     }
     id
+}
+
+fn election_timeout(field: &Field<'_>, report: &mut Report) -> Option<Duration> {
+    let timeout = field.duration(report)?;
+    let is_valid = (Duration::from_secs(1)..=Duration::from_secs(60)).contains(&timeout);
+    if !is_valid {
+        let message = format!("invalid election_timeout of {}s: use 1s to 1m", timeout.as_secs_f64());
+        report.error(&field.value.position, message);
+    }
+    is_valid.then_some(timeout)
 }
 
 fn limits(map: &Map, limits: &mut JetStreamLimits, report: &mut Report) {

@@ -57,6 +57,8 @@ pub struct JetStream {
     pub cipher: Cipher,
     /// `cluster_id`: the only JetStream cluster that this server may join. Never zero.
     pub cluster_id: Option<u64>,
+    /// `election_timeout`, from one second to one minute.
+    pub election_timeout: Option<Duration>,
     /// `unique_tag`, in lower case: no two replicas on servers that share a tag with this beginning.
     pub unique_tag: Option<String>,
     /// `max_outstanding_catchup`, bytes.
@@ -89,6 +91,7 @@ impl Default for JetStream {
             previous_encryption_key: None,
             cipher: Cipher::ChaCha,
             cluster_id: None,
+            election_timeout: None,
             unique_tag: None,
             max_outstanding_catchup: None,
             max_buffered_bytes: None,

@@ -24,6 +24,7 @@ pub(super) const KEYS: &[Key] = &[
     key(Section::JetStream, "prev_encryption_key", &["prev_key", "prev_ek"], RESTART, ["string", "", "Previous encryption key, for key rotation."]),
     key(Section::JetStream, "cipher", &[], RESTART, ["`chacha` or `aes`", "chacha", "Cipher for encryption at rest."]),
     key(Section::JetStream, "cluster_id", &[], HOT, ["16 hex digits", "", "ID of the JetStream cluster that this server belongs to, as shown by `meta_cluster.cluster_id` in `/jsz`. When set, the server joins only that cluster and never founds a new one."]),
+    key(Section::JetStream, "election_timeout", &[], HOT, ["duration, 1s to 1m", "1s", "Shortest time without a leader's heartbeat before a follower starts an election. A server is offline after 1.5 times this much silence, and an API request waits 2.5 times as long for a leader. These timeouts also grow by themselves on slow links. Set the same value on all servers."]),
     key(Section::JetStream, "unique_tag", &[], RESTART, ["string", "", "Tag prefix, such as `az:`, whose value must differ between replicas."]),
     key(Section::JetStream, "max_outstanding_catchup", &[], RESTART, ["size", "1/32 of the memory, at most 64MB", "Maximum bytes in flight to replicas that are catching up."]),
     key(Section::JetStream, "max_buffered_size", &[], RESTART, ["size", "1/8 of the memory for all shards, at most 128MB each", "Maximum bytes of queued publishes per shard."]),

@@ -111,7 +111,7 @@ impl Api {
     /// Lets a request wait, or refuses it with `code` if it has waited long enough.
     fn delay(&mut self, mut request: ApiRequest, code: ErrorCode) {
         let since = *request.waiting_since.get_or_insert(self.now.monotonic);
-        if self.now.monotonic < since + route::patience(&request, code) {
+        if self.now.monotonic < since + route::patience(&self.shared, &request, code) {
             if self.waiting.is_empty() {
                 self.retry_at = self.now.monotonic + RETRY_EVERY;
             }

@@ -29,15 +29,18 @@ pub(super) enum Route {
     Wait(ErrorCode),
 }
 
-/// How long a request waits for its owner. It covers an election, and is shorter than clients' timeouts.
-pub(super) fn patience(request: &ApiRequest, code: ErrorCode) -> Duration {
-    Duration::from_millis(match request.itinerary.stage {
-        _ if request.itinerary.hops >= HOPS_MAX => 0,
-        _ if code == ErrorCode::STREAM_OFFLINE || code == ErrorCode::CONSUMER_OFFLINE => 500,
-        Stage::Restored { .. } => 3_600_000,
-        Stage::Created { .. } | Stage::Updated { .. } => 10_000,
-        _ => 2_500,
-    })
+/// How long a request waits for its owner. It covers an election, and is shorter than clients' timeouts
+/// unless elections take longer than by default.
+pub(super) fn patience(shared: &Shared, request: &ApiRequest, code: ErrorCode) -> Duration {
+    match request.itinerary.stage {
+        _ if request.itinerary.hops >= HOPS_MAX => Duration::ZERO,
+        _ if code == ErrorCode::STREAM_OFFLINE || code == ErrorCode::CONSUMER_OFFLINE => {
+            Duration::from_millis(500)
+        }
+        Stage::Restored { .. } => Duration::from_secs(3600),
+        Stage::Created { .. } | Stage::Updated { .. } => shared.stretch(Duration::from_secs(10)),
+        _ => shared.stretch(Duration::from_millis(2500)),
+    }
 }
 
 pub(super) fn route(shared: &Shared, request: &mut ApiRequest) -> Route {

@@ -12,6 +12,7 @@
 //! | 8 | sender's synced WAL position |
 //! | 4 | length of the body |
 
+mod link;
 mod meta;
 mod stream;
 
@@ -22,8 +23,10 @@ use api::jetstream::stream::StreamInfo;
 use bytes::{Buf, BufMut, Bytes};
 use serde::{Deserialize, Serialize};
 
-use crate::catalogue::Node;
+use crate::catalogue::{META_GROUP, Node};
+use crate::host::Lane;
 use crate::request::Itinerary;
+pub(crate) use link::*;
 pub(crate) use meta::*;
 pub(crate) use stream::*;
 
@@ -66,9 +69,20 @@ pub(crate) enum Body {
     Meta(MetaFrame),
     Stream(u64, StreamFrame),
     Api(Box<ApiFrame>),
+    Link(LinkFrame),
 }
 
 impl Body {
+    /// The flow in which the frame waits for a link. Frames on the other lanes do not wait.
+    pub(crate) fn flow(&self, lane: Lane<'_>) -> Option<Flow> {
+        let group = if let Self::Stream(group, _) = self { *group } else { META_GROUP };
+        match lane {
+            Lane::Append => Some(Flow::Log(group)),
+            Lane::Bulk => Some(Flow::Transfer(group)),
+            Lane::Control | Lane::Account(_) => None,
+        }
+    }
+
     pub(crate) fn encode(&self) -> Vec<u8> {
         let Ok(bytes) = serde_json::to_vec(self) else { unreachable!("plain data has a JSON form") };
         bytes

@@ -28,6 +28,7 @@ use crate::host::{Machine, Now, Outgoing, Wait, Waker};
 use crate::identity::Identity;
 use crate::input::MetaInput;
 use crate::raft_log::{Descriptor, GroupLog};
+use crate::raft_network::RaftNetwork;
 use crate::recovery::{MetaLog, Recovered};
 use crate::shared::Shared;
 use crate::wal_batch::Batch;
@@ -82,7 +83,7 @@ impl Meta {
             && (recovered.identity.is_meta_retired || recovered.meta.start.is_none());
         let mut meta = Self {
             outgoing: shared.host.publisher(),
-            raft: multiraft::Node::new(config),
+            raft: multiraft::Node::new(config).with_network(RaftNetwork(Arc::clone(&shared))),
             identity: recovered.identity,
             is_recorded: recovered.is_recorded,
             catalogue: recovered.catalogue,

@@ -16,10 +16,9 @@ use crate::identity::{self, Boot, Witnesses};
 use crate::input::MetaInput;
 use crate::placement;
 use crate::shared::Shared;
+use crate::timeouts::ticks;
 
 const HEARTBEAT_TICKS: u64 = 3;
-/// Ticks without a frame after which a peer is offline.
-const SILENT_TICKS: u64 = 15;
 /// Ticks that one WAL write may take before the server withdraws from Raft.
 const STALL_TICKS: u64 = 100;
 /// Ticks without a maintenance round after which a shard counts as blocked. A round is due every ten.
@@ -33,6 +32,8 @@ pub(super) struct Peer {
     pub(super) remote_cluster: Option<String>,
     pub(super) first_tick: u64,
     pub(super) silent_ticks: u64,
+    /// The silence after which it is offline. Fixed from then on, so that only a frame brings it back.
+    silent_ticks_max: u64,
     /// The turn in which its last heartbeat arrived, by monotonic time.
     pub(super) greeted_at: Duration,
     /// This store has been checked against the peer's witness.
@@ -43,7 +44,7 @@ pub(super) struct Peer {
 
 impl Peer {
     pub(super) fn is_heard(&self) -> bool {
-        self.silent_ticks < SILENT_TICKS
+        self.silent_ticks < self.silent_ticks_max
     }
 
     pub(super) fn is_online(&self) -> bool {
@@ -137,7 +138,11 @@ impl Meta {
         for peer in self.peers.all.values_mut() {
             peer.silent_ticks =
                 if peer.contact.is_heard.swap(false, Relaxed) { 0 } else { peer.silent_ticks + 1 };
-            self.has_news |= peer.silent_ticks == SILENT_TICKS;
+            if peer.silent_ticks < peer.silent_ticks_max {
+                let ticks_max = ticks(self.shared.silence_timeout(peer.hello.node)).into();
+                peer.silent_ticks_max = peer.silent_ticks.max(ticks_max);
+            }
+            self.has_news |= peer.silent_ticks == peer.silent_ticks_max;
         }
         let (activity, (before, ticks)) = (self.shared.wal.activity.load(Relaxed), self.peers.wal_activity);
         self.peers.wal_activity =
@@ -253,7 +258,8 @@ impl Meta {
             hello: Hello::default(),
             remote_cluster: None,
             first_tick: self.ticks,
-            silent_ticks: SILENT_TICKS,
+            silent_ticks: 1,
+            silent_ticks_max: 1,
             greeted_at: Duration::ZERO,
             is_self_verified: false,
             is_peer_verified: false,
@@ -278,6 +284,7 @@ impl Meta {
             peer.is_peer_verified |= echo.is_verified;
         }
         self.has_news |= self.leader.is_some() && hello.cluster == 0;
+        peer.silent_ticks_max = ticks(self.shared.silence_timeout(hello.node)).into();
         (peer.hello, peer.silent_ticks, peer.greeted_at) = (hello, 0, self.now.monotonic);
         if peer.is_verified() {
             peer.contact.position.fetch_max(position, Relaxed);

@@ -243,6 +243,7 @@ impl Meta {
     fn fetch_snapshot(&mut self, leader: Node) {
         let frame = Body::Meta(MetaFrame::Fetch(self.descriptor.replica));
         if self.ticks >= self.next_fetch
+            && !self.shared.expects_transfer(leader, META_GROUP)
             && self.shared.send(&mut *self.outgoing, leader, Lane::Control, frame, b"")
         {
             self.next_fetch = self.ticks + FETCH_TICKS;
@@ -250,6 +251,10 @@ impl Meta {
     }
 
     pub(super) fn send_snapshot(&mut self, to: ReplicaId) {
+        // The request was repeated while the snapshot was on its way.
+        if self.shared.is_sending_transfer(to.node(), META_GROUP) {
+            return;
+        }
         self.drain_raft();
         if let Some(bytes) = self.snapshot(to) {
             self.shared.send(

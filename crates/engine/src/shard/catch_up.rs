@@ -14,13 +14,18 @@ use super::replica::Replica;
 use super::replicas::Replicas;
 use super::sessions::{CatchUp, WINDOW_CHUNKS};
 use crate::catalogue::Node;
-use crate::frame::{SnapshotPoint, StreamFrame};
+use crate::frame::{FLOW_CONTROL_VERSION, SnapshotPoint, StreamFrame};
 use crate::host::Lane;
+use crate::timeouts::ticks;
 
 /// Sessions that one shard runs at a time.
 const SESSIONS_MAX: usize = 8;
-/// Ticks without a chunk after which a session is given up. The leader then offers another.
-const STALL_TICKS: u32 = 30;
+/// Election timeouts without progress after which a session is given up. The leader then offers another.
+const STALL_ELECTION_TIMEOUTS: u32 = 3;
+/// How often that time doubles while the sessions of a group receive nothing.
+const BACKOFF_DOUBLINGS_MAX: u32 = 2;
+/// Ticks between acknowledgements while a session waits for the disk.
+const KEEP_ALIVE_TICKS: u32 = 10;
 
 /// Starts sessions for waiting groups, up to the limit.
 pub(super) fn begin_sessions(replicas: &mut Replicas) {
@@ -45,7 +50,9 @@ fn begin_session(replica: &mut Replica, cx: &mut Context, leader: Node) {
         next: 0,
         received: BTreeMap::new(),
         is_complete: false,
+        is_requested: false,
         idle_ticks: 0,
+        disk_ticks: 0,
     };
     cx.catch_ups.sessions.insert(replica.group, session);
     if replica.is_durable() {
@@ -59,9 +66,13 @@ fn begin_session(replica: &mut Replica, cx: &mut Context, leader: Node) {
 /// Asks the leader for the snapshot of a session.
 pub(super) fn fetch(replica: &Replica, cx: &mut Context, id: u64) {
     let group = replica.group;
-    let Some(session) = cx.catch_ups.sessions.get(&group).filter(|session| session.id == id) else { return };
-    let frame = StreamFrame::Fetch { replica: replica.descriptor.replica, session: id };
-    cx.send((group, session.leader), Lane::Bulk, frame, &replica.stream.basis());
+    let Some(session) = cx.catch_ups.sessions.get_mut(&group).filter(|session| session.id == id) else {
+        return;
+    };
+    session.is_requested = true;
+    let (leader, frame) =
+        (session.leader, StreamFrame::Fetch { replica: replica.descriptor.replica, session: id });
+    cx.send((group, leader), Lane::Bulk, frame, &replica.stream.basis());
 }
 
 pub(super) fn receive_chunk(
@@ -78,7 +89,19 @@ pub(super) fn receive_chunk(
     if (session.next..session.next + WINDOW_CHUNKS).contains(&number) {
         session.point = session.point.take().or(point);
         session.received.insert(number, data);
+        let leader = session.leader;
+        note_progress(&mut replicas.cx, group, leader);
         advance(replicas, group);
+    }
+}
+
+/// A leader without flow control does not report its waiting transfers. They share one connection, so a chunk
+/// of one is the only sign that the others wait their turn.
+fn note_progress(cx: &mut Context, group: GroupId, leader: Node) {
+    cx.catch_ups.stalls.remove(&group);
+    if !cx.shared.cluster.load().supports(leader, FLOW_CONTROL_VERSION) {
+        let waiting = cx.catch_ups.sessions.values_mut().filter(|session| session.leader == leader);
+        waiting.for_each(|session| session.idle_ticks = 0);
     }
 }
 
@@ -129,13 +152,45 @@ fn finish_session(replicas: &mut Replicas, group: GroupId) {
     }
 }
 
+/// Gives up the sessions whose leader is offline or has stopped sending.
 pub(super) fn tick(replicas: &mut Replicas) {
-    let view = replicas.cx.shared.cluster.load();
     let mut sessions = std::mem::take(&mut replicas.cx.catch_ups.sessions);
     sessions.retain(|group, session| {
-        let waits_for_disk = replicas.get(*group).is_some_and(Replica::is_checkpointing);
-        session.idle_ticks += u32::from(!waits_for_disk);
-        session.is_complete || session.idle_ticks < STALL_TICKS && view.is_online(session.leader)
+        if replicas.get(*group).is_some_and(Replica::is_checkpointing) {
+            wait_for_disk(&mut replicas.cx, *group, session);
+        } else if session.is_requested
+            && !session.is_complete
+            && has_stalled(&mut replicas.cx, *group, session)
+        {
+            return false;
+        }
+        session.is_complete || replicas.cx.shared.cluster.load().is_online(session.leader)
     });
     replicas.cx.catch_ups.sessions = sessions;
+}
+
+/// Repeats the last acknowledgement, so that the leader keeps the session and the log that follows it.
+fn wait_for_disk(cx: &mut Context, group: GroupId, session: &mut CatchUp) {
+    session.disk_ticks += 1;
+    if session.disk_ticks.is_multiple_of(KEEP_ALIVE_TICKS) {
+        let ack = StreamFrame::ChunkAck { session: session.id, next: session.next };
+        cx.send((group, session.leader), Lane::Control, ack, b"");
+    }
+}
+
+/// A session is not idle while its request or a chunk waits for the link, however long that takes.
+fn has_stalled(cx: &mut Context, group: GroupId, session: &mut CatchUp) -> bool {
+    let (shared, leader) = (&cx.shared, session.leader);
+    if shared.expects_transfer(leader, group.0) || shared.is_sending_transfer(leader, group.0) {
+        session.idle_ticks = 0;
+        return false;
+    }
+    session.idle_ticks += u32::from(!shared.is_peer_busy(leader));
+    let stalls = cx.catch_ups.stalls.get(&group).copied().unwrap_or(0);
+    let timeout = shared.election_timeout(leader) * (STALL_ELECTION_TIMEOUTS << stalls);
+    let has_stalled = session.idle_ticks >= ticks(timeout);
+    if has_stalled {
+        cx.catch_ups.stalls.insert(group, BACKOFF_DOUBLINGS_MAX.min(stalls + 1));
+    }
+    has_stalled
 }

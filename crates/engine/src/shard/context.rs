@@ -16,6 +16,7 @@ use crate::health::{Fault, Report};
 use crate::host::{Lane, Now, Outgoing};
 use crate::input::ShardInput;
 use crate::mailbox::Mailbox;
+use crate::raft_network::RaftNetwork;
 use crate::shared::Shared;
 
 /// Raft leaves the handover of a removed leader to the shard for this many ticks, longer than draining takes.
@@ -66,7 +67,7 @@ impl Context {
         Self {
             mailbox: Arc::clone(&shared.shards[number]),
             outgoing: shared.host.publisher(),
-            raft: multiraft::Node::new(config),
+            raft: multiraft::Node::new(config).with_network(RaftNetwork(Arc::clone(&shared))),
             wal: WalQueue::new(number),
             agenda: Agenda::default(),
             catch_ups: CatchUps::default(),

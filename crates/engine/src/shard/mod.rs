@@ -39,6 +39,7 @@ use crate::advisory;
 use crate::clock::TICK;
 use crate::cluster::GroupStatus;
 use crate::directory::AccountEntry;
+use crate::frame::Flow;
 use crate::health::{Fault, Report};
 use crate::host::{Machine, Now, Wait, Waker};
 use crate::input::{PeerEvent, ShardInput, ShardView, StreamInput, WalEvent};
@@ -101,6 +102,9 @@ impl Shard {
             }
             ShardInput::Wal(WalEvent::Reclaim { group }) => space::reclaim(replicas, GroupId(group)),
             ShardInput::Wal(WalEvent::Failed(failure)) => self.wal_failed(&failure),
+            ShardInput::Peer(node, PeerEvent::Room(Flow::Transfer(group))) => {
+                replicas.with(GroupId(group), |replica, cx| snapshot_source::send_chunks(replica, cx, node));
+            }
             ShardInput::Peer(node, event) => {
                 event.apply(&mut cx.raft, node);
                 if matches!(event, PeerEvent::Up) {

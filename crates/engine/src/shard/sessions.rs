@@ -19,6 +19,8 @@ pub(super) struct CatchUps {
     /// Groups that wait for a session, and the leader of each.
     pub(super) queue: VecDeque<GroupId>,
     pub(super) leaders: BTreeMap<GroupId, Node>,
+    /// For each group, the sessions in a row that were given up for lack of progress.
+    pub(super) stalls: BTreeMap<GroupId, u32>,
 }
 
 pub(super) struct CatchUp {
@@ -31,13 +33,19 @@ pub(super) struct CatchUp {
     pub(super) received: BTreeMap<u64, Bytes>,
     /// All chunks are installed, and the checkpoint is running.
     pub(super) is_complete: bool,
+    /// The leader has been asked for the snapshot.
+    pub(super) is_requested: bool,
+    /// Ticks since the session last made progress or had a reason to wait.
     pub(super) idle_ticks: u32,
+    /// Ticks for which it has waited for this server's disk.
+    pub(super) disk_ticks: u32,
 }
 
 impl CatchUps {
     pub(super) fn cancel(&mut self, group: GroupId) {
         self.sessions.remove(&group);
         self.leaders.remove(&group);
+        self.stalls.remove(&group);
     }
 }
 

@@ -8,17 +8,21 @@ use super::replica::Replica;
 use super::replicas::Replicas;
 use super::sessions::{Exports, Sending, WINDOW_CHUNKS};
 use crate::catalogue::{Node, ReplicaId};
-use crate::frame::{Body, SnapshotPoint, StreamFrame};
+use crate::frame::{Body, Flow, SnapshotPoint, StreamFrame};
 use crate::host::Lane;
+use crate::timeouts::ticks;
 
 const CHUNK_BYTES: usize = 512 << 10;
-/// Ticks without an acknowledgement after which a session ends, and no longer pins the log.
-const IDLE_TICKS: u32 = 100;
+/// Election timeouts without an acknowledgement, and without a chunk on its way, after which a session ends and no
+/// longer pins the log.
+const IDLE_ELECTION_TIMEOUTS: u32 = 10;
 
 pub(super) fn begin(replicas: &mut Replicas, group: GroupId, to: ReplicaId, id: u64, basis: &[u8]) {
     if replicas.cx.exports.sending.get(&(group, to.node())).is_some_and(|session| session.id == id) {
         return;
     }
+    // The receiver would ignore the chunks of its earlier session.
+    replicas.cx.shared.discard_transfer(to.node(), group.0);
     raft::drain(replicas);
     replicas.with(group, |replica, cx| pin(replica, cx, to, id, basis));
 }
@@ -58,19 +62,23 @@ pub(super) fn acknowledged(replica: &mut Replica, cx: &mut Context, from: Node, 
     }
 }
 
-fn send_chunks(replica: &mut Replica, cx: &mut Context, to: Node) {
+/// Sends chunks while the receiver and the link to it have room.
+pub(super) fn send_chunks(replica: &mut Replica, cx: &mut Context, to: Node) {
     // The sessions share `max_outstanding_catchup`, but each may always have one chunk in flight.
     let share = CHUNK_BYTES * cx.shared.shards.len() * cx.exports.sending.len().max(1);
     let window = (cx.shared.settings.load().catchup_bytes_max / share as u64).clamp(1, WINDOW_CHUNKS);
     let key = (replica.group, to);
     let Some(session) = cx.exports.sending.get_mut(&key) else { return };
-    while session.sent - session.acknowledged < window {
+    while session.sent - session.acknowledged < window
+        && cx.shared.admit(to, Flow::Transfer(replica.group.0), CHUNK_BYTES)
+    {
         let chunk = session.refused.take().or_else(|| {
             let chunk = replica.stream.export(&mut session.export, CHUNK_BYTES);
             chunk.inspect_err(|error| tracing::info!("{replica} cancels a snapshot: {error}")).ok()?
         });
         let Some(chunk) = chunk else {
             cx.exports.sending.remove(&key);
+            cx.shared.discard_transfer(to, replica.group.0);
             return replica.touch(cx);
         };
         let frame =
@@ -83,15 +91,16 @@ fn send_chunks(replica: &mut Replica, cx: &mut Context, to: Node) {
     }
 }
 
+/// Ends idle sessions, and lets the others ask for room again.
 pub(super) fn tick(replicas: &mut Replicas) {
-    let Exports { sending, pins } = &mut replicas.cx.exports;
-    pins.retain(|_, (_, idle_ticks)| {
-        *idle_ticks += 1;
-        *idle_ticks < IDLE_TICKS
+    let (Exports { sending, pins }, shared) = (&mut replicas.cx.exports, &replicas.cx.shared);
+    pins.retain(|(group, to), (_, idle_ticks)| {
+        let is_moving = shared.is_sending_transfer(*to, group.0) && shared.cluster.load().is_online(*to);
+        *idle_ticks = if is_moving { 0 } else { *idle_ticks + 1 };
+        *idle_ticks < IDLE_ELECTION_TIMEOUTS * ticks(shared.election_timeout(*to))
     });
     sending.retain(|key, _| pins.contains_key(key));
-    let waiting = sending.iter().filter(|(_, session)| session.refused.is_some());
-    for (group, to) in Vec::from_iter(waiting.map(|(key, _)| *key)) {
+    for (group, to) in Vec::from_iter(sending.keys().copied()) {
         replicas.with(group, |replica, cx| send_chunks(replica, cx, to));
     }
 }

@@ -170,9 +170,8 @@ impl Publisher for SimHost {
         let connection = match lane {
             Lane::Account(_) => Connection::Account,
             Lane::Control => Connection::Control,
-            Lane::Append => Connection::Append,
             Lane::Bulk if world.planted.is(Plant::BulkLaneDropped) => return true,
-            Lane::Bulk => Connection::Bulk,
+            Lane::Append | Lane::Bulk => Connection::Replication,
         };
         let has_room = |to: &usize| world.network.accepts_frame(self.server, *to, connection);
         let Some(to) = world.reach(self.server, server_id).filter(|to| has_room(to) && !self.disk.is_down())

@@ -29,8 +29,8 @@ pub(crate) enum Connection {
     /// Messages, and the frames that are ordered with them.
     Account,
     Control,
-    Append,
-    Bulk,
+    /// Appends, snapshots and repairs.
+    Replication,
 }
 
 struct Queue<T> {
@@ -133,8 +133,8 @@ mod tests {
     fn connections_share_the_bandwidth_and_each_keeps_its_order() {
         let mut link = Link::default();
         link.set_speed(0, LinkSpeed { bytes_per_second: 1000, latency: 0 });
-        link.push(0, Connection::Append, 1000, "entry");
-        link.push(0, Connection::Append, 10, "behind the entry");
+        link.push(0, Connection::Replication, 1000, "entry");
+        link.push(0, Connection::Replication, 10, "behind the entry");
         link.push(0, Connection::Control, 10, "beside the entry");
         let departures = std::iter::from_fn(|| {
             let due = Some(link.due()).filter(|due| *due != NEVER)?;

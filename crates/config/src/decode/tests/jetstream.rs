@@ -34,7 +34,7 @@ fn short_forms_switch_it_on_and_off() {
 fn every_key_of_the_block_is_decoded() {
     let options = options(
         "jetstream { store_dir: /d, strict: false, max_mem: '2G', max_file: 10k, sync_interval: always, domain: hub\n\
-         key: k1, prev_key: k0, cipher: AES, unique_tag: ' AZ: ', max_outstanding_catchup: '32M'\n\
+         key: k1, prev_key: k0, cipher: AES, unique_tag: ' AZ: ', max_outstanding_catchup: '32M', election_timeout: 5s\n\
          max_buffered_size: '1M', max_buffered_msgs: 7, cluster_id: '00000000000000aB', max_working_memory: 9M, request_queue_limit: 8\n\
          limits { max_request_batch: 1, max_ack_pending: 2, max_ha_assets: 3, default_max_consumers: 4\n\
          duplicate_window: 5s, batch { max_inflight_per_stream: 6, max_inflight_total: 7, max_msgs: 8, timeout: 9s } } }",
@@ -52,6 +52,7 @@ fn every_key_of_the_block_is_decoded() {
         previous_encryption_key: Some(Secret::new("k0")),
         cipher: Cipher::Aes,
         cluster_id: Some(0xab),
+        election_timeout: Some(Duration::from_secs(5)),
         unique_tag: Some("az:".into()),
         max_outstanding_catchup: Some(32 << 20),
         max_buffered_bytes: Some(1 << 20),
@@ -156,6 +157,8 @@ fn errors_have_the_texts_of_the_reference() {
             ":1:32: max_buffered_size strconv.ParseInt: parsing \"\": invalid syntax",
         ),
         ("jetstream { max_outstanding_catchup: -1 }", ":1:38: jetstream max catchup cannot be negative"),
+        ("jetstream { election_timeout: 500ms }", ":1:31: invalid election_timeout of 0.5s: use 1s to 1m"),
+        ("jetstream { election_timeout: '2m' }", ":1:31: invalid election_timeout of 120s: use 1s to 1m"),
         ("jetstream { limits: 3 }", ":1:21: Expected a map to define JetStreamLimits, got integer"),
         ("jetstream { limits { batch: 3 } }", ":1:29: Expected a map to define batch limits, got integer"),
         ("jetstream { limits { foo: 3 } }", ":1:22: unknown field \"foo\""),

@@ -233,7 +233,7 @@ impl Replica {
     pub(super) fn maintain(&mut self, cx: &mut Context) -> u32 {
         self.leader_watch.end_round(cx.raft.status(self.group));
         if self.repair_attempts > 0 {
-            self.advance_repair(cx);
+            self.retry_repair(cx);
         }
         self.trim_retained(cx);
         self.update_fallback_interest(cx);

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::Replica;
 use crate::catalogue::Node;
-use crate::frame::StreamFrame;
+use crate::frame::{Flow, StreamFrame};
 use crate::host::Lane;
 use crate::shard::context::Context;
 
@@ -27,6 +27,13 @@ impl Replica {
         let view = cx.shared.cluster.load();
         let nodes = self.asset.assignment.replicas.iter().map(|id| id.node());
         nodes.filter(|node| *node != view.node && view.is_online(*node)).collect()
+    }
+
+    /// Asks again for a repair that has not arrived, unless a peer is still sending it.
+    pub(super) fn retry_repair(&mut self, cx: &mut Context) {
+        if !self.online_peers(cx).iter().any(|peer| cx.shared.expects_transfer(*peer, self.group.0)) {
+            self.advance_repair(cx);
+        }
     }
 
     /// Asks the next peer for the next damaged range, or ends the repair.
@@ -63,7 +70,11 @@ impl Replica {
         epoch: u32,
         range: RangeInclusive<u64>,
     ) {
-        if !self.has_data_of(epoch) {
+        // The receiver asks again, unless this is a repeated request and the answer is already on its way.
+        if !self.has_data_of(epoch)
+            || cx.shared.is_sending_transfer(to, self.group.0)
+            || !cx.shared.admit(to, Flow::Transfer(self.group.0), REPAIR_BYTES)
+        {
             return;
         }
         match self.stream.read_repair(range, REPAIR_BYTES) {

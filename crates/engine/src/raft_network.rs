@@ -1,0 +1,42 @@
+//! Tells a Raft node which links have room, and which servers are slow.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use multiraft::{GroupId, Network, NodeId, SlowPeer};
+
+use crate::catalogue::META_GROUP;
+use crate::frame::Flow;
+use crate::settings::ELECTION_TIMEOUT_DEFAULT;
+use crate::shared::Shared;
+use crate::timeouts::ticks;
+
+/// For this long a leader waits for a follower whose server is online and reports a late shard.
+const BUSY_PATIENCE: Duration = Duration::from_secs(10);
+
+pub(crate) struct RaftNetwork(pub(crate) Arc<Shared>);
+
+/// The meta group does not ask for room. It is a single group, so Raft's own window bounds its appends.
+impl Network for RaftNetwork {
+    fn admit(&self, node: NodeId, group: GroupId, bytes: u64) -> bool {
+        group.0 == META_GROUP || self.0.admit(node.0, Flow::Log(group.0), bytes as usize)
+    }
+
+    fn reserve(&self, node: NodeId, group: GroupId, bytes: u64) -> bool {
+        group.0 == META_GROUP || self.0.reserve(node.0, Flow::Log(group.0), bytes as usize)
+    }
+
+    fn slow_peers(&self) -> Vec<SlowPeer> {
+        let view = self.0.cluster.load();
+        let peers = view.servers.keys().map(|node| {
+            let is_busy = self.0.is_peer_busy(*node);
+            SlowPeer {
+                node: NodeId(*node),
+                election_ticks: ticks(self.0.election_timeout(*node)),
+                response_ticks: if is_busy { ticks(BUSY_PATIENCE) } else { 0 },
+            }
+        });
+        let default = ticks(ELECTION_TIMEOUT_DEFAULT);
+        peers.filter(|peer| peer.election_ticks > default || peer.response_ticks > 0).collect()
+    }
+}
