@@ -48,6 +48,11 @@ pub(crate) fn api_time(time: Timestamp) -> Time {
     Time::from_unix_nanos(i128::from(time.0))
 }
 
+/// Converts the time of an API document, clamped to the range of stored times.
+pub(crate) fn timestamp(time: Time) -> Timestamp {
+    Timestamp(time.unix_nanos().clamp(i64::MIN.into(), i64::MAX.into()) as i64)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -47,6 +47,8 @@ pub(crate) const BATCH_COMMIT: &[u8] = b"Nats-Batch-Commit";
 pub(crate) const SCHEDULE_PREFIX: &[u8] = b"Nats-Schedule";
 pub(crate) const SCHEDULER: &[u8] = b"Nats-Scheduler";
 pub(crate) const SCHEDULE_NEXT: &[u8] = b"Nats-Schedule-Next";
+/// The value of `Nats-Schedule-Next` that ends a schedule.
+pub(crate) const SCHEDULE_END: &[u8] = b"purge";
 pub(crate) const API_LEVEL: &[u8] = b"Nats-Required-Api-Level";
 pub(crate) const MARKER_REASON: &[u8] = b"Nats-Marker-Reason";
 

@@ -1,291 +1,218 @@
-//! Committed commands: what they do to store, consumers and schedules, and what a leader tells afterwards.
+//! Feeds committed entries to the replicated state, and the outcomes to the leader.
+//!
+//! A command that needs several steps pauses its entry, and later entries queue behind it. Meanwhile `applied` stays
+//! before that entry, the state must not be saved or sent, and the leader holds back publishes, requests and
+//! deliveries. Clients therefore see one change, which survives a crash whole.
+
+use std::collections::VecDeque;
 
 use bytes::Bytes;
-use store::stream::{Append, Error as StoreError, Filter, Removed};
-
-use api::jetstream::stream::Retention;
+use store::stream::Error as StoreError;
 
 use super::Stream;
-use super::flight::{Ack, Flight};
-use super::headers;
-use crate::command::{Command, CommandError, Rollup, Store, commands, offset_after};
-use crate::consumer::{Context, RemoveReason};
+use super::context::Context;
+use super::leader::Leader;
+use super::state::{ApplyError, Env, Outcome};
+use crate::command::{Command, commands, offset_after};
 use crate::effect::{Effect, Effects};
 use crate::outside::Outside;
-use crate::request::Response;
-use crate::stream::consumers::Consumers;
 
-/// Subjects of messages that the store hears of at once before they are stored one by one.
-const EXPECTED: usize = 32;
+/// Bytes of committed entries that may queue behind a paused command. Beyond that it is finished at once.
+const QUEUED_BYTES_MAX: usize = 64 << 20;
+/// Subjects that the store prefetches at a time.
+const PREFETCH: usize = 32;
 
-/// Why a committed command could not be applied. The stream is not to be believed after it.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum ApplyError {
-    #[error(transparent)]
-    Command(#[from] CommandError),
-    #[error(transparent)]
-    Store(#[from] StoreError),
-    #[error("configuration in a command cannot be read: {0}")]
-    Config(#[from] serde_json::Error),
-    #[error("command of consumer {id}: {reason}")]
-    Consumer { id: u64, reason: String },
+/// The commands after the paused one, then later entries, each with its log index.
+#[derive(Debug, Default)]
+pub(super) struct EntryQueue {
+    entries: VecDeque<(u64, Bytes)>,
+    bytes: usize,
+    /// The applied index once all entries are done.
+    covered: u64,
+}
+
+impl EntryQueue {
+    fn push_front(&mut self, index: u64, entry: Bytes) {
+        self.bytes += entry.len();
+        self.entries.push_front((index, entry));
+    }
+
+    fn push_back(&mut self, index: u64, entry: Bytes) {
+        self.bytes += entry.len();
+        self.entries.push_back((index, entry));
+    }
+
+    fn pop_front(&mut self) -> Option<(u64, Bytes)> {
+        self.entries.pop_front().inspect(|(_, entry)| self.bytes -= entry.len())
+    }
 }
 
 impl Stream {
-    /// Applies the commands of an entry until one needs further steps.
-    pub(super) fn apply_entry(
+    /// Applies an entry of the log completely. Entries come in order, each once after the stream's checkpoint.
+    pub fn apply(&mut self, outside: &mut dyn Outside, effects: &mut Effects, index: u64, entry: &Bytes) {
+        self.begin_apply(outside, effects, index, entry);
+        self.finish_apply(outside, effects);
+    }
+
+    /// Like [`Self::apply`], but may leave a long command to [`Self::continue_apply`].
+    pub fn begin_apply(
         &mut self,
         outside: &mut dyn Outside,
         effects: &mut Effects,
         index: u64,
         entry: &Bytes,
     ) {
-        let failed_lookups = self.store.integrity().failed_lookups;
-        let mut ahead = commands(entry).map(|command| match command {
-            Ok(Command::Store(store)) => store.subject,
+        let last = self.entries.entries.back().map_or(self.state.applied, |(index, _)| *index);
+        assert!(index > last, "entry {index} after {last}");
+        let limits = &outside.limits().server;
+        if self.is_applying() {
+            self.entries.push_back(index, entry.clone());
+            if self.entries.bytes > QUEUED_BYTES_MAX.min(limits.queue_bytes_max) {
+                self.finish_apply(outside, effects);
+            }
+        } else if self.failure().is_none() {
+            self.state.begin_step(limits.step_removals_max);
+            self.apply_entry(outside, effects, index, entry);
+        }
+    }
+
+    /// Whether an entry is partly applied. Such a stream cannot be checkpointed, exported or compared.
+    #[inline]
+    pub fn is_applying(&self) -> bool {
+        !self.entries.entries.is_empty()
+    }
+
+    /// Takes the next step of a partly applied entry, and applies the entries behind it once it is done.
+    pub fn continue_apply(&mut self, outside: &mut dyn Outside, effects: &mut Effects) {
+        if !self.is_applying() {
+            return;
+        }
+        self.state.begin_step(outside.limits().server.step_removals_max.max(1));
+        let failed_lookups = self.state.store.integrity().failed_lookups;
+        if let Err(error) = self.state.resume(&mut Env { outside, effects }) {
+            return self.fail(effects, &error);
+        }
+        if !self.verify_lookups(effects, failed_lookups) || self.state.is_paused() {
+            return self.settle(outside);
+        }
+        if let Some(leader) = &mut self.leader {
+            let mut ctx = Context::new(&mut self.state, &self.health, outside, effects);
+            leader.command_resumed(&mut ctx);
+            leader.execute_ready_requests(&mut ctx, &mut self.direct_gets);
+        }
+        while !self.state.is_paused()
+            && let Some((index, entry)) = self.entries.pop_front()
+        {
+            self.apply_entry(outside, effects, index, &entry);
+        }
+        self.cover(self.entries.covered);
+    }
+
+    /// Takes all remaining steps.
+    pub fn finish_apply(&mut self, outside: &mut dyn Outside, effects: &mut Effects) {
+        while self.is_applying() {
+            self.continue_apply(outside, effects);
+        }
+    }
+
+    /// Advances the applied index over Raft's own entries, which the stream never gets but a checkpoint covers.
+    pub fn cover(&mut self, index: u64) {
+        let covered = if self.is_applying() { &mut self.entries.covered } else { &mut self.state.applied };
+        *covered = index.max(*covered);
+    }
+
+    /// Makes the following entries skip their messages, so that a replay needs no disk space. The state then
+    /// differs from the log, so this is only for a stream without peers, and [`Self::purge_discarded`] must
+    /// follow before any checkpoint.
+    pub fn discard_messages(&mut self) {
+        self.state.discard_messages();
+    }
+
+    /// Ends [`Self::discard_messages`] with a purge of everything. The count that it returns includes skipped
+    /// messages that limits or acks would have removed earlier.
+    pub fn purge_discarded(
+        &mut self,
+        outside: &mut dyn Outside,
+        effects: &mut Effects,
+    ) -> Result<u64, StoreError> {
+        let purged = self.state.purge_discarded(&mut Env { outside, effects })?;
+        self.settle(outside);
+        Ok(purged)
+    }
+
+    /// Gives up a partly applied entry, because the stream has failed or is closed.
+    pub(super) fn abandon_apply(&mut self) {
+        self.entries = EntryQueue::default();
+        self.state.abandon_command();
+    }
+
+    /// Applies the commands of an entry until one is paused.
+    fn apply_entry(&mut self, outside: &mut dyn Outside, effects: &mut Effects, index: u64, entry: &Bytes) {
+        let failed_lookups = self.state.store.integrity().failed_lookups;
+        let mut subjects = commands(entry).map(|command| match command {
+            Ok(Command::Store(message)) => message.subject,
             _ => &[],
         });
         for (at, command) in commands(entry).enumerate() {
-            if at % EXPECTED == 0 {
-                self.store.expect(&mut ahead.by_ref().take(EXPECTED));
+            if at % PREFETCH == 0 {
+                self.state.store.expect(&mut subjects.by_ref().take(PREFETCH));
             }
             let applied = command
                 .map_err(ApplyError::from)
                 .and_then(|command| self.apply_command(outside, effects, &command));
             if let Err(error) = applied {
-                self.fail(effects, &error);
-                return;
+                return self.fail(effects, &error);
             }
-            if self.steps.is_paused() {
-                self.pause_entry(index, entry.slice(offset_after(entry, at + 1)..));
+            if self.state.is_paused() {
+                self.entries.push_front(index, entry.slice(offset_after(entry, at + 1)..));
                 break;
             }
-            self.handle_ordered_requests(outside, effects);
         }
-        if !self.verify_lookups(effects, failed_lookups) || self.steps.is_paused() {
+        if !self.verify_lookups(effects, failed_lookups) || self.state.is_paused() {
             return;
         }
-        self.applied = index;
-        self.changed = true;
-        self.dirty |= std::mem::take(&mut self.fresh);
+        self.state.finish_entry(index);
         self.settle(outside);
-        if self.leading {
-            self.schedules.release_held();
-            self.ingest_deferred(outside, effects);
-            self.settle_sources(outside, effects);
+        if let Some(leader) = &mut self.leader {
+            let mut ctx = Context::new(&mut self.state, &self.health, outside, effects);
+            leader.entry_applied(&mut ctx, &mut self.direct_gets);
         }
     }
 
-    /// Fails the stream and returns false if an index read has failed since the store counted `before` failures.
-    pub(super) fn verify_lookups(&mut self, effects: &mut Effects, before: u64) -> bool {
-        let Err(error) = self.check_lookups(before) else { return true };
-        self.fail(effects, &error);
-        // The usual cause is a lack of file descriptors, so the owner should reopen the stream.
-        self.failed.iter_mut().for_each(|failure| failure.is_shortage = true);
-        false
-    }
-
+    #[inline]
     fn apply_command(
         &mut self,
         outside: &mut dyn Outside,
         effects: &mut Effects,
         command: &Command<'_>,
     ) -> Result<(), ApplyError> {
-        let flight = if self.leading { self.flights.pop() } else { None };
-        self.steps.begin_command();
-        self.bare &= matches!(command, Command::Update { .. });
-        match command {
-            Command::Store(store) => self.apply_store(outside, effects, (store, flight))?,
-            Command::Skip { sequence, timestamp } => self.store.skip_to(*sequence, *timestamp)?,
-            Command::Remove { sequence, erase } => {
-                let answer = self.apply_remove(outside, effects, (*sequence, *erase))?;
-                answer_request(effects, flight, answer.map(|()| Response::Done));
+        let previous_sequence =
+            if self.is_leading() { Leader::previous_sequence(&self.state, command) } else { 0 };
+        let outcome = self.state.apply(&mut Env { outside, effects }, command)?;
+        if let Outcome::Deleted { is_erased: true } = outcome {
+            self.transfer.count_erasure();
+            effects.push(Effect::Erased);
+        }
+        if let Some(leader) = &mut self.leader {
+            let mut ctx = Context::new(&mut self.state, &self.health, outside, effects);
+            leader.command_applied(&mut ctx, command, outcome, previous_sequence);
+            if !ctx.state.is_paused() {
+                leader.execute_ready_requests(&mut ctx, &mut self.direct_gets);
             }
-            Command::Expire(sequences) => {
-                self.expiries.applied();
-                for sequence in sequences.iter() {
-                    if !self.held.contains(sequence) {
-                        self.remove(outside, effects, (sequence, false, RemoveReason::Limits))?;
-                    }
-                }
-            }
-            Command::Purge { filter, below, keep } => {
-                let before = self.store.state().messages;
-                self.apply_purge(outside, effects, (filter, *below, *keep))?;
-                self.then_answer(outside, effects, flight, move |stream, _, effects, flight| {
-                    answer_request(effects, flight, Ok(Response::Purged(before - stream.state().messages)));
-                })?;
-            }
-            Command::Update { config, version } => {
-                self.apply_config(outside, effects, config, *version)?;
-                self.then_answer(outside, effects, flight, |stream, outside, effects, flight| {
-                    answer_request(effects, flight, Ok(Response::Stream(Box::new(stream.info(outside)))));
-                })?;
-            }
-            Command::Import { change } => self.apply_import(outside, effects, change, flight)?,
-            _ => self.apply_consumers(outside, effects, (command, flight))?,
         }
         Ok(())
     }
 
-    fn apply_store(
-        &mut self,
-        outside: &mut dyn Outside,
-        effects: &mut Effects,
-        command: (&Store<'_>, Option<Flight>),
-    ) -> Result<(), ApplyError> {
-        let (store, flight) = command;
-        let Store { sequence, timestamp, expiry, traits, subject, headers, payload } = *store;
-        let kept = self.facts.config.retention != Retention::Interest
-            || self.rules.is_staged
-            || self.consumers.needs(sequence, subject);
-        let republish = kept && self.leading && self.rules.republish.is_some();
-        let previous =
-            if republish { self.store.subject_state(subject).map_or(0, |state| state.last) } else { 0 };
-        let is_used = sequence <= self.store.state().last_sequence;
-        if is_used {
-            // The store lost its checkpoint and kept its blocks, or an older leader assigned a sequence below
-            // a new `first_seq`.
-        } else if kept && self.discarded.is_none() {
-            self.store.append(Append { sequence, timestamp, subject, headers, payload, expiry })?;
-        } else {
-            self.discarded = self.discarded.map(|count| count + u64::from(kept));
-            self.store.skip_to(sequence, timestamp)?;
+    /// Fails the stream and returns false if an index read has failed since the store counted `before` failures.
+    /// Limits may then have removed other messages here than on the other replicas.
+    fn verify_lookups(&mut self, effects: &mut Effects, before: u64) -> bool {
+        if self.state.store.integrity().failed_lookups == before {
+            return true;
         }
-        self.remember_id(store);
-        if !self.positions.is_empty() {
-            self.note_source(headers);
-        }
-        match traits.rollup {
-            Rollup::None => {}
-            Rollup::Subject => {
-                self.purge_up_to(
-                    outside,
-                    effects,
-                    (Filter::one(subject), sequence - 1, RemoveReason::Purged),
-                )?;
-            }
-            Rollup::All => {
-                self.purge_up_to(outside, effects, (Filter::All, sequence - 1, RemoveReason::Purged))?
-            }
-        }
-        if traits.schedule && kept && self.discarded.is_none() {
-            self.schedules.insert(subject, sequence, (headers, timestamp));
-        }
-        if traits.scheduler {
-            self.apply_scheduler(outside, effects, headers)?;
-        }
-        if !self.rules.is_staged {
-            self.enforce_limits(outside, effects, subject)?;
-        }
-        if kept && self.leading {
-            self.consumers.appended(subject);
-        }
-        // Those who listen hear of it before its publisher does.
-        if republish {
-            self.republish(effects, (store, previous));
-        }
-        if let Some(Flight::Message(message)) = flight {
-            assert!(message.sequence == sequence, "{} in flight, {sequence} applied", message.sequence);
-            assert!(!is_used, "the leader assigned the used sequence {sequence}");
-            self.tell_stored(effects, (message.ack, sequence, subject));
-        }
-        Ok(())
-    }
-
-    /// What a leader tells when a message is stored.
-    fn tell_stored(&mut self, effects: &mut Effects, message: (Ack, u64, &[u8])) {
-        let (ack, sequence, subject) = message;
-        if self.facts.config.allow_msg_counter {
-            self.counters.stored(subject, sequence);
-        }
-        self.acknowledge(effects, ack, sequence);
-        if self.waiting_notices > 0
-            && let Some(notices) = self.after.remove(&sequence)
-        {
-            self.waiting_notices -= notices.len();
-            for notice in notices {
-                self.tell(effects, notice);
-            }
-        }
-    }
-
-    /// Records the id of a committed message. The leader's window has it since the proposal, except on a mirror.
-    fn remember_id(&mut self, store: &Store<'_>) {
-        let id = if store.traits.id { headers::find(store.headers, headers::MESSAGE_ID) } else { None };
-        self.latest.note_message(store.sequence, id);
-        if let Some(id) = id
-            && store.sequence > self.dedupe.newest()
-        {
-            self.dedupe.insert(id, store.sequence, store.timestamp);
-        }
-    }
-
-    /// Applies a configuration, unless a newer one is active.
-    fn apply_config(
-        &mut self,
-        outside: &mut dyn Outside,
-        effects: &mut Effects,
-        config: &[u8],
-        version: u64,
-    ) -> Result<(), ApplyError> {
-        if self.is_outdated(version) {
-            return Ok(());
-        }
-        self.config_version = self.config_version.max(version);
-        self.apply_update(outside, effects, serde_json::from_slice(config)?)?;
-        // Logs of the first release have no purge command for `first_seq`.
-        let first = self.facts.config.first_seq;
-        if self.fresh && first > 1 && self.store.state().last_sequence == 0 {
-            self.store.purge(first - 1, &mut |_| {})?;
-        }
-        Ok(())
-    }
-
-    /// Removes one message and tells the consumers.
-    pub(crate) fn remove(
-        &mut self,
-        outside: &mut dyn Outside,
-        effects: &mut Effects,
-        what: (u64, bool, RemoveReason),
-    ) -> Result<bool, StoreError> {
-        let (sequence, erase, reason) = what;
-        let Some(removed) = self.remove_from_store(sequence, erase)? else { return Ok(false) };
-        let (consumers, mut ctx) = self.split(outside, effects);
-        consumers.removed(&mut ctx, &removed, reason);
-        Ok(true)
-    }
-
-    /// Removes one message. The caller tells the consumers.
-    pub(super) fn remove_from_store(
-        &mut self,
-        sequence: u64,
-        erase: bool,
-    ) -> Result<Option<Removed>, StoreError> {
-        Ok(self.store.remove(sequence, erase)?.inspect(|removed| {
-            self.schedules.remove(&removed.subject, sequence);
-            self.held.forget(sequence);
-        }))
-    }
-
-    /// The consumers, and the rest of the stream as they may see it.
-    pub(crate) fn split<'a>(
-        &'a mut self,
-        outside: &'a mut dyn Outside,
-        effects: &'a mut Effects,
-    ) -> (&'a mut Consumers, Context<'a>) {
-        let ctx = Context { outside, effects, store: &*self.store, facts: &self.facts };
-        (&mut self.consumers, ctx)
-    }
-}
-
-/// Answers the request that led to a command.
-pub(crate) fn answer_request(
-    effects: &mut Effects,
-    flight: Option<Flight>,
-    answer: Result<Response, api::ApiError>,
-) {
-    if let Some(Flight::Removal(Some(token)) | Flight::Consumers(Some(token))) = flight {
-        effects.push(Effect::Reply(token, answer));
+        let reason = "a block index could not be read while applying an entry".to_owned();
+        self.fail(effects, &StoreError::Failed { reason });
+        // The usual cause is a lack of file descriptors, so the owner should reopen the stream.
+        self.health.failure.iter_mut().for_each(|failure| failure.is_shortage = true);
+        false
     }
 }

@@ -1,127 +1,89 @@
 //! Role changes of a replica. None of them changes committed state.
 
 use super::Stream;
-use super::counter::Counters;
-use super::deferred::Backlog;
-use super::expiry::Expiries;
-use super::flight::{Flight, Flights};
+use super::leader::Leader;
 use crate::clock::Clock;
-use crate::command::Command;
 use crate::effect::Effects;
 use crate::outside::Outside;
 
 impl Stream {
-    /// Says whether the Raft group has other members. It may change at any time and never affects `apply`.
+    /// Whether this replica leads.
+    #[inline]
+    pub fn is_leading(&self) -> bool {
+        self.leader.is_some()
+    }
+
+    /// Sets whether the Raft group has other members. It may change at any time and never affects `apply`.
     pub fn set_replicated(&mut self, replicated: bool) {
-        self.facts.replicated = replicated;
-        self.store.set_replicated(replicated);
+        self.state.facts.replicated = replicated;
+        self.state.store.set_replicated(replicated);
     }
 
     /// Makes this replica the leader. Every entry of its log must be applied, and from now on every proposal
     /// must be applied in order until `follow` is called.
     pub fn lead(&mut self, outside: &mut dyn Outside, effects: &mut Effects) {
-        if self.leading {
+        if self.is_leading() {
             return;
         }
         self.finish_apply(outside, effects);
-        self.leading = true;
-        let state = self.store.state();
         // A mirror's timestamps come from the clock of its origin.
-        let stored = state.last_timestamp.filter(|_| self.facts.config.mirror.is_none());
-        self.facts.clock = Clock::continuing(self.latest.time.max(stored.unwrap_or_default()), outside.now());
-        self.checkpoint_due = None;
-        self.flights = Flights::new(state.last_sequence);
-        self.last_id.clone_from(&self.latest.id);
+        let stored = self.state().last_timestamp.filter(|_| self.config().mirror.is_none());
+        let logged = self.state.latest.time.max(stored.unwrap_or_default());
+        self.state.facts.clock = Clock::continuing(logged, outside.now());
+        self.state.checkpoints.reset_timer();
         self.settle(outside);
-        self.led_with_first_seq = self.facts.config.first_seq > 0;
-        self.propose_initial_config(effects);
-        if state.messages == 0 {
-            self.propose_first_sequence(effects, self.facts.config.first_seq);
-        }
-        let (consumers, mut ctx) = self.split(outside, effects);
-        let ended = consumers.lead(&mut ctx);
-        self.start_sources(outside, effects);
-        self.propose_ended(effects, ended);
-    }
-
-    /// The first command is the whole configuration, so that replay does not depend on the local catalogue.
-    fn propose_initial_config(&mut self, effects: &mut Effects) {
-        // A stream restored from a backup has its configuration in a checkpoint.
-        if self.fresh
-            && self.store.state().messages == 0
-            && let Ok(config) = serde_json::to_vec(&*self.facts.config)
-        {
-            Command::Update { config: &config, version: self.initial_version }.encode(&mut effects.proposal);
-            // It changes nothing on this replica, so requests need not wait for it.
-            self.flights.push(Flight::Consumer);
-        }
-    }
-
-    /// Moves an empty stream forward to its configured `first_seq`.
-    pub(super) fn propose_first_sequence(&mut self, effects: &mut Effects, first: u64) {
-        if first > self.flights.last_sequence() + 1 {
-            Command::Purge { filter: b"", below: first, keep: 0 }.encode(&mut effects.proposal);
-            self.flights.raise(first - 1);
-            self.flights.push(Flight::Removal(None));
-        }
+        let (initial_version, source_ids) = (self.initial_version, self.source_ids);
+        self.leader = Some(Leader::start(&mut self.context(outside, effects), initial_version, source_ids));
     }
 
     /// Before a planned handover, proposes the positions of consumers with unlogged deliveries. The stream keeps
     /// working, so a cancelled handover needs no further call.
     pub fn prepare_transfer(&mut self, outside: &mut dyn Outside, effects: &mut Effects) {
-        let (consumers, mut ctx) = self.split(outside, effects);
-        consumers.prepare_transfer(&mut ctx);
-        self.propose_states(effects);
-        effects.awaited |= self.has_in_flight();
+        if let Some((leader, mut ctx)) = self.as_leader(outside, effects) {
+            leader.prepare_transfer(&mut ctx);
+        }
     }
 
     /// Whether any proposal is not applied yet, or any input waits for one.
     pub fn has_in_flight(&self) -> bool {
-        !self.flights.is_empty() || !self.deferred.is_empty()
+        self.leader.as_ref().is_some_and(|leader| leader.has_pending(&self.state))
     }
 
-    /// Makes this replica a follower and discards all uncommitted state. Publishers and requests in flight get no
+    /// Whether a request would have to wait for pending commands.
+    pub fn is_unsettled(&self) -> bool {
+        self.leader.as_ref().is_some_and(|leader| leader.has_pending_changes(&self.state))
+    }
+
+    /// Makes this replica a follower and discards all uncommitted state. Pending publishes and requests get no
     /// answer, because their commands may or may not be committed.
     pub fn follow(&mut self, outside: &mut dyn Outside, effects: &mut Effects) {
-        if !std::mem::take(&mut self.leading) {
-            return;
+        if let Some(leader) = self.leader.take() {
+            self.source_ids = leader.stop(&mut self.context(outside, effects));
         }
-        self.flights = Flights::new(self.store.state().last_sequence);
-        self.dedupe.truncate(self.flights.last_sequence());
-        self.counters = Counters::default();
-        self.deferred = Backlog::default();
-        self.parts.clear();
-        self.pauses.clear();
-        self.after.clear();
-        self.waiting_notices = 0;
-        self.batches.close(outside);
-        self.expiries = Expiries::default();
-        self.schedules.forget_fired();
-        self.stop_sources(outside, effects);
-        let (consumers, mut ctx) = self.split(outside, effects);
-        consumers.follow(&mut ctx);
     }
 
     /// Ends waiting pull requests because the server is shutting down.
     pub fn take_leave(&mut self, outside: &mut dyn Outside, effects: &mut Effects) {
-        let (consumers, mut ctx) = self.split(outside, effects);
-        consumers.take_leave(&mut ctx);
+        let mut ctx = self.context(outside, effects);
+        let (consumers, mut ctx) = ctx.consumers();
+        consumers.shut_down(&mut ctx);
     }
 
     /// Ends this replica while the stream lives on: steps down and refunds its usage, without advisories.
     pub fn close(&mut self, outside: &mut dyn Outside, effects: &mut Effects) {
         self.follow(outside, effects);
         self.abandon_apply();
-        self.usage = None;
-        self.closed = true;
+        self.usage.close();
     }
 
     /// Ends this replica because the stream is deleted. Only the leader notifies clients and origins.
     pub fn delete(&mut self, outside: &mut dyn Outside, effects: &mut Effects) {
-        let leading = self.leading;
-        let (consumers, mut ctx) = self.split(outside, effects);
-        consumers.delete_all(&mut ctx, leading);
-        self.remove_sources(outside, effects);
+        let mut ctx = self.context(outside, effects);
+        let (consumers, mut ctx) = ctx.consumers();
+        consumers.delete_all(&mut ctx);
+        if let Some((leader, mut ctx)) = self.as_leader(outside, effects) {
+            leader.remove_sources(&mut ctx);
+        }
         self.close(outside, effects);
     }
 }

@@ -8,13 +8,14 @@ use store::Timestamp;
 use store::stream::Filter;
 
 use super::{Restore, RestoreError, Stage};
+use crate::clock::api_time;
 use crate::command::STORED_SEQUENCE_MAX;
 use crate::consumer::RemoveReason;
 use crate::effect::Effects;
 use crate::outside::Outside;
 use crate::snapshot::archive::Header;
 use crate::snapshot::legacy::{Event, StreamIndex, consumer_state};
-use crate::stream::info::api_time;
+use crate::stream::state::Env;
 
 impl Restore {
     /// Applies the next piece of a tar backup. False if more input is needed.
@@ -33,7 +34,7 @@ impl Restore {
                 self.extend_to(sequence, entry.timestamp)?;
             }
             Event::Deleted { sequence, timestamp } => {
-                self.stream.remove(outside, effects, (sequence, false, RemoveReason::Deleted))?;
+                self.stream.state.remove(&mut Env { outside, effects }, sequence, RemoveReason::Deleted)?;
                 self.extend_to(sequence, timestamp)?;
             }
             Event::Index(index) => self.take_index(outside, effects, &index)?,
@@ -80,14 +81,15 @@ impl Restore {
         self.extend_to(index.last_sequence, index.last_timestamp)?;
         let stream = &mut self.stream;
         for sequence in index.deleted(self.last) {
-            stream.remove(outside, effects, (sequence, false, RemoveReason::Deleted))?;
+            stream.state.remove(&mut Env { outside, effects }, sequence, RemoveReason::Deleted)?;
         }
         let gap_starts = [0].into_iter().chain(index.blocks.iter().map(|block| block.end() + 1));
         let gap_ends = index.blocks.iter().map(|block| block.start() - 1).chain([index.last_sequence]);
         for (first, mut last) in gap_starts.zip(gap_ends) {
-            while let Some(sequence) = stream.store.last(&Filter::All, last)?.filter(|found| *found >= first)
+            while let Some(sequence) =
+                stream.state.store.last(&Filter::All, last)?.filter(|found| *found >= first)
             {
-                stream.remove(outside, effects, (sequence, false, RemoveReason::Deleted))?;
+                stream.state.remove(&mut Env { outside, effects }, sequence, RemoveReason::Deleted)?;
                 last = sequence - 1;
             }
         }
@@ -100,6 +102,7 @@ impl Restore {
         effects: &mut Effects,
     ) -> Result<(), RestoreError> {
         let config = (**self.stream.config()).clone();
-        Ok(self.stream.apply_update(outside, effects, config)?)
+        self.stream.state.begin_step(u64::MAX);
+        Ok(self.stream.state.reconfigure(&mut Env { outside, effects }, config)?)
     }
 }

@@ -40,15 +40,15 @@ enum Stage {
 impl Stream {
     /// Pins the state at the applied index for a receiver with this [`basis`](Self::basis).
     pub fn pin(&mut self, basis: &[u8]) -> Result<Export, ExportError> {
-        let mut body = Chunk::parse(self.facts.identity.group, basis)?.body_of(Kind::Basis)?;
+        let mut body = Chunk::parse(self.state.facts.identity.group, basis)?.body_of(Kind::Basis)?;
         let after = wire::get_sequence(&mut body)?;
-        if self.failed.is_some() {
+        if self.failure().is_some() {
             return Err(ExportError::NotIntact);
         }
         let snapshot = self.pin_messages()?;
-        let state = self.store.state();
+        let state = self.state.store.state();
         let header = Header {
-            index: self.applied,
+            index: self.state.applied,
             after,
             messages: state.messages,
             bytes: state.bytes,
@@ -64,17 +64,17 @@ impl Stream {
         if self.is_installing() || self.needs_rebuild() {
             return Err(ExportError::NotIntact);
         }
-        Ok(self.store.pin(0..=u64::MAX)?)
+        Ok(self.state.store.pin(0..=u64::MAX)?)
     }
 
     /// The next chunk, or `None` after the last. A chunk exceeds `bytes_max` by at most one message.
     pub fn export(&mut self, export: &mut Export, bytes_max: usize) -> Result<Option<Bytes>, ExportError> {
         let next = export.next(bytes_max.clamp(CHUNK_BYTES_MIN, CHUNK_BYTES_MAX));
         if let Err(StoreError::Damaged(damage)) = &next {
-            self.store.report_damage(damage.clone());
+            self.state.store.report_damage(damage.clone());
         }
         let Some(out) = next? else { return Ok(None) };
-        let (chunk, checksum) = wire::finish(self.facts.identity.group, out);
+        let (chunk, checksum) = wire::finish(self.state.facts.identity.group, out);
         export.previous = checksum;
         Ok(Some(chunk))
     }

@@ -14,6 +14,7 @@ use super::{InstallError, Malformed, Transfer};
 use crate::effect::{Effect, Effects};
 use crate::outside::Outside;
 use crate::stream::Stream;
+use crate::stream::state::Unsaved;
 
 /// The most that a checkpoint record can hold.
 const ITEMS_BYTES_MAX: usize = u32::MAX as usize;
@@ -39,12 +40,12 @@ impl Stream {
     pub fn basis(&self) -> Bytes {
         let mut out = wire::start(Kind::Basis, 0);
         out.put_u64_le(self.received_through());
-        wire::finish(self.facts.identity.group, out).0
+        wire::finish(self.state.facts.identity.group, out).0
     }
 
     /// The last sequence of an empty stream does not count: it can stem from a configured `first_seq`.
     fn received_through(&self) -> u64 {
-        let state = self.store.state();
+        let state = self.state.store.state();
         if state.messages == 0 { 0 } else { state.last_sequence }
     }
 
@@ -62,12 +63,12 @@ impl Stream {
         effects: &mut Effects,
         chunk: Bytes,
     ) -> Result<bool, InstallError> {
-        assert!(!self.leading, "a leader cannot install a snapshot");
-        let chunk = Chunk::parse(self.facts.identity.group, &chunk)?;
+        assert!(!self.is_leading(), "a leader cannot install a snapshot");
+        let chunk = Chunk::parse(self.state.facts.identity.group, &chunk)?;
         if self.needs_rebuild() {
             return Err(InstallError::Diverged("it has lost data".to_owned()));
         }
-        if self.failed.is_some() {
+        if self.failure().is_some() {
             return Err(StoreError::Failed { reason: "the stream has failed".to_owned() }.into());
         }
         let installed = self.install_chunk(outside, effects, &chunk);
@@ -90,7 +91,7 @@ impl Stream {
             let current = self.transfer.receiving.take_if(|receiving| receiving.previous == chunk.previous);
             current.ok_or(InstallError::OutOfOrder)?
         };
-        self.changed = true;
+        self.state.checkpoints.mark(Unsaved::Entries);
         match chunk.kind {
             Kind::Header => {}
             Kind::Ranges if chunk.body.is_empty() => self.end_ranges(effects, &receiving)?,
@@ -106,7 +107,7 @@ impl Stream {
     }
 
     fn begin_install(&mut self, header: Header) -> Result<Box<Receiving>, InstallError> {
-        let (index, applied, held) = (header.index, self.applied, self.received_through());
+        let (index, applied, held) = (header.index, self.state.applied, self.received_through());
         if index < applied {
             return Err(InstallError::Outdated { index, applied });
         }
@@ -121,16 +122,16 @@ impl Stream {
         }
         self.transfer.is_installing = true;
         self.transfer.is_dirty = true;
-        self.bare = false;
+        self.state.history.note_content();
         if held == 0 {
-            self.store.set_last(0, None)?;
+            self.state.store.set_last(0, None)?;
         }
         let items = BTreeMap::new();
         Ok(Box::new(Receiving { header, previous: 0, reconciled: 0, expected: 0, items, items_bytes: 0 }))
     }
 
     fn install_ranges(&mut self, receiving: &mut Receiving, mut body: &[u8]) -> Result<(), InstallError> {
-        let held = self.store.state().last_sequence;
+        let held = self.state.store.state().last_sequence;
         while !body.is_empty() {
             let (first, last) = (wire::get_sequence(&mut body)?, wire::get_sequence(&mut body)?);
             if first <= receiving.reconciled || last < first {
@@ -147,21 +148,21 @@ impl Stream {
     fn remove_gap(&mut self, receiving: &Receiving, mut up_to: u64) -> Result<(), StoreError> {
         let erase = receiving.header.erasures != self.transfer.erasures;
         if receiving.reconciled == 0 && !erase {
-            return self.store.purge(up_to, &mut |_| {});
+            return self.state.store.purge(up_to, &mut |_| {});
         }
         while up_to > receiving.reconciled
-            && let Some(sequence) = self.store.last(&Filter::All, up_to)?
+            && let Some(sequence) = self.state.store.last(&Filter::All, up_to)?
             && sequence > receiving.reconciled
         {
-            self.store.remove(sequence, erase)?;
+            self.state.store.remove(sequence, erase)?;
             up_to = sequence - 1;
         }
         Ok(())
     }
 
     fn end_ranges(&mut self, effects: &mut Effects, receiving: &Receiving) -> Result<(), InstallError> {
-        self.remove_gap(receiving, self.store.state().last_sequence)?;
-        let (held, expected) = (self.store.state().messages, receiving.expected);
+        self.remove_gap(receiving, self.state.store.state().last_sequence)?;
+        let (held, expected) = (self.state.store.state().messages, receiving.expected);
         if held != expected {
             return Err(InstallError::Diverged(format!("it has {held} of {expected} earlier messages")));
         }
@@ -169,7 +170,7 @@ impl Stream {
             self.transfer.erasures = receiving.header.erasures;
             self.transfer.is_dirty = true;
             effects.push(Effect::Erased);
-        } else if self.store.has_garbage() {
+        } else if self.state.store.has_garbage() {
             // Free the space of the removed messages for the new ones.
             effects.push(Effect::Checkpoint);
         }
@@ -181,11 +182,11 @@ impl Stream {
         if messages.last().is_some_and(|last| last.sequence > header.last_sequence) {
             return Err(Malformed::Content.into());
         }
-        let held = self.store.state().last_sequence;
+        let held = self.state.store.state().last_sequence;
         let known = messages.partition_point(|message| message.sequence <= held);
         for batch in messages[known..].chunks(PREFETCH) {
-            self.store.expect(&mut batch.iter().map(|message| message.subject));
-            batch.iter().try_for_each(|message| self.store.append(*message))?;
+            self.state.store.expect(&mut batch.iter().map(|message| message.subject));
+            batch.iter().try_for_each(|message| self.state.store.append(*message))?;
         }
         Ok(())
     }
@@ -196,7 +197,7 @@ impl Stream {
         effects: &mut Effects,
         receiving: Receiving,
     ) -> Result<(), InstallError> {
-        let (header, state) = (receiving.header, self.store.state());
+        let (header, state) = (receiving.header, self.state.store.state());
         if (state.messages, state.bytes) != (header.messages, header.bytes) {
             return Err(InstallError::Diverged(format!(
                 "it has {} messages of {} bytes, the snapshot {} of {}",
@@ -204,7 +205,7 @@ impl Stream {
             )));
         }
         let items: Items = receiving.items.into_iter().map(|(name, value)| (name, value.into())).collect();
-        self.store.set_last(header.last_sequence, header.last_timestamp)?;
+        self.state.store.set_last(header.last_sequence, header.last_timestamp)?;
         let recovered = Recovered { applied: header.index, items, damage: Vec::new() };
         self.reopen(outside, effects, recovered, header.erasures)
     }
@@ -217,7 +218,7 @@ impl Stream {
         effects: &mut Effects,
     ) -> Result<(), InstallError> {
         let damage = vec![Damage::somewhere("its catch-up was interrupted".to_owned())];
-        let recovered = Recovered { applied: self.applied, items: self.items(), damage };
+        let recovered = Recovered { applied: self.state.applied, items: self.items(), damage };
         self.reopen(outside, effects, recovered, self.transfer.erasures)
     }
 
@@ -229,27 +230,29 @@ impl Stream {
         recovered: Recovered,
         erasures: u64,
     ) -> Result<(), InstallError> {
-        self.store.replace_items(recovered.items.clone());
-        let (consumers, mut ctx) = self.split(outside, effects);
+        self.state.store.replace_items(recovered.items.clone());
+        let mut ctx = self.context(outside, effects);
+        let (consumers, mut ctx) = ctx.consumers();
         for id in Vec::from_iter(consumers.iter_with_ids().map(|(id, _)| id)) {
-            consumers.remove(&mut ctx, id, false);
+            consumers.forget(&mut ctx, id);
         }
-        let store = std::mem::replace(&mut self.store, Box::new(MemoryStore::new()));
-        let opened = Self::new(self.facts.identity.clone(), Arc::clone(self.config()), store, recovered);
+        let store = std::mem::replace(&mut self.state.store, Box::new(MemoryStore::new()));
+        let opened =
+            Self::new(self.state.facts.identity.clone(), Arc::clone(self.config()), store, recovered);
         let new = opened.map_err(|error| {
             self.transfer.needs_rebuild = true;
             InstallError::Diverged(error.to_string())
         })?;
         let old = std::mem::replace(self, new);
-        self.facts.replicated = old.facts.replicated;
-        self.stopped = old.stopped;
-        self.sources = old.sources;
+        self.state.facts.replicated = old.state.facts.replicated;
+        self.health.stopped = old.health.stopped;
+        self.source_ids = old.source_ids;
         if self.needs_rebuild() {
             return Err(InstallError::Diverged("a message that its consumers hold is damaged".to_owned()));
         }
         self.transfer = Transfer { erasures, is_dirty: true, ..Transfer::default() };
-        self.changed = true;
-        for (id, consumer) in self.consumers.iter_with_ids() {
+        self.state.checkpoints.mark(Unsaved::Entries);
+        for (id, consumer) in self.state.consumers.iter_with_ids() {
             effects.push(Effect::ConsumerAdded(consumer.name().into(), id, Arc::clone(consumer.config())));
         }
         Ok(())

@@ -16,9 +16,9 @@ use store::stream::{Error as StoreError, Items};
 pub use export::Export;
 pub use wire::Malformed;
 
-use super::OpenError;
 #[cfg(doc)]
 use super::Stream;
+use super::state::OpenError;
 
 /// Checkpoint item: `version u8 | installing u8 | erasures u64`. Absent until either has been set.
 const ITEM: &str = "transfer";
@@ -83,6 +83,15 @@ impl Transfer {
             return Err(OpenError::Item { name: ITEM.to_owned(), reason: "unknown version".to_owned() });
         }
         Ok(Self { is_installing: item.get_u8() != 0, erasures: item.get_u64_le(), ..Self::default() })
+    }
+
+    /// Turns an unreadable message that was met while opening into [`Stream::needs_rebuild`].
+    pub(super) fn tolerate_damage(&mut self, result: Result<(), OpenError>) -> Result<(), OpenError> {
+        if let Err(OpenError::Store(StoreError::AwaitsRepair(_))) = result {
+            self.needs_rebuild = true;
+            return Ok(());
+        }
+        result
     }
 
     pub(super) fn count_erasure(&mut self) {

@@ -1,0 +1,181 @@
+//! Passes input from clients and origins to the leader, to a consumer, or to the read handlers.
+
+use api::ApiError;
+use api::error::jetstream::ErrorCode;
+use bytes::Bytes;
+
+use super::Stream;
+use super::context::Context;
+use super::leader::{self, Publish};
+use super::read::{self, direct};
+use crate::consumer::{Acknowledgement, FlowControlSubject};
+use crate::effect::{Effect, Effects};
+use crate::outside::Outside;
+use crate::request::{Request, Token};
+use crate::source::Sourced;
+
+/// A client's message to one of the stream's consumers.
+#[derive(Debug, Clone, Copy)]
+pub struct Incoming<'a> {
+    /// The subject that it was published to.
+    pub subject: &'a [u8],
+    /// The reply subject.
+    pub reply: Option<&'a Bytes>,
+    /// The header block; empty for none.
+    pub headers: &'a [u8],
+    /// The body.
+    pub payload: &'a [u8],
+}
+
+impl Stream {
+    /// Handles a client's publish. A follower drops it.
+    pub fn handle_publish(&mut self, outside: &mut dyn Outside, effects: &mut Effects, publish: Publish) {
+        self.relieve_backlog(outside, effects);
+        if let Some((leader, mut ctx)) = self.as_leader(outside, effects) {
+            leader.handle_publish(&mut ctx, publish);
+        }
+    }
+
+    /// Validates a message without storing it. A message of a batch is checked only for size. Returns the subject
+    /// after the transform, and whether interest retention would discard the message.
+    pub fn preview(
+        &mut self,
+        outside: &mut dyn Outside,
+        publish: &Publish,
+    ) -> Result<(Bytes, bool), ApiError> {
+        leader::preview(self.leader.as_deref(), &self.state, &self.health, outside, publish)
+    }
+
+    /// Handles a message on a subscription of the mirror or a source.
+    pub fn handle_sourced(
+        &mut self,
+        outside: &mut dyn Outside,
+        effects: &mut Effects,
+        inbox: u64,
+        message: Sourced,
+    ) {
+        if self.failure().is_none()
+            && let Some((leader, mut ctx)) = self.as_leader(outside, effects)
+        {
+            leader.handle_sourced(&mut ctx, inbox, message);
+        }
+    }
+
+    /// Handles an API request, after all earlier input. The answer is an [`Effect::Reply`], possibly of a later
+    /// call. A follower serves only direct gets.
+    pub fn handle_request(
+        &mut self,
+        outside: &mut dyn Outside,
+        effects: &mut Effects,
+        token: Token,
+        request: Request,
+    ) {
+        if !self.is_leading() && !matches!(request, Request::DirectGet { .. }) {
+            return effects.push(Effect::Reply(token, Err(ErrorCode::CLUSTER_NOT_LEADER.into())));
+        }
+        if let Some(error) = self.failure_error() {
+            return match request {
+                Request::DirectGet { reply, .. } => direct::send_status(effects, reply, direct::OFFLINE),
+                _ => effects.push(Effect::Reply(token, Err(error))),
+            };
+        }
+        self.relieve_backlog(outside, effects);
+        let Some(leader) = &mut self.leader else { return self.read(outside, effects, token, request) };
+        let mut ctx = Context::new(&mut self.state, &self.health, outside, effects);
+        leader.handle_request(&mut ctx, &mut self.direct_gets, token, request);
+    }
+
+    /// Answers a read from the applied state, without waiting for pending commands. Other requests are refused.
+    pub fn handle_glance(
+        &mut self,
+        outside: &mut dyn Outside,
+        effects: &mut Effects,
+        token: Token,
+        request: Request,
+    ) {
+        let error = match (self.failure_error(), &self.health.stopped) {
+            (Some(error), _) => error,
+            _ if read::is_read(&request) => return self.read(outside, effects, token, request),
+            (None, Some(reason)) => ErrorCode::STREAM_OFFLINE_REASON.because(reason),
+            (None, None) => ErrorCode::BAD_REQUEST.into(),
+        };
+        effects.push(Effect::Reply(token, Err(error)));
+    }
+
+    /// Handles a pull request. For an unknown consumer, the driver has already answered "no responders".
+    pub fn handle_pull(
+        &mut self,
+        outside: &mut dyn Outside,
+        effects: &mut Effects,
+        consumer: &str,
+        pull: Incoming<'_>,
+    ) {
+        let Some(reply) = pull.reply else { return };
+        if self.state.rules.is_staged {
+            return direct::send_status(effects, reply.clone(), direct::OFFLINE);
+        }
+        if let Some(id) = self.consumer_number(consumer) {
+            self.context(outside, effects).call_consumer(id, |consumer, ctx| {
+                consumer.handle_pull(ctx, reply, pull.headers, pull.payload)
+            });
+        }
+    }
+
+    /// Handles a client's answer to a delivery.
+    pub fn handle_ack(
+        &mut self,
+        outside: &mut dyn Outside,
+        effects: &mut Effects,
+        ack: &Acknowledgement<'_>,
+    ) {
+        self.context(outside, effects)
+            .call_consumer(ack.consumer, |consumer, ctx| consumer.handle_ack(ctx, ack));
+    }
+
+    /// Handles a client's answer to a flow control request.
+    pub fn handle_flow_control(
+        &mut self,
+        outside: &mut dyn Outside,
+        effects: &mut Effects,
+        answer: Incoming<'_>,
+    ) {
+        let subject = FlowControlSubject::parse(answer.subject);
+        if let Some(id) = subject.and_then(|subject| self.consumer_number(subject.consumer)) {
+            self.context(outside, effects).call_consumer(id, |consumer, ctx| {
+                consumer.handle_flow_control(ctx, answer.subject, answer.headers)
+            });
+        }
+    }
+
+    /// Handles a change of interest in a watched subject.
+    pub fn handle_interest(&mut self, outside: &mut dyn Outside, effects: &mut Effects, subject: &[u8]) {
+        let mut ctx = self.context(outside, effects);
+        for id in ctx.state.consumers.delivering_to(subject) {
+            ctx.call_consumer(id, |consumer, ctx| consumer.handle_interest(ctx));
+        }
+    }
+
+    fn read(&mut self, outside: &mut dyn Outside, effects: &mut Effects, token: Token, request: Request) {
+        let mut ctx = Context::new(&mut self.state, &self.health, outside, effects);
+        match &mut self.leader {
+            Some(leader) => leader.execute(&mut ctx, &mut self.direct_gets, token, request),
+            None => read::answer(&mut ctx, &mut self.direct_gets, token, request, |ctx| {
+                read::info::stream_info(&ctx.state, ctx.health, ctx.now())
+            }),
+        }
+    }
+
+    fn failure_error(&self) -> Option<ApiError> {
+        self.failure().map(|failure| ErrorCode::STREAM_GENERAL.because(&failure.reason))
+    }
+
+    /// Finishes a paused command if so much input waits for it that more would be refused.
+    #[inline]
+    fn relieve_backlog(&mut self, outside: &mut dyn Outside, effects: &mut Effects) {
+        if self.is_applying()
+            && self.leader.as_ref().is_some_and(|leader| leader.is_backlog_full(outside.limits()))
+        {
+            self.finish_apply(outside, effects);
+        }
+    }
+}

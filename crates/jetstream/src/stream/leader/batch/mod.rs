@@ -1,0 +1,62 @@
+//! Batch publishing (ADR-50). An atomic batch is stored whole or not at all. A fast batch is stored as it arrives,
+//! and acknowledged in groups.
+
+mod atomic;
+mod fast;
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicI64;
+use std::sync::atomic::Ordering::Relaxed;
+
+use api::jetstream::API_LEVEL;
+use store::Timestamp;
+
+pub(super) use atomic::AtomicBatches;
+pub(super) use fast::{FastBatches, is_fast_reply};
+
+use super::message::{Publish, parse_number};
+use crate::headers::{self, Known};
+use crate::limits::{Limits, ServerUsage};
+
+/// Longest id of a batch.
+const ID_BYTES_MAX: usize = 64;
+
+/// Counts one open batch against a server-wide limit until it is dropped.
+#[derive(Debug)]
+struct Permit {
+    usage: Arc<ServerUsage>,
+    counter: fn(&ServerUsage) -> &AtomicI64,
+}
+
+impl Permit {
+    fn acquire(limits: &Limits, counter: fn(&ServerUsage) -> &AtomicI64, max: i64) -> Option<Self> {
+        let before = counter(&limits.server_usage).fetch_add(1, Relaxed);
+        Some(Self { usage: Arc::clone(&limits.server_usage), counter }).filter(|_| before < max)
+    }
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        (self.counter)(&self.usage).fetch_sub(1, Relaxed);
+    }
+}
+
+/// Moves a timer forward to `deadline` if that is earlier. A timer may fire before any batch is due.
+fn arm(timer: &mut Option<Timestamp>, deadline: Timestamp) {
+    *timer = Some(timer.map_or(deadline, |armed| armed.min(deadline)));
+}
+
+/// Whether the server has the API level that a message requires.
+fn supports_level(known: &Known<'_>) -> bool {
+    known
+        .api_level
+        .is_none_or(|level| parse_number(level).is_some_and(|level| level <= API_LEVEL.unsigned_abs()))
+}
+
+/// Removes the required API level, which is not stored.
+fn without_level(publish: Publish) -> Publish {
+    match headers::without(&publish.headers, |name| name == headers::API_LEVEL) {
+        Some(headers) => Publish { headers: headers.into(), ..publish },
+        None => publish,
+    }
+}

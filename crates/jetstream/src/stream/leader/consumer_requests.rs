@@ -1,0 +1,223 @@
+//! Turns requests that create, change or delete consumers into commands.
+//!
+//! A request waits while another change of the consumers is pending, so each is decided against the applied state.
+
+use api::ApiError;
+use api::error::jetstream::ErrorCode;
+use api::jetstream::consumer::{
+    Admission, ConsumerAction, ConsumerConfig, StreamView, admit, upgrade_sourcing,
+};
+use api::jetstream::limits::{AccountLimits, ServerLimits, tier_name};
+use api::jetstream::stream::StreamConfig;
+use api::jetstream::{account, metadata};
+
+use super::pending::PendingCommand;
+use super::proposer::Proposer;
+use crate::command::Command;
+use crate::limits::{self, Limits};
+use crate::outside::Outside;
+use crate::request::{Response, Token};
+use crate::stream::context::Context;
+use crate::stream::read::{consumer_info, find_consumer};
+use crate::stream::state::Consumers;
+
+const NAME_ALPHABET: &[u8; 62] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
+/// Length of a generated name.
+const NAME_LENGTH: usize = 8;
+
+/// The immediate answer to a request; `None` if it is answered when its command is applied.
+pub(super) type Handled = Result<Option<Response>, ApiError>;
+
+/// `CONSUMER.CREATE`, which also updates.
+pub(super) fn create(
+    ctx: &mut Context<'_>,
+    proposer: &mut Proposer,
+    token: Token,
+    mut config: ConsumerConfig,
+    action: ConsumerAction,
+    pedantic: bool,
+) -> Handled {
+    if !upgrade_sourcing(&mut config, ctx.state.config()) {
+        // A source uses the same name for all its attempts.
+        config.name = format!("{}-{}", config.name, unused_name(ctx));
+    }
+    let (stream, consumers) = (ctx.state.config(), &ctx.state.consumers);
+    let mut config = match admit_consumer(stream, consumers, ctx.env.outside, &config, action, pedantic)? {
+        Admission::Create(config) => config,
+        Admission::Update(config) => return update(ctx, proposer, token, config),
+    };
+    if config.name.is_empty() {
+        config.name.clone_from(&config.durable_name);
+    }
+    // A generated name is not part of the configuration.
+    let name = if config.name.is_empty() { unused_name(ctx) } else { config.name.clone() };
+    let (id, created) = (ctx.state.consumers.next_id(), ctx.now());
+    let command = Command::CreateConsumer { id, created, name: &name, config: &encode(&config)? };
+    proposer.propose_consumer_change(ctx, &command, Some(token));
+    Ok(None)
+}
+
+fn update(
+    ctx: &mut Context<'_>,
+    proposer: &mut Proposer,
+    token: Token,
+    mut config: ConsumerConfig,
+) -> Handled {
+    config.name = config.effective_name().to_owned();
+    let id = find_consumer(&ctx.state, &config.name)?;
+    if ctx.state.consumers.get(id).is_some_and(|existing| **existing.config() == config) {
+        return consumer_info(ctx, id).map(|info| Some(Response::Consumer(info)));
+    }
+    // A source that asks again counts deliveries from one, and has lost the messages that it has not acknowledged.
+    if config.sourcing
+        && let Some(Ok(sequence)) = ctx.call_consumer(id, |consumer, ctx| consumer.check_reset(ctx, 0))
+    {
+        proposer.propose_consumer_change(ctx, &Command::ResetConsumer { id, sequence }, None);
+    }
+    let command = Command::UpdateConsumer { id, time: ctx.now(), config: &encode(&config)? };
+    ctx.call_consumer(id, |consumer, _| consumer.announce(&config));
+    proposer.propose_consumer_change(ctx, &command, Some(token));
+    Ok(None)
+}
+
+/// `CONSUMER.DELETE`.
+pub(super) fn delete(ctx: &mut Context<'_>, proposer: &mut Proposer, token: Token, name: &str) -> Handled {
+    let id = find_consumer(&ctx.state, name)?;
+    proposer.propose_consumer_change(ctx, &Command::DeleteConsumer { id }, Some(token));
+    Ok(None)
+}
+
+/// `CONSUMER.PAUSE`. The zero time resumes.
+pub(super) fn pause(
+    ctx: &mut Context<'_>,
+    proposer: &mut Proposer,
+    token: Token,
+    name: &str,
+    until: api::Time,
+) -> Handled {
+    let id = find_consumer(&ctx.state, name)?;
+    let consumer = ctx.state.consumers.get(id).ok_or(ErrorCode::CONSUMER_NOT_FOUND)?;
+    let mut config = (**consumer.config()).clone();
+    config.pause_until = (!until.is_zero()).then_some(until);
+    let level = metadata::consumer_level(&config);
+    metadata::set_required_level(&mut config.metadata, level);
+    let command = Command::UpdateConsumer { id, time: ctx.now(), config: &encode(&config)? };
+    proposer.propose_consumer_states(ctx);
+    proposer.propose(ctx, &command, PendingCommand::ConsumerPause(token, until));
+    Ok(None)
+}
+
+/// `CONSUMER.UNPIN`. Pins are leader state, so it needs no command.
+pub(super) fn unpin(ctx: &mut Context<'_>, name: &str, group: &str) -> Handled {
+    let id = find_consumer(&ctx.state, name)?;
+    let unpinned =
+        ctx.call_consumer(id, |consumer, ctx| consumer.check_unpin(group).map(|()| consumer.unpin(ctx)));
+    unpinned.ok_or(ErrorCode::CONSUMER_NOT_FOUND)??;
+    Ok(Some(Response::Done))
+}
+
+/// `CONSUMER.RESET`.
+pub(super) fn reset(
+    ctx: &mut Context<'_>,
+    proposer: &mut Proposer,
+    token: Token,
+    name: &str,
+    sequence: u64,
+) -> Handled {
+    let id = find_consumer(&ctx.state, name)?;
+    let start = ctx.call_consumer(id, |consumer, ctx| consumer.check_reset(ctx, sequence));
+    let sequence = start.ok_or(ErrorCode::CONSUMER_NOT_FOUND)??;
+    proposer.propose_consumer_change(ctx, &Command::ResetConsumer { id, sequence }, Some(token));
+    Ok(None)
+}
+
+/// Validates a consumer's configuration against its stream, the other consumers and the limits.
+pub(crate) fn admit_consumer(
+    stream: &StreamConfig,
+    consumers: &Consumers,
+    outside: &dyn Outside,
+    config: &ConsumerConfig,
+    action: ConsumerAction,
+    pedantic: bool,
+) -> Result<Admission, ApiError> {
+    let view = StreamView {
+        config: stream,
+        consumers: &Existing { consumers, outside },
+        server: &server_limits(outside.limits()),
+        limits: &account_limits(outside.limits()),
+    };
+    admit(config, action, view, pedantic)
+}
+
+fn encode(config: &ConsumerConfig) -> Result<Vec<u8>, ApiError> {
+    serde_json::to_vec(config).map_err(|error| ErrorCode::CONSUMER_CREATE.because(error))
+}
+
+fn unused_name(ctx: &mut Context<'_>) -> String {
+    let base = NAME_ALPHABET.len() as u64;
+    loop {
+        let digits = std::iter::successors(Some(ctx.env.outside.random()), |rest| Some(rest / base));
+        let letters = digits.take(NAME_LENGTH).map(|rest| char::from(NAME_ALPHABET[(rest % base) as usize]));
+        let name: String = letters.collect();
+        if ctx.state.consumers.find(&name).is_none() {
+            return name;
+        }
+    }
+}
+
+/// The consumers in the form that admission takes.
+struct Existing<'a> {
+    consumers: &'a Consumers,
+    outside: &'a dyn Outside,
+}
+
+impl api::jetstream::consumer::Consumers for Existing<'_> {
+    fn consumer(&self, name: &str) -> Option<&ConsumerConfig> {
+        let id = self.consumers.find(name)?;
+        self.consumers.get(id).map(|consumer| &**consumer.config())
+    }
+
+    fn visit(&self, function: &mut dyn FnMut(&str, &ConsumerConfig)) {
+        self.consumers.iter().for_each(|consumer| function(consumer.name(), consumer.config()));
+    }
+
+    fn count(&self) -> i64 {
+        self.consumers.counted() as i64
+    }
+
+    fn has_interest(&self, subject: &str) -> bool {
+        self.outside.has_interest(subject.as_bytes())
+    }
+}
+
+/// The server's limits in the form that admission takes.
+fn server_limits(limits: &Limits) -> ServerLimits {
+    let server = &limits.server;
+    ServerLimits {
+        max_ack_pending: server.ack_pending_max.unwrap_or(0),
+        max_request_batch: server.request_batch_max.unwrap_or(0),
+        default_max_consumers: server.consumers_default.unwrap_or(0),
+        features: server.features,
+        clustered: server.clustered,
+        ..ServerLimits::default()
+    }
+}
+
+/// The account's limits in the form that admission takes.
+fn account_limits(limits: &Limits) -> AccountLimits {
+    let one = |tier: &limits::TierLimits| account::Limits {
+        max_consumers: tier.consumers_max,
+        max_ack_pending: tier.ack_pending_max,
+        ..account::Limits::UNLIMITED
+    };
+    match &limits.account {
+        limits::AccountLimits::Flat(tier) => AccountLimits::Flat(one(tier)),
+        limits::AccountLimits::Tiered(tiers) => {
+            let tiers = tiers
+                .iter()
+                .zip(1..)
+                .filter_map(|(tier, replicas)| tier.as_ref().map(|tier| (tier_name(replicas), one(tier))));
+            AccountLimits::Tiered(tiers.collect())
+        }
+    }
+}

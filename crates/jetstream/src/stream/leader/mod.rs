@@ -1,0 +1,271 @@
+//! The state that exists only while a replica leads its stream.
+//!
+//! The leader validates input against the applied state plus its pending commands, proposes commands, and answers
+//! when they are applied. It can read the replicated state but not change it. Stepping down drops the leader, so no
+//! uncommitted state survives.
+
+mod backlog;
+mod batch;
+mod consumer_requests;
+mod counter;
+mod expiry;
+mod import;
+mod import_parts;
+mod message;
+mod outcome;
+mod pending;
+mod proposer;
+mod pub_ack;
+mod publish;
+mod request_info;
+mod requests;
+mod scheduler;
+mod sources;
+mod validate;
+
+use api::ApiError;
+use api::jetstream::stream::{Retention, StreamInfo};
+use bytes::Bytes;
+use store::Timestamp;
+use store::stream::Error as StoreError;
+
+use backlog::{Backlog, Input};
+use batch::{AtomicBatches, FastBatches};
+pub(super) use consumer_requests::admit_consumer;
+use expiry::Expirer;
+use import_parts::ImportParts;
+pub use message::Publish;
+use pending::{PendingCommand, PendingCommands};
+use proposer::{Proposer, ack_subject};
+pub use pub_ack::publish_error;
+pub use requests::check_purgeable;
+use scheduler::Scheduler;
+pub(super) use sources::SourceIds;
+use sources::Sources;
+use validate::View;
+
+use super::context::Context;
+use super::health::Health;
+use super::read::info;
+use super::state::{Outcome, ReplicatedState};
+use crate::command::Command;
+use crate::consumer::Budget;
+use crate::effect::{Effect, Effects, Send};
+use crate::limits::Limits;
+use crate::outside::Outside;
+use crate::source::Sourced;
+
+/// The leader of one stream, for one term.
+#[derive(Debug)]
+pub(super) struct Leader {
+    proposer: Proposer,
+    backlog: Backlog,
+    atomic_batches: AtomicBatches,
+    fast_batches: FastBatches,
+    expirer: Expirer,
+    scheduler: Scheduler,
+    sources: Sources,
+    import_parts: ImportParts,
+    /// The paused command, which is answered when it has finished.
+    unfinished: Option<(PendingCommand, Outcome)>,
+    /// `first_seq` was configured when the term began.
+    has_first_seq: bool,
+}
+
+impl Leader {
+    /// Starts a term. `initial_version` is the catalogue version of a new stream's configuration.
+    pub(super) fn start(ctx: &mut Context<'_>, initial_version: u64, source_ids: SourceIds) -> Box<Self> {
+        let mut leader = Box::new(Self {
+            proposer: Proposer::new(&ctx.state),
+            backlog: Backlog::default(),
+            atomic_batches: AtomicBatches::default(),
+            fast_batches: FastBatches::default(),
+            expirer: Expirer::default(),
+            scheduler: Scheduler::default(),
+            sources: Sources::new(source_ids),
+            import_parts: ImportParts::default(),
+            unfinished: None,
+            has_first_seq: ctx.state.config().first_seq > 0,
+        });
+        // A stream restored from a backup has its configuration in a checkpoint.
+        if ctx.state.store.state().messages == 0 {
+            leader.propose_initial_config(ctx, initial_version);
+            leader.proposer.propose_first_sequence(ctx, ctx.state.config().first_seq);
+        }
+        let (consumers, mut consumer_ctx) = ctx.consumers();
+        let ended = consumers.lead(&mut consumer_ctx);
+        leader.sources.configure(ctx, &leader.proposer);
+        for id in ended {
+            leader.proposer.propose_consumer_change(ctx, &Command::ForgetConsumer { id }, None);
+        }
+        leader
+    }
+
+    /// The first command is the whole configuration, so that replay does not depend on the local catalogue.
+    fn propose_initial_config(&mut self, ctx: &mut Context<'_>, version: u64) {
+        if ctx.state.history.is_before_first_entry()
+            && let Ok(config) = serde_json::to_vec(ctx.state.config())
+        {
+            let command = Command::Update { config: &config, version };
+            self.proposer.propose(ctx, &command, PendingCommand::Background);
+        }
+    }
+
+    /// Ends the term. Pending publishes and requests get no answer, because their commands may still commit.
+    pub(super) fn stop(self, ctx: &mut Context<'_>) -> SourceIds {
+        let source_ids = self.sources.stop(ctx, &self.proposer);
+        let (consumers, mut consumer_ctx) = ctx.consumers();
+        consumers.follow(&mut consumer_ctx);
+        source_ids
+    }
+
+    /// Deletes the consumers that the mirror and the sources have on their origins.
+    pub(super) fn remove_sources(&mut self, ctx: &mut Context<'_>) {
+        self.sources.remove_all(ctx, &self.proposer);
+    }
+
+    pub(super) fn handle_sourced(&mut self, ctx: &mut Context<'_>, inbox: u64, message: Sourced) {
+        self.sources.handle(ctx, &mut self.proposer, inbox, message);
+    }
+
+    /// Whether any proposal is not applied yet, or any input waits for one.
+    pub(super) fn has_pending(&self, state: &ReplicatedState) -> bool {
+        !self.proposer.pending.is_empty() || self.holds_input(state)
+    }
+
+    /// Whether a request would have to wait.
+    pub(super) fn has_pending_changes(&self, state: &ReplicatedState) -> bool {
+        self.proposer.pending.has_changes() || self.holds_input(state)
+    }
+
+    /// Whether new input must join the backlog.
+    #[inline]
+    fn holds_input(&self, state: &ReplicatedState) -> bool {
+        !self.backlog.is_empty() || state.is_paused()
+    }
+
+    pub(super) fn is_backlog_full(&self, limits: &Limits) -> bool {
+        self.backlog.is_full(limits)
+    }
+
+    /// The stream's info, with the parts that only the leader knows.
+    pub(super) fn stream_info(&self, state: &ReplicatedState, health: &Health, now: Timestamp) -> StreamInfo {
+        let mut info = info::stream_info(state, health, now);
+        info.state.first_seq = self.first_sequence(state);
+        (info.mirror, info.sources) = self.sources.info(state, now);
+        info
+    }
+
+    /// The first sequence that the API reports.
+    pub(super) fn first_sequence(&self, state: &ReplicatedState) -> u64 {
+        if self.has_first_seq || state.has_first_sequence() { state.store.state().first_sequence } else { 0 }
+    }
+
+    /// The next deadline, in stream time.
+    pub(super) fn poll_timeout(&self, state: &ReplicatedState) -> Option<Timestamp> {
+        // A staged stream changes only by imports.
+        if state.rules.is_staged {
+            return self.import_parts.poll_timeout();
+        }
+        let deadlines = [
+            self.expirer.poll_timeout(state),
+            self.scheduler.poll_timeout(state, &self.proposer),
+            self.atomic_batches.poll_timeout(),
+            self.fast_batches.poll_timeout(),
+            self.sources.poll_timeout(),
+            state.consumers.poll_timeout(),
+        ];
+        deadlines.into_iter().flatten().min()
+    }
+
+    /// Runs the timers that are due. An error means that the store has failed.
+    pub(super) fn handle_timeout(&mut self, ctx: &mut Context<'_>) -> Result<(), StoreError> {
+        if ctx.state.rules.is_staged {
+            self.import_parts.handle_timeout(ctx.now());
+            return Ok(());
+        }
+        self.expirer.handle_timeout(ctx, &mut self.proposer);
+        self.scheduler.handle_timeout(ctx, &mut self.proposer)?;
+        self.atomic_batches.handle_timeout(ctx);
+        self.fast_batches.handle_timeout(ctx.now());
+        self.sources.handle_timeout(ctx, &self.proposer);
+        let (consumers, mut consumer_ctx) = ctx.consumers();
+        for id in consumers.handle_timeout(&mut consumer_ctx) {
+            self.proposer.propose_consumer_change(ctx, &Command::DeleteConsumer { id }, None);
+        }
+        Ok(())
+    }
+
+    /// Lets consumers deliver within the budget and proposes their changes. Returns true if more can be delivered.
+    pub(super) fn turn(&mut self, ctx: &mut Context<'_>, budget: &mut Budget) -> bool {
+        let may_deliver = !ctx.state.is_paused() && !ctx.state.rules.is_staged;
+        let (consumers, mut consumer_ctx) = ctx.consumers();
+        let has_more = may_deliver && consumers.deliver(&mut consumer_ctx, budget);
+        self.proposer.propose_consumer_states(ctx);
+        let pending = &self.proposer.pending;
+        // Where acks remove messages, a publisher may be waiting for the space.
+        let frees_space = ctx.state.config().retention != Retention::Limits && !pending.is_empty();
+        ctx.env.effects.awaited |= frees_space || pending.is_awaited();
+        has_more
+    }
+
+    /// Proposes the positions of consumers with unlogged deliveries.
+    pub(super) fn prepare_transfer(&mut self, ctx: &mut Context<'_>) {
+        let (consumers, mut consumer_ctx) = ctx.consumers();
+        consumers.prepare_transfer(&mut consumer_ctx);
+        self.proposer.propose_consumer_states(ctx);
+        ctx.env.effects.awaited |= self.has_pending(&ctx.state);
+    }
+
+    /// Refuses all input that waits for pending commands, because those will never be applied.
+    pub(super) fn refuse_waiting(
+        &mut self,
+        state: &ReplicatedState,
+        effects: &mut Effects,
+        to_requests: &ApiError,
+        to_publishes: &ApiError,
+    ) {
+        self.import_parts.clear();
+        for token in self.proposer.pending.take_requests() {
+            effects.push(Effect::Reply(token, Err(to_requests.clone())));
+        }
+        while let Some(input) = self.backlog.pop_front() {
+            match input {
+                Input::Request(token, _) => effects.push(Effect::Reply(token, Err(to_requests.clone()))),
+                Input::Publish(publish) => {
+                    let Some(subject) = ack_subject(state, publish.reply) else { continue };
+                    let payload = self.proposer.acks.refused(to_publishes);
+                    effects.needs_barrier = true;
+                    effects.push(Effect::Send(Send { subject, reply: None, headers: Bytes::new(), payload }));
+                }
+            }
+        }
+    }
+}
+
+/// Validates a publish without proposing it. A follower has no pending commands to consider.
+pub(super) fn preview(
+    leader: Option<&Leader>,
+    state: &ReplicatedState,
+    health: &Health,
+    outside: &dyn Outside,
+    publish: &Publish,
+) -> Result<(Bytes, bool), ApiError> {
+    match leader {
+        Some(leader) => publish::preview(&leader.proposer.view_of(state, health, outside), publish),
+        None => publish::preview(&Proposer::new(state).view_of(state, health, outside), publish),
+    }
+}
+
+/// Checks that the indexes of a restored message fit. Its own bytes are reserved already.
+pub(super) fn check_restored(
+    state: &ReplicatedState,
+    health: &Health,
+    limits: &Limits,
+    subject: &[u8],
+    has_ttl: bool,
+) -> Result<(), ApiError> {
+    let pending = &PendingCommands::default();
+    let view = View { state, health, pending, last_id: &[], limits, now: Timestamp::default(), batch: None };
+    validate::check_overhead(&view, subject, 1, has_ttl)
+}

@@ -1,0 +1,182 @@
+//! Answers clients when their commands are applied.
+
+use api::ApiError;
+use api::duration::Nanos;
+use api::error::jetstream::ErrorCode;
+use api::jetstream::response::ConsumerPause;
+use api::jetstream::stream::Storage;
+use bytes::Bytes;
+
+use super::Leader;
+use super::pending::{PendingCommand, PendingMessage};
+use super::proposer::Answer;
+use super::pub_ack::Ack;
+use crate::clock::api_time;
+use crate::command::{Command, Store};
+use crate::effect::{Effect, Send};
+use crate::request::Response;
+use crate::stream::context::Context;
+use crate::stream::read;
+use crate::stream::read::direct::{DirectGets, with_position};
+use crate::stream::state::{Outcome, ReplicatedState};
+
+impl Leader {
+    /// The newest sequence of a message's subject, which a republished copy reports. It must be read before the
+    /// message is applied.
+    #[inline]
+    pub(crate) fn previous_sequence(state: &ReplicatedState, command: &Command<'_>) -> u64 {
+        match command {
+            Command::Store(message) if state.rules.republish.is_some() => {
+                state.store.subject_state(message.subject).map_or(0, |subject| subject.last)
+            }
+            _ => 0,
+        }
+    }
+
+    /// Handles the outcome of the oldest pending command.
+    #[inline]
+    pub(crate) fn command_applied(
+        &mut self,
+        ctx: &mut Context<'_>,
+        command: &Command<'_>,
+        outcome: Outcome,
+        previous_sequence: u64,
+    ) {
+        match (command, self.proposer.pending.pop()) {
+            // A message is acknowledged even if the removals that it causes are paused.
+            (Command::Store(message), pending) => {
+                assert!(
+                    outcome != Outcome::SequenceUsed,
+                    "the leader assigned the used sequence {}",
+                    message.sequence
+                );
+                if outcome == Outcome::Stored {
+                    ctx.consumers().0.appended(message.subject);
+                    // Subscribers get the message before its publisher gets the ack.
+                    republish(ctx, message, previous_sequence);
+                }
+                self.scheduler.message_applied(&ctx.state, message);
+                if let Some(PendingCommand::Message(pending)) = pending {
+                    self.acknowledge(ctx, message.sequence, pending);
+                }
+            }
+            (_, Some(pending)) if ctx.state.is_paused() => self.unfinished = Some((pending, outcome)),
+            (_, Some(pending)) => self.complete(ctx, pending, outcome),
+            (_, None) => {}
+        }
+    }
+
+    /// Answers the paused command, which has now finished.
+    pub(crate) fn command_resumed(&mut self, ctx: &mut Context<'_>) {
+        if let Some((pending, outcome)) = self.unfinished.take() {
+            self.complete(ctx, pending, outcome);
+        }
+    }
+
+    /// Continues the work that waited for pending commands.
+    pub(crate) fn entry_applied(&mut self, ctx: &mut Context<'_>, direct_gets: &mut DirectGets) {
+        self.scheduler.retry_blocked();
+        // The log limits the size of an entry, so the rest of the backlog waits for the next one.
+        while !ctx.env.effects.is_entry_full() && self.retry_backlog(ctx, direct_gets) {}
+        self.sources.entry_applied(ctx, &mut self.proposer);
+    }
+
+    #[inline]
+    fn acknowledge(&mut self, ctx: &mut Context<'_>, sequence: u64, pending: PendingMessage) {
+        assert!(pending.sequence == sequence, "{} is pending, but {sequence} was applied", pending.sequence);
+        match pending.ack {
+            Ack::Fast(ack) => self.fast_batches.acknowledge(ctx, &ack),
+            ack => self.proposer.acknowledge(ctx, ack, sequence),
+        }
+        for answer in self.proposer.release(sequence).into_iter().flatten() {
+            ctx.env.effects.needs_barrier = true;
+            match answer {
+                Answer::Text { reply, payload } => ctx.send(reply, payload),
+                Answer::Fast(ack) => self.fast_batches.acknowledge(ctx, &ack),
+            }
+        }
+    }
+
+    /// Reacts to a finished command that is not a message, and answers its request.
+    fn complete(&mut self, ctx: &mut Context<'_>, pending: PendingCommand, outcome: Outcome) {
+        match outcome {
+            Outcome::Expired => self.expirer.command_applied(),
+            Outcome::Imported => self.proposer.reload_last_id(&ctx.state),
+            Outcome::Updated => {
+                self.expirer.wake();
+                self.import_parts.clear();
+                self.sources.configure(ctx, &self.proposer);
+            }
+            _ => {}
+        }
+        match pending {
+            PendingCommand::Removal(Some(token)) | PendingCommand::ConsumerChange(Some(token)) => {
+                let response = self.response(ctx, outcome);
+                ctx.reply(token, response);
+            }
+            PendingCommand::ConsumerPause(token, until) => {
+                let now = api_time(ctx.now());
+                let pause_remaining = Nanos::from(until.saturating_since(now));
+                let pause = ConsumerPause { paused: until > now, pause_until: until, pause_remaining };
+                ctx.reply(token, Ok(Response::Paused(pause)));
+            }
+            _ => {}
+        }
+    }
+
+    fn response(&self, ctx: &mut Context<'_>, outcome: Outcome) -> Result<Response, ApiError> {
+        match outcome {
+            Outcome::NotFound { sequence } => Err(not_found(&ctx.state, sequence)),
+            Outcome::Purged { messages_before } => {
+                Ok(Response::Purged(messages_before - ctx.state.store.state().messages))
+            }
+            Outcome::Updated | Outcome::Imported => Ok(self.stream_response(ctx)),
+            Outcome::ConsumerConfigured { id } => read::consumer_info(ctx, id).map(Response::Consumer),
+            Outcome::ConsumerReset { id, sequence } => {
+                read::consumer_info(ctx, id).map(|info| Response::Reset { info, sequence })
+            }
+            _ => Ok(Response::Done),
+        }
+    }
+
+    pub(super) fn stream_response(&self, ctx: &Context<'_>) -> Response {
+        Response::Stream(Box::new(self.stream_info(&ctx.state, ctx.health, ctx.now())))
+    }
+
+    /// Checks for expired messages again after a repair.
+    pub(crate) fn messages_repaired(&mut self) {
+        self.expirer.wake();
+    }
+}
+
+/// The error of nats-server for deleting a missing message. It differs between the storage types.
+fn not_found(state: &ReplicatedState, sequence: u64) -> ApiError {
+    let (stored, is_file) = (state.store.state(), state.config().storage == Storage::File);
+    if is_file && sequence > stored.last_sequence {
+        ErrorCode::STREAM_MSG_DELETE_FAILED.because("stream store EOF")
+    } else if is_file && sequence < stored.first_sequence.max(1) {
+        ErrorCode::STREAM_MSG_DELETE_FAILED.because("no message found")
+    } else {
+        ErrorCode::SEQUENCE_NOT_FOUND.because(sequence)
+    }
+}
+
+/// Publishes a copy of a stored message, if the stream's `republish` option matches its subject.
+#[inline]
+fn republish(ctx: &mut Context<'_>, message: &Store<'_>, previous_sequence: u64) {
+    let Some(subject) = ctx.state.rules.republish.as_ref().and_then(|to| to.apply(message.subject)) else {
+        return;
+    };
+    let stream = ctx.state.facts.name();
+    let mut headers =
+        with_position(message.headers, stream, message.subject, message.sequence, message.timestamp);
+    headers.number(b"Nats-Last-Sequence", previous_sequence);
+    let payload = if ctx.state.rules.republish_headers_only {
+        headers.number(b"Nats-Msg-Size", message.payload.len() as u64);
+        Bytes::new()
+    } else {
+        Bytes::copy_from_slice(message.payload)
+    };
+    let (subject, headers) = (subject.into(), headers.finish().into());
+    ctx.env.effects.push(Effect::Send(Send { subject, reply: None, headers, payload }));
+}

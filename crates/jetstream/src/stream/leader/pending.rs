@@ -1,0 +1,312 @@
+//! The commands that the leader has proposed and not yet applied, in log order.
+//!
+//! Validation counts them as if they were applied. Most streams never look up a pending subject, so that index is
+//! built on first use and dropped when the queue is empty.
+
+use std::cell::OnceCell;
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use hashbrown::HashMap;
+
+use super::counter::Counter;
+use super::pub_ack::Ack;
+use crate::request::{Request, Token};
+use crate::stream::state::IdDigest;
+
+/// A proposed command, with the client to answer when it is applied.
+#[derive(Debug)]
+pub(super) enum PendingCommand {
+    Message(PendingMessage),
+    /// A command that may remove messages: a purge, deletion, expiry or stream update.
+    Removal(Option<Token>),
+    /// A mirror skips sequences.
+    Skip,
+    /// A command that creates, changes or deletes a consumer.
+    ConsumerChange(Option<Token>),
+    /// A consumer update that pauses it until this time.
+    ConsumerPause(Token, api::Time),
+    /// A command that requests need not wait for: a consumer's progress, or the initial configuration.
+    Background,
+    /// Not a command, but a request that must see the commands before it.
+    Request(Token, Box<Request>),
+}
+
+#[derive(Debug)]
+pub(super) struct PendingMessage {
+    pub(super) sequence: u64,
+    pub(super) subject: Bytes,
+    /// Its stored size.
+    pub(super) size: u64,
+    /// Applying it removes other messages.
+    pub(super) removes: bool,
+    pub(super) id: Option<IdDigest>,
+    pub(super) ack: Ack,
+}
+
+/// The pending messages of one subject.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct PendingSubject {
+    pub(super) last: u64,
+    pub(super) messages: u64,
+}
+
+/// The queue, with totals over its entries.
+#[derive(Debug, Default)]
+pub(super) struct PendingCommands {
+    queue: VecDeque<PendingCommand>,
+    last_sequence: u64,
+    last_message: u64,
+    messages: u64,
+    bytes: u64,
+    removals: usize,
+    consumer_changes: usize,
+    background: usize,
+    requests: usize,
+    subjects: OnceCell<HashMap<Bytes, PendingSubject>>,
+    /// The sequence of each pending message id.
+    ids: HashMap<IdDigest, u64>,
+    /// The sequence and value of each counter's newest pending message.
+    counters: HashMap<Bytes, (u64, Counter)>,
+}
+
+impl PendingCommands {
+    /// An empty queue for a store with this last sequence.
+    pub(super) fn new(last_sequence: u64) -> Self {
+        Self { last_sequence, ..Self::default() }
+    }
+
+    #[inline]
+    pub(super) fn is_empty(&self) -> bool {
+        self.queue.is_empty()
+    }
+
+    /// The store's last sequence once all pending commands are applied.
+    #[inline]
+    pub(super) fn last_sequence(&self) -> u64 {
+        self.last_sequence
+    }
+
+    /// Records that a pending command uses up the sequences up to this one.
+    pub(super) fn skip_to(&mut self, sequence: u64) {
+        self.last_sequence = self.last_sequence.max(sequence);
+    }
+
+    pub(super) fn messages(&self) -> u64 {
+        self.messages
+    }
+
+    /// The stored size of the pending messages.
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// The sequence of the newest pending message.
+    pub(super) fn last_message(&self) -> Option<u64> {
+        (self.messages > 0).then_some(self.last_message)
+    }
+
+    pub(super) fn requests(&self) -> usize {
+        self.requests
+    }
+
+    #[inline]
+    pub(super) fn has_removals(&self) -> bool {
+        self.removals > 0
+    }
+
+    pub(super) fn has_consumer_changes(&self) -> bool {
+        self.consumer_changes > 0
+    }
+
+    /// Whether a command is pending that requests must wait for.
+    #[inline]
+    pub(super) fn has_changes(&self) -> bool {
+        self.queue.len() > self.background + self.requests
+    }
+
+    /// Whether a client waits for any entry of the queue.
+    #[inline]
+    pub(super) fn is_awaited(&self) -> bool {
+        self.queue.len() > self.background
+    }
+
+    /// The sequence of the pending message with this id.
+    pub(super) fn find_id(&self, id: IdDigest) -> Option<u64> {
+        self.ids.get(&id).copied()
+    }
+
+    pub(super) fn id_count(&self) -> usize {
+        self.ids.len()
+    }
+
+    /// The newest pending value of a counter.
+    pub(super) fn counter(&self, subject: &[u8]) -> Option<&Counter> {
+        self.counters.get(subject).map(|(_, counter)| counter)
+    }
+
+    pub(super) fn set_counter(&mut self, subject: Bytes, sequence: u64, counter: Counter) {
+        self.counters.insert(subject, (sequence, counter));
+    }
+
+    pub(super) fn subject(&self, literal: &[u8]) -> Option<PendingSubject> {
+        if self.messages == 0 {
+            return None;
+        }
+        let subjects = self.subjects.get_or_init(|| {
+            let mut subjects = HashMap::new();
+            self.iter_messages().for_each(|message| index(&mut subjects, message));
+            subjects
+        });
+        subjects.get(literal).copied()
+    }
+
+    /// The sequence of the newest pending message that matches a pattern.
+    pub(super) fn last_matching(&self, pattern: &[u8]) -> Option<u64> {
+        let found = self.iter_messages().rfind(|message| subject::matches(&message.subject, pattern));
+        found.map(|message| message.sequence)
+    }
+
+    fn iter_messages(&self) -> impl DoubleEndedIterator<Item = &PendingMessage> {
+        self.queue.iter().filter_map(|command| match command {
+            PendingCommand::Message(message) => Some(message),
+            _ => None,
+        })
+    }
+
+    #[inline]
+    pub(super) fn push(&mut self, command: PendingCommand) {
+        match &command {
+            PendingCommand::Message(message) => {
+                assert!(
+                    message.sequence > self.last_sequence,
+                    "sequence {} assigned twice",
+                    message.sequence
+                );
+                (self.last_sequence, self.last_message) = (message.sequence, message.sequence);
+                self.messages += 1;
+                self.bytes += message.size;
+                self.removals += usize::from(message.removes);
+                if let Some(id) = message.id {
+                    self.ids.insert(id, message.sequence);
+                }
+                if let Some(subjects) = self.subjects.get_mut() {
+                    index(subjects, message);
+                }
+            }
+            PendingCommand::Removal(_) => self.removals += 1,
+            PendingCommand::Skip => {}
+            PendingCommand::ConsumerChange(_) | PendingCommand::ConsumerPause(..) => {
+                self.consumer_changes += 1
+            }
+            PendingCommand::Background => self.background += 1,
+            PendingCommand::Request(..) => self.requests += 1,
+        }
+        self.queue.push_back(command);
+    }
+
+    #[inline]
+    pub(super) fn pop(&mut self) -> Option<PendingCommand> {
+        let command = self.queue.pop_front()?;
+        match &command {
+            PendingCommand::Message(message) => self.forget(message),
+            PendingCommand::Removal(_) => self.removals -= 1,
+            PendingCommand::Skip => {}
+            PendingCommand::ConsumerChange(_) | PendingCommand::ConsumerPause(..) => {
+                self.consumer_changes -= 1
+            }
+            PendingCommand::Background => self.background -= 1,
+            PendingCommand::Request(..) => self.requests -= 1,
+        }
+        if self.queue.is_empty() {
+            self.subjects.take();
+        }
+        Some(command)
+    }
+
+    #[inline]
+    fn forget(&mut self, message: &PendingMessage) {
+        self.messages -= 1;
+        self.bytes -= message.size;
+        self.removals -= usize::from(message.removes);
+        if let Some(id) = &message.id {
+            self.ids.remove(id);
+        }
+        if self.counters.get(&message.subject).is_some_and(|(newest, _)| *newest == message.sequence) {
+            self.counters.remove(&message.subject);
+        }
+        if let Some(subjects) = self.subjects.get_mut()
+            && let Some(subject) = subjects.get_mut(&message.subject)
+        {
+            subject.messages -= 1;
+            if subject.messages == 0 {
+                subjects.remove(&message.subject);
+            }
+        }
+    }
+
+    /// Pops the oldest entry if it is a request, which means that all commands before it are applied.
+    #[inline]
+    pub(super) fn pop_request(&mut self) -> Option<(Token, Box<Request>)> {
+        if self.requests == 0 || !matches!(self.queue.front(), Some(PendingCommand::Request(..))) {
+            return None;
+        }
+        match self.pop() {
+            Some(PendingCommand::Request(token, request)) => Some((token, request)),
+            _ => None,
+        }
+    }
+
+    /// Removes all waiting requests.
+    pub(super) fn take_requests(&mut self) -> Vec<Token> {
+        let mut tokens = Vec::with_capacity(std::mem::take(&mut self.requests));
+        self.queue.retain(|command| {
+            let PendingCommand::Request(token, _) = command else { return true };
+            tokens.push(*token);
+            false
+        });
+        tokens
+    }
+}
+
+fn index(subjects: &mut HashMap<Bytes, PendingSubject>, message: &PendingMessage) {
+    if let Some(subject) = subjects.get_mut(&message.subject) {
+        *subject = PendingSubject { last: message.sequence, messages: subject.messages + 1 };
+    } else {
+        subjects.insert(message.subject.clone(), PendingSubject { last: message.sequence, messages: 1 });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn message(sequence: u64, subject: &'static str) -> PendingCommand {
+        let (subject, id) = (Bytes::from_static(subject.as_bytes()), Some(IdDigest::of(&[sequence as u8])));
+        let removes = sequence == 3;
+        PendingCommand::Message(PendingMessage { sequence, subject, size: 10, removes, id, ack: Ack::None })
+    }
+
+    #[test]
+    fn totals_and_indexes_follow_the_queue() {
+        let subject = |last, messages| Some(PendingSubject { last, messages });
+        let mut pending = PendingCommands::new(0);
+        pending.push(message(1, "a"));
+        pending.push(message(2, "b"));
+        assert_eq!((pending.subject(b"a"), pending.subject(b"c")), (subject(1, 1), None));
+        pending.push(message(3, "a"));
+        assert_eq!(pending.subject(b"a"), subject(3, 2));
+        assert_eq!((pending.last_matching(b"*"), pending.last_matching(b"b")), (Some(3), Some(2)));
+        assert!(pending.has_removals());
+        pending.pop();
+        assert_eq!(pending.subject(b"a"), subject(3, 1));
+        assert_eq!([1, 2].map(|id| pending.find_id(IdDigest::of(&[id]))), [None, Some(2)]);
+        pending.push(PendingCommand::Removal(None));
+        pending.pop();
+        pending.pop();
+        assert!(pending.has_removals() && pending.messages() == 0 && pending.bytes() == 0);
+        pending.pop();
+        assert!(!pending.has_removals() && pending.pop().is_none());
+        assert_eq!((pending.last_sequence(), pending.id_count()), (3, 0));
+    }
+}

@@ -1,0 +1,279 @@
+//! Proposes commands, assigns sequences, and answers publishers.
+//!
+//! Every proposal passes through here, so the pending queue matches the log command by command. An answer that
+//! reveals a pending message is held until that message is applied.
+
+use std::collections::BTreeMap;
+
+use api::ApiError;
+use api::error::jetstream::ErrorCode;
+use api::jetstream::stream::PersistMode;
+use bytes::Bytes;
+
+use super::message::Publish;
+use super::pending::{PendingCommand, PendingCommands, PendingMessage};
+use super::pub_ack::{Ack, FastAck, PubAcks};
+use super::validate::{Accepted, View};
+use crate::command::{Command, Rollup, Store, encode_expire, encode_store};
+use crate::headers;
+use crate::outside::Outside;
+use crate::request::Token;
+use crate::stream::context::Context;
+use crate::stream::health::Health;
+use crate::stream::state::ReplicatedState;
+
+/// Most answers that may wait for another publisher's message. Further publishes are refused.
+const HELD_ANSWERS_MAX: usize = 10_000;
+
+/// Errors from which a client concludes that another message is stored.
+const CONFLICTS: [ErrorCode; 3] = [
+    ErrorCode::STREAM_WRONG_LAST_SEQUENCE,
+    ErrorCode::STREAM_WRONG_LAST_MSG_ID,
+    ErrorCode::ATOMIC_PUBLISH_CONTAINS_DUPLICATE_MESSAGE,
+];
+
+/// An answer that depends on a message other than the publisher's own.
+#[derive(Debug)]
+pub(super) enum Answer {
+    Text {
+        reply: Bytes,
+        payload: Bytes,
+    },
+    /// Progress of a fast batch, which decides whether to acknowledge.
+    Fast(FastAck),
+}
+
+#[derive(Debug)]
+pub(super) struct Proposer {
+    pub(super) pending: PendingCommands,
+    pub(super) acks: PubAcks,
+    /// The id of the newest message, pending or applied; empty if it had none.
+    last_id: Vec<u8>,
+    /// Answers by the sequence that they wait for.
+    held: BTreeMap<u64, Vec<Answer>>,
+    held_count: usize,
+}
+
+impl Proposer {
+    pub(super) fn new(state: &ReplicatedState) -> Self {
+        Self {
+            pending: PendingCommands::new(state.store.state().last_sequence),
+            acks: PubAcks::new(&state.facts.identity),
+            last_id: state.latest.id.clone(),
+            held: BTreeMap::new(),
+            held_count: 0,
+        }
+    }
+
+    /// The stream as it will be once the pending commands are applied.
+    #[inline]
+    pub(super) fn view<'a>(&'a self, ctx: &'a Context<'_>) -> View<'a> {
+        self.view_of(&ctx.state, ctx.health, ctx.env.outside)
+    }
+
+    #[inline]
+    pub(super) fn view_of<'a>(
+        &'a self,
+        state: &'a ReplicatedState,
+        health: &'a Health,
+        outside: &'a dyn Outside,
+    ) -> View<'a> {
+        let (limits, now) = (outside.limits(), state.facts.now(outside));
+        View { state, health, pending: &self.pending, last_id: &self.last_id, limits, now, batch: None }
+    }
+
+    /// Takes the last id from the applied state. Imports do not set it when they are proposed.
+    pub(super) fn reload_last_id(&mut self, state: &ReplicatedState) {
+        self.last_id.clone_from(&state.latest.id);
+    }
+
+    /// Proposes a command that is not a message.
+    pub(super) fn propose(&mut self, ctx: &mut Context<'_>, command: &Command<'_>, pending: PendingCommand) {
+        command.encode(&mut ctx.env.effects.proposal);
+        self.pending.push(pending);
+    }
+
+    pub(super) fn propose_expiry(&mut self, ctx: &mut Context<'_>, sequences: &[u64]) {
+        encode_expire(sequences, &mut ctx.env.effects.proposal);
+        self.pending.push(PendingCommand::Removal(None));
+    }
+
+    /// Moves an empty stream forward, so that its next message gets the sequence `first`.
+    pub(super) fn propose_first_sequence(&mut self, ctx: &mut Context<'_>, first: u64) {
+        if first > self.pending.last_sequence() + 1 {
+            self.propose(
+                ctx,
+                &Command::Purge { filter: b"", below: first, keep: 0 },
+                PendingCommand::Removal(None),
+            );
+            self.pending.skip_to(first - 1);
+        }
+    }
+
+    /// Proposes the deliveries and acks that consumers have handled since the last call.
+    pub(super) fn propose_consumer_states(&mut self, ctx: &mut Context<'_>) {
+        let is_stopped = ctx.health.stopped.is_some();
+        let (consumers, ctx) = ctx.consumers();
+        if is_stopped {
+            return consumers.drop_commands();
+        }
+        let proposed = || self.pending.push(PendingCommand::Background);
+        ctx.effects.awaited |= consumers.take_commands(&mut ctx.effects.proposal, proposed);
+    }
+
+    /// Proposes a change of the set of consumers, after their earlier deliveries and acks.
+    pub(super) fn propose_consumer_change(
+        &mut self,
+        ctx: &mut Context<'_>,
+        command: &Command<'_>,
+        token: Option<Token>,
+    ) {
+        self.propose_consumer_states(ctx);
+        self.propose(ctx, command, PendingCommand::ConsumerChange(token));
+    }
+
+    /// Proposes a message under the next sequence, and returns that. `message` has the subject to store.
+    #[inline]
+    pub(super) fn propose_message(
+        &mut self,
+        ctx: &mut Context<'_>,
+        message: Publish,
+        accepted: Accepted,
+        mut ack: Ack,
+    ) -> u64 {
+        let sequence = self.pending.last_sequence() + 1;
+        let store = accepted.command(sequence, &message);
+        self.last_id.clear();
+        if accepted.traits.id {
+            self.last_id.extend(headers::find(store.headers, headers::MESSAGE_ID).unwrap_or_default());
+        }
+        encode_store(&store, &mut ctx.env.effects.proposal);
+        let (size, removes) = (stored_size(&ctx.state, &store), removes_others(&store));
+        if let Some(counter) = accepted.counter {
+            self.pending.set_counter(message.subject.clone(), sequence, counter);
+        }
+        if acks_early(&ctx.state) {
+            self.acknowledge(ctx, std::mem::replace(&mut ack, Ack::None), sequence);
+        }
+        let (subject, id) = (message.subject, accepted.id);
+        self.pending.push(PendingCommand::Message(PendingMessage {
+            sequence,
+            subject,
+            size,
+            removes,
+            id,
+            ack,
+        }));
+        sequence
+    }
+
+    /// Proposes a mirrored or imported message, which keeps the sequence of its original.
+    pub(super) fn propose_copy(&mut self, ctx: &mut Context<'_>, store: &Store<'_>, subject: Bytes) {
+        encode_store(store, &mut ctx.env.effects.proposal);
+        let (size, removes) = (stored_size(&ctx.state, store), store.traits.rollup != Rollup::None);
+        let message =
+            PendingMessage { sequence: store.sequence, subject, size, removes, id: None, ack: Ack::None };
+        self.pending.push(PendingCommand::Message(message));
+    }
+
+    /// Proposes that a mirror skips the sequences up to this one.
+    pub(super) fn propose_skip(&mut self, ctx: &mut Context<'_>, sequence: u64) {
+        let stored = ctx.state.store.state();
+        if stored.messages == 0 && self.pending.messages() == 0 {
+            let purge = Command::Purge { filter: b"", below: sequence + 1, keep: 0 };
+            self.propose(ctx, &purge, PendingCommand::Removal(None));
+        } else {
+            // The current time could be later than that of the origin's next message.
+            let timestamp = stored.last_timestamp.unwrap_or_default();
+            self.propose(ctx, &Command::Skip { sequence, timestamp }, PendingCommand::Skip);
+        }
+        self.pending.skip_to(sequence);
+    }
+
+    /// Tells a publisher that its message is stored. Fast batches send their own acks.
+    #[inline]
+    pub(super) fn acknowledge(&mut self, ctx: &mut Context<'_>, ack: Ack, sequence: u64) {
+        match ack {
+            Ack::None | Ack::Fast(_) => {}
+            Ack::Plain(reply) => ctx.send(reply, self.acks.stored(sequence)),
+            Ack::Detailed(detailed) => {
+                let payload = self.acks.detailed(sequence, &detailed);
+                ctx.send(detailed.reply, payload);
+            }
+        }
+    }
+
+    /// Tells a publisher that its message will not be stored.
+    pub(super) fn refuse(&mut self, ctx: &mut Context<'_>, reply: Option<Bytes>, error: &ApiError) {
+        let Some(reply) = ack_subject(&ctx.state, reply) else { return };
+        // The conflicting message may be pending, and a crash or an election may still lose it.
+        let conflict = self.pending.last_message().filter(|_| CONFLICTS.iter().any(|code| code.is(error)));
+        self.send_after(ctx, conflict.unwrap_or(0), reply, self.acks.refused(error));
+    }
+
+    /// Tells a publisher that the message with this sequence has the same id.
+    pub(super) fn acknowledge_duplicate(
+        &mut self,
+        ctx: &mut Context<'_>,
+        reply: Option<Bytes>,
+        sequence: u64,
+    ) {
+        if let Some(reply) = ack_subject(&ctx.state, reply) {
+            let payload = self.acks.duplicate(sequence);
+            self.send_after(ctx, sequence, reply, payload);
+        }
+    }
+
+    /// Sends an answer once the message with this sequence is applied, which may be now.
+    pub(super) fn send_after(&mut self, ctx: &mut Context<'_>, sequence: u64, reply: Bytes, payload: Bytes) {
+        if let Some(Answer::Text { reply, payload }) =
+            self.hold(ctx, sequence, Answer::Text { reply, payload })
+        {
+            ctx.send(reply, payload);
+        }
+    }
+
+    /// Holds an answer until the message with this sequence is applied. Returns it if it is due already.
+    pub(super) fn hold(&mut self, ctx: &mut Context<'_>, sequence: u64, answer: Answer) -> Option<Answer> {
+        if sequence <= ctx.state.store.state().last_sequence {
+            ctx.env.effects.needs_barrier = true;
+            return Some(answer);
+        }
+        if self.held_count < HELD_ANSWERS_MAX {
+            self.held_count += 1;
+            self.held.entry(sequence).or_default().push(answer);
+        } else {
+            let (Answer::Text { reply, .. } | Answer::Fast(FastAck { reply, .. })) = answer;
+            self.refuse(ctx, Some(reply), &ErrorCode::STREAM_DUPLICATE_MESSAGE_CONFLICT.into());
+        }
+        None
+    }
+
+    /// Takes the answers that waited for this message.
+    #[inline]
+    pub(super) fn release(&mut self, sequence: u64) -> Option<Vec<Answer>> {
+        self.held.remove(&sequence).inspect(|answers| self.held_count -= answers.len())
+    }
+}
+
+/// The subject for an ack, unless the stream has `no_ack`. Fast batches ignore that option for most answers.
+#[inline]
+pub(super) fn ack_subject(state: &ReplicatedState, reply: Option<Bytes>) -> Option<Bytes> {
+    reply.filter(|_| !state.config().no_ack)
+}
+
+/// Whether messages are acknowledged when they are proposed.
+#[inline]
+pub(super) fn acks_early(state: &ReplicatedState) -> bool {
+    state.config().persist_mode == PersistMode::Async && !state.facts.replicated
+}
+
+#[inline]
+fn stored_size(state: &ReplicatedState, store: &Store<'_>) -> u64 {
+    state.rules.stored_size(store.subject, store.headers, store.payload)
+}
+
+#[inline]
+fn removes_others(store: &Store<'_>) -> bool {
+    store.traits.rollup != Rollup::None || store.traits.scheduler
+}

@@ -1,0 +1,68 @@
+//! Messages that came through an import of another account. Servers add a header to them that says who published; it is for services and no part of
+//! the message, so it is not stored. The import replaces the reply subject too, and the header then has the one of a fast batch.
+
+use std::sync::LazyLock;
+
+use api::event::ClientInfo;
+use bytes::Bytes;
+use memchr::memmem::Finder;
+
+use super::batch::is_fast_reply;
+use super::message::Publish;
+use crate::headers;
+
+/// Names who published.
+const REQUEST_INFO: &[u8] = b"Nats-Request-Info";
+/// Begin of the reply subjects of imports. Clients cannot use them.
+const IMPORT_REPLY: &[u8] = b"_R_.";
+
+static FINDER: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(REQUEST_INFO));
+
+/// The message as it was published, and its reply subject there if that makes it one of a fast batch. Nothing if it has no such header.
+#[inline]
+pub(super) fn strip(publish: &Publish) -> Option<(Publish, Option<Bytes>)> {
+    if publish.headers.is_empty() || FINDER.find(&publish.headers).is_none() {
+        return None;
+    }
+    let block = headers::without(&publish.headers, |name| name == REQUEST_INFO)?;
+    let is_import = publish.reply.as_ref().is_some_and(|reply| reply.starts_with(IMPORT_REPLY));
+    let info = headers::find(&publish.headers, REQUEST_INFO).filter(|_| is_import);
+    let reply = info.and_then(|info| serde_json::from_slice(info).ok()).map(|info: ClientInfo| info.reply);
+    let reply = reply.filter(|reply| is_fast_reply(reply.as_bytes())).map(Bytes::from);
+    Some((Publish { headers: block.into(), ..publish.clone() }, reply))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn stripped(reply: &'static str, headers: &'static str) -> Option<(String, Option<Bytes>)> {
+        let publish = Publish {
+            subject: Bytes::from_static(b"s"),
+            reply: Some(Bytes::from_static(reply.as_bytes())),
+            headers: Bytes::from_static(headers.as_bytes()),
+            payload: Bytes::new(),
+        };
+        let (bare, reply) = strip(&publish)?;
+        Some((String::from_utf8(bare.headers.to_vec()).unwrap(), reply))
+    }
+
+    #[test]
+    fn only_the_reply_of_a_fast_batch_behind_an_import_is_kept() {
+        const FAST: &str = "NATS/1.0\r\nNats-Request-Info: {\"reply\":\"i.b.1.ok.1.0.$FI\"}\r\n\r\n";
+        let fast = Bytes::from_static(b"i.b.1.ok.1.0.$FI");
+        assert_eq!(stripped("_R_.a.b", FAST), Some((String::new(), Some(fast))));
+        assert_eq!(stripped("inbox", FAST), Some((String::new(), None)));
+        let other = "NATS/1.0\r\nA:b\r\nNats-Request-Info: {\"acc\":\"B\",\"reply\":\"i\"}\r\n\r\n";
+        assert_eq!(stripped("_R_.a.b", other), Some(("NATS/1.0\r\nA:b\r\n\r\n".to_owned(), None)));
+        let broken = "NATS/1.0\r\nNats-Request-Info: {\r\n\r\n";
+        assert_eq!(stripped("_R_.a.b", broken), Some((String::new(), None)));
+    }
+
+    #[test]
+    fn other_headers_are_left_alone() {
+        assert_eq!(stripped("_R_.a.b", ""), None);
+        assert_eq!(stripped("_R_.a.b", "NATS/1.0\r\nA: Nats-Request-Info: x\r\n\r\n"), None);
+        assert_eq!(stripped("_R_.a.b", "NATS/1.0\r\nX-Nats-Request-Info: x\r\n\r\n"), None);
+    }
+}

@@ -1,0 +1,224 @@
+//! Orders API requests among the pending commands, and handles those that change the stream.
+//!
+//! A request sees the effect of all input that arrived before it, so it may wait until that is applied.
+
+use api::ApiError;
+use api::error::jetstream::ErrorCode;
+use api::jetstream::request::{MsgGet, Purge};
+use api::jetstream::stream::{Retention, SEQUENCE_MAX, StreamConfig};
+
+use super::backlog::Input;
+use super::consumer_requests::Handled;
+use super::pending::PendingCommand;
+use super::validate::{View, staged_error};
+use super::{Leader, consumer_requests as consumers, import};
+use crate::command::Command;
+use crate::request::{Request, Token, check_purge};
+use crate::stream::context::Context;
+use crate::stream::read;
+use crate::stream::read::direct::{self, DirectGets};
+
+/// Most requests that may wait for pending commands. Further ones are refused.
+const REQUESTS_MAX: usize = 20_000;
+
+impl Leader {
+    pub(crate) fn handle_request(
+        &mut self,
+        ctx: &mut Context<'_>,
+        direct_gets: &mut DirectGets,
+        token: Token,
+        request: Request,
+    ) {
+        if !self.holds_input(&ctx.state) {
+            return self.order_request(ctx, direct_gets, token, request);
+        }
+        // An update cannot be refused, because the catalogue has it already.
+        if self.backlog.is_full(ctx.limits()) && !matches!(request, Request::UpdateStream { .. }) {
+            return refuse_as_busy(ctx, token, request);
+        }
+        self.backlog.push_back(Input::Request(token, Box::new(request)));
+    }
+
+    /// Executes a request, or queues it behind the pending commands.
+    pub(super) fn order_request(
+        &mut self,
+        ctx: &mut Context<'_>,
+        direct_gets: &mut DirectGets,
+        token: Token,
+        request: Request,
+    ) {
+        if !self.must_wait(ctx, &request) {
+            self.execute(ctx, direct_gets, token, request);
+        } else if self.proposer.pending.requests() >= REQUESTS_MAX {
+            refuse_as_busy(ctx, token, request);
+        } else {
+            self.proposer.pending.push(PendingCommand::Request(token, Box::new(request)));
+        }
+    }
+
+    fn must_wait(&mut self, ctx: &mut Context<'_>, request: &Request) -> bool {
+        match request {
+            // The log orders these.
+            Request::UpdateStream { .. } | Request::Purge(_) | Request::DeleteMessage { .. } => false,
+            Request::DirectGet { request, .. } if is_unaffected(&self.proposer.view(ctx), request) => false,
+            // Under these policies, acks remove messages.
+            _ if ctx.state.config().retention != Retention::Limits => {
+                self.proposer.propose_consumer_states(ctx);
+                !self.proposer.pending.is_empty()
+            }
+            _ => self.proposer.pending.has_changes(),
+        }
+    }
+
+    /// Executes the requests that no longer wait. A change of the consumers holds up the requests after it.
+    #[inline]
+    pub(crate) fn execute_ready_requests(&mut self, ctx: &mut Context<'_>, direct_gets: &mut DirectGets) {
+        while let Some((token, request)) = self.proposer.pending.pop_request() {
+            if self.proposer.pending.has_consumer_changes() {
+                self.proposer.pending.push(PendingCommand::Request(token, request));
+            } else {
+                self.execute(ctx, direct_gets, token, *request);
+            }
+        }
+    }
+
+    /// Executes a request against the applied state.
+    pub(crate) fn execute(
+        &mut self,
+        ctx: &mut Context<'_>,
+        direct_gets: &mut DirectGets,
+        token: Token,
+        request: Request,
+    ) {
+        let proposer = &mut self.proposer;
+        let handled = match request {
+            Request::Purge(_)
+            | Request::DeleteMessage { .. }
+            | Request::CreateConsumer { .. }
+            | Request::ResetConsumer { .. }
+                if ctx.state.rules.is_staged =>
+            {
+                Err(staged_error())
+            }
+            Request::UpdateStream { config, version } => self.update(ctx, token, &config, version),
+            Request::Purge(purge) => self.purge(ctx, token, &purge),
+            Request::DeleteMessage { sequence, erase } => self.delete_message(ctx, token, sequence, erase),
+            Request::Import { import, payload_max } => {
+                let proposed =
+                    import::handle(ctx, proposer, &mut self.import_parts, token, *import, payload_max);
+                proposed.map(|is_proposed| (!is_proposed).then(|| self.stream_response(ctx)))
+            }
+            Request::CreateConsumer { config, action, pedantic } => {
+                consumers::create(ctx, proposer, token, *config, action, pedantic)
+            }
+            Request::DeleteConsumer { consumer } => consumers::delete(ctx, proposer, token, &consumer),
+            Request::PauseConsumer { consumer, until } => {
+                consumers::pause(ctx, proposer, token, &consumer, until)
+            }
+            Request::UnpinConsumer { consumer, group } => consumers::unpin(ctx, &consumer, &group),
+            Request::ResetConsumer { consumer, sequence } => {
+                consumers::reset(ctx, proposer, token, &consumer, sequence)
+            }
+            Request::StreamInfo(_)
+            | Request::GetMessage(_)
+            | Request::DirectGet { .. }
+            | Request::ConsumerInfo { .. }
+            | Request::ListConsumers { .. } => {
+                let info = |ctx: &Context<'_>| self.stream_info(&ctx.state, ctx.health, ctx.now());
+                return read::answer(ctx, direct_gets, token, request, info);
+            }
+        };
+        if let Some(answer) = handled.transpose() {
+            ctx.reply(token, answer);
+        }
+    }
+
+    fn update(
+        &mut self,
+        ctx: &mut Context<'_>,
+        token: Token,
+        config: &StreamConfig,
+        version: u64,
+    ) -> Handled {
+        if ctx.state.is_outdated(version) {
+            return Ok(Some(self.stream_response(ctx)));
+        }
+        let encoded = serde_json::to_vec(config).map_err(|error| ErrorCode::STREAM_UPDATE.because(error))?;
+        self.proposer.propose(
+            ctx,
+            &Command::Update { config: &encoded, version },
+            PendingCommand::Removal(Some(token)),
+        );
+        // An update in the first entry moves an unused stream to its `first_seq`. The entry's end is not known
+        // here, so the move is made explicit.
+        if ctx.state.history.is_before_first_entry() && self.proposer.pending.last_sequence() == 0 {
+            self.proposer.propose_first_sequence(ctx, config.first_seq);
+        }
+        Ok(None)
+    }
+
+    fn purge(&mut self, ctx: &mut Context<'_>, token: Token, purge: &Purge) -> Handled {
+        check_purge(purge)?;
+        check_purgeable(ctx.state.config())?;
+        let filter = purge.filter.as_bytes();
+        // An unfiltered purge also uses up the sequences below its bound.
+        if (filter.is_empty() || filter == b">") && purge.seq > 0 {
+            if purge.seq > SEQUENCE_MAX {
+                let reason = format_args!("sequence can not be above {SEQUENCE_MAX}");
+                return Err(ErrorCode::STREAM_PURGE_FAILED.because(reason));
+            }
+            self.proposer.pending.skip_to(purge.seq - 1);
+        }
+        let command = Command::Purge { filter, below: purge.seq, keep: purge.keep };
+        self.proposer.propose(ctx, &command, PendingCommand::Removal(Some(token)));
+        Ok(None)
+    }
+
+    fn delete_message(&mut self, ctx: &mut Context<'_>, token: Token, sequence: u64, erase: bool) -> Handled {
+        if ctx.state.config().sealed {
+            return Err(ErrorCode::STREAM_SEALED.into());
+        }
+        if ctx.state.config().deny_delete {
+            return Err(ErrorCode::STREAM_MSG_DELETE_FAILED.because("message delete not permitted"));
+        }
+        self.proposer.propose(
+            ctx,
+            &Command::Remove { sequence, erase },
+            PendingCommand::Removal(Some(token)),
+        );
+        Ok(None)
+    }
+}
+
+/// Refuses a purge that the configuration forbids.
+pub fn check_purgeable(config: &StreamConfig) -> Result<(), ApiError> {
+    if config.sealed {
+        return Err(ErrorCode::STREAM_SEALED.into());
+    }
+    if config.deny_purge {
+        return Err(ErrorCode::STREAM_PURGE_FAILED.because("stream purge not permitted"));
+    }
+    Ok(())
+}
+
+/// Whether a direct get asks for one message that no pending command can change. Reads of a key-value bucket
+/// thus do not wait for writes to other keys.
+fn is_unaffected(view: &View<'_>, request: &MsgGet) -> bool {
+    if request.batch != 0 || !request.multi_last.is_empty() || view.has_removals() {
+        return false;
+    }
+    match request.last_by_subj.as_bytes() {
+        b"" => {
+            request.next_by_subj.is_empty()
+                && (1..=view.state.store.state().last_sequence).contains(&request.seq)
+        }
+        subject => !subject::has_wildcard(subject) && view.pending.subject(subject).is_none(),
+    }
+}
+
+fn refuse_as_busy(ctx: &mut Context<'_>, token: Token, request: Request) {
+    match request {
+        Request::DirectGet { reply, .. } => direct::send_status(ctx.env.effects, reply, direct::BUSY),
+        _ => ctx.reply(token, Err(ErrorCode::CLUSTER_NOT_AVAIL.into())),
+    }
+}

@@ -1,0 +1,165 @@
+//! Fires the schedules that are due, by proposing their messages (ADR-51).
+//!
+//! A fired schedule stays due in the replicated state until its message is applied. The scheduler therefore walks
+//! the firings in time order with a cursor, and separately tracks those behind the cursor that have not fired.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use api::ApiError;
+use api::error::jetstream::ErrorCode;
+use bytes::Bytes;
+use store::Timestamp;
+use store::stream::{Error as StoreError, Expiry, Message};
+
+use super::message::Publish;
+use super::proposer::Proposer;
+use super::pub_ack::Ack;
+use super::validate::{self, Accepted, View};
+use crate::clock::api_time;
+use crate::command::{Rollup, Store, Traits};
+use crate::effect::ENTRY_BYTES;
+use crate::headers::{self, Builder, Known};
+use crate::stream::context::Context;
+use crate::stream::cron::Pattern;
+use crate::stream::state::{Firing, ReplicatedState};
+use crate::stream::ttl::Ttl;
+
+/// Most schedules that one timeout fires.
+const FIRE_MAX: usize = 1_000;
+/// Delay of all schedules after one could not fire, for lack of space or because its message awaits repair.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Default)]
+pub(super) struct Scheduler {
+    /// The last firing taken from the replicated state.
+    cursor: Option<Firing>,
+    /// Firings up to the cursor that are still to do. They may have been replaced meanwhile.
+    missed: BTreeSet<Firing>,
+    /// Firings that wait for a pending message on their subject.
+    blocked: Vec<Firing>,
+    not_before: Option<Timestamp>,
+}
+
+impl Scheduler {
+    /// Notices a schedule that an applied message has added or moved to a time behind the cursor.
+    #[inline]
+    pub(super) fn message_applied(&mut self, state: &ReplicatedState, message: &Store<'_>) {
+        if message.traits.schedule {
+            self.revisit(state.schedules.get(message.subject));
+        }
+        // A schedule that ends may remain until its purge has finished, and must not fire again.
+        if message.traits.scheduler
+            && let Known { scheduler: Some(subject), schedule_next: Some(next), .. } =
+                Known::parse(message.headers)
+            && next != headers::SCHEDULE_END
+        {
+            self.revisit(state.schedules.get(subject));
+        }
+    }
+
+    fn revisit(&mut self, firing: Option<&Firing>) {
+        self.missed.extend(firing.filter(|firing| Some(*firing) <= self.cursor.as_ref()).cloned());
+    }
+
+    /// Tries the blocked firings again, because pending messages were applied.
+    pub(super) fn retry_blocked(&mut self) {
+        self.missed.extend(self.blocked.drain(..));
+    }
+
+    /// When the next schedule fires. None does while an entry's worth of messages is pending, because many small
+    /// schedules may each copy a large message.
+    pub(super) fn poll_timeout(&self, state: &ReplicatedState, proposer: &Proposer) -> Option<Timestamp> {
+        let next = self.missed.first().or_else(|| state.schedules.next_after(self.cursor.as_ref()))?;
+        let may_fire = !state.config().sealed && proposer.pending.bytes() < ENTRY_BYTES as u64;
+        may_fire.then(|| self.not_before.map_or(next.due, |not_before| not_before.max(next.due)))
+    }
+
+    /// Proposes the messages of the schedules that are due. An error means that the store has failed.
+    pub(super) fn handle_timeout(
+        &mut self,
+        ctx: &mut Context<'_>,
+        proposer: &mut Proposer,
+    ) -> Result<(), StoreError> {
+        let now = ctx.now();
+        for _ in 0..FIRE_MAX {
+            if self.poll_timeout(&ctx.state, proposer).is_none_or(|due| due > now) {
+                break;
+            }
+            let Some(firing) = self.take_next(&ctx.state) else { continue };
+            // A pending message may replace the schedule.
+            if proposer.pending.subject(&firing.subject).is_some() {
+                self.blocked.push(firing);
+                continue;
+            }
+            let produced = match ctx.state.store.load(firing.sequence) {
+                Ok(Some(schedule)) => produce(&proposer.view(ctx), &schedule).ok(),
+                // The message is lost on this replica. Only a command may remove its schedule.
+                Ok(None) => continue,
+                Err(StoreError::AwaitsRepair(_)) => None,
+                Err(error) => return Err(error),
+            };
+            if let Some((message, accepted)) = produced {
+                proposer.propose_message(ctx, message, accepted, Ack::None);
+            } else {
+                self.missed.insert(firing);
+                self.not_before = Some(now.saturating_add(RETRY_DELAY));
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes the earliest firing. Returns `None` if its schedule has changed.
+    fn take_next(&mut self, state: &ReplicatedState) -> Option<Firing> {
+        if let Some(firing) = self.missed.pop_first() {
+            return Some(firing).filter(|firing| state.schedules.get(&firing.subject) == Some(firing));
+        }
+        self.cursor = Some(state.schedules.next_after(self.cursor.as_ref())?.clone());
+        self.cursor.clone()
+    }
+}
+
+/// Builds the message that a schedule publishes, and checks that it fits.
+fn produce(view: &View<'_>, schedule: &Message) -> Result<(Publish, Accepted), ApiError> {
+    let (store, known) = (&view.state.store, Known::parse(&schedule.headers));
+    let source =
+        known.schedule_source.and_then(|source| store.load(store.subject_state(source)?.last).transpose());
+    let source = source.transpose().map_err(|error| ErrorCode::STREAM_STORE_FAILED.because(error))?;
+    let content = source.as_ref().unwrap_or(schedule);
+    let mut built = Builder::filtered(&content.headers, 160, is_copied);
+    built.line(headers::SCHEDULER, &schedule.subject);
+    let pattern = known.schedule.and_then(|text| Pattern::parse(text, known.schedule_time_zone).ok());
+    match pattern.filter(Pattern::repeats).and_then(|pattern| pattern.next(view.now)) {
+        Some(next) => built.line(headers::SCHEDULE_NEXT, api_time(next).to_string().as_bytes()),
+        None => built.line(headers::SCHEDULE_NEXT, headers::SCHEDULE_END),
+    };
+    let traits = Traits { scheduler: true, ..Traits::default() };
+    let mut accepted = Accepted { timestamp: view.now, traits, ..Accepted::default() };
+    if let Some(text) = known.schedule_ttl
+        && let Ok(ttl) = Ttl::parse(text)
+    {
+        built.line(headers::TTL, text);
+        accepted.expiry = ttl.expiry(view.now);
+    }
+    if known.schedule_rollup.is_some() {
+        built.line(headers::ROLLUP, b"sub");
+        accepted.traits.rollup = Rollup::Subject;
+    }
+    let message = Publish {
+        subject: Bytes::copy_from_slice(known.schedule_target.unwrap_or_default()),
+        reply: None,
+        headers: built.finish().into(),
+        payload: content.payload.clone(),
+    };
+    let size = view.state.rules.stored_size(&message.subject, &message.headers, &message.payload);
+    validate::check_resources(view, size)?;
+    validate::check_overhead(view, &message.subject, size, accepted.expiry != Expiry::MaxAge)?;
+    Ok((message, accepted))
+}
+
+/// Whether a header of the schedule, or of its source message, is copied to the produced message.
+fn is_copied(name: &[u8]) -> bool {
+    !name.starts_with(headers::SCHEDULE_PREFIX)
+        && !name.starts_with(headers::EXPECTED_PREFIX)
+        && ![headers::MESSAGE_ID, headers::TTL, headers::ROLLUP].contains(&name)
+}

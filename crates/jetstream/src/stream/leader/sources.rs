@@ -1,0 +1,240 @@
+//! Runs the mirror and the sources of a stream, and proposes the messages that they fetch.
+//!
+//! A message whose validation depends on a pending removal waits in a backlog, with all messages after it. The
+//! origin gets its flow control answer only when the messages before the request are applied.
+
+use std::collections::VecDeque;
+
+use api::jetstream::stream::StreamSourceInfo;
+use bytes::Bytes;
+use store::Timestamp;
+
+use super::message::{Publish, PublishRequest};
+use super::proposer::Proposer;
+use super::pub_ack::Ack;
+use super::validate::{self, Rejection};
+use crate::command::Store;
+use crate::headers::Known;
+use crate::source::{self, Kind, Outcome, Source, Sourced, Taken, index_name};
+use crate::stream::context::Context;
+use crate::stream::state::ReplicatedState;
+
+/// Most bytes in the backlog. The origin has to send further messages again.
+const BACKLOG_BYTES_MAX: usize = 64 << 20;
+
+/// Assigns source ids. It outlives a term, so that a late message never reaches a later source.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct SourceIds(u32);
+
+#[derive(Debug)]
+pub(super) struct Sources {
+    /// In the order of the configuration.
+    list: Vec<Source>,
+    ids: SourceIds,
+    backlog: VecDeque<Taken>,
+    backlog_bytes: usize,
+}
+
+impl Sources {
+    pub(super) fn new(ids: SourceIds) -> Self {
+        Self { list: Vec::new(), ids, backlog: VecDeque::new(), backlog_bytes: 0 }
+    }
+
+    /// Starts, updates and removes sources to match the configuration.
+    pub(super) fn configure(&mut self, ctx: &mut Context<'_>, proposer: &Proposer) {
+        if ctx.state.rules.is_staged {
+            return;
+        }
+        let config = ctx.state.facts.config.clone();
+        let mirror = config.mirror.iter().map(|mirror| (Kind::Mirror, mirror));
+        let mut old = std::mem::take(&mut self.list);
+        for (kind, config) in mirror.chain(config.sources.iter().map(|source| (Kind::Source, source))) {
+            let index = index_name(config);
+            if let Some(at) = old.iter().position(|source| source.kind() == kind && source.index() == index) {
+                let mut source = old.swap_remove(at);
+                source.reconfigure(&mut source_context(ctx, proposer), config);
+                self.list.push(source);
+                continue;
+            }
+            self.ids.0 += 1;
+            let position = ctx.state.positions.get(&index).filter(|_| kind == Kind::Source).cloned();
+            let ctx = &mut source_context(ctx, proposer);
+            self.list.push(Source::new(ctx, self.ids.0, kind, config.clone(), position.as_ref()));
+        }
+        self.remove(ctx, proposer, old);
+    }
+
+    /// Stops all sources because the term ends. The next leader continues them.
+    pub(super) fn stop(mut self, ctx: &mut Context<'_>, proposer: &Proposer) -> SourceIds {
+        let ctx = &mut source_context(ctx, proposer);
+        self.list.iter_mut().for_each(|source| source.stop(ctx));
+        self.ids
+    }
+
+    pub(super) fn remove_all(&mut self, ctx: &mut Context<'_>, proposer: &Proposer) {
+        let all = std::mem::take(&mut self.list);
+        self.remove(ctx, proposer, all);
+    }
+
+    /// Ends these sources. A durable consumer on an origin stays if a remaining source uses it.
+    fn remove(&mut self, ctx: &mut Context<'_>, proposer: &Proposer, removed: Vec<Source>) {
+        let in_use: Vec<Bytes> =
+            self.list.iter().filter_map(|source| source.lasting_consumer(&ctx.state.facts)).collect();
+        for source in removed {
+            self.discard_backlog(source.id(), 0);
+            source.remove(&mut source_context(ctx, proposer), &in_use);
+        }
+    }
+
+    /// The info of the mirror and of the sources.
+    pub(super) fn info(
+        &self,
+        state: &ReplicatedState,
+        now: Timestamp,
+    ) -> (Option<StreamSourceInfo>, Vec<StreamSourceInfo>) {
+        let of_kind = |kind| self.list.iter().filter(move |source| source.kind() == kind);
+        let mirror = of_kind(Kind::Mirror).next().map(|mirror| mirror.info(now, None));
+        (
+            mirror,
+            of_kind(Kind::Source)
+                .map(|source| source.info(now, state.positions.get(source.index())))
+                .collect(),
+        )
+    }
+
+    pub(super) fn poll_timeout(&self) -> Option<Timestamp> {
+        self.list.iter().map(Source::poll_timeout).min()
+    }
+
+    pub(super) fn handle_timeout(&mut self, ctx: &mut Context<'_>, proposer: &Proposer) {
+        let ctx = &mut source_context(ctx, proposer);
+        self.list.iter_mut().for_each(|source| source.handle_timeout(ctx));
+    }
+
+    /// Handles a message on one of the sources' subscriptions. The upper half of `inbox` is the source's id.
+    pub(super) fn handle(
+        &mut self,
+        ctx: &mut Context<'_>,
+        proposer: &mut Proposer,
+        inbox: u64,
+        message: Sourced,
+    ) {
+        let id = (inbox >> 32) as u32;
+        let mut next =
+            self.find(id).map(|source| source.handle(&mut source_context(ctx, proposer), inbox, message));
+        while let Some(outcome) = next {
+            match outcome {
+                Outcome::Store(message) => self.receive(ctx, proposer, message),
+                Outcome::Skip(sequence) => proposer.propose_skip(ctx, sequence),
+                Outcome::Nothing => self.answer_flow_control(ctx, Some(id)),
+            }
+            next = self.find(id).and_then(|source| source.handle_early(&mut source_context(ctx, proposer)));
+        }
+    }
+
+    /// Retries the backlog and answers flow control, because pending commands were applied.
+    pub(super) fn entry_applied(&mut self, ctx: &mut Context<'_>, proposer: &mut Proposer) {
+        if self.list.is_empty() {
+            return;
+        }
+        let had_backlog = !self.backlog.is_empty();
+        while let Some(message) = self.backlog.pop_front() {
+            self.backlog_bytes -= size(&message);
+            if !self.try_propose(ctx, proposer, &message) {
+                self.backlog_bytes += size(&message);
+                return self.backlog.push_front(message);
+            }
+        }
+        if had_backlog {
+            self.list.iter_mut().for_each(|source| source.postpone(proposer.pending.last_sequence()));
+        }
+        self.answer_flow_control(ctx, None);
+    }
+
+    fn find(&mut self, id: u32) -> Option<&mut Source> {
+        self.list.iter_mut().find(|source| source.id() == id)
+    }
+
+    /// Answers the flow control requests of one source, or of all, as far as their messages are applied.
+    fn answer_flow_control(&mut self, ctx: &mut Context<'_>, id: Option<u32>) {
+        if !self.backlog.is_empty() {
+            return;
+        }
+        let applied = ctx.state.store.state().last_sequence;
+        for source in self.list.iter_mut().filter(|source| id.is_none_or(|id| id == source.id())) {
+            source.stored(ctx.env.effects, applied);
+        }
+    }
+
+    fn receive(&mut self, ctx: &mut Context<'_>, proposer: &mut Proposer, message: Taken) {
+        if self.backlog.is_empty() && self.try_propose(ctx, proposer, &message) {
+            return;
+        }
+        if self.backlog_bytes + size(&message) > BACKLOG_BYTES_MAX.min(ctx.limits().server.queue_bytes_max) {
+            return self.refuse(ctx, proposer, &message);
+        }
+        self.backlog_bytes += size(&message);
+        self.backlog.push_back(message);
+    }
+
+    /// Proposes, skips or refuses a message. Returns false if it must wait.
+    fn try_propose(&mut self, ctx: &mut Context<'_>, proposer: &mut Proposer, fetched: &Taken) -> bool {
+        let mirrored_at = Some(fetched.timestamp).filter(|_| fetched.kind == Kind::Mirror);
+        if mirrored_at.is_some() && fetched.sequence <= proposer.pending.last_sequence() {
+            return true;
+        }
+        let message = Publish {
+            subject: ctx.state.rules.transformed(&fetched.subject).unwrap_or_else(|| fetched.subject.clone()),
+            reply: None,
+            headers: fetched.headers.clone(),
+            payload: fetched.payload.clone(),
+        };
+        let (view, known) = (proposer.view(ctx), Known::parse(&fetched.headers));
+        let verdict = validate::check_writable(&view, &message).map_err(Rejection::Error).and_then(|()| {
+            validate::sourced(&view, &PublishRequest::new(&message, None, &known), mirrored_at)
+        });
+        match verdict {
+            Ok(accepted) if mirrored_at.is_some() => {
+                // A mirror keeps the body, even of a counter.
+                let command =
+                    Store { payload: &message.payload, ..accepted.command(fetched.sequence, &message) };
+                proposer.propose_copy(ctx, &command, message.subject.clone());
+            }
+            Ok(accepted) => {
+                proposer.propose_message(ctx, message, accepted, Ack::None);
+            }
+            Err(Rejection::Wait) => return false,
+            Err(Rejection::Duplicate(_)) => {}
+            Err(Rejection::Error(_)) => self.refuse(ctx, proposer, fetched),
+        }
+        true
+    }
+
+    /// Makes the source fetch this message and its later ones again.
+    fn refuse(&mut self, ctx: &mut Context<'_>, proposer: &Proposer, message: &Taken) {
+        self.discard_backlog(message.source, message.sequence);
+        if let Some(source) = self.find(message.source) {
+            source.refused(&mut source_context(ctx, proposer), message.sequence);
+        }
+    }
+
+    /// Drops the waiting messages of a source from this origin sequence on.
+    fn discard_backlog(&mut self, source: u32, from: u64) {
+        self.backlog.retain(|message| message.source != source || message.sequence < from);
+        self.backlog_bytes = self.backlog.iter().map(size).sum();
+    }
+}
+
+fn source_context<'a>(ctx: &'a mut Context<'_>, proposer: &Proposer) -> source::Context<'a> {
+    source::Context {
+        outside: ctx.env.outside,
+        effects: ctx.env.effects,
+        facts: &ctx.state.facts,
+        state: ctx.state.store.state(),
+        last_sequence: proposer.pending.last_sequence(),
+    }
+}
+
+fn size(message: &Taken) -> usize {
+    message.subject.len() + message.headers.len() + message.payload.len()
+}

@@ -1,0 +1,73 @@
+//! `STREAM.INFO`: the configuration and state of a stream as API documents.
+
+use api::Time;
+use api::jetstream::request::StreamInfoDetails;
+use api::jetstream::response::SUBJECTS_LIMIT;
+use api::jetstream::stream::{StreamInfo, StreamState};
+use store::Timestamp;
+use store::stream::{Filter, StreamStore};
+
+use crate::clock::api_time;
+use crate::request::Response;
+use crate::stream::health::Health;
+use crate::stream::state::ReplicatedState;
+
+/// Most deleted sequences that an info lists.
+const DELETED_MAX: usize = 1_000_000;
+
+/// The info without the mirror and the sources, which the leader adds.
+pub(crate) fn stream_info(state: &ReplicatedState, health: &Health, now: Timestamp) -> StreamInfo {
+    StreamInfo {
+        config: state.config().clone(),
+        created: api_time(state.facts.created()),
+        state: StreamState { lost: health.lost_messages(), ..stream_state(state) },
+        domain: state.facts.domain().unwrap_or_default().to_owned(),
+        ts: api_time(now),
+        ..StreamInfo::default()
+    }
+}
+
+/// The counters, without the lists of subjects and of deleted or lost messages.
+pub(crate) fn stream_state(state: &ReplicatedState) -> StreamState {
+    let stored = state.store.state();
+    StreamState {
+        messages: stored.messages,
+        bytes: stored.bytes,
+        first_seq: if state.has_first_sequence() { stored.first_sequence } else { 0 },
+        first_ts: stored.first_timestamp.map_or(Time::ZERO, api_time),
+        last_seq: stored.last_sequence,
+        last_ts: stored.last_timestamp.map_or(Time::ZERO, api_time),
+        num_subjects: stored.subjects as i64,
+        num_deleted: stored.deleted as i64,
+        consumer_count: state.consumers.visible_count() as i64,
+        ..StreamState::default()
+    }
+}
+
+/// Adds the deleted sequences and a page of subjects, if the request asks for them.
+pub(super) fn with_details(
+    mut info: StreamInfo,
+    store: &dyn StreamStore,
+    request: &StreamInfoDetails,
+) -> Response {
+    if request.deleted_details {
+        info.state.deleted = store.deleted(0, DELETED_MAX).into_iter().flatten().take(DELETED_MAX).collect();
+    }
+    let mut subjects = 0u64;
+    if !request.subjects_filter.is_empty() {
+        let filter = match request.subjects_filter.as_str() {
+            ">" => Filter::All,
+            pattern => Filter::one(pattern.as_bytes()),
+        };
+        let offset = u64::try_from(request.offset).unwrap_or(0);
+        let page = offset..offset.saturating_add(SUBJECTS_LIMIT.unsigned_abs());
+        store.for_each_subject(&filter, &mut |subject, state| {
+            if page.contains(&subjects) {
+                info.state.subjects.insert(String::from_utf8_lossy(subject).into_owned(), state.messages);
+            }
+            subjects += 1;
+            true
+        });
+    }
+    Response::StreamPage { info: Box::new(info), subjects }
+}

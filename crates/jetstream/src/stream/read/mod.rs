@@ -1,0 +1,54 @@
+//! Answers the requests that change nothing. Any replica can serve them from its applied state.
+
+mod consumers;
+pub(super) mod direct;
+mod get;
+pub(super) mod info;
+
+use api::error::jetstream::ErrorCode;
+use api::jetstream::stream::StreamInfo;
+
+pub(super) use consumers::{consumer_info, find_consumer};
+use direct::DirectGets;
+
+use super::context::Context;
+use crate::request::{Request, Response, Token};
+
+/// Whether [`answer`] serves this request.
+pub(super) fn is_read(request: &Request) -> bool {
+    matches!(
+        request,
+        Request::StreamInfo(_)
+            | Request::GetMessage(_)
+            | Request::DirectGet { .. }
+            | Request::ConsumerInfo { .. }
+            | Request::ListConsumers { .. }
+    )
+}
+
+/// Answers a read. `stream_info` supplies the stream's info, of which only a leader knows all.
+pub(super) fn answer(
+    ctx: &mut Context<'_>,
+    direct_gets: &mut DirectGets,
+    token: Token,
+    request: Request,
+    stream_info: impl FnOnce(&Context<'_>) -> StreamInfo,
+) {
+    let answer = match request {
+        Request::DirectGet { reply, request } => {
+            return direct_gets.start(&ctx.state, ctx.env.effects, reply, &request);
+        }
+        Request::StreamInfo(details) => Ok(info::with_details(stream_info(ctx), &*ctx.state.store, &details)),
+        Request::GetMessage(request) => {
+            get::message(&*ctx.state.store, &request).map(|message| Response::Message(Box::new(message)))
+        }
+        Request::ConsumerInfo { consumer } => {
+            find_consumer(&ctx.state, &consumer).and_then(|id| consumer_info(ctx, id)).map(Response::Consumer)
+        }
+        Request::ListConsumers { offset, limit, infos, hidden } => {
+            Ok(consumers::list(ctx, offset..offset.saturating_add(limit), infos, hidden))
+        }
+        _ => Err(ErrorCode::BAD_REQUEST.into()),
+    };
+    ctx.reply(token, answer);
+}

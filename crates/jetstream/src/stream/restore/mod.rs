@@ -1,0 +1,471 @@
+//! A stream made from an archive (jetstream-api, section 14), which comes in pieces, cut anywhere.
+//!
+//! The stream is nobody's while it is made: nothing of it is known outside, and whoever makes it hands it over when the archive has come to its
+//! end, or has it cancelled. What it will hold counts as used from the beginning, so that others do not take the place meanwhile.
+
+mod legacy;
+
+use std::ops::Range;
+
+use api::ApiError;
+use api::error::jetstream::ErrorCode;
+use api::jetstream::consumer::{Admission, ConsumerAction, ConsumerConfig};
+use api::jetstream::decode::{self, DecodeError, Mode};
+use api::jetstream::name;
+use api::jetstream::stream::{Retention, Storage, StreamConfig, StreamState};
+use store::Timestamp;
+use store::stream::{Append, Error as StoreError, Expiry};
+
+use super::Stream;
+use super::leader::{admit_consumer, check_restored};
+use super::state::Env;
+use super::ttl::Ttl;
+use crate::clock::timestamp;
+use crate::command::{STORED_SEQUENCE_MAX, is_storable_subject};
+use crate::consumer::{Consumer, DocumentError};
+use crate::effect::Effects;
+use crate::headers::Known;
+use crate::outside::Outside;
+use crate::snapshot::archive::{CONSUMER, Header, STATE};
+use crate::snapshot::document::{ConsumerDocument, ConsumerState};
+use crate::snapshot::{self, Entry, Reader, Unpacker};
+
+/// Largest document of an archive: a consumer with a million messages pending needs this much.
+const DOCUMENT_BYTES_MAX: usize = 64 << 20;
+/// Messages of this size are restored even if `max_payload` was lowered after they were published.
+const PAYLOAD_BYTES_ALWAYS: usize = 8 << 20;
+/// Room for the headers that sources, schedules and counters add to a message of the full size.
+const ADDED_HEADER_BYTES_MAX: usize = 1 << 20;
+/// Most bytes that a stream may be said to hold.
+const BYTES_MAX: u64 = i64::MAX as u64 / 8;
+
+/// Why a stream cannot be made from an archive.
+#[derive(Debug, thiserror::Error)]
+pub enum RestoreError {
+    /// Something that any request may be refused for.
+    #[error("{}", .0.description)]
+    Refused(ApiError),
+    /// It is no archive.
+    #[error(transparent)]
+    Archive(#[from] snapshot::Error),
+    /// The store failed.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// It begins with something else than the state.
+    #[error("expected state.json first")]
+    StateFirst,
+    /// The state cannot be read.
+    #[error("error in state.json: {0}")]
+    State(DecodeError),
+    /// The state names sequences that no stream reaches.
+    #[error("error in state.json: sequences {} to {} are not a valid range", .0.start, .0.end)]
+    Range(Range<u64>),
+    /// A document that nothing needs to be so large for.
+    #[error("entry of {size} bytes exceeds {DOCUMENT_BYTES_MAX} bytes")]
+    TooLarge {
+        /// Its size.
+        size: usize,
+    },
+    /// Fewer consumers than the state says.
+    #[error("expected consumer, found {found:?}")]
+    ConsumerExpected {
+        /// Name of the entry.
+        found: String,
+    },
+    /// A consumer cannot be made.
+    #[error("{what} consumer {name:?}: {reason}")]
+    Consumer {
+        /// What failed.
+        what: &'static str,
+        /// Its name.
+        name: String,
+        /// Why.
+        reason: String,
+    },
+    /// A consumer lacks a part.
+    #[error("consumer {name:?} is missing {part}")]
+    ConsumerPart {
+        /// Its name.
+        name: String,
+        /// Which part.
+        part: &'static str,
+    },
+    /// An entry that is no message.
+    #[error("expected message sequence")]
+    SequenceExpected,
+    /// A message that cannot be there.
+    #[error("message sequence {sequence} {problem}")]
+    Message {
+        /// Its sequence.
+        sequence: u64,
+        /// What is wrong.
+        problem: &'static str,
+    },
+    /// A message is larger than this server could have stored.
+    #[error("message sequence {sequence} exceeds maximum payload size; raise max_payload to {size}")]
+    MessageSize {
+        /// Its sequence.
+        sequence: u64,
+        /// Bytes of its headers and body.
+        size: usize,
+    },
+    /// The stream's indexes do not fit into memory or onto the disk.
+    #[error("{}", .0.description)]
+    Overhead(ApiError),
+    /// The archive ended early.
+    #[error("EOF")]
+    Truncated,
+}
+
+impl RestoreError {
+    /// As the client gets it.
+    pub fn answer(&self) -> ApiError {
+        match self {
+            Self::Refused(error) => error.clone(),
+            other => ErrorCode::STREAM_RESTORE.because(other),
+        }
+    }
+}
+
+impl From<ErrorCode> for RestoreError {
+    fn from(code: ErrorCode) -> Self {
+        Self::Refused(code.into())
+    }
+}
+
+/// What has to come next.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    State,
+    /// This many consumers, then messages.
+    Consumers(usize),
+    Messages,
+    Done,
+}
+
+/// A stream that is being made.
+#[derive(Debug)]
+pub struct Restore {
+    stream: Stream,
+    unpacker: Unpacker,
+    /// Content of the latest block.
+    content: Vec<u8>,
+    reader: Reader,
+    /// Takes the place of `reader` for a tar backup.
+    legacy: Option<snapshot::legacy::Reader>,
+    unpacked: u64,
+    stage: Stage,
+    /// As the archive says.
+    state: StreamState,
+    /// Newest sequence that was taken.
+    last: u64,
+    /// Bytes that count as used for what is still to come.
+    held: u64,
+    /// Largest headers and body of a message.
+    payload_max: usize,
+}
+
+impl Restore {
+    /// Begins with an empty stream. `payload_max` are the bytes of headers and body that the server lets clients publish.
+    pub fn new(stream: Stream, payload_max: usize) -> Self {
+        Self {
+            stream,
+            unpacker: Unpacker::default(),
+            content: Vec::new(),
+            reader: Reader::default(),
+            legacy: None,
+            unpacked: 0,
+            stage: Stage::State,
+            state: StreamState::default(),
+            last: 0,
+            held: 0,
+            payload_max,
+        }
+    }
+
+    /// Takes a piece of the archive. What follows its end is passed over.
+    pub fn push(&mut self, piece: &[u8]) {
+        if self.stage != Stage::Done {
+            self.unpacker.push(piece);
+        }
+    }
+
+    /// Stores what is in the next block of what was taken. False if there is no whole one.
+    pub fn advance(&mut self, outside: &mut dyn Outside) -> Result<bool, RestoreError> {
+        self.content.clear();
+        if self.stage == Stage::Done || !self.unpacker.next(&mut self.content)? {
+            return Ok(false);
+        }
+        if self.unpacked == 0 && snapshot::legacy::is_tar(&self.content) {
+            self.legacy = Some(snapshot::legacy::Reader::default());
+        }
+        match &mut self.legacy {
+            Some(reader) => reader.push(&self.content),
+            None => self.reader.push(&self.content),
+        }
+        self.unpacked += self.content.len() as u64;
+        // Nobody knows the stream, so nobody is told anything.
+        let mut effects = Effects::default();
+        while self.stage != Stage::Done && self.take(outside, &mut effects)? {
+            effects.queue.clear();
+        }
+        Ok(true)
+    }
+
+    /// Bytes of the archive, unpacked, that were stored.
+    pub fn unpacked(&self) -> u64 {
+        self.unpacked
+    }
+
+    /// The archive has come to its end.
+    pub fn finish(&mut self, outside: &mut dyn Outside) -> Result<(), RestoreError> {
+        if self.stage != Stage::Done {
+            let within = !self.reader.is_empty() || !self.unpacker.is_empty();
+            return Err(if within { snapshot::Error::Entry.into() } else { RestoreError::Truncated });
+        }
+        if self.last < self.state.last_seq {
+            let time = timestamp(self.state.last_ts);
+            self.stream.state.store.skip_to(self.state.last_seq, time)?;
+        }
+        self.stream.state.read_ids()?;
+        self.stream.state.read_last_id()?;
+        self.stream.state.set_first_sequence();
+        self.stream.state.history.note_content();
+        self.stream.settle(outside);
+        self.hold(outside, 0);
+        Ok(())
+    }
+
+    /// The stream, to be hosted. What it holds counts as used.
+    pub fn into_stream(self) -> Stream {
+        self.stream
+    }
+
+    /// Gives back what counts as used. The store is left as it is.
+    pub fn cancel(&mut self, outside: &mut dyn Outside) {
+        self.hold(outside, 0);
+        self.stream.delete(outside, &mut Effects::default());
+    }
+
+    /// The stream as it is.
+    pub fn stream(&mut self) -> &mut Stream {
+        &mut self.stream
+    }
+
+    /// Takes an entry. False if it has not come whole.
+    fn take(&mut self, outside: &mut dyn Outside, effects: &mut Effects) -> Result<bool, RestoreError> {
+        if self.legacy.is_some() {
+            return self.take_legacy(outside, effects);
+        }
+        let Some(header) = self.reader.peek()? else { return Ok(false) };
+        match self.stage {
+            Stage::Messages => self.check_message(&header)?,
+            Stage::State | Stage::Consumers(_) | Stage::Done => check_document(&header)?,
+        }
+        let Some(entry) = self.reader.take()? else { return Ok(false) };
+        match self.stage {
+            Stage::State => self.take_state(outside, &entry)?,
+            Stage::Consumers(left) => {
+                self.take_consumer(outside, &entry)?;
+                self.stage = after_consumers(left - 1);
+            }
+            Stage::Messages if header.is_end() => self.stage = Stage::Done,
+            Stage::Messages => self.take_message(outside, effects, &entry)?,
+            Stage::Done => {}
+        }
+        Ok(true)
+    }
+
+    fn take_state(&mut self, outside: &mut dyn Outside, entry: &Entry) -> Result<(), RestoreError> {
+        if entry.name != STATE {
+            return Err(RestoreError::StateFirst);
+        }
+        self.state = decode::decode(&entry.payload, Mode::Lenient).map_err(RestoreError::State)?;
+        let StreamState { first_seq, last_seq, bytes, consumer_count, .. } = self.state;
+        if last_seq > STORED_SEQUENCE_MAX || first_seq > last_seq.saturating_add(1) {
+            return Err(RestoreError::Range(first_seq..last_seq));
+        }
+        if bytes > BYTES_MAX {
+            return Err(self.exceeded().into());
+        }
+        self.hold(outside, bytes);
+        self.check_resources(outside)?;
+        let below = first_seq.saturating_sub(1);
+        if below > 0 {
+            self.stream.state.store.purge(below, &mut |_| {})?;
+        }
+        self.last = self.stream.state.store.state().last_sequence.max(below);
+        self.stage = after_consumers(usize::try_from(consumer_count).unwrap_or(0));
+        Ok(())
+    }
+
+    fn take_consumer(&mut self, outside: &mut dyn Outside, entry: &Entry) -> Result<(), RestoreError> {
+        let named = entry.name.strip_prefix(CONSUMER).and_then(|name| std::str::from_utf8(name).ok());
+        let Some(name) = named else {
+            let found = String::from_utf8_lossy(&entry.name).into_owned();
+            return Err(RestoreError::ConsumerExpected { found });
+        };
+        let document: ConsumerDocument = decode::decode(&entry.payload, Mode::Lenient)
+            .map_err(|error| consumer_error(name, "failed to decode the state of", &error))?;
+        let missing = |part| RestoreError::ConsumerPart { name: name.to_owned(), part };
+        let config = document.config.ok_or_else(|| missing("config"))?;
+        let state = document.state.ok_or_else(|| missing("state"))?;
+        self.add_consumer(outside, name, (config, state))
+    }
+
+    fn add_consumer(
+        &mut self,
+        outside: &mut dyn Outside,
+        name: &str,
+        (mut config, state): (ConsumerConfig, ConsumerState),
+    ) -> Result<(), RestoreError> {
+        let failed = |what, reason: &dyn std::fmt::Display| consumer_error(name, what, reason);
+        if config.effective_name().is_empty() {
+            name.clone_into(&mut config.name);
+        }
+        if !name::is_valid(name) || config.effective_name() != name {
+            return Err(failed("failed to add", &"its name is invalid or does not match its entry"));
+        }
+        let stream = without_consumer_rules(self.stream.config());
+        if config.num_replicas > stream.num_replicas || stream.retention != Retention::Limits {
+            config.num_replicas = config.num_replicas.min(1) * stream.num_replicas;
+        }
+        let admitted = admit_consumer(
+            &stream,
+            &self.stream.state.consumers,
+            outside,
+            &config,
+            ConsumerAction::Create,
+            false,
+        );
+        let refused = |error: ApiError| {
+            failed("failed to add", &format_args!("{} ({})", error.description, error.err_code))
+        };
+        let mut config = match admitted.map_err(refused)? {
+            Admission::Create(config) => config,
+            Admission::Update(_) => return Err(failed("failed to add", &"duplicate consumer name")),
+        };
+        name.clone_into(&mut config.name);
+        let range = (self.stream.state.store.state().first_sequence, self.state.last_seq);
+        let consumer = Consumer::from_document(config, &state, range, outside.now())
+            .map_err(|error: DocumentError| failed("failed to set the state of", &error))?;
+        let id = self.stream.state.consumers.next_id();
+        self.stream.state.consumers.insert_restored(id, consumer);
+        self.stream.settle(outside);
+        Ok(())
+    }
+
+    /// Refuses a message before its body is there.
+    fn check_message(&self, header: &Header) -> Result<(), RestoreError> {
+        let Header { sequence, headers, payload, .. } = *header;
+        if sequence == 0 {
+            return if header.is_end() { Ok(()) } else { Err(RestoreError::SequenceExpected) };
+        }
+        let refuse = |problem| Err(RestoreError::Message { sequence, problem });
+        let size = headers.saturating_add(payload);
+        // The stream's `max_msg_size` is not checked: lowering it removes no messages.
+        if size > self.payload_max.max(PAYLOAD_BYTES_ALWAYS) + ADDED_HEADER_BYTES_MAX {
+            return Err(RestoreError::MessageSize { sequence, size });
+        }
+        if sequence <= self.last {
+            return refuse("out of order");
+        }
+        if sequence > STORED_SEQUENCE_MAX {
+            return refuse("exceeds the maximum sequence");
+        }
+        Ok(())
+    }
+
+    fn take_message(
+        &mut self,
+        outside: &mut dyn Outside,
+        effects: &mut Effects,
+        entry: &Entry,
+    ) -> Result<(), RestoreError> {
+        let Entry { name: subject, sequence, headers, payload, .. } = entry;
+        let (sequence, timestamp) = (*sequence, Timestamp(entry.timestamp));
+        if !is_storable_subject(subject) {
+            return Err(RestoreError::Message { sequence, problem: "has a subject that is not valid" });
+        }
+        let size = self.stream.state.rules.stored_size(subject, headers, payload);
+        if size > self.held {
+            self.hold(outside, size);
+            self.check_resources(outside)?;
+        }
+        let stream = &mut self.stream;
+        let known = Known::parse(headers);
+        let ttl = Ttl::of_stored(&known, &stream.state.facts.config);
+        let expiry = ttl.map_or(Expiry::MaxAge, |ttl| ttl.expiry(timestamp));
+        check_restored(&stream.state, &stream.health, outside.limits(), subject, ttl.is_some())
+            .map_err(RestoreError::Overhead)?;
+        self.last = sequence;
+        // A source goes on behind what the archive has of it, whatever becomes of the message here.
+        stream.state.note_source(headers);
+        if let Expiry::At(time) = expiry
+            && time <= outside.now()
+        {
+            stream.state.store.skip_to(sequence, timestamp)?;
+        } else {
+            stream.state.store.append(Append { sequence, timestamp, subject, headers, payload, expiry })?;
+            if known.schedule.is_some() && stream.state.facts.config.allow_msg_schedules {
+                stream.state.schedules.insert(subject, sequence, headers, timestamp);
+            }
+            if self.legacy.is_none() && !stream.state.rules.is_staged {
+                stream.state.begin_step(u64::MAX);
+                stream.state.enforce_limits(&mut Env { outside, effects }, subject)?;
+            }
+            stream.settle(outside);
+        }
+        self.hold(outside, self.held - size);
+        Ok(())
+    }
+
+    /// Lets this many bytes count as used for what is still to come.
+    fn hold(&mut self, outside: &dyn Outside, bytes: u64) {
+        let limits = outside.limits();
+        let (storage, replicas) = (self.stream.state.facts.config.storage, self.stream.state.replicas());
+        let before = std::mem::replace(&mut self.held, bytes);
+        let tier = limits.account_usage.tier(replicas);
+        tier.used.replace(storage, before * replicas as u64, bytes * replicas as u64);
+        limits.server_usage.used.replace(storage, before, bytes);
+    }
+
+    fn check_resources(&self, outside: &dyn Outside) -> Result<(), RestoreError> {
+        let limits = outside.limits();
+        let storage = self.stream.state.facts.config.storage;
+        let exceeded = limits.account_exceeded(storage, self.stream.state.replicas(), 0)
+            || limits.server_exceeded(storage, 0);
+        if exceeded { Err(self.exceeded().into()) } else { Ok(()) }
+    }
+
+    fn exceeded(&self) -> ErrorCode {
+        match self.stream.state.facts.config.storage {
+            Storage::Memory => ErrorCode::MEMORY_RESOURCES_EXCEEDED,
+            Storage::File => ErrorCode::STORAGE_RESOURCES_EXCEEDED,
+        }
+    }
+}
+
+fn consumer_error(name: &str, what: &'static str, reason: &dyn std::fmt::Display) -> RestoreError {
+    RestoreError::Consumer { what, name: name.to_owned(), reason: reason.to_string() }
+}
+
+fn after_consumers(left: usize) -> Stage {
+    if left == 0 { Stage::Messages } else { Stage::Consumers(left) }
+}
+
+fn check_document(header: &Header) -> Result<(), RestoreError> {
+    let size = header.headers.saturating_add(header.payload);
+    if size > DOCUMENT_BYTES_MAX { Err(RestoreError::TooLarge { size }) } else { Ok(()) }
+}
+
+/// The configuration without the rules for new consumers that an update can tighten. Existing consumers outlive
+/// such an update, so a backup may hold them. The limits of server and account still apply.
+fn without_consumer_rules(config: &StreamConfig) -> StreamConfig {
+    StreamConfig {
+        subjects: Vec::new(),
+        max_consumers: if config.max_consumers > 0 { i64::MAX } else { config.max_consumers },
+        consumer_limits: Default::default(),
+        ..config.clone()
+    }
+}

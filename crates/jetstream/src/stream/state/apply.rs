@@ -1,0 +1,208 @@
+//! Applies committed commands, and reports what each did.
+
+use std::sync::Arc;
+
+use api::jetstream::stream::{Retention, StreamConfig};
+use store::stream::{Append, Error as StoreError, Filter};
+
+use super::rules::{Rules, compression};
+use super::schedules::Advance;
+use super::{Env, ReplicatedState, Unsaved};
+use crate::command::{Command, CommandError, Rollup, Store};
+use crate::consumer::RemoveReason;
+use crate::headers;
+use crate::source::mark;
+
+/// The result of a command. If the command is paused, the result holds once it has finished.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    Stored,
+    /// No consumer of an interest stream wanted the message, so only its sequence was used.
+    Unwanted,
+    /// The message's sequence was in use already.
+    SequenceUsed,
+    Skipped,
+    Deleted {
+        is_erased: bool,
+    },
+    NotFound {
+        sequence: u64,
+    },
+    Expired,
+    Purged {
+        messages_before: u64,
+    },
+    Updated,
+    Imported,
+    /// A consumer was created or updated.
+    ConsumerConfigured {
+        id: u64,
+    },
+    ConsumerReset {
+        id: u64,
+        sequence: u64,
+    },
+    ConsumerDeleted,
+    /// A consumer's deliveries and acks were recorded.
+    ConsumerAdvanced,
+}
+
+/// Why a committed command could not be applied. The state is undefined afterwards.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ApplyError {
+    #[error(transparent)]
+    Command(#[from] CommandError),
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error("configuration in a command cannot be read: {0}")]
+    Config(#[from] serde_json::Error),
+    #[error("command of consumer {id}: {reason}")]
+    Consumer { id: u64, reason: String },
+}
+
+impl ReplicatedState {
+    /// Applies a command, or as much of it as the step's allowance permits.
+    #[inline]
+    pub(crate) fn apply(&mut self, env: &mut Env<'_>, command: &Command<'_>) -> Result<Outcome, ApplyError> {
+        self.steps.begin_command();
+        if !matches!(command, Command::Update { .. }) {
+            self.history.note_content();
+        }
+        Ok(match *command {
+            Command::Store(ref message) => self.store_message(env, message)?,
+            Command::Skip { sequence, timestamp } => {
+                self.store.skip_to(sequence, timestamp)?;
+                Outcome::Skipped
+            }
+            Command::Remove { sequence, erase } => self.delete_message(env, sequence, erase)?,
+            Command::Expire(sequences) => {
+                for sequence in sequences.iter() {
+                    if !self.dead_letters.contains(sequence) {
+                        self.remove(env, sequence, RemoveReason::Limits)?;
+                    }
+                }
+                Outcome::Expired
+            }
+            Command::Purge { filter, below, keep } => {
+                let messages_before = self.store.state().messages;
+                self.purge(env, filter, below, keep)?;
+                Outcome::Purged { messages_before }
+            }
+            Command::Update { config, version } => self.update(env, config, version)?,
+            Command::Import { change } => self.import(env, serde_json::from_slice(change)?)?,
+            Command::CreateConsumer { id, created, name, config } => {
+                self.create_consumer(env, id, created, name, serde_json::from_slice(config)?)?
+            }
+            Command::UpdateConsumer { id, config, .. } => {
+                self.update_consumer(env, id, serde_json::from_slice(config)?)?
+            }
+            Command::ResetConsumer { id, sequence } => self.reset_consumer(env, id, sequence)?,
+            Command::ForgetConsumer { id } => self.forget_consumer(env, id)?,
+            Command::DeleteConsumer { id } => self.delete_consumer(env, id)?,
+            Command::Consumer { id, bytes } => self.advance_consumer(env, id, bytes)?,
+        })
+    }
+
+    /// Records that every command of an entry is applied.
+    pub(crate) fn finish_entry(&mut self, index: u64) {
+        self.applied = index;
+        let is_first = self.history.is_before_first_entry();
+        self.checkpoints.mark(if is_first { Unsaved::Metadata } else { Unsaved::Entries });
+        self.history.note_entry();
+    }
+
+    fn store_message(&mut self, env: &mut Env<'_>, message: &Store<'_>) -> Result<Outcome, StoreError> {
+        let Store { sequence, timestamp, expiry, traits, subject, headers, payload } = *message;
+        let is_wanted = self.config().retention != Retention::Interest
+            || self.rules.is_staged
+            || self.consumers.needs(sequence, subject);
+        let is_kept = is_wanted && self.discarded.is_none();
+        let mut outcome = if is_wanted { Outcome::Stored } else { Outcome::Unwanted };
+        if sequence <= self.store.state().last_sequence {
+            // The store lost its checkpoint and kept its blocks, or an older leader assigned a sequence below
+            // a new `first_seq`.
+            outcome = Outcome::SequenceUsed;
+        } else if is_kept {
+            self.store.append(Append { sequence, timestamp, subject, headers, payload, expiry })?;
+        } else {
+            self.discarded = self.discarded.map(|count| count + u64::from(is_wanted));
+            self.store.skip_to(sequence, timestamp)?;
+        }
+        let id = if traits.id { headers::find(headers, headers::MESSAGE_ID) } else { None };
+        self.latest.note_message(sequence, id);
+        if let Some(id) = id
+            && sequence > self.dedupe.newest()
+        {
+            self.dedupe.insert(id, sequence, timestamp);
+        }
+        self.note_source(headers);
+        match traits.rollup {
+            Rollup::None => {}
+            Rollup::Subject => {
+                self.purge_up_to(env, Filter::one(subject), sequence - 1, RemoveReason::Purged)?
+            }
+            Rollup::All => self.purge_up_to(env, Filter::All, sequence - 1, RemoveReason::Purged)?,
+        }
+        if traits.schedule && is_kept {
+            self.schedules.insert(subject, sequence, headers, timestamp);
+        }
+        match traits.scheduler.then(|| Advance::parse(headers)).flatten() {
+            Some(Advance::To(schedule, due)) => self.schedules.reschedule(schedule, due),
+            Some(Advance::End(schedule)) => {
+                self.purge_up_to(env, Filter::one(schedule), u64::MAX, RemoveReason::Purged)?;
+            }
+            None => {}
+        }
+        if !self.rules.is_staged {
+            self.enforce_limits(env, subject)?;
+        }
+        Ok(outcome)
+    }
+
+    /// Advances the position of the source that a message with these headers came from.
+    #[inline]
+    pub(crate) fn note_source(&mut self, headers: &[u8]) {
+        if !self.positions.is_empty()
+            && let Some(value) = headers::find(headers, mark::SOURCE)
+        {
+            self.positions.note(value);
+        }
+    }
+
+    /// Applies a configuration, unless a newer one is active.
+    fn update(&mut self, env: &mut Env<'_>, config: &[u8], version: u64) -> Result<Outcome, ApplyError> {
+        if self.is_outdated(version) {
+            return Ok(Outcome::Updated);
+        }
+        self.config_version = self.config_version.max(version);
+        self.reconfigure(env, serde_json::from_slice(config)?)?;
+        // Logs of the first release have no purge command for `first_seq`.
+        let first = self.config().first_seq;
+        if self.history.is_before_first_entry() && first > 1 && self.store.state().last_sequence == 0 {
+            self.store.purge(first - 1, &mut |_| {})?;
+        }
+        Ok(Outcome::Updated)
+    }
+
+    /// Activates a configuration and removes the messages that it does not allow.
+    pub(crate) fn reconfigure(&mut self, env: &mut Env<'_>, config: StreamConfig) -> Result<(), StoreError> {
+        let retention_before = self.config().retention;
+        if *self.config() != config {
+            self.facts.config = Arc::new(config);
+        }
+        let config = &self.facts.config;
+        self.rules = Rules::new(config);
+        self.dedupe.set_window(config.duplicate_window.duration());
+        self.store.set_compression(compression(config));
+        self.checkpoints.mark(Unsaved::Metadata);
+        if retention_before != config.retention {
+            let (consumers, mut ctx) = self.consumers_mut(env);
+            consumers.retention_changed(&mut ctx);
+            self.remove_unneeded(env, Filter::All, None)?;
+        }
+        if !self.rules.is_staged {
+            self.enforce_all_limits(env)?;
+        }
+        self.then(env, |state, _| state.find_positions())
+    }
+}

@@ -1,0 +1,323 @@
+//! Saves the state beside the messages as named checkpoint items, and restores it from them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::jetstream::stream::StreamConfig;
+use bytes::{Buf, BufMut, Bytes};
+use store::Timestamp;
+use store::stream::{CheckpointJob, Damage, Error as StoreError, Filter, Items, Recovered, StreamStore};
+
+use super::history::{FirstSequence, History};
+use super::latest::Latest;
+use super::{ReplicatedState, Schedules};
+use crate::consumer::Consumer;
+use crate::facts::Identity;
+use crate::headers::Known;
+
+const CONFIG: &str = "config";
+const METADATA: &str = "facts";
+const LATEST: &str = "latest";
+const SCHEDULES: &str = "schedules";
+const SOURCES: &str = "sources";
+/// Followed by the last sequence of a run of message ids.
+const IDS_PREFIX: &str = "ids/";
+/// Marks a checkpoint of the first release, which reads message ids from the messages.
+const IDS_IN_MESSAGES: &str = "ids";
+/// Followed by the name of a consumer.
+const CONSUMER_PREFIX: &str = "consumer/";
+
+const METADATA_VERSION: u8 = 1;
+
+/// How long unused files wait for a checkpoint that would be taken anyway.
+const GARBAGE_WITHIN: Duration = Duration::from_secs(3);
+
+/// Why a stream cannot be opened.
+#[derive(Debug, thiserror::Error)]
+pub enum OpenError {
+    /// The store failed.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// An item of the checkpoint cannot be read.
+    #[error("item {name:?} of the checkpoint cannot be read: {reason}")]
+    Item {
+        /// The item's name.
+        name: String,
+        /// The decoding error.
+        reason: String,
+    },
+}
+
+/// The changes that the last checkpoint lacks. Each level includes the ones before it.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Unsaved {
+    #[default]
+    Nothing,
+    /// Entries were applied.
+    Entries,
+    /// The configuration or the metadata item changed too.
+    Metadata,
+}
+
+/// Tracks whether the stream needs a checkpoint.
+#[derive(Debug, Default)]
+pub(crate) struct Checkpoints {
+    unsaved: Unsaved,
+    /// When to request a checkpoint that removes unused files.
+    garbage_due: Option<Timestamp>,
+}
+
+impl Checkpoints {
+    pub(crate) fn mark(&mut self, change: Unsaved) {
+        self.unsaved = self.unsaved.max(change);
+    }
+
+    pub(crate) fn poll_timeout(&self) -> Option<Timestamp> {
+        self.garbage_due
+    }
+
+    /// Returns true once the store has had unused files for a while.
+    pub(crate) fn watch_garbage(&mut self, store: &dyn StreamStore, now: Timestamp) -> bool {
+        let is_due = self.garbage_due.take_if(|due| *due <= now).is_some();
+        if !is_due && store.has_garbage() {
+            self.garbage_due.get_or_insert_with(|| now.saturating_add(GARBAGE_WITHIN));
+        }
+        is_due
+    }
+
+    /// Restarts the wait for unused files, because the stream's clock has changed.
+    pub(crate) fn reset_timer(&mut self) {
+        self.garbage_due = None;
+    }
+}
+
+/// The stream's own counters and flags, as one item.
+struct Metadata {
+    next_consumer_id: u64,
+    first_sequence: FirstSequence,
+    is_before_first_entry: bool,
+    config_version: u64,
+}
+
+impl Metadata {
+    fn encode(&self) -> Bytes {
+        let mut item = vec![METADATA_VERSION];
+        item.put_u64_le(self.next_consumer_id);
+        item.put_u8(u8::from(self.first_sequence == FirstSequence::Explicit));
+        item.put_u8(u8::from(self.is_before_first_entry));
+        item.put_u64_le(self.config_version);
+        item.into()
+    }
+
+    /// Items of earlier releases end after any of the fields.
+    fn decode(mut item: &[u8]) -> Option<Self> {
+        item.try_get_u8().ok().filter(|version| *version == METADATA_VERSION)?;
+        Some(Self {
+            next_consumer_id: item.try_get_u64_le().ok()?,
+            first_sequence: match item.try_get_u8() {
+                Ok(1..) => FirstSequence::Explicit,
+                _ => FirstSequence::Implicit,
+            },
+            is_before_first_entry: item.try_get_u8().is_ok_and(|flag| flag > 0),
+            config_version: item.try_get_u64_le().unwrap_or(0),
+        })
+    }
+}
+
+impl ReplicatedState {
+    /// Takes the configuration and the log index from a checkpoint. [`Self::restore`] must follow.
+    pub(crate) fn open(
+        identity: Identity,
+        config: Arc<StreamConfig>,
+        store: Box<dyn StreamStore>,
+        recovered: &Recovered,
+    ) -> Result<Self, OpenError> {
+        let saved = recovered.items.get(CONFIG).map(|item| serde_json::from_slice::<StreamConfig>(item));
+        let saved = saved.transpose().map_err(|error| unreadable(CONFIG, error))?;
+        // An equal configuration stays shared with the catalogue.
+        let config = saved.filter(|saved| *saved != *config).map_or(config, Arc::new);
+        let mut state = Self::new(identity, config, store);
+        state.applied = recovered.applied;
+        if recovered.applied > 0 || !recovered.items.is_empty() {
+            state.history = History::Active;
+            return Ok(state);
+        }
+        state.checkpoints.mark(Unsaved::Metadata);
+        if !recovered.damage.is_empty() {
+            state.history.note_content();
+        }
+        Ok(state)
+    }
+
+    /// Restores the other items, and reads from the messages what they lack. The checkpoint of a damaged store
+    /// may be older than its messages.
+    pub(crate) fn restore(&mut self, recovered: &Recovered) -> Result<(), OpenError> {
+        let (items, is_damaged) = (&recovered.items, recovered.damage.iter().any(Damage::is_loss));
+        if let Some(item) = items.get(METADATA) {
+            let metadata = Metadata::decode(item).ok_or_else(|| unreadable(METADATA, "unknown version"))?;
+            self.consumers.set_next_id(metadata.next_consumer_id);
+            self.first_sequence = metadata.first_sequence;
+            self.history = if metadata.is_before_first_entry { History::Seeded } else { History::Active };
+            self.config_version = metadata.config_version;
+        }
+        for (name, item) in with_prefix(items, CONSUMER_PREFIX) {
+            let (id, consumer) = decode_consumer(item).map_err(|reason| unreadable(name, reason))?;
+            self.consumers.insert_restored(id, consumer);
+        }
+        if let Some(item) = items.get(SCHEDULES) {
+            self.schedules = Schedules::decode(item.clone()).ok_or_else(|| truncated(SCHEDULES))?;
+        }
+        if items.get(SOURCES).is_some_and(|item| !self.positions.restore(item.clone())) {
+            return Err(truncated(SOURCES));
+        }
+        self.find_positions()?;
+        for (name, run) in with_prefix(items, IDS_PREFIX) {
+            if !self.dedupe.restore(run) {
+                return Err(truncated(name));
+            }
+        }
+        if is_damaged || items.contains_key(IDS_IN_MESSAGES) {
+            self.read_ids()?;
+        }
+        if let Some(item) = items.get(LATEST) {
+            self.latest = Latest::decode(item).ok_or_else(|| truncated(LATEST))?;
+        }
+        if is_damaged || !items.contains_key(LATEST) {
+            self.read_last_id()?;
+        }
+        for (id, consumer) in self.consumers.iter_with_ids() {
+            for sequence in consumer.open_letters() {
+                self.dead_letters.hold(&*self.store, &self.rules, id, sequence)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads the id of the last message, if the store still has it.
+    pub(crate) fn read_last_id(&mut self) -> Result<(), StoreError> {
+        if let Some(message) = self.store.next(&Filter::All, self.store.state().last_sequence)? {
+            self.latest.id_sequence = message.sequence;
+            self.latest.id = Known::parse(&message.headers).message_id.unwrap_or_default().to_vec();
+        }
+        Ok(())
+    }
+
+    /// Completes the deduplication window from the headers of stored messages.
+    pub(crate) fn read_ids(&mut self) -> Result<(), StoreError> {
+        self.checkpoints.mark(Unsaved::Metadata);
+        let window = self.config().duplicate_window.duration();
+        let Some(last) = self.store.state().last_timestamp.filter(|_| !window.is_zero()) else {
+            return Ok(());
+        };
+        let mut next = self.store.sequence_at(last.saturating_sub(window))?.max(self.dedupe.newest() + 1);
+        while let Some(message) = self.store.next(&Filter::All, next)? {
+            next = message.sequence + 1;
+            if let Some(id) = Known::parse(&message.headers).message_id {
+                self.dedupe.insert(id, message.sequence, message.timestamp);
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether a new checkpoint would differ from the last one in more than its log index.
+    pub(crate) fn lacks_checkpoint(&self) -> bool {
+        self.checkpoints.unsaved != Unsaved::Nothing
+            || self.dedupe.has_expired_run()
+            || self.store.wants_checkpoint()
+    }
+
+    /// Starts a checkpoint with `changes` and the items that changed since the last one.
+    pub(crate) fn checkpoint(
+        &mut self,
+        mut changes: Vec<(Box<str>, Option<Bytes>)>,
+    ) -> Result<CheckpointJob, StoreError> {
+        if self.checkpoints.unsaved >= Unsaved::Metadata {
+            changes.extend(self.encode_config().map(|config| (CONFIG.into(), Some(config))));
+            changes.push((METADATA.into(), Some(self.encode_metadata())));
+            changes.push((IDS_IN_MESSAGES.into(), None));
+        }
+        if self.checkpoints.unsaved >= Unsaved::Entries {
+            changes.push((LATEST.into(), Some(self.latest.encode())));
+        }
+        self.consumers.changes(|id, consumer| {
+            changes.push((consumer_item(consumer.name()), Some(encode_consumer(id, consumer))));
+        });
+        for name in self.consumers.take_deleted() {
+            if self.consumers.find(&name).is_none() {
+                changes.push((consumer_item(&name), None));
+            }
+        }
+        changes.extend(self.schedules.changes().map(|item| (SCHEDULES.into(), Some(item))));
+        changes.extend(self.positions.changes().map(|item| (SOURCES.into(), item)));
+        let runs = self.dedupe.changes(self.store.state().last_sequence);
+        changes.extend(runs.into_iter().map(|(last, run)| (ids_item(last), run)));
+        let job = self.store.begin_checkpoint(self.applied, changes)?;
+        self.history.note_content();
+        self.checkpoints = Checkpoints::default();
+        Ok(job)
+    }
+
+    /// All items, whether they changed or not.
+    pub(crate) fn items(&self) -> Items {
+        let mut items = Items::from([
+            (METADATA.into(), self.encode_metadata()),
+            (LATEST.into(), self.latest.encode()),
+            (SCHEDULES.into(), self.schedules.encode()),
+        ]);
+        items.extend(self.encode_config().map(|config| (CONFIG.into(), config)));
+        items.extend(self.positions.encode().map(|positions| (SOURCES.into(), positions)));
+        let ids = self.dedupe.run(0, self.store.state().last_sequence);
+        items.extend(ids.map(|(last, run)| (ids_item(last), run)));
+        for (id, consumer) in self.consumers.iter_with_ids() {
+            items.insert(consumer_item(consumer.name()), encode_consumer(id, consumer));
+        }
+        items
+    }
+
+    pub(super) fn encode_config(&self) -> Option<Bytes> {
+        serde_json::to_vec(self.config()).ok().map(Bytes::from)
+    }
+
+    pub(super) fn encode_metadata(&self) -> Bytes {
+        let metadata = Metadata {
+            next_consumer_id: self.consumers.next_id(),
+            first_sequence: self.first_sequence,
+            is_before_first_entry: self.history.is_before_first_entry(),
+            config_version: self.config_version,
+        };
+        metadata.encode()
+    }
+}
+
+fn unreadable(name: &str, reason: impl ToString) -> OpenError {
+    OpenError::Item { name: name.to_owned(), reason: reason.to_string() }
+}
+
+fn truncated(name: &str) -> OpenError {
+    unreadable(name, "ends too early")
+}
+
+/// The items whose names start with `prefix`, in order.
+fn with_prefix<'a>(items: &'a Items, prefix: &'a str) -> impl Iterator<Item = (&'a Box<str>, &'a Bytes)> {
+    items.range(Box::from(prefix)..).take_while(move |(name, _)| name.starts_with(prefix))
+}
+
+fn ids_item(last_sequence: u64) -> Box<str> {
+    format!("{IDS_PREFIX}{last_sequence:016x}").into()
+}
+
+fn consumer_item(name: &str) -> Box<str> {
+    format!("{CONSUMER_PREFIX}{name}").into()
+}
+
+fn encode_consumer(id: u64, consumer: &Consumer) -> Bytes {
+    let mut item = id.to_le_bytes().to_vec();
+    consumer.encode_state(&mut item);
+    item.into()
+}
+
+fn decode_consumer(item: &[u8]) -> Result<(u64, Consumer), String> {
+    let (id, state) = item.split_first_chunk().ok_or("too short")?;
+    let consumer = Consumer::restore(state).map_err(|error| error.to_string())?;
+    Ok((u64::from_le_bytes(*id), consumer))
+}

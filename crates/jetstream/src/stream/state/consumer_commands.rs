@@ -1,0 +1,109 @@
+//! Applies the commands that create, change, advance and delete consumers.
+
+use std::sync::Arc;
+
+use api::jetstream::consumer::ConsumerConfig;
+use api::jetstream::stream::Retention;
+use store::Timestamp;
+use store::stream::Error as StoreError;
+
+use super::{ApplyError, Env, Outcome, ReplicatedState, Unsaved};
+use crate::consumer::Consumer;
+use crate::effect::Effect;
+
+impl ReplicatedState {
+    pub(super) fn create_consumer(
+        &mut self,
+        env: &mut Env<'_>,
+        id: u64,
+        created: Timestamp,
+        name: &str,
+        config: ConsumerConfig,
+    ) -> Result<Outcome, StoreError> {
+        self.checkpoints.mark(Unsaved::Metadata);
+        let (consumers, mut ctx) = self.consumers_mut(env);
+        let consumer = Consumer::new(&mut ctx, name.into(), Arc::new(config), created)?;
+        consumers.insert(&mut ctx, id, consumer);
+        Ok(Outcome::ConsumerConfigured { id })
+    }
+
+    /// Changes a consumer's configuration, and removes the messages that only its old filter kept.
+    pub(super) fn update_consumer(
+        &mut self,
+        env: &mut Env<'_>,
+        id: u64,
+        config: ConsumerConfig,
+    ) -> Result<Outcome, StoreError> {
+        let (consumers, mut ctx) = self.consumers_mut(env);
+        let updated = consumers.update(&mut ctx, id, |consumer, ctx| consumer.update(ctx, Arc::new(config)));
+        if let Some(consumer) = consumers.get(id) {
+            ctx.effects.push(Effect::ConsumerAdded(
+                consumer.name().into(),
+                id,
+                Arc::clone(consumer.config()),
+            ));
+        }
+        if let Some((result, old_filter)) = updated {
+            result?;
+            self.remove_unneeded(env, old_filter, None)?;
+        }
+        Ok(Outcome::ConsumerConfigured { id })
+    }
+
+    /// Restarts a consumer at a sequence, and removes the earlier messages that only it needed.
+    pub(super) fn reset_consumer(
+        &mut self,
+        env: &mut Env<'_>,
+        id: u64,
+        sequence: u64,
+    ) -> Result<Outcome, StoreError> {
+        let (consumers, mut ctx) = self.consumers_mut(env);
+        let reset = consumers.call(&mut ctx, id, |consumer, ctx| {
+            consumer.reset(ctx, sequence).map(|()| consumer.filter().clone())
+        });
+        if let Some(filter) = reset.transpose()? {
+            self.remove_unneeded(env, filter, Some(id))?;
+        }
+        self.release_consumer(env, id)?;
+        Ok(Outcome::ConsumerReset { id, sequence })
+    }
+
+    /// Removes a consumer but keeps its messages, so that its client can create it again.
+    pub(super) fn forget_consumer(&mut self, env: &mut Env<'_>, id: u64) -> Result<Outcome, StoreError> {
+        let (consumers, mut ctx) = self.consumers_mut(env);
+        consumers.forget(&mut ctx, id);
+        self.release_consumer(env, id)?;
+        Ok(Outcome::ConsumerDeleted)
+    }
+
+    /// Removes a consumer and the messages that only it needed.
+    pub(super) fn delete_consumer(&mut self, env: &mut Env<'_>, id: u64) -> Result<Outcome, StoreError> {
+        let (consumers, mut ctx) = self.consumers_mut(env);
+        if let Some(consumer) = consumers.delete(&mut ctx, id) {
+            self.remove_unneeded(env, consumer.filter().clone(), Some(id))?;
+        }
+        self.release_consumer(env, id)?;
+        if self.config().retention == Retention::Interest && self.consumers.is_empty() {
+            // Deleting the last consumer counts as a purge.
+            self.set_first_sequence();
+        }
+        self.checkpoints.mark(Unsaved::Metadata);
+        Ok(Outcome::ConsumerDeleted)
+    }
+
+    /// Applies a consumer's own command, with its deliveries and acks.
+    pub(super) fn advance_consumer(
+        &mut self,
+        env: &mut Env<'_>,
+        id: u64,
+        command: &[u8],
+    ) -> Result<Outcome, ApplyError> {
+        let (consumers, mut ctx) = self.consumers_mut(env);
+        if let Some(applied) = consumers.apply(&mut ctx, id, command) {
+            let applied = applied.map_err(|error| ApplyError::Consumer { id, reason: error.to_string() })?;
+            self.latest.note_time(applied.time);
+            self.remove_acked(env, id, applied)?;
+        }
+        Ok(Outcome::ConsumerAdvanced)
+    }
+}

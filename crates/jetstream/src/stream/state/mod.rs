@@ -1,0 +1,140 @@
+//! The state that every replica of a stream derives from the log.
+//!
+//! [`ReplicatedState::apply`] depends only on the command and on this state, so replicas and replays agree. It does
+//! not know whether this replica leads: it returns an [`Outcome`], which the leader turns into an answer. Each
+//! consumer separates its own committed and leader state in the same way.
+
+mod apply;
+mod checkpoint;
+mod consumer_commands;
+mod consumers;
+mod dead_letters;
+mod dedupe;
+mod digest;
+mod history;
+mod import;
+mod latest;
+mod removal;
+mod retention;
+mod rules;
+mod schedules;
+mod source_scan;
+mod steps;
+
+use std::sync::Arc;
+
+use api::jetstream::stream::StreamConfig;
+use store::stream::StreamStore;
+
+pub(super) use apply::{ApplyError, Outcome};
+use checkpoint::Checkpoints;
+pub use checkpoint::OpenError;
+pub(super) use checkpoint::Unsaved;
+pub(super) use consumers::Consumers;
+use dead_letters::DeadLetters;
+use dedupe::Dedupe;
+pub(super) use dedupe::IdDigest;
+use history::{FirstSequence, History};
+use latest::Latest;
+use rules::Rules;
+pub(super) use schedules::{Firing, Schedules};
+use steps::Steps;
+
+use crate::consumer;
+use crate::effect::Effects;
+use crate::facts::{Identity, StreamFacts};
+use crate::outside::Outside;
+use crate::source::mark::Positions;
+
+/// The driver's side of one call.
+pub(super) struct Env<'a> {
+    pub(super) outside: &'a mut dyn Outside,
+    pub(super) effects: &'a mut Effects,
+}
+
+/// The messages, consumers and configuration of a stream at one log index.
+#[derive(Debug)]
+pub(super) struct ReplicatedState {
+    pub(super) facts: StreamFacts,
+    pub(super) rules: Rules,
+    pub(super) store: Box<dyn StreamStore>,
+    pub(super) consumers: Consumers,
+    pub(super) schedules: Schedules,
+    pub(super) dedupe: Dedupe,
+    pub(super) dead_letters: DeadLetters,
+    /// The newest stored message of each source.
+    pub(super) positions: Positions,
+    pub(super) latest: Latest,
+    /// Catalogue version of the configuration; zero if no command had one.
+    pub(super) config_version: u64,
+    /// Log index of the newest entry that is completely applied.
+    pub(super) applied: u64,
+    pub(super) history: History,
+    pub(super) checkpoints: Checkpoints,
+    first_sequence: FirstSequence,
+    steps: Steps,
+    /// While a replay skips its messages, the number skipped.
+    discarded: Option<u64>,
+}
+
+impl ReplicatedState {
+    /// The state of a stream without a checkpoint.
+    fn new(identity: Identity, config: Arc<StreamConfig>, mut store: Box<dyn StreamStore>) -> Self {
+        store.set_compression(rules::compression(&config));
+        Self {
+            rules: Rules::new(&config),
+            dedupe: Dedupe::new(config.duplicate_window.duration()),
+            facts: StreamFacts::new(identity, config),
+            store,
+            consumers: Consumers::default(),
+            schedules: Schedules::default(),
+            dead_letters: DeadLetters::default(),
+            positions: Positions::default(),
+            latest: Latest::default(),
+            config_version: 0,
+            applied: 0,
+            history: History::New,
+            checkpoints: Checkpoints::default(),
+            first_sequence: FirstSequence::Implicit,
+            steps: Steps::default(),
+            discarded: None,
+        }
+    }
+
+    #[inline]
+    pub(super) fn config(&self) -> &StreamConfig {
+        &self.facts.config
+    }
+
+    /// The configured number of replicas.
+    pub(super) fn replicas(&self) -> usize {
+        usize::try_from(self.config().num_replicas).unwrap_or(1).max(1)
+    }
+
+    /// Whether a configuration with this catalogue version has been applied or superseded.
+    pub(super) fn is_outdated(&self, version: u64) -> bool {
+        (1..=self.config_version).contains(&version)
+    }
+
+    /// Whether the stream reports a first sequence. A new stream reports zero.
+    pub(super) fn has_first_sequence(&self) -> bool {
+        self.first_sequence == FirstSequence::Explicit || self.store.state().last_sequence > 0
+    }
+
+    /// Makes the stream report a first sequence even if it never had a message.
+    pub(super) fn set_first_sequence(&mut self) {
+        if self.first_sequence == FirstSequence::Implicit {
+            self.first_sequence = FirstSequence::Explicit;
+            self.checkpoints.mark(Unsaved::Metadata);
+        }
+    }
+
+    /// The consumers, with the context that calls to them need.
+    pub(super) fn consumers_mut<'a>(
+        &'a mut self,
+        env: &'a mut Env<'_>,
+    ) -> (&'a mut Consumers, consumer::Context<'a>) {
+        let (outside, effects) = (&mut *env.outside, &mut *env.effects);
+        (&mut self.consumers, consumer::Context { outside, effects, store: &*self.store, facts: &self.facts })
+    }
+}

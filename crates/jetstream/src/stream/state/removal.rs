@@ -1,0 +1,179 @@
+//! Deletes and purges messages, and keeps consumers, schedules and dead letters in step with the store.
+
+use store::stream::{Error as StoreError, Filter, Removed, StreamStore};
+
+use super::steps::Progress;
+use super::{Env, Outcome, ReplicatedState, Unsaved};
+use crate::consumer::RemoveReason;
+
+impl ReplicatedState {
+    /// Deletes one message at a client's request.
+    pub(super) fn delete_message(
+        &mut self,
+        env: &mut Env<'_>,
+        sequence: u64,
+        erase: bool,
+    ) -> Result<Outcome, StoreError> {
+        let Some(removed) = self.remove_from_store(sequence, erase)? else {
+            return Ok(Outcome::NotFound { sequence });
+        };
+        let (consumers, mut ctx) = self.consumers_mut(env);
+        consumers.removed(&mut ctx, &removed, RemoveReason::Deleted);
+        if erase {
+            self.latest.note_erased(sequence);
+        }
+        Ok(Outcome::Deleted { is_erased: erase })
+    }
+
+    /// Removes one message. Returns false if the store does not have it.
+    pub(crate) fn remove(
+        &mut self,
+        env: &mut Env<'_>,
+        sequence: u64,
+        reason: RemoveReason,
+    ) -> Result<bool, StoreError> {
+        let Some(removed) = self.remove_from_store(sequence, false)? else { return Ok(false) };
+        let (consumers, mut ctx) = self.consumers_mut(env);
+        consumers.removed(&mut ctx, &removed, reason);
+        Ok(true)
+    }
+
+    /// Removes these ascending sequences.
+    pub(super) fn remove_all(
+        &mut self,
+        env: &mut Env<'_>,
+        sequences: &[u64],
+        reason: RemoveReason,
+    ) -> Result<(), StoreError> {
+        let mut removed = Vec::with_capacity(sequences.len());
+        for sequence in sequences {
+            removed.extend(self.remove_from_store(*sequence, false)?);
+        }
+        let (consumers, mut ctx) = self.consumers_mut(env);
+        consumers.removed_many(&mut ctx, &removed, reason);
+        Ok(())
+    }
+
+    /// Removes one message. The caller notifies the consumers.
+    pub(super) fn remove_from_store(
+        &mut self,
+        sequence: u64,
+        erase: bool,
+    ) -> Result<Option<Removed>, StoreError> {
+        Ok(self.store.remove(sequence, erase)?.inspect(|removed| {
+            self.schedules.remove(&removed.subject, sequence);
+            self.dead_letters.forget(sequence);
+        }))
+    }
+
+    /// Applies a purge command. See [`Command::Purge`](crate::command::Command::Purge) for the arguments.
+    pub(super) fn purge(
+        &mut self,
+        env: &mut Env<'_>,
+        subject: &[u8],
+        below: u64,
+        keep: u64,
+    ) -> Result<(), StoreError> {
+        let is_unfiltered = subject.is_empty() || subject == b">";
+        if is_unfiltered && below == 0 && keep == 0 {
+            self.set_first_sequence();
+        }
+        let up_to = match keep {
+            0 => below.checked_sub(1).unwrap_or_else(|| self.store.state().last_sequence),
+            _ if is_unfiltered => before_newest(&*self.store, keep)?,
+            _ => return self.purge_keeping(env, Filter::one(subject), keep),
+        };
+        match up_to {
+            0 => Ok(()),
+            _ if is_unfiltered => self.purge_up_to(env, Filter::All, up_to, RemoveReason::Purged),
+            _ => self.purge_up_to(env, Filter::one(subject), up_to, RemoveReason::SubjectPurged),
+        }
+    }
+
+    /// Counts the matching messages, then removes all but the newest `keep`.
+    fn purge_keeping(&mut self, env: &mut Env<'_>, filter: Filter, keep: u64) -> Result<(), StoreError> {
+        let (mut count_from, mut count, mut remove_from) = (Some(0), 0, 0);
+        self.in_steps(env, move |state, env| {
+            if let Some(from) = count_from {
+                let found = state.search_step(&filter, from, u64::MAX)?;
+                (count_from, count) = (found.next, count + found.sequences.len() as u64);
+            }
+            if count_from.is_some() {
+                return Ok(Progress::Paused);
+            }
+            if count <= keep {
+                return Ok(Progress::Done);
+            }
+            let mut found = state.search_step(&filter, remove_from, u64::MAX)?;
+            found.sequences.truncate(usize::try_from(count - keep).unwrap_or(usize::MAX));
+            count -= found.sequences.len() as u64;
+            state.remove_all(env, &found.sequences, RemoveReason::SubjectPurged)?;
+            Ok(Progress::advance(&mut remove_from, found.next.filter(|_| count > keep)))
+        })
+    }
+
+    /// Removes the matching messages up to a sequence.
+    pub(super) fn purge_up_to(
+        &mut self,
+        env: &mut Env<'_>,
+        filter: Filter,
+        up_to: u64,
+        reason: RemoveReason,
+    ) -> Result<(), StoreError> {
+        let mut from = 0;
+        self.in_steps(env, move |state, env| {
+            let found = state.search_step(&filter, from, up_to)?;
+            if filter != Filter::All {
+                state.remove_all(env, &found.sequences, reason)?;
+            } else if let Some(last) = found.next.map_or(Some(up_to), |_| found.sequences.last().copied()) {
+                state.purge_prefix(env, last)?;
+            }
+            Ok(Progress::advance(&mut from, found.next))
+        })
+    }
+
+    /// Removes every message up to a sequence. Each consumer is notified once.
+    fn purge_prefix(&mut self, env: &mut Env<'_>, up_to: u64) -> Result<(), StoreError> {
+        self.store.purge(up_to, &mut |removed| {
+            self.schedules.remove(&removed.subject, removed.sequence);
+            self.dead_letters.forget(removed.sequence);
+        })?;
+        let (consumers, mut ctx) = self.consumers_mut(env);
+        consumers.purged(&mut ctx, up_to);
+        Ok(())
+    }
+
+    /// Makes the following commands skip their messages.
+    pub(crate) fn discard_messages(&mut self) {
+        self.discarded = Some(0);
+    }
+
+    /// Ends [`Self::discard_messages`] and purges the stream. Returns the number of purged and skipped messages.
+    pub(crate) fn purge_discarded(&mut self, env: &mut Env<'_>) -> Result<u64, StoreError> {
+        let stored = self.store.state();
+        let discarded = self.discarded.take().unwrap_or(0);
+        self.set_first_sequence();
+        self.checkpoints.mark(Unsaved::Entries);
+        self.purge_prefix(env, stored.last_sequence)?;
+        Ok(stored.messages + discarded)
+    }
+}
+
+/// The sequence before the newest `keep` messages; zero if there are no more than that.
+fn before_newest(store: &dyn StreamStore, keep: u64) -> Result<u64, StoreError> {
+    let state = store.state();
+    let (mut low, mut high) = (state.first_sequence, state.last_sequence);
+    if state.messages <= keep {
+        return Ok(0);
+    }
+    // Binary search. More than `keep` messages start at `low`, and at most `keep` start at `high + 1`.
+    while low < high {
+        let middle = low + (high - low).div_ceil(2);
+        if store.count(&Filter::All, middle..=state.last_sequence)? > keep {
+            low = middle;
+        } else {
+            high = middle - 1;
+        }
+    }
+    Ok(low)
+}

@@ -1,0 +1,221 @@
+//! Removes messages that exceed the stream's limits, or that its retention policy no longer keeps.
+//!
+//! Messages that wait for a dead letter are neither counted nor removed.
+
+use api::jetstream::stream::{Discard, Retention};
+use store::stream::{Error as StoreError, Filter};
+
+use super::steps::Progress;
+use super::{Env, ReplicatedState};
+use crate::consumer::{Applied, RemoveReason};
+
+/// A publish displaces few messages. Beyond this many, a limit was lowered and consumers are notified in a batch.
+const SINGLE_REMOVALS_MAX: usize = 16;
+/// Subjects whose counts are read for the cost of one removal.
+const SUBJECTS_PER_REMOVAL: u64 = 8;
+
+impl ReplicatedState {
+    /// Enforces the limits after a message was stored under this subject.
+    pub(crate) fn enforce_limits(&mut self, env: &mut Env<'_>, subject: &[u8]) -> Result<(), StoreError> {
+        // This is `in_steps`, except that the subject is copied only for a later step.
+        if self.is_paused() || self.trim(env, subject)? == Progress::Paused {
+            let subject = Box::<[u8]>::from(subject);
+            self.steps.push(move |state, env| state.trim(env, &subject));
+        }
+        Ok(())
+    }
+
+    /// Enforces the limits of every subject and of the whole stream.
+    pub(super) fn enforce_all_limits(&mut self, env: &mut Env<'_>) -> Result<(), StoreError> {
+        if let Some(max) = limit(self.config().max_msgs_per_subject) {
+            let mut start = Box::default();
+            self.in_steps(env, move |state, env| state.trim_subjects(env, &mut start, max))?;
+        }
+        self.in_steps(env, Self::trim_stream)
+    }
+
+    fn trim(&mut self, env: &mut Env<'_>, subject: &[u8]) -> Result<Progress, StoreError> {
+        if let Some(max) = limit(self.config().max_msgs_per_subject)
+            && self.trim_subject(env, subject, max)? == Progress::Paused
+        {
+            return Ok(Progress::Paused);
+        }
+        self.trim_stream(env)
+    }
+
+    /// Trims the subjects from `start` on, and moves `start` to where the next step begins.
+    fn trim_subjects(
+        &mut self,
+        env: &mut Env<'_>,
+        start: &mut Box<[u8]>,
+        max: u64,
+    ) -> Result<Progress, StoreError> {
+        let (mut full, mut next) = (Vec::<Box<[u8]>>::new(), None);
+        let (work_max, mut work, mut read) =
+            (self.steps.allowance.saturating_mul(SUBJECTS_PER_REMOVAL), 0, 0);
+        self.store.for_each_count(start, &mut |subject, messages| {
+            if work >= work_max {
+                next = Some(subject.into());
+                return false;
+            }
+            if messages > max {
+                full.push(subject.into());
+            }
+            (work, read) = (work + 1 + messages.saturating_sub(max) * SUBJECTS_PER_REMOVAL, read + 1);
+            true
+        });
+        for subject in full {
+            if self.trim_subject(env, &subject, max)? == Progress::Paused {
+                next = Some(subject);
+                break;
+            }
+        }
+        self.steps.spend(read / SUBJECTS_PER_REMOVAL);
+        Ok(Progress::advance(start, next))
+    }
+
+    fn trim_subject(&mut self, env: &mut Env<'_>, subject: &[u8], max: u64) -> Result<Progress, StoreError> {
+        let max = max.saturating_add(self.dead_letters.count_of_subject(subject));
+        while let Some(stored) = self.store.subject_state(subject).filter(|stored| stored.messages > max) {
+            let first = match self.dead_letters.contains(stored.first) {
+                false => Some(stored.first),
+                true => {
+                    self.dead_letters.first_removable(&*self.store, &Filter::one(subject), stored.first)?
+                }
+            };
+            let Some(first) = first else { break };
+            if !self.steps.take() {
+                return Ok(Progress::Paused);
+            }
+            // An unreadable message is not found, and trying again would not end.
+            if !self.remove(env, first, RemoveReason::Limits)? {
+                break;
+            }
+        }
+        Ok(Progress::Done)
+    }
+
+    /// Enforces `max_msgs` and `max_bytes`.
+    fn trim_stream(&mut self, env: &mut Env<'_>) -> Result<Progress, StoreError> {
+        let config = self.config();
+        let (messages_max, bytes_max) = (limit(config.max_msgs), limit(config.max_bytes));
+        if config.discard == Discard::New || messages_max.is_none() && bytes_max.is_none() {
+            return Ok(Progress::Done);
+        }
+        let (mut count, mut batch) = (0, Vec::new());
+        let progress = loop {
+            let stored = self.store.state();
+            let messages = stored.messages.saturating_sub(self.dead_letters.len() as u64);
+            let bytes = stored.bytes.saturating_sub(self.dead_letters.bytes());
+            let is_over =
+                messages_max.is_some_and(|max| messages > max) || bytes_max.is_some_and(|max| bytes > max);
+            if !is_over || messages == 0 {
+                break Progress::Done;
+            }
+            let first =
+                self.dead_letters.first_removable(&*self.store, &Filter::All, stored.first_sequence)?;
+            let Some(first) = first else { break Progress::Done };
+            if !self.steps.take() {
+                break Progress::Paused;
+            }
+            // An unreadable message is not found, and trying again would not end.
+            let Some(removed) = self.remove_from_store(first, false)? else { break Progress::Done };
+            count += 1;
+            if count <= SINGLE_REMOVALS_MAX {
+                let (consumers, mut ctx) = self.consumers_mut(env);
+                consumers.removed(&mut ctx, &removed, RemoveReason::Limits);
+            } else {
+                batch.push(removed);
+            }
+        };
+        let (consumers, mut ctx) = self.consumers_mut(env);
+        consumers.removed_many(&mut ctx, &batch, RemoveReason::Limits);
+        Ok(progress)
+    }
+
+    /// Whether an interest stream must keep this message. The dead letters of the consumer `except` do not count.
+    fn is_needed(&self, sequence: u64, subject: &[u8], except: Option<u64>) -> bool {
+        self.dead_letters.is_held(sequence, except) || self.consumers.needs(sequence, subject)
+    }
+
+    /// Removes the messages that this consumer was the last to need, then updates its dead letters.
+    pub(super) fn remove_acked(
+        &mut self,
+        env: &mut Env<'_>,
+        id: u64,
+        applied: Applied,
+    ) -> Result<(), StoreError> {
+        let retention = self.config().retention;
+        let (mut done, mut from) = (0, 0);
+        self.in_steps(env, move |state, env| {
+            while let Some(range) = applied.acked.get(done).filter(|_| retention != Retention::Limits) {
+                let stored = state.store.state();
+                let first = (*range.start()).max(stored.first_sequence).max(from);
+                for sequence in first..=(*range.end()).min(stored.last_sequence) {
+                    if !state.steps.take() {
+                        from = sequence;
+                        return Ok(Progress::Paused);
+                    }
+                    let Some(subject) = state.store.subject_of(sequence)? else { continue };
+                    if retention == Retention::WorkQueue || !state.is_needed(sequence, &subject, Some(id)) {
+                        state.remove(env, sequence, RemoveReason::Acked)?;
+                    }
+                }
+                (done, from) = (done + 1, 0);
+            }
+            for sequence in &applied.given_up {
+                state.dead_letters.hold(&*state.store, &state.rules, id, *sequence)?;
+            }
+            let finished = state.dead_letters.finished_by(&applied);
+            state.release_dead_letters(env, id, &finished).map(|()| Progress::Done)
+        })
+    }
+
+    /// On an interest stream, removes the matching messages that no consumer needs. `except` is a consumer that
+    /// was deleted or reset.
+    pub(super) fn remove_unneeded(
+        &mut self,
+        env: &mut Env<'_>,
+        filter: Filter,
+        except: Option<u64>,
+    ) -> Result<(), StoreError> {
+        if self.config().retention != Retention::Interest || self.rules.is_staged {
+            return Ok(());
+        }
+        let mut from = 0;
+        self.in_steps(env, move |state, env| {
+            let found = state.search_step(&filter, from, u64::MAX)?;
+            for sequence in found.sequences {
+                let subject = state.store.subject_of(sequence)?;
+                if subject.is_some_and(|subject| !state.is_needed(sequence, &subject, except)) {
+                    state.remove(env, sequence, RemoveReason::Acked)?;
+                }
+            }
+            Ok(Progress::advance(&mut from, found.next))
+        })
+    }
+
+    /// Releases all messages that a deleted or reset consumer held for dead letters.
+    pub(super) fn release_consumer(&mut self, env: &mut Env<'_>, id: u64) -> Result<(), StoreError> {
+        self.then(env, move |state, env| {
+            let held = state.dead_letters.held_by(id);
+            state.release_dead_letters(env, id, &held)
+        })
+    }
+
+    /// Makes the limits count these messages again.
+    fn release_dead_letters(
+        &mut self,
+        env: &mut Env<'_>,
+        id: u64,
+        sequences: &[u64],
+    ) -> Result<(), StoreError> {
+        let subjects = sequences.iter().filter_map(|sequence| self.dead_letters.release(id, *sequence));
+        Vec::from_iter(subjects).iter().try_for_each(|subject| self.enforce_limits(env, subject))
+    }
+}
+
+/// A configured limit. Zero and negative values mean none.
+fn limit(value: i64) -> Option<u64> {
+    u64::try_from(value).ok().filter(|limit| *limit > 0)
+}
