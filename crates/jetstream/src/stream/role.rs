@@ -1,8 +1,11 @@
 //! Role changes of a replica. None of them changes committed state.
 
+use bytes::Bytes;
+
 use super::Stream;
 use super::leader::Leader;
 use crate::clock::Clock;
+use crate::consumer::{HandoverError, cancel_handover};
 use crate::effect::Effects;
 use crate::outside::Outside;
 
@@ -42,6 +45,28 @@ impl Stream {
         if let Some((leader, mut ctx)) = self.as_leader(outside, effects) {
             leader.prepare_transfer(&mut ctx);
         }
+    }
+
+    /// Takes the waiting pull requests and activity times for the next leader. The driver calls [`Self::follow`]
+    /// directly afterwards. Empty on a follower.
+    pub fn export_handover(&mut self, outside: &mut dyn Outside, effects: &mut Effects) -> Bytes {
+        self.as_leader(outside, effects)
+            .map(|(leader, mut ctx)| leader.export_handover(&mut ctx))
+            .unwrap_or_default()
+    }
+
+    /// Takes over the result of [`Self::export_handover`]. A follower ends the pull requests.
+    pub fn import_handover(
+        &mut self,
+        outside: &mut dyn Outside,
+        effects: &mut Effects,
+        handover: &[u8],
+    ) -> Result<(), HandoverError> {
+        let Some((_, mut ctx)) = self.as_leader(outside, effects) else {
+            return cancel_handover(effects, handover);
+        };
+        let (consumers, mut ctx) = ctx.consumers();
+        consumers.import_handover(&mut ctx, handover)
     }
 
     /// Whether any proposal is not applied yet, or any input waits for one.

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use jetstream::Request;
 use jetstream::effect::Effect;
 
+use crate::bounds::answers_with;
 use crate::harness::Bench;
 
 fn bench(stream: &str) -> Bench {
@@ -200,4 +201,24 @@ fn a_stream_of_interest_does_not_keep_what_comes_before_the_start_of_its_consume
     (0..5).for_each(|_| bench.publish("s.a", Bytes::new(), Bytes::new(), None));
     bench.settle();
     assert_eq!((bench.stream.state().first_sequence, bench.stream.state().messages), (4, 2));
+}
+
+#[test]
+fn a_waiting_pull_survives_a_handover_unless_the_importer_does_not_lead() {
+    for leads in [true, false] {
+        let mut bench = Bench::with(r#""retention":"limits""#);
+        create(&mut bench, r#"{"durable_name":"c","ack_policy":"explicit"}"#);
+        bench.pull("1");
+        let handover = bench.stream.export_handover(&mut bench.world, &mut bench.effects);
+        let mut effects = bench.settle();
+        bench.stream.follow(&mut bench.world, &mut bench.effects);
+        if leads {
+            bench.stream.lead(&mut bench.world, &mut bench.effects);
+        }
+        bench.stream.import_handover(&mut bench.world, &mut bench.effects, &handover).unwrap();
+        bench.publish("s.a", Bytes::new(), Bytes::new(), None);
+        effects.extend(bench.settle());
+        let deliveries = effects.iter().filter(|effect| matches!(effect, Effect::Deliver(_))).count();
+        assert_eq!((deliveries, answers_with(&effects, "409")), if leads { (1, 0) } else { (0, 1) });
+    }
 }

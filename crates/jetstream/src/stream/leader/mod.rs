@@ -213,6 +213,19 @@ impl Leader {
     pub(super) fn prepare_transfer(&mut self, ctx: &mut Context<'_>) {
         let (consumers, mut consumer_ctx) = ctx.consumers();
         consumers.prepare_transfer(&mut consumer_ctx);
+        self.flush_consumers(ctx);
+    }
+
+    /// Like [`Self::prepare_transfer`], but also returns the consumers' clients.
+    pub(super) fn export_handover(&mut self, ctx: &mut Context<'_>) -> Bytes {
+        let (consumers, mut consumer_ctx) = ctx.consumers();
+        let handover = consumers.export_handover(&mut consumer_ctx);
+        self.flush_consumers(ctx);
+        handover
+    }
+
+    /// Proposes the consumers' changes, and asks the driver to commit everything pending without delay.
+    fn flush_consumers(&mut self, ctx: &mut Context<'_>) {
         self.proposer.propose_consumer_states(ctx);
         ctx.env.effects.awaited |= self.has_pending(&ctx.state);
     }

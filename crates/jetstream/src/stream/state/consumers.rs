@@ -6,14 +6,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use api::jetstream::advisory::Action;
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use hashbrown::HashMap;
 use store::Timestamp;
 use store::stream::{Filter, Removed};
 use subject::{Sublist, Visitor};
 
 use crate::command::encode_consumer;
-use crate::consumer::{Applied, Budget, CommandError, Consumer, Context, RemoveReason};
+use crate::consumer::{
+    Applied, Budget, CommandError, Consumer, Context, Handover, HandoverError, HandoverWriter, RemoveReason,
+};
 use crate::effect::Effect;
 
 /// Below this many consumers each is asked whether it wants a subject; from there on the trie is.
@@ -441,6 +443,31 @@ impl Consumers {
 
     pub(crate) fn prepare_transfer(&mut self, ctx: &mut Context<'_>) {
         self.for_each(ctx, Consumer::prepare_transfer);
+    }
+
+    /// Moves the clients of all consumers into a handover.
+    pub(crate) fn export_handover(&mut self, ctx: &mut Context<'_>) -> Bytes {
+        let mut writer = HandoverWriter::new(ctx.now());
+        for id in Vec::from_iter(self.slots.keys().copied()) {
+            self.call(ctx, id, |consumer, ctx| consumer.export(ctx, id, &mut writer));
+        }
+        writer.finish()
+    }
+
+    /// Takes over the clients in a handover.
+    pub(crate) fn import_handover(
+        &mut self,
+        ctx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Result<(), HandoverError> {
+        for (id, clients) in Handover::decode(bytes, ctx.now())? {
+            if self.slots.contains_key(&id) {
+                self.call(ctx, id, |consumer, ctx| consumer.import(ctx, clients));
+            } else {
+                clients.end_deleted(ctx.effects);
+            }
+        }
+        Ok(())
     }
 
     pub(crate) fn follow(&mut self, ctx: &mut Context<'_>) {

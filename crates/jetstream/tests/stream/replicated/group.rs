@@ -165,7 +165,11 @@ impl Group {
 /// messages, and messages still to deliver.
 pub(super) fn consumer_positions(replica: &mut Bench) -> Vec<[u64; 4]> {
     let request = Request::ListConsumers { offset: 0, limit: usize::MAX, infos: true, hidden: true };
+    // A follower counts pending messages only if it has no peers.
+    let is_replicated = replica.stream.facts().replicated;
+    replica.stream.set_replicated(false);
     replica.stream.handle_glance(&mut replica.world, &mut replica.effects, Token(0), request);
+    replica.stream.set_replicated(is_replicated);
     let Some(Effect::Reply(_, Ok(Response::Consumers { infos, .. }))) = replica.effects.queue.pop_back()
     else {
         panic!("no list of consumers")
