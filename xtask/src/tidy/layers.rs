@@ -1,4 +1,4 @@
-//! Dependency rules between the top-level modules of a crate: layers, or just the absence of cycles.
+//! Dependency rules between the child modules of a crate or module: layers, or just the absence of cycles.
 //!
 //! Paths that start with `crate` or `super` are resolved, including `use` groups and re-exports of the crate
 //! root. Test code is exempt.
@@ -20,8 +20,19 @@ const BROKER_LAYERS: &[&[&str]] = &[
     &["server", "migrate"],
 ];
 
+/// The layers of a stream, lowest first. They keep the leader out of reach of `state`, which applies commands.
+const STREAM_LAYERS: &[&[&str]] = &[
+    &["cron", "health", "ttl"],
+    &["state"],
+    &["context", "usage"],
+    &["read"],
+    &["leader"],
+    &["apply", "checkpoint", "input", "restore", "role", "transfer"],
+    &["backup"],
+];
+
 /// Source directories whose top-level modules must not form a cycle.
-const ACYCLIC: &[&str] = &["crates/engine/src/"];
+const ACYCLIC: &[&str] = &["crates/engine/src/", "crates/jetstream/src/"];
 
 /// For each top-level module, the modules it imports and the place of the first such import.
 type Graph<'a> = BTreeMap<&'a str, BTreeMap<&'a str, String>>;
@@ -31,6 +42,7 @@ type Token<'a> = (&'a str, usize);
 
 pub(crate) fn check(files: &Files) -> Vec<Finding> {
     let mut findings = check_layers(files, "broker/src/", BROKER_LAYERS);
+    findings.extend(check_layers(files, "crates/jetstream/src/stream/", STREAM_LAYERS));
     findings.extend(ACYCLIC.iter().flat_map(|root| check_cycles(&graph(files, root))));
     findings
 }
@@ -93,8 +105,11 @@ fn graph<'a>(files: &'a Files, root: &str) -> Graph<'a> {
             }
         }
     }
+    let parents = root.split_once("src/").map_or("", |(_, parents)| parents).split_terminator('/');
+    let absolute: Vec<&str> =
+        ["crate"].into_iter().chain(parents).flat_map(|name| [name, ":", ":"]).collect();
     for (path, module, text) in sources {
-        for (name, line) in root_names(&tokens(text), module.len()) {
+        for (name, line) in root_names(&tokens(text), &absolute, module.len()) {
             if let Some(to) = owners.get(name).filter(|to| **to != module[0]) {
                 graph.entry(module[0]).or_default().entry(to).or_insert_with(|| format!("{path}:{line}"));
             }
@@ -103,11 +118,11 @@ fn graph<'a>(files: &'a Files, root: &str) -> Graph<'a> {
     graph
 }
 
-/// The module path of a source file. `None` for crate roots, tests and files outside `root`.
+/// The module path of a source file. `None` for `root`'s own file, tests and files outside `root`.
 fn module_path<'a>(path: &'a str, root: &str) -> Option<Vec<&'a str>> {
     let module: Vec<_> =
         path.strip_prefix(root)?.strip_suffix(".rs")?.trim_end_matches("/mod").split('/').collect();
-    (!matches!(module[0], "lib" | "main") && !module.contains(&"tests")).then_some(module)
+    (!matches!(module[0], "lib" | "main" | "mod") && !module.contains(&"tests")).then_some(module)
 }
 
 fn is_word(c: char) -> bool {
@@ -131,9 +146,9 @@ fn tokens(text: &str) -> Vec<Token<'_>> {
     tokens
 }
 
-/// The names in the crate root that a module at this depth refers to.
-fn root_names<'a>(tokens: &[Token<'a>], depth: usize) -> Vec<Token<'a>> {
-    let prefixes = [vec!["crate", ":", ":"], ["super", ":", ":"].repeat(depth)];
+/// The names in the root that a module at this depth refers to. `absolute` is the root's path, as tokens.
+fn root_names<'a>(tokens: &[Token<'a>], absolute: &[&str], depth: usize) -> Vec<Token<'a>> {
+    let prefixes = [absolute.to_vec(), ["super", ":", ":"].repeat(depth)];
     let mut names = Vec::new();
     for start in 0..tokens.len() {
         let rest = &tokens[start..];
@@ -186,6 +201,17 @@ mod tests {
             );
         }
         assert_eq!(check_layers(&files(&[("new.rs", "")]), "src/", &[])[0].place, "src/new");
+    }
+
+    #[test]
+    fn layers_apply_inside_a_module() {
+        for (text, errors) in
+            [("use crate::high;", 0), ("use crate::outer::high::A;", 1), ("use super::super::high;", 1)]
+        {
+            let files =
+                files(&[("outer/mod.rs", "use high::A;"), ("outer/low/a.rs", text), ("outer/high.rs", "")]);
+            assert_eq!(check_layers(&files, "src/outer/", &[&["low"], &["high"]]).len(), errors, "{text}");
+        }
     }
 
     #[test]

@@ -13,7 +13,6 @@ pub mod frame;
 pub(crate) mod legacy;
 mod search;
 
-pub use crate::stream::backup::Image;
 pub use archive::{Entry, Reader};
 pub use frame::{Effort, Packer, Unpacker};
 

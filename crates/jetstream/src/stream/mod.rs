@@ -52,11 +52,7 @@ use crate::consumer::{Budget, Consumer};
 use crate::effect::{Effect, Effects};
 pub use crate::facts;
 use crate::facts::{Identity, StreamFacts};
-pub(crate) use crate::headers;
 use crate::outside::Outside;
-pub(crate) mod info {
-    pub(crate) use crate::clock::api_time;
-}
 
 /// One replica of a stream.
 #[derive(Debug)]

@@ -7,7 +7,7 @@ use api::jetstream::stream::{Storage, StreamConfig};
 use bytes::Bytes;
 use jetstream::consumer::Budget;
 use jetstream::effect::Effects;
-use jetstream::stream::facts::Identity;
+use jetstream::facts::Identity;
 use jetstream::{Publish, Request, Stream, Token};
 use store::Timestamp;
 use store::stream::{MemoryStore, Recovered};

@@ -7,7 +7,7 @@ use api::jetstream::consumer::ConsumerAction;
 use api::jetstream::stream::{Retention, Storage, StreamConfig};
 use bytes::Bytes;
 use jetstream::effect::{Effect, Effects};
-use jetstream::stream::facts::StreamFacts;
+use jetstream::facts::StreamFacts;
 use jetstream::stream::transfer::{ExportError, InstallError};
 use jetstream::{Request, Stream};
 use store::disk::fault::{FaultDisk, Loss};
