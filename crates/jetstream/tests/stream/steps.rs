@@ -2,13 +2,16 @@
 
 use api::jetstream::request::StreamInfoDetails;
 use api::jetstream::stream::{Retention, StreamConfig};
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
+use jetstream::command::{Command, Store, Traits};
 use jetstream::effect::Effect;
 use jetstream::{Request, Response};
+use store::Timestamp;
+use store::stream::Expiry;
 
 use crate::bounds::answers_with;
 use crate::consumers::create;
-use crate::harness::{Bench, block};
+use crate::harness::{Bench, START, block};
 
 const STEP: u64 = 10;
 const LIMITS: &str = r#""allow_rollup_hdrs":true"#;
@@ -146,4 +149,68 @@ fn publishes_to_a_full_stream_need_no_pause() {
     bench.held.push(bench.effects.proposal.split().freeze());
     bench.commit();
     assert_eq!((bench.stream.is_applying(), bench.stream.state().first_sequence), (false, 101));
+}
+
+/// Commits what is proposed and applies it. Returns the number of steps.
+fn count_steps(bench: &mut Bench) -> usize {
+    begin(bench);
+    let mut steps = 1;
+    while bench.stream.is_applying() {
+        bench.stream.continue_apply(&mut bench.world, &mut bench.effects);
+        steps += 1;
+    }
+    steps
+}
+
+/// 3,000 messages, of which a few came from the sources `A`, `B` and `C`.
+fn with_sourced_messages() -> Bench {
+    let mut bench = Bench::with(LIMITS);
+    let mut entry = BytesMut::new();
+    for number in 1..=3000 {
+        let (subject, headers) = match number {
+            1 | 2 => ("s.a", block(&[&format!("Nats-Stream-Source: A {number} > > a")])),
+            1500 => ("s.b", block(&["Nats-Stream-Source: B 7 s.b > s.b"])),
+            3000 => ("s.c", block(&["Nats-Stream-Source: C 9 > > c"])),
+            _ => ("s.own", Bytes::new()),
+        };
+        // Most of the sequence space is empty.
+        let sequence = number + ((number / 1000) << 50);
+        let (timestamp, expiry, traits) = (Timestamp(START), Expiry::MaxAge, Traits::default());
+        let (subject, headers) = (subject.as_bytes(), &headers[..]);
+        Command::Store(Store { sequence, timestamp, expiry, traits, subject, headers, payload: b"" })
+            .encode(&mut entry);
+    }
+    bench.log.push((2, entry.freeze()));
+    bench.restart();
+    bench.world.limits.server.step_removals_max = 100;
+    bench
+}
+
+fn set_sources(bench: &mut Bench, sources: &str) {
+    let config = StreamConfig { sources: serde_json::from_str(sources).unwrap(), ..bench.config.clone() };
+    bench.request(Request::UpdateStream { config: Box::new(config), version: 0 });
+}
+
+#[test]
+fn new_sources_find_their_positions_in_one_pass_of_small_steps() {
+    let mut bench = with_sourced_messages();
+    let unknown = r#"{"name":"X"},{"name":"Y"},{"name":"Z"}"#;
+    set_sources(
+        &mut bench,
+        &format!(r#"[{{"name":"A"}},{{"name":"B","filter_subject":"s.b"}},{{"name":"C"}},{unknown}]"#),
+    );
+    let steps = count_steps(&mut bench);
+    assert!((30..45).contains(&steps), "{steps}");
+    let positions = Vec::from_iter(bench.stream.info(&bench.world).sources.iter().map(|source| source.seq));
+    assert_eq!(positions, [2, 7, 9, 0, 0, 0]);
+    bench.world.limits.server.step_removals_max = u64::MAX;
+    assert_eq!(bench.replayed().digest(), bench.stream.digest());
+}
+
+#[test]
+fn a_new_source_with_a_filter_reads_only_its_subjects() {
+    let mut bench = with_sourced_messages();
+    set_sources(&mut bench, r#"[{"name":"B","filter_subject":"s.b"},{"name":"X","filter_subject":"s.x"}]"#);
+    assert!(count_steps(&mut bench) < 10);
+    assert_eq!(bench.stream.info(&bench.world).sources[0].seq, 7);
 }

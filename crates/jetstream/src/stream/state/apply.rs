@@ -7,6 +7,7 @@ use store::stream::{Append, Error as StoreError, Filter};
 
 use super::rules::{Rules, compression};
 use super::schedules::Advance;
+use super::source_scan::SourceScan;
 use super::{Env, ReplicatedState, Unsaved};
 use crate::command::{Command, CommandError, Rollup, Store};
 use crate::consumer::RemoveReason;
@@ -203,6 +204,7 @@ impl ReplicatedState {
         if !self.rules.is_staged {
             self.enforce_all_limits(env)?;
         }
-        self.then(env, |state, _| state.find_positions())
+        let mut scan = SourceScan::new(&self.facts.config, &mut self.positions);
+        self.in_steps(env, move |state, _| scan.step(&*state.store, &mut state.positions, &mut state.steps))
     }
 }

@@ -10,6 +10,8 @@ use store::stream::{CheckpointJob, Damage, Error as StoreError, Filter, Items, R
 
 use super::history::{FirstSequence, History};
 use super::latest::Latest;
+use super::source_scan::SourceScan;
+use super::steps::Progress;
 use super::{ReplicatedState, Schedules};
 use crate::consumer::Consumer;
 use crate::facts::Identity;
@@ -170,7 +172,10 @@ impl ReplicatedState {
         if items.get(SOURCES).is_some_and(|item| !self.positions.restore(item.clone())) {
             return Err(truncated(SOURCES));
         }
-        self.find_positions()?;
+        // Only a checkpoint without the item has sources to search for. Opening is not split into steps.
+        let mut scan = SourceScan::new(&self.facts.config, &mut self.positions);
+        self.begin_step(u64::MAX);
+        while scan.step(&*self.store, &mut self.positions, &mut self.steps)? == Progress::Paused {}
         for (name, run) in with_prefix(items, IDS_PREFIX) {
             if !self.dedupe.restore(run) {
                 return Err(truncated(name));
