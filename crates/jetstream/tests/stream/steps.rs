@@ -1,5 +1,6 @@
 //! Commands that remove many messages take several steps, which clients do not notice.
 
+use api::jetstream::consumer::ConsumerAction;
 use api::jetstream::request::StreamInfoDetails;
 use api::jetstream::stream::{Retention, StreamConfig};
 use bytes::{Bytes, BytesMut};
@@ -213,4 +214,24 @@ fn a_new_source_with_a_filter_reads_only_its_subjects() {
     set_sources(&mut bench, r#"[{"name":"B","filter_subject":"s.b"},{"name":"X","filter_subject":"s.x"}]"#);
     assert!(count_steps(&mut bench) < 10);
     assert_eq!(bench.stream.info(&bench.world).sources[0].seq, 7);
+}
+
+#[test]
+fn a_watcher_is_created_and_refiltered_in_steps() {
+    let (mut bench, _) = filled(LIMITS);
+    for (filter, pending) in [("s.*", 101), ("s.0", 1)] {
+        let config = format!(
+            r#"{{"durable_name":"w","deliver_policy":"last_per_subject","filter_subject":"{filter}"}}"#
+        );
+        let config = serde_json::from_str(&config).unwrap();
+        bench.request(Request::CreateConsumer { config, action: ConsumerAction::default(), pedantic: false });
+        begin(&mut bench);
+        let answers = bench.settle().into_iter().filter_map(|effect| match effect {
+            Effect::Reply(_, Ok(Response::Consumer(info))) => Some(info.num_pending),
+            _ => None,
+        });
+        assert_eq!(Vec::from_iter(answers), [pending]);
+    }
+    bench.world.limits.server.step_removals_max = u64::MAX;
+    assert_eq!(bench.replayed().digest(), bench.stream.digest());
 }

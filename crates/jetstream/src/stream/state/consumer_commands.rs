@@ -8,8 +8,7 @@ use store::Timestamp;
 use store::stream::Error as StoreError;
 
 use super::{ApplyError, Env, Outcome, ReplicatedState, Unsaved};
-use crate::consumer::Consumer;
-use crate::effect::Effect;
+use crate::consumer::{Consumer, Start, Update};
 
 impl ReplicatedState {
     pub(super) fn create_consumer(
@@ -21,9 +20,12 @@ impl ReplicatedState {
         config: ConsumerConfig,
     ) -> Result<Outcome, StoreError> {
         self.checkpoints.mark(Unsaved::Metadata);
-        let (consumers, mut ctx) = self.consumers_mut(env);
-        let consumer = Consumer::new(&mut ctx, name.into(), Arc::new(config), created)?;
-        consumers.insert(&mut ctx, id, consumer);
+        let (name, start) = (name.into(), Start::new(&*self.store, &config)?);
+        self.after_search(env, start, Start::step, move |state, env, start| {
+            let (consumers, mut ctx) = state.consumers_mut(env);
+            consumers.insert(&mut ctx, id, Consumer::started(name, Arc::new(config), created, start));
+            Ok(())
+        })?;
         Ok(Outcome::ConsumerConfigured { id })
     }
 
@@ -34,18 +36,17 @@ impl ReplicatedState {
         id: u64,
         config: ConsumerConfig,
     ) -> Result<Outcome, StoreError> {
-        let (consumers, mut ctx) = self.consumers_mut(env);
-        let updated = consumers.update(&mut ctx, id, |consumer, ctx| consumer.update(ctx, Arc::new(config)));
-        if let Some(consumer) = consumers.get(id) {
-            ctx.effects.push(Effect::ConsumerAdded(
-                consumer.name().into(),
-                id,
-                Arc::clone(consumer.config()),
-            ));
-        }
-        if let Some((result, old_filter)) = updated {
-            result?;
-            self.remove_unneeded(env, old_filter, None)?;
+        if let Some(consumer) = self.consumers.get(id) {
+            self.after_search(
+                env,
+                consumer.begin_update(Arc::new(config)),
+                Update::step,
+                move |state, env, update| {
+                    let (consumers, mut ctx) = state.consumers_mut(env);
+                    let old_filter = consumers.update(&mut ctx, id, update);
+                    old_filter.map_or(Ok(()), |filter| state.remove_unneeded(env, filter, None))
+                },
+            )?;
         }
         Ok(Outcome::ConsumerConfigured { id })
     }
@@ -57,12 +58,13 @@ impl ReplicatedState {
         id: u64,
         sequence: u64,
     ) -> Result<Outcome, StoreError> {
-        let (consumers, mut ctx) = self.consumers_mut(env);
-        let reset = consumers.call(&mut ctx, id, |consumer, ctx| {
-            consumer.reset(ctx, sequence).map(|()| consumer.filter().clone())
-        });
-        if let Some(filter) = reset.transpose()? {
-            self.remove_unneeded(env, filter, Some(id))?;
+        if let Some(consumer) = self.consumers.get(id) {
+            let (start, filter) = (consumer.begin_reset(&*self.store, sequence)?, consumer.filter().clone());
+            self.after_search(env, start, Start::step, move |state, env, start| {
+                let (consumers, mut ctx) = state.consumers_mut(env);
+                consumers.call(&mut ctx, id, |consumer, ctx| consumer.finish_reset(ctx, start));
+                state.remove_unneeded(env, filter, Some(id))
+            })?;
         }
         self.release_consumer(env, id)?;
         Ok(Outcome::ConsumerReset { id, sequence })

@@ -15,6 +15,7 @@ use subject::{Sublist, Visitor};
 use crate::command::encode_consumer;
 use crate::consumer::{
     Applied, Budget, CommandError, Consumer, Context, Handover, HandoverError, HandoverWriter, RemoveReason,
+    Update,
 };
 use crate::effect::Effect;
 
@@ -271,16 +272,18 @@ impl Consumers {
         self.timeouts.insert((timeout, id));
     }
 
-    /// Replaces filter and deliver subject in the indexes when a configuration changed.
-    pub(crate) fn update<R>(
-        &mut self,
-        ctx: &mut Context<'_>,
-        id: u64,
-        f: impl FnOnce(&mut Consumer, &mut Context<'_>) -> R,
-    ) -> Option<(R, Filter)> {
+    /// Gives a consumer a new configuration and updates the indexes. Returns its previous filter.
+    pub(crate) fn update(&mut self, ctx: &mut Context<'_>, id: u64, update: Update) -> Option<Filter> {
         let indexed = |consumer: &Consumer| (consumer.filter().clone(), pushed(id, consumer));
         let (before, pushed_before) = self.get(id).map(indexed)?;
-        let result = self.call(ctx, id, f)?;
+        self.call(ctx, id, |consumer, ctx| {
+            consumer.finish_update(ctx, update);
+            ctx.effects.push(Effect::ConsumerAdded(
+                consumer.name().into(),
+                id,
+                Arc::clone(consumer.config()),
+            ));
+        });
         let (after, pushed) = self.get(id).map(indexed)?;
         if before != after {
             self.unindex(id, &before);
@@ -294,7 +297,7 @@ impl Consumers {
             }
             self.pushing.extend(pushed);
         }
-        Some((result, before))
+        Some(before)
     }
 
     fn wants(&self, id: u64, subject: &[u8]) -> bool {

@@ -8,7 +8,7 @@ use store::stream::{Error as StoreError, Filter};
 use super::steps::Progress;
 use super::{ApplyError, Env, Outcome, ReplicatedState, Unsaved};
 use crate::clock::timestamp;
-use crate::consumer::{Consumer, RemoveReason};
+use crate::consumer::{Consumer, RemoveReason, Start};
 use crate::snapshot::document::{ConsumerState, Pair};
 use crate::source::index_name;
 use crate::source::mark::Position;
@@ -68,12 +68,18 @@ impl ReplicatedState {
         let mut consumer = Consumer::from_document(config, &document, (0, SEQUENCE_MAX), timestamp(created))
             .map_err(|error| ApplyError::Consumer { id, reason: error.to_string() })?;
         self.checkpoints.mark(Unsaved::Metadata);
-        let (consumers, mut ctx) = self.consumers_mut(env);
-        if is_selective {
-            // It skips the values that were superseded when it was created.
-            consumer.reset(&mut ctx, stream_seq + 1)?;
+        if !is_selective {
+            let (consumers, mut ctx) = self.consumers_mut(env);
+            consumers.insert(&mut ctx, id, consumer);
+            return Ok(());
         }
-        consumers.insert(&mut ctx, id, consumer);
-        Ok(())
+        // It skips the values that were superseded when it was created.
+        let start = consumer.begin_reset(&*self.store, stream_seq + 1)?;
+        Ok(self.after_search(env, start, Start::step, move |state, env, start| {
+            let (consumers, mut ctx) = state.consumers_mut(env);
+            consumer.finish_reset(&mut ctx, start);
+            consumers.insert(&mut ctx, id, consumer);
+            Ok(())
+        })?)
     }
 }

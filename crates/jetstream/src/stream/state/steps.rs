@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 use std::fmt;
 
-use store::stream::{Error as StoreError, Filter, Matches};
+use store::stream::{Error as StoreError, Filter, Matches, StreamStore};
 
 use super::{Env, ReplicatedState};
 
@@ -116,6 +116,25 @@ impl ReplicatedState {
             self.steps.push(task);
         }
         Ok(())
+    }
+
+    /// Advances a read-only `search` until `step` returns true, then passes it to `finish`.
+    pub(super) fn after_search<S: Send + 'static>(
+        &mut self,
+        env: &mut Env<'_>,
+        search: S,
+        step: fn(&mut S, &dyn StreamStore, &mut u64) -> Result<bool, StoreError>,
+        finish: impl FnOnce(&mut Self, &mut Env<'_>, S) -> Result<(), StoreError> + Send + 'static,
+    ) -> Result<(), StoreError> {
+        let mut unfinished = Some((search, finish));
+        self.in_steps(env, move |state, env| {
+            let Some((mut search, finish)) = unfinished.take() else { return Ok(Progress::Done) };
+            if step(&mut search, &*state.store, &mut state.steps.allowance)? {
+                return finish(state, env, search).map(|()| Progress::Done);
+            }
+            unfinished = Some((search, finish));
+            Ok(Progress::Paused)
+        })
     }
 
     /// Runs `action` once, after the earlier tasks of the command.
