@@ -5,9 +5,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use hashbrown::HashMap;
 use store::stream::{Error as StoreError, Filter, StreamStore};
 
 use super::rules::Rules;
+use super::steps::Steps;
 use crate::consumer::Applied;
 
 /// The held messages of one stream, by sequence.
@@ -16,6 +18,32 @@ pub(crate) struct DeadLetters {
     messages: BTreeMap<u64, HeldMessage>,
     bytes: u64,
     releases: u64,
+    prefix: HeldPrefix,
+    subjects: HashMap<Bytes, HeldSubject>,
+}
+
+#[derive(Debug, Default)]
+struct HeldSubject {
+    messages: u64,
+    prefix: HeldPrefix,
+}
+
+/// Remembers how far the oldest messages of a stream or subject are held, so that each publish to a full stream
+/// does not walk over them again. It is a cache, and differs between replicas.
+#[derive(Debug, Default)]
+struct HeldPrefix {
+    /// Every stored message up to this sequence is held or in `released`.
+    end: u64,
+    released: BTreeSet<u64>,
+}
+
+/// The result of the search for the oldest message that limits may remove.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Removable {
+    Found(u64),
+    None,
+    /// The step's allowance is used up. The next search continues where this one ended.
+    Paused,
 }
 
 #[derive(Debug)]
@@ -56,7 +84,7 @@ impl DeadLetters {
     }
 
     pub(super) fn count_of_subject(&self, subject: &[u8]) -> u64 {
-        self.messages.values().filter(|message| message.subject == subject).count() as u64
+        self.subjects.get(subject).map_or(0, |held| held.messages)
     }
 
     /// The messages that a consumer holds.
@@ -74,20 +102,40 @@ impl DeadLetters {
         applied.exhausted.iter().chain(acked.map(|(sequence, _)| sequence)).copied().collect()
     }
 
-    /// The first matching message from `from` on that is not held. `from` itself must match.
+    /// Finds the oldest message of a subject, or of the stream, that is not held. `first` is the oldest of all.
     #[inline]
     pub(super) fn first_removable(
-        &self,
+        &mut self,
         store: &dyn StreamStore,
-        filter: &Filter,
-        from: u64,
-    ) -> Result<Option<u64>, StoreError> {
-        let mut sequence = from;
-        while self.contains(sequence) {
-            let Some(next) = store.next(filter, sequence + 1)? else { return Ok(None) };
-            sequence = next.sequence;
+        subject: Option<&[u8]>,
+        first: u64,
+        steps: &mut Steps,
+    ) -> Result<Removable, StoreError> {
+        if !self.contains(first) {
+            return Ok(Removable::Found(first));
         }
-        Ok(Some(sequence))
+        let (prefix, filter) =
+            match subject.and_then(|subject| Some((self.subjects.get_mut(subject)?, subject))) {
+                Some((held, subject)) => (&mut held.prefix, Filter::one(subject)),
+                None => (&mut self.prefix, Filter::All),
+            };
+        while let Some(&sequence) = prefix.released.first() {
+            if store.subject_of(sequence)?.is_some() {
+                return Ok(Removable::Found(sequence));
+            }
+            // It was lost to damage.
+            prefix.released.pop_first();
+        }
+        while let Some(next) = store.next(&filter, first.max(prefix.end) + 1)? {
+            if !self.messages.contains_key(&next.sequence) {
+                return Ok(Removable::Found(next.sequence));
+            }
+            prefix.end = next.sequence;
+            if !steps.take() {
+                return Ok(Removable::Paused);
+            }
+        }
+        Ok(Removable::None)
     }
 
     /// Holds a message for a consumer, if the store has it.
@@ -105,6 +153,10 @@ impl DeadLetters {
         let Some(message) = store.load(sequence)? else { return Ok(()) };
         let size = rules.stored_size(&message.subject, &message.headers, &message.payload);
         self.bytes += size;
+        let subject = self.subjects.entry(message.subject.clone()).or_default();
+        subject.messages += 1;
+        subject.prefix.released.remove(&sequence);
+        self.prefix.released.remove(&sequence);
         let held = HeldMessage { subject: message.subject, size, consumers: BTreeSet::from([consumer]) };
         self.messages.insert(sequence, held);
         Ok(())
@@ -117,16 +169,117 @@ impl DeadLetters {
             return None;
         }
         let subject = message.subject.clone();
-        self.forget(sequence);
+        self.forget(sequence, &subject);
         self.releases += 1;
+        let of_subject = self.subjects.get_mut(&subject).map(|held| &mut held.prefix);
+        for prefix in of_subject.into_iter().chain([&mut self.prefix]).filter(|prefix| sequence <= prefix.end)
+        {
+            prefix.released.insert(sequence);
+        }
         Some(subject)
     }
 
     /// Forgets a message that has left the stream.
     #[inline]
-    pub(super) fn forget(&mut self, sequence: u64) {
-        if let Some(message) = self.messages.remove(&sequence) {
-            self.bytes -= message.size;
+    pub(super) fn forget(&mut self, sequence: u64, subject: &[u8]) {
+        if self.is_empty() {
+            return;
+        }
+        let message = self.messages.remove(&sequence);
+        self.bytes -= message.as_ref().map_or(0, |message| message.size);
+        self.prefix.released.remove(&sequence);
+        if let Some(held) = self.subjects.get_mut(subject) {
+            held.prefix.released.remove(&sequence);
+            held.messages -= u64::from(message.is_some());
+            if held.messages == 0 {
+                self.subjects.remove(subject);
+            }
+        }
+        if self.is_empty() {
+            self.prefix = HeldPrefix::default();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use api::jetstream::stream::StreamConfig;
+    use store::Timestamp;
+    use store::stream::{Append, Expiry, MemoryStore};
+
+    use super::*;
+
+    const SUBJECTS: [&[u8]; 3] = [b"a", b"b", b"c"];
+
+    fn store_with(messages: u64) -> MemoryStore {
+        let mut store = MemoryStore::new();
+        for sequence in 1..=messages {
+            let (subject, timestamp, expiry) =
+                (SUBJECTS[sequence as usize % 3], Timestamp(1), Expiry::MaxAge);
+            store
+                .append(Append { sequence, timestamp, subject, headers: b"", payload: b"", expiry })
+                .unwrap();
+        }
+        store
+    }
+
+    /// Searches with an allowance of 10 per step. Returns the result and the number of steps.
+    fn search(
+        held: &mut DeadLetters,
+        store: &MemoryStore,
+        subject: Option<&[u8]>,
+        first: u64,
+    ) -> (Option<u64>, u32) {
+        let (mut steps, mut count) = (Steps::default(), 0);
+        loop {
+            (steps.allowance, count) = (10, count + 1);
+            match held.first_removable(store, subject, first, &mut steps).unwrap() {
+                Removable::Found(sequence) => return (Some(sequence), count),
+                Removable::None => return (None, count),
+                Removable::Paused => {}
+            }
+        }
+    }
+
+    #[test]
+    fn held_messages_are_passed_once_and_in_steps() {
+        let (store, rules) = (store_with(1001), Rules::new(&StreamConfig::default()));
+        let mut held = DeadLetters::default();
+        (1..=1000).for_each(|sequence| held.hold(&store, &rules, 1, sequence).unwrap());
+        assert_eq!(search(&mut held, &store, None, 1), (Some(1001), 91));
+        assert_eq!(search(&mut held, &store, None, 1), (Some(1001), 1));
+        held.release(1, 500);
+        assert_eq!(search(&mut held, &store, None, 1), (Some(500), 1));
+    }
+
+    #[test]
+    fn the_cached_search_agrees_with_a_plain_one() {
+        let (mut store, rules) = (store_with(60), Rules::new(&StreamConfig::default()));
+        let (mut held, mut random) = (DeadLetters::default(), 1_u64);
+        for _ in 0..3000 {
+            random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+            let sequence = (random >> 33) % 60 + 1;
+            match (random >> 50) % 100 {
+                0 => store
+                    .remove(sequence, false)
+                    .unwrap()
+                    .into_iter()
+                    .for_each(|old| held.forget(sequence, &old.subject)),
+                1..=20 => drop(held.release(1, sequence)),
+                _ => held.hold(&store, &rules, 1, sequence).unwrap(),
+            }
+            for subject in SUBJECTS.map(Some).into_iter().chain([None]) {
+                let filter = subject.map_or(Filter::All, Filter::one);
+                let stored = store.search(&filter, 1..=60, 60).unwrap().sequences;
+                let Some(&first) = stored.first() else { continue };
+                let (kept, free): (Vec<u64>, Vec<u64>) =
+                    stored.iter().partition(|sequence| held.contains(**sequence));
+                assert_eq!(search(&mut held, &store, subject, first).0, free.first().copied());
+                assert_eq!(
+                    subject.map_or(held.len() as u64, |subject| held.count_of_subject(subject)),
+                    kept.len() as u64
+                );
+            }
         }
     }
 }

@@ -62,7 +62,7 @@ impl ReplicatedState {
     ) -> Result<Option<Removed>, StoreError> {
         Ok(self.store.remove(sequence, erase)?.inspect(|removed| {
             self.schedules.remove(&removed.subject, sequence);
-            self.dead_letters.forget(sequence);
+            self.dead_letters.forget(sequence, &removed.subject);
         }))
     }
 
@@ -136,7 +136,7 @@ impl ReplicatedState {
     fn purge_prefix(&mut self, env: &mut Env<'_>, up_to: u64) -> Result<(), StoreError> {
         self.store.purge(up_to, &mut |removed| {
             self.schedules.remove(&removed.subject, removed.sequence);
-            self.dead_letters.forget(removed.sequence);
+            self.dead_letters.forget(removed.sequence, &removed.subject);
         })?;
         let (consumers, mut ctx) = self.consumers_mut(env);
         consumers.purged(&mut ctx, up_to);

@@ -2,9 +2,12 @@
 //!
 //! Messages that wait for a dead letter are neither counted nor removed.
 
+use std::collections::VecDeque;
+
 use api::jetstream::stream::{Discard, Retention};
 use store::stream::{Error as StoreError, Filter};
 
+use super::dead_letters::Removable;
 use super::steps::Progress;
 use super::{Env, ReplicatedState};
 use crate::consumer::{Applied, RemoveReason};
@@ -77,13 +80,16 @@ impl ReplicatedState {
     fn trim_subject(&mut self, env: &mut Env<'_>, subject: &[u8], max: u64) -> Result<Progress, StoreError> {
         let max = max.saturating_add(self.dead_letters.count_of_subject(subject));
         while let Some(stored) = self.store.subject_state(subject).filter(|stored| stored.messages > max) {
-            let first = match self.dead_letters.contains(stored.first) {
-                false => Some(stored.first),
-                true => {
-                    self.dead_letters.first_removable(&*self.store, &Filter::one(subject), stored.first)?
-                }
+            let first = match self.dead_letters.first_removable(
+                &*self.store,
+                Some(subject),
+                stored.first,
+                &mut self.steps,
+            )? {
+                Removable::Found(first) => first,
+                Removable::None => break,
+                Removable::Paused => return Ok(Progress::Paused),
             };
-            let Some(first) = first else { break };
             if !self.steps.take() {
                 return Ok(Progress::Paused);
             }
@@ -112,9 +118,16 @@ impl ReplicatedState {
             if !is_over || messages == 0 {
                 break Progress::Done;
             }
-            let first =
-                self.dead_letters.first_removable(&*self.store, &Filter::All, stored.first_sequence)?;
-            let Some(first) = first else { break Progress::Done };
+            let first = match self.dead_letters.first_removable(
+                &*self.store,
+                None,
+                stored.first_sequence,
+                &mut self.steps,
+            )? {
+                Removable::Found(first) => first,
+                Removable::None => break Progress::Done,
+                Removable::Paused => break Progress::Paused,
+            };
             if !self.steps.take() {
                 break Progress::Paused;
             }
@@ -167,7 +180,7 @@ impl ReplicatedState {
                 state.dead_letters.hold(&*state.store, &state.rules, id, *sequence)?;
             }
             let finished = state.dead_letters.finished_by(&applied);
-            state.release_dead_letters(env, id, &finished).map(|()| Progress::Done)
+            state.release_dead_letters(env, id, finished).map(|()| Progress::Done)
         })
     }
 
@@ -199,19 +212,35 @@ impl ReplicatedState {
     pub(super) fn release_consumer(&mut self, env: &mut Env<'_>, id: u64) -> Result<(), StoreError> {
         self.then(env, move |state, env| {
             let held = state.dead_letters.held_by(id);
-            state.release_dead_letters(env, id, &held)
+            state.release_dead_letters(env, id, held)
         })
     }
 
-    /// Makes the limits count these messages again.
+    /// Makes the limits count these messages again, then enforces them.
     fn release_dead_letters(
         &mut self,
         env: &mut Env<'_>,
         id: u64,
-        sequences: &[u64],
+        sequences: Vec<u64>,
     ) -> Result<(), StoreError> {
-        let subjects = sequences.iter().filter_map(|sequence| self.dead_letters.release(id, *sequence));
-        Vec::from_iter(subjects).iter().try_for_each(|subject| self.enforce_limits(env, subject))
+        let (mut sequences, mut subjects) = (sequences.into_iter(), VecDeque::new());
+        self.in_steps(env, move |state, env| {
+            while sequences.len() > 0 || !subjects.is_empty() {
+                if state.steps.allowance == 0 {
+                    return Ok(Progress::Paused);
+                }
+                if let Some(sequence) = sequences.next() {
+                    subjects.extend(state.dead_letters.release(id, sequence));
+                } else if let Some(subject) = subjects.front() {
+                    if state.trim(env, subject)? == Progress::Paused {
+                        return Ok(Progress::Paused);
+                    }
+                    subjects.pop_front();
+                }
+                state.steps.spend(1);
+            }
+            Ok(Progress::Done)
+        })
     }
 }
 
