@@ -26,12 +26,14 @@ const MARKERS: &str = "restores";
 /// The surroundings of a stream that no client can reach yet.
 pub(crate) struct Isolated {
     pub(crate) host: Arc<dyn Host>,
+    /// The time that the cluster agrees on.
+    pub(crate) clock: Box<dyn Fn() -> Timestamp + Send + Sync>,
     pub(crate) limits: Arc<Limits>,
 }
 
 impl Outside for Isolated {
     fn now(&self) -> Timestamp {
-        self.host.now().wall
+        (self.clock)()
     }
 
     fn has_receiver(&self, _subject: &[u8], _group: &[u8]) -> bool {

@@ -129,7 +129,9 @@ impl Restore {
     fn new(ctx: Ctx, request: Box<StreamRequest>, asset: Arc<Asset>, slot: Slot) -> Self {
         let (shared, account) = (Arc::clone(&ctx.shared), Arc::clone(&ctx.request.account));
         let (stream, start) = (asset.config.name.clone(), api_time(shared.now().wall));
-        let outside = Isolated { host: Arc::clone(&shared.host), limits: account.limits.load_full() };
+        let timekeeper = Arc::clone(&shared);
+        let clock = Box::new(move || timekeeper.now().wall);
+        let outside = Isolated { host: Arc::clone(&shared.host), clock, limits: account.limits.load_full() };
         let (storage, payload_max) = (Arc::clone(&shared.storage), shared.settings.load().payload_max);
         let restore = Self {
             advisory: RestoreComplete {
