@@ -92,7 +92,7 @@ fn streams(engine: &Engine, options: &HealthzOptions) -> HealthStatus {
     let mut status = HealthStatus::of_jetstream(&faults, options.details);
     if options.details {
         status.errors.extend(damage.into_iter().map(damaged));
-        status.errors.extend(view.problems.iter().map(|problem| HealthError {
+        status.errors.extend(view.problems.iter().chain(&view.warnings).map(|problem| HealthError {
             kind: HealthErrorKind::JetStream,
             error: problem.clone(),
             ..HealthError::default()

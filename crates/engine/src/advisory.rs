@@ -25,7 +25,7 @@ pub(crate) fn publish<T: Kind + Serialize>(
     if !outgoing.has_interest(account, subject.as_bytes()) {
         return;
     }
-    let advisory = advisory::Advisory::new(shared.unique_id(), api_time(shared.host.now().wall), body);
+    let advisory = advisory::Advisory::new(shared.unique_id(), api_time(shared.now().wall), body);
     let Ok(payload) = api::json::to_vec(&advisory) else { unreachable!("plain data has a JSON form") };
     outgoing.send(account, &Outbound::new(subject.as_bytes(), b"", &payload));
 }

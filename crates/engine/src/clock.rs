@@ -1,8 +1,9 @@
-//! A wall clock that neither runs backwards nor stands still.
+//! The engine's wall clock. It shows the time that the cluster agrees on, and never stands still.
 
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use store::Timestamp;
 
 use crate::host::Now;
 
@@ -12,34 +13,76 @@ pub(crate) const TICK: Duration = Duration::from_millis(100);
 /// While ahead of the system clock, the steady clock loses one part in this many.
 const SLEW: u32 = 20;
 
-/// Follows the system clock. After a backward step it keeps running, slightly slow, until the two agree.
+/// Nanoseconds by which two clocks may differ and still agree.
+pub(crate) const SKEW_MAX: u64 = 1_000_000_000;
+
+/// Follows the system clock while that agrees with the cluster's time, and otherwise the cluster's time. After a
+/// backward step it keeps running, slightly slow, until the two meet.
 #[derive(Debug)]
-pub(crate) struct SteadyClock(Mutex<Now>);
+pub(crate) struct SteadyClock(Mutex<State>);
+
+#[derive(Debug)]
+struct State {
+    last: Now,
+    /// The cluster's time minus monotonic time. Every reading is checked against it, so a step of the system clock
+    /// is noticed before any timer sees it.
+    offset: Option<i64>,
+}
+
+impl State {
+    fn target(&self, system: Now) -> Timestamp {
+        let contradicting = self.offset.filter(|offset| offset.abs_diff(offset_of(system)) > SKEW_MAX);
+        contradicting.map_or(system.wall, |offset| Timestamp(offset).saturating_add(system.monotonic))
+    }
+}
 
 impl SteadyClock {
     pub(crate) fn new(start: Now) -> Self {
-        Self(Mutex::new(start))
+        Self(Mutex::new(State { last: start, offset: None }))
     }
 
     /// Converts a reading of the system clocks.
     pub(crate) fn advance(&self, system: Now) -> Now {
-        let mut last = self.0.lock();
+        let mut state = self.0.lock();
+        let (target, last) = (state.target(system), &mut state.last);
         let elapsed = system.monotonic.saturating_sub(last.monotonic);
         last.monotonic += elapsed;
-        last.wall = system.wall.max(last.wall.saturating_add(elapsed - elapsed / SLEW));
+        last.wall = target.max(last.wall.saturating_add(elapsed - elapsed / SLEW));
         *last
+    }
+
+    /// Sets the cluster's time, as an offset from monotonic time. With `None` the system clock decides.
+    pub(crate) fn set_offset(&self, offset: Option<i64>) {
+        self.0.lock().offset = offset;
+    }
+
+    /// Steps back at once if the clock is far ahead. This is for a time that no other server ever agreed with,
+    /// which slowing down would keep wrong for twenty times the error.
+    pub(crate) fn discard_lead(&self, system: Now) {
+        let mut state = self.0.lock();
+        let target = offset_of(Now { wall: state.target(system), ..system });
+        if offset_of(state.last) > target.saturating_add_unsigned(SKEW_MAX) {
+            state.last.wall = Timestamp(target).saturating_add(state.last.monotonic);
+        }
     }
 }
 
+pub(crate) fn nanos(duration: Duration) -> i64 {
+    i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX)
+}
+
+/// Wall time minus monotonic time, in nanoseconds.
+pub(crate) fn offset_of(now: Now) -> i64 {
+    now.wall.saturating_sub(now.monotonic).0
+}
+
 /// A timestamp as API documents carry it.
-pub(crate) fn api_time(time: store::Timestamp) -> api::Time {
+pub(crate) fn api_time(time: Timestamp) -> api::Time {
     api::Time::from_unix_nanos(i128::from(time.0))
 }
 
 #[cfg(test)]
 mod tests {
-    use store::Timestamp;
-
     use super::*;
 
     #[test]
@@ -48,5 +91,21 @@ mod tests {
         let clock = SteadyClock::new(at(0, 1000));
         let readings = [at(100, 1100), at(200, 700), at(300, 800), at(20_300, 20_800), at(20_400, 90_000)];
         assert_eq!(readings.map(|now| clock.advance(now).wall.0), [1100, 1195, 1290, 20_800, 90_000]);
+    }
+
+    #[test]
+    fn a_step_has_no_effect_until_the_cluster_agrees() {
+        const SECOND: i64 = 1_000_000_000;
+        let at = |monotonic, wall| Now {
+            monotonic: Duration::from_secs(monotonic),
+            wall: Timestamp(wall * SECOND),
+        };
+        let clock = SteadyClock::new(at(0, 5000));
+        clock.set_offset(Some(1000 * SECOND));
+        clock.discard_lead(at(0, 5000));
+        let readings = [at(1, 5001), at(2, 1002), at(3, 9003), at(4, 4)];
+        assert_eq!(readings.map(|now| clock.advance(now).wall.0 / SECOND), [1001, 1002, 1003, 1004]);
+        clock.set_offset(Some(9000 * SECOND));
+        assert_eq!(clock.advance(at(5, 9005)), at(5, 9005));
     }
 }

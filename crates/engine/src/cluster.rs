@@ -107,6 +107,10 @@ pub struct ClusterView {
     pub is_meta_voter: bool,
     /// Conflicts that an administrator has to resolve, each with its remedy.
     pub problems: Vec<String>,
+    /// Faults that the server works around, each with its remedy.
+    pub warnings: Vec<String>,
+    /// How far the system clock is ahead of the cluster's time. Negative if it is behind.
+    pub clock_skew_seconds: f64,
     /// Another reachable cluster takes precedence, so this server serves no streams.
     pub is_fenced: bool,
     /// The servers whose votes count in the meta group.

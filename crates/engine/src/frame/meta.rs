@@ -47,8 +47,19 @@ pub(crate) struct Hello {
     pub(crate) leaders: u64,
     pub(crate) memory_used: u64,
     pub(crate) storage_used: u64,
+    /// Absent from releases that do not compare clocks.
+    pub(crate) clock: Option<ClockReport>,
     /// Present while the sender hears the receiver.
     pub(crate) echo: Option<Echo>,
+}
+
+/// The sender's clocks at one moment, in nanoseconds.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct ClockReport {
+    pub(crate) monotonic: i64,
+    pub(crate) system: i64,
+    /// The cluster's time, once a majority has agreed on it.
+    pub(crate) agreed: Option<i64>,
 }
 
 /// What the sender of a heartbeat knows about its receiver.
@@ -59,6 +70,8 @@ pub(crate) struct Echo {
     pub(crate) witness: Option<Boot>,
     /// The sender has checked its own store against the receiver's witness.
     pub(crate) is_verified: bool,
+    /// A time that the receiver's monotonic clock had reached when the sender read its clocks.
+    pub(crate) monotonic: Option<i64>,
     /// From the meta leader: the receiver's place in the cluster, or why it has none.
     pub(crate) admission: Option<Result<Admission, String>>,
 }

@@ -3,6 +3,8 @@
 //! It has its own thread and its own Raft node, so that busy streams cannot delay heartbeats.
 
 mod admission;
+mod clock_agreement;
+mod cluster_time;
 mod decide;
 mod formation;
 mod healing;
@@ -66,6 +68,7 @@ pub(crate) struct Meta {
     is_catalogue_suspect: bool,
     is_usage_stale: bool,
     peers: peers::Peers,
+    time: cluster_time::ClusterTime,
     /// Peers and the cluster view need an update before the turn ends.
     has_news: bool,
     now: Now,
@@ -102,6 +105,7 @@ impl Meta {
             is_catalogue_suspect,
             is_usage_stale: false,
             peers: peers::Peers::new(&shared),
+            time: cluster_time::ClusterTime::load(&shared),
             has_news: true,
             now: shared.now(),
             ticks: 0,
@@ -111,6 +115,9 @@ impl Meta {
         };
         if !meta.shared.config.clustered || meta.identity.cluster != 0 {
             meta.resume();
+        }
+        if meta.shared.config.clustered {
+            meta.compare_clocks();
         }
         meta.publish_view();
         meta.open_streams();
@@ -186,6 +193,7 @@ impl Machine for Meta {
         }
         loop {
             if std::mem::take(&mut self.has_news) && self.shared.config.clustered {
+                self.compare_clocks();
                 self.form_cluster();
                 self.publish_view();
                 self.admit_servers();

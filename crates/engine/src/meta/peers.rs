@@ -217,6 +217,7 @@ impl Meta {
             leaders: shared.counters.leaders.load(Relaxed),
             memory_used: shared.usage.used.get(Storage::Memory),
             storage_used: shared.usage.used.get(Storage::File),
+            clock: None,
             echo: None,
         }
     }
@@ -224,13 +225,15 @@ impl Meta {
     pub(super) fn send_hellos(&mut self) {
         self.peers.collect_witnesses();
         self.peers.sequence += 1;
-        let (hello, header) = (self.hello(), self.shared.header(&self.shared.cluster.load()));
+        let (system, header) = (self.shared.host.now(), self.shared.header(&self.shared.cluster.load()));
+        let hello = Hello { clock: Some(self.time.report(system)), ..self.hello() };
         for routed in self.peers.routes.peers.iter().filter(|routed| routed.speaks_frames) {
             let echo =
                 self.peers.all.get(&routed.server_id).filter(|peer| peer.is_heard()).map(|peer| Echo {
                     store: peer.hello.profile.store,
                     witness: self.peers.witnesses.get(&peer.hello.profile.store).copied(),
                     is_verified: peer.is_self_verified,
+                    monotonic: peer.monotonic_at(system.monotonic),
                     admission: self.admission(peer),
                 });
             let body = Body::Hello(Box::new(Hello { echo, ..hello.clone() })).encode();

@@ -146,6 +146,8 @@ impl Meta {
             meta: GroupStatus::default(),
             is_meta_voter: group.status.is_some() && group.is_voter(self.identity.meta_replica),
             problems: self.problems(),
+            warnings: self.time.warning().into_iter().collect(),
+            clock_skew_seconds: self.time.skew_seconds(),
             is_fenced: self.is_outranked(),
             meta_voters: group
                 .membership
