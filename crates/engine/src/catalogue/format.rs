@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::assignment::{Assignment, Node, ReplicaId};
-use super::servers::{Amnesia, Profile, Servers};
+use super::servers::{Amnesia, Profile, Ranking, Servers};
 
 const VERSION: u32 = 2;
 
@@ -85,6 +85,8 @@ pub(crate) enum Command {
     PromoteServer {
         node: Node,
     },
+    /// Changes the meta voters. Proposed only if all servers support protocol version 3.
+    RankServers(Ranking),
     /// Gives a server a new id in the meta group.
     ReplaceMetaReplica {
         node: Node,

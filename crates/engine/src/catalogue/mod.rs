@@ -22,12 +22,14 @@ use account::Account;
 pub(crate) use assignment::{Assignment, FIRST_NODE, Node, Origin, ReplicaId, Rescue};
 use format::Snapshot;
 pub(crate) use format::{Asset, Command, DecodeError, RaftState, standalone};
-pub(crate) use servers::{Amnesia, Profile, Server, ServerState, Servers};
+pub(crate) use servers::{Amnesia, META_VOTERS_MAX, Profile, Ranking, Server, ServerState, Servers};
 
 pub(crate) const META_GROUP: u64 = 1;
 const FIRST_STREAM_GROUP: u64 = 16;
 /// A rescue skips this many of every kind of number, because lost entries may have used them.
 const RESCUE_GAP: u32 = 1 << 20;
+/// The protocol version that added [`Command::RankServers`].
+pub(crate) const RANKING_VERSION: u8 = 3;
 
 /// What is placed on one server.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
@@ -161,6 +163,12 @@ impl Catalogue {
             }
             Command::PromoteServer { node } => {
                 self.servers.promoted = Some(node);
+                self.servers.ranking.absent.remove(&node);
+                self.servers.version += 1;
+                None
+            }
+            Command::RankServers(ranking) => {
+                self.servers.ranking = ranking;
                 self.servers.version += 1;
                 None
             }
@@ -198,6 +206,10 @@ impl Catalogue {
             self.servers.list.push(Server { node, profile: Profile::default(), state, meta_replica });
             self.servers.last_node = self.servers.last_node.max(node);
         }
+        if profile.versions.1 < RANKING_VERSION {
+            // That server ignores the ranking, and all have to choose the same voters.
+            self.servers.ranking = Ranking::default();
+        }
         let started = profile.started;
         self.change_server(node, |server, fresh_id| {
             server.profile = profile;
@@ -230,6 +242,7 @@ impl Catalogue {
         self.skipped.push(next_group..self.next_group);
         self.servers.version += RESCUE_GAP;
         self.servers.last_node += RESCUE_GAP;
+        self.servers.ranking = Ranking::default();
         for server in &mut self.servers.list {
             server.meta_replica = ReplicaId::new(server.node, self.servers.version);
         }

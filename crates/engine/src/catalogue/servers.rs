@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::assignment::{Node, ReplicaId};
 
 /// Voters of the meta group. Other servers are learners.
-const META_VOTERS_MAX: usize = 5;
+pub(crate) const META_VOTERS_MAX: usize = 5;
 /// Removed and replaced servers that are remembered after their last replica is gone.
 const RETIRED_MAX: usize = 32;
 
@@ -91,6 +91,25 @@ impl Server {
     }
 }
 
+/// The meta leader's preferences among the servers that may vote.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Ranking {
+    /// Servers that are down. They vote only if there are too few others.
+    pub(crate) absent: BTreeSet<Node>,
+    /// The voters at the time. They keep their votes against equally suitable servers, in this order.
+    pub(crate) incumbents: Vec<Node>,
+}
+
+impl Ranking {
+    fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    fn place(&self, node: Node) -> usize {
+        self.incumbents.iter().position(|own| *own == node).unwrap_or(usize::MAX)
+    }
+}
+
 /// All servers, ordered by node. Empty for a store that was never clustered.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Servers {
@@ -102,6 +121,8 @@ pub(crate) struct Servers {
     /// The server that was last made a voter, so that it could take over as meta leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) promoted: Option<Node>,
+    #[serde(default, skip_serializing_if = "Ranking::is_empty")]
+    pub(crate) ranking: Ranking,
 }
 
 impl Servers {
@@ -139,14 +160,21 @@ impl Servers {
         if hubs.is_empty() { self.active().collect() } else { hubs }
     }
 
-    /// The desired voters and learners of the meta group. Voters are spread over clusters, and within each over
-    /// zones, oldest server first.
-    pub(crate) fn meta_target(&self) -> (Vec<ReplicaId>, Vec<ReplicaId>) {
+    /// The meta voters for a ranking. They are spread over clusters, and within each over zones, incumbents and
+    /// then the oldest servers first.
+    pub(crate) fn meta_voters(&self, ranking: &Ranking) -> Vec<ReplicaId> {
         let mut ranked = self.electorate();
+        ranked.sort_by_key(|server| ranking.place(server.node));
+        let absent: Vec<_> = ranked.extract_if(.., |server| ranking.absent.contains(&server.node)).collect();
         ranked.sort_by_key(|server| Some(server.node) != self.promoted);
         let ranked = interleave(ranked, |server| (self.cluster_of(server), server.profile.zone.as_str()));
         let ranked = interleave(ranked, |server| self.cluster_of(server));
-        let voters: Vec<_> = ranked.iter().take(META_VOTERS_MAX).map(|server| server.meta_replica).collect();
+        ranked.iter().chain(&absent).take(META_VOTERS_MAX).map(|server| server.meta_replica).collect()
+    }
+
+    /// The desired voters and learners of the meta group.
+    pub(crate) fn meta_target(&self) -> (Vec<ReplicaId>, Vec<ReplicaId>) {
+        let voters = self.meta_voters(&self.ranking);
         let members = self.iter().filter(|server| server.state != ServerState::Replaced);
         let learners = members.map(|server| server.meta_replica).filter(|id| !voters.contains(id)).collect();
         (voters, learners)

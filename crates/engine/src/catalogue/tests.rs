@@ -144,6 +144,32 @@ fn meta_voters_are_spread_over_clusters_and_exclude_leafnodes() {
 }
 
 #[test]
+fn absent_voters_are_replaced_within_their_zone_until_an_older_release_joins() {
+    let mut catalogue = Catalogue::default();
+    let profile =
+        |zone: &str, version| Profile { zone: zone.to_owned(), versions: (1, version), ..Profile::default() };
+    for (node, zone) in (1..).zip(["a", "a", "a", "b", "b", "c", "c"]) {
+        register(&mut catalogue, node, profile(zone, 3), None);
+    }
+    let voters = |catalogue: &Catalogue| {
+        BTreeSet::from_iter(catalogue.servers.meta_target().0.iter().map(|id| id.node()))
+    };
+    let mut rank = |absent: &[Node]| {
+        let incumbents = voters(&catalogue).into_iter().collect();
+        apply(
+            &mut catalogue,
+            &Command::RankServers(Ranking { absent: absent.iter().copied().collect(), incumbents }),
+        );
+        Vec::from_iter(voters(&catalogue))
+    };
+    assert_eq!(rank(&[6]), [1, 2, 4, 5, 7]);
+    assert_eq!(rank(&[]), [1, 2, 4, 5, 7]);
+    assert_eq!(rank(&[3, 4, 5, 6]), [1, 2, 4, 5, 7]);
+    register(&mut catalogue, 3, profile("a", 2), None);
+    assert_eq!(voters(&catalogue), [1, 2, 4, 5, 6].into());
+}
+
+#[test]
 fn a_server_record_from_before_super_clusters_is_read_and_written_unchanged() {
     let old = concat!(
         r#"{"version":2,"applied":3,"next_group":0,"skipped":[],"servers":{"list":[{"node":1,"profile":{"#,

@@ -12,6 +12,7 @@ use api::error::jetstream::ErrorCode;
 use api::jetstream::advisory::{Action, DomainLeaderElected};
 
 use super::decide::{Decision, Planner};
+use super::presence::Presence;
 use super::{GROUP, Meta};
 use crate::advisory;
 use crate::catalogue::{Asset, Catalogue, Command, Node, ReplicaId};
@@ -43,6 +44,7 @@ pub(super) struct Leader {
     pub(super) drafts: BTreeMap<u64, Box<Draft>>,
     /// Reports of leaderless replicas: the tick, the assignment version and the report.
     pub(super) stranded: BTreeMap<(u64, ReplicaId), (u64, u32, Survivor)>,
+    pub(super) presence: Presence,
     /// The tick until which each evacuated server is avoided.
     evacuated: BTreeMap<Node, u64>,
     /// A stepdown that waits for its successor to become a voter, and the tick at which it is given up.

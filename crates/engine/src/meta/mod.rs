@@ -11,11 +11,13 @@ mod healing;
 mod leader;
 mod peers;
 mod placing;
+mod presence;
 mod raft;
 mod reconcile;
 mod stepdown;
 mod super_cluster;
 mod view;
+mod voters;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -166,6 +168,7 @@ impl Meta {
             let commit = self.raft.status(GROUP).map_or(0, |status| status.leader_commit.max(status.commit));
             self.commit_marks = [self.commit_marks[1], commit];
             self.save_witnesses();
+            self.replace_dead_voters();
             self.heal();
         }
     }

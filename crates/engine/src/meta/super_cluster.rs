@@ -86,13 +86,19 @@ impl Meta {
 
     /// A member that would ignore what the catalogue says about clusters and leafnodes.
     pub(super) fn outdated_server(&self) -> Option<&Server> {
+        self.server_below(SUPER_CLUSTER_VERSION)
+    }
+
+    /// A member that cannot apply the catalogue commands of a protocol version.
+    pub(super) fn server_below(&self, version: u8) -> Option<&Server> {
         let is_member = |server: &&Server| match server.state {
             ServerState::Active => true,
             ServerState::Removed(_) => self.shared.cluster.load().is_online(server.node),
             ServerState::Replaced => false,
         };
-        let mut members = self.catalogue.servers.iter().filter(is_member);
-        members.find(|server| server.profile.versions.1 < SUPER_CLUSTER_VERSION)
+        let catalogue = self.leader.as_ref().map_or(&self.catalogue, |leader| &leader.overlay);
+        let mut members = self.catalogue.servers.iter().chain(catalogue.servers.iter()).filter(is_member);
+        members.find(|server| server.profile.versions.1 < version)
     }
 
     /// Why this server waits for a gateway or a hub before it has a meta group.

@@ -58,6 +58,9 @@ impl Meta {
             (*node, online.map(|peer| (peer.hello.profile.boot, peer.hello.stopped_leaders)))
         });
         let liveness: Vec<_> = liveness.collect();
+        if let Some(leader) = &mut self.leader {
+            leader.presence.observe(&view, self.now.monotonic);
+        }
         let view = Arc::new(view);
         let before = self.shared.cluster.swap(Arc::clone(&view));
         for problem in view.problems.iter().filter(|problem| !before.problems.contains(problem)) {
