@@ -6,6 +6,7 @@ mod admission;
 mod clock_agreement;
 mod cluster_time;
 mod decide;
+mod epochs;
 mod formation;
 mod healing;
 mod leader;
