@@ -104,7 +104,8 @@ impl Ctx {
     /// Adds the stream's identity to the answer, and returns it. It changes when sequences start again.
     pub(super) fn identify(&mut self, stream: &StreamEntry) -> String {
         let asset = stream.asset.load();
-        let mut began = asset.created.max(asset.assignment.emptied);
+        let emptied = asset.assignment.emptied;
+        let mut began = if emptied == 0 { asset.created } else { emptied };
         if asset.config.storage == Storage::Memory && !self.shared.cluster.load().is_registered {
             began = began.max(self.shared.started.0);
         }

@@ -78,7 +78,7 @@ pub(crate) struct Assignment {
     pub(crate) is_settled: bool,
     pub(crate) rescue: Rescue,
     pub(crate) origin: Option<Box<Origin>>,
-    /// When the stream last restarted empty, in Unix nanoseconds. Mirrors then treat it as a new stream.
+    /// When the stream last restarted empty or from an older copy, in Unix nanoseconds. Mirrors then treat it as a new stream.
     pub(crate) emptied: i64,
 }
 

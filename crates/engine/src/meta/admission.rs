@@ -101,9 +101,12 @@ impl Meta {
 
     fn register(&mut self, hello: &Hello, node: Node, replaces: Option<Node>) {
         let Some(leader) = &self.leader else { return };
-        let command = match leader.overlay.servers.get(node).filter(|server| server.profile == hello.profile)
-        {
+        let known = leader.overlay.servers.get(node);
+        let command = match known.filter(|server| server.profile == hello.profile) {
             None => {
+                if known.is_some_and(|server| server.profile.boot != hello.profile.boot) {
+                    self.renew_memory_streams(node);
+                }
                 if replaces.is_some() {
                     tracing::warn!(
                         "JetStream: server {:?} has returned with an empty store",

@@ -1,46 +1,155 @@
 //! Decides whether a stream without a quorum starts a new epoch, and from which replica.
+//!
+//! A new epoch may lose acknowledged messages. It starts by itself only if nothing can be lost, if the stream never
+//! promised to survive what has happened, or if an administrator has removed the missing servers.
+
+use std::time::Duration;
 
 use api::jetstream::stream::Storage;
+use store::Timestamp;
 use store::stream::Damage;
 
 use super::Meta;
+use super::decide::assign;
+use super::leader::Leader;
 use crate::advisory;
-use crate::catalogue::{Asset, Assignment, ReplicaId, Rescue};
+use crate::catalogue::{Asset, Assignment, Node, ReplicaId, Rescue, ServerState};
 use crate::frame::Survivor;
 use crate::health::{Fault, Report};
 
-impl Meta {
-    /// Starts a new epoch if every replica that can return has reported, and the rules allow it.
-    pub(super) fn refound(&mut self, asset: &Asset) -> Option<Assignment> {
-        let (leader, view) = (self.leader.as_ref()?, self.shared.cluster.load());
-        let assignment = &asset.assignment;
-        let may_return =
-            |id: &&ReplicaId| view.is_online(id.node()) || leader.overlay.servers.is_active(id.node());
-        let reports = assignment.replicas.iter().filter(may_return).map(|id| {
-            let (_, version, survivor) = leader.stranded.get(&(asset.group, *id))?;
-            (*version == assignment.version).then_some((*id, survivor))
-        });
-        let reports: Vec<_> = reports.collect::<Option<_>>()?;
-        let is_only_copy = assignment.replicas.len() == 1 && asset.config.num_replicas <= 1;
-        // These streams never promised to survive what has happened.
-        let allowed = match assignment.rescue {
-            Rescue::No if is_only_copy || asset.config.storage == Storage::Memory => Rescue::IfMajorityLost,
-            rescue => rescue,
-        };
-        let (id, survivor) = choose_survivor(&reports, allowed)?;
-        let mut next = assignment.refound(id.node());
-        let outcome = if survivor.log.is_some() {
-            format!("continues from the copy on server {:?}", view.server_name(id.node()))
+/// How long a memory stream with an intact copy waits for an offline replica, which may have more messages.
+const INTACT_COPY_WAIT: Duration = Duration::from_secs(10);
+/// How long it waits without an intact copy.
+const LAST_COPY_WAIT: Duration = Duration::from_secs(30);
+/// How long streams wait for a server that was offline when it was removed.
+const DEAD_SERVER_WAIT: Duration = Duration::from_secs(3);
+/// How long they wait for one that went offline afterwards. It may be restarting while its streams move away.
+const LEAVING_SERVER_WAIT: Duration = Duration::from_secs(60);
+
+/// The state of a leaderless stream's replicas.
+#[derive(Default)]
+struct Census<'a> {
+    reports: Vec<(ReplicaId, &'a Survivor)>,
+    /// Replicas on offline members of the cluster, and for how long each has been offline.
+    offline: Vec<(ReplicaId, Duration)>,
+    /// For each replica on a removed, offline server: whether the wait for it is over.
+    removed: Vec<bool>,
+}
+
+impl<'a> Census<'a> {
+    /// Returns `None` while the report of an online replica is missing.
+    fn take(leader: &'a Leader, asset: &Asset, now: Timestamp) -> Option<Self> {
+        let mut census = Self::default();
+        for id in asset.assignment.replicas.iter().copied() {
+            let state = leader.overlay.servers.get(id.node()).map(|server| server.state);
+            match (state, leader.presence.offline_for(id.node())) {
+                (Some(ServerState::Active), Some(time)) => census.offline.push((id, time)),
+                (Some(ServerState::Removed(at)), Some(time)) => {
+                    let was_dead = now.saturating_sub(time).0 <= at;
+                    census
+                        .removed
+                        .push(time >= if was_dead { DEAD_SERVER_WAIT } else { LEAVING_SERVER_WAIT });
+                }
+                (Some(ServerState::Replaced) | None, _) => {}
+                (_, None) => {
+                    let report = leader.stranded.get(&(asset.group, id));
+                    let (.., survivor) =
+                        report.filter(|(_, version, _)| *version == asset.assignment.version)?;
+                    census.reports.push((id, survivor));
+                }
+            }
+        }
+        Some(census)
+    }
+
+    /// Whether the stream may continue without its offline replicas.
+    fn may_skip_offline(&self, asset: &Asset) -> bool {
+        let Some(shortest) = self.offline.iter().map(|(_, time)| *time).min() else { return true };
+        let is_offline = |id: &&ReplicaId| self.offline.iter().any(|(own, _)| own == *id);
+        // A majority that is only cut off from the meta leader still serves.
+        let lacks_majority =
+            |voters: &Vec<ReplicaId>| 2 * voters.iter().filter(is_offline).count() < voters.len();
+        let (assignment, voter_sets) = (&asset.assignment, voter_sets(&self.reports));
+        let wait = if voter_sets.is_empty() {
+            // Replicas that have not joined for another reason than a restart say nothing about the voters.
+            let newest = self.offline.iter().map(|(id, _)| id.peer().serial()).max();
+            let have_restarted = self.reports.iter().all(|(id, _)| Some(id.peer().serial()) > newest);
+            (have_restarted && assignment.origin.is_none()).then_some(LAST_COPY_WAIT)
         } else {
-            next.emptied = self.now.wall.0;
-            "restarts empty".to_owned()
+            let has_intact_copy = self.reports.iter().any(|(_, survivor)| survivor.is_intact);
+            Some(if has_intact_copy { INTACT_COPY_WAIT } else { LAST_COPY_WAIT })
         };
+        asset.config.storage == Storage::Memory
+            && voter_sets.iter().chain([&assignment.replicas]).all(lacks_majority)
+            && wait.is_some_and(|wait| shortest >= wait)
+    }
+
+    fn allowed(&self, asset: &Asset) -> Rescue {
+        let is_given_up = self.removed.iter().all(|is_over| *is_over);
+        let may_lose = asset.config.storage == Storage::Memory
+            || is_given_up && (asset.config.num_replicas <= 1 || !self.removed.is_empty());
+        match asset.assignment.rescue {
+            Rescue::No if may_lose => Rescue::IfMajorityLost,
+            rescue => rescue,
+        }
+    }
+}
+
+impl Meta {
+    /// Starts a new epoch if every replica that is waited for has reported, and the rules allow it.
+    pub(super) fn refound(&mut self, asset: &Asset) -> Option<Assignment> {
+        let census = Census::take(self.leader.as_ref()?, asset, self.now.wall);
+        let census = census.filter(|census| census.may_skip_offline(asset))?;
+        let (id, survivor) = choose_survivor(&census.reports, census.allowed(asset))?;
+        let mut next = asset.assignment.refound(id.node());
+        let server = self.shared.cluster.load().server_name(id.node()).to_owned();
+        let (outcome, is_new_history) = match survivor.log {
+            None => ("restarts empty".to_owned(), true),
+            Some((epoch, ..)) if epoch < asset.assignment.epoch => (
+                format!(
+                    "continues from an older copy on server {server:?}; messages stored since then are lost"
+                ),
+                true,
+            ),
+            // A memory replica without its id has restarted, and has only the messages from after that.
+            Some(_) => (
+                format!("continues from the copy on server {server:?}"),
+                asset.config.storage == Storage::Memory && !survivor.is_intact,
+            ),
+        };
+        if is_new_history {
+            next.emptied = self.now.wall.0;
+        }
         let damage = Damage::somewhere(format!("it has permanently lost its quorum, and {outcome}"));
         let report = Report::new(&asset.account, &asset.config.name, Fault::Damaged(damage));
         tracing::warn!("{report}");
         advisory::fault(&self.shared, &mut *self.outgoing, report);
         Some(next)
     }
+
+    /// Gives the unreplicated memory streams of a restarted server a new epoch, if they ever had other replicas.
+    /// One of those may have missed its removal, and would offer its messages as the basis of a snapshot.
+    pub(super) fn renew_memory_streams(&mut self, node: Node) {
+        let is_affected = |asset: &&std::sync::Arc<Asset>| {
+            let assignment = &asset.assignment;
+            asset.config.storage == Storage::Memory
+                && assignment.is_sole()
+                && assignment.version > 0
+                && assignment.replica_on(node).is_some()
+        };
+        let assets = self.leader.iter().flat_map(|leader| leader.overlay.all()).filter(is_affected);
+        let commands = assets.map(|asset| assign(asset, asset.assignment.refound(node).settle()));
+        for command in commands.collect::<Vec<_>>() {
+            self.propose(command);
+        }
+    }
+}
+
+/// The newest voter sets that a replica knows. Empty if none has joined the group.
+fn voter_sets<'a>(reports: &[(ReplicaId, &'a Survivor)]) -> &'a [Vec<ReplicaId>] {
+    let members =
+        reports.iter().map(|(_, survivor)| *survivor).filter(|survivor| !survivor.voters.is_empty());
+    members.max_by_key(|survivor| survivor.membership_index).map_or(&[], |own| &own.voters)
 }
 
 /// The replica that a new epoch starts from, or `None` if the group has to wait.
@@ -48,9 +157,7 @@ fn choose_survivor<'a>(
     reports: &[(ReplicaId, &'a Survivor)],
     allowed: Rescue,
 ) -> Option<(ReplicaId, &'a Survivor)> {
-    let members = reports.iter().map(|(_, survivor)| survivor).filter(|survivor| !survivor.voters.is_empty());
-    let voter_sets =
-        members.max_by_key(|survivor| survivor.membership_index).map_or(&[][..], |own| &own.voters);
+    let voter_sets = voter_sets(reports);
     let count = |voters: &[ReplicaId], only_intact: bool| {
         reports
             .iter()
