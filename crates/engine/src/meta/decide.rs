@@ -327,7 +327,7 @@ impl Planner<'_> {
     }
 }
 
-fn cancel_move(asset: &Arc<Asset>) -> Result<Decision, ApiError> {
+pub(super) fn cancel_move(asset: &Arc<Asset>) -> Result<Decision, ApiError> {
     let origin = asset.assignment.origin.clone().ok_or(ErrorCode::STREAM_RECONFIGURE_NOT_IN_PROGRESS)?;
     let Origin { nodes, num_replicas, placement, .. } = *origin;
     let config = Arc::new(StreamConfig { num_replicas, placement, ..StreamConfig::clone(&asset.config) });

@@ -1,12 +1,19 @@
 //! The meta leader's reaction to replica reports and to servers that are gone.
 
+use std::sync::Arc;
+use std::time::Duration;
+
+use store::Timestamp;
+
 use super::Meta;
-use super::decide::assign;
-use crate::catalogue::{Asset, Assignment};
+use super::decide::{assign, cancel_move};
+use crate::catalogue::{Asset, Assignment, Node};
 use crate::frame::{Condition, ReplicaReport};
 
 /// Ticks for which a report of a leaderless replica counts.
 const REPORT_TICKS: u64 = 25;
+/// How long a move waits for an offline target.
+const TARGET_WAIT: Duration = Duration::from_secs(30);
 
 impl Meta {
     pub(super) fn handle_report(
@@ -32,11 +39,43 @@ impl Meta {
         }
     }
 
+    /// Cancels the moves whose target is removed or stays offline, if their source can keep the stream.
+    fn cancel_lost_moves(&mut self) {
+        let Some(leader) = &self.leader else { return };
+        let (servers, presence) = (&leader.overlay.servers, &leader.presence);
+        let lost_target = |asset: &Arc<Asset>| {
+            let origin = asset.assignment.origin.as_deref()?;
+            let target = asset.assignment.target_nodes();
+            let age = self.now.wall.saturating_since(Timestamp(origin.since));
+            let is_lost = |node: &Node| {
+                !servers.is_active(*node)
+                    || presence.offline_for(*node).is_some_and(|time| time.min(age) >= TARGET_WAIT)
+            };
+            let mut sources = origin.nodes.iter().filter(|node| !target.contains(node));
+            let may_return = origin.num_replicas == asset.config.num_replicas
+                && origin.nodes.len() == target.len()
+                && sources.all(|node| servers.is_active(*node) && presence.online_for(*node).is_some());
+            let lost = target.iter().copied().filter(|node| !origin.nodes.contains(node)).find(is_lost);
+            lost.filter(|_| may_return).map(|node| (Arc::clone(asset), node))
+        };
+        for (asset, node) in leader.overlay.all().filter_map(lost_target).collect::<Vec<_>>() {
+            tracing::warn!(
+                "JetStream stream '{} > {}' returns to its previous servers and placement, because server {:?}, \
+                 to which it was moving, is offline or removed",
+                asset.account,
+                asset.config.name,
+                self.shared.cluster.load().server_name(node)
+            );
+            self.execute(cancel_move(&asset), None, Box::new(|_, _| {}));
+        }
+    }
+
     /// Moves streams off removed servers, and restores replica counts when servers become available.
     pub(super) fn heal(&mut self) {
+        self.cancel_lost_moves();
         let Some(leader) = &mut self.leader else { return };
         leader.stranded.retain(|_, (tick, ..)| *tick + REPORT_TICKS > self.ticks);
-        let is_misplaced = |asset: &&std::sync::Arc<Asset>| {
+        let is_misplaced = |asset: &&Arc<Asset>| {
             let Assignment { target, is_settled, .. } = &*asset.assignment;
             *is_settled && target.len() as i64 != asset.config.num_replicas.max(1)
                 || target.iter().any(|id| !leader.overlay.servers.is_active(id.node()))

@@ -165,7 +165,7 @@ impl Meta {
         }
     }
 
-    fn execute(
+    pub(super) fn execute(
         &mut self,
         decision: Result<Decision, ApiError>,
         stream: Option<(Arc<str>, String)>,
