@@ -1,9 +1,9 @@
 //! How servers form a cluster, and the setups that must not form one.
 
 use serde_json::{Value, json};
-use testkit::Target;
 use testkit::jetstream::JetStream;
 use testkit::jetstream_cluster::{ACCOUNTS, CONFIG, JetStreamCluster, recovers};
+use testkit::{Client, Target};
 
 use super::api::{await_holders, myelin, publish};
 
@@ -59,7 +59,7 @@ async fn two_populated_stores_never_merge() {
 }
 
 #[tokio::test]
-async fn a_replaced_store_serves_nothing() {
+async fn a_replaced_store_is_taken_back() {
     let mut cluster = JetStreamCluster::start(&myelin(), 3).await;
     cluster.api(0, "STREAM.CREATE.S", &json!({"name": "S"})).await;
     publish(&cluster, 0, "S").await;
@@ -72,13 +72,18 @@ async fn a_replaced_store_serves_nothing() {
     cluster[at].stop().await;
     std::fs::remove_dir_all(&store).unwrap();
     std::fs::rename(&aside, &store).unwrap();
+    let mut listener = Client::user(&cluster[(at + 1) % 3], "sys", "sys").await;
+    listener.subscribe("$JS.EVENT.ADVISORY.STREAM.DAMAGED.S", "1").await;
     cluster[at].restart().await;
-    await_health_error(&cluster, at, "replaced or forgotten this store").await;
-    // Together, these requests wait longer than R1 streams do after a start.
-    for _ in 0..2 {
-        assert!(cluster.try_api(at, "STREAM.INFO.S", &Value::Null).await.is_err());
-    }
-    // Apart from its cluster, it can be backed up.
+    let advisory = listener.message().await.payload;
+    assert!(advisory.contains("messages stored since then are lost"), "{advisory}");
+    cluster.await_healthy().await;
+    recovers("the stream has its message again", async || {
+        let info = cluster.try_api(at, "STREAM.INFO.S", &Value::Null).await?;
+        if info["state"]["messages"] == 1 { Ok(()) } else { Err(info.to_string()) }
+    })
+    .await;
+    // Apart from its cluster, a store can be backed up.
     cluster.isolate(at);
     cluster[at].stop().await;
     cluster[at].restart().await;

@@ -9,6 +9,8 @@ use crate::frame::{Admission, Hello};
 const READMIT_AFTER: i64 = 300_000_000_000;
 /// Active servers per cluster.
 const SERVERS_MAX: usize = 200;
+/// Ticks for which an ended process may look online beside its successor.
+const OVERLAP_TICKS: u64 = 50;
 
 impl Meta {
     /// Whether a peer belongs to this cluster or may join it.
@@ -50,7 +52,27 @@ impl Meta {
             |server: &Server| !server.profile.is_extension && server.profile.cluster == profile.cluster;
         let is_new_leaf = known.is_none() && profile.is_extension && peer.remote_cluster.is_some();
         let outdated = self.outdated_server().filter(|_| known.is_none() && peer.remote_cluster.is_some());
-        if known.map_or(peer.hello.cluster != 0, |server| server.state == ServerState::Replaced) {
+        let replaced = known.filter(|server| server.state == ServerState::Replaced);
+        // A store that has run beside its replacement does not take over when that restarts.
+        let has_overlapped = |server: &Server| {
+            self.peers
+                .last_heard
+                .get(&server.node)
+                .is_some_and(|tick| *tick > peer.first_tick + OVERLAP_TICKS)
+        };
+        let may_return = |own: &Server| match namesake {
+            Some(other) => !is_running(other.profile.store) && !is_elsewhere(other) && !has_overlapped(other),
+            // An earlier leader has begun to take it back.
+            None => own.profile.boot == profile.boot,
+        };
+        if let Some(server) = replaced.filter(|server| may_return(server)) {
+            Ok((server.node, namesake.map(|server| server.node)))
+        } else if replaced.is_some() && namesake.is_some() {
+            Err(format!(
+                "another store has replaced this one as server {name:?}; to return to this one, stop that server \
+                 and then restart this one. Otherwise move this store away and start with an empty one"
+            ))
+        } else if replaced.is_some() || known.is_none() && peer.hello.cluster != 0 {
             Err("the cluster has replaced or forgotten this store; move it away and start with an empty one"
                 .to_owned())
         } else if let Some(Server { profile, .. }) = outdated {
@@ -74,7 +96,8 @@ impl Meta {
     pub(super) fn admission(&self, peer: &Peer) -> Option<Result<Admission, String>> {
         self.leader.as_ref().filter(|_| self.is_applicant(peer))?;
         let servers = &self.catalogue.servers;
-        let server = self.seat(servers, peer).map(|(node, _)| servers.get(node)).transpose()?;
+        let record = |(node, _)| servers.get(node).filter(|server| server.state != ServerState::Replaced);
+        let server = self.seat(servers, peer).map(record).transpose()?;
         Some(server.map(|server| Admission {
             meta_replica: server.meta_replica,
             incarnation: server.profile.incarnation,
@@ -102,6 +125,9 @@ impl Meta {
     fn register(&mut self, hello: &Hello, node: Node, replaces: Option<Node>) {
         let Some(leader) = &self.leader else { return };
         let known = leader.overlay.servers.get(node);
+        if known.is_some_and(|server| server.state == ServerState::Replaced) {
+            return self.take_back(hello, node, replaces);
+        }
         let command = match known.filter(|server| server.profile == hello.profile) {
             None => {
                 if known.is_some_and(|server| server.profile.boot != hello.profile.boot) {
@@ -113,12 +139,7 @@ impl Meta {
                         hello.profile.name
                     );
                 }
-                Command::Register {
-                    node,
-                    profile: Box::new(hello.profile.clone()),
-                    amnesia: hello.amnesia.clone(),
-                    replaces,
-                }
+                self.registration(hello, node, replaces)
             }
             Some(server) if hello.retired_meta_replica == Some(server.meta_replica) => {
                 Command::ReplaceMetaReplica { node }
@@ -131,5 +152,24 @@ impl Meta {
             },
         };
         self.propose(command);
+    }
+
+    /// Gives a replaced store the replicas of its replacement, under new ids. Its unreplicated streams then start
+    /// a new epoch from its own copies. The record becomes active last, so an interrupted attempt is repeated.
+    fn take_back(&mut self, hello: &Hello, node: Node, replaces: Option<Node>) {
+        tracing::warn!("JetStream: server {:?} has returned with an earlier store", hello.profile.name);
+        let registration = self.registration(hello, node, replaces);
+        for command in [registration, Command::ReplaceMetaReplica { node }, Command::ReadmitServer { node }] {
+            self.propose(command);
+        }
+    }
+
+    pub(super) fn registration(&self, hello: &Hello, node: Node, replaces: Option<Node>) -> Command {
+        Command::Register {
+            node,
+            profile: Box::new(hello.profile.clone()),
+            amnesia: hello.amnesia.clone(),
+            replaces,
+        }
     }
 }

@@ -245,8 +245,7 @@ impl Meta {
         if self.identity.cluster == 0 || !catalogue.servers.is_active(node) {
             return Err(refuse("this server is not a member of the meta group"));
         }
-        let Hello { profile, amnesia, .. } = self.hello();
-        catalogue.apply(Command::Register { node, profile: Box::new(profile), amnesia, replaces: None });
+        catalogue.apply(self.registration(&self.hello(), node, None));
         catalogue.rescue();
         let mut next = self.identity.clone();
         next.meta_replica = catalogue.servers.get(node).map(|server| server.meta_replica).unwrap_or_default();
