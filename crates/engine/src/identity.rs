@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use store::state_file::{self, Kind};
 
-use crate::catalogue::{Amnesia, Catalogue, FIRST_NODE, META_GROUP, Node, ReplicaId};
+use crate::catalogue::{Amnesia, Boot, Catalogue, FIRST_NODE, Lineage, META_GROUP, Node, ReplicaId};
 use crate::storage::Storage;
 
 /// The identity cannot be fetched from peers, so it is stored twice.
@@ -20,16 +20,6 @@ const FILES: [Kind<'static>; 2] = [
 const WITNESSES: Kind<'static> = Kind { magic: *b"MYELNWIT", version: 1, name: "witnesses" };
 /// Earlier runs that are remembered. Witnesses of older ones are not checked.
 const BOOTS_MAX: usize = 64;
-
-/// A WAL position that one run of a server reached.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Boot {
-    /// Counts the starts of the store.
-    pub(crate) number: u64,
-    /// Random, so that runs of two copies of a store differ.
-    pub(crate) id: u64,
-    pub(crate) position: u64,
-}
 
 /// The newest known position of each peer, by store id.
 pub(crate) type Witnesses = BTreeMap<u64, Boot>;
@@ -78,6 +68,10 @@ impl Identity {
         self.boot = Boot { number: self.boot.number + 1, id, position: 0 };
     }
 
+    pub(crate) fn lineage(&self) -> Lineage {
+        Lineage::new(&self.earlier_boots, self.boot)
+    }
+
     /// Whether this store contains everything that a peer has seen it sync.
     pub(crate) fn accounts_for(&self, witness: Boot) -> bool {
         let boots = &self.earlier_boots;
@@ -88,7 +82,7 @@ impl Identity {
 
     /// Accepts a witness whose loss has been recorded, so that it is not reported again.
     pub(crate) fn accept(&mut self, witness: Boot) {
-        self.remember(Boot { position: u64::MAX, ..witness });
+        self.remember(Boot { position: Boot::WRITTEN_OFF, ..witness });
         self.boot.number = self.boot.number.max(witness.number + 1);
     }
 
@@ -108,6 +102,7 @@ impl Identity {
     pub(crate) fn forget(&mut self, mut amnesia: Amnesia, incarnation: u64, catalogue: &Catalogue) {
         if self.has_pending_amnesia(catalogue) {
             amnesia.all |= self.amnesia.all;
+            amnesia.is_forked |= self.amnesia.is_forked;
             amnesia.groups.append(&mut self.amnesia.groups);
         }
         self.is_meta_retired |= amnesia.covers(META_GROUP);

@@ -11,11 +11,11 @@ use multiraft::{HardState, Membership, Position, Start};
 use store::stream::Damage;
 use store::wal::{self, Wal};
 
-use crate::catalogue::{Amnesia, Catalogue, Command, DecodeError, META_GROUP, RaftState, ReplicaId};
+use crate::catalogue::{Amnesia, Boot, Catalogue, Command, DecodeError, META_GROUP, RaftState, ReplicaId};
 use crate::draft;
 use crate::health::{Fault, Health, Report};
 use crate::host::Host;
-use crate::identity::{Boot, Identity};
+use crate::identity::Identity;
 use crate::raft_log::{Descriptor, GroupLog, is_command};
 use crate::settings::Config;
 use crate::storage::{CATALOGUE, STREAMS, Storage};
@@ -175,9 +175,8 @@ fn open_wal(config: &Config, storage: &Storage) -> Result<OpenedWal, StartError>
         format!("group {:016x} lacks entries {} to {}", gap.group.0, gap.missing.start, gap.missing.end - 1)
     }));
     let suspects = report.suspects.iter().flatten().chain(report.gaps.iter().map(|gap| &gap.group));
-    let mut amnesia =
-        Amnesia { all: report.suspects.is_none(), groups: suspects.map(|group| group.0).collect() };
-    amnesia.all |= groups.is_empty();
+    let all = report.suspects.is_none() || groups.is_empty();
+    let amnesia = Amnesia { all, groups: suspects.map(|group| group.0).collect(), is_forked: false };
     if groups.is_empty() && !storage.list_groups(STREAMS)?.is_empty() {
         damage.push("stream directories exist, but the WAL is missing".to_owned());
     }

@@ -80,6 +80,9 @@ pub(crate) struct Assignment {
     pub(crate) origin: Option<Box<Origin>>,
     /// When the stream last restarted empty or from an older copy, in Unix nanoseconds. Mirrors then treat it as a new stream.
     pub(crate) emptied: i64,
+    /// The replicas may hold different histories. All have left the group, and the longest starts the next epoch.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_forked: bool,
 }
 
 impl Default for Assignment {
@@ -102,6 +105,7 @@ impl Assignment {
             rescue: Rescue::No,
             origin: None,
             emptied: 0,
+            is_forked: false,
         }
     }
 
@@ -155,14 +159,20 @@ impl Assignment {
         }
     }
 
-    /// Starts a new epoch from the data on `survivor`. All replicas get new ids, which fences the old group.
-    pub(crate) fn refound(&self, survivor: Node) -> Self {
+    /// Gives all replicas new ids, which fences the old group.
+    pub(super) fn fence(&self) -> Self {
         let mut next = self.next();
         for id in next.replicas.iter_mut().chain(&mut next.target) {
             *id = ReplicaId::new(id.node(), next.version);
         }
+        next
+    }
+
+    /// Starts a new epoch from the data on `survivor`.
+    pub(crate) fn refound(&self, survivor: Node) -> Self {
+        let mut next = self.fence();
         next.founders = vec![ReplicaId::new(survivor, next.version)];
-        Self { epoch: next.version, rescue: Rescue::No, ..next }
+        Self { epoch: next.version, rescue: Rescue::No, is_forked: false, ..next }
     }
 }
 

@@ -12,6 +12,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::assignment::{Assignment, Node, ReplicaId};
+use super::lineage::Lineage;
 use super::servers::{Amnesia, Profile, Ranking, Servers};
 
 const VERSION: u32 = 2;
@@ -73,6 +74,8 @@ pub(crate) enum Command {
         amnesia: Amnesia,
         /// The server whose name and replicas it takes over.
         replaces: Option<Node>,
+        #[serde(default, skip_serializing_if = "Lineage::is_empty")]
+        lineage: Lineage,
     },
     RemoveServer {
         node: Node,

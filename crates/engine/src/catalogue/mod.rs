@@ -5,6 +5,7 @@
 mod account;
 mod assignment;
 mod format;
+mod lineage;
 mod servers;
 mod subjects;
 #[cfg(test)]
@@ -22,6 +23,7 @@ use account::Account;
 pub(crate) use assignment::{Assignment, FIRST_NODE, Node, Origin, ReplicaId, Rescue};
 use format::Snapshot;
 pub(crate) use format::{Asset, Command, DecodeError, RaftState, standalone};
+pub(crate) use lineage::{Boot, Lineage, Sighting};
 pub(crate) use servers::{Amnesia, META_VOTERS_MAX, Profile, Ranking, Server, ServerState, Servers};
 
 pub(crate) const META_GROUP: u64 = 1;
@@ -30,6 +32,8 @@ const FIRST_STREAM_GROUP: u64 = 16;
 const RESCUE_GAP: u32 = 1 << 20;
 /// The protocol version that added [`Command::RankServers`].
 pub(crate) const RANKING_VERSION: u8 = 3;
+/// The protocol version that added [`Amnesia::is_forked`].
+pub(crate) const FORK_VERSION: u8 = 3;
 
 /// What is placed on one server.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
@@ -150,8 +154,8 @@ impl Catalogue {
                 None
             }
             Command::Assign { group, assignment } => self.assign(group, assignment),
-            Command::Register { node, profile, amnesia, replaces } => {
-                return self.register(node, *profile, amnesia, replaces);
+            Command::Register { node, profile, amnesia, replaces, lineage } => {
+                return self.register(node, (*profile, lineage), amnesia, replaces);
             }
             Command::RemoveServer { node, at } => {
                 self.change_server(node, |server, _| server.state = ServerState::Removed(at));
@@ -192,7 +196,7 @@ impl Catalogue {
     fn register(
         &mut self,
         node: Node,
-        profile: Profile,
+        (profile, lineage): (Profile, Lineage),
         amnesia: Amnesia,
         replaces: Option<Node>,
     ) -> Vec<u64> {
@@ -203,16 +207,23 @@ impl Catalogue {
         let is_joining = old.is_none() && node != FIRST_NODE;
         if old.is_none() {
             let (state, meta_replica) = (ServerState::Active, ReplicaId::STANDALONE);
-            self.servers.list.push(Server { node, profile: Profile::default(), state, meta_replica });
+            let (profile, lineage) = Default::default();
+            self.servers.list.push(Server { node, profile, state, meta_replica, lineage });
             self.servers.last_node = self.servers.last_node.max(node);
         }
         if profile.versions.1 < RANKING_VERSION {
             // That server ignores the ranking, and all have to choose the same voters.
             self.servers.ranking = Ranking::default();
         }
+        if amnesia.is_forked {
+            self.fence_fork(node);
+        }
         let started = profile.started;
         self.change_server(node, |server, fresh_id| {
             server.profile = profile;
+            if has_restarted || has_forgotten {
+                server.lineage = lineage;
+            }
             if is_joining || amnesia.covers(META_GROUP) {
                 server.meta_replica = fresh_id;
             }
@@ -235,26 +246,36 @@ impl Catalogue {
         hosted.iter().map(|asset| asset.group).collect()
     }
 
-    /// Makes this copy the start of a new meta group, after the old one has lost its majority.
-    pub(crate) fn rescue(&mut self) {
+    /// Stops the streams that have a replica on a server from another history.
+    fn fence_fork(&mut self, node: Node) {
+        self.skip_numbers();
+        let hosted = self.all().filter(|asset| asset.assignment.replica_on(node).is_some());
+        for old in hosted.cloned().collect::<Vec<_>>() {
+            let mut asset = skip_versions(&old);
+            let is_forked = asset.assignment.replicas.len() > 1;
+            asset.assignment = Arc::new(Assignment { is_forked, ..asset.assignment.fence() });
+            self.put(Arc::new(asset));
+        }
+    }
+
+    /// Skips the group numbers, nodes and meta replica ids that lost entries may have used.
+    fn skip_numbers(&mut self) {
         let next_group = self.next_group();
         self.next_group = next_group + u64::from(RESCUE_GAP);
         self.skipped.push(next_group..self.next_group);
         self.servers.version += RESCUE_GAP;
         self.servers.last_node += RESCUE_GAP;
+    }
+
+    /// Makes this copy the start of a new meta group, after the old one has lost its majority.
+    pub(crate) fn rescue(&mut self) {
+        self.skip_numbers();
         self.servers.ranking = Ranking::default();
         for server in &mut self.servers.list {
             server.meta_replica = ReplicaId::new(server.node, self.servers.version);
         }
         for old in self.all().cloned().collect::<Vec<_>>() {
-            let assignment = Arc::new(Assignment {
-                version: old.assignment.version + RESCUE_GAP,
-                is_settled: false,
-                rescue: Rescue::IfMajorityLost,
-                ..Assignment::clone(&old.assignment)
-            });
-            let config_version = old.config_version + u64::from(RESCUE_GAP);
-            self.put(Arc::new(Asset { assignment, config_version, ..Asset::clone(&old) }));
+            self.put(Arc::new(skip_versions(&old)));
         }
     }
 
@@ -317,4 +338,15 @@ impl Catalogue {
         }
         Ok((catalogue, raft))
     }
+}
+
+/// Skips the versions of a stream that lost entries may have used, and lets it continue from its best replica.
+fn skip_versions(old: &Asset) -> Asset {
+    let assignment = Arc::new(Assignment {
+        version: old.assignment.version + RESCUE_GAP,
+        is_settled: false,
+        rescue: Rescue::IfMajorityLost,
+        ..Assignment::clone(&old.assignment)
+    });
+    Asset { assignment, config_version: old.config_version + u64::from(RESCUE_GAP), ..old.clone() }
 }

@@ -6,6 +6,7 @@ use api::jetstream::stream::Storage;
 use serde::{Deserialize, Serialize};
 
 use super::assignment::{Node, ReplicaId};
+use super::lineage::{Boot, Lineage, Sighting};
 
 /// Voters of the meta group. Other servers are learners.
 pub(crate) const META_VOTERS_MAX: usize = 5;
@@ -53,10 +54,13 @@ impl Profile {
 pub(crate) struct Amnesia {
     pub(crate) all: bool,
     pub(crate) groups: BTreeSet<u64>,
+    /// Its data belongs to another history than that of its peers. Only if all support protocol version 3.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_forked: bool,
 }
 
 impl Amnesia {
-    pub(crate) const ALL: Self = Self { all: true, groups: BTreeSet::new() };
+    pub(crate) const ALL: Self = Self { all: true, groups: BTreeSet::new(), is_forked: false };
 
     pub(crate) fn covers(&self, group: u64) -> bool {
         self.all || self.groups.contains(&group)
@@ -83,9 +87,25 @@ pub(crate) struct Server {
     pub(crate) profile: Profile,
     pub(crate) state: ServerState,
     pub(crate) meta_replica: ReplicaId,
+    #[serde(default, skip_serializing_if = "Lineage::is_empty")]
+    pub(super) lineage: Lineage,
 }
 
 impl Server {
+    /// What this record and a witness say about the server's store.
+    pub(crate) fn sighting(&self, witness: Option<Boot>) -> Sighting {
+        let Profile { store, incarnation, started, .. } = self.profile;
+        Sighting { store, incarnation, started, runs: self.lineage.shown().chain(witness).collect() }
+    }
+
+    /// Whether the store was set back after the sighting, and was then registered without any server noticing.
+    /// Both histories contradict each other, so the start times tell which one is the fork.
+    pub(crate) fn has_forked_since(&self, sighting: &Sighting) -> bool {
+        (self.profile.store, self.profile.incarnation) == (sighting.store, sighting.incarnation)
+            && self.profile.started > sighting.started
+            && sighting.runs.iter().any(|run| self.lineage.contradicts(*run))
+    }
+
     pub(crate) fn is_active(&self) -> bool {
         self.state == ServerState::Active
     }

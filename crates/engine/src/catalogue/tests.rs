@@ -30,7 +30,8 @@ fn delete(catalogue: &mut Catalogue, name: &str) -> Vec<u64> {
 }
 
 fn register(catalogue: &mut Catalogue, node: Node, profile: Profile, replaces: Option<Node>) {
-    apply(catalogue, &Command::Register { node, profile: profile.into(), amnesia: Amnesia::ALL, replaces });
+    let (profile, lineage) = (profile.into(), Lineage::default());
+    apply(catalogue, &Command::Register { node, profile, amnesia: Amnesia::ALL, replaces, lineage });
 }
 
 /// Three servers with a file stream (16) and a memory stream (17) on all of them.

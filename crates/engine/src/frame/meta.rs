@@ -5,8 +5,7 @@ use std::sync::Arc;
 use api::jetstream::consumer::ConsumerConfig;
 use serde::{Deserialize, Serialize};
 
-use crate::catalogue::{Amnesia, Node, Profile, ReplicaId};
-use crate::identity::Boot;
+use crate::catalogue::{Amnesia, Boot, Lineage, Node, Profile, ReplicaId, Sighting};
 
 /// The periodic heartbeat between two servers. It also carries discovery and admission.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -32,6 +31,12 @@ pub(crate) struct Hello {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) unlinked_accounts: Vec<String>,
     pub(crate) amnesia: Amnesia,
+    /// The runs of its store, until the catalogue has them.
+    #[serde(skip_serializing_if = "Lineage::is_empty")]
+    pub(crate) lineage: Lineage,
+    /// What it knows about the other stores, until it has checked its own against the receiver's answer.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) sightings: Vec<Sighting>,
     /// A meta replica id that the sender can no longer use.
     pub(crate) retired_meta_replica: Option<ReplicaId>,
     pub(crate) leads_meta: bool,
@@ -68,6 +73,9 @@ pub(crate) struct ClockReport {
 pub(crate) struct Echo {
     pub(crate) store: u64,
     pub(crate) witness: Option<Boot>,
+    /// A store that has lost writes which the receiver saw, and has since committed others with the sender.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) forked_store: Option<u64>,
     /// The sender has checked its own store against the receiver's witness.
     pub(crate) is_verified: bool,
     /// A time that the receiver's monotonic clock had reached when the sender read its clocks.

@@ -2,7 +2,7 @@
 
 use super::Meta;
 use super::peers::Peer;
-use crate::catalogue::{Command, Node, Server, ServerState, Servers};
+use crate::catalogue::{Amnesia, Command, FORK_VERSION, Node, Server, ServerState, Servers};
 use crate::frame::{Admission, Hello};
 
 /// A removed server that keeps running rejoins after this many nanoseconds.
@@ -165,11 +165,13 @@ impl Meta {
     }
 
     pub(super) fn registration(&self, hello: &Hello, node: Node, replaces: Option<Node>) -> Command {
+        let is_forked = hello.amnesia.is_forked && self.server_below(FORK_VERSION).is_none();
         Command::Register {
             node,
             profile: Box::new(hello.profile.clone()),
-            amnesia: hello.amnesia.clone(),
+            amnesia: Amnesia { is_forked, ..hello.amnesia.clone() },
             replaces,
+            lineage: hello.lineage.clone(),
         }
     }
 }

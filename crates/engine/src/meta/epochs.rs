@@ -19,7 +19,7 @@ use crate::health::{Fault, Report};
 
 /// How long a memory stream with an intact copy waits for an offline replica, which may have more messages.
 const INTACT_COPY_WAIT: Duration = Duration::from_secs(10);
-/// How long it waits without an intact copy.
+/// How long it waits without an intact copy. A stream with two histories waits as long.
 const LAST_COPY_WAIT: Duration = Duration::from_secs(30);
 /// How long streams wait for a server that was offline when it was removed.
 const DEAD_SERVER_WAIT: Duration = Duration::from_secs(3);
@@ -70,7 +70,9 @@ impl<'a> Census<'a> {
         let lacks_majority =
             |voters: &Vec<ReplicaId>| 2 * voters.iter().filter(is_offline).count() < voters.len();
         let (assignment, voter_sets) = (&asset.assignment, voter_sets(&self.reports));
-        let wait = if voter_sets.is_empty() {
+        let wait = if assignment.is_forked {
+            Some(LAST_COPY_WAIT)
+        } else if voter_sets.is_empty() {
             // Replicas that have not joined for another reason than a restart say nothing about the voters.
             let newest = self.offline.iter().map(|(id, _)| id.peer().serial()).max();
             let have_restarted = self.reports.iter().all(|(id, _)| Some(id.peer().serial()) > newest);
@@ -79,7 +81,7 @@ impl<'a> Census<'a> {
             let has_intact_copy = self.reports.iter().any(|(_, survivor)| survivor.is_intact);
             Some(if has_intact_copy { INTACT_COPY_WAIT } else { LAST_COPY_WAIT })
         };
-        asset.config.storage == Storage::Memory
+        (asset.config.storage == Storage::Memory || assignment.is_forked)
             && voter_sets.iter().chain([&assignment.replicas]).all(lacks_majority)
             && wait.is_some_and(|wait| shortest >= wait)
     }
@@ -100,7 +102,14 @@ impl Meta {
     pub(super) fn refound(&mut self, asset: &Asset) -> Option<Assignment> {
         let census = Census::take(self.leader.as_ref()?, asset, self.now.wall);
         let census = census.filter(|census| census.may_skip_offline(asset))?;
-        let (id, survivor) = choose_survivor(&census.reports, census.allowed(asset))?;
+        let is_forked = asset.assignment.is_forked;
+        let (id, survivor) = if is_forked {
+            // The terms of two histories cannot be compared.
+            let length = |survivor: &Survivor| survivor.log.map(|(epoch, term, index)| (epoch, index, term));
+            census.reports.iter().copied().max_by_key(|(_, survivor)| length(survivor))?
+        } else {
+            choose_survivor(&census.reports, census.allowed(asset))?
+        };
         let mut next = asset.assignment.refound(id.node());
         let server = self.shared.cluster.load().server_name(id.node()).to_owned();
         let (outcome, is_new_history) = match survivor.log {
@@ -114,13 +123,18 @@ impl Meta {
             // A memory replica without its id has restarted, and has only the messages from after that.
             Some(_) => (
                 format!("continues from the copy on server {server:?}"),
-                asset.config.storage == Storage::Memory && !survivor.is_intact,
+                asset.config.storage == Storage::Memory && !survivor.is_intact && !is_forked,
             ),
         };
         if is_new_history {
             next.emptied = self.now.wall.0;
         }
-        let damage = Damage::somewhere(format!("it has permanently lost its quorum, and {outcome}"));
+        let cause = if is_forked {
+            "an old copy of a store may have split its history, of which the shorter part is lost; it"
+        } else {
+            "it has permanently lost its quorum, and"
+        };
+        let damage = Damage::somewhere(format!("{cause} {outcome}"));
         let report = Report::new(&asset.account, &asset.config.name, Fault::Damaged(damage));
         tracing::warn!("{report}");
         advisory::fault(&self.shared, &mut *self.outgoing, report);

@@ -16,6 +16,7 @@ mod presence;
 mod raft;
 mod reconcile;
 mod stepdown;
+mod store_check;
 mod super_cluster;
 mod view;
 mod voters;

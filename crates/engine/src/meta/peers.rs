@@ -8,11 +8,11 @@ use std::time::Duration;
 use api::jetstream::stream::Storage;
 
 use super::{GROUP, Meta};
-use crate::catalogue::{Amnesia, Node, Profile};
+use crate::catalogue::{Amnesia, Boot, Lineage, Node, Profile};
 use crate::cluster::Contact;
 use crate::frame::{Body, Echo, Hello, VERSION, VERSIONS};
 use crate::host::{Lane, Routes};
-use crate::identity::{self, Boot, Witnesses};
+use crate::identity::{self, Witnesses};
 use crate::input::MetaInput;
 use crate::placement;
 use crate::shared::Shared;
@@ -75,7 +75,7 @@ pub(super) struct Peers {
     /// Why the meta leader does not admit this server.
     pub(super) refusal: Option<String>,
     pub(super) is_saving: bool,
-    witnesses: Witnesses,
+    pub(super) witnesses: Witnesses,
     saved_witnesses: Witnesses,
     sequence: u64,
     /// `WalStats::activity`, and for how many ticks that write has been running.
@@ -178,6 +178,9 @@ impl Meta {
         let (shared, identity, settings) = (&self.shared, &self.identity, self.shared.settings.load());
         let zone = settings.unique_tag.as_ref().and_then(|prefix| placement::zone(&settings.tags, prefix));
         let status = self.raft.status(GROUP).filter(|_| self.descriptor.has_joined());
+        let has_amnesia = identity.has_pending_amnesia(&self.catalogue);
+        // The next start would reuse the number of a run that is not on disk.
+        let has_new_lineage = self.is_recorded && (has_amnesia || !self.is_registered());
         Hello {
             sequence: self.peers.sequence,
             profile: Profile {
@@ -203,11 +206,9 @@ impl Meta {
             founder: self.founder(),
             lacks_connections: identity.cluster == 0 && !self.has_connections(),
             unlinked_accounts: self.peers.routes.unlinked_accounts.clone(),
-            amnesia: if identity.has_pending_amnesia(&self.catalogue) {
-                identity.amnesia.clone()
-            } else {
-                Amnesia::ALL
-            },
+            amnesia: if has_amnesia { identity.amnesia.clone() } else { Amnesia::ALL },
+            lineage: if has_new_lineage { identity.lineage() } else { Lineage::default() },
+            sightings: Vec::new(),
             retired_meta_replica: identity.is_meta_retired.then_some(identity.meta_replica),
             leads_meta: self.leader.is_some(),
             meta_log: status.map_or((0, self.catalogue.applied), |status| (status.last_term, status.last)),
@@ -232,11 +233,14 @@ impl Meta {
                 self.peers.all.get(&routed.server_id).filter(|peer| peer.is_heard()).map(|peer| Echo {
                     store: peer.hello.profile.store,
                     witness: self.peers.witnesses.get(&peer.hello.profile.store).copied(),
+                    forked_store: self.forked_store(&peer.hello),
                     is_verified: peer.is_self_verified,
                     monotonic: peer.monotonic_at(system.monotonic),
                     admission: self.admission(peer),
                 });
-            let body = Body::Hello(Box::new(Hello { echo, ..hello.clone() })).encode();
+            let is_verified = self.peers.all.get(&routed.server_id).is_some_and(|peer| peer.is_self_verified);
+            let sightings = if is_verified { Vec::new() } else { self.sightings() };
+            let body = Body::Hello(Box::new(Hello { echo, sightings, ..hello.clone() })).encode();
             self.outgoing.send_frame(&routed.server_id, Lane::Control, &[&header.encode(body.len()), &body]);
         }
     }
@@ -282,8 +286,7 @@ impl Meta {
         let before = summary(&peer);
         peer.remote_cluster = remote_cluster;
         if let Some(echo) = &hello.echo {
-            peer.is_self_verified =
-                peer.is_self_verified || self.verify_store(echo.witness, &hello.profile.name);
+            peer.is_self_verified = peer.is_self_verified || self.verify_store(&peer, &hello);
             peer.is_peer_verified |= echo.is_verified;
         }
         self.has_news |= self.leader.is_some() && hello.cluster == 0;
@@ -296,22 +299,6 @@ impl Meta {
         let has_changed = before != summary(&peer);
         self.peers.all.insert(server_id, peer);
         self.has_news |= has_changed;
-    }
-
-    /// Checks this store against a peer's witness. Returns false if a loss could not be recorded.
-    fn verify_store(&mut self, witness: Option<Boot>, peer: &str) -> bool {
-        if let Some(witness) = witness.filter(|witness| !self.identity.accounts_for(*witness)) {
-            tracing::error!(
-                "JetStream store has lost data that server {peer:?} saw it sync: it is truncated or an old copy. \
-                 Its replicas rejoin their groups as new members"
-            );
-            self.identity.forget(Amnesia::ALL, self.shared.host.random(), &self.catalogue);
-            self.identity.accept(witness);
-            self.is_recorded = false;
-            self.retire();
-            self.reconcile_all();
-        }
-        self.is_recorded || !self.identity.is_meta_retired || self.save_identity()
     }
 
     pub(super) fn save_identity(&mut self) -> bool {

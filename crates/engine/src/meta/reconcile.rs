@@ -57,6 +57,7 @@ impl Meta {
         // Deletions come first, because a new stream may reuse a name.
         groups.sort_unstable_by_key(|group| (self.catalogue.group(*group).is_some(), *group));
         groups.dedup();
+        groups.iter().for_each(|group| self.discard_displaced(*group));
         for group in groups {
             match self.catalogue.group(group).cloned() {
                 Some(asset) => self.put_stream(asset),
@@ -136,6 +137,33 @@ impl Meta {
         let remote_usage = known.map(|known| known.remote_usage).unwrap_or_default();
         self.is_usage_stale |= remote_usage != (0, 0);
         self.streams.insert(group, KnownStream { account, entry, is_hosted, remote_usage });
+    }
+
+    /// Deletes a stream of a lost history whose group number the catalogue has given to another stream.
+    fn discard_displaced(&mut self, group: u64) {
+        let (Some(known), Some(asset)) = (self.streams.get(&group), self.catalogue.group(group)) else {
+            return;
+        };
+        let old = known.entry.asset.load_full();
+        if (old.created, &old.account, &old.config.name)
+            == (asset.created, &asset.account, &asset.config.name)
+        {
+            return;
+        }
+        tracing::error!(
+            "JetStream stream '{} > {}' is not in the cluster's catalogue, and is deleted: stream '{} > {}' has \
+             taken its place",
+            old.account,
+            old.config.name,
+            asset.account,
+            asset.config.name
+        );
+        known.account.remove_stream(&known.entry);
+        if known.is_hosted {
+            self.shared.post(group, StreamInput::Destroy { is_deleted: false });
+        }
+        self.streams.remove(&group);
+        self.is_usage_stale = true;
     }
 
     fn remove_stream(&mut self, group: u64) {
