@@ -19,6 +19,8 @@ use crate::shared::Shared;
 const FILE: Kind<'static> = Kind { magic: *b"MYELNCLK", version: 1, name: "clock" };
 /// The file is rewritten once it is this far from the agreed time.
 const SAVE_AFTER: Duration = Duration::from_secs(60);
+/// A system clock that is further than this after the time in the file may be wrong.
+const DOWNTIME_MAX: Duration = Duration::from_secs(60 * 60);
 
 pub(super) struct ClusterTime {
     agreement: Agreement,
@@ -47,6 +49,12 @@ impl ClusterTime {
     fn agreed_at(&self, system: Now) -> Option<Timestamp> {
         let Agreement::Agreed(offset) = self.agreement else { return None };
         Some(Timestamp(offset).saturating_add(system.monotonic))
+    }
+
+    /// Whether no majority has confirmed the time `now`, and it is far from the last one that was confirmed.
+    pub(super) fn is_doubtful(&self, now: Timestamp) -> bool {
+        let is_far = |saved: Timestamp| now < saved || now.saturating_since(saved) > DOWNTIME_MAX;
+        matches!(self.agreement, Agreement::Provisional { .. }) && self.saved.is_some_and(is_far)
     }
 
     pub(super) fn skew_seconds(&self) -> f64 {

@@ -13,11 +13,6 @@ use crate::time::{EPOCH, SECOND};
 
 const DAY: i64 = 86_400 * SECOND.cast_signed();
 
-/// A cluster in which each server has its name as a tag.
-fn tagged(servers: usize) -> Testbed {
-    Testbed::with(servers, 1, |config, settings| settings.tags = vec![config.server_name.clone()])
-}
-
 fn placed_on(server: usize) -> Value {
     json!({"tags": [server_name(server)]})
 }
@@ -98,7 +93,7 @@ mod clocks {
 
     /// Three servers and a stream that keeps its one message for a day. Server 0 leads it.
     fn with_message() -> Testbed {
-        let mut bed = tagged(3);
+        let mut bed = Testbed::new(3);
         bed.create_stream("S", 3, json!({"max_age": DAY}));
         bed.move_leader("S", 0);
         store(&mut bed, 0, "S", "old", 1);
@@ -156,13 +151,15 @@ mod clocks {
     }
 
     #[test]
-    fn an_unreplicated_stream_is_protected_too() {
-        let mut bed = tagged(3);
+    fn an_unreplicated_stream_is_protected_even_if_its_server_starts_first() {
+        let mut bed = Testbed::new(3);
         bed.create_stream("S", 1, json!({"max_age": DAY, "placement": placed_on(0)}));
         store(&mut bed, 0, "S", "old", 1);
-        bed.kill(0);
+        (0..3).for_each(|server| bed.kill(server));
         bed.world().step_clock(0, 2 * DAY);
         bed.start(0);
+        bed.run_for(20 * SECOND);
+        (1..3).for_each(|server| bed.start(server));
         await_health(&mut bed);
         assert_true_time(&mut bed);
     }
@@ -348,7 +345,7 @@ mod lost_servers {
 
     /// A stream on server 0 with 4 MiB, and links on which it takes seconds to move.
     fn slow_to_move() -> (Testbed, Value) {
-        let mut bed = tagged(3);
+        let mut bed = Testbed::new(3);
         let config = bed.create_stream("S", 1, json!({"placement": placed_on(0)}));
         store(&mut bed, 0, "S", &"x".repeat(MIB / 8), 32);
         bed.world().set_links(LinkSpeed::megabits(8));
@@ -399,7 +396,7 @@ mod lost_servers {
 
     #[test]
     fn a_store_is_taken_back_after_a_start_without_it() {
-        let mut bed = tagged(3);
+        let mut bed = Testbed::new(3);
         bed.create_stream("S", 3, json!({}));
         bed.create_stream("ONE", 1, json!({"placement": placed_on(2)}));
         let store_in_both =
@@ -427,7 +424,7 @@ mod lost_servers {
 
     #[test]
     fn a_store_that_runs_beside_its_replacement_serves_nothing() {
-        let mut bed = tagged(5);
+        let mut bed = Testbed::new(5);
         bed.create_stream("ONE", 1, json!({"placement": placed_on(2)}));
         store(&mut bed, 0, "ONE", "old", 5);
         let volume = bed.wipe(2);
@@ -456,7 +453,7 @@ mod forks {
     /// While server 2 is down, 0 and 1 store `lost` messages and create a stream. Server 0 then returns to an old
     /// copy of its store, and stores `later` messages with server 2. Server 1, the only witness, is down.
     fn forked(lost: usize, later: usize) -> Testbed {
-        let mut bed = tagged(3);
+        let mut bed = Testbed::new(3);
         bed.create_stream("S", 3, json!({}));
         bed.create_stream("ONE", 1, json!({"placement": placed_on(1)}));
         ["S", "ONE"].into_iter().for_each(|stream| assert_eq!(store(&mut bed, 0, stream, "first", 10), 10));
@@ -536,7 +533,7 @@ fn assert_growth_is_shown(bed: &mut Testbed, others: Range<usize>) {
 
 #[test]
 fn new_replicas_are_pending_until_an_acknowledgement_needs_them() {
-    let mut bed = tagged(3);
+    let mut bed = Testbed::new(3);
     let mut config = bed.create_stream("S", 1, json!({"placement": placed_on(0)}));
     store(&mut bed, 0, "S", &"x".repeat(MIB / 8), 32);
     bed.world().set_links(LinkSpeed::megabits(8));
