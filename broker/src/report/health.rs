@@ -164,6 +164,7 @@ fn fault(Report { account, stream, fault }: &Report) -> Option<JetStreamFault<'_
         Fault::Failed(Failure { reason, .. }) => {
             Some(JetStreamFault::StreamUnwritable { account, stream, reason })
         }
+        Fault::Quarantined(reason) => Some(JetStreamFault::StreamQuarantined { account, stream, reason }),
         Fault::Damaged(_) => None,
     }
 }

@@ -113,6 +113,7 @@ pub(crate) fn new_faults(shared: &Shared, outgoing: &mut Outgoing) {
 pub(crate) fn fault(shared: &Shared, outgoing: &mut Outgoing, report: Report) {
     let (verb, damage, is_full) = match report.fault {
         Fault::Damaged(damage) => ("DAMAGED", damage, false),
+        Fault::Quarantined(reason) => ("QUARANTINED", Damage::somewhere(reason.to_string()), false),
         Fault::Lost(failure) | Fault::Failed(failure) => {
             ("FAILED", Damage::somewhere(failure.reason.to_string()), failure.is_full)
         }

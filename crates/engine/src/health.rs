@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use store::disk::Failure;
@@ -61,7 +61,7 @@ impl fmt::Display for Progress {
     }
 }
 
-/// A storage fault.
+/// A fault of a stream or of the WAL.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Fault {
     /// The stream could not be opened.
@@ -70,6 +70,8 @@ pub enum Fault {
     Failed(Failure),
     /// Some of its data is unreadable.
     Damaged(Damage),
+    /// Its code has panicked with this message, and the replica is closed until it is reopened.
+    Quarantined(Arc<str>),
 }
 
 /// A fault and the stream that it affects.
@@ -105,6 +107,7 @@ impl fmt::Display for Report {
             Fault::Lost(failure) => write!(f, " cannot be opened: {}", failure.reason),
             Fault::Failed(failure) => write!(f, " failed: {}", failure.reason),
             Fault::Damaged(damage) => write!(f, " is damaged: {damage}"),
+            Fault::Quarantined(reason) => write!(f, " is quarantined after an internal error: {reason}"),
         }
     }
 }
@@ -172,13 +175,13 @@ impl Health {
         each.collect()
     }
 
-    /// Numbers of failed and of damaged streams.
+    /// Numbers of failed and of damaged streams. Quarantined ones count as failed.
     pub fn counts(&self) -> (u64, u64) {
         let faults = self.faults.lock();
         let having =
             |of: fn(&Fault) -> bool| faults.values().filter(|reports| reports.iter().any(of)).count() as u64;
         (
-            having(|fault| matches!(fault, Fault::Lost(_) | Fault::Failed(_))),
+            having(|fault| !matches!(fault, Fault::Damaged(_))),
             having(|fault| matches!(fault, Fault::Damaged(_))),
         )
     }

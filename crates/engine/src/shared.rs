@@ -48,6 +48,8 @@ pub struct Counters {
     pub repairs: AtomicU64,
     /// Times that a replica's state differed from its leader's at the same log index.
     pub digest_mismatches: AtomicU64,
+    /// Times that a replica was quarantined after a panic.
+    pub quarantines: AtomicU64,
     /// Raft batches whose appends were dropped, because the receiving shard was too far behind.
     pub shed_batches: AtomicU64,
     /// Streams whose waiting pull requests this server has yet to pass to the next leader.

@@ -283,10 +283,15 @@ fn own(text: &mut Exposition, engine: &Engine, (detail, wanted): (Detail, Detail
     let (failed, damaged) = engine.health().counts();
     text.gauge(
         "myelin_jetstream_failed_streams",
-        "Streams that reject writes after a storage error",
+        "Streams that reject writes after a storage error, or are quarantined",
         failed as f64,
     );
     text.gauge("myelin_jetstream_damaged_streams", "Streams with unreadable data", damaged as f64);
+    text.counter(
+        "myelin_jetstream_quarantines_total",
+        "Times that a replica was quarantined after an internal error",
+        engine.counters().quarantines.load(Relaxed) as f64,
+    );
     log(text, engine);
     text.counter(
         "myelin_jetstream_api_dropped_total",

@@ -121,6 +121,9 @@ pub enum JetStreamFault<'a> {
     /// A stream can not be written.
     #[error("JetStream stream '{account} > {stream}' write error: {reason}")]
     StreamUnwritable { account: &'a str, stream: &'a str, reason: &'a str },
+    /// A replica is closed after a panic in its code.
+    #[error("JetStream stream '{account} > {stream}' is quarantined after an internal error: {reason}")]
+    StreamQuarantined { account: &'a str, stream: &'a str, reason: &'a str },
     /// A replica of a stream lacks messages.
     #[error("JetStream stream '{account} > {stream}' is not current: {reason}")]
     StreamBehind { account: &'a str, stream: &'a str, reason: &'a str },
@@ -160,6 +163,7 @@ impl JetStreamFault<'_> {
             Self::StreamMissing { account, stream }
             | Self::StreamLost { account, stream }
             | Self::StreamUnwritable { account, stream, .. }
+            | Self::StreamQuarantined { account, stream, .. }
             | Self::StreamBehind { account, stream, .. } => (HealthErrorKind::Stream, [account, stream, ""]),
             Self::ConsumerMissing { account, stream, consumer }
             | Self::ConsumerBehind { account, stream, consumer, .. } => {

@@ -1,7 +1,8 @@
 //! Opens, reopens and destroys replicas as the catalogue says.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
-use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::sync::atomic::Ordering::Relaxed;
 
 use api::error::jetstream::ErrorCode;
 use multiraft::GroupId;
@@ -10,7 +11,7 @@ use store::stream::{CheckpointDone, Error as StoreError};
 
 use super::context::Context;
 use super::reopens::Obstacles;
-use super::replica::{Replica, Stage};
+use super::replica::{Replica, Stage, Unopened};
 use super::replicas::Replicas;
 use super::{catch_up, space};
 use crate::input::{Assign, StreamInput};
@@ -33,24 +34,21 @@ pub(super) fn assign(replicas: &mut Replicas, assign: Box<Assign>) {
 }
 
 fn open(replicas: &mut Replicas, mut assign: Assign) {
-    let (group, cx) = (GroupId(assign.asset.group), &mut replicas.cx);
-    match Replica::open(cx, &mut assign) {
-        Ok((replica, findings)) => {
+    match catch_unwind(AssertUnwindSafe(|| Replica::open(&mut replicas.cx, &mut assign))) {
+        Ok(Ok((replica, findings))) => {
+            let group = replica.group;
             replicas.insert(replica);
             replicas.with(group, |replica, cx| replica.start(cx, &assign.log, findings));
         }
-        Err(unopened) => {
-            replicas.unopened.insert(group, ErrorCode::STREAM_OFFLINE_REASON.because(unopened.error));
-            if unopened.is_only_copy {
-                assign.entry.leader.store(cx.shared.cluster.load().node, SeqCst);
+        Ok(Err(Unopened { error, is_only_copy, is_shortage })) => {
+            replicas.mark_unopened(&assign, is_only_copy, ErrorCode::STREAM_OFFLINE_REASON.because(error));
+            if is_shortage {
+                replicas.cx.reopens.add(assign, replicas.cx.now.monotonic);
             }
-            if assign.is_recovering {
-                cx.shared.health.recovered();
-            }
-            if unopened.is_shortage {
-                cx.reopens.add(assign, cx.now.monotonic);
-            }
-            cx.shared.wake_api();
+        }
+        Err(panic) => {
+            let is_only_copy = assign.asset.assignment.replicas.len() == 1;
+            replicas.quarantine(assign, is_only_copy, &*panic);
         }
     }
 }
@@ -58,12 +56,16 @@ fn open(replicas: &mut Replicas, mut assign: Assign) {
 /// Deletes the local replica with its log and files. `is_deleted` is false if the stream lives on elsewhere.
 pub(super) fn destroy(replicas: &mut Replicas, group: GroupId, is_deleted: bool) {
     replicas.dying.entry(group).and_modify(|successor| *successor = None);
+    // A stream that never opened has a log and files too.
+    let has_files = replicas.get(group).is_none_or(Replica::is_durable);
+    let asset = replicas
+        .get(group)
+        .map(|replica| &replica.asset)
+        .or_else(|| replicas.cx.reopens.asset(group))
+        .cloned();
     if is_deleted {
         replicas.with(group, Replica::delete);
     }
-    // A stream that never opened has a log and files too.
-    let has_files = replicas.get(group).is_none_or(Replica::is_durable);
-    let asset = replicas.get(group).map(|replica| Arc::clone(&replica.asset));
     let error = ErrorCode::STREAM_NOT_FOUND;
     replicas.cx.reopens.refuse_purges(&mut *replicas.cx.outgoing, group, &error.into());
     close(replicas, group, error);
@@ -84,10 +86,11 @@ pub(super) fn destroy(replicas: &mut Replicas, group: GroupId, is_deleted: bool)
 
 /// Drops a replica and answers its open requests with `error`. Its log and files stay.
 fn close(replicas: &mut Replicas, group: GroupId, error: ErrorCode) {
+    replicas.with(group, |replica, cx| replica.close(cx, error));
+    let has_job = replicas.remove(group).is_some_and(|replica| replica.is_checkpointing());
     replicas.unopened.remove(&group);
     replicas.cx.reopens.remove(group);
-    replicas.with(group, |replica, cx| replica.close(cx, error));
-    if replicas.remove(group).is_some_and(|replica| replica.is_checkpointing()) {
+    if replicas.abandoned_jobs.remove(&group) || has_job {
         replicas.dying.insert(group, None);
     }
 }
@@ -112,6 +115,9 @@ fn remove_files(cx: &mut Context, group: GroupId) -> bool {
 /// Handles the end of a checkpoint, or of the removal of a replica's files.
 pub(super) fn job_done(replicas: &mut Replicas, group: GroupId, result: Result<CheckpointDone, StoreError>) {
     replicas.cx.jobs -= 1;
+    if replicas.abandoned_jobs.remove(&group) {
+        return;
+    }
     if let Some(successor) = replicas.dying.remove(&group) {
         if !matches!(result, Err(StoreError::Cancelled)) && remove_files(&mut replicas.cx, group) {
             replicas.dying.insert(group, successor);
@@ -140,7 +146,8 @@ pub(super) fn advance_reopens(replicas: &mut Replicas) {
     }
     let is_disk_full = replicas.cx.shared.usage.is_disk_full.load(Relaxed);
     for group in replicas.cx.reopens.groups() {
-        let has_job = replicas.get(group).is_some_and(Replica::is_checkpointing);
+        let has_job = replicas.get(group).is_some_and(Replica::is_checkpointing)
+            || replicas.abandoned_jobs.contains(&group);
         if replicas.cx.reopens.request_log(group, Obstacles { has_job, is_disk_full }, now) {
             replicas.cx.wal.push_synced(group, Record::Reload);
         }
@@ -157,13 +164,15 @@ fn stop_asking_for_snapshot(replica: &mut Replica, cx: &mut Context) {
 }
 
 /// Opens a stream again, with the log that the WAL has read back.
-pub(super) fn reopen(replicas: &mut Replicas, group: GroupId, log: GroupLog) {
+pub(super) fn reopen(replicas: &mut Replicas, group: GroupId, mut log: GroupLog) {
     let cx = &mut replicas.cx;
     let Some(waiting) = cx.reopens.take_requested(group) else { return };
     let (account, name) = (&waiting.account.name, &waiting.entry.name);
     tracing::info!("JetStream stream '{account} > {name}' is being reopened");
     let prefers_snapshot = cx.shared.usage.is_disk_full.load(Relaxed) && !cx.reopens.was_unanswered(group);
     close(replicas, group, ErrorCode::CLUSTER_NOT_AVAIL);
+    // The WAL has nothing of a memory stream.
+    log.descriptor = log.descriptor.or_else(|| waiting.log.descriptor.clone());
     replicas.cx.shared.health.forget_failures(account, name);
     let is_replayed = log.is_whole() && (waiting.is_replayed || log.end().index > 0);
     assign(replicas, Box::new(Assign { log, is_replayed, ..waiting }));

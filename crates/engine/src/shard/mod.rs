@@ -7,6 +7,7 @@
 //! everything that replicas share.
 
 mod agenda;
+mod backoff;
 mod balance;
 mod catch_up;
 mod context;
@@ -27,6 +28,7 @@ mod tasks;
 mod wal_queue;
 
 use std::collections::VecDeque;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -118,7 +120,12 @@ impl Shard {
                 input::settle_account(replicas, account.as_deref(), respond)
             }
             ShardInput::OutOfSpace => advisory::out_of_space(&cx.shared, &mut *cx.outgoing, ""),
-            ShardInput::Inspect(inspect) => inspect(self),
+            ShardInput::Inspect(inspect) => {
+                // It only reads, so the shard is intact after a panic.
+                if catch_unwind(AssertUnwindSafe(|| inspect(self))).is_err() {
+                    tracing::error!("JetStream could not describe the streams of shard {}", self.number);
+                }
+            }
             ShardInput::Wake => self.tasks.wake(),
             ShardInput::HandOver => balance::hand_over_all(replicas),
             ShardInput::TakeLeave(done) => {

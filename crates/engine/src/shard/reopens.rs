@@ -1,4 +1,4 @@
-//! Streams that wait to be reopened, because disk space or file descriptors ran out.
+//! Streams that wait to be reopened, because disk space or file descriptors ran out, or after a quarantine.
 //!
 //! Nothing of the failed replica is trusted. As at a restart, the stream is opened at its last checkpoint and
 //! its log is read from the WAL.
@@ -21,6 +21,8 @@ use jetstream::Request;
 use jetstream::stream::check_purgeable;
 use multiraft::GroupId;
 
+use super::backoff::Backoff;
+use crate::catalogue::Asset;
 use crate::host::Outgoing;
 use crate::input::{Assign, Respond};
 use crate::raft_log::GroupLog;
@@ -42,18 +44,38 @@ pub(super) struct Reopens {
     unanswered: BTreeSet<GroupId>,
     /// Purges that run when their stream is reopened.
     purges: BTreeMap<GroupId, Vec<Respond>>,
+    backoff: Backoff,
 }
 
 struct Waiting {
+    /// Its log has at most a descriptor.
     assign: Assign,
+    /// The end of its quarantine, if it is in one.
+    quarantined_until: Option<Duration>,
     is_log_requested: bool,
 }
 
 impl Reopens {
+    /// Adds a stream that has run out of disk space or file descriptors.
     pub(super) fn add(&mut self, assign: Assign, now: Duration) {
-        let assign = Assign { log: GroupLog::default(), is_recovering: false, ..assign };
-        self.streams.insert(GroupId(assign.asset.group), Waiting { assign, is_log_requested: false });
+        self.insert(assign, None, now);
+    }
+
+    pub(super) fn add_quarantined(&mut self, assign: Assign, now: Duration) {
+        let until = now + self.backoff.record(GroupId(assign.asset.group), now);
+        self.insert(assign, Some(until), now);
+    }
+
+    fn insert(&mut self, assign: Assign, quarantined_until: Option<Duration>, now: Duration) {
+        let log = GroupLog { descriptor: assign.log.descriptor.clone(), ..GroupLog::default() };
+        let assign = Assign { log, is_recovering: false, ..assign };
+        let waiting = Waiting { assign, quarantined_until, is_log_requested: false };
+        self.streams.insert(GroupId(waiting.assign.asset.group), waiting);
         self.due.get_or_insert(now + RETRY_AFTER);
+    }
+
+    pub(super) fn asset(&self, group: GroupId) -> Option<&Arc<Asset>> {
+        self.streams.get(&group).map(|waiting| &waiting.assign.asset)
     }
 
     /// Follows a change in the catalogue.
@@ -98,7 +120,8 @@ impl Reopens {
     pub(super) fn request_log(&mut self, group: GroupId, obstacles: Obstacles, now: Duration) -> bool {
         let waits_for_space = obstacles.is_disk_full && self.rounds > 0 && !self.has_purge(group);
         let Some(waiting) = self.streams.get_mut(&group) else { return false };
-        if obstacles.has_job || waits_for_space {
+        if obstacles.has_job || waits_for_space || waiting.quarantined_until.is_some_and(|until| now < until)
+        {
             self.due = Some(now + RETRY_AFTER);
             return false;
         }
@@ -125,7 +148,7 @@ impl Reopens {
         self.unanswered.contains(&group)
     }
 
-    /// Takes over a purge of a waiting R1 stream. Returns the responder of any other request.
+    /// Takes over a purge of an R1 stream that waits for space. Returns the responder of any other request.
     pub(super) fn divert_purge(
         &mut self,
         outgoing: &mut Outgoing,
@@ -133,7 +156,8 @@ impl Reopens {
         request: &Request,
         respond: Respond,
     ) -> Option<Respond> {
-        let asset = self.streams.get(&group).map(|waiting| &waiting.assign.asset);
+        let waiting = self.streams.get(&group).filter(|waiting| waiting.quarantined_until.is_none());
+        let asset = waiting.map(|waiting| &waiting.assign.asset);
         let (Request::Purge(purge), Some(asset)) =
             (request, asset.filter(|asset| asset.assignment.is_sole()))
         else {

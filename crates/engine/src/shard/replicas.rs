@@ -1,6 +1,12 @@
-//! A shard's replicas, and the context that they work in.
+//! A shard's replicas, and the boundary that keeps a bug in one of them from ending the others.
+//!
+//! A panic in the code of a replica quarantines it: its memory is discarded, and it is reopened from its files
+//! later. Raft's own processing of all groups runs outside that boundary, so a panic there ends the server.
 
-use std::collections::BTreeMap;
+use std::any::Any;
+use std::collections::{BTreeMap, BTreeSet};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
@@ -9,20 +15,32 @@ use multiraft::GroupId;
 
 use super::context::Context;
 use super::replica::Replica;
+use crate::health::Fault;
 use crate::input::Assign;
+
+/// Characters of a panic message that are reported.
+const REASON_CHARS_MAX: usize = 256;
 
 pub(super) struct Replicas {
     pub(super) cx: Context,
     open: HashMap<GroupId, Box<Replica>>,
-    /// Streams that could not be opened, with the error for their requests.
+    /// Streams that could not be opened or are quarantined, with the error for their requests.
     pub(super) unopened: HashMap<GroupId, ApiError>,
     /// Destroyed replicas whose background job is still running, with a successor that waits for it.
     pub(super) dying: BTreeMap<GroupId, Option<Box<Assign>>>,
+    /// Quarantined replicas whose checkpoint is still running.
+    pub(super) abandoned_jobs: BTreeSet<GroupId>,
 }
 
 impl Replicas {
     pub(super) fn new(cx: Context) -> Self {
-        Self { cx, open: HashMap::new(), unopened: HashMap::new(), dying: BTreeMap::new() }
+        Self {
+            cx,
+            open: HashMap::new(),
+            unopened: HashMap::new(),
+            dying: BTreeMap::new(),
+            abandoned_jobs: BTreeSet::new(),
+        }
     }
 
     pub(super) fn get(&self, group: GroupId) -> Option<&Replica> {
@@ -42,15 +60,49 @@ impl Replicas {
         groups
     }
 
-    /// Runs `work` on a replica. Returns `None` if the group has none here. All changes of a replica go through
-    /// this function.
+    /// Runs `work` on a replica. Returns `None` if the group has none here, or `work` has panicked. All changes of
+    /// a replica go through this function.
     #[inline]
     pub(super) fn with<T>(
         &mut self,
         group: GroupId,
         work: impl FnOnce(&mut Replica, &mut Context) -> T,
     ) -> Option<T> {
-        Some(work(self.open.get_mut(&group)?, &mut self.cx))
+        let (replica, cx) = (self.open.get_mut(&group)?, &mut self.cx);
+        catch_unwind(AssertUnwindSafe(|| work(replica, cx))).map_err(|panic| self.evict(group, &*panic)).ok()
+    }
+
+    #[cold]
+    fn evict(&mut self, group: GroupId, panic: &dyn Any) {
+        let Some(replica) = self.remove(group) else { return };
+        if replica.is_checkpointing() {
+            self.abandoned_jobs.insert(group);
+        }
+        let is_only_copy = !replica.is_replicated();
+        let assign = replica.abandon(&mut self.cx, &quarantine_error());
+        self.quarantine(assign, is_only_copy, panic);
+    }
+
+    /// Reports the panic of a stream that has no replica any more, and schedules its reopening.
+    pub(super) fn quarantine(&mut self, assign: Assign, is_only_copy: bool, panic: &dyn Any) {
+        let text =
+            panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref().copied());
+        let reason: String = text.unwrap_or("no message").chars().take(REASON_CHARS_MAX).collect();
+        self.cx.shared.counters.quarantines.fetch_add(1, Relaxed);
+        self.cx.report(&assign.asset, Fault::Quarantined(reason.into()));
+        self.mark_unopened(&assign, is_only_copy, quarantine_error());
+        self.cx.reopens.add_quarantined(assign, self.cx.now.monotonic);
+    }
+
+    /// Makes the requests of a stream without a replica fail with `error`, unless other replicas can answer them.
+    pub(super) fn mark_unopened(&mut self, assign: &Assign, is_only_copy: bool, error: ApiError) {
+        let shared = &self.cx.shared;
+        self.unopened.insert(GroupId(assign.asset.group), error);
+        assign.entry.leader.store(if is_only_copy { shared.cluster.load().node } else { 0 }, SeqCst);
+        if assign.is_recovering {
+            shared.health.recovered();
+        }
+        shared.wake_api();
     }
 
     /// Runs `work` on each replica that satisfies `filter`.
@@ -77,4 +129,10 @@ impl Replicas {
     pub(super) fn remove(&mut self, group: GroupId) -> Option<Box<Replica>> {
         self.open.remove(&group)
     }
+}
+
+fn quarantine_error() -> ApiError {
+    ErrorCode::STREAM_OFFLINE_REASON.because(
+        "the stream is quarantined after an internal error; see the server log, and wait for it to reopen or delete it",
+    )
 }

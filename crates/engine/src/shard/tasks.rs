@@ -39,11 +39,14 @@ impl Tasks {
             {
                 return true;
             }
+            let has_replica = replicas.get(*group).is_some();
             let polled = replicas.with(*group, |replica, cx| {
                 let stream = replica.is_readable().then_some(&mut replica.stream);
                 task.poll(stream, &mut *cx.outgoing, now)
             });
-            let next = polled.unwrap_or_else(|| task.poll(None, &mut *replicas.cx.outgoing, now));
+            // A task that has panicked ends with its replica.
+            let next =
+                if has_replica { polled.flatten() } else { task.poll(None, &mut *replicas.cx.outgoing, now) };
             next.map(|next| *due = next).is_some()
         });
     }

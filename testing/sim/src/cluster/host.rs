@@ -102,8 +102,7 @@ impl SimHost {
 
 impl Publisher for SimHost {
     fn send(&mut self, account: &str, message: &Outbound<'_>) {
-        // The workload does not subscribe to advisories.
-        if !self.disk.is_down() && !message.to.starts_with(b"$JS.EVENT.") {
+        if !self.disk.is_down() {
             let [to, subject, headers] = [message.to, message.subject, message.headers].map(text);
             let (reply, body) = (message.reply.map(text), Bytes::copy_from_slice(message.payload));
             let message = Box::new(Message { to, subject, reply, headers, body });

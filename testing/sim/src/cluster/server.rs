@@ -1,6 +1,7 @@
 //! A simulated machine: its disk, its configuration, and the process that may be running on it.
 
 use std::path::Path;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -35,6 +36,8 @@ pub(crate) struct Server {
     pub(crate) process: Option<Process>,
     /// Disk operations may fail until the process ends.
     pub(crate) has_disk_errors: bool,
+    /// The test causes panics in streams. Otherwise a quarantine is a bug.
+    pub(crate) expects_quarantines: bool,
     /// The size of the volume. A server that starts with one keeps a reserve, and watches its free space.
     capacity: Option<u64>,
     pub(crate) configure: Option<Configure>,
@@ -64,6 +67,7 @@ impl Server {
             keys,
             process: None,
             has_disk_errors: false,
+            expects_quarantines: false,
             capacity: None,
             configure: None,
             account_limits: TierLimits::default(),
@@ -175,6 +179,10 @@ impl Server {
 
     pub(super) fn run(&mut self, task: Task) {
         let is_running = self.process.as_mut().is_some_and(|process| process.run(task));
+        if let Some(Process { engine, .. }) = self.process.as_ref().filter(|_| !self.expects_quarantines) {
+            let quarantines = engine.counters().quarantines.load(Relaxed);
+            assert!(quarantines == 0, "n{} has panicked: {:?}", self.index, engine.health().faults());
+        }
         if self.disk.is_down() {
             self.cut_power();
         } else if !is_running {

@@ -30,6 +30,8 @@ pub enum Plant {
     JobsDropped,
     /// The host panics when it is given a background job.
     JobsPanic,
+    /// The host panics when a message is sent to this subject.
+    SendPanics(&'static str),
     /// The host drops snapshot and repair frames.
     BulkLaneDropped,
     /// The host changes message subjects inside Raft appends, and corrects the checksum.
@@ -86,6 +88,7 @@ impl Planted {
             (Some(Plant::HeaderIgnored(name)), _) => {
                 message.headers = message.headers.replace(name, "Ignored")
             }
+            (Some(Plant::SendPanics(subject)), _) => assert!(message.to != subject, "planted panic"),
             (Some(Plant::BodyAltered(from, to)), _) => {
                 message.body = text(&message.body).replace(from, to).into()
             }

@@ -53,7 +53,12 @@ impl Replica {
     }
 
     pub(super) fn reopen_later(&self, cx: &mut Context) {
-        let assign = Assign {
+        cx.reopens.add(self.reopening(), cx.now.monotonic);
+    }
+
+    /// The assignment that opens the replica again, once it has its log.
+    pub(super) fn reopening(&self) -> Assign {
+        Assign {
             account: Arc::clone(&self.account),
             entry: Arc::clone(&self.entry),
             asset: Arc::clone(&self.asset),
@@ -62,7 +67,6 @@ impl Replica {
             is_replayed: false,
             draft: None,
             is_recovering: false,
-        };
-        cx.reopens.add(assign, cx.now.monotonic);
+        }
     }
 }

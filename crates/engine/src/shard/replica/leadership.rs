@@ -52,6 +52,15 @@ impl Replica {
         if !stage.applies() {
             self.finish_applying(cx);
         }
+        self.enter_stage(cx, stage);
+        self.count_uncommitted(cx);
+        self.update_interest(cx);
+        self.publish_leader(cx);
+        self.touch(cx);
+    }
+
+    /// Changes the role and the shard's records of it, without calling the stream.
+    pub(super) fn enter_stage(&mut self, cx: &mut Context, stage: Stage) {
         if let Some(leader) = self.role.enter(stage) {
             refund(*leader, cx);
         }
@@ -60,10 +69,6 @@ impl Replica {
         } else {
             cx.agenda.transferring.remove(&self.group);
         }
-        self.count_uncommitted(cx);
-        self.update_interest(cx);
-        self.publish_leader(cx);
-        self.touch(cx);
     }
 
     /// Tells the API machine where this stream's requests go.

@@ -41,12 +41,17 @@ impl Replica {
             self.salvage =
                 unapplied.map_while(|(entry, index)| (entry.index == index).then_some(entry)).collect();
         }
+        self.stop_raft(cx);
+        self.set_stage(cx, Stage::Abstaining);
+    }
+
+    /// Removes the group from Raft without a handover.
+    pub(super) fn stop_raft(&self, cx: &mut Context) {
         if self.role.leader().is_some_and(|leader| leader.is_counted) {
             cx.shared.counters.stopped_leaders.fetch_add(1, Relaxed);
         }
         cx.raft.remove_group(self.group);
         cx.cancel_snapshots(self.group);
-        self.set_stage(cx, Stage::Abstaining);
     }
 
     /// Gives up the replica's id for good, because it may have forgotten a vote or an entry.

@@ -237,6 +237,7 @@ impl State {
             }
         }
         let effect = self.rules.iter_mut().find_map(|rule| rule.hit(operation, path));
+        assert!(effect != Some(Effect::Panic), "injected panic in {operation:?}");
         Ok(Verdict { effect, crashes })
     }
 
@@ -247,7 +248,7 @@ impl State {
             Some(Effect::Fail(number)) => Err(io::Error::from_raw_os_error(number)),
             Some(Effect::Partial) => Err(io::Error::from_raw_os_error(EIO)),
             Some(Effect::Ignore) => Ok((false, verdict)),
-            Some(Effect::Misdirect(_)) | None => Ok((true, verdict)),
+            Some(Effect::Misdirect(_) | Effect::Panic) | None => Ok((true, verdict)),
         }
     }
 
@@ -391,7 +392,7 @@ impl State {
             Some(Effect::Ignore) => return verdict.end(()),
             Some(Effect::Misdirect(distance)) => offset += distance as usize,
             Some(Effect::Partial) => kept /= 2,
-            None => {}
+            Some(Effect::Panic) | None => {}
         }
         let grows = (offset + kept).saturating_sub(content.len()) as u64;
         let missing = room.map_or(0, |room| grows.saturating_sub(room)) as usize;
@@ -415,7 +416,7 @@ impl State {
             Some(Effect::Fail(number)) => return Err(io::Error::from_raw_os_error(number)),
             Some(Effect::Partial) => return Err(io::Error::from_raw_os_error(EIO)),
             Some(Effect::Ignore) => {}
-            Some(Effect::Misdirect(_)) | None => {
+            Some(Effect::Misdirect(_) | Effect::Panic) | None => {
                 content.set_len(usize::try_from(len).map_err(io::Error::other)?)
             }
         }
@@ -444,7 +445,7 @@ impl State {
             }
             Some(Effect::Ignore) => Ok(()),
             // A crash comes before or behind it.
-            Some(Effect::Misdirect(_)) | None => {
+            Some(Effect::Misdirect(_) | Effect::Panic) | None => {
                 if !verdict.crashes || random.coin() {
                     content.sync();
                 }

@@ -52,6 +52,8 @@ pub enum Effect {
     Partial,
     /// A write goes this many bytes further than it was told.
     Misdirect(u64),
+    /// It panics, as a bug in the calling code would.
+    Panic,
 }
 
 /// An injected fault.

@@ -1,1 +1,0 @@
-//! Replicas on their shard: slow and full disks, handovers and divergence.

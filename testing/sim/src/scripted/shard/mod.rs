@@ -1,0 +1,3 @@
+//! Replicas on their shard: panics, slow and full disks, backpressure and divergence.
+
+mod quarantine;
