@@ -49,6 +49,8 @@ pub struct StreamEntry {
     pub(crate) is_running: AtomicBool,
     /// It is a current mirror that answers direct gets for its origin.
     pub(crate) answers_for_origin: AtomicBool,
+    /// So many messages wait at its local leader that publishers should slow down.
+    pub(crate) is_congested: AtomicBool,
     dead_letter_writers: Arc<AtomicUsize>,
 }
 
@@ -178,6 +180,7 @@ impl AccountEntry {
             is_local: is_local.into(),
             is_running: is_local.into(),
             answers_for_origin: false.into(),
+            is_congested: false.into(),
             dead_letter_writers: Arc::clone(&self.dead_letter_writers),
         });
         if asset.config.mirror.is_some() {

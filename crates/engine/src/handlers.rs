@@ -1,6 +1,7 @@
 //! The receiving ends of JetStream's subscriptions. They run on the publisher's thread and only queue input.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use api::jetstream::consumer::{AckPolicy, ConsumerConfig};
 use bytes::Bytes;
@@ -105,7 +106,7 @@ impl Handler for PublishHandler {
     }
 
     fn is_congested(&self) -> bool {
-        self.mailbox.is_congested()
+        self.mailbox.is_congested() || self.stream.is_congested.load(Relaxed)
     }
 
     fn deliver(&self, message: &Message<'_>, _client: Option<u64>) -> bool {
@@ -122,13 +123,13 @@ impl Handler for PublishHandler {
 /// Receives for a mirror or source. After a dropped message the stream sees the gap and asks again.
 pub(crate) struct SourceHandler {
     pub(crate) mailbox: Arc<Mailbox<ShardInput>>,
-    pub(crate) group: u64,
+    pub(crate) stream: Arc<StreamEntry>,
     pub(crate) number: u64,
 }
 
 impl Handler for SourceHandler {
     fn is_congested(&self) -> bool {
-        self.mailbox.is_congested()
+        self.mailbox.is_congested() || self.stream.is_congested.load(Relaxed)
     }
 
     fn copies_stream(&self) -> bool {
@@ -136,7 +137,9 @@ impl Handler for SourceHandler {
     }
 
     fn deliver(&self, message: &Message<'_>, _client: Option<u64>) -> bool {
-        enqueue(&self.mailbox, self.group, message, |message| StreamInput::Sourced(self.number, message))
+        enqueue(&self.mailbox, self.stream.group, message, |message| {
+            StreamInput::Sourced(self.number, message)
+        })
     }
 }
 

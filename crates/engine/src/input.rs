@@ -159,21 +159,23 @@ pub(crate) enum ShardInput {
     Stop,
 }
 
-impl Weighted for ShardInput {
+impl Weighted for StreamInput {
     fn size(&self) -> usize {
-        use StreamInput::{Ack, DirectGet, FlowControl, Publish, Pull, Sourced};
         match self {
-            Self::Stream(
-                _,
-                Publish(message)
-                | Pull(message)
-                | FlowControl(message)
-                | DirectGet(message)
-                | Sourced(_, message),
-            ) => message.size(),
-            Self::Stream(_, Ack(ack)) => ack.size(),
+            Self::Publish(message)
+            | Self::Pull(message)
+            | Self::FlowControl(message)
+            | Self::DirectGet(message)
+            | Self::Sourced(_, message) => message.size(),
+            Self::Ack(ack) => ack.size(),
             _ => 0,
         }
+    }
+}
+
+impl Weighted for ShardInput {
+    fn size(&self) -> usize {
+        if let Self::Stream(_, input) = self { input.size() } else { 0 }
     }
 }
 

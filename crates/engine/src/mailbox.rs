@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
@@ -15,7 +15,7 @@ use crate::host::{Wait, Waker};
 /// Optional inputs per turn.
 const OPTIONAL_MAX: usize = 4096;
 /// Client inputs per turn, so that control input and deliveries are not starved.
-const TURN_MESSAGES: usize = 2048;
+pub(crate) const TURN_MESSAGES: usize = 2048;
 
 /// An input that counts against the byte limit of the client lane.
 pub(crate) trait Weighted {
@@ -31,6 +31,7 @@ pub(crate) struct Mailbox<T> {
     queue: Mutex<Queue<T>>,
     waker: OnceLock<Waker>,
     is_congested: AtomicBool,
+    held_bytes: AtomicUsize,
 }
 
 struct Queue<T> {
@@ -66,12 +67,25 @@ impl<T: Weighted> Mailbox<T> {
             queue: Mutex::new(queue),
             waker: OnceLock::new(),
             is_congested: false.into(),
+            held_bytes: 0.into(),
         }
     }
 
     /// Ends a turn's client input with the message that exceeds this many bytes.
     pub(crate) fn with_turn_bytes(self, turn_bytes: usize) -> Self {
         Self { turn_bytes, ..self }
+    }
+
+    /// The bytes of client input that make a turn. At least one.
+    pub(crate) fn turn_bytes(&self) -> usize {
+        self.turn_bytes.max(1)
+    }
+
+    /// Sets the bytes of client input that the machine has taken and still holds. They count against the limit.
+    pub(crate) fn set_held_bytes(&self, bytes: usize) {
+        if self.held_bytes.load(Relaxed) != bytes {
+            self.held_bytes.store(bytes, Relaxed);
+        }
     }
 
     pub(crate) fn set_waker(&self, waker: Waker) {
@@ -122,7 +136,8 @@ impl<T: Weighted> Mailbox<T> {
         input: impl FnOnce() -> T,
     ) -> bool {
         let mut queue = self.queue.lock();
-        let fits = queue.clients.len() < messages_max && queue.bytes + size <= bytes_max;
+        let fits = queue.clients.len() < messages_max
+            && queue.bytes + self.held_bytes.load(Relaxed) + size <= bytes_max;
         if fits {
             queue.bytes += size;
             self.is_congested.store(queue.bytes > self.bytes_max / 4, Relaxed);
@@ -198,10 +213,10 @@ impl<T: Weighted> Mailbox<T> {
         self.queue.lock().is_empty()
     }
 
-    /// Number and bytes of queued client messages.
+    /// Number of queued client messages, and their bytes including the held ones.
     pub(crate) fn backlog(&self) -> (usize, usize) {
         let queue = self.queue.lock();
-        (queue.clients.len(), queue.bytes)
+        (queue.clients.len(), queue.bytes + self.held_bytes.load(Relaxed))
     }
 
     /// Drops all queued input.

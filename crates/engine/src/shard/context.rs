@@ -2,9 +2,11 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use multiraft::{GroupId, NodeConfig};
 
+use super::admission::Admission;
 use super::agenda::Agenda;
 use super::reopens::Reopens;
 use super::sessions::{CatchUps, Exports};
@@ -44,8 +46,7 @@ pub(super) struct Context {
     pub(super) catch_ups: CatchUps,
     pub(super) exports: Exports,
     pub(super) reopens: Reopens,
-    /// Bytes proposed to replicated groups and not yet committed.
-    pub(super) uncommitted_bytes: u64,
+    pub(super) admission: Admission,
     /// Leaders without a quorum that can append. They refuse messages, and do not count as uncommitted.
     pub(super) blocked: BTreeSet<GroupId>,
     /// The size of all retained logs of memory streams.
@@ -73,7 +74,7 @@ impl Context {
             catch_ups: CatchUps::default(),
             exports: Exports::default(),
             reopens: Reopens::default(),
-            uncommitted_bytes: 0,
+            admission: Admission::new(&shared.config),
             blocked: BTreeSet::new(),
             retained_bytes: 0,
             jobs: 0,
@@ -116,7 +117,10 @@ impl Context {
         followers.map(|progress| progress.matched).chain(self.exports.pinned(group)).min().unwrap_or(u64::MAX)
     }
 
-    pub(super) fn has_commit_backlog(&self) -> bool {
-        self.uncommitted_bytes > self.shared.config.inflight_bytes_max / 2
+    /// Whether file streams have to wait for syncs or checkpoints before they take more messages.
+    #[inline]
+    pub(super) fn is_disk_behind(&self) -> bool {
+        self.wal.unsynced_bytes() > self.shared.config.inflight_bytes_max
+            || self.jobs > 0 && self.shared.wal.is_overfull.load(Relaxed)
     }
 }

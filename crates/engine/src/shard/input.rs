@@ -76,12 +76,33 @@ fn handle_frame(replicas: &mut Replicas, group: GroupId, from: Node, frame: Stre
 pub(super) fn settle_account(replicas: &mut Replicas, account: Option<&AccountEntry>, respond: Respond<()>) {
     let join = Join::new(respond);
     if let Some(account) = account {
-        let is_busy =
-            |replica: &Replica| replica.account.name == account.name && replica.stream.is_unsettled();
+        let is_busy = |replica: &Replica| {
+            replica.account.name == account.name && (replica.stream.is_unsettled() || replica.has_backlog())
+        };
         replicas.for_each(is_busy, |replica, cx| {
             let request = Box::new(Request::StreamInfo(StreamInfoDetails::default()));
             replica.handle(cx, StreamInput::Request(request, join.part()));
         });
     }
     join.finish(&mut *replicas.cx.outgoing);
+}
+
+/// Lets the leaders with a backlog take waiting input, up to one turn's bytes in all. They take turns to be first.
+pub(super) fn resume_backlogs(replicas: &mut Replicas) {
+    let mut bytes_left = replicas.cx.mailbox.turn_bytes();
+    let mut served = Vec::new();
+    for group in std::mem::take(&mut replicas.cx.admission.waiting) {
+        let before = bytes_left;
+        replicas.with(group, |replica, cx| replica.resume(cx, &mut bytes_left));
+        if !replicas.get(group).is_some_and(Replica::has_backlog) {
+            continue;
+        }
+        if bytes_left < before { served.push(group) } else { replicas.cx.admission.waiting.push_back(group) }
+    }
+    replicas.cx.admission.waiting.extend(served);
+}
+
+pub(super) fn can_resume_backlog(replicas: &Replicas) -> bool {
+    let mut waiting = replicas.cx.admission.waiting.iter().filter_map(|group| replicas.get(*group));
+    waiting.any(|replica| replica.can_resume(&replicas.cx))
 }

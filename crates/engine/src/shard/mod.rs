@@ -6,6 +6,7 @@
 //! Each [`Replica`] is a state machine of its own. The shard looks it up and passes it the [`Context`], which has
 //! everything that replicas share.
 
+mod admission;
 mod agenda;
 mod backoff;
 mod balance;
@@ -30,7 +31,6 @@ mod wal_queue;
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use jetstream::Stream;
@@ -239,12 +239,13 @@ impl Shard {
         }
     }
 
+    /// Streams hold back their own messages. This is the last resort, for the input that never waits in a backlog.
     fn holds_clients_back(&self) -> bool {
         let cx = &self.replicas.cx;
+        let config = &cx.shared.config;
         cx.phase != Phase::Running
-            || cx.jobs > 0 && cx.shared.wal.is_overfull.load(Relaxed)
-            || cx.wal.unsynced_bytes() > cx.shared.config.inflight_bytes_max
-            || cx.has_commit_backlog()
+            || cx.wal.unsynced_bytes() > 4 * config.inflight_bytes_max + config.append_backlog_bytes
+            || cx.admission.is_exhausted()
     }
 
     fn deadline(&self) -> Option<Duration> {
@@ -279,6 +280,7 @@ impl Machine for Shard {
             self.replicas.with(group, Replica::continue_applying);
         }
         if self.replicas.cx.phase == Phase::Running {
+            input::resume_backlogs(&mut self.replicas);
             self.run_timers();
             for group in std::mem::take(&mut self.replicas.cx.agenda.unfinished) {
                 self.replicas.with(group, Replica::touch);
@@ -287,6 +289,7 @@ impl Machine for Shard {
         self.settle();
         let (received, cx) = (std::mem::take(&mut self.received_bytes), &self.replicas.cx);
         cx.shared.shard_loads[self.number].finish_turn(received, cx.wal.unsynced_bytes());
+        cx.mailbox.set_held_bytes(cx.admission.backlog_bytes);
         self.advance_shutdown();
         let Context { shared, now, .. } = &self.replicas.cx;
         shared.memory.balance(&shared.storage.cache, &shared.usage.waiting, now.wall);
@@ -298,7 +301,11 @@ impl Machine for Shard {
             Phase::Finished => Wait::Finished,
             _ if !cx.agenda.applying.is_empty() => Wait::Ready,
             Phase::Flushing | Phase::Checkpointing => cx.mailbox.wait(None, true),
-            Phase::Running if !cx.agenda.unfinished.is_empty() => Wait::Ready,
+            Phase::Running
+                if !cx.agenda.unfinished.is_empty() || input::can_resume_backlog(&self.replicas) =>
+            {
+                Wait::Ready
+            }
             Phase::Running => cx.mailbox.wait(self.deadline(), self.holds_clients_back()),
         }
     }

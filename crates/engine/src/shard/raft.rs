@@ -57,10 +57,10 @@ pub(super) fn supply(cx: &mut Context, group: GroupId, first: u64, entries: Vec<
     cx.raft.supply_entries(group, first, entries);
 }
 
-/// Keeps groups that cannot commit from holding back the clients of the shard's other streams.
+/// Keeps groups that cannot commit from using up the shard's budget for uncommitted bytes.
 pub(super) fn update_blocked(replicas: &mut Replicas) {
     let mut groups = std::mem::take(&mut replicas.cx.blocked);
-    if replicas.cx.has_commit_backlog() {
+    if replicas.cx.admission.is_contended() {
         groups.extend(replicas.select(|replica| replica.uncommitted_bytes() > 0));
     }
     for group in groups {

@@ -19,12 +19,13 @@ const TOO_MANY_REQUESTS: &[u8] = b"NATS/1.0 429 Too Many Requests\r\n\r\n";
 
 impl Replica {
     pub(in crate::shard) fn handle(&mut self, cx: &mut Context, input: StreamInput) {
+        if let Some(input) = self.admit(cx, input) {
+            self.dispatch(cx, input);
+        }
+    }
+
+    pub(super) fn dispatch(&mut self, cx: &mut Context, input: StreamInput) {
         match input {
-            StreamInput::Publish(message) if cx.blocked.contains(&self.group) => {
-                message.reply.iter().for_each(|reply| self.refuse_publish(cx, reply));
-            }
-            // The stream sees the gap and asks again.
-            StreamInput::Sourced(..) if cx.blocked.contains(&self.group) => {}
             StreamInput::Publish(Inbound { subject, reply, headers, payload }) => {
                 self.drive_leader(cx, |stream, outside, effects| {
                     stream.handle_publish(outside, effects, Publish { subject, reply, headers, payload });
@@ -168,7 +169,7 @@ impl Replica {
         }
     }
 
-    fn refuse_publish(&self, cx: &mut Context, reply: &[u8]) {
+    pub(super) fn refuse_publish(&self, cx: &mut Context, reply: &[u8]) {
         let error = ApiError::from(ErrorCode::STREAM_TOO_MANY_REQUESTS);
         let payload = jetstream::stream::publish_error(&self.entry.name, &error);
         cx.outgoing.send(&self.account.name, &Outbound::new(reply, TOO_MANY_REQUESTS, &payload));

@@ -127,7 +127,11 @@ impl Replica {
             }
             Effect::Unwatch(subject) => self.unwatch(&subject),
             Effect::Subscribe { inbox: number, subject } => {
-                let handler = SourceHandler { mailbox: Arc::clone(&cx.mailbox), group: self.group.0, number };
+                let handler = SourceHandler {
+                    mailbox: Arc::clone(&cx.mailbox),
+                    stream: Arc::clone(&self.entry),
+                    number,
+                };
                 let subscription = cx.outgoing.subscribe(account, &subject, None, Arc::new(handler));
                 self.interest.sources.insert(number, subscription);
             }

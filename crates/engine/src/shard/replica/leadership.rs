@@ -125,6 +125,7 @@ impl Replica {
 
     /// Ends the stream's leadership. Commands in flight may still commit, so their publishers get no answer.
     fn stop_serving(&mut self, cx: &mut Context, error: &ApiError) {
+        self.refuse_backlog(cx, &ErrorCode::CLUSTER_NOT_LEADER.into());
         if !self.stream.is_leading() {
             return;
         }
@@ -213,7 +214,7 @@ impl Replica {
             return;
         };
         let has_held_output = self.role.leader().is_some_and(|leader| !leader.barriers.is_empty());
-        let is_busy = self.stream.has_in_flight() || has_held_output || self.is_touched;
+        let is_busy = self.stream.has_in_flight() || has_held_output || self.has_backlog() || self.is_touched;
         if cx.now.monotonic >= since + if is_busy { DRAIN_MAX } else { DRAIN_MIN } {
             self.drive(cx, Stream::prepare_transfer);
             self.propose(cx);
@@ -229,6 +230,6 @@ impl Replica {
 /// Takes a former leader out of the totals of the shard and the server.
 fn refund(leader: Leader, cx: &mut Context) {
     leader.retained.discard(&mut cx.retained_bytes);
-    cx.uncommitted_bytes -= leader.uncommitted_bytes;
+    cx.admission.uncommitted_bytes -= leader.uncommitted_bytes;
     cx.shared.counters.leaders.fetch_sub(leader.is_counted.into(), Relaxed);
 }

@@ -54,8 +54,8 @@ impl Replica {
         let counts = self.is_replicated() && !cx.blocked.contains(&self.group);
         let Some(leader) = self.role.leader_mut() else { return };
         let bytes = cx.raft.status(self.group).filter(|_| counts).map_or(0, |status| status.inflight_bytes);
-        cx.uncommitted_bytes += bytes;
-        cx.uncommitted_bytes -= std::mem::replace(&mut leader.uncommitted_bytes, bytes);
+        cx.admission.uncommitted_bytes += bytes;
+        cx.admission.uncommitted_bytes -= std::mem::replace(&mut leader.uncommitted_bytes, bytes);
     }
 
     pub(in crate::shard) fn persist(&mut self, cx: &mut Context, ticket: Ticket, persist: Persist) {

@@ -3,6 +3,8 @@
 //! `Role` and `StoreCondition` assert their own transitions. State that only a leader has lives inside its role, so
 //! it cannot outlast the leadership.
 
+mod backlog;
+mod backpressure;
 mod checkpoint;
 mod checkpointer;
 mod client_input;

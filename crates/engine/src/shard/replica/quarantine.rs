@@ -20,6 +20,7 @@ impl Replica {
     pub(in crate::shard) fn abandon(mut self: Box<Self>, cx: &mut Context, error: &ApiError) -> Assign {
         // This refunds the stream's memory. Its effects are discarded, and it may well panic again.
         let _ = catch_unwind(AssertUnwindSafe(|| self.call(cx, Stream::close)));
+        self.refuse_backlog(cx, error);
         self.stop_raft(cx);
         self.enter_stage(cx, Stage::Abstaining);
         cx.agenda.move_deadline(self.group, self.deadline.take(), None);

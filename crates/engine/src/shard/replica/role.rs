@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::backlog::Backlog;
 use super::read_barriers::ReadBarriers;
 use super::retained_log::RetainedLog;
 use crate::catalogue::ReplicaId;
@@ -57,6 +58,7 @@ pub(super) enum Role {
 /// Lives as long as the replica is Raft's leader.
 #[derive(Default)]
 pub(super) struct Leader {
+    pub(super) backlog: Backlog,
     pub(super) barriers: ReadBarriers,
     pub(super) retained: RetainedLog,
     /// Its part of the shard's uncommitted bytes.

@@ -1,3 +1,4 @@
 //! Replicas on their shard: panics, slow and full disks, backpressure and divergence.
 
+mod backpressure;
 mod quarantine;

@@ -1,0 +1,78 @@
+//! A stream that cannot keep up slows its own publishers, and no others.
+
+use serde_json::json;
+
+use crate::cluster::{DiskSpeed, LinkSpeed};
+use crate::message::{ACCOUNT, Message};
+use crate::scripted::testbed::{KIB, MIB, Testbed, Ticket};
+use crate::time::{MILLISECOND, SECOND};
+
+fn cluster(servers: usize) -> Testbed {
+    Testbed::with(servers, 1, |config, _| {
+        (config.inflight_bytes_max, config.buffered_bytes_max) = (256 * KIB as u64, 4 * MIB);
+    })
+}
+
+fn burst(bed: &mut Testbed, stream: &str, count: usize) -> Vec<Ticket> {
+    let publish = |_| {
+        let ticket = bed.publish(0, stream, 32 * KIB);
+        bed.run_for(MILLISECOND);
+        ticket
+    };
+    (0..count).map(publish).collect()
+}
+
+fn latency(bed: &mut Testbed, stream: &str) -> u64 {
+    let ticket = bed.publish(0, stream, 10);
+    bed.wait(ticket);
+    bed.acked(ticket).unwrap()
+}
+
+fn sequences(bed: &Testbed, tickets: &[Ticket]) -> Vec<u64> {
+    tickets.iter().filter_map(|ticket| bed.answers(*ticket).first()?.json()["seq"].as_u64()).collect()
+}
+
+#[test]
+fn a_stream_with_slow_followers_does_not_delay_its_neighbours() {
+    let mut bed = cluster(3);
+    bed.create_stream("SLOW", 3, json!({}));
+    bed.move_leader("SLOW", 0);
+    let names = ["A", "B", "C"];
+    names.iter().for_each(|name| drop(bed.create_stream(name, 1, json!({}))));
+    let local = names.into_iter().find(|name| bed.leader(name) == Some(0)).unwrap();
+    bed.world().set_links(LinkSpeed::megabits(8));
+    let tickets = burst(&mut bed, "SLOW", 64);
+    let info = bed.send(0, ACCOUNT, Message::new("$JS.API.STREAM.INFO.SLOW", ""));
+    let waited = latency(&mut bed, local);
+    assert!(waited < 20 * MILLISECOND, "{waited} ns");
+    assert_eq!(bed.wait(info)["state"]["messages"], 64);
+    assert_eq!(sequences(&bed, &tickets), Vec::from_iter(1..=64));
+}
+
+#[test]
+fn a_file_stream_on_a_slow_disk_does_not_delay_a_memory_stream() {
+    let mut bed = cluster(1);
+    bed.create_stream("FILE", 1, json!({}));
+    bed.create_stream("MEMORY", 1, json!({"storage": "memory"}));
+    bed.world().hardware[0].disk = DiskSpeed::syncing_in(500 * MILLISECOND);
+    let tickets = burst(&mut bed, "FILE", 64);
+    let waited = latency(&mut bed, "MEMORY");
+    assert!(waited < 20 * MILLISECOND, "{waited} ns");
+    assert!(bed.run_until(30 * SECOND, |bed| bed.acked(tickets[63]).is_some()));
+    assert_eq!(sequences(&bed, &tickets), Vec::from_iter(1..=64));
+}
+
+#[test]
+fn a_full_backlog_refuses_only_its_own_messages() {
+    let mut bed = cluster(1);
+    bed.create_stream("FILE", 1, json!({}));
+    bed.create_stream("MEMORY", 1, json!({"storage": "memory"}));
+    bed.world().hardware[0].disk = DiskSpeed::syncing_in(SECOND);
+    let tickets = burst(&mut bed, "FILE", 200);
+    assert!(bed.answers(tickets[199])[0].message.headers.contains("429"));
+    assert!(bed.engine(0).backlog()[0].1 <= 4 * MIB);
+    assert!(latency(&mut bed, "MEMORY") < 20 * MILLISECOND);
+    bed.world().hardware[0].disk = DiskSpeed::UNLIMITED;
+    assert!(bed.run_until(30 * SECOND, |bed| tickets.iter().all(|ticket| !bed.answers(*ticket).is_empty())));
+    assert_eq!(bed.engine(0).backlog(), [(0, 0)]);
+}
