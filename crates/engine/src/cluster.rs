@@ -13,6 +13,7 @@ use api::jetstream::stream::{Placement, Retention, StreamConfig};
 use multiraft::{Membership, Progress, Status};
 
 use crate::catalogue::{Assignment, Node, ReplicaId};
+use crate::disk_state::DiskState;
 use crate::placement;
 
 /// The id by which the API knows a server: a hash of its name.
@@ -62,6 +63,7 @@ pub struct ServerView {
     pub(crate) leaders: u64,
     pub(crate) memory_used: u64,
     pub(crate) storage_used: u64,
+    pub(crate) disk: DiskState,
     pub(crate) meta_log: (u64, u64),
     /// Present once frames may be exchanged with it.
     pub(crate) contact: Option<Arc<Contact>>,
@@ -251,7 +253,8 @@ impl ClusterView {
     }
 
     /// Chooses the next leader of a group that this server leads: the current voter with the fewest
-    /// leaderships that satisfies `wanted`. Servers whose leafnode remote for `account` is down come last.
+    /// leaderships that satisfies `wanted`. Servers with a full or slow disk come later, and those whose leafnode
+    /// remote for `account` is down come last.
     pub(crate) fn successor(
         &self,
         group: &GroupView<'_>,
@@ -273,8 +276,15 @@ impl ClusterView {
             let server = self.servers.get(&id.node()).filter(|_| id.node() != self.node)?;
             let is_able =
                 server.is_online && !server.is_leaving && group.is_voter(id) && !progress.needs_snapshot;
-            (is_able && server.is_wanted(wanted))
-                .then(|| (server.is_unlinked(account), !group.is_current(progress), server.leaders, id))
+            (is_able && server.is_wanted(wanted)).then(|| {
+                (
+                    server.is_unlinked(account),
+                    !group.is_current(progress),
+                    server.disk.rank(),
+                    server.leaders,
+                    id,
+                )
+            })
         });
         candidates.min().map(|(.., id)| id).ok_or_else(|| refuse("no replacement peer connected".to_owned()))
     }

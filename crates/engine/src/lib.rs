@@ -19,6 +19,7 @@ mod clock;
 mod cluster;
 mod dead_letter_cycles;
 mod directory;
+mod disk_state;
 mod draft;
 mod flow_control;
 mod frame;

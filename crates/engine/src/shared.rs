@@ -13,6 +13,7 @@ use crate::catalogue::{META_GROUP, Node};
 use crate::clock::SteadyClock;
 use crate::cluster::ClusterView;
 use crate::directory::Directory;
+use crate::disk_state::DiskState;
 use crate::frame::{self, ApiFrame, Body, Header, LinkFrame};
 use crate::health::Health;
 use crate::host::{Host, Lane, Now, Outgoing};
@@ -130,6 +131,10 @@ impl Shared {
     /// The time, with a steady wall clock.
     pub(crate) fn now(&self) -> Now {
         self.clock.advance(self.host.now())
+    }
+
+    pub(crate) fn disk_state(&self) -> DiskState {
+        DiskState::new(self.usage.is_disk_full.load(Relaxed), &self.wal.sync_times)
     }
 
     pub(crate) fn domain(&self) -> String {

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use multiraft::{Entry, GroupId, HardState, Position, Ticket};
 use parking_lot::Mutex;
 
+use crate::disk_state::SyncTimes;
 use crate::slow::SlowWatch;
 
 /// Upper bounds of the sync latency histogram, in microseconds. The last bucket is unbounded.
@@ -102,6 +103,7 @@ pub struct WalStats {
     pub failure: OnceLock<String>,
     /// Why writes are waiting to be retried.
     pub stall: Mutex<Option<String>>,
+    pub(crate) sync_times: SyncTimes,
     /// The engine is stopping, and must not wait for a stalled WAL.
     pub(crate) is_stopping: AtomicBool,
     /// Checkpoints are not keeping up with the writes.
@@ -118,6 +120,7 @@ impl WalStats {
         self.syncs.fetch_add(1, Relaxed);
         self.sync_micros.fetch_add(micros, Relaxed);
         self.histogram[SYNC_BUCKETS.partition_point(|bound| *bound < micros)].fetch_add(1, Relaxed);
+        self.sync_times.record(micros);
         self.slow.record("a WAL sync", began, ended);
     }
 }

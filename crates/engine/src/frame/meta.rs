@@ -6,6 +6,7 @@ use api::jetstream::consumer::ConsumerConfig;
 use serde::{Deserialize, Serialize};
 
 use crate::catalogue::{Amnesia, Boot, Lineage, Node, Profile, ReplicaId, Sighting};
+use crate::disk_state::DiskState;
 
 /// The periodic heartbeat between two servers. It also carries discovery and admission.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -54,6 +55,7 @@ pub(crate) struct Hello {
     pub(crate) storage_used: u64,
     /// Absent from releases that do not compare clocks.
     pub(crate) clock: Option<ClockReport>,
+    pub(crate) disk: DiskState,
     /// Present while the sender hears the receiver.
     pub(crate) echo: Option<Echo>,
 }

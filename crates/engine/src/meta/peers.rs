@@ -219,6 +219,7 @@ impl Meta {
             memory_used: shared.usage.used.get(Storage::Memory),
             storage_used: shared.usage.used.get(Storage::File),
             clock: None,
+            disk: shared.disk_state(),
             echo: None,
         }
     }

@@ -30,6 +30,7 @@ fn describe(hello: &Hello) -> ServerView {
         meta_log: hello.meta_log,
         memory_used: hello.memory_used,
         storage_used: hello.storage_used,
+        disk: hello.disk,
         ..ServerView::default()
     }
 }

@@ -44,7 +44,7 @@ impl Balancer {
         if !view.servers.values().any(|server| server.is_online && server.leaders + 1 < before) {
             return;
         }
-        let mut own = before;
+        let (mut own, own_disk) = (before, replicas.cx.shared.disk_state());
         let is_movable = |replica: &Replica| {
             replica.is_replicated() && replica.is_serving() && replica.asset.assignment.is_settled
         };
@@ -55,7 +55,10 @@ impl Balancer {
                 let account = &replica.account.name;
                 let to = view.successor(&GroupView::new(&cx.raft, group.0, status.commit), account, None);
                 let to = to.ok().filter(|to| !view.is_unlinked(to.node(), account))?;
-                let server = view.servers.get_mut(&to.node()).filter(|server| server.leaders + 1 < own)?;
+                let server = view
+                    .servers
+                    .get_mut(&to.node())
+                    .filter(|server| server.leaders + 1 < own && !server.disk.is_much_worse_than(own_disk))?;
                 (server.leaders, own) = (server.leaders + 1, own - 1);
                 self.balanced.insert(group);
                 replica.begin_handover(cx, to);

@@ -95,11 +95,11 @@ fn close(replicas: &mut Replicas, group: GroupId, error: ErrorCode) {
     }
 }
 
-/// Deletes the files of a closed replica. Returns true if there are so many that a job does it, which ends like
-/// a cancelled checkpoint. The caller then has to list the group as dying.
+/// Deletes the files of a closed replica. Returns true if that would take so long that a job does it, which
+/// ends like a cancelled checkpoint. The caller then has to list the group as dying.
 fn remove_files(cx: &mut Context, group: GroupId) -> bool {
     let storage = &cx.shared.storage;
-    if storage.stream_files(group.0).len() <= INLINE_REMOVALS_MAX {
+    if cx.shared.wal.sync_times.are_brief() && storage.stream_files(group.0).len() <= INLINE_REMOVALS_MAX {
         storage.remove_stream(group.0);
         return false;
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::balance::{self, Balancer};
 use super::context::Context;
+use super::disk_watch::DiskWatch;
 use super::replica::{Replica, Stage};
 use super::replicas::Replicas;
 use super::scrub::Scrub;
@@ -27,6 +28,7 @@ pub(super) struct Maintenance {
     /// Rounds since a server came online.
     rounds: u32,
     balancer: Balancer,
+    disk_watch: DiskWatch,
     scrub: Scrub,
 }
 
@@ -61,6 +63,7 @@ impl Maintenance {
             self.balancer.balance(replicas);
         }
         balance::hand_over_unlinked(replicas);
+        self.disk_watch.run(replicas);
         self.scrub.advance(replicas);
     }
 

@@ -13,6 +13,7 @@ mod balance;
 mod catch_up;
 mod context;
 mod direct_get;
+mod disk_watch;
 mod input;
 mod lifecycle;
 mod maintenance;
@@ -159,8 +160,10 @@ impl Shard {
     }
 
     /// Hands the batch to the WAL writer. A shard with nothing else to do writes it itself, which saves two
-    /// thread switches; it then returns true, because Raft has new output.
+    /// thread switches; it then returns true, because Raft has new output. It never does so on a slow disk, or
+    /// while it has a memory stream, whose clients should not notice the disk at all.
     fn write_wal(&mut self) -> bool {
+        let has_memory_stream = self.replicas.has_memory_stream();
         let cx = &mut self.replicas.cx;
         if cx.phase == Phase::Running && cx.wal.may_wait(cx.now.monotonic) {
             return false;
@@ -169,6 +172,8 @@ impl Shard {
         let Some(batch) = cx.wal.take() else { return false };
         let is_idle = is_awaited
             && self.is_small_turn
+            && !has_memory_stream
+            && cx.shared.wal.sync_times.are_brief()
             && cx.agenda.unfinished.is_empty()
             && cx.agenda.applying.is_empty()
             && cx.mailbox.is_empty();

@@ -24,6 +24,8 @@ const REASON_CHARS_MAX: usize = 256;
 pub(super) struct Replicas {
     pub(super) cx: Context,
     open: HashMap<GroupId, Box<Replica>>,
+    /// How many of them are memory streams.
+    in_memory: usize,
     /// Streams that could not be opened or are quarantined, with the error for their requests.
     pub(super) unopened: HashMap<GroupId, ApiError>,
     /// Destroyed replicas whose background job is still running, with a successor that waits for it.
@@ -37,6 +39,7 @@ impl Replicas {
         Self {
             cx,
             open: HashMap::new(),
+            in_memory: 0,
             unopened: HashMap::new(),
             dying: BTreeMap::new(),
             abandoned_jobs: BTreeSet::new(),
@@ -123,11 +126,16 @@ impl Replicas {
     }
 
     pub(super) fn insert(&mut self, replica: Box<Replica>) {
+        self.in_memory += usize::from(!replica.is_durable());
         self.open.insert(replica.group, replica);
     }
 
     pub(super) fn remove(&mut self, group: GroupId) -> Option<Box<Replica>> {
-        self.open.remove(&group)
+        self.open.remove(&group).inspect(|replica| self.in_memory -= usize::from(!replica.is_durable()))
+    }
+
+    pub(super) fn has_memory_stream(&self) -> bool {
+        self.in_memory > 0
     }
 }
 

@@ -1,4 +1,5 @@
 //! Replicas on their shard: panics, slow and full disks, backpressure and divergence.
 
 mod backpressure;
+mod disks;
 mod quarantine;

@@ -1,0 +1,63 @@
+//! Hands over the file streams of a server whose disk is full, or much slower than those of their followers.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use multiraft::PeerId;
+
+use super::context::Context;
+use super::replica::{Replica, Stage};
+use super::replicas::Replicas;
+use crate::disk_state::DiskState;
+use crate::frame::FLOW_CONTROL_VERSION;
+
+/// Maintenance rounds with slow syncs before leaders move, so that a short stall moves none.
+const SLOW_ROUNDS: u32 = 5;
+const HANDOVERS_PER_ROUND: usize = 256;
+
+#[derive(Default)]
+pub(super) struct DiskWatch {
+    /// The count of syncs at the last round.
+    syncs: u64,
+    slow_rounds: u32,
+}
+
+impl DiskWatch {
+    pub(super) fn run(&mut self, replicas: &mut Replicas) {
+        let disk = replicas.cx.shared.disk_state();
+        let syncs = replicas.cx.shared.wal.syncs.load(Relaxed);
+        // Without new syncs, nothing shows that the disk is still slow.
+        let is_measured = std::mem::replace(&mut self.syncs, syncs) != syncs;
+        self.slow_rounds =
+            if disk.is_slow() { self.slow_rounds.saturating_add(is_measured.into()) } else { 0 };
+        if !(disk.is_full || is_measured && self.slow_rounds >= SLOW_ROUNDS) {
+            return;
+        }
+        let mut count = 0;
+        let is_candidate = |replica: &Replica| {
+            replica.is_durable() && replica.is_replicated() && replica.stage() == Stage::Leading
+        };
+        replicas.for_each(is_candidate, |replica, cx| {
+            count += usize::from(count < HANDOVERS_PER_ROUND && hand_over(replica, cx, disk));
+        });
+        if count > 0 {
+            let reason = if disk.is_full { "full" } else { "much slower than those of its peers" };
+            tracing::warn!(
+                "JetStream is handing over {count} streams, because this server's disk is {reason}"
+            );
+        }
+    }
+}
+
+/// Starts a handover if a quorum has much better disks. With fewer, every commit would still need a bad one.
+fn hand_over(replica: &mut Replica, cx: &mut Context, own: DiskState) -> bool {
+    let view = cx.shared.cluster.load();
+    let is_better = |peer: PeerId| {
+        let node = peer.node().0;
+        let server = view.servers.get(&node).filter(|server| server.is_online && node != view.node);
+        view.supports(node, FLOW_CONTROL_VERSION)
+            && server.is_some_and(|server| own.is_much_worse_than(server.disk))
+    };
+    let has_quorum = cx.raft.membership(replica.group).is_some_and(|members| members.has_quorum(is_better));
+    let successor = replica.successor(cx, None).ok().filter(|to| has_quorum && is_better(to.peer()));
+    successor.inspect(|to| replica.begin_handover(cx, *to)).is_some()
+}

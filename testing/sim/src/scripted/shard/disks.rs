@@ -1,0 +1,102 @@
+//! When a leader leaves a bad disk, and when it stays.
+
+use serde_json::json;
+
+use crate::cluster::DiskSpeed;
+use crate::message::ACCOUNT;
+use crate::scripted::testbed::{KIB, Testbed};
+use crate::time::MILLISECOND;
+
+const SLOW: u64 = 800 * MILLISECOND;
+
+/// Three servers with the stream S, led by n0.
+fn cluster() -> Testbed {
+    let mut bed = Testbed::new(3);
+    bed.create_stream("S", 3, json!({}));
+    bed.move_leader("S", 0);
+    bed
+}
+
+fn slow_down(bed: &Testbed, servers: &[usize]) {
+    servers.iter().for_each(|server| bed.world().hardware[*server].disk = DiskSpeed::syncing_in(SLOW));
+}
+
+/// Publishes ten messages a second, and returns the latency of the last one.
+fn load(bed: &mut Testbed, seconds: u64) -> Option<u64> {
+    for _ in 0..10 * seconds {
+        bed.publish(1, "S", KIB);
+        bed.run_for(100 * MILLISECOND);
+    }
+    let last = bed.publish(1, "S", KIB);
+    bed.wait(last);
+    bed.acked(last)
+}
+
+#[test]
+fn a_leader_leaves_a_slow_disk_and_is_not_chosen_again() {
+    let mut bed = cluster();
+    slow_down(&bed, &[0]);
+    assert!(load(&mut bed, 15).is_some_and(|latency| latency < 50 * MILLISECOND));
+    for _ in 0..3 {
+        assert_ne!(bed.leader("S").unwrap(), 0);
+        assert_eq!(bed.api(1, ACCOUNT, "STREAM.LEADER.STEPDOWN.S", "")["success"], true);
+        load(&mut bed, 1);
+    }
+}
+
+#[test]
+fn a_leader_stays_through_a_short_stall_and_if_no_quorum_is_faster() {
+    for (servers, seconds) in [(&[0][..], 3), (&[0, 1], 20), (&[0, 1, 2], 20)] {
+        let mut bed = cluster();
+        let elections = bed.elections();
+        slow_down(&bed, servers);
+        assert!(load(&mut bed, seconds).is_some());
+        bed.world().hardware.iter_mut().for_each(|hardware| hardware.disk = DiskSpeed::UNLIMITED);
+        load(&mut bed, 3);
+        assert_eq!((bed.leader("S"), bed.elections()), (Some(0), elections), "{servers:?}");
+    }
+}
+
+#[test]
+fn a_leader_leaves_a_full_disk_only_if_a_quorum_has_room() {
+    let mut bed = cluster();
+    bed.leave_free(0, 1024 * KIB);
+    assert!(load(&mut bed, 4).is_some());
+    assert_ne!(bed.leader("S").unwrap(), 0);
+
+    // The followers' last space is kept for a purge.
+    let mut bed = cluster();
+    bed.leave_free(1, 1024 * KIB);
+    load(&mut bed, 2);
+    bed.leave_free(0, 1024 * KIB);
+    assert_eq!((load(&mut bed, 4), bed.leader("S")), (None, Some(0)));
+}
+
+#[test]
+fn a_memory_stream_never_waits_for_a_sync_of_its_neighbour() {
+    let mut bed = Testbed::new(1);
+    bed.create_stream("S", 1, json!({}));
+    bed.create_stream("M", 1, json!({"storage": "memory"}));
+    slow_down(&bed, &[0]);
+    for _ in 0..3 {
+        let file = bed.publish(0, "S", 10);
+        bed.run_for(10 * MILLISECOND);
+        let memory = bed.publish(0, "M", 10);
+        bed.wait(file);
+        assert!(bed.acked(file).unwrap() >= SLOW && bed.acked(memory).unwrap() < 20 * MILLISECOND);
+    }
+}
+
+#[test]
+fn reads_wait_for_at_most_the_first_slow_sync() {
+    let mut bed = Testbed::new(1);
+    ["S", "T"].iter().for_each(|name| drop(bed.create_stream(name, 1, json!({}))));
+    slow_down(&bed, &[0]);
+    let first = bed.publish(0, "S", 10);
+    bed.wait(first);
+    bed.publish(0, "S", 10);
+    bed.run_for(10 * MILLISECOND);
+    let before = bed.now();
+    assert_eq!(bed.api(0, ACCOUNT, "STREAM.INFO.T", "")["state"]["messages"], 0);
+    assert!(bed.now() - before < 20 * MILLISECOND);
+}
