@@ -38,7 +38,7 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.namespace }}/{{ $labels.pod }} found a replica that differs from its leader."
+          summary: "{{ $labels.namespace }}/{{ $labels.pod }} had a replica that differed from its peers."
       - alert: MyelinWalFailed
         expr: myelin_jetstream_log_failed > 0
         for: 1m

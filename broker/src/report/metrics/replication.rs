@@ -50,7 +50,7 @@ pub(super) fn show(text: &mut Exposition, engine: &Engine) {
         ("repairs", "Damaged replicas repaired from peers", &counters.repairs),
         (
             "digest_mismatches",
-            "Times that a replica's state differed from its leader's",
+            "Replicas on this server that differed from their peers and were discarded",
             &counters.digest_mismatches,
         ),
     ] {

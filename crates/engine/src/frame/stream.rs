@@ -16,8 +16,47 @@ pub(crate) enum StreamFrame {
     RepairRequest { epoch: u32, first: u64, last: u64 },
     /// The data is those messages.
     Repair { epoch: u32 },
-    /// The leader's state digest, for a follower at the same index to compare.
-    Digest { epoch: u32, index: u64, digest: u64 },
+    /// Needs protocol version 3.
+    Check(DigestFrame),
+}
+
+/// The frames of a digest check.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum DigestFrame {
+    Request(Check),
+    /// Without a result, the replica was past the index or could not read its data.
+    Answer {
+        check: Check,
+        replica: ReplicaId,
+        result: Option<Checked>,
+    },
+    /// The leader has found that this replica's copy is wrong.
+    Diverged {
+        replica: ReplicaId,
+    },
+}
+
+/// What the replicas of a stream compare.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Check {
+    /// The version of the digest.
+    pub(crate) version: u8,
+    pub(crate) epoch: u32,
+    /// The log index whose state is compared.
+    pub(crate) index: u64,
+    /// The first sequences of the two ranges of messages.
+    pub(crate) newest_from: u64,
+    pub(crate) sweep_from: Option<u64>,
+}
+
+/// One replica's result of a check.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct Checked {
+    pub(crate) digest: u64,
+    /// Where the sweep continues. `None` at the end of the stream.
+    pub(crate) sweep_next: Option<u64>,
+    /// The rounds that the next check should wait, for the time that this one took.
+    pub(crate) pause_rounds: u32,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]

@@ -1,6 +1,6 @@
 //! The replicas that a shard has to come back to, in this turn or later.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 
 use multiraft::GroupId;
 use store::Timestamp;
@@ -20,6 +20,8 @@ pub(super) struct Agenda {
     pub(super) reports: BTreeSet<GroupId>,
     /// Leaders whose usage the servers without a replica should learn.
     pub(super) usage: BTreeSet<GroupId>,
+    /// Leaders that wait for their turn to compare digests.
+    pub(super) unchecked: VecDeque<GroupId>,
     deadlines: BTreeSet<(Timestamp, GroupId)>,
 }
 

@@ -66,8 +66,8 @@ fn handle_frame(replicas: &mut Replicas, group: GroupId, from: Node, frame: Stre
         StreamFrame::Repair { epoch } => {
             replicas.with(group, |replica, cx| replica.apply_repair(cx, epoch, data));
         }
-        StreamFrame::Digest { epoch, index, digest } => {
-            replicas.with(group, |replica, cx| replica.compare_digest(cx, epoch, index, digest));
+        StreamFrame::Check(frame) => {
+            replicas.with(group, |replica, cx| replica.handle_digest_frame(cx, from, frame));
         }
     }
 }

@@ -18,6 +18,8 @@ const QUORUM_LOST_ROUNDS: u32 = 10;
 const STUCK_ROUNDS: u32 = 6;
 /// Rounds between complete usage reports, which make up for lost ones.
 const USAGE_ROUNDS: u32 = 30;
+/// Streams per round that compare their replicas.
+const CHECKS_PER_ROUND: usize = 16;
 /// Leaders are balanced during these rounds after a server has come online. At other times they stay where
 /// an administrator has put them.
 const BALANCE_ROUNDS: Range<u32> = 10..300;
@@ -65,6 +67,18 @@ impl Maintenance {
         balance::hand_over_unlinked(replicas);
         self.disk_watch.run(replicas);
         self.scrub.advance(replicas);
+        self.compare_replicas(replicas);
+    }
+
+    fn compare_replicas(&self, replicas: &mut Replicas) {
+        // A returning server may have an old or foreign history.
+        if self.rounds == 1 {
+            replicas.for_each(|replica| replica.stage().is_leader(), Replica::restart_comparison);
+        }
+        let unchecked = &mut replicas.cx.agenda.unchecked;
+        for group in Vec::from_iter(unchecked.drain(..unchecked.len().min(CHECKS_PER_ROUND))) {
+            replicas.with(group, Replica::advance_comparison);
+        }
     }
 
     fn maintain(&mut self, replica: &mut Replica, cx: &mut Context) {

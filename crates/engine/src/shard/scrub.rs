@@ -43,7 +43,7 @@ impl Scrub {
                     self.skipped.push(group);
                 } else if replica.stream.scrub(&mut self.cursor, budget as usize) {
                     budget = budget.saturating_sub(replica.stream.state().bytes);
-                    replica.send_digest(cx);
+                    replica.restart_comparison(cx);
                 } else {
                     return false;
                 }

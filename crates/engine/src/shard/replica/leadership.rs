@@ -61,6 +61,9 @@ impl Replica {
 
     /// Changes the role and the shard's records of it, without calling the stream.
     pub(super) fn enter_stage(&mut self, cx: &mut Context, stage: Stage) {
+        if !stage.applies() {
+            self.pending_check = None;
+        }
         if let Some(leader) = self.role.enter(stage) {
             refund(*leader, cx);
         }
@@ -173,7 +176,9 @@ impl Replica {
         cx: &Context,
         wanted: Option<&Placement>,
     ) -> Result<ReplicaId, ApiError> {
-        cx.shared.cluster.load().successor(&self.group_view(cx), &self.account.name, wanted)
+        let mut group = self.group_view(cx);
+        group.progress.retain(|progress| !self.differing_replicas().contains(&ReplicaId(progress.peer.0)));
+        cx.shared.cluster.load().successor(&group, &self.account.name, wanted)
     }
 
     /// Starts a handover. For an R1 stream it succeeds without effect.

@@ -101,19 +101,32 @@ impl Replica {
         if !self.is_readable() {
             return;
         }
-        self.call(cx, |stream, outside, effects| {
-            entries
-                .iter()
-                .for_each(|entry| stream.begin_apply(outside, effects, entry.index, &entry.payload));
-            stream.cover(through.index);
-        });
+        let mut rest = entries;
+        if let Some(index) = self.check_index().filter(|index| *index <= through.index) {
+            let checked;
+            (checked, rest) = entries.split_at(entries.partition_point(|entry| entry.index <= index));
+            self.apply_entries(cx, checked, index);
+            self.answer_check(cx, true);
+        }
+        self.apply_entries(cx, rest, through.index);
         self.applied = through;
         if cx.shared.config.clustered && self.stage().is_leader() {
             cx.agenda.usage.insert(self.group);
             self.count_uncommitted(cx);
             self.trim_retained(cx);
+            self.queue_check(cx);
         }
         self.touch(cx);
+    }
+
+    #[inline]
+    fn apply_entries(&mut self, cx: &mut Context, entries: &[Entry], through: u64) {
+        self.call(cx, |stream, outside, effects| {
+            entries
+                .iter()
+                .for_each(|entry| stream.begin_apply(outside, effects, entry.index, &entry.payload));
+            stream.cover(through);
+        });
     }
 
     /// Takes the next step of a partly applied entry.

@@ -8,7 +8,9 @@ mod backpressure;
 mod checkpoint;
 mod checkpointer;
 mod client_input;
+mod comparison;
 mod condition;
+mod digest;
 mod effects;
 mod failure;
 mod install;
@@ -45,6 +47,7 @@ use crate::input::Assign;
 use crate::raft_log::Descriptor;
 use checkpointer::Checkpointer;
 use condition::StoreCondition;
+use digest::PendingCheck;
 use interest::Interest;
 use leader_watch::LeaderWatch;
 pub(super) use open::Unopened;
@@ -73,6 +76,7 @@ pub(super) struct Replica {
     interest: Interest,
     checkpoints: Checkpointer,
     leader_watch: LeaderWatch,
+    pending_check: Option<Box<PendingCheck>>,
     deadline: Option<Timestamp>,
     applied: Position,
     /// Unapplied entries from before it left its group. Only a rescue uses them.
@@ -146,6 +150,7 @@ impl Replica {
             interest: Interest::default(),
             checkpoints: Checkpointer::new(assign.log.released.index),
             leader_watch: LeaderWatch::default(),
+            pending_check: None,
             deadline: None,
             applied: Position::default(),
             salvage: Vec::new(),

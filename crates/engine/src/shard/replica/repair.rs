@@ -23,7 +23,7 @@ impl Replica {
     }
 
     /// The other replicas' servers that are online.
-    pub(super) fn online_peers(&self, cx: &Context) -> Vec<Node> {
+    fn online_peers(&self, cx: &Context) -> Vec<Node> {
         let view = cx.shared.cluster.load();
         let nodes = self.asset.assignment.replicas.iter().map(|id| id.node());
         nodes.filter(|node| *node != view.node && view.is_online(*node)).collect()
@@ -95,30 +95,5 @@ impl Replica {
             self.advance_repair(cx);
         }
         self.touch(cx);
-    }
-
-    pub(in crate::shard) fn send_digest(&self, cx: &mut Context) {
-        if !self.is_serving() || self.stream.is_applying() {
-            return;
-        }
-        let (epoch, index, digest) = (self.descriptor.epoch, self.applied.index, self.stream.digest());
-        for peer in self.online_peers(cx) {
-            cx.send((self.group, peer), Lane::Append, StreamFrame::Digest { epoch, index, digest }, b"");
-        }
-    }
-
-    /// A mismatch is a bug, and two copies cannot show which one is wrong. So it is only reported.
-    pub(in crate::shard) fn compare_digest(&self, cx: &Context, epoch: u32, index: u64, digest: u64) {
-        if self.has_data_of(epoch)
-            && self.applied.index == index
-            && !self.stream.is_applying()
-            && self.stream.digest() != digest
-        {
-            cx.shared.counters.digest_mismatches.fetch_add(1, Relaxed);
-            tracing::error!(
-                "{self} differs from its leader at log index {index}; compare the replicas with \
-                 $JS.API.SERVER.DIGEST and remove the diverged one with `nats stream cluster peer-remove`"
-            );
-        }
     }
 }

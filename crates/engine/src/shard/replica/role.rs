@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::backlog::Backlog;
+use super::comparison::Comparison;
 use super::read_barriers::ReadBarriers;
 use super::retained_log::RetainedLog;
 use crate::catalogue::ReplicaId;
@@ -60,6 +61,7 @@ pub(super) enum Role {
 pub(super) struct Leader {
     pub(super) backlog: Backlog,
     pub(super) barriers: ReadBarriers,
+    pub(super) comparison: Comparison,
     pub(super) retained: RetainedLog,
     /// Its part of the shard's uncommitted bytes.
     pub(super) uncommitted_bytes: u64,

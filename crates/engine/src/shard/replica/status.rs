@@ -46,7 +46,10 @@ impl Replica {
         }
         let storage = if self.is_durable() { 'F' } else { 'M' };
         let name = format!("S-R{}{storage}-{:08x}", asset.config.num_replicas, asset.group);
-        let info = view.describe(name, &self.group_view(cx), &assignment.replicas, &assignment.target);
+        let mut info = view.describe(name, &self.group_view(cx), &assignment.replicas, &assignment.target);
+        for name in self.differing_replicas().iter().map(|id| view.server_name(id.node())) {
+            info.replicas.iter_mut().filter(|peer| peer.name == name).for_each(|peer| peer.current = false);
+        }
         ClusterInfo {
             leader_since: self.stage().is_leader().then(|| api_time(self.leader_watch.since())),
             system_account: true,

@@ -2,4 +2,5 @@
 
 mod backpressure;
 mod disks;
+mod divergence;
 mod quarantine;
