@@ -253,7 +253,7 @@ impl Pipeline {
             return Err(StoreError::Unavailable(quoted(oldest.request.subject())));
         }
         if let Some(unsent) = open.find(|write| write.is_unsent()) {
-            self.retry_at.get_or_insert(now + requests::pause_after(unsent.attempts));
+            self.retry_at.get_or_insert_with(|| now + requests::pause_after(unsent.attempts));
         }
         let is_due = self.retry_at.is_some_and(|at| at <= now);
         let is_silent = (is_due && std::mem::take(&mut self.is_leaderless))

@@ -22,6 +22,9 @@ use crate::request::{ApiRequest, Itinerary, Stage};
 const GATHER_WITHIN: Duration = Duration::from_secs(4);
 /// Lists that are gathered at a time. Each makes up to 256 requests.
 const LISTS_MAX: usize = 1024;
+/// Unanswered requests of an account's lists at which its next list waits. Lists that all began at once would
+/// share the shards until each had run out of time.
+const ITEMS_MAX: usize = 2048;
 
 /// Answers once the local shards have applied what the account sent before.
 pub(super) fn account_info(ctx: Ctx, outgoing: &mut Outgoing) {
@@ -82,7 +85,7 @@ impl List {
 
 impl Lists {
     pub(super) fn begin(&mut self, ctx: Ctx, outgoing: &mut Outgoing, now: Now) {
-        if self.open.len() >= LISTS_MAX {
+        if self.open.len() >= LISTS_MAX || self.unanswered_items(&ctx) >= ITEMS_MAX {
             return ctx.retry();
         }
         let (page, names) = match ctx.lax_body::<StreamList>() {
@@ -110,6 +113,11 @@ impl Lists {
         } else {
             self.open.insert(self.last_id, list);
         }
+    }
+
+    fn unanswered_items(&self, ctx: &Ctx) -> usize {
+        let is_own = |list: &&List| Arc::ptr_eq(&list.ctx.request.account, &ctx.request.account);
+        self.open.values().filter(is_own).map(|list| list.waiting.len()).sum()
     }
 
     pub(super) fn receive(
