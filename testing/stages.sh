@@ -89,7 +89,9 @@ stage_go() {
 stage_broker() {
   local excluded=
   if skipped "benchmark cases" "$(missing go)"; then excluded=cases; fi
-  RUST_TEST_THREADS=$waiting_threads run_tests "$broker_packages"
+  # Without the last release, the upgrade tests report themselves as skipped.
+  if [ -n "$long" ] && [ -z "${MYELIN_PREVIOUS:-}" ]; then MYELIN_PREVIOUS=$(testing/tools/previous.sh); fi
+  MYELIN_PREVIOUS=${MYELIN_PREVIOUS:-} RUST_TEST_THREADS=$waiting_threads run_tests "$broker_packages"
 }
 
 stage_local() {

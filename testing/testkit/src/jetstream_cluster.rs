@@ -67,6 +67,14 @@ impl JetStreamCluster {
         cluster
     }
 
+    /// Waits until servers that have routes of their own have formed a meta group. They cannot be partitioned.
+    pub async fn of(servers: Vec<Server>) -> Self {
+        let mut cluster = Self::plan(0).await;
+        cluster.servers = servers;
+        cluster.await_healthy().await;
+        cluster
+    }
+
     /// Prepares the network for `size` servers without starting any.
     pub async fn plan(size: usize) -> Self {
         let proxy = async || {

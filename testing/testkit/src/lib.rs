@@ -19,6 +19,7 @@ mod network;
 mod proxy;
 mod schema;
 mod server;
+pub mod shaped_links;
 mod target;
 pub mod tools;
 pub mod transcript;

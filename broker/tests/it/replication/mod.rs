@@ -6,3 +6,5 @@ mod features;
 mod formation;
 mod leftovers;
 mod offline_reads;
+mod slow_links;
+mod upgrade;

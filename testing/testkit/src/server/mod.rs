@@ -5,7 +5,7 @@ mod replicated;
 mod translate;
 
 use std::fs::{self, File};
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
@@ -41,6 +41,8 @@ pub struct Builder {
     args: Vec<String>,
     envs: Vec<(String, String)>,
     files: Vec<(String, String)>,
+    /// The address of its listeners.
+    host: Ipv4Addr,
     client_port: bool,
     monitoring: bool,
     /// A program with its arguments that starts the server.
@@ -91,6 +93,7 @@ impl Builder {
             args: Vec::new(),
             envs: Vec::new(),
             files: Vec::new(),
+            host: Ipv4Addr::LOCALHOST,
             client_port: true,
             monitoring: false,
             wrapper: Vec::new(),
@@ -146,6 +149,12 @@ impl Builder {
     pub fn open_files(mut self, soft: u32, hard: u32) -> Self {
         self.wrapper.extend(["prlimit".to_owned(), format!("--nofile={soft}:{hard}")]);
         self
+    }
+
+    /// In the network namespace of a process, where it listens on `host`.
+    pub(crate) fn in_namespace(mut self, pid: u32, host: Ipv4Addr) -> Self {
+        self.wrapper.extend(["nsenter".to_owned(), format!("--target={pid}"), "--net".to_owned()]);
+        Self { host, ..self }
     }
 
     /// Leaves host and port to the configuration or the arguments.
@@ -221,7 +230,7 @@ impl Builder {
         }
         if listen {
             let port = ports.client.map_or_else(|| "-1".to_owned(), |address| address.port().to_string());
-            command.args(["-a", "127.0.0.1", "-p", &port]);
+            command.args(["-a", &self.host.to_string(), "-p", &port]);
         }
         if self.monitoring {
             let port = ports.monitoring.map_or_else(|| "-1".to_owned(), |address| address.port().to_string());
@@ -443,6 +452,12 @@ impl Server {
         self.await_peers().await;
     }
 
+    /// Starts a stopped server again as another program, with the same files and ports.
+    pub async fn restart_as(&mut self, target: &Target) {
+        self.start.target = target.clone();
+        self.restart().await;
+    }
+
     /// Begins to start a stopped server again and does not wait for it.
     pub fn begin_restart(&mut self) {
         assert!(!self.is_running(), "restart of a running server");
@@ -480,7 +495,7 @@ impl Server {
             let url = document.get(key)?.get(0)?.as_str()?;
             let (_, address) = url.split_once("://")?;
             let port: u16 = address.rsplit_once(':')?.1.trim_end_matches('/').parse().ok()?;
-            Some(SocketAddr::from(([127, 0, 0, 1], port)))
+            Some(SocketAddr::from((self.start.host, port)))
         };
         // The ports file does not list these listeners. They are logged before it is written.
         let log = self.log();

@@ -1,0 +1,196 @@
+//! A cluster of the last release is upgraded one server at a time, under load.
+//!
+//! `MYELIN_PREVIOUS` names the release's program, which `testing/tools/previous.sh` builds.
+
+use std::collections::BTreeMap;
+use std::io::Write;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use serde_json::{Value, json};
+use testkit::jetstream::JetStream;
+use testkit::jetstream_cluster::{JetStreamCluster, recovers};
+use testkit::workload::{STREAMS, Workload};
+use testkit::{Target, Wire};
+use tokio::task::JoinHandle;
+use tokio::time::{MissedTickBehavior, interval, timeout};
+
+const PREVIOUS_VARIABLE: &str = "MYELIN_PREVIOUS";
+/// Key-value buckets, named after their storage.
+const BUCKETS: [&str; 2] = ["file", "memory"];
+/// The longest time for which a bucket may take no write. This is the default timeout of JetStream clients.
+const OUTAGE_MAX: Duration = Duration::from_secs(5);
+/// A write is tried on the next server after this time.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
+
+#[tokio::test]
+#[ignore = "long"]
+async fn long_file_streams_stay_whole_and_available() {
+    upgrade_in_turn("file").await;
+}
+
+#[tokio::test]
+#[ignore = "long"]
+async fn long_memory_streams_stay_whole_and_available() {
+    upgrade_in_turn("memory").await;
+}
+
+async fn upgrade_in_turn(storage: &'static str) {
+    let Some(previous) = previous_release() else { return };
+    let mut cluster = JetStreamCluster::start(&previous, 3).await;
+    let load = Workload::start(&cluster, storage, 3).await;
+    let mut writers = Vec::new();
+    for bucket in BUCKETS {
+        writers.push(Writer::start(&cluster, bucket).await);
+    }
+    let mut streams = Vec::from_iter(STREAMS.map(str::to_owned));
+    streams.extend(BUCKETS.map(|bucket| format!("KV_{bucket}")));
+    for at in 0..3 {
+        // The server leads everything when it stops, and has something to catch up on when it returns.
+        lead_all(&cluster, &streams, at).await;
+        assert!(cluster[at].stop().await.success(), "n{at} stops cleanly");
+        load.await_progress().await;
+        load.fill(&cluster[(at + 1) % 3], 1, true).await;
+        cluster[at].restart_as(&Target::myelin(env!("CARGO_BIN_EXE_myelin"))).await;
+        cluster.await_healthy().await;
+        let name = format!("AFTER{at}");
+        let config = json!({"name": name, "storage": storage, "num_replicas": 3});
+        cluster.api(at, &format!("STREAM.CREATE.{name}"), &config).await;
+        streams.push(name);
+        // Each version leads followers of the other.
+        for leader in [at, (at + 1) % 3] {
+            lead_all(&cluster, &streams, leader).await;
+            load.await_progress().await;
+        }
+    }
+    let mut histories = Vec::new();
+    for writer in writers {
+        histories.push(writer.stop().await);
+    }
+    load.verify(&cluster).await;
+    for (bucket, history) in BUCKETS.iter().zip(&histories) {
+        history.verify(&cluster, bucket).await;
+    }
+}
+
+fn previous_release() -> Option<Target> {
+    let path = std::env::var(PREVIOUS_VARIABLE).ok().filter(|path| !path.is_empty());
+    if path.is_none() {
+        let test = std::thread::current().name().unwrap_or_default().to_owned();
+        let reason = format!("{PREVIOUS_VARIABLE} is not set; see testing/tools/previous.sh");
+        writeln!(std::io::stdout().lock(), "\ntest {test} ... ignored, skipped: {reason}").unwrap();
+    }
+    path.map(|path| Target::myelin(&path))
+}
+
+/// Waits until all replicas are current, and makes one server their leader.
+async fn lead_all(cluster: &JetStreamCluster, streams: &[String], leader: usize) {
+    for stream in streams {
+        assert_eq!(cluster.await_replicas(leader, stream).await.len(), 3);
+        cluster.move_leader(stream, leader).await;
+    }
+}
+
+/// The acknowledged writes to a bucket.
+#[derive(Debug, Clone)]
+struct History {
+    /// The last value of each key. Values only grow.
+    values: BTreeMap<u64, u64>,
+    count: u64,
+    last_ack: Instant,
+    outage_max: Duration,
+}
+
+impl History {
+    fn note_time(&mut self) {
+        self.outage_max = self.outage_max.max(self.last_ack.elapsed());
+        self.last_ack = Instant::now();
+    }
+
+    /// Reads every key from every replica in turn.
+    async fn verify(&self, cluster: &JetStreamCluster, bucket: &str) {
+        let Self { count, outage_max, .. } = self;
+        let stream = format!("KV_{bucket}");
+        eprintln!("{stream}: {count} acknowledged, at most {outage_max:.2?} apart");
+        let replicas = cluster.await_replicas(0, &stream).await;
+        cluster.assert_same_digest(&stream, &replicas).await;
+        for at in replicas {
+            cluster.move_leader(&stream, at).await;
+            let mut client = JetStream::connect(&cluster[at]).await;
+            for (key, acknowledged) in &self.values {
+                let value = client.api_text(&format!("DIRECT.GET.{stream}.$KV.{bucket}.{key}"), "").await;
+                let is_kept = value.parse::<u64>().is_ok_and(|value| value >= *acknowledged);
+                assert!(
+                    is_kept,
+                    "key {key} of {stream} on n{at} is {value:?} after {acknowledged} was acknowledged"
+                );
+            }
+        }
+        assert!(*outage_max <= OUTAGE_MAX, "{stream} took no write for {outage_max:?}");
+    }
+}
+
+/// A client that writes to a bucket without pause, and changes servers when one fails.
+struct Writer {
+    history: Arc<Mutex<History>>,
+    task: JoinHandle<()>,
+}
+
+impl Writer {
+    async fn start(cluster: &JetStreamCluster, bucket: &'static str) -> Self {
+        let config = json!({
+            "name": format!("KV_{bucket}"), "subjects": [format!("$KV.{bucket}.>")], "storage": bucket,
+            "num_replicas": 3, "max_msgs_per_subject": 1, "allow_direct": true, "discard": "new",
+        });
+        cluster.api(0, &format!("STREAM.CREATE.KV_{bucket}"), &config).await;
+        let history = History {
+            values: BTreeMap::new(),
+            count: 0,
+            last_ack: Instant::now(),
+            outage_max: Duration::ZERO,
+        };
+        let history = Arc::new(Mutex::new(history));
+        let servers = cluster.servers().iter().map(testkit::Server::client_addr).collect();
+        let task = tokio::spawn(write(servers, bucket, Arc::clone(&history)));
+        let has_written = || (history.lock().unwrap().count > 0).then_some(()).ok_or_else(String::new);
+        recovers("the bucket takes writes", async || has_written()).await;
+        Self { history, task }
+    }
+
+    async fn stop(self) -> History {
+        self.task.abort();
+        assert!(self.task.await.is_err_and(|error| error.is_cancelled()), "the writer failed");
+        let mut history = self.history.lock().unwrap().clone();
+        history.note_time();
+        history
+    }
+}
+
+async fn write(servers: Vec<SocketAddr>, bucket: &str, history: Arc<Mutex<History>>) {
+    let (mut pace, mut value) = (interval(Duration::from_millis(25)), 0_u64);
+    pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    for server in servers.iter().cycle() {
+        pace.tick().await;
+        let Ok(mut wire) = Wire::login(*server, None).await else { continue };
+        loop {
+            value += 1;
+            // Each key is written twice, so keys from every stage of the upgrade remain.
+            let key = value / 2;
+            let (subject, body) = (format!("$KV.{bucket}.{key}"), value.to_string());
+            let answer = timeout(ATTEMPT_TIMEOUT, wire.request(&subject, "", &body)).await;
+            if !matches!(answer, Ok(Ok(ack)) if ack["error"] == Value::Null) {
+                // The write may still arrive, and must not replace a later value.
+                value |= 1;
+                break;
+            }
+            {
+                let mut history = history.lock().unwrap();
+                history.values.insert(key, value);
+                history.count += 1;
+                history.note_time();
+            }
+            pace.tick().await;
+        }
+    }
+}

@@ -1,0 +1,25 @@
+#!/usr/bin/env bash
+# Builds the broker of the last release from this repository's history, once, and prints the path of the program.
+set -euo pipefail
+cd "$(dirname "$0")/../.."
+
+release=c2b5ce5
+target=${XDG_CACHE_HOME:-$HOME/.cache}/myelin/releases/$release
+mkdir -p "$target"
+
+# Two builds wait for each other instead of doing the work twice.
+exec 9>"$target/.lock"
+flock 9
+if [ ! -x "$target/myelin" ]; then
+  if ! git cat-file -e "$release^{commit}" 2> /dev/null; then
+    echo "commit $release is not in this clone; run git fetch --unshallow, or set MYELIN_PREVIOUS" >&2
+    exit 1
+  fi
+  echo "building myelin $release" >&2
+  source=$(mktemp -d "$target/source.XXXXXX")
+  trap 'rm -rf "$source"' EXIT
+  git archive "$release" | tar -x -C "$source"
+  (cd "$source" && CARGO_PROFILE_DEV_DEBUG=0 CARGO_TARGET_DIR=target "${CARGO:-cargo}" build --locked -p broker >&2)
+  mv "$source/target/debug/myelin" "$target/myelin"
+fi
+echo "$target/myelin"
