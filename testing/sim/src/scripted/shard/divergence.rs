@@ -75,7 +75,9 @@ fn a_leader_that_differs_from_both_followers_is_replaced() {
 #[test]
 fn an_old_difference_is_found_while_the_stream_is_busy() {
     let mut bed = diverged_cluster("file", Some(2));
-    (0..2000).for_each(|_| drop(bed.publish(0, "S", 10)));
+    for _ in 0..2000 {
+        bed.publish(0, "S", 10);
+    }
     bed.start(2);
     let is_found = bed.run_until(30 * SECOND, |bed| {
         bed.publish(0, "S", 10);

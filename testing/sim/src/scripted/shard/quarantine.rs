@@ -77,10 +77,7 @@ fn an_entry_that_panics_on_every_replica_stops_only_its_stream_which_can_be_dele
     for servers in [1, 3] {
         let mut bed = cluster(servers, "file");
         let (all, directory) = (Vec::from_iter(0..servers), directory(&bed));
-        let rule = Rule::new(Operation::Write, Effect::Panic).at(&directory);
-        all.iter().for_each(|server| bed.cluster.servers[*server].disk.inject(rule.clone()));
-        bed.publish(0, "BAD", MIB);
-        assert!(bed.run_until(4 * SECOND, |bed| all.iter().all(|server| is_quarantined(bed, *server))));
+        poison_apply(&mut bed, &all);
         assert_eq!((publish(&mut bed, "GOOD"), publish(&mut bed, "BAD")), (Some(2), None));
         bed.run_for(60 * SECOND);
         let count = all.iter().map(|server| quarantines(&bed, *server)).max().unwrap();
