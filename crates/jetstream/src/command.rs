@@ -1,15 +1,14 @@
-//! Commands that the replicas of a stream apply, and how they are written into an entry of the log.
+//! The commands that the replicas of a stream apply, and their encoding in a log entry.
 //!
-//! An entry is a row of commands, each with its length in front (u32, little endian), its kind (one byte) and its fields. Numbers that the hot
-//! path writes have a fixed width. A kind is never given another meaning: a changed command is a new kind, and what a release can write the next
-//! one can read.
+//! An entry is a series of commands: `length u32 | kind u8 | fields`, little-endian. Numbers have a fixed
+//! width. A kind never changes its meaning, so that each release can read the logs of earlier ones.
 
 use api::jetstream::stream::SEQUENCE_MAX;
 use bytes::{BufMut, BytesMut};
 use store::Timestamp;
 use store::stream::Expiry;
 
-/// Bytes of the length in front of each command.
+/// Size of a command's length prefix.
 const LENGTH: usize = 4;
 /// Longest subject of a stored message.
 pub(crate) const SUBJECT_BYTES_MAX: usize = u16::MAX as usize;
@@ -42,24 +41,24 @@ const FLAG_ROLLUP_ALL: u8 = 4;
 const FLAG_SCHEDULE: u8 = 8;
 const FLAG_SCHEDULER: u8 = 16;
 
-/// What goes when a message with a rollup header is stored.
+/// The older messages that a `Nats-Rollup` header removes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Rollup {
-    /// Nothing.
+    /// No rollup.
     #[default]
     None,
-    /// All others of its subject.
+    /// Those of the same subject.
     Subject,
-    /// All others.
+    /// All of them.
     All,
 }
 
-/// What the leader found out about a message, so that replicas need not look again.
+/// The leader's findings about a message, which spare the replicas from parsing its headers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Traits {
     /// It has a message id.
     pub id: bool,
-    /// It removes others.
+    /// The older messages that it removes.
     pub rollup: Rollup,
     /// It is a schedule.
     pub schedule: bool,
@@ -70,19 +69,19 @@ pub struct Traits {
 /// A message to be stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Store<'a> {
-    /// Its sequence.
+    /// The stream sequence.
     pub sequence: u64,
-    /// Its time.
+    /// The time of storing.
     pub timestamp: Timestamp,
-    /// When it goes by itself.
+    /// When the message expires.
     pub expiry: Expiry,
-    /// What the leader found out.
+    /// The leader's findings.
     pub traits: Traits,
-    /// Its subject.
+    /// The subject, after the stream's transform.
     pub subject: &'a [u8],
-    /// Its header block; empty for none.
+    /// The header block; empty for none.
     pub headers: &'a [u8],
-    /// Its body.
+    /// The body.
     pub payload: &'a [u8],
 }
 
@@ -91,73 +90,74 @@ pub struct Store<'a> {
 pub enum Command<'a> {
     /// Store a message.
     Store(Store<'a>),
-    /// Take the sequences up to this one as used; mirrors do when their origin has gaps.
+    /// Mark sequences as used, because a mirror's origin has a gap.
     Skip {
-        /// The last of them.
+        /// The last sequence to skip.
         sequence: u64,
-        /// When.
+        /// The stream's new last timestamp.
         timestamp: Timestamp,
     },
-    /// Delete a message, as a client asked.
+    /// Delete a message at a client's request.
     Remove {
-        /// Which.
+        /// The message's sequence.
         sequence: u64,
         /// Overwrite it on disk.
         erase: bool,
     },
-    /// Remove messages whose time has come.
+    /// Remove expired messages.
     Expire(Sequences<'a>),
-    /// Purge, as a client asked.
+    /// Purge messages.
     Purge {
-        /// Subjects; empty for all.
+        /// The subject filter; empty for all subjects.
         filter: &'a [u8],
-        /// Below this sequence; zero for all.
+        /// Purge only below this sequence; zero for no bound.
         below: u64,
-        /// All but this many; zero for none.
+        /// The number of newest messages to keep.
         keep: u64,
     },
-    /// Change the configuration; it is a JSON document.
+    /// Change the stream's configuration.
     Update {
-        /// The new one.
+        /// The whole configuration, as JSON.
         config: &'a [u8],
         /// Its version in the catalogue; zero for none.
         version: u64,
     },
-    /// Make a consumer.
+    /// Create a consumer.
     CreateConsumer {
-        /// Its number; never used again in this stream.
+        /// The consumer's id, which the stream never reuses.
         id: u64,
-        /// When.
+        /// The time of creation.
         created: Timestamp,
-        /// Its name.
+        /// The consumer's name.
         name: &'a str,
-        /// Its configuration, a JSON document.
+        /// The configuration, as JSON.
         config: &'a [u8],
     },
-    /// Change the configuration of a consumer; it is a JSON document.
+    /// Change a consumer's configuration.
     UpdateConsumer {
-        /// Which.
+        /// The consumer's id.
         id: u64,
-        /// When.
+        /// The time of the update.
         time: Timestamp,
-        /// The new one.
+        /// The whole configuration, as JSON.
         config: &'a [u8],
     },
-    /// A consumer with its state in memory ended with a process. What it still needed stays, for its client to make it again.
+    /// Remove a consumer that ended with its leader. Its messages stay, so that its client can create it
+    /// again.
     ForgetConsumer {
-        /// Which.
+        /// The consumer's id.
         id: u64,
     },
     /// Delete a consumer.
     DeleteConsumer {
-        /// Which.
+        /// The consumer's id.
         id: u64,
     },
-    /// Set a consumer back.
+    /// Restart a consumer at a sequence.
     ResetConsumer {
-        /// Which.
+        /// The consumer's id.
         id: u64,
-        /// Where it goes on.
+        /// The next sequence to deliver.
         sequence: u64,
     },
     /// Close an import into a staged stream.
@@ -165,39 +165,39 @@ pub enum Command<'a> {
         /// An `Import` document without messages, as JSON.
         change: &'a [u8],
     },
-    /// A command of a consumer, in its own codec.
+    /// Record a consumer's deliveries and acks.
     Consumer {
-        /// Which.
+        /// The consumer's id.
         id: u64,
-        /// The command.
+        /// The command, in the consumer's own encoding.
         bytes: &'a [u8],
     },
 }
 
-/// Sequences in a command.
+/// An encoded list of sequences.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Sequences<'a>(&'a [u8]);
 
 impl Sequences<'_> {
-    /// One after the other.
+    /// Decodes the sequences.
     pub fn iter(&self) -> impl Iterator<Item = u64> {
         self.0.chunks_exact(8).filter_map(|bytes| bytes.try_into().ok().map(u64::from_le_bytes))
     }
 }
 
-/// An entry cannot be read. The log guards its bytes, so another release wrote it or ours is wrong.
+/// Why an entry cannot be decoded. The log has checksums, so the cause is a newer release or a bug.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum CommandError {
-    /// It ends in the middle of a command.
+    /// The entry ends inside a command.
     #[error("entry ends {missing} bytes too early")]
     Short {
-        /// What is missing.
+        /// The number of missing bytes.
         missing: usize,
     },
     /// This release does not know the kind.
     #[error("unknown command of kind {0}")]
     UnknownKind(u8),
-    /// A field has a value that it cannot have.
+    /// A field has an invalid value.
     #[error("command of kind {kind} with an invalid {field}")]
     Invalid {
         /// Kind of the command.
@@ -352,7 +352,7 @@ pub fn encode_store(store: &Store<'_>, out: &mut BytesMut) {
     assert!(u32::try_from(length).is_ok(), "message of {length} bytes");
     assert!(subject.len() <= SUBJECT_BYTES_MAX, "subject of {} bytes", subject.len());
     out.reserve(LENGTH + length);
-    // What has a fixed place is put together first: one copy instead of many small ones.
+    // The fixed fields are assembled first, to replace several small copies by one.
     let mut head = [0u8; 23];
     head[..4].copy_from_slice(&(length as u32).to_le_bytes());
     head[4..7].copy_from_slice(&[STORE, traits.bits(), expiry_kind]);
@@ -472,7 +472,7 @@ fn decode_store<'a>(reader: &mut Reader<'a>) -> Result<Store<'a>, CommandError> 
     Ok(Store { sequence, timestamp, expiry, traits, subject, headers, payload: reader.rest })
 }
 
-/// Takes fields off the front.
+/// Reads the fields of a command in order.
 struct Reader<'a> {
     rest: &'a [u8],
     kind: u8,
@@ -555,7 +555,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_come_back_as_they_were_written() {
+    fn commands_round_trip() {
         let mut entry = BytesMut::new();
         all().iter().for_each(|command| command.encode(&mut entry));
         encode_expire(&[3, 1 << 40], &mut entry);
@@ -566,7 +566,7 @@ mod tests {
     }
 
     #[test]
-    fn cut_and_unknown_entries_are_errors() {
+    fn truncated_and_unknown_commands_are_errors() {
         let mut entry = BytesMut::new();
         all()[0].encode(&mut entry);
         for length in 1..entry.len() {

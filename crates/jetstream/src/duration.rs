@@ -1,6 +1,6 @@
-//! Durations as clients write them into headers and bodies: numbers with units.
+//! Parses durations in Go's syntax, as clients send them in headers and bodies.
 
-/// Nanoseconds of a text such as `1h30m`, `1.5s`, `-20ms` or `0`; `None` if it is none or does not fit.
+/// The nanoseconds in a text such as `1h30m`, `1.5s`, `-20ms` or `0`; `None` if it is invalid or overflows.
 pub(crate) fn parse(text: &[u8]) -> Option<i64> {
     api::duration::parse(std::str::from_utf8(text).ok()?, &[]).ok()
 }
@@ -28,7 +28,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_else_is_refused() {
+    fn invalid_durations_are_refused() {
         for text in ["", "-", "5", "s", ".s", "1x", "1s5", " 1s", "1s ", "9999999h", "1..s"] {
             assert_eq!(parse(text.as_bytes()), None, "{text}");
         }

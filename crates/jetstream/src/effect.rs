@@ -1,7 +1,7 @@
-//! What a machine wants done by the shell, in the order in which it wants it.
+//! The actions that a stream asks its driver to take.
 //!
-//! Commands for the group are gathered as bytes, so that all commands of one turn ride in one entry of the log. Everything else is a
-//! queue. Both are emptied by the shell after each call, so they hold no more than one turn's worth.
+//! Commands accumulate as bytes, so that those of one turn share a log entry. Other effects form an ordered
+//! queue. The driver empties both at least once per turn.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -14,10 +14,11 @@ use store::stream::Damage;
 
 use crate::request::{Response, Token};
 
-/// Bytes of commands from which on they become an entry before any more is proposed: the log bounds its entries.
+/// The size at which the proposed commands become an entry at once, because the log limits the size of
+/// entries.
 pub(crate) const ENTRY_BYTES: usize = 16 << 20;
 
-/// One thing to do.
+/// One action for the driver.
 #[derive(Debug)]
 pub enum Effect {
     /// Publish into the stream's account: acknowledgements, statuses, heartbeats, republished messages.
@@ -28,55 +29,56 @@ pub enum Effect {
     Reply(Token, Result<Response, ApiError>),
     /// Publish an advisory or a metric. The shell adds its id, time and domain.
     Advise(Box<Advisory>),
-    /// Tell `handle_interest` from now on when interest in this literal subject appears or goes.
+    /// Call `handle_interest` whenever interest in this literal subject changes.
     Watch(Bytes),
-    /// Stop telling.
+    /// End a `Watch`.
     Unwatch(Bytes),
-    /// There is a consumer of this name now, with this number and configuration.
+    /// A consumer with this name, id and configuration was created or updated.
     ConsumerAdded(Box<str>, u64, Arc<ConsumerConfig>),
-    /// There is no consumer of this name any more.
+    /// The consumer with this name was removed.
     ConsumerRemoved(Box<str>),
-    /// Listen to a subject of the stream's account. What comes goes to `handle_sourced`, with this number of the subscription.
+    /// Subscribe in the stream's account, and pass the messages to `handle_sourced`.
     Subscribe {
-        /// Never used again in this life of the stream.
+        /// Identifies the subscription. It is not reused while the stream is open.
         inbox: u64,
         /// Literal subject.
         subject: Bytes,
     },
-    /// Listen no longer.
+    /// End a subscription.
     Unsubscribe(u64),
-    /// From now on this mirror answers direct gets for its origin as well, or does no longer.
+    /// Start or stop answering direct gets for the mirror's origin.
     AnswerForOrigin(bool),
-    /// A checkpoint is wanted, to remove files.
+    /// Take a checkpoint, so that unused files can be removed.
     Checkpoint,
-    /// A message was erased: a checkpoint has to destroy it in its block, and the log has to get rid of it.
+    /// A message was erased. A checkpoint must overwrite it in its block, and the log must drop it.
     Erased,
-    /// Something of the stream could not be read. For log, health and advisory.
+    /// Stored data could not be read. The driver reports it in the server log, in health checks and by an
+    /// advisory.
     Damaged(Damage),
 }
 
-/// What an advisory or metric tells. The shell adds id, time and domain, and finds its subject by kind, stream and consumer.
+/// An advisory or metric. The driver adds the id, time and domain, and chooses the subject.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Advisory {
-    /// A consumer was made or deleted.
+    /// A consumer was created or deleted.
     Consumer(advisory::ConsumerAction),
     /// A consumer was paused or resumed.
     Paused(advisory::ConsumerPause),
     /// A client was pinned.
     Pinned(advisory::ConsumerGroupPinned),
-    /// A client is pinned no longer.
+    /// A client was unpinned.
     Unpinned(advisory::ConsumerGroupUnpinned),
-    /// A message was delivered as often as allowed.
+    /// A message reached `max_deliver`.
     MaxDeliveries(advisory::MaxDeliveries),
-    /// A client did not want a message now.
+    /// A client sent a negative ack.
     Naked(advisory::MessageNaked),
-    /// A message will not be delivered again.
+    /// A client terminated a message.
     Terminated(advisory::MessageTerminated),
     /// A sampled acknowledgement.
     Acked(advisory::ConsumerAck),
     /// A dead letter is not stored yet.
     DeadLetterFailed(advisory::DeadLetterFailed),
-    /// A batch will not be stored.
+    /// An atomic batch was abandoned.
     BatchAbandoned(advisory::StreamBatchAbandoned),
 }
 
@@ -85,7 +87,7 @@ pub enum Advisory {
 pub struct Send {
     /// Literal subject.
     pub subject: Bytes,
-    /// Where an answer goes.
+    /// Reply subject.
     pub reply: Option<Bytes>,
     /// Header block; empty for none.
     pub headers: Bytes,
@@ -93,7 +95,7 @@ pub struct Send {
     pub payload: Bytes,
 }
 
-/// A stored message for a client: it is routed by `to`, but the client sees `subject` (jetstream-api, section 9).
+/// A stored message for a client. It is routed by `to`, but the client sees `subject`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Deliver {
     /// Deliver subject or inbox of the pull request.
@@ -111,11 +113,12 @@ pub struct Deliver {
 /// Collects the effects of one call.
 #[derive(Debug, Default)]
 pub struct Effects {
-    /// Encoded commands, each with its length in front (see `command`).
+    /// The commands to propose, encoded as in a log entry.
     pub proposal: BytesMut,
-    /// The rest.
+    /// The other effects, in order.
     pub queue: VecDeque<Effect>,
-    /// Somebody waits for a command to last. Unless this is set, what consumers know of their messages may wait for company on its way to the log.
+    /// A client waits for a command to commit. Otherwise the driver may delay the consumers' commands to
+    /// batch them.
     pub awaited: bool,
     /// A queued answer depends on the leader's state without following a commit of its own. The driver holds the
     /// queue until a quorum has confirmed the leadership, and clears this flag.
@@ -123,13 +126,13 @@ pub struct Effects {
 }
 
 impl Effects {
-    /// The commands are enough for an entry: the shell takes them now, not at the end of its turn.
+    /// Whether the driver must propose the commands now instead of at the end of the turn.
     #[inline]
     pub fn is_entry_full(&self) -> bool {
         self.proposal.len() > ENTRY_BYTES
     }
 
-    /// Adds one.
+    /// Queues an effect.
     #[inline]
     pub fn push(&mut self, effect: Effect) {
         self.queue.push_back(effect);

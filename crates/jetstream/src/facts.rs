@@ -1,4 +1,4 @@
-//! What a stream and its consumers know of the stream beside its messages.
+//! A stream's identity, configuration and clock, which it shares with its consumers and sources.
 
 use std::sync::Arc;
 
@@ -8,10 +8,10 @@ use store::Timestamp;
 use crate::clock::Clock;
 use crate::outside::Outside;
 
-/// Who a stream is. None of it changes while the stream lives.
+/// The properties of a stream that never change.
 #[derive(Debug, Clone)]
 pub struct Identity {
-    /// Account it belongs to.
+    /// The account that owns the stream.
     pub account: Arc<str>,
     /// Name within the account.
     pub name: Arc<str>,
@@ -19,16 +19,16 @@ pub struct Identity {
     pub group: u64,
     /// Domain of the server, if it has one.
     pub domain: Option<Arc<str>>,
-    /// When it was made.
+    /// The time of creation.
     pub created: Timestamp,
 }
 
-/// Facts that consumers of a stream need.
+/// The properties of a stream that its consumers and sources read.
 #[derive(Debug, Clone)]
 pub struct StreamFacts {
-    /// Who it is.
+    /// The stream's identity.
     pub identity: Identity,
-    /// Configuration in force.
+    /// The active configuration.
     pub config: Arc<StreamConfig>,
     /// The stream's Raft group has other members.
     pub replicated: bool,
@@ -47,12 +47,12 @@ impl StreamFacts {
         self.clock.stream_time(outside.now())
     }
 
-    /// Account it belongs to.
+    /// The account that owns the stream.
     pub fn account(&self) -> &str {
         &self.identity.account
     }
 
-    /// Its name.
+    /// The stream's name.
     pub fn name(&self) -> &str {
         &self.identity.name
     }
@@ -62,7 +62,7 @@ impl StreamFacts {
         self.identity.domain.as_deref()
     }
 
-    /// When it was made.
+    /// The time of creation.
     pub fn created(&self) -> Timestamp {
         self.identity.created
     }

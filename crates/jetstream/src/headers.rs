@@ -1,13 +1,13 @@
-//! Header blocks of messages: the names a stream knows, and blocks with lines added and left out.
+//! Parses the JetStream headers of a message, and builds header blocks.
 //!
-//! A block is `NATS/1.0`, lines of name and value, and an empty line. Names are compared byte for byte; of equal names the first counts. A block
-//! that is not well formed holds what can be found in it.
+//! A block is `NATS/1.0`, lines of name and value, and an empty line. Names are case-sensitive, and the first
+//! of equal names counts. A malformed block yields the lines that can be found in it.
 
 const VERSION: &[u8] = b"NATS/1.0\r\n";
 const VERSION_NAME: &[u8] = b"NATS/1.0";
 const END: &[u8] = b"\r\n";
 
-/// What a stream looks for. `None` is absent or without value, but for the two where an empty value is a wrong one.
+/// The headers that JetStream interprets. An empty value counts as absent, except where noted.
 #[derive(Debug, Clone)]
 pub(crate) struct Known<'a> {
     pub(crate) message_id: Option<&'a [u8]>,
@@ -21,14 +21,14 @@ pub(crate) struct Known<'a> {
     pub(crate) increment: Option<&'a [u8]>,
     pub(crate) batch_id: Option<&'a [u8]>,
     pub(crate) batch_sequence: Option<&'a [u8]>,
-    /// Perhaps empty.
+    /// May be empty, which is invalid.
     pub(crate) batch_commit: Option<&'a [u8]>,
     pub(crate) schedule: Option<&'a [u8]>,
     pub(crate) schedule_target: Option<&'a [u8]>,
     pub(crate) schedule_source: Option<&'a [u8]>,
     pub(crate) schedule_ttl: Option<&'a [u8]>,
     pub(crate) schedule_rollup: Option<&'a [u8]>,
-    /// Perhaps empty.
+    /// May be empty, which is invalid.
     pub(crate) schedule_time_zone: Option<&'a [u8]>,
     pub(crate) schedule_next: Option<&'a [u8]>,
     pub(crate) scheduler: Option<&'a [u8]>,
@@ -52,11 +52,11 @@ pub(crate) const SCHEDULE_END: &[u8] = b"purge";
 pub(crate) const API_LEVEL: &[u8] = b"Nats-Required-Api-Level";
 pub(crate) const MARKER_REASON: &[u8] = b"Nats-Marker-Reason";
 
-/// Names of which an empty value is a wrong one; of others it is none.
-const EMPTY_IS_WRONG: [&[u8]; 2] = [BATCH_COMMIT, b"Nats-Schedule-Time-Zone"];
+/// The headers whose empty value is reported instead of ignored.
+const EMPTY_IS_INVALID: [&[u8]; 2] = [BATCH_COMMIT, b"Nats-Schedule-Time-Zone"];
 
 impl<'a> Known<'a> {
-    /// Of a message without headers.
+    /// The result for a message without headers.
     pub(crate) const NONE: Self = Self {
         message_id: None,
         expected_stream: None,
@@ -84,13 +84,13 @@ impl<'a> Known<'a> {
         kv_operation: None,
     };
 
-    /// Reads a block.
+    /// Parses a block.
     pub(crate) fn parse(block: &'a [u8]) -> Self {
         let mut known = Self::NONE;
         let mut has_empty = false;
         for (name, value) in lines(block) {
-            if let Some(place) = known.place(name) {
-                place.get_or_insert(value);
+            if let Some(field) = known.field(name) {
+                field.get_or_insert(value);
                 has_empty |= value.is_empty();
             }
         }
@@ -100,20 +100,20 @@ impl<'a> Known<'a> {
         known
     }
 
-    /// An empty value hides later ones of its name, and is then as good as none.
+    /// An empty value hides later headers of the same name, and then counts as absent.
     fn forget_empty(&mut self, block: &[u8]) {
         for (name, value) in lines(block) {
             if value.is_empty()
-                && !EMPTY_IS_WRONG.contains(&name)
-                && let Some(place) = self.place(name)
+                && !EMPTY_IS_INVALID.contains(&name)
+                && let Some(field) = self.field(name)
             {
-                *place = place.filter(|value| !value.is_empty());
+                *field = field.filter(|value| !value.is_empty());
             }
         }
     }
 
-    /// Where the value of this name is kept.
-    fn place(&mut self, name: &[u8]) -> Option<&mut Option<&'a [u8]>> {
+    /// The field for a header name.
+    fn field(&mut self, name: &[u8]) -> Option<&mut Option<&'a [u8]>> {
         Some(match name {
             b"Nats-Msg-Id" => &mut self.message_id,
             b"Nats-Expected-Stream" => &mut self.expected_stream,
@@ -149,12 +149,12 @@ pub(crate) fn lines(block: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
     whole_lines(block).filter_map(split_line)
 }
 
-/// The first line of a block with its end, and the rest.
+/// Splits a block after its first line.
 fn split_version(block: &[u8]) -> (&[u8], &[u8]) {
     block.split_at(memchr::memmem::find(block, END).map_or(block.len(), |at| at + END.len()))
 }
 
-/// The lines of a block with their ends, without the first and without those that are empty.
+/// The non-empty lines after the first, with their line ends.
 fn whole_lines(block: &[u8]) -> impl Iterator<Item = &[u8]> {
     let (_, mut rest) = split_version(block);
     std::iter::from_fn(move || {
@@ -168,7 +168,7 @@ fn whole_lines(block: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-/// Name and value of a whole line, if it has them.
+/// Splits a line into name and value.
 fn split_line(line: &[u8]) -> Option<(&[u8], &[u8])> {
     let colon = memchr::memchr(b':', line)?;
     let value = &line[colon + 1..line.len() - END.len()];
@@ -176,16 +176,15 @@ fn split_line(line: &[u8]) -> Option<(&[u8], &[u8])> {
     Some((&line[..colon], &value[spaces..]))
 }
 
-/// The value of one name.
+/// The value of the first header with this name.
 pub(crate) fn find<'a>(block: &'a [u8], wanted: &[u8]) -> Option<&'a [u8]> {
     lines(block).find(|(name, _)| *name == wanted).map(|(_, value)| value)
 }
 
-/// The block without the lines whose names `drop` wants gone, the others byte for byte; empty if no other is left. Nothing if there is none to take
-/// out.
+/// A copy of the block without the headers that `drop` selects, or `None` if it has none of them.
 pub(crate) fn without(block: &[u8], drop: impl Fn(&[u8]) -> bool) -> Option<Vec<u8>> {
-    let concerned = lines(block).any(|(name, _)| drop(name));
-    concerned.then(|| Builder::filtered(block, 0, |name| !drop(name)).finish())
+    let has_match = lines(block).any(|(name, _)| drop(name));
+    has_match.then(|| Builder::filtered(block, 0, |name| !drop(name)).finish())
 }
 
 /// Builds a block.
@@ -195,14 +194,14 @@ pub(crate) struct Builder {
 }
 
 impl Builder {
-    /// A block without lines; `size` is what it may become.
+    /// An empty block with capacity for `size` more bytes.
     pub(crate) fn new(size: usize) -> Self {
         let mut block = Vec::with_capacity(size + VERSION.len() + END.len());
         block.extend_from_slice(VERSION);
         Self { block }
     }
 
-    /// A block with the first line of another and nothing else.
+    /// Starts a block with the first line of another.
     fn begin(block: &[u8], more: usize) -> Self {
         let (version, _) = split_version(block);
         let mut built = Self::new(block.len() + more);
@@ -213,7 +212,7 @@ impl Builder {
         built
     }
 
-    /// A block with those lines of another that `keep` lets through by their name, byte for byte. Lines without a name stay.
+    /// Copies a block, keeping the headers that `keep` selects and the lines without a name.
     pub(crate) fn filtered(block: &[u8], more: usize, keep: impl Fn(&[u8]) -> bool) -> Self {
         let mut built = Self::begin(block, more);
         for line in whole_lines(block) {
@@ -224,7 +223,7 @@ impl Builder {
         built
     }
 
-    /// A block with all lines of another.
+    /// Copies a block.
     pub(crate) fn from(block: &[u8], more: usize) -> Self {
         if !block.starts_with(VERSION) || !block.ends_with(END) {
             return Self::filtered(block, more, |_| true);
@@ -234,7 +233,7 @@ impl Builder {
         Self { block: built }
     }
 
-    /// A block with all lines of another, of which one has this value; it is added if there is none.
+    /// Copies a block and sets one header, which is added if it is missing.
     pub(crate) fn with(block: &[u8], name: &[u8], value: &[u8]) -> Self {
         let mut built = Self::begin(block, name.len() + value.len() + 4);
         let mut found = false;
@@ -244,7 +243,7 @@ impl Builder {
                 continue;
             }
             found = true;
-            // The space after the colon is there if it was.
+            // Keep the original spacing after the colon.
             let spaces = usize::from(line[name.len() + 1] == b' ');
             built.block.extend_from_slice(&line[..name.len() + 1 + spaces]);
             built.block.extend_from_slice(value);
@@ -270,7 +269,7 @@ impl Builder {
         self.line(name, itoa::Buffer::new().format(value).as_bytes())
     }
 
-    /// The block. Empty if it has no lines, which is how a message without headers is kept.
+    /// Returns the block. A block without headers is empty.
     pub(crate) fn finish(mut self) -> Vec<u8> {
         if self.block.len() == VERSION.len() {
             return Vec::new();
@@ -292,14 +291,14 @@ mod tests {
     }
 
     #[test]
-    fn empty_value_is_absent_and_hides_later_ones_but_an_empty_zone_is_noticed() {
+    fn an_empty_value_counts_as_absent_except_for_the_time_zone() {
         let known =
             Known::parse(b"NATS/1.0\r\nNats-TTL: \r\nNats-TTL: 5\r\nNats-Schedule-Time-Zone:\r\n\r\n");
         assert_eq!((known.ttl, known.schedule_time_zone), (None, Some(&b""[..])));
     }
 
     #[test]
-    fn names_whose_empty_value_is_none_are_known() {
+    fn an_empty_value_hides_later_ones() {
         let names: [&[u8]; 22] = [
             b"Nats-Msg-Id",
             b"Nats-Expected-Stream",
@@ -327,19 +326,19 @@ mod tests {
         for name in names {
             let block = [VERSION, name, b":\r\n", name, b": 5\r\n\r\n"].concat();
             let mut known = Known::parse(&block);
-            assert_eq!(known.place(name), Some(&mut None), "{}", name.escape_ascii());
+            assert_eq!(known.field(name), Some(&mut None), "{}", name.escape_ascii());
         }
     }
 
     #[test]
-    fn status_line_and_broken_blocks_are_survived() {
+    fn status_lines_and_malformed_blocks_are_parsed() {
         assert_eq!(lines(b"").count() + lines(b"NATS/1.0").count() + lines(b"NATS/1.0\r\nabc").count(), 0);
         assert_eq!(find(b"NATS/1.0 503\r\nA: 1\r\n\r\n", b"A"), Some(&b"1"[..]));
         assert_eq!(find(b"NATS/1.0\r\nno colon\r\nA:1\r\n", b"A"), Some(&b"1"[..]));
     }
 
     #[test]
-    fn lines_of_a_name_are_taken_out_and_the_others_stay_as_they_are() {
+    fn removing_a_header_keeps_the_other_lines_unchanged() {
         let without = |block: &[u8]| without(block, |name| name == b"A");
         assert_eq!(
             without(b"NATS/1.0 100 x\r\nA: 1\r\nB:A:\r\nno colon\r\nA:2\r\nAA:  3 \r\n\r\n").unwrap(),

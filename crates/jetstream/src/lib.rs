@@ -1,7 +1,8 @@
-//! Streams and consumers as state machines without clocks, sockets and files.
+//! Streams and consumers as state machines, without clocks, sockets or files.
 //!
-//! A leader decides: it checks what comes in against its view, writes time, sequence and verdict into a command and proposes it. `apply` obeys
-//! and gives the same result on every replica.
+//! The leader validates input and writes every choice, such as sequence and timestamp, into a command.
+//! Applying the committed commands therefore gives the same state on every replica. The *driver* is the
+//! caller that supplies time, replicates the commands and carries out the effects.
 
 mod clock;
 pub mod command;

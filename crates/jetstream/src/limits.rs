@@ -1,8 +1,8 @@
-//! Limits of server and account, and the shared counters of what is used.
+//! The limits of server and account, and their usage counters.
 //!
-//! Limits are a snapshot that the shell hands in for each call. Counters are shared by all streams of an account and of the server, which
-//! live on different threads, so they are atomics. A stream that checks and then adds may race with another one; the excess is bounded by one
-//! message for each thread.
+//! The driver passes a snapshot of the limits with each call. The counters are atomics, because streams on
+//! different threads share them. A check and the following update can race, which exceeds a limit by at most
+//! one message per thread.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
@@ -24,22 +24,22 @@ const ATOMIC_MESSAGES_DEFAULT: u64 = 1_000;
 const FAST_PER_STREAM_DEFAULT: usize = 1_000;
 /// Open fast batches of the server.
 const FAST_TOTAL_DEFAULT: i64 = 50_000;
-/// Life of a batch after its last message, unless configured.
+/// Default idle timeout of a batch.
 const BATCH_TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
 
 /// Messages that a stream removes before other streams get a turn.
 const STEP_REMOVALS_DEFAULT: u64 = 8192;
 
-/// Limits in force for one account on one server.
+/// The active limits for one account on one server.
 #[derive(Debug, Clone, Default)]
 pub struct Limits {
-    /// Of the server.
+    /// The server's limits.
     pub server: ServerLimits,
-    /// Of the account.
+    /// The account's limits.
     pub account: AccountLimits,
-    /// What the server uses.
+    /// The server's usage.
     pub server_usage: Arc<ServerUsage>,
-    /// What the account uses.
+    /// The account's usage.
     pub account_usage: Arc<AccountUsage>,
 }
 
@@ -62,9 +62,9 @@ pub struct ServerLimits {
     pub ack_pending_max: Option<i64>,
     /// `max_request_batch` of a consumer.
     pub request_batch_max: Option<i64>,
-    /// `max_consumers` of a stream that does not say.
+    /// Default `max_consumers` of a stream.
     pub consumers_default: Option<i64>,
-    /// Memory for what waits for clients, in bytes.
+    /// Bytes of working memory.
     pub waiting_bytes_max: u64,
     /// Bytes of the unused memory store that message ids may take before they count as working memory.
     pub id_allowance: u64,
@@ -72,9 +72,9 @@ pub struct ServerLimits {
     pub queue_bytes_max: usize,
     /// Several accounts have JetStream, so none of them may use up a server-wide limit.
     pub is_shared: bool,
-    /// Batches.
+    /// Limits of batch publishing.
     pub batch: BatchLimits,
-    /// Options beyond the reference that all servers know which may hold a replica of a stream.
+    /// Myelin's extensions that every server which may host a replica supports.
     pub features: Features,
     /// The server is part of a JetStream cluster, so consumers may have several replicas.
     pub clustered: bool,
@@ -112,7 +112,7 @@ impl ServerLimits {
         if self.is_shared { limit - limit / 4 } else { limit }
     }
 
-    /// Bytes of streams of this storage.
+    /// The byte limit for this storage type.
     pub fn bytes_max(&self, storage: Storage) -> u64 {
         match storage {
             Storage::File => self.storage_bytes_max,
@@ -134,7 +134,7 @@ pub struct BatchLimits {
     pub fast_per_stream: usize,
     /// Open fast batches of the server.
     pub fast_total: i64,
-    /// Life of a batch after its last message.
+    /// Idle timeout of a batch, and of an import in parts.
     pub timeout: Duration,
 }
 
@@ -156,7 +156,7 @@ impl Default for BatchLimits {
 pub enum AccountLimits {
     /// For all streams together.
     Flat(TierLimits),
-    /// By number of replicas less one; `None` forbids streams with that many.
+    /// Indexed by the number of replicas minus one. `None` forbids streams with that many.
     Tiered(Box<[Option<TierLimits>; REPLICAS_MAX]>),
 }
 
@@ -175,13 +175,13 @@ impl AccountLimits {
         }
     }
 
-    /// Are there limits by number of replicas?
+    /// Whether the limits depend on the number of replicas.
     pub fn is_tiered(&self) -> bool {
         matches!(self, Self::Tiered(_))
     }
 }
 
-/// One set of limits of an account. Negative is no limit, as in the documents.
+/// One set of account limits. Negative values mean no limit, as in the API.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TierLimits {
     /// Bytes of memory streams.
@@ -218,7 +218,7 @@ impl Default for TierLimits {
 }
 
 impl TierLimits {
-    /// Bytes of streams of this storage; negative is no limit.
+    /// The byte limit for this storage type; negative for none.
     pub fn bytes_max(&self, storage: Storage) -> i64 {
         match storage {
             Storage::File => self.storage_bytes_max,
@@ -235,7 +235,7 @@ impl TierLimits {
     }
 }
 
-/// Bytes by kind of storage.
+/// A byte counter for each storage type.
 #[derive(Debug, Default)]
 pub struct Bytes {
     memory: AtomicU64,
@@ -250,12 +250,12 @@ impl Bytes {
         }
     }
 
-    /// How many.
+    /// The current count.
     pub fn get(&self, storage: Storage) -> u64 {
         self.of(storage).load(Relaxed)
     }
 
-    /// Replaces what one user had (`before`) by what it has now.
+    /// Changes one contributor's share from `before` to `after`.
     pub fn replace(&self, storage: Storage, before: u64, after: u64) {
         if after >= before {
             self.of(storage).fetch_add(after - before, Relaxed);
@@ -275,37 +275,37 @@ pub struct Waiting {
     pub(crate) id_bytes: AtomicU64,
     /// Bytes of deduplication windows that do not count as working memory.
     pub id_allowance: AtomicU64,
-    /// Requests refused because it was used up.
+    /// Pull requests refused for lack of working memory.
     pub refused: AtomicU64,
-    /// Times that a consumer paused delivery because it was used up.
+    /// Times that a consumer paused delivery for lack of working memory.
     pub held: AtomicU64,
 }
 
 impl Waiting {
-    /// Bytes, roughly.
+    /// Estimated bytes in use.
     pub fn bytes(&self) -> u64 {
         self.bytes.load(Relaxed) + self.id_bytes.load(Relaxed).saturating_sub(self.id_allowance.load(Relaxed))
     }
 
-    /// Requests that wait.
+    /// Waiting pull requests.
     pub fn pulls(&self) -> u64 {
         self.pulls.load(Relaxed)
     }
 
-    /// Messages that wait for their acknowledgement.
+    /// Deliveries that are not acknowledged yet.
     pub fn acks(&self) -> u64 {
         self.acks.load(Relaxed)
     }
 }
 
-/// What all streams of one server use.
+/// The usage of all streams on one server.
 #[derive(Debug, Default)]
 pub struct ServerUsage {
-    /// Held by messages.
+    /// Bytes of stored messages.
     pub used: Bytes,
     /// Estimated memory of all streams' indexes, and disk space of indexes and message ids. The API does not report it.
     pub overhead: Bytes,
-    /// Promised to streams with `max_bytes`.
+    /// Bytes reserved by `max_bytes`.
     pub reserved: Bytes,
     /// Streams.
     pub streams: AtomicI64,
@@ -315,7 +315,7 @@ pub struct ServerUsage {
     pub atomic_batches: AtomicI64,
     /// Open fast batches.
     pub fast_batches: AtomicI64,
-    /// Memory for what waits for clients.
+    /// Working memory.
     pub waiting: Waiting,
     /// The volume is nearly full, whatever the limits allow.
     pub is_disk_full: AtomicBool,
@@ -323,12 +323,12 @@ pub struct ServerUsage {
     pub is_disk_low: AtomicBool,
 }
 
-/// What the streams of one account with the same number of replicas use.
+/// The usage of an account's streams with the same number of replicas.
 #[derive(Debug, Default)]
 pub struct TierUsage {
-    /// Held by messages.
+    /// Bytes of stored messages.
     pub used: Bytes,
-    /// Promised to streams with `max_bytes`.
+    /// Bytes reserved by `max_bytes`.
     pub reserved: Bytes,
     /// Streams.
     pub streams: AtomicI64,
@@ -347,7 +347,7 @@ impl TierUsage {
         self.remote_consumers.store(consumers, Relaxed);
     }
 
-    /// Bytes held in the whole cluster.
+    /// Bytes stored in the whole cluster.
     pub fn bytes(&self, storage: Storage) -> u64 {
         self.used.get(storage).saturating_add(self.remote_bytes.get(storage))
     }
@@ -358,7 +358,7 @@ impl TierUsage {
     }
 }
 
-/// What one account uses. Bytes are counted once for each replica.
+/// The usage of one account. Bytes count once per replica.
 #[derive(Debug, Default)]
 pub struct AccountUsage {
     tiers: [TierUsage; REPLICAS_MAX],
@@ -371,17 +371,17 @@ pub struct AccountUsage {
 }
 
 impl AccountUsage {
-    /// The part of streams with this many replicas.
+    /// The usage of the streams with this many replicas.
     pub fn tier(&self, replicas: usize) -> &TierUsage {
         &self.tiers[replicas.clamp(1, REPLICAS_MAX) - 1]
     }
 
-    /// Bytes held, over all tiers.
+    /// Bytes stored in all tiers.
     pub fn used(&self, storage: Storage) -> u64 {
         self.tiers.iter().map(|tier| tier.bytes(storage)).fold(0, u64::saturating_add)
     }
 
-    /// Bytes promised, over all tiers.
+    /// Bytes reserved in all tiers.
     pub fn reserved(&self, storage: Storage) -> u64 {
         self.tiers.iter().map(|tier| tier.reserved.get(storage)).sum()
     }
@@ -398,7 +398,7 @@ impl AccountUsage {
 }
 
 impl Limits {
-    /// Would `size` more bytes of a stream with this many replicas exceed what the account may hold?
+    /// Whether `size` more bytes in a stream with this many replicas would exceed the account's limit.
     pub fn account_exceeded(&self, storage: Storage, replicas: usize, size: u64) -> bool {
         let Some(tier) = self.account.tier(replicas) else { return true };
         let Ok(max) = u64::try_from(tier.bytes_max(storage)) else { return false };
@@ -442,7 +442,7 @@ impl Limits {
             || self.account_usage.waiting_bytes.load(Relaxed) >= self.server.account_share(max)
     }
 
-    /// Would `size` more bytes exceed what the server may hold?
+    /// Whether `size` more bytes would exceed the server's limit, or the disk is full.
     pub fn server_exceeded(&self, storage: Storage, size: u64) -> bool {
         let max = self.server.bytes_max(storage);
         max != u64::MAX && self.server_usage.used.get(storage).saturating_add(size) > max

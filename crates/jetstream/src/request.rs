@@ -1,4 +1,5 @@
-//! Requests that a stream answers itself, and its answers, as typed documents. The shell parses and writes the JSON around them.
+//! The API requests that a stream answers itself, and its responses. The driver decodes and encodes their
+//! JSON.
 
 use api::error::jetstream::ErrorCode;
 use api::jetstream::consumer::{ConsumerAction, ConsumerConfig, ConsumerInfo};
@@ -9,12 +10,13 @@ use api::jetstream::stream::{StoredMessage, StreamConfig, StreamInfo};
 use api::{ApiError, Time};
 use bytes::Bytes;
 
-/// A purge may not say both what it keeps and where it ends. Clients hear of it before they hear that there is no such stream.
+/// Refuses a purge with both `seq` and `keep`. This error takes precedence over "stream not found".
 pub fn check_purge(purge: &Purge) -> Result<(), ApiError> {
     if purge.seq > 0 && purge.keep > 0 { Err(ErrorCode::BAD_REQUEST.into()) } else { Ok(()) }
 }
 
-/// A request for one message has to name it in one way. Clients hear of it before they hear that there is no such stream.
+/// Refuses a `STREAM.MSG.GET` that does not select exactly one message. This error takes precedence over
+/// "stream not found".
 pub fn check_get(get: &MsgGet) -> Result<(), ApiError> {
     let by_last = !get.last_by_subj.is_empty();
     let by_next = !get.next_by_subj.is_empty();
@@ -25,14 +27,14 @@ pub fn check_get(get: &MsgGet) -> Result<(), ApiError> {
     if names_none || names_two || wants_several { Err(ErrorCode::BAD_REQUEST.into()) } else { Ok(()) }
 }
 
-/// Names a request between shell and machine, so that the answer finds its way back.
+/// The driver's id for a request, which the response repeats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Token(pub u64);
 
-/// A request.
+/// An API request to a stream.
 #[derive(Debug)]
 pub enum Request {
-    /// `STREAM.INFO`. Subjects asked for come from the offset on, one page of them.
+    /// `STREAM.INFO`.
     StreamInfo(StreamInfoDetails),
     /// Second half of `STREAM.UPDATE`: the catalogue has accepted this configuration.
     UpdateStream {
@@ -45,7 +47,7 @@ pub enum Request {
     Purge(Purge),
     /// `STREAM.MSG.DELETE`.
     DeleteMessage {
-        /// Which.
+        /// The message's sequence.
         sequence: u64,
         /// Overwrite it on disk.
         erase: bool,
@@ -61,100 +63,100 @@ pub enum Request {
     GetMessage(Box<MsgGet>),
     /// `DIRECT.GET`: answered by `Effect::Send` to the reply subject, never by `Reply`. The form with a subject becomes `last_by_subj`.
     DirectGet {
-        /// Where the messages go.
+        /// The subject that receives the messages.
         reply: Bytes,
-        /// What is wanted.
+        /// The selection of messages.
         request: Box<MsgGet>,
     },
-    /// `CONSUMER.CREATE` and its older forms, checked against the subject already.
+    /// `CONSUMER.CREATE` and its older forms. The driver has checked it against the request's subject.
     CreateConsumer {
         /// The configuration as sent.
         config: Box<ConsumerConfig>,
         /// Create, update, or either.
         action: ConsumerAction,
-        /// Refuse what would have to be adjusted.
+        /// Refuse a configuration that would need adjusting.
         pedantic: bool,
     },
     /// `CONSUMER.INFO`.
     ConsumerInfo {
-        /// Which.
+        /// The consumer's name.
         consumer: Box<str>,
     },
     /// `CONSUMER.LIST` and `CONSUMER.NAMES`: sorted by name from `offset` on.
     ListConsumers {
-        /// Skipped.
+        /// The number of consumers to skip.
         offset: usize,
-        /// At most.
+        /// The page size.
         limit: usize,
-        /// With their infos, or names only.
+        /// Return infos as well as names.
         infos: bool,
-        /// Those of mirrors and sources of other streams too.
+        /// Include the consumers of other streams' mirrors and sources.
         hidden: bool,
     },
     /// `CONSUMER.DELETE`.
     DeleteConsumer {
-        /// Which.
+        /// The consumer's name.
         consumer: Box<str>,
     },
     /// `CONSUMER.PAUSE`; the zero time resumes.
     PauseConsumer {
-        /// Which.
+        /// The consumer's name.
         consumer: Box<str>,
-        /// Until when.
+        /// The end of the pause.
         until: Time,
     },
     /// `CONSUMER.UNPIN`.
     UnpinConsumer {
-        /// Which.
+        /// The consumer's name.
         consumer: Box<str>,
-        /// Which group.
+        /// The priority group.
         group: Box<str>,
     },
-    /// `CONSUMER.RESET`; zero is "to the ack floor".
+    /// `CONSUMER.RESET`.
     ResetConsumer {
-        /// Which.
+        /// The consumer's name.
         consumer: Box<str>,
-        /// Next sequence to deliver.
+        /// The next sequence to deliver; zero for the one after the ack floor.
         sequence: u64,
     },
 }
 
-/// An answer.
+/// The response to a successful request.
 #[derive(Debug)]
 pub enum Response {
-    /// Of `UpdateStream` and `Import`.
+    /// Answers `UpdateStream` and `Import`.
     Stream(Box<StreamInfo>),
-    /// Of `StreamInfo`.
+    /// Answers `StreamInfo`.
     StreamPage {
         /// The stream, with the subjects of this page if they were asked for.
         info: Box<StreamInfo>,
-        /// Subjects that match, of all pages; zero if none were asked for.
+        /// The total number of matching subjects; zero if none were requested.
         subjects: u64,
     },
-    /// Of `Purge`: how many.
+    /// Answers `Purge` with the number of purged messages.
     Purged(u64),
-    /// It is done.
+    /// Answers a request without a result.
     Done,
-    /// Of `GetMessage`.
+    /// Answers `GetMessage`.
     Message(Box<StoredMessage>),
-    /// Of `CreateConsumer` and `ConsumerInfo`.
+    /// Answers `CreateConsumer` and `ConsumerInfo`.
     Consumer(Box<ConsumerInfo>),
-    /// Of `ListConsumers`.
+    /// Answers `ListConsumers`.
     Consumers {
-        /// Of all, not of this page.
+        /// The number of consumers on all pages.
         total: usize,
         /// Names of this page.
         names: Vec<String>,
         /// Infos of this page, if asked for.
         infos: Vec<ConsumerInfo>,
     },
-    /// Of `PauseConsumer`.
+    /// Answers `PauseConsumer`.
     Paused(ConsumerPause),
-    /// Of `ResetConsumer`.
+    /// Answers `ResetConsumer`.
     Reset {
-        /// The consumer as it is now.
+        /// The consumer after the reset.
         info: Box<ConsumerInfo>,
-        /// Where it goes on.
+        /// The next sequence to deliver.
         sequence: u64,
     },
 }

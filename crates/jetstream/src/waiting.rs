@@ -1,7 +1,8 @@
-//! Memory for what clients let wait: pull requests, messages that wait for their acknowledgement, and atomic batches that are not committed.
+//! Accounts for working memory: waiting pull requests, unacknowledged deliveries, open batches and imports.
 //!
-//! Each consumer that leads says at the end of its turn how much it has; the sum for the server decides whether consumers that have more than
-//! [`PULLS_FREE`] and [`ACKS_FREE`] get still more. So a client that hoards stops itself, and the others go on with little.
+//! Each leading consumer reports its share at the end of a turn. When the server's total reaches the limit,
+//! consumers are held to [`PULLS_FREE`] and [`ACKS_FREE`]. A client that hoards thus stops itself, while
+//! others continue.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -9,22 +10,21 @@ use std::time::Duration;
 
 use crate::limits::{AccountUsage, Limits, ServerUsage};
 
-/// Requests that a consumer may always have.
+/// Waiting pull requests that a consumer may always have.
 pub(crate) const PULLS_FREE: usize = 16;
-/// Acknowledgements that a consumer may always wait for.
+/// Unacknowledged deliveries that a consumer may always have.
 pub(crate) const ACKS_FREE: usize = 128;
 /// Bytes that an atomic batch may always have.
 pub(crate) const BATCH_BYTES_FREE: u64 = 64 << 10;
-/// Pause before a consumer that was stopped for want of memory tries again.
+/// Delay before a consumer that lacked memory tries again.
 pub(crate) const PAUSE: Duration = Duration::from_millis(100);
 
-/// Memory that one acknowledgement takes while it is waited for: its entries in the committed and the
-/// working state, and its deadline.
+/// Memory per unacknowledged delivery: its entries in the committed and the working state, and its deadline.
 const ACK_BYTES: u64 = 96;
-/// Memory that a request takes while it waits, without its reply subject.
+/// Memory per waiting pull request, without its reply subject.
 const PULL_BYTES: u64 = 256;
 
-/// What one consumer or batch has of the working memory; given back when this goes.
+/// One holder's share of the working memory. Dropping it refunds the share.
 #[derive(Debug)]
 pub(crate) struct Charge {
     usage: Arc<ServerUsage>,
@@ -35,7 +35,7 @@ pub(crate) struct Charge {
 }
 
 impl Charge {
-    /// Nothing yet.
+    /// An empty share.
     pub(crate) fn new(limits: &Limits) -> Self {
         Self {
             usage: Arc::clone(&limits.server_usage),
@@ -46,7 +46,7 @@ impl Charge {
         }
     }
 
-    /// The batch has so many bytes more. Returns how many it has.
+    /// Adds bytes, and returns the new size of the share.
     pub(crate) fn add(&mut self, bytes: usize) -> u64 {
         self.usage.waiting.bytes.fetch_add(bytes as u64, Relaxed);
         self.account.waiting_bytes.fetch_add(bytes as u64, Relaxed);
@@ -54,7 +54,8 @@ impl Charge {
         self.bytes
     }
 
-    /// The consumer has so many requests with reply subjects of so many bytes together, and waits for so many acknowledgements.
+    /// Sets a consumer's share from its pull requests, the bytes of their reply subjects, and its pending
+    /// acks.
     pub(crate) fn set(&mut self, pulls: usize, replies_bytes: usize, acks: usize) {
         let (pulls, acks) = (pulls.min(u32::MAX as usize) as u32, acks.min(u32::MAX as usize) as u32);
         let bytes = u64::from(pulls) * PULL_BYTES + replies_bytes as u64 + u64::from(acks) * ACK_BYTES;
@@ -90,7 +91,7 @@ mod tests {
     use crate::limits::ServerLimits;
 
     #[test]
-    fn what_a_consumer_has_is_counted_while_it_has_it() {
+    fn a_charge_counts_until_it_is_dropped() {
         let limits = Limits {
             server: ServerLimits { waiting_bytes_max: 1_000, ..ServerLimits::default() },
             ..Limits::default()

@@ -1,7 +1,8 @@
-//! The archive: eight bytes that name it, then entries, each with numbers, a name and a body in two parts.
+//! The backup archive of nats-server 2.15: eight magic bytes, then entries with varint fields, a name and a
+//! body.
 //!
-//! The first entry is the state of the stream, then come consumers, then messages in the order of their sequences; an entry of nothing but zeros
-//! is the end.
+//! The stream's state comes first, then the consumers, then the messages in order. An entry of zeros ends the
+//! archive.
 
 use bytes::{Buf, Bytes, BytesMut};
 
@@ -11,20 +12,20 @@ use super::Error;
 pub const MAGIC: &[u8; 8] = b"NATSARC1";
 /// Name of the first entry.
 pub const STATE: &[u8] = b"state.json";
-/// In front of the name of a consumer.
+/// Prefix of a consumer's entry name.
 pub const CONSUMER: &[u8] = b"consumers/";
-/// Longest name: of a subject that a server could take.
+/// Longest entry name, which is that of the longest subject.
 pub const NAME_BYTES_MAX: usize = crate::command::SUBJECT_BYTES_MAX;
 
-/// Bytes of the longest number.
+/// Longest varint.
 const NUMBER_BYTES_MAX: usize = 10;
 
-/// An entry, whose body may not have come yet.
+/// The fixed fields of an entry.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Header {
     /// Time in nanoseconds since 1970.
     pub timestamp: i64,
-    /// Sequence of a message; zero for what is none.
+    /// The message's sequence; zero for other entries.
     pub sequence: u64,
     /// Bytes of the body's first part, the header block of a message.
     pub headers: usize,
@@ -35,7 +36,7 @@ pub struct Header {
 }
 
 impl Header {
-    /// Is it the end of the archive?
+    /// Whether it marks the end of the archive.
     pub fn is_end(&self) -> bool {
         *self == Self::default()
     }
@@ -44,20 +45,21 @@ impl Header {
 /// A whole entry.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Entry {
-    /// Name: of a part of the archive, or the subject of a message.
+    /// The name of a document, or the subject of a message.
     pub name: Bytes,
     /// Time in nanoseconds since 1970.
     pub timestamp: i64,
-    /// Sequence of a message; zero for what is none.
+    /// The message's sequence; zero for other entries.
     pub sequence: u64,
-    /// First part of the body.
+    /// The message's header block.
     pub headers: Bytes,
-    /// Second part of the body.
+    /// The message's body, or the document.
     pub payload: Bytes,
 }
 
 impl Entry {
-    /// Appends it. The first entry of an archive needs `MAGIC` in front.
+    /// Appends the fixed fields and the name. The caller appends the body, and `MAGIC` before the first
+    /// entry.
     pub fn encode_head(&self, out: &mut Vec<u8>) {
         put_number(out, self.name.len() as u64);
         put_number(out, (self.timestamp.wrapping_shl(1) ^ (self.timestamp >> 63)) as u64);
@@ -76,7 +78,7 @@ fn put_number(out: &mut Vec<u8>, mut value: u64) {
     out.push(value as u8);
 }
 
-/// Reads entries from bytes, cut anywhere.
+/// Reads entries from chunks of any size.
 #[derive(Debug, Default)]
 pub struct Reader {
     input: BytesMut,
@@ -85,17 +87,18 @@ pub struct Reader {
 }
 
 impl Reader {
-    /// Takes bytes. They wait until the entry that they belong to is taken.
+    /// Buffers input.
     pub fn push(&mut self, bytes: &[u8]) {
         self.input.extend_from_slice(bytes);
     }
 
-    /// Does it hold nothing that was not taken?
+    /// Whether all input has been consumed.
     pub fn is_empty(&self) -> bool {
         self.input.is_empty() && self.header.is_none()
     }
 
-    /// The next entry without its name and body, so that one that is too large is refused before it is there. `None` if more bytes are needed.
+    /// The fixed fields of the next entry, so that an oversized one can be refused early. `None` if more
+    /// bytes are needed.
     pub fn peek(&mut self) -> Result<Option<Header>, Error> {
         if !self.begun {
             let there = self.input.len().min(MAGIC.len());
@@ -157,7 +160,7 @@ impl Reader {
     }
 }
 
-/// A number and its length.
+/// Decodes a varint, and returns it with its length.
 pub(super) fn read_number(bytes: &[u8]) -> Result<Option<(u64, usize)>, Error> {
     let mut value = 0u64;
     for (position, byte) in bytes.iter().take(NUMBER_BYTES_MAX).enumerate() {
@@ -201,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_come_back_whatever_the_cuts() {
+    fn entries_round_trip_in_chunks_of_any_size() {
         let entries = [
             Entry {
                 name: STATE.into(),
@@ -226,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_of_the_reference() {
+    fn an_entry_of_nats_server_is_decoded() {
         // Head of an entry that nats-server wrote.
         let mut bytes = MAGIC.to_vec();
         bytes.extend_from_slice(b"\x0a\xd8\xab\x96\x8f\xad\xf5\xb5\xed\x31\x00\x00\x02state.json{}");
@@ -235,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_refused() {
+    fn malformed_input_is_refused() {
         assert_eq!(decode(b"meta.inf", 1), Err(Error::Format));
         assert_eq!(decode(b"NATSARC2", 100), Err(Error::Format));
         let said = |head: &[u8]| decode(&[MAGIC, head].concat(), 100).unwrap_err();

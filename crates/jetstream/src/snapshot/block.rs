@@ -1,10 +1,11 @@
-//! One S2 block: literals and copies of what came before, as in Snappy, and copies that use the last distance again.
+//! One S2 block: Snappy's literals and copies, plus copies that repeat the last distance.
 //!
-//! Written are Snappy blocks, which are S2 blocks that never use the last distance again. Read is both, with every length and distance checked.
+//! The encoder writes plain Snappy blocks. The decoder reads both forms, and checks every length and
+//! distance.
 
 use super::Error;
 
-/// Most bytes that a block may hold when it is unpacked; S2 writers stop at this.
+/// Largest uncompressed block in S2.
 pub(super) const CONTENT_BYTES_MAX: usize = 4 << 20;
 
 /// Appends a block with this content.
@@ -20,7 +21,7 @@ pub(super) fn encode(content: &[u8], out: &mut Vec<u8>) {
 /// Reads a block's operations.
 struct Source<'a> {
     bytes: &'a [u8],
-    /// Of the whole block, for errors.
+    /// The size of the whole block, for errors.
     size: usize,
 }
 
@@ -29,7 +30,7 @@ impl Source<'_> {
         Error::Block { size: self.size, reason }
     }
 
-    /// A number of `count` bytes, at most four, lowest first.
+    /// Reads a little-endian number of up to four bytes.
     fn number(&mut self, count: usize) -> Result<usize, Error> {
         let Some((bytes, rest)) = self.bytes.split_at_checked(count) else {
             return Err(self.error("truncated integer"));
@@ -38,7 +39,7 @@ impl Source<'_> {
         Ok(bytes.iter().rev().fold(0, |value, byte| value << 8 | usize::from(*byte)))
     }
 
-    /// Length of the content, in front of everything.
+    /// Reads the uncompressed length at the start of the block.
     fn content_length(&mut self) -> Result<usize, Error> {
         let mut value = 0usize;
         for shift in [0, 7, 14, 21] {
@@ -122,7 +123,7 @@ pub(super) fn decode(block: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
     Ok(())
 }
 
-/// Appends `length` bytes that begin `distance` bytes before the end; they may reach into themselves.
+/// Appends `length` bytes that start `distance` bytes before the end. The ranges may overlap.
 fn copy(out: &mut Vec<u8>, distance: usize, mut length: usize) {
     let from = out.len() - distance;
     while length > 0 {
@@ -144,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_comes_back() {
+    fn blocks_round_trip() {
         let text = b"the quick brown fox jumps over the lazy dog, the quick brown fox".repeat(300);
         for content in [&b""[..], b"a", b"aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa", &text] {
             let mut block = Vec::new();
@@ -154,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn copies_with_the_last_distance() {
+    fn repeat_codes_are_decoded() {
         // "ab", four bytes from two before, then each kind of length with the same distance.
         let mut block = vec![0x80 | 0x72, 0x83, 0x08, 4, b'a', b'b', 0x01, 2];
         block.extend_from_slice(&[1, 0]);
@@ -171,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_refused() {
+    fn malformed_input_is_refused() {
         for (block, reason) in [
             (&[][..], "truncated integer"),
             (&[0xff, 0xff, 0xff, 0xff, 0x01], "its content is too long"),

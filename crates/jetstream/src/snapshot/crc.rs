@@ -2,7 +2,7 @@
 
 use crc32c::crc32c;
 
-/// The checksum as frames carry it: turned and shifted, so that checksums of data that holds checksums stay good ones.
+/// The masked CRC-32C of Snappy's framing format.
 pub(super) fn masked(bytes: &[u8]) -> u32 {
     const MASK: u32 = 0xA282_EAD8;
     crc32c(bytes).rotate_right(15).wrapping_add(MASK)

@@ -1,4 +1,4 @@
-//! Documents inside of an archive: the state of a stream is that of the API, consumers have one of their own.
+//! The JSON documents of consumers in a backup archive.
 
 use std::collections::BTreeMap;
 
@@ -10,49 +10,49 @@ use serde::{Deserialize, Deserializer, Serialize};
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ConsumerDocument {
-    /// What it is.
+    /// The consumer's configuration.
     pub config: Option<ConsumerConfig>,
-    /// Where it is.
+    /// The consumer's progress.
     pub state: Option<ConsumerState>,
 }
 
-/// Where a consumer is.
+/// A consumer's progress.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ConsumerState {
     /// The newest delivery.
     pub delivered: Pair,
-    /// Everything up to here is done.
+    /// All deliveries up to here are acknowledged.
     pub ack_floor: Pair,
-    /// Messages that wait for their acknowledgement, by sequence.
+    /// The unacknowledged messages, by sequence.
     #[serde(skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "by_sequence")]
     pub pending: BTreeMap<u64, PendingMessage>,
-    /// How often messages were delivered again, by sequence.
+    /// The number of redeliveries, by sequence.
     #[serde(skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "by_sequence")]
     pub redelivered: BTreeMap<u64, u64>,
 }
 
-/// A point in a consumer's work, counted both ways.
+/// A consumer's position.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Pair {
-    /// In deliveries.
+    /// The delivery number.
     pub consumer_seq: u64,
-    /// In messages of the stream.
+    /// The stream sequence.
     pub stream_seq: u64,
 }
 
-/// A message that waits for its acknowledgement.
+/// An unacknowledged message.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct PendingMessage {
     /// Number of its first delivery.
     pub sequence: u64,
-    /// When it was delivered last, in nanoseconds since 1970.
+    /// The time of the last delivery, in nanoseconds since 1970.
     pub timestamp: i64,
 }
 
-/// Members of an object whose names are sequences.
+/// Decodes a JSON object whose keys are sequences.
 fn by_sequence<'de, D, T>(deserializer: D) -> Result<BTreeMap<u64, T>, D::Error>
 where
     D: Deserializer<'de>,

@@ -1,4 +1,4 @@
-//! The framing around blocks: an identifier, then frames with a kind, a length and mostly a checksum.
+//! S2's stream format: an identifier, then frames with a kind, a length and usually a checksum.
 
 use bytes::{Buf, BytesMut};
 
@@ -6,18 +6,18 @@ use super::Error;
 use super::block::{self, CONTENT_BYTES_MAX};
 use super::{crc, search};
 
-/// Content of one block that is written. Snappy looks no further back than this, so more would win nothing.
+/// Uncompressed size of a written block. Snappy finds no matches beyond this distance.
 const BLOCK_BYTES: usize = search::CONTENT_BYTES_MAX;
-/// Kind and length in front of each frame.
+/// Size of a frame's kind and length.
 const HEADER: usize = 4;
-/// Checksum in front of each content.
+/// Size of a frame's checksum.
 const SUM: usize = 4;
-/// Longest frame with content: a block that could not be made smaller, with what S2 and Snappy add at worst.
+/// Longest data frame: an incompressible block with the worst-case overhead.
 const FRAME_BYTES_MAX: usize = SUM + 32 + CONTENT_BYTES_MAX + CONTENT_BYTES_MAX / 6;
 
 const PACKED: u8 = 0x00;
 const PLAIN: u8 = 0x01;
-/// Kinds from here on may be passed over.
+/// Frames of this and higher kinds may be skipped.
 const SKIPPABLE: u8 = 0x80;
 const IDENTIFIER: u8 = 0xff;
 const S2: &[u8] = b"S2sTwO";
@@ -51,7 +51,7 @@ impl Packer {
         self.effort = effort;
     }
 
-    /// Takes content; whole blocks are appended to `out` as frames.
+    /// Buffers content, and appends each full block to `out` as a frame.
     pub fn write(&mut self, mut content: &[u8], out: &mut Vec<u8>) {
         while self.content.len() + content.len() >= BLOCK_BYTES {
             let (now, rest) = content.split_at(BLOCK_BYTES - self.content.len());
@@ -62,7 +62,7 @@ impl Packer {
         self.content.extend_from_slice(content);
     }
 
-    /// Appends a frame with what was taken and is not in one.
+    /// Appends the buffered content as a frame.
     pub fn flush(&mut self, out: &mut Vec<u8>) {
         if !self.begun {
             self.begun = true;
@@ -97,11 +97,11 @@ fn put_header(kind: u8, length: usize, out: &mut Vec<u8>) {
     out.extend_from_slice(&((length as u32) << 8 | u32::from(kind)).to_le_bytes());
 }
 
-/// Reads content from frames, cut anywhere.
+/// Reads content from frames, which arrive in chunks of any size.
 #[derive(Debug, Default)]
 pub struct Unpacker {
     input: BytesMut,
-    /// Bytes of a frame that is passed over which have not come yet.
+    /// The remaining bytes of a skipped frame.
     skip: usize,
     begun: bool,
     content_max: Option<usize>,
@@ -113,7 +113,7 @@ impl Unpacker {
         self.content_max = bytes;
     }
 
-    /// Takes bytes. Those that wait are fewer than a frame and what was given last, if `next` is called until it wants more.
+    /// Buffers input. Call `next` until it returns false, so that at most one partial frame stays buffered.
     pub fn push(&mut self, bytes: &[u8]) {
         let skipped = self.skip.min(bytes.len());
         self.skip -= skipped;
@@ -158,7 +158,7 @@ impl Unpacker {
         Ok(false)
     }
 
-    /// Does it wait for the rest of nothing?
+    /// Whether the input so far ends at a frame boundary.
     pub fn is_empty(&self) -> bool {
         self.input.is_empty() && self.skip == 0
     }
@@ -184,7 +184,7 @@ fn frame_error(reason: String) -> Error {
     Error::Frame { reason }
 }
 
-/// Can there be a frame like this?
+/// Checks a frame's kind and length.
 fn check(kind: u8, length: usize) -> Result<(), Error> {
     let possible = match kind {
         IDENTIFIER => length..=length.min(S2.len()),
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn content_comes_back_whatever_the_cuts() {
+    fn content_round_trips_in_chunks_of_any_size() {
         let mut content = b"subject subject subject".repeat(5000);
         content.extend(random(100_000));
         let packed = pack(&content);
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_refused() {
+    fn malformed_input_is_refused() {
         let said = |bytes: &[u8]| unpack(bytes, 100).unwrap_err().to_string();
         assert_eq!(said(&[0, 9, 0, 0, 0]), "damaged S2 stream: it begins with a frame of kind 0x00");
         assert_eq!(said(b"\xff\x06\0\0S2sTwX"), "damaged S2 stream: unknown identifier \"S2sTwX\"");
@@ -297,9 +297,9 @@ mod tests {
         assert!(said(&bytes).ends_with("checksum mismatch"));
     }
 
-    /// Every single bit of an archive turned: it is read as before, or refused, and never takes more memory than a block.
+    /// After any single bit flip, an archive is refused or read unchanged, within the memory of one block.
     #[test]
-    fn turned_bits_are_noticed() {
+    fn bit_flips_are_detected() {
         let content = b"subject subject subject".repeat(40);
         let packed = pack(&content);
         for bit in 0..packed.len() * 8 {
@@ -318,9 +318,9 @@ mod tests {
         }
     }
 
-    /// Random operations with right lengths and checksums missing: blocks are read or refused, without reaching outside.
+    /// Blocks of random operations are decoded or refused, without access out of bounds.
     #[test]
-    fn random_blocks_never_reach_outside() {
+    fn random_blocks_stay_in_bounds() {
         let bytes = random(200_000);
         for (number, block) in bytes.chunks(50).enumerate() {
             let mut block = block.to_vec();

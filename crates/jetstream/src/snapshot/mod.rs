@@ -1,9 +1,7 @@
-//! Copies of streams as clients keep them (jetstream-api, section 14): archives of entries in S2 frames.
+//! The formats of stream backups: an `archive` of entries, compressed in S2 frames by `frame`.
 //!
-//! Writing goes from entries (`archive`) through frames (`frame`) to bytes, which the shell cuts into chunks; reading goes the other way, with
-//! whatever cuts the chunks have. Nothing here holds more than one entry and one block at a time.
-//!
-//! nats-server before 2.15 wrote tar archives instead; `legacy` reads those.
+//! Readers and writers are incremental, and hold at most one entry and one block. nats-server before 2.15
+//! wrote tar archives, which `legacy` reads.
 
 pub mod archive;
 mod block;
@@ -19,21 +17,21 @@ pub use frame::{Effort, Packer, Unpacker};
 /// Why an archive cannot be read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// A frame has a length, a kind or an order that it cannot have.
+    /// A frame has an invalid length, kind or position.
     #[error("damaged S2 stream: {reason}")]
     Frame {
-        /// What was found, with values.
+        /// The fault, with its values.
         reason: String,
     },
-    /// The content of a block is not what was written.
+    /// A block is damaged.
     #[error("damaged S2 block of {size} bytes: {reason}")]
     Block {
         /// Its size as stored.
         size: usize,
-        /// What was found.
+        /// The fault.
         reason: &'static str,
     },
-    /// It is no archive of entries.
+    /// The magic bytes are missing.
     #[error("not a stream backup: expected a NATSARC1 archive or a tar archive that starts with meta.inf")]
     Format,
     /// A file in a tar backup cannot be used.
@@ -44,7 +42,7 @@ pub enum Error {
         /// The problem.
         reason: String,
     },
-    /// An entry announces lengths that no entry has.
+    /// An entry has invalid lengths.
     #[error("archive: invalid archive stream")]
     Entry,
 }

@@ -9,19 +9,19 @@ use crate::snapshot::archive::{CONSUMER, Entry, STATE};
 use crate::stream::Stream;
 use crate::stream::transfer::ExportError;
 
-/// A stream at the beginning of its copy.
+/// A point-in-time view of a stream, which yields the entries of its backup.
 #[derive(Debug)]
 pub struct Image {
-    /// Its configuration.
+    /// The stream's configuration.
     pub config: StreamConfig,
-    /// Its state.
+    /// The stream's state.
     pub state: StreamState,
     snapshot: Box<dyn Snapshot>,
     /// The next sequence to read.
     next: u64,
-    /// The last message that belongs to the copy.
+    /// The last sequence in the backup.
     last: u64,
-    /// Consumers in the compact form of checkpoints, with their floors.
+    /// The consumers, encoded as in checkpoints, with their ack floors.
     consumers: Vec<(Vec<u8>, Position)>,
 }
 
@@ -31,7 +31,7 @@ pub enum WriteError {
     /// Its state cannot be read.
     #[error(transparent)]
     State(#[from] StateError),
-    /// It has no form as a document.
+    /// It cannot be encoded as JSON.
     #[error(transparent)]
     Document(#[from] serde_json::Error),
 }
@@ -56,7 +56,7 @@ impl Image {
         })
     }
 
-    /// How many consumers it has.
+    /// The number of consumers.
     pub fn consumers(&self) -> usize {
         self.consumers.len()
     }

@@ -1,4 +1,5 @@
-//! Patterns of schedules: one time, a fixed interval, or fields of a calendar in a time zone (jetstream-api, section 8).
+//! The values of `Nats-Schedule` (ADR-51): a single time, a fixed interval, or a cron expression in a time
+//! zone.
 
 use jiff::civil::{Date, DateTime};
 use jiff::tz::{TimeZone, TimeZoneDatabase};
@@ -9,7 +10,7 @@ use crate::duration;
 
 const NANOS_PER_SECOND: i64 = 1_000_000_000;
 
-/// How far the next time is looked for.
+/// How far ahead the next time is searched.
 const HORIZON_YEARS: i64 = 5;
 
 const MONTHS: [&str; 12] =
@@ -28,13 +29,13 @@ pub(crate) enum PatternError {
 pub(crate) enum Pattern {
     /// Once.
     At(Timestamp),
-    /// Again and again after so many seconds.
+    /// At an interval of this many seconds.
     Every(i64),
-    /// Whenever the calendar fits.
+    /// Whenever a cron expression matches.
     Calendar(Box<Calendar>),
 }
 
-/// Fields of a calendar as sets of bits, and the zone they are meant in.
+/// The fields of a cron expression as bit sets, with its time zone.
 #[derive(Debug, Clone)]
 pub(crate) struct Calendar {
     seconds: u64,
@@ -43,13 +44,13 @@ pub(crate) struct Calendar {
     days: u64,
     months: u64,
     weekdays: u64,
-    /// Either days or weekdays are not restricted: then both must fit, else one of them is enough.
+    /// The day or the weekday is a wildcard, so both must match. Otherwise either is enough.
     any_day: bool,
     zone: TimeZone,
 }
 
 impl Pattern {
-    /// Reads a pattern and the time zone beside it, if one was named.
+    /// Parses a pattern and its optional time zone.
     pub(crate) fn parse(text: &[u8], zone: Option<&[u8]>) -> Result<Self, PatternError> {
         let text = std::str::from_utf8(text).map_err(|_| PatternError::Pattern)?;
         let zone = zone.map(find_zone).transpose()?;
@@ -82,7 +83,7 @@ impl Pattern {
         match self {
             Self::At(time) => (*time > after).then_some(*time),
             Self::Every(seconds) => {
-                // From the nearest whole second, so that a schedule made late within a second does not drift through it.
+                // Round to a whole second, so that the schedule does not drift.
                 let nearest = after.0.saturating_add(NANOS_PER_SECOND / 2);
                 let start = nearest - nearest.rem_euclid(NANOS_PER_SECOND);
                 Some(Timestamp(start.saturating_add(seconds.saturating_mul(NANOS_PER_SECOND))))
@@ -91,13 +92,13 @@ impl Pattern {
         }
     }
 
-    /// Does it come again?
+    /// Whether the schedule fires more than once.
     pub(crate) fn repeats(&self) -> bool {
         !matches!(self, Self::At(_))
     }
 }
 
-/// A zone of the database that comes with the program, so that every replica knows the same. Its name is meant as it is written.
+/// Finds a time zone by its exact name. The database is built in, so that all replicas agree.
 pub(crate) fn find_zone(name: &[u8]) -> Result<TimeZone, PatternError> {
     let name = std::str::from_utf8(name).map_err(|_| PatternError::TimeZone)?;
     let zone = TimeZoneDatabase::bundled().get(name).map_err(|_| PatternError::TimeZone)?;
@@ -130,7 +131,7 @@ impl Calendar {
         let horizon = local.checked_add(HORIZON_YEARS.years()).ok()?;
         while candidate < horizon {
             let found = self.at_or_after(candidate, horizon)?;
-            // A time that the zone skips counts as the one that clocks show then; of one that comes twice the first counts.
+            // A local time in a gap moves forward by the gap. Of a repeated local time, the first counts.
             let zoned = self.zone.to_ambiguous_zoned(found).compatible().ok()?;
             let instant = zoned.timestamp();
             if instant > start {
@@ -141,7 +142,7 @@ impl Calendar {
         None
     }
 
-    /// The first local time that fits.
+    /// The first matching local time.
     fn at_or_after(&self, from: DateTime, horizon: DateTime) -> Option<DateTime> {
         let mut date = from.date();
         let mut time = Some(from);
@@ -170,7 +171,7 @@ impl Calendar {
         if self.any_day { day && weekday } else { day || weekday }
     }
 
-    /// The first time of a day that fits, not before `from` if that is given.
+    /// The first matching time of day, not before `from`.
     fn time_from(&self, from: Option<DateTime>) -> Option<(i8, i8, i8)> {
         let (hour, minute, second) =
             from.map_or((0, 0, 0), |from| (from.hour(), from.minute(), from.second()));
@@ -203,7 +204,7 @@ fn first_from(set: u64, value: i8) -> Option<i8> {
     (rest != 0).then(|| rest.trailing_zeros() as i8)
 }
 
-/// A field: a list of ranges. Returns the set and whether a star stands in it.
+/// Parses a list of ranges. Returns the set and whether it contains a `*`.
 fn field(text: &str, min: u64, max: u64, names: &[&str]) -> Option<(u64, bool)> {
     let (mut set, mut star) = (0, false);
     for part in text.split(',').filter(|part| !part.is_empty()) {
@@ -214,7 +215,7 @@ fn field(text: &str, min: u64, max: u64, names: &[&str]) -> Option<(u64, bool)> 
     Some((set, star))
 }
 
-/// One range: `*`, `N`, `N-M`, each perhaps with `/step`.
+/// Parses `*`, `N` or `N-M`, each with an optional `/step`.
 fn range(text: &str, min: u64, max: u64, names: &[&str]) -> Option<(u64, bool)> {
     let (range, step) = match text.split_once('/') {
         Some((range, step)) => (range, Some(number(step)?)),
@@ -248,7 +249,7 @@ fn range(text: &str, min: u64, max: u64, names: &[&str]) -> Option<(u64, bool)> 
     Some((bits, star && step_size == 1))
 }
 
-/// A number, or a name that stands for one.
+/// Parses a number, or the name of a month or weekday.
 fn value(text: &str, min: u64, names: &[&str]) -> Option<u64> {
     let named = names.iter().position(|name| name.eq_ignore_ascii_case(text));
     named.map_or_else(|| number(text), |index| Some(index as u64 + min))
@@ -274,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_reference_takes_is_taken() {
+    fn patterns_are_accepted_as_by_nats_server() {
         for text in [
             "@yearly",
             "@annually",

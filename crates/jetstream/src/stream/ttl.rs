@@ -1,4 +1,4 @@
-//! Life of a message by its `Nats-TTL` header.
+//! Per-message TTLs, from the `Nats-TTL` header (ADR-43).
 
 use std::time::Duration;
 
@@ -12,10 +12,10 @@ use crate::headers::Known;
 
 const NANOS_PER_SECOND: i64 = 1_000_000_000;
 
-/// What the header asks for.
+/// The value of the header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Ttl {
-    /// It stays, whatever the stream's maximum age.
+    /// The message never expires, not even by `max_age`.
     Never,
     /// Whole seconds, at least one.
     Seconds(i64),
@@ -42,7 +42,7 @@ impl Ttl {
         known.ttl.filter(|_| config.allow_msg_ttl).and_then(|ttl| Self::parse(ttl).ok())
     }
 
-    /// No shorter than this.
+    /// Raises the TTL to a minimum.
     pub(crate) fn at_least(self, minimum: Duration) -> Self {
         let minimum = i64::try_from(minimum.as_secs()).unwrap_or(i64::MAX);
         match self {
@@ -51,7 +51,7 @@ impl Ttl {
         }
     }
 
-    /// When a message stored at this time goes.
+    /// The expiry of a message stored at this time.
     pub(crate) fn expiry(self, stored: Timestamp) -> Expiry {
         match self {
             Self::Never => Expiry::Never,
@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn forms_of_the_reference_are_read() {
+    fn values_are_parsed_as_by_nats_server() {
         for (text, ttl) in [
             ("1", Ttl::Seconds(1)),
             ("1s", Ttl::Seconds(1)),

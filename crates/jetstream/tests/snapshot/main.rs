@@ -1,4 +1,4 @@
-//! Archives into streams and back: one of the reference, our own, damaged ones, and limits.
+//! Backup and restore: archives of nats-server and of Myelin, damaged archives, and limits.
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
@@ -20,8 +20,8 @@ use jetstream::{Outside, Publish, Stream};
 use store::Timestamp;
 use store::stream::{MemoryStore, Recovered};
 
-/// An archive that nats-server 2.15.1 wrote: twelve messages without the fifth, in blocks that use the last distance again, and a consumer with
-/// six messages pending.
+/// An archive that nats-server 2.15.1 wrote, with S2's repeat codes. It has the sequences 1 to 12 except 5,
+/// and a consumer with six pending acks.
 const REFERENCE: &[u8] = include_bytes!("reference.arc.s2");
 const NOW: Timestamp = Timestamp(1_900_000_000_000_000_000);
 
@@ -134,7 +134,7 @@ fn state(messages: u64, first: u64, last: u64, consumers: u64) -> Entry {
 }
 
 #[test]
-fn the_reference_is_understood_whatever_the_cuts() {
+fn an_archive_of_nats_server_is_restored_in_chunks_of_any_size() {
     for cut in [1, 100, REFERENCE.len()] {
         let mut world = world();
         let stream = make(&mut world, config(), REFERENCE, cut).unwrap();
@@ -155,7 +155,7 @@ fn the_reference_is_understood_whatever_the_cuts() {
 }
 
 #[test]
-fn what_we_write_comes_back() {
+fn a_backup_round_trips() {
     let mut world = world();
     let mut stream = make(&mut world, config(), REFERENCE, 1000).unwrap();
     let mut image = Image::new(&mut stream, true).unwrap();
@@ -217,12 +217,12 @@ fn ids_of_restored_messages_are_known() {
 }
 
 #[test]
-fn an_empty_stream_keeps_its_place() {
+fn an_empty_stream_keeps_its_sequences() {
     let mut world = world();
     let archive = pack(&[state(0, 41, 40, 0), Entry::default()]);
     let stream = make(&mut world, config(), &archive, 9).unwrap();
     assert_eq!((stream.state().first_sequence, stream.state().last_sequence), (41, 40));
-    // Trailing gaps count too, and what follows the end is passed over.
+    // Trailing gaps count too, and bytes after the end are ignored.
     let mut archive = pack(&[state(1, 3, 9, 0), message(4, "a", "", "x"), Entry::default()]);
     archive.extend_from_slice(b"rest");
     let stream = make(&mut world, config(), &archive, 9).unwrap();
@@ -240,7 +240,7 @@ fn limits_of_the_new_configuration_hold() {
 }
 
 #[test]
-fn an_account_holds_no_more_than_it_may() {
+fn a_restore_respects_the_account_limit() {
     let held = |max: i64| {
         let account = AccountLimits::Flat(TierLimits { memory_bytes_max: max, ..TierLimits::default() });
         let mut world = World { limits: Limits { account, ..Limits::default() } };
@@ -329,7 +329,7 @@ fn another_format_is_refused_by_name() {
     assert_eq!(cut.to_string(), "archive: invalid archive stream");
 }
 
-/// Archives with random bytes changed before they are packed: a stream comes of it or an error, and never a half one.
+/// An archive with random bytes changed is restored or refused, and the usage stays exact.
 #[test]
 fn damaged_archives_are_refused_or_whole() {
     let mut world = world();
@@ -353,7 +353,7 @@ fn damaged_archives_are_refused_or_whole() {
     for _ in 0..2000 {
         let mut damaged = content.clone();
         for _ in 0..=random(3) {
-            // Most of the archive is text of messages; its beginning is where the numbers are.
+            // The numeric fields are near the start, and the rest is mostly message text.
             let place = if random(2) == 0 { random(damaged.len()) } else { random(900) };
             damaged[place] = random(256) as u8;
         }

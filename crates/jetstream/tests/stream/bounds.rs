@@ -1,4 +1,4 @@
-//! What a stream makes or holds by itself has a bound, whatever its clients do.
+//! A stream's memory and log entries stay bounded, whatever its clients do.
 
 use api::jetstream::request::StreamInfoDetails;
 use api::jetstream::stream::StreamConfig;
@@ -22,7 +22,7 @@ fn largest_entry(bench: &Bench) -> usize {
     bench.log.iter().map(|(_, entry)| entry.len()).max().unwrap()
 }
 
-/// How many answers have this text.
+/// The number of sent messages that contain this text.
 pub(crate) fn answers_with(effects: &[Effect], text: &str) -> usize {
     let has = |payload: &[u8]| String::from_utf8_lossy(payload).contains(text);
     effects
@@ -59,8 +59,8 @@ fn a_schedule_waits_while_the_server_has_no_room() {
 }
 
 #[test]
-fn messages_behind_a_removal_are_bounded_in_bytes_and_go_on_in_several_entries() {
-    // Nobody wants the messages, so the test need not store them.
+fn the_backlog_is_bounded_in_bytes_and_drains_in_several_entries() {
+    // An interest stream without consumers does not store the messages.
     let mut bench = Bench::with(r#""retention":"interest""#);
     bench.request(Request::DeleteMessage { sequence: 1, erase: false });
     bench.publish("s.a", block(&["Nats-Expected-Last-Subject-Sequence: 0"]), Bytes::new(), None);
@@ -73,7 +73,7 @@ fn messages_behind_a_removal_are_bounded_in_bytes_and_go_on_in_several_entries()
 }
 
 #[test]
-fn open_batches_take_working_memory_and_small_ones_pass_without() {
+fn open_batches_take_working_memory_and_small_ones_are_exempt() {
     let mut bench = Bench::with(r#""allow_atomic":true"#);
     let is_refused = |bench: &mut Bench, id: &str, bytes: usize| {
         let headers = block(&[&format!("Nats-Batch-Id: {id}"), "Nats-Batch-Sequence: 1"]);
@@ -104,7 +104,7 @@ fn a_subject_that_a_transform_makes_too_long_is_refused() {
 }
 
 #[test]
-fn a_fast_batch_cannot_go_to_the_end_of_numbers() {
+fn a_fast_batch_sequence_cannot_overflow() {
     let mut bench = Bench::with(r#""allow_batched":true"#);
     bench.publish("s.a", Bytes::new(), Bytes::new(), Some("r.f.10.ok.1.0.$FI"));
     bench.publish("s.a", Bytes::new(), Bytes::new(), Some(&format!("r.f.10.ok.{}.4.$FI", u64::MAX)));
@@ -120,7 +120,7 @@ fn heartbeats_of_a_pull_come_once_a_millisecond_at_most() {
 }
 
 #[test]
-fn a_pull_with_an_id_that_no_pin_can_have_does_not_wait() {
+fn a_pull_with_an_invalid_pin_id_does_not_wait() {
     let mut bench = Bench::with(r#""retention":"limits""#);
     let pinned = r#"{"durable_name":"c","ack_policy":"explicit","priority_policy":"pinned_client","priority_groups":["g"]}"#;
     create(&mut bench, pinned);
@@ -206,7 +206,7 @@ fn the_flow_control_window_follows_the_memory_limit() {
 }
 
 #[test]
-fn messages_behind_a_removal_follow_the_memory_limit() {
+fn the_backlog_follows_the_memory_limit() {
     let mut bench = Bench::with(r#""retention":"interest""#);
     bench.world.limits.server.queue_bytes_max = 3000;
     bench.request(Request::DeleteMessage { sequence: 1, erase: false });

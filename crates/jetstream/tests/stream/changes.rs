@@ -1,4 +1,4 @@
-//! Requests that change a stream count for the very next message.
+//! A request that changes a stream takes effect for the very next message.
 
 use api::jetstream::request::Purge;
 use api::jetstream::stream::StreamConfig;
@@ -12,7 +12,7 @@ use crate::bounds::answers_with;
 use crate::harness::{Bench, START, block};
 
 #[test]
-fn a_counter_begins_anew_behind_a_purge_in_flight() {
+fn a_counter_restarts_after_a_pending_purge() {
     let mut bench = Bench::with(r#""allow_msg_counter":true"#);
     bench.publish("s.a", block(&["Nats-Incr: +100"]), Bytes::new(), None);
     bench.request(Request::Purge(Purge::default()));

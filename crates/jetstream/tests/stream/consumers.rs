@@ -1,4 +1,4 @@
-//! Consumers as the shell sees them through their stream: what has to be written soon, and what stays of those that are gone.
+//! Consumers within their stream: which commands are urgent, checkpoints, and notifications.
 
 use api::jetstream::consumer::ConsumerAction;
 use bytes::Bytes;
@@ -20,7 +20,7 @@ pub(crate) fn create(bench: &mut Bench, config: &str) {
     bench.settle();
 }
 
-/// Two messages that a pushing consumer has delivered; their acknowledgement subjects.
+/// Delivers two messages through a push consumer, and returns their ack subjects.
 fn delivered(bench: &mut Bench) -> [Bytes; 2] {
     delivered_by(bench, r#"{"durable_name":"c","ack_policy":"explicit","deliver_subject":"p"}"#)
 }
@@ -38,7 +38,7 @@ fn delivered_by(bench: &mut Bench, consumer: &str) -> [Bytes; 2] {
 }
 
 #[test]
-fn only_what_somebody_waits_for_has_to_be_written_soon() {
+fn only_commands_with_a_waiting_client_are_urgent() {
     let mut limits = bench(r#"{"name":"S","subjects":["s"],"storage":"file","num_replicas":1}"#);
     let [first, second] = delivered(&mut limits);
     let mut awaited = |act: &dyn Fn(&mut Bench)| {
@@ -55,7 +55,7 @@ fn only_what_somebody_waits_for_has_to_be_written_soon() {
 }
 
 #[test]
-fn a_confirmation_waits_for_a_command_before_it_which_is_awaited_then() {
+fn confirming_a_repeated_ack_makes_its_pending_command_urgent() {
     let mut limits = bench(r#"{"name":"S","subjects":["s"],"storage":"file","num_replicas":1}"#);
     let [first, _] = delivered(&mut limits);
     (limits.holding, limits.effects.awaited) = (true, false);
@@ -68,7 +68,7 @@ fn a_confirmation_waits_for_a_command_before_it_which_is_awaited_then() {
 }
 
 #[test]
-fn where_acknowledgements_make_room_they_are_written_soon() {
+fn acks_that_remove_messages_are_urgent() {
     let mut queue =
         bench(r#"{"name":"S","subjects":["s"],"storage":"file","num_replicas":1,"retention":"workqueue"}"#);
     let [first, _] = delivered(&mut queue);
@@ -79,12 +79,12 @@ fn where_acknowledgements_make_room_they_are_written_soon() {
 }
 
 #[test]
-fn when_no_change_lasts_any_more_acknowledgements_are_neither_kept_nor_confirmed() {
+fn a_stopped_stream_neither_records_nor_confirms_acks() {
     let mut limits = bench(r#"{"name":"S","subjects":["s"],"storage":"file","num_replicas":1}"#);
     let [first, second] = delivered(&mut limits);
     limits.stream.stop_changes(&mut limits.effects, "disk is gone");
     let (confirmation, proposed) = (Bytes::from_static(b"r"), limits.log.len());
-    // Asked again, a server that remembers the acknowledgement and has not stored it must not confirm it either.
+    // A repeated ack is not confirmed either, since the first was never stored.
     for ack in [&first, &second, &first, &second] {
         limits.ack(ack, Some(&confirmation), b"");
         let effects = limits.settle();
@@ -95,7 +95,7 @@ fn when_no_change_lasts_any_more_acknowledgements_are_neither_kept_nor_confirmed
 }
 
 #[test]
-fn a_consumer_that_a_checkpoint_has_is_gone_after_the_next_one_if_it_was_deleted() {
+fn a_checkpoint_removes_deleted_consumers() {
     let mut bench = bench(r#"{"name":"S","subjects":["s"],"storage":"file","num_replicas":1}"#);
     create(&mut bench, r#"{"durable_name":"saved","ack_policy":"explicit"}"#);
     create(&mut bench, r#"{"durable_name":"kept","ack_policy":"explicit"}"#);
@@ -111,10 +111,10 @@ fn a_consumer_that_a_checkpoint_has_is_gone_after_the_next_one_if_it_was_deleted
 }
 
 #[test]
-fn a_consumer_hears_that_a_message_of_its_older_filter_is_gone() {
+fn a_consumer_is_notified_of_removals_under_its_earlier_filter() {
     for restart in [false, true] {
         let mut bench = bench(r#"{"name":"S","subjects":["s.*"],"storage":"file","num_replicas":1}"#);
-        // So many that those who want a subject are not asked one by one.
+        // Enough consumers for the trie to be used.
         for number in 0..10 {
             create(&mut bench, &format!(r#"{{"durable_name":"c{number}","filter_subject":"s.other"}}"#));
         }
@@ -141,7 +141,7 @@ fn a_consumer_hears_that_a_message_of_its_older_filter_is_gone() {
 }
 
 #[test]
-fn a_message_goes_to_all_who_wait_among_many_who_do_not() {
+fn waiting_consumers_get_a_message_among_many_idle_ones() {
     for waiting in [3_usize, 60] {
         let mut bench = bench(r#"{"name":"S","subjects":["s.*"],"storage":"file","num_replicas":1}"#);
         for number in 0..waiting {
@@ -166,7 +166,7 @@ const IN_MEMORY: &str =
     r#"{"durable_name":"c","ack_policy":"explicit","deliver_subject":"p","mem_storage":true}"#;
 
 #[test]
-fn what_a_consumer_in_memory_has_done_stays_done_and_the_rest_stays_there() {
+fn a_restart_keeps_the_acks_and_unacknowledged_messages_of_a_memory_consumer() {
     for retention in ["workqueue", "interest"] {
         let mut bench = Bench::with(&format!(r#""retention":"{retention}""#));
         let [first, _] = delivered_by(&mut bench, IN_MEMORY);
@@ -181,7 +181,7 @@ fn what_a_consumer_in_memory_has_done_stays_done_and_the_rest_stays_there() {
 }
 
 #[test]
-fn a_deleted_consumer_stays_so_when_one_in_memory_took_its_name() {
+fn a_deleted_consumer_stays_deleted_when_a_memory_consumer_reuses_its_name() {
     let mut bench = Bench::with(r#""retention":"limits""#);
     delivered(&mut bench);
     bench.checkpoint();
@@ -194,7 +194,7 @@ fn a_deleted_consumer_stays_so_when_one_in_memory_took_its_name() {
 }
 
 #[test]
-fn a_stream_of_interest_does_not_keep_what_comes_before_the_start_of_its_consumers() {
+fn an_interest_stream_drops_messages_before_the_start_of_its_consumers() {
     let mut bench = Bench::with(r#""retention":"interest""#);
     let late = r#"{"durable_name":"c","ack_policy":"explicit","deliver_policy":"by_start_sequence","opt_start_seq":4}"#;
     create(&mut bench, late);

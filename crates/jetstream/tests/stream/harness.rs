@@ -1,4 +1,4 @@
-//! A stream on a simulated disk, with a log that survives it and a world that the test decides.
+//! A stream on a simulated disk, with a durable log and an environment that the test controls.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -19,7 +19,7 @@ use store::stream::{Cache, FileOptions, FileStore};
 /// 2026-01-01, so that times in traces are readable.
 pub(crate) const START: i64 = 1_767_225_600_000_000_000;
 
-/// The world.
+/// The stream's environment.
 #[derive(Debug)]
 pub(crate) struct World {
     pub(crate) now: i64,
@@ -64,7 +64,7 @@ impl Outside for World {
     }
 }
 
-/// The stream and everything around it.
+/// A stream with its driver.
 pub(crate) struct Bench {
     pub(crate) stream: Stream,
     pub(crate) world: World,
@@ -121,7 +121,7 @@ impl Bench {
         }
     }
 
-    /// A stream in files on the subjects `s.>`, with these members of its configuration, at rest.
+    /// An idle file stream on the subjects `s.>`, with these additional configuration fields.
     pub(crate) fn with(members: &str) -> Self {
         let config = format!(r#"{{"name":"S","subjects":["s.>"],"num_replicas":1,{members}}}"#);
         let mut bench = Self::new(serde_json::from_str(&config).expect("configuration"));
@@ -129,7 +129,7 @@ impl Bench {
         bench
     }
 
-    /// Ends turns until nothing is left to do. What is proposed is committed, unless it is held back.
+    /// Runs turns until the stream is idle. Proposals are committed unless `holding` is set.
     pub(crate) fn settle(&mut self) -> Vec<Effect> {
         let mut done = Vec::new();
         loop {
@@ -175,7 +175,7 @@ impl Bench {
         self.stream.handle_publish(&mut self.world, &mut self.effects, publish);
     }
 
-    /// A client answers a delivery, whose acknowledgement subject this is.
+    /// Answers the delivery with this ack subject.
     pub(crate) fn ack(&mut self, subject: &[u8], reply: Option<&Bytes>, body: &[u8]) {
         let Some(AckSubject { consumer, tokens: Some(tokens), .. }) = AckSubject::parse(subject) else {
             return;
@@ -197,7 +197,7 @@ impl Bench {
         self.stream.handle_request(&mut self.world, &mut self.effects, Token(self.token), request);
     }
 
-    /// Lets time pass, with the timeouts in it.
+    /// Advances the clock and runs the timers.
     pub(crate) fn pass(&mut self, nanos: i64) -> Vec<Effect> {
         let end = self.world.now + nanos;
         let mut done = self.settle();

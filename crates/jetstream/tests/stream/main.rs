@@ -1,4 +1,5 @@
-//! The stream machine as its shell sees it: scripts with the full expected trace, a model of restarts, a measurement.
+//! Tests of a stream through the driver's interface: scripts with expected traces, random models and single
+//! cases.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "helpers of tests")]
 

@@ -1,4 +1,4 @@
-//! Random work with restarts: what the last checkpoint and the log give must always be what the leader has.
+//! Random operations with restarts. Replaying the log from the last checkpoint must give the leader's state.
 
 use api::jetstream::consumer::ConsumerAction;
 use api::jetstream::stream::{Retention, StreamConfig};
@@ -122,7 +122,7 @@ pub(crate) fn step(bench: &mut Bench, random: &mut Random, unacked: &mut Vec<Byt
     }));
 }
 
-/// Everything that replicas must agree on.
+/// The state that replicas must agree on.
 pub(crate) fn facts(stream: &jetstream::Stream) -> (String, Vec<Vec<u8>>) {
     let mut text = format!("{:?}\n{:?}\n", stream.state(), stream.config());
     let mut next = 0;

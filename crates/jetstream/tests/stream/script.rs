@@ -1,8 +1,10 @@
-//! Scripts: files of commands, each followed by all that came of it. With `UPDATE=1` they are written anew.
+//! Runs the scripts in `testdata/stream`, where each command is followed by its effects. `UPDATE=1` rewrites
+//! them.
 //!
-//! Commands: `stream <config>`, `pub <subject> <payload> [| header]..`, `fast <subject> <pattern> <payload> [| header]..`, `request <kind> <json>`,
-//! `consumer <config>`, `pull <consumer> <body>`, `ack <subject> <body>`, `pass <duration ms>`, `hold`, `release`, `checkpoint`, `restart`, `state`,
-//! `dump`, `limit <bytes of the account>`, `known <options>`.
+//! Commands: `stream <config>`, `pub <subject> <payload> [| header]..`, `fast <subject> <pattern> <payload>
+//! [| header]..`, `request <kind> <json>`, `consumer <config>`, `pull <consumer> <body>`, `ack <subject>
+//! <body>`, `pass <duration ms>`, `hold`, `release`, `checkpoint`, `restart`, `state`, `dump`, `limit <bytes
+//! of the account>`, `known <options>`.
 
 use std::fmt::Write as _;
 use std::path::PathBuf;
@@ -185,7 +187,7 @@ impl Run {
                 let tier = TierLimits { storage_bytes_max: max, ..TierLimits::default() };
                 bench.world.limits.account = AccountLimits::Flat(tier);
             }
-            // What all servers know that may hold the stream.
+            // The extensions that all servers support.
             "known" => {
                 bench.world.limits.server.features = Features::of_names(rest.split_whitespace());
             }

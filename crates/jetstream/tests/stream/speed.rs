@@ -1,4 +1,5 @@
-//! What one message costs, from its arrival to its acknowledgement, without disk and network. Run with `--release -- --ignored --nocapture`.
+//! Measures the time from a publish to its ack, without disk or network. Run with `--release -- --ignored
+//! --nocapture`.
 
 use std::time::Instant;
 
@@ -18,7 +19,7 @@ const MESSAGES: u64 = 1_000_000;
 /// Messages of one turn.
 const TURN: u64 = 100;
 
-/// Consumers that want everything and that nobody asks for anything.
+/// The number of unfiltered consumers without clients.
 const IDLE: u64 = 10_000;
 
 /// Nanoseconds for each message.

@@ -1,4 +1,4 @@
-//! Commands that remove many messages take several steps, which clients do not notice.
+//! Commands whose work grows with the stream take several steps, which clients do not notice.
 
 use api::jetstream::consumer::ConsumerAction;
 use api::jetstream::request::StreamInfoDetails;

@@ -1,4 +1,4 @@
-//! Counters: messages that add to a number of any size, one for each subject (jetstream-api, section 6).
+//! Counter streams (ADR-49): each subject holds an integer of any size, and each message adds to it.
 
 use std::collections::BTreeMap;
 
@@ -10,9 +10,9 @@ use serde::{Deserialize, Serialize};
 use crate::headers::{self, Known};
 use crate::source::mark::Mark;
 
-/// Header of a message that tells what came from other streams.
+/// The header with the last value of each sourced counter.
 pub(super) const SOURCES: &[u8] = b"Nats-Counter-Sources";
-/// Header of a message that adds.
+/// The header with a message's increment.
 pub(super) const INCREMENT: &[u8] = b"Nats-Incr";
 
 /// Body of a stored counter.
@@ -21,26 +21,26 @@ struct Body {
     val: String,
 }
 
-/// What the counters of other streams were when they were added, by name of the stream and subject there.
+/// The last value of each sourced counter, by origin stream and subject.
 type SourceValues = BTreeMap<String, BTreeMap<String, String>>;
 
-/// What a counter is.
+/// The state of one counter.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct Counter {
     pub(super) value: BigInt,
-    /// Value of the header that tells what came from other streams.
+    /// The value of the `Nats-Counter-Sources` header.
     pub(super) sources: Option<Bytes>,
 }
 
 impl Counter {
-    /// What a stored message holds.
+    /// Reads a counter from its stored message.
     pub(super) fn of(message: &store::stream::Message) -> Result<Self, ErrorCode> {
         let sources =
             headers::find(&message.headers, SOURCES).map(|sources| message.headers.slice_ref(sources));
         Ok(Self { value: value(&message.payload)?, sources })
     }
 
-    /// A counter of another stream stands at the value in `payload` now. Returns what that adds.
+    /// Adds the change of a sourced counter, whose new value is in `payload`. Returns that change.
     pub(super) fn follow(&mut self, mark: &Mark<'_>, payload: &[u8]) -> Result<BigInt, ErrorCode> {
         let broken = ErrorCode::MESSAGE_COUNTER_BROKEN;
         let mut sources: SourceValues = match &self.sources {
@@ -59,7 +59,7 @@ impl Counter {
     }
 }
 
-/// The increment that a message asks for. `None` if it has none, which only a stream that is no counter takes.
+/// Validates a message's increment, if it has one.
 pub(super) fn increment(
     known: &Known<'_>,
     allowed: bool,
@@ -92,13 +92,13 @@ fn parse(text: &[u8]) -> Option<BigInt> {
     Some(if text.starts_with(b"-") { -value } else { value })
 }
 
-/// The value that a stored message holds.
+/// Parses the body of a stored counter.
 fn value(payload: &[u8]) -> Result<BigInt, ErrorCode> {
     let body: Body = serde_json::from_slice(payload).map_err(|_| ErrorCode::MESSAGE_COUNTER_BROKEN)?;
     parse(body.val.as_bytes()).ok_or(ErrorCode::MESSAGE_COUNTER_BROKEN)
 }
 
-/// The body of a message that holds this value.
+/// Encodes the body of a stored counter.
 pub(super) fn body(value: &BigInt) -> Vec<u8> {
     format!("{{\"val\":\"{value}\"}}").into_bytes()
 }
@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_comes_from_another_stream_adds_its_difference() {
+    fn a_sourced_counter_adds_its_difference() {
         let mut count = Counter { value: 5.into(), sources: None };
         let mark = Mark::parse(b"O 1 > > c.a id").unwrap();
         assert_eq!(count.follow(&mark, b"{\"val\":\"3\"}"), Ok(3.into()));

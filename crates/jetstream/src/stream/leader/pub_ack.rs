@@ -1,17 +1,17 @@
-//! Acknowledgements of publishes, written by hand: their bytes are part of the contract and there is one for each message.
+//! Publish acks. They are encoded by hand, for speed and to match nats-server byte for byte.
 
 use api::ApiError;
 use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::facts::Identity;
 
-/// Memory taken at once for acknowledgements, so that one allocation serves many.
+/// Acks share allocations of this size.
 const CHUNK: usize = 8 * 1024;
 
-/// Says that a message was there already.
+/// The field that marks a duplicate. nats-server writes the space too.
 const DUPLICATE: &str = ",\"duplicate\": true";
 
-/// Longest number.
+/// Most digits of a sequence.
 const NUMBER: usize = 20;
 
 /// The ack that is due when a message is applied.
@@ -46,10 +46,10 @@ pub(super) struct FastAck {
     pub(super) is_ping: bool,
 }
 
-/// Writes the acknowledgements of one stream.
+/// Encodes the acks of one stream.
 #[derive(Debug)]
 pub(super) struct PubAcks {
-    /// Up to the sequence.
+    /// The text before the sequence.
     start: Box<[u8]>,
     /// `,"stream":<name>,"seq":0}`, the end of a refusal.
     refusal: Box<[u8]>,
@@ -79,14 +79,14 @@ impl PubAcks {
         self.chunk.put_slice(itoa::Buffer::new().format(sequence).as_bytes());
     }
 
-    /// It is stored.
+    /// The ack of a stored message.
     pub(super) fn stored(&mut self, sequence: u64) -> Bytes {
         self.begin(sequence, 0);
         self.chunk.put_u8(b'}');
         self.chunk.split().freeze()
     }
 
-    /// It is stored, and more.
+    /// The ack of a counter or a batch.
     pub(super) fn detailed(&mut self, sequence: u64, detailed: &DetailedAck) -> Bytes {
         let mut more = String::new();
         if let Some(value) = &detailed.value {
@@ -108,7 +108,7 @@ impl PubAcks {
         self.chunk.split().freeze()
     }
 
-    /// It was there already.
+    /// The ack of a duplicate.
     pub(super) fn duplicate(&mut self, sequence: u64) -> Bytes {
         self.begin(sequence, DUPLICATE.len());
         self.chunk.put_slice(DUPLICATE.as_bytes());
@@ -116,13 +116,13 @@ impl PubAcks {
         self.chunk.split().freeze()
     }
 
-    /// It was refused.
+    /// The answer to a refused message.
     pub(super) fn refused(&self, error: &ApiError) -> Bytes {
         refusal(error, &self.refusal)
     }
 }
 
-/// What a publisher hears whose message a stream of this name did not take.
+/// The answer to a message that the stream with this name has refused.
 pub fn publish_error(stream: &str, error: &ApiError) -> Bytes {
     refusal(error, refusal_end(&quoted(stream)).as_bytes())
 }
@@ -139,7 +139,7 @@ fn refusal(error: &ApiError, end: &[u8]) -> Bytes {
     [start.as_bytes(), end].concat().into()
 }
 
-/// A JSON string as the reference writes it.
+/// Encodes a JSON string with nats-server's escaping.
 pub(super) fn quoted(text: &str) -> String {
     match api::json::to_vec(text) {
         Ok(json) => String::from_utf8_lossy(&json).into_owned(),
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_are_those_of_the_reference() {
+    fn acks_match_nats_server_byte_for_byte() {
         let mut acks = acks(None);
         assert_eq!(acks.stored(1), &br#"{"stream":"S","seq":1}"#[..]);
         assert_eq!(

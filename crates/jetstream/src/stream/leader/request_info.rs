@@ -1,5 +1,7 @@
-//! Messages that came through an import of another account. Servers add a header to them that says who published; it is for services and no part of
-//! the message, so it is not stored. The import replaces the reply subject too, and the header then has the one of a fast batch.
+//! Removes the `Nats-Request-Info` header from messages that came through a service import.
+//!
+//! The header identifies the publisher and is not stored. The import also replaces the reply subject, so the
+//! reply subject of a fast batch is read from the header.
 
 use std::sync::LazyLock;
 
@@ -11,14 +13,15 @@ use super::batch::is_fast_reply;
 use super::message::Publish;
 use crate::headers;
 
-/// Names who published.
+/// The header that identifies the publisher.
 const REQUEST_INFO: &[u8] = b"Nats-Request-Info";
-/// Begin of the reply subjects of imports. Clients cannot use them.
+/// The prefix of an import's reply subjects, which clients cannot use.
 const IMPORT_REPLY: &[u8] = b"_R_.";
 
 static FINDER: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(REQUEST_INFO));
 
-/// The message as it was published, and its reply subject there if that makes it one of a fast batch. Nothing if it has no such header.
+/// Returns the message without the header, and its original reply subject if that belongs to a fast batch.
+/// `None` if it has no such header.
 #[inline]
 pub(super) fn strip(publish: &Publish) -> Option<(Publish, Option<Bytes>)> {
     if publish.headers.is_empty() || FINDER.find(&publish.headers).is_none() {

@@ -1,4 +1,4 @@
-//! Reading one message by request: `STREAM.MSG.GET`.
+//! `STREAM.MSG.GET`: finds one message by sequence, time or subject.
 
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
@@ -9,7 +9,7 @@ use store::stream::{Filter, Message, StreamStore};
 use crate::clock::{api_time, timestamp};
 use crate::request::check_get;
 
-/// A filter for one subject, wildcards allowed. What is no subject matches nothing.
+/// A filter for one subject, which may have wildcards; `None` if it is invalid.
 pub(super) fn filter(subject: &str) -> Option<Filter> {
     match subject {
         ">" => Some(Filter::All),
@@ -29,7 +29,7 @@ pub(super) fn message(store: &dyn StreamStore, request: &MsgGet) -> Result<Store
     }
 }
 
-/// Looks up what a request without contradictions names.
+/// Finds the message that a valid request selects.
 pub(super) fn find(
     store: &dyn StreamStore,
     request: &MsgGet,
@@ -58,7 +58,7 @@ pub(super) fn find(
     store.load(from)
 }
 
-/// A message as a document.
+/// Converts a message to its API document.
 fn stored(message: Message) -> StoredMessage {
     StoredMessage {
         subject: String::from_utf8_lossy(&message.subject).into_owned(),

@@ -44,7 +44,7 @@ impl Restore {
                 let config =
                     decode::decode(&config, Mode::Lenient).map_err(|error| failed(error.to_string()))?;
                 let state = consumer_state(&state).ok_or_else(|| failed("o.dat is damaged".to_owned()))?;
-                self.add_consumer(outside, &name, (config, state))?;
+                self.add_consumer(outside, &name, config, &state)?;
             }
             Event::Other => {}
             Event::End => {

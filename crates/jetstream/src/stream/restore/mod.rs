@@ -1,7 +1,8 @@
-//! A stream made from an archive (jetstream-api, section 14), which comes in pieces, cut anywhere.
+//! Builds a stream from a backup archive, which arrives in chunks of any size.
 //!
-//! The stream is nobody's while it is made: nothing of it is known outside, and whoever makes it hands it over when the archive has come to its
-//! end, or has it cancelled. What it will hold counts as used from the beginning, so that others do not take the place meanwhile.
+//! No client can reach the stream until the caller takes it over. Its announced size is reserved from the
+//! start, so that other streams cannot use up the space. Every message that a stream can hold must be
+//! accepted.
 
 mod legacy;
 
@@ -30,75 +31,75 @@ use crate::snapshot::archive::{CONSUMER, Header, STATE};
 use crate::snapshot::document::{ConsumerDocument, ConsumerState};
 use crate::snapshot::{self, Entry, Reader, Unpacker};
 
-/// Largest document of an archive: a consumer with a million messages pending needs this much.
+/// Largest JSON document in an archive. A consumer with a million pending acks needs this much.
 const DOCUMENT_BYTES_MAX: usize = 64 << 20;
 /// Messages of this size are restored even if `max_payload` was lowered after they were published.
 const PAYLOAD_BYTES_ALWAYS: usize = 8 << 20;
 /// Room for the headers that sources, schedules and counters add to a message of the full size.
 const ADDED_HEADER_BYTES_MAX: usize = 1 << 20;
-/// Most bytes that a stream may be said to hold.
+/// Largest size that an archive may announce.
 const BYTES_MAX: u64 = i64::MAX as u64 / 8;
 
-/// Why a stream cannot be made from an archive.
+/// Why a restore failed.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
-    /// Something that any request may be refused for.
+    /// A general API error, such as an exceeded limit.
     #[error("{}", .0.description)]
     Refused(ApiError),
-    /// It is no archive.
+    /// The archive is malformed.
     #[error(transparent)]
     Archive(#[from] snapshot::Error),
     /// The store failed.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// It begins with something else than the state.
+    /// The first entry is not the stream's state.
     #[error("expected state.json first")]
     StateFirst,
     /// The state cannot be read.
     #[error("error in state.json: {0}")]
     State(DecodeError),
-    /// The state names sequences that no stream reaches.
+    /// The state has an invalid sequence range.
     #[error("error in state.json: sequences {} to {} are not a valid range", .0.start, .0.end)]
     Range(Range<u64>),
-    /// A document that nothing needs to be so large for.
+    /// A JSON document is too large.
     #[error("entry of {size} bytes exceeds {DOCUMENT_BYTES_MAX} bytes")]
     TooLarge {
         /// Its size.
         size: usize,
     },
-    /// Fewer consumers than the state says.
+    /// The archive has fewer consumers than its state announces.
     #[error("expected consumer, found {found:?}")]
     ConsumerExpected {
         /// Name of the entry.
         found: String,
     },
-    /// A consumer cannot be made.
+    /// A consumer cannot be created.
     #[error("{what} consumer {name:?}: {reason}")]
     Consumer {
-        /// What failed.
+        /// The step that failed.
         what: &'static str,
-        /// Its name.
+        /// The consumer's name.
         name: String,
-        /// Why.
+        /// The cause.
         reason: String,
     },
     /// A consumer lacks a part.
     #[error("consumer {name:?} is missing {part}")]
     ConsumerPart {
-        /// Its name.
+        /// The consumer's name.
         name: String,
-        /// Which part.
+        /// The missing field.
         part: &'static str,
     },
-    /// An entry that is no message.
+    /// An entry among the messages has no sequence.
     #[error("expected message sequence")]
     SequenceExpected,
-    /// A message that cannot be there.
+    /// A message is invalid.
     #[error("message sequence {sequence} {problem}")]
     Message {
         /// Its sequence.
         sequence: u64,
-        /// What is wrong.
+        /// The fault.
         problem: &'static str,
     },
     /// A message is larger than this server could have stored.
@@ -118,7 +119,7 @@ pub enum RestoreError {
 }
 
 impl RestoreError {
-    /// As the client gets it.
+    /// The error for the client.
     pub fn answer(&self) -> ApiError {
         match self {
             Self::Refused(error) => error.clone(),
@@ -133,7 +134,7 @@ impl From<ErrorCode> for RestoreError {
     }
 }
 
-/// What has to come next.
+/// The part of the archive that comes next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stage {
     State,
@@ -143,7 +144,7 @@ enum Stage {
     Done,
 }
 
-/// A stream that is being made.
+/// A restore in progress.
 #[derive(Debug)]
 pub struct Restore {
     stream: Stream,
@@ -155,18 +156,18 @@ pub struct Restore {
     legacy: Option<snapshot::legacy::Reader>,
     unpacked: u64,
     stage: Stage,
-    /// As the archive says.
+    /// The state that the archive announces.
     state: StreamState,
-    /// Newest sequence that was taken.
+    /// Sequence of the last message read.
     last: u64,
-    /// Bytes that count as used for what is still to come.
-    held: u64,
-    /// Largest headers and body of a message.
+    /// Bytes reserved for the messages still to come.
+    reserved: u64,
+    /// The server's `max_payload`.
     payload_max: usize,
 }
 
 impl Restore {
-    /// Begins with an empty stream. `payload_max` are the bytes of headers and body that the server lets clients publish.
+    /// Starts a restore into an empty stream. `payload_max` is the server's `max_payload`.
     pub fn new(stream: Stream, payload_max: usize) -> Self {
         Self {
             stream,
@@ -178,19 +179,19 @@ impl Restore {
             stage: Stage::State,
             state: StreamState::default(),
             last: 0,
-            held: 0,
+            reserved: 0,
             payload_max,
         }
     }
 
-    /// Takes a piece of the archive. What follows its end is passed over.
+    /// Buffers a chunk of the archive. Bytes after its end are ignored.
     pub fn push(&mut self, piece: &[u8]) {
         if self.stage != Stage::Done {
             self.unpacker.push(piece);
         }
     }
 
-    /// Stores what is in the next block of what was taken. False if there is no whole one.
+    /// Stores the contents of the next buffered block. Returns false if more input is needed.
     pub fn advance(&mut self, outside: &mut dyn Outside) -> Result<bool, RestoreError> {
         self.content.clear();
         if self.stage == Stage::Done || !self.unpacker.next(&mut self.content)? {
@@ -204,7 +205,7 @@ impl Restore {
             None => self.reader.push(&self.content),
         }
         self.unpacked += self.content.len() as u64;
-        // Nobody knows the stream, so nobody is told anything.
+        // The stream has no clients yet, so its effects are dropped.
         let mut effects = Effects::default();
         while self.stage != Stage::Done && self.take(outside, &mut effects)? {
             effects.queue.clear();
@@ -212,12 +213,12 @@ impl Restore {
         Ok(true)
     }
 
-    /// Bytes of the archive, unpacked, that were stored.
+    /// The uncompressed bytes read so far.
     pub fn unpacked(&self) -> u64 {
         self.unpacked
     }
 
-    /// The archive has come to its end.
+    /// Completes the stream after the last chunk.
     pub fn finish(&mut self, outside: &mut dyn Outside) -> Result<(), RestoreError> {
         if self.stage != Stage::Done {
             let within = !self.reader.is_empty() || !self.unpacker.is_empty();
@@ -232,27 +233,27 @@ impl Restore {
         self.stream.state.set_first_sequence();
         self.stream.state.history.note_content();
         self.stream.settle(outside);
-        self.hold(outside, 0);
+        self.reserve(outside, 0);
         Ok(())
     }
 
-    /// The stream, to be hosted. What it holds counts as used.
+    /// The restored stream. Its usage stays charged.
     pub fn into_stream(self) -> Stream {
         self.stream
     }
 
-    /// Gives back what counts as used. The store is left as it is.
+    /// Refunds the reserved and the charged usage. The caller deletes the files.
     pub fn cancel(&mut self, outside: &mut dyn Outside) {
-        self.hold(outside, 0);
+        self.reserve(outside, 0);
         self.stream.delete(outside, &mut Effects::default());
     }
 
-    /// The stream as it is.
+    /// The stream under construction.
     pub fn stream(&mut self) -> &mut Stream {
         &mut self.stream
     }
 
-    /// Takes an entry. False if it has not come whole.
+    /// Handles the next entry. Returns false if it is incomplete.
     fn take(&mut self, outside: &mut dyn Outside, effects: &mut Effects) -> Result<bool, RestoreError> {
         if self.legacy.is_some() {
             return self.take_legacy(outside, effects);
@@ -288,7 +289,7 @@ impl Restore {
         if bytes > BYTES_MAX {
             return Err(self.exceeded().into());
         }
-        self.hold(outside, bytes);
+        self.reserve(outside, bytes);
         self.check_resources(outside)?;
         let below = first_seq.saturating_sub(1);
         if below > 0 {
@@ -310,14 +311,15 @@ impl Restore {
         let missing = |part| RestoreError::ConsumerPart { name: name.to_owned(), part };
         let config = document.config.ok_or_else(|| missing("config"))?;
         let state = document.state.ok_or_else(|| missing("state"))?;
-        self.add_consumer(outside, name, (config, state))
+        self.add_consumer(outside, name, config, &state)
     }
 
     fn add_consumer(
         &mut self,
         outside: &mut dyn Outside,
         name: &str,
-        (mut config, state): (ConsumerConfig, ConsumerState),
+        mut config: ConsumerConfig,
+        state: &ConsumerState,
     ) -> Result<(), RestoreError> {
         let failed = |what, reason: &dyn std::fmt::Display| consumer_error(name, what, reason);
         if config.effective_name().is_empty() {
@@ -347,7 +349,7 @@ impl Restore {
         };
         name.clone_into(&mut config.name);
         let range = (self.stream.state.store.state().first_sequence, self.state.last_seq);
-        let consumer = Consumer::from_document(config, &state, range, outside.now())
+        let consumer = Consumer::from_document(config, state, range, outside.now())
             .map_err(|error: DocumentError| failed("failed to set the state of", &error))?;
         let id = self.stream.state.consumers.next_id();
         self.stream.state.consumers.insert_restored(id, consumer);
@@ -355,7 +357,7 @@ impl Restore {
         Ok(())
     }
 
-    /// Refuses a message before its body is there.
+    /// Checks a message before its body is buffered.
     fn check_message(&self, header: &Header) -> Result<(), RestoreError> {
         let Header { sequence, headers, payload, .. } = *header;
         if sequence == 0 {
@@ -388,8 +390,8 @@ impl Restore {
             return Err(RestoreError::Message { sequence, problem: "has a subject that is not valid" });
         }
         let size = self.stream.state.rules.stored_size(subject, headers, payload);
-        if size > self.held {
-            self.hold(outside, size);
+        if size > self.reserved {
+            self.reserve(outside, size);
             self.check_resources(outside)?;
         }
         let stream = &mut self.stream;
@@ -399,7 +401,7 @@ impl Restore {
         check_restored(&stream.state, &stream.health, outside.limits(), subject, ttl.is_some())
             .map_err(RestoreError::Overhead)?;
         self.last = sequence;
-        // A source goes on behind what the archive has of it, whatever becomes of the message here.
+        // A source continues after its last message in the archive, even if that has expired.
         stream.state.note_source(headers);
         if let Expiry::At(time) = expiry
             && time <= outside.now()
@@ -416,15 +418,15 @@ impl Restore {
             }
             stream.settle(outside);
         }
-        self.hold(outside, self.held - size);
+        self.reserve(outside, self.reserved - size);
         Ok(())
     }
 
-    /// Lets this many bytes count as used for what is still to come.
-    fn hold(&mut self, outside: &dyn Outside, bytes: u64) {
+    /// Sets the reservation for the messages still to come.
+    fn reserve(&mut self, outside: &dyn Outside, bytes: u64) {
         let limits = outside.limits();
         let (storage, replicas) = (self.stream.state.facts.config.storage, self.stream.state.replicas());
-        let before = std::mem::replace(&mut self.held, bytes);
+        let before = std::mem::replace(&mut self.reserved, bytes);
         let tier = limits.account_usage.tier(replicas);
         tier.used.replace(storage, before * replicas as u64, bytes * replicas as u64);
         limits.server_usage.used.replace(storage, before, bytes);

@@ -1,6 +1,7 @@
-//! The consumers of a stream: found by name and by the subjects they want, called with what they need, woken only when there is something to do.
+//! The consumers of a stream, indexed by name, subject filter and deadline, so that idle ones cost nothing.
 //!
-//! Invariant: every consumer of `slots` stands in `names`, and in `filtered` under each of its filters or in `others`.
+//! Every consumer in `slots` is in `names`, and either in `filtered` under each of its filters or in
+//! `unindexed`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,21 +20,21 @@ use crate::consumer::{
 };
 use crate::effect::Effect;
 
-/// Below this many consumers each is asked whether it wants a subject; from there on the trie is.
+/// From this many consumers on, subjects are matched with the trie instead of one by one.
 const TRIE_MIN: usize = 8;
-/// Up to this many of those that somebody waits for are asked one by one, however many others there are.
+/// Up to this many consumers with waiting clients are matched one by one, however many others exist.
 const SCAN_MAX: usize = 32;
-/// Above this many messages and consumers that want them, a purge calls each consumer once.
+/// Above this many removed messages and affected consumers, each consumer is notified once for all.
 const BULK_MIN: usize = 16;
 
 #[derive(Debug)]
 struct Slot {
     consumer: Consumer,
-    /// The time under which it stands in `timeouts`.
+    /// Its key in `timeouts`.
     timeout: Option<Timestamp>,
     /// Its deletion is proposed.
     deleting: bool,
-    /// A checkpoint has it.
+    /// It is in the last checkpoint.
     saved: bool,
 }
 
@@ -42,41 +43,42 @@ struct Slot {
 pub(crate) struct Consumers {
     slots: BTreeMap<u64, Slot>,
     names: HashMap<Arc<str>, u64>,
-    /// How many of them people do not see, and how many count in no limit.
+    /// The numbers of direct consumers, which the API hides, and of internal ones, which no limit counts.
     hidden: usize,
     internal: usize,
     next_id: u64,
     /// The consumers serve clients. It affects advisories and deliveries, never committed state.
     is_leading: bool,
     filtered: Sublist<u64>,
-    /// Consumers that are asked one by one.
+    /// Consumers that are not in the trie.
     unindexed: BTreeSet<u64>,
-    /// Those that may hold messages of an older filter.
+    /// Consumers that may hold messages of an earlier filter.
     refiltered: BTreeSet<u64>,
-    /// None of those messages has a higher sequence.
+    /// The highest sequence of those messages.
     refiltered_up_to: u64,
-    /// Deliver subjects of those that push, with the consumer's number.
+    /// The deliver subjects of push consumers, with their ids.
     pushing: BTreeSet<(Box<[u8]>, u64)>,
-    /// Somebody waits for their messages. The others need not hear of new ones: whoever comes to wait makes them look.
+    /// Consumers with a waiting client. Only they are notified of new messages; the others search when a
+    /// client arrives.
     waited_for: BTreeSet<u64>,
-    /// May deliver.
+    /// Consumers that may have messages to deliver.
     ready: BTreeSet<u64>,
     /// The first to deliver in the next turn.
     cursor: u64,
-    /// May have a command to propose.
+    /// Consumers that may have a command to propose.
     touched: BTreeSet<u64>,
     timeouts: BTreeSet<(Timestamp, u64)>,
     /// Names of consumers of the last checkpoint that were deleted since.
     deleted: Vec<Box<str>>,
 }
 
-/// What stands in `pushing` for a consumer.
+/// A push consumer's key in `pushing`.
 fn pushed(id: u64, consumer: &Consumer) -> Option<(Box<[u8]>, u64)> {
     let config = consumer.config();
     (!config.is_pull()).then(|| (config.deliver_subject.as_bytes().into(), id))
 }
 
-/// Collects numbers of consumers.
+/// Collects the ids that match in the trie.
 struct Ids(Vec<u64>);
 
 impl<'a> Visitor<'a, u64> for Ids {
@@ -90,7 +92,6 @@ impl<'a> Visitor<'a, u64> for Ids {
 }
 
 impl Consumers {
-    /// How many.
     pub(crate) fn len(&self) -> usize {
         self.slots.len()
     }
@@ -99,12 +100,12 @@ impl Consumers {
         self.slots.is_empty()
     }
 
-    /// In the order of their making.
+    /// The consumers, oldest first.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Consumer> {
         self.slots.values().map(|slot| &slot.consumer)
     }
 
-    /// Number of the consumer with this name.
+    /// The id of the consumer with this name.
     pub(crate) fn find(&self, name: &str) -> Option<u64> {
         self.names.get(name).copied()
     }
@@ -113,7 +114,7 @@ impl Consumers {
         self.slots.get(&id).map(|slot| &slot.consumer)
     }
 
-    /// The number that the next consumer gets.
+    /// The id of the next consumer.
     pub(crate) fn next_id(&self) -> u64 {
         self.next_id
     }
@@ -124,7 +125,7 @@ impl Consumers {
 
     /// Adds a consumer from a checkpoint.
     pub(crate) fn insert_restored(&mut self, id: u64, consumer: Consumer) {
-        // What it has delivered may have come under another filter, which the checkpoint does not tell.
+        // The checkpoint does not record whether its filter has changed.
         if consumer.is_holding() {
             self.refiltered.insert(id);
             self.refiltered_up_to = self.refiltered_up_to.max(consumer.delivered().stream);
@@ -138,13 +139,13 @@ impl Consumers {
         self.index(id, consumer.filter());
         self.pushing.extend(pushed(id, consumer));
         self.names.insert(consumer.name().into(), id);
-        // Neither can be changed of a consumer that is there.
+        // An update cannot change these properties.
         self.hidden += usize::from(consumer.config().direct);
         self.internal += usize::from(consumer.config().is_internal());
         self.slots.insert(id, slot);
     }
 
-    /// Adds a new consumer; with `lead` it begins to work.
+    /// Adds a new consumer, and starts it if this replica leads.
     pub(crate) fn insert(&mut self, ctx: &mut Context<'_>, id: u64, mut consumer: Consumer) {
         if !self.is_leading {
             consumer.mark_announced();
@@ -190,7 +191,7 @@ impl Consumers {
             self.timeouts.remove(&(timeout, id));
         }
         ctx.effects.push(Effect::ConsumerRemoved(slot.consumer.name().into()));
-        // What no checkpoint has need not be taken out of one: short-lived consumers leave nothing behind.
+        // Short-lived consumers leave no trace in checkpoints.
         if slot.saved {
             self.deleted.push(slot.consumer.name().into());
         }
@@ -204,7 +205,7 @@ impl Consumers {
         };
         for pattern in patterns.iter() {
             if self.filtered.insert(pattern, None, id).is_err() {
-                // What the trie cannot hold is matched one by one.
+                // A filter that the trie refuses is matched directly.
                 self.unindex(id, filter);
                 self.unindexed.insert(id);
                 return;
@@ -221,7 +222,7 @@ impl Consumers {
         }
     }
 
-    /// Calls a consumer, and sees to what may have changed by it.
+    /// Calls a consumer, then updates the indexes of its readiness and deadline.
     pub(crate) fn call<R>(
         &mut self,
         ctx: &mut Context<'_>,
@@ -250,7 +251,7 @@ impl Consumers {
         self.call(ctx, id, |consumer, ctx| consumer.apply(ctx, command, is_leading))
     }
 
-    /// Takes over whether somebody waits for messages of the consumer.
+    /// Records whether a client waits for the consumer's messages.
     fn note_waiting(&mut self, id: u64) {
         if self.get(id).is_some_and(Consumer::is_waited_for) {
             self.waited_for.insert(id);
@@ -259,7 +260,7 @@ impl Consumers {
         }
     }
 
-    /// Takes over the time of the consumer's next timeout. One that moved away is noticed when it comes.
+    /// Records an earlier deadline. A postponed one is noticed when the old one fires.
     fn arm(&mut self, id: u64) {
         let Some(slot) = self.slots.get_mut(&id) else { return };
         let Some(timeout) = slot.consumer.poll_timeout() else { return };
@@ -304,7 +305,7 @@ impl Consumers {
         self.get(id).is_some_and(|consumer| consumer.filter().matches(subject))
     }
 
-    /// Numbers of the consumers that want a subject, ascending.
+    /// The ids of the consumers whose filter matches, ascending.
     fn wanting(&self, subject: &[u8]) -> Vec<u64> {
         let wants = |id: &u64| self.wants(*id, subject);
         if self.slots.len() < TRIE_MIN {
@@ -317,7 +318,7 @@ impl Consumers {
         ids.0
     }
 
-    /// Numbers of the consumers that want a subject and that somebody waits for, ascending.
+    /// The ids of the matching consumers with a waiting client, ascending.
     fn waiting_for(&self, subject: &[u8]) -> Vec<u64> {
         let wants = |id: &u64| self.wants(*id, subject);
         if self.waited_for.len() <= SCAN_MAX {
@@ -328,13 +329,13 @@ impl Consumers {
         ids
     }
 
-    /// Does any consumer want this subject?
+    /// Whether any consumer's filter matches.
     pub(crate) fn is_interested(&self, subject: &[u8]) -> bool {
         self.unindexed.iter().any(|id| self.wants(*id, subject))
             || (!self.filtered.is_empty() && self.filtered.has_match(subject))
     }
 
-    /// Does any consumer still need this message, as far as applied commands say?
+    /// Whether any consumer still needs this message, according to its committed state.
     pub(crate) fn needs(&self, sequence: u64, subject: &[u8]) -> bool {
         let needs = |id: &u64| self.get(*id).is_some_and(|consumer| consumer.needs(sequence, subject));
         if self.slots.len() < TRIE_MIN {
@@ -348,7 +349,7 @@ impl Consumers {
         ids.0.iter().any(needs)
     }
 
-    /// A message was stored.
+    /// Notifies the waiting consumers of a stored message.
     pub(crate) fn appended(&mut self, subject: &[u8]) {
         if self.waited_for.is_empty() {
             return;
@@ -372,7 +373,7 @@ impl Consumers {
         }
     }
 
-    /// A message left the store: those hear of it that want its subject, and those that may have had it under an older filter.
+    /// Notifies the consumers whose current or earlier filter may match a removed message.
     pub(crate) fn removed(&mut self, ctx: &mut Context<'_>, removed: &Removed, reason: RemoveReason) {
         if self.slots.is_empty() {
             return;
@@ -396,7 +397,7 @@ impl Consumers {
         }
     }
 
-    /// Messages left the store, in ascending order.
+    /// Notifies the consumers of removed messages, which are in ascending order.
     pub(crate) fn removed_many(&mut self, ctx: &mut Context<'_>, removed: &[Removed], reason: RemoveReason) {
         for (at, message) in removed.iter().enumerate() {
             let rest = &removed[at..];
@@ -410,17 +411,17 @@ impl Consumers {
         }
     }
 
-    /// All, with their numbers.
+    /// The consumers with their ids, oldest first.
     pub(crate) fn iter_with_ids(&self) -> impl Iterator<Item = (u64, &Consumer)> {
         self.slots.iter().map(|(id, slot)| (*id, &slot.consumer))
     }
 
-    /// All up to a sequence left the store.
+    /// Notifies all consumers that the messages up to a sequence were removed.
     pub(crate) fn purged(&mut self, ctx: &mut Context<'_>, up_to: u64) {
         self.for_each(ctx, |consumer, ctx| consumer.handle_purged(ctx, up_to));
     }
 
-    /// The stream keeps messages by another rule.
+    /// Notifies all consumers of a new retention policy.
     pub(crate) fn retention_changed(&mut self, ctx: &mut Context<'_>) {
         self.for_each(ctx, Consumer::handle_retention);
     }
@@ -486,7 +487,7 @@ impl Consumers {
         self.touched.clear();
     }
 
-    /// The stream is deleted; who leads tells of its consumers too.
+    /// Removes all consumers because the stream is deleted. The leader publishes advisories.
     pub(crate) fn delete_all(&mut self, ctx: &mut Context<'_>) {
         for slot in self.slots.values_mut() {
             slot.consumer.shut(ctx);
@@ -497,7 +498,7 @@ impl Consumers {
         *self = Self::default();
     }
 
-    /// The server ends: clients that wait are told.
+    /// Tells waiting clients that the server is shutting down.
     pub(crate) fn shut_down(&mut self, ctx: &mut Context<'_>) {
         self.for_each(ctx, Consumer::take_leave);
     }
@@ -509,12 +510,12 @@ impl Consumers {
         }
     }
 
-    /// When `handle_timeout` is wanted.
+    /// When `handle_timeout` is due.
     pub(crate) fn poll_timeout(&self) -> Option<Timestamp> {
         self.timeouts.first().map(|(timeout, _)| *timeout)
     }
 
-    /// Calls the consumers whose time has come. Those that nobody uses any more, each told once.
+    /// Runs the consumers' timers. Returns the consumers that have just passed their inactive threshold.
     pub(crate) fn handle_timeout(&mut self, ctx: &mut Context<'_>) -> Vec<u64> {
         let now = ctx.now();
         let mut due = Vec::new();
@@ -537,7 +538,7 @@ impl Consumers {
 
     /// Lets consumers deliver what they can within the budget. True if there is more to deliver.
     pub(crate) fn deliver(&mut self, ctx: &mut Context<'_>, budget: &mut Budget) -> bool {
-        // It goes on where the last turn was cut short, so that none starves.
+        // Continue where the last turn ran out of budget, so that no consumer starves.
         let mut turn: Vec<u64> = self.ready.range(self.cursor..).copied().collect();
         turn.extend(self.ready.range(..self.cursor));
         for id in turn {
@@ -557,7 +558,8 @@ impl Consumers {
         !self.ready.is_empty()
     }
 
-    /// Appends what consumers have to propose to an entry, and calls `proposed` for each command. True if a client waits for any to last.
+    /// Appends the consumers' commands to an entry, calling `proposed` for each. Returns true if a client
+    /// waits for one to commit.
     pub(crate) fn take_commands(&mut self, out: &mut BytesMut, mut proposed: impl FnMut()) -> bool {
         let mut awaited = false;
         while let Some(id) = self.touched.pop_first() {
@@ -570,7 +572,7 @@ impl Consumers {
         awaited
     }
 
-    /// Drops what consumers would have to propose: they go on, but nothing of it lasts.
+    /// Discards the consumers' commands. Deliveries continue, but are not recorded.
     pub(crate) fn drop_commands(&mut self) {
         while let Some(id) = self.touched.pop_first() {
             if let Some(slot) = self.slots.get_mut(&id) {
@@ -579,8 +581,8 @@ impl Consumers {
         }
     }
 
-    /// Shows each consumer that changed since the last checkpoint, and takes it as saved. Those in memory too: what their commands
-    /// in the log do to the stream depends on their state.
+    /// Visits each consumer that changed since the last checkpoint, and marks it as saved. That includes
+    /// `mem_storage` consumers, because replaying their commands depends on their state.
     pub(crate) fn changes(&mut self, mut saved: impl FnMut(u64, &Consumer)) {
         for (id, slot) in &mut self.slots {
             if slot.consumer.is_dirty() {
@@ -603,17 +605,17 @@ impl Consumers {
         here.map(|(_, id)| *id).collect()
     }
 
-    /// How many are shown: those of mirrors and sources of other streams are not.
+    /// The number of consumers that the API reports.
     pub(crate) fn visible_count(&self) -> usize {
         self.slots.len() - self.hidden
     }
 
-    /// How many count in limits: those of mirrors and sources do not.
+    /// The number of consumers that count against limits.
     pub(crate) fn counted(&self) -> usize {
         self.slots.len() - self.internal
     }
 
-    /// Names of those that are shown, perhaps with the hidden ones, sorted.
+    /// The sorted names, with those of direct consumers if `hidden` is set.
     pub(crate) fn names(&self, hidden: bool) -> Vec<Arc<str>> {
         let shown = |id: &u64| self.get(*id).is_some_and(|consumer| hidden || !consumer.config().direct);
         let names = self.names.iter().filter(|(_, id)| shown(id));

@@ -1,16 +1,13 @@
-//! Deduplication window of a stream: remembers message ids for a time and answers "seen before?".
+//! The deduplication window: the ids of applied messages. The leader tracks the ids of pending ones itself.
 //!
-//! Only the leader asks, but every replica remembers. An id is remembered from the moment its message is proposed; whether that message is
-//! durable yet can be told by its sequence. Ids of messages that were refused never come here.
-//!
-//! An id outlives its message, which a work queue removes within moments, so checkpoints hold the window: each adds one item, a *run*, with the ids
-//! since the one before, and takes out the runs that have expired. An id stands there, little-endian, as
+//! An id outlives its message, so checkpoints hold the window. Each adds one item, a *run*, with the ids since the
+//! previous checkpoint, and removes the runs that have expired. A run is a series of little-endian records:
 //!
 //! ```text
 //! first 16 bytes of its SHA-256 | sequence u64 | time i64
 //! ```
 //!
-//! By the digest every id has the same size however long a client makes it, and that of an erased message is not left in clear.
+//! The digest gives all ids the same size, and keeps the id of an erased message from being stored in clear.
 
 use std::collections::VecDeque;
 use std::hash::BuildHasher;
@@ -23,7 +20,7 @@ use store::Timestamp;
 
 use crate::limits::Limits;
 
-/// Ids in the window of one stream: 2 GiB of the 4 GiB that a checkpoint can hold.
+/// Most ids in one window: 2 GiB of the 4 GiB that a checkpoint can hold.
 const IDS_MAX: usize = 1 << 26;
 /// Ids that a stream may always have, however short memory is.
 const IDS_FREE: usize = 128;
@@ -33,7 +30,7 @@ const ID_MEMORY_BYTES: u64 = 96;
 const EXPIRE_PER_INSERT: usize = 64;
 /// Ids that expire at one timeout, for the same reason.
 const EXPIRE_PER_TIMEOUT: usize = 16_384;
-/// How long an expired id may take memory, so that many go at one timeout.
+/// How long expired ids may stay in memory, so that one timeout frees many.
 const EXPIRE_WITHIN: Duration = Duration::from_secs(1);
 /// Length of an id in a run.
 const SEEN_BYTES: usize = 32;
@@ -58,13 +55,13 @@ struct Seen {
     timestamp: Timestamp,
 }
 
-/// The window.
+/// The message ids of one stream within its `duplicate_window`.
 #[derive(Debug, Default)]
 pub(crate) struct Dedupe {
     window: Duration,
-    /// Ascending by sequence. An id that came again after it had expired may stand here twice.
+    /// Ascending by sequence. An id that was reused after it had expired may occur twice.
     order: VecDeque<Seen>,
-    /// Number of the first of `order`. The others count on from it, and wrap around.
+    /// The number of the first entry of `order`. Entries are numbered consecutively, with wrap-around.
     first: u32,
     /// Number of the newest entry with each digest.
     by_digest: HashTable<u32>,
@@ -74,12 +71,12 @@ pub(crate) struct Dedupe {
 }
 
 impl Dedupe {
-    /// Remembers nothing yet, and never will if the window is zero.
+    /// An empty window. With a length of zero it stays empty.
     pub(crate) fn new(window: Duration) -> Self {
         Self { window, ..Self::default() }
     }
 
-    /// From now on ids are remembered this long.
+    /// Changes the length of the window.
     pub(crate) fn set_window(&mut self, window: Duration) {
         self.window = window;
     }
@@ -91,12 +88,12 @@ impl Dedupe {
         (now < self.end(seen(number))).then_some(seen(number).sequence)
     }
 
-    /// Sequence of the newest id that it has; zero if it has none.
+    /// The sequence of the newest id; zero if there is none.
     pub(crate) fn newest(&self) -> u64 {
         self.order.back().map_or(0, |seen| seen.sequence)
     }
 
-    /// Whether further ids must be refused until some have expired.
+    /// Whether further ids must be refused until some have expired. `pending` counts the proposed ones.
     pub(crate) fn is_full(&self, limits: &Limits, pending: usize) -> bool {
         let ids = self.order.len() + pending;
         ids >= IDS_MAX || (ids >= IDS_FREE && limits.ids_exceeded())
@@ -120,12 +117,12 @@ impl Dedupe {
         }
     }
 
-    /// When `handle_timeout` is wanted.
+    /// When `handle_timeout` is due.
     pub(crate) fn poll_timeout(&self) -> Option<Timestamp> {
         self.order.front().map(|oldest| self.end(oldest).saturating_add(EXPIRE_WITHIN))
     }
 
-    /// Gives back the memory of expired ids although no new ones come.
+    /// Frees expired ids on an idle stream.
     pub(crate) fn handle_timeout(&mut self, now: Timestamp) {
         self.expire(now, EXPIRE_PER_TIMEOUT);
         let Self { order, first, by_digest, hasher, .. } = self;
@@ -135,12 +132,12 @@ impl Dedupe {
         }
     }
 
-    /// Does the last checkpoint hold a run of which nothing is left?
+    /// Whether the last checkpoint has a run whose ids have all expired.
     pub(crate) fn has_expired_run(&self) -> bool {
         self.runs.front().is_some_and(|last| self.order.front().is_none_or(|oldest| *last < oldest.sequence))
     }
 
-    /// Runs for a checkpoint of the messages up to this sequence, by the last sequence of each: `None` for those that go, and the new one.
+    /// The changes for a checkpoint, by each run's last sequence: `None` for expired runs, then the new run.
     pub(crate) fn changes(&mut self, last_sequence: u64) -> Vec<(u64, Option<Bytes>)> {
         let mut changes = Vec::new();
         while self.has_expired_run() {
@@ -183,7 +180,7 @@ impl Dedupe {
     }
 
     fn push(&mut self, seen: Seen) {
-        // A store that lost its checkpoint has messages that the log brings again.
+        // After the loss of a checkpoint, the log repeats messages that the store still has.
         if seen.sequence <= self.newest() {
             return;
         }
@@ -235,7 +232,7 @@ mod tests {
         let mut dedupe = filled(100);
         assert_eq!(dedupe.find(IdDigest::of(b"100"), Timestamp(109)), Some(100));
         assert_eq!(dedupe.find(IdDigest::of(b"100"), Timestamp(110)), None);
-        // It comes again before its old entry has gone, and stays when that goes.
+        // The id is reused before its old entry is freed, and must outlive that entry.
         dedupe.insert(b"100", 101, Timestamp(111));
         dedupe.insert(b"b", 102, Timestamp(120));
         assert_eq!(dedupe.find(IdDigest::of(b"100"), Timestamp(120)), Some(101));
@@ -250,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_is_given_back_when_nothing_more_comes() {
+    fn an_idle_window_frees_its_memory() {
         let mut dedupe = filled(1000);
         dedupe.handle_timeout(dedupe.poll_timeout().unwrap());
         assert_eq!((dedupe.order.capacity(), dedupe.by_digest.capacity()), (0, 0));
@@ -267,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn each_id_is_saved_once_and_its_run_goes_when_it_has_expired() {
+    fn each_id_is_saved_once_and_expired_runs_are_removed() {
         let changes = |dedupe: &mut Dedupe, last| {
             let ids = |run: Option<Bytes>| run.map(|run| run.len() / SEEN_BYTES);
             Vec::from_iter(dedupe.changes(last).into_iter().map(|(last, run)| (last, ids(run))))

@@ -1,4 +1,4 @@
-//! What follows from a stream's configuration, ready for use with each message.
+//! Values derived from a stream's configuration, in the form that each publish needs.
 
 use std::time::Duration;
 
@@ -7,26 +7,26 @@ use api::jetstream::stream::{Compression, Republish, Storage, StreamConfig};
 use bytes::Bytes;
 use subject::Transform;
 
-/// What a file store counts for a message beside its bytes.
+/// Bytes that a file store counts per message in addition to its contents.
 const FILE_OVERHEAD: u64 = 30;
-/// What it counts for headers beside their bytes.
+/// Additional bytes for a message with headers.
 const FILE_HEADERS_OVERHEAD: u64 = 4;
-/// What a memory store counts.
+/// Bytes that a memory store counts per message in addition to its contents.
 const MEMORY_OVERHEAD: u64 = 16;
 
-/// Derived from the configuration, so neither stored nor replicated.
+/// They are rebuilt from the configuration, and never stored.
 #[derive(Debug)]
 pub(crate) struct Rules {
-    /// Subjects are changed by it on the way in.
+    /// Rewrites the subjects of incoming messages.
     transform: Option<Transform>,
-    /// Stored messages are published again under what it makes of their subjects.
+    /// Maps a stored subject to the subject of its republished copy.
     pub(crate) republish: Option<Transform>,
     pub(crate) republish_headers_only: bool,
-    /// Bytes of headers and body.
+    /// Most bytes of headers and body.
     pub(crate) message_size_max: usize,
-    /// Shortest life that a message may ask for.
+    /// Shorter TTLs are raised to this.
     pub(crate) ttl_min: Option<Duration>,
-    /// Life of a delete marker.
+    /// The TTL of delete markers.
     pub(crate) marker_ttl: Option<Duration>,
     pub(crate) max_age: Option<Duration>,
     /// Only imports change the stream.
@@ -64,7 +64,7 @@ impl Rules {
         self.transform.as_ref()?.apply(published).map(Bytes::from)
     }
 
-    /// What the store counts for a message.
+    /// The size of a message as the store and the API count it.
     #[inline]
     pub(crate) fn stored_size(&self, subject: &[u8], headers: &[u8], payload: &[u8]) -> u64 {
         let bytes = (subject.len() + headers.len() + payload.len()) as u64;
@@ -81,7 +81,7 @@ fn republish(republish: &Republish) -> Option<Transform> {
     Transform::new(source.as_bytes(), republish.destination.as_bytes()).ok()
 }
 
-/// How the store packs what it writes.
+/// The store's compression for this configuration.
 pub(crate) fn compression(config: &StreamConfig) -> store::stream::Compression {
     match config.compression {
         Compression::None => store::stream::Compression::None,
@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_are_those_users_see() {
+    fn stored_sizes_match_the_api() {
         let mut rules = Rules::new(&StreamConfig::default());
         assert_eq!(rules.stored_size(b"a.1", b"", b"x"), 34);
         assert_eq!(rules.stored_size(b"a.1", b"hh", b"x"), 40);
