@@ -82,7 +82,12 @@ pub(crate) struct Bench {
 }
 
 pub(crate) fn open(disk: &FaultDisk, config: &StreamConfig) -> Stream {
-    let options = FileOptions { block_bytes: 4096, ..FileOptions::new(7, Arc::new(Cache::new(1 << 20))) };
+    // The log is never truncated, so blocks without a checkpoint are left over from a crash, not damage.
+    let options = FileOptions {
+        block_bytes: 4096,
+        is_replayed: true,
+        ..FileOptions::new(7, Arc::new(Cache::new(1 << 20)))
+    };
     let (store, recovered) =
         FileStore::open(Arc::new(disk.clone()), Path::new("/stream"), options).expect("store");
     let identity = Identity {

@@ -164,7 +164,7 @@ fn run(seed: u64, retention: Retention) {
 #[test]
 fn replay_from_any_checkpoint_gives_the_state_of_the_leader() {
     let fresh = std::process::id().into();
-    for seed in [1, 2, 3, 4, 5, 6, 7, 8, fresh] {
+    for seed in [1, 2, 3, 4, 5, 6, 7, 8, 23_897, fresh] {
         for retention in [Retention::Limits, Retention::Interest, Retention::WorkQueue] {
             run(seed * 0x9e37_79b9 + 1, retention);
         }
