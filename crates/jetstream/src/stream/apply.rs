@@ -11,7 +11,6 @@ use store::stream::Error as StoreError;
 
 use super::Stream;
 use super::context::Context;
-use super::leader::Leader;
 use super::state::{ApplyError, Env, Outcome};
 use crate::command::{Command, commands, offset_after};
 use crate::effect::{Effect, Effects};
@@ -187,7 +186,7 @@ impl Stream {
         command: &Command<'_>,
     ) -> Result<(), ApplyError> {
         let previous_sequence =
-            if self.is_leading() { Leader::previous_sequence(&self.state, command) } else { 0 };
+            self.leader.as_mut().map_or(0, |leader| leader.before_command(&self.state, command));
         let outcome = self.state.apply(&mut Env { outside, effects }, command)?;
         if let Outcome::Deleted { is_erased: true } = outcome {
             self.transfer.count_erasure();

@@ -222,3 +222,33 @@ fn a_waiting_pull_survives_a_handover_unless_the_importer_does_not_lead() {
         assert_eq!((deliveries, answers_with(&effects, "409")), if leads { (1, 0) } else { (0, 1) });
     }
 }
+
+#[test]
+fn a_message_held_under_an_earlier_filter_goes_with_its_consumer() {
+    let consumer = || "c".into();
+    for request in [
+        Request::DeleteConsumer { consumer: consumer() },
+        Request::ResetConsumer { consumer: consumer(), sequence: 0 },
+    ] {
+        let mut bench = Bench::with(r#""retention":"interest""#);
+        let config = |filter| {
+            format!(
+                r#"{{"durable_name":"c","ack_policy":"explicit","dead_letter_subject":"dead","filter_subject":"{filter}"}}"#
+            )
+        };
+        create(&mut bench, &config("s.old"));
+        bench.publish("s.old", Bytes::new(), Bytes::new(), None);
+        bench.pull("1");
+        for effect in bench.settle() {
+            if let Effect::Deliver(delivery) = effect {
+                bench.ack(&delivery.reply, None, b"+TERM");
+            }
+        }
+        create(&mut bench, &config("s.new"));
+        assert_eq!(bench.stream.state().messages, 1);
+        bench.request(request);
+        bench.settle();
+        assert_eq!(bench.stream.state().messages, 0);
+        assert_eq!(bench.replayed().digest(), bench.stream.digest());
+    }
+}

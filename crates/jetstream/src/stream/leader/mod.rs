@@ -68,6 +68,8 @@ pub(super) struct Leader {
     import_parts: ImportParts,
     /// The paused command, which is answered when it has finished.
     unfinished: Option<(PendingCommand, Outcome)>,
+    /// The messages that a consumer held for dead letters, while its deletion or reset is applied.
+    released: Vec<u64>,
     /// `first_seq` was configured when the term began.
     has_first_seq: bool,
 }
@@ -85,6 +87,7 @@ impl Leader {
             sources: Sources::new(source_ids),
             import_parts: ImportParts::default(),
             unfinished: None,
+            released: Vec::new(),
             has_first_seq: ctx.state.config().first_seq > 0,
         });
         // A stream restored from a backup has its configuration in a checkpoint.

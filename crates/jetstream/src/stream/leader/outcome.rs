@@ -4,7 +4,7 @@ use api::ApiError;
 use api::duration::Nanos;
 use api::error::jetstream::ErrorCode;
 use api::jetstream::response::ConsumerPause;
-use api::jetstream::stream::Storage;
+use api::jetstream::stream::{Retention, Storage};
 use bytes::Bytes;
 
 use super::Leader;
@@ -21,16 +21,22 @@ use crate::stream::read::direct::{DirectGets, with_position};
 use crate::stream::state::{Outcome, ReplicatedState};
 
 impl Leader {
-    /// The newest sequence of a message's subject, which a republished copy reports. It must be read before the
-    /// message is applied.
+    /// Reads the state that a command is about to change. For a message, returns the newest sequence of its subject,
+    /// which a republished copy reports.
     #[inline]
-    pub(crate) fn previous_sequence(state: &ReplicatedState, command: &Command<'_>) -> u64 {
-        match command {
+    pub(crate) fn before_command(&mut self, state: &ReplicatedState, command: &Command<'_>) -> u64 {
+        match *command {
             Command::Store(message) if state.rules.republish.is_some() => {
-                state.store.subject_state(message.subject).map_or(0, |subject| subject.last)
+                return state.store.subject_state(message.subject).map_or(0, |subject| subject.last);
             }
-            _ => 0,
+            Command::DeleteConsumer { id } | Command::ResetConsumer { id, .. }
+                if state.config().retention == Retention::Interest =>
+            {
+                self.released = state.dead_letters.held_by(id);
+            }
+            _ => {}
         }
+        0
     }
 
     /// Handles the outcome of the oldest pending command.
@@ -101,6 +107,7 @@ impl Leader {
     fn complete(&mut self, ctx: &mut Context<'_>, pending: PendingCommand, outcome: Outcome) {
         match outcome {
             Outcome::Expired => self.expirer.command_applied(),
+            Outcome::ConsumerDeleted | Outcome::ConsumerReset { .. } => self.remove_released(ctx),
             Outcome::Imported => self.proposer.reload_last_id(&ctx.state),
             Outcome::Updated => {
                 self.expirer.wake();
@@ -121,6 +128,21 @@ impl Leader {
                 ctx.reply(token, Ok(Response::Paused(pause)));
             }
             _ => {}
+        }
+    }
+
+    /// Proposes to remove the released messages that no consumer needs. Deleting or resetting a consumer removes only
+    /// those that match its current filter, and that result is fixed because older replicas compute it too.
+    fn remove_released(&mut self, ctx: &mut Context<'_>) {
+        for sequence in std::mem::take(&mut self.released) {
+            let subject = ctx.state.store.subject_of(sequence).ok().flatten();
+            if subject.is_some_and(|subject| !ctx.state.is_needed(sequence, &subject, None)) {
+                self.proposer.propose(
+                    ctx,
+                    &Command::Remove { sequence, erase: false },
+                    PendingCommand::Removal(None),
+                );
+            }
         }
     }
 

@@ -147,7 +147,7 @@ impl ReplicatedState {
     }
 
     /// Whether an interest stream must keep this message. The dead letters of the consumer `except` do not count.
-    fn is_needed(&self, sequence: u64, subject: &[u8], except: Option<u64>) -> bool {
+    pub(crate) fn is_needed(&self, sequence: u64, subject: &[u8], except: Option<u64>) -> bool {
         self.dead_letters.is_held(sequence, except) || self.consumers.needs(sequence, subject)
     }
 
