@@ -34,9 +34,12 @@ impl Network for RaftNetwork {
                 node: NodeId(*node),
                 election_ticks: ticks(self.0.election_timeout(*node)),
                 response_ticks: if is_busy { ticks(BUSY_PATIENCE) } else { 0 },
+                sync_ticks: ticks(self.0.election_sync_time(*node)),
             }
         });
         let default = ticks(ELECTION_TIMEOUT_DEFAULT);
-        peers.filter(|peer| peer.election_ticks > default || peer.response_ticks > 0).collect()
+        peers
+            .filter(|peer| peer.election_ticks > default || peer.response_ticks + peer.sync_ticks > 0)
+            .collect()
     }
 }

@@ -1,4 +1,4 @@
-//! Timeouts that depend on another server. Each is the configured one, or longer if the link to it is slow.
+//! Timeouts that depend on another server. Each is the configured one, or longer if its link or disk is slow.
 
 use std::time::Duration;
 
@@ -12,6 +12,8 @@ use crate::shared::Shared;
 const ELECTION_ROUND_TRIPS: u32 = 8;
 /// Round trips of silence after which a server is offline.
 const SILENCE_ROUND_TRIPS: u32 = 4;
+/// Syncs in an election: the candidate's vote, the other votes, and the first entry.
+const ELECTION_SYNCS: u32 = 3;
 /// Measurements do not raise a timeout beyond this.
 const MEASURED_MAX: Duration = Duration::from_secs(30);
 
@@ -27,6 +29,12 @@ impl Shared {
         (delay * ELECTION_ROUND_TRIPS).min(MEASURED_MAX).max(self.settings.load().election_timeout)
     }
 
+    /// The time that a server's disk adds to an election.
+    pub(crate) fn election_sync_time(&self, node: Node) -> Duration {
+        let micros = self.cluster.load().servers.get(&node).map_or(0, |server| server.disk.sync_micros);
+        (Duration::from_micros(micros) * ELECTION_SYNCS).min(MEASURED_MAX)
+    }
+
     /// The time without a frame after which a server is offline.
     pub(crate) fn silence_timeout(&self, node: Node) -> Duration {
         let round_trip = self.links.get(node).map_or(Duration::ZERO, |link| link.round_trip());
@@ -39,8 +47,10 @@ impl Shared {
     pub(crate) fn stretch(&self, wait: Duration) -> Duration {
         let view = self.cluster.load();
         let online = view.servers.keys().filter(|node| view.is_online(**node));
-        let longest =
-            online.map(|node| self.election_timeout(*node)).max().unwrap_or(ELECTION_TIMEOUT_DEFAULT);
+        let longest = online
+            .map(|node| self.election_timeout(*node) + self.election_sync_time(*node))
+            .max()
+            .unwrap_or(ELECTION_TIMEOUT_DEFAULT);
         wait * ticks(longest) / ticks(ELECTION_TIMEOUT_DEFAULT)
     }
 }

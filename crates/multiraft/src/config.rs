@@ -100,6 +100,11 @@ impl Shared {
         self.slow_peer(peer).map_or(0, |slow| slow.election_ticks).max(self.config.election_ticks)
     }
 
+    /// The shortest timeout of an election or a transfer in which `peer` takes part.
+    pub(crate) fn vote_ticks(&self, peer: PeerId) -> u32 {
+        self.election_ticks(peer).saturating_add(self.slow_peer(peer).map_or(0, |slow| slow.sync_ticks))
+    }
+
     /// Ticks without a response after which a follower no longer counts towards its leader's quorum.
     pub(crate) fn response_ticks(&self, peer: PeerId) -> u32 {
         let reported = self.slow_peer(peer).map_or(0, |slow| slow.response_ticks);

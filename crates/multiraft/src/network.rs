@@ -24,6 +24,8 @@ pub struct SlowPeer {
     pub election_ticks: u32,
     /// Ticks without a response for which a leader still counts a follower on this server towards its quorum.
     pub response_ticks: u32,
+    /// Added to elections and transfers, which wait for this server's disk.
+    pub sync_ticks: u32,
 }
 
 /// Links that always have room and never delay a message.

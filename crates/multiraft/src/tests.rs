@@ -340,7 +340,7 @@ struct Scripted {
 
 impl Scripted {
     fn slow(election_ticks: u32, response_ticks: u32) -> Self {
-        let slow_peer = SlowPeer { node: PEER.node(), election_ticks, response_ticks };
+        let slow_peer = SlowPeer { node: PEER.node(), election_ticks, response_ticks, sync_ticks: 0 };
         Self { appends: Rc::new(u32::MAX.into()), slow_peer: Rc::new(Some(slow_peer).into()) }
     }
 }
@@ -430,6 +430,17 @@ fn a_leader_waits_longer_for_a_slow_or_busy_quorum_unless_that_is_down() {
         }
         assert_eq!(ticks_until(&mut node, Kind::Wake), expected);
     }
+}
+
+#[test]
+fn a_slow_disk_of_a_voter_lengthens_elections_but_not_the_wait_for_a_leader() {
+    let network = Scripted::slow(0, 0);
+    network.slow_peer.set(network.slow_peer.get().map(|slow| SlowPeer { sync_ticks: 40, ..slow }));
+    let mut node = node(trio()).with_network(network);
+    exchange(&mut node, &message(Kind::Heartbeat));
+    assert!(ticks_until(&mut node, Kind::PreVote) < 20);
+    exchange(&mut node, &Message { term: 2, ..message(Kind::PreVoteResponse) });
+    assert!((50..100).contains(&ticks_until(&mut node, Kind::PreVote)));
 }
 
 #[test]

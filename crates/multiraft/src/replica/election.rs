@@ -96,7 +96,7 @@ impl Replica {
         let ticks = match self.followed() {
             Some(leader) => shared.election_ticks(leader),
             None => {
-                let voters = self.membership.all_voters().map(|peer| shared.election_ticks(peer));
+                let voters = self.membership.all_voters().map(|peer| shared.vote_ticks(peer));
                 voters.fold(shared.config.election_ticks, u32::max)
             }
         };

@@ -119,7 +119,7 @@ impl Replica {
         let to = to.or_else(|| self.best_successor(shared)).filter(|peer| self.can_succeed(shared, *peer));
         let (Some(to), Some(leadership)) = (to, &mut self.leadership) else { return false };
         leadership.transfer =
-            Some(Transfer { to, is_flexible, ticks_left: shared.election_ticks(to), is_sent: false });
+            Some(Transfer { to, is_flexible, ticks_left: shared.vote_ticks(to), is_sent: false });
         true
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde_json::json;
 
 use super::testbed::{KIB, MIB, Testbed, Ticket};
-use crate::cluster::{LinkSpeed, Outage};
+use crate::cluster::{DiskSpeed, LinkSpeed, Outage};
 use crate::time::{MILLISECOND, SECOND};
 
 /// Creates an R3 stream for each of these leaders.
@@ -167,4 +167,20 @@ fn a_catalogue_that_takes_many_seconds_is_sent_once() {
     }
     let (_, bytes) = refill(&mut bed, LinkSpeed::megabits(1), |bed| bed.engine(2).cluster().is_meta_voter);
     assert!((8 * BYTES..12 * BYTES).contains(&bytes), "{bytes}");
+}
+
+#[test]
+fn one_election_suffices_when_every_sync_exceeds_the_election_timeout() {
+    let mut bed = Testbed::new(3);
+    create_streams(&mut bed, &[0]);
+    (0..3).for_each(|server| bed.world().hardware[server].disk = DiskSpeed::syncing_in(2500 * MILLISECOND));
+    for _ in 0..4 {
+        let ticket = bed.publish(0, "S0", 100);
+        await_acks(&mut bed, &[ticket], 10 * SECOND);
+    }
+    let term = |bed: &mut Testbed| bed.replicas("S0")[&1].status.raft.unwrap().term;
+    let before = term(&mut bed);
+    bed.kill(0);
+    assert!(bed.run_until(20 * SECOND, |bed| bed.leader("S0").is_some()));
+    assert_eq!(term(&mut bed), before + 1);
 }
