@@ -33,6 +33,15 @@ struct Mark {
     in_flight: usize,
 }
 
+/// A time with the smallest window.
+#[derive(Debug)]
+struct Drain {
+    /// It ends when a mark that was sent after this time is acknowledged.
+    until: Duration,
+    /// The shortest round trip since it began.
+    shortest: Duration,
+}
+
 #[derive(Debug)]
 pub(super) struct Window {
     bytes: usize,
@@ -44,8 +53,7 @@ pub(super) struct Window {
     next_mark: u64,
     /// The round trip without queues.
     base: Duration,
-    /// During a drain, the time from which the queue should be empty.
-    drained_at: Option<Duration>,
+    drain: Option<Drain>,
     /// The period of the last drain.
     drained_in: Option<i64>,
     latest: Duration,
@@ -64,7 +72,7 @@ impl Window {
             marks: VecDeque::new(),
             next_mark: first_mark,
             base: BASE_MAX,
-            drained_at: None,
+            drain: None,
             drained_in: None,
             latest: Duration::ZERO,
             peak: Duration::ZERO,
@@ -72,7 +80,7 @@ impl Window {
     }
 
     pub(super) fn bytes(&self) -> usize {
-        if self.drained_at.is_some() { BYTES_MIN } else { self.bytes }
+        if self.drain.is_some() { BYTES_MIN } else { self.bytes }
     }
 
     fn in_flight(&self) -> usize {
@@ -120,15 +128,16 @@ impl Window {
         let round_trip = now.monotonic.saturating_sub(mark.sent_at).max(Duration::from_micros(1));
         (self.acknowledged, self.latest, self.peak) = (mark.sent, round_trip, self.peak.max(round_trip));
         self.base = self.base.min(round_trip);
-        match self.drained_at {
-            Some(at) if mark.sent_at >= at && mark.in_flight <= BYTES_MIN => {
-                (self.base, self.drained_at) = (round_trip.min(BASE_MAX), None);
+        if let Some(drain) = &mut self.drain {
+            drain.shortest = drain.shortest.min(round_trip);
+            if mark.sent_at >= drain.until && mark.in_flight <= BYTES_MIN {
+                (self.base, self.drain) = (drain.shortest, None);
                 self.drained_in = Some(self.period(now));
             }
-            None if has_backlog && round_trip > QUEUE_TIME && self.drained_in != Some(self.period(now)) => {
-                self.drained_at = Some(now.monotonic + round_trip.min(BASE_MAX));
-            }
-            _ => {}
+        } else if has_backlog && round_trip > QUEUE_TIME && self.drained_in != Some(self.period(now)) {
+            // The other links of the queue begin a little earlier or later, and their drains have to overlap.
+            let shortest = round_trip.min(BASE_MAX);
+            self.drain = Some(Drain { until: now.monotonic + shortest + QUEUE_TIME, shortest });
         }
         self.adjust(mark.in_flight, round_trip);
     }
