@@ -22,6 +22,7 @@ use super::timed_disk::Timed;
 use super::world::{Endpoint, World, server_name};
 use crate::message::{ACCOUNT, SYSTEM_ACCOUNT};
 use crate::plant::Plant;
+use crate::time::DAY;
 
 /// Small, so that a short run recycles segments.
 pub(crate) const SEGMENT_BYTES: u64 = wal::SEGMENT_BYTES_MIN;
@@ -54,6 +55,9 @@ impl Server {
         let index = state.endpoints.len();
         state.endpoints.push(Endpoint::default());
         state.hardware.push(Hardware::default());
+        if state.planted.is(Plant::ClocksAhead) {
+            state.hardware[index].clock_offset = DAY.cast_signed();
+        }
         let needs_keys = state.planted.is(Plant::KeysKept);
         let random = &mut state.random;
         let cipher = random.choose([Cipher::ChaCha20Poly1305, Cipher::Aes256Gcm]);
@@ -90,6 +94,9 @@ impl Server {
 
     /// Reloads a serving engine. One that still recovers keeps the old limits until the next call.
     pub(crate) fn set_account_limits(&mut self, limits: &TierLimits) {
+        if self.world.lock().planted.is(Plant::LimitsIgnored) {
+            return;
+        }
         self.account_limits = limits.clone();
         let Some(engine) = self.engine() else { return };
         let settings = Settings { accounts: self.accounts(), ..Settings::clone(&engine.settings()) };

@@ -35,7 +35,7 @@ pub(super) fn long_request(random: &mut Random) -> Checked {
     const MESSAGES: usize = 40_000;
     let servers = random.choose([1, 3]);
     let mut bed =
-        Testbed::with(servers, random.next_u64(), |_, settings| settings.working_memory = MIB as u64);
+        Testbed::with(servers, random.next_u64(), |_, settings| settings.working_memory = 8 * MIB as u64);
     let quiet = bed.create_led("QUIET", servers, json!({}), 0);
     let large = bed.create_led("LARGE", servers, json!({}), 0);
     bed.fill(&large, MESSAGES, 200)?;

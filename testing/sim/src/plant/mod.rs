@@ -44,6 +44,10 @@ pub enum Plant {
     CopiesEmptied,
     /// The host answers key-value reads from a cache that it never invalidates.
     ReadsCached,
+    /// The host does not pass the account's limits to the engine.
+    LimitsIgnored,
+    /// The host's wall clock is a day ahead, on all servers.
+    ClocksAhead,
     /// The host replaces the first text by the second in all message bodies.
     BodyAltered(&'static str, &'static str),
 }

@@ -5,7 +5,7 @@ use std::ops::Range;
 use sim::Drill;
 
 /// Each drill, with the number of seeds in the short test.
-const DRILLS: &[(&str, u64)] = &[("lost-minority", 4)];
+const DRILLS: &[(&str, u64)] = &[("mirrors", 2), ("lost-minority", 4), ("lost-origin", 2)];
 const LONG_SEEDS: u64 = 40;
 
 fn assert_pass(seeds: impl Fn(u64) -> Range<u64>) {

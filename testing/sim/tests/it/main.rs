@@ -29,14 +29,26 @@ fn assert_pass(seeds: Range<u64>, expected: &[&str]) {
 fn the_engine_keeps_its_promises() {
     assert_pass(
         0..12,
-        &["acknowledged publishes", "one-way partitions", "corruptions", "wipes", "snapshots installed"],
+        &[
+            "acknowledged publishes",
+            "one-way partitions",
+            "corruptions",
+            "wipes",
+            "snapshots installed",
+            "slow links",
+            "slow disks",
+            "restores",
+        ],
     );
 }
 
 #[test]
 #[ignore = "long"]
 fn long_the_engine_keeps_its_promises() {
-    assert_pass(12..500, &["repairs", "rollbacks", "outdated catalogues", "shed batches"]);
+    assert_pass(
+        12..500,
+        &["repairs", "rollbacks", "outdated catalogues", "shed batches", "rescues", "account limits"],
+    );
 }
 
 fn assert_super_cluster_passes(seeds: Range<u64>) {

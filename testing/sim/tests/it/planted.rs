@@ -141,6 +141,21 @@ fn an_incomplete_mirror_is_noticed() {
 }
 
 #[test]
+fn a_restore_that_does_nothing_is_noticed() {
+    assert_found(1, Plant::RequestFaked("$JS.API.STREAM.RESTORE."), Rule::Backup);
+}
+
+#[test]
+fn ignored_account_limits_are_noticed() {
+    assert_found(1, Plant::LimitsIgnored, Rule::OverLimit);
+}
+
+#[test]
+fn timestamps_in_the_future_are_noticed() {
+    assert_found(1, Plant::ClocksAhead, Rule::WrongTime);
+}
+
+#[test]
 fn a_panic_is_noticed() {
     assert_found(1, Plant::JobsPanic, Rule::Panic);
 }
