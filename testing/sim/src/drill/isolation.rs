@@ -11,7 +11,7 @@ use crate::rule::{Checked, violation};
 use crate::testbed::{KIB, MIB, Testbed};
 use crate::time::{MICROSECOND, MILLISECOND, SECOND};
 
-/// The bound, where the neighbour's work takes at least five times as long.
+/// The bound, where the neighbour's work takes at least twice as long.
 const DELAY_MAX: u64 = SECOND;
 
 fn check_delay(bed: &mut Testbed, probes: &Probes, delay_max: u64, cause: &str) -> Checked {
@@ -40,7 +40,7 @@ pub(super) fn long_request(random: &mut Random) -> Checked {
     let large = bed.create_led("LARGE", servers, json!({}), 0);
     bed.fill(&large, MESSAGES, 200)?;
     bed.run_for(SECOND);
-    let cpu = CpuCost { turn: 20 * MICROSECOND, operation: 5 * MICROSECOND, kibibyte: 200 * MICROSECOND };
+    let cpu = CpuCost { turn: 20 * MICROSECOND, operation: 5 * MICROSECOND, kibibyte: 60 * MICROSECOND };
     bed.world().hardware.iter_mut().for_each(|hardware| hardware.cpu = cpu);
     let cause = match random.below(4) {
         0 => {
@@ -57,7 +57,7 @@ pub(super) fn long_request(random: &mut Random) -> Checked {
         }
         _ => {
             let mut config = bed.api(0, ACCOUNT, "STREAM.INFO.LARGE", "")["config"].take();
-            config["sources"] = (0..3).map(|number| json!({"name": format!("ORIGIN{number}")})).collect();
+            config["sources"] = (0..6).map(|number| json!({"name": format!("ORIGIN{number}")})).collect();
             bed.send_api(0, ACCOUNT, "STREAM.UPDATE.LARGE", config);
             "an update that adds sources"
         }

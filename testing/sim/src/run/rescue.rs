@@ -48,7 +48,7 @@ impl Run {
                 return Ok(());
             }
             let mut engines = self.cluster.servers.iter().filter_map(|server| server.engine());
-            if engines.all(|engine| engine.cluster().meta_leader.is_none()) {
+            if !engines.any(|engine| engine.cluster().meta_leader == Some(engine.cluster().node)) {
                 for _ in 0..self.size() {
                     self.clients.administer(SYSTEM_ACCOUNT, "META.RESCUE", json!({"quorum_needed": 1}));
                     self.advance(SECOND / 4)?;
