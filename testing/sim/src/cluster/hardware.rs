@@ -44,7 +44,7 @@ pub(crate) struct Hardware {
     pub(crate) disk: DiskSpeed,
     pub(crate) cpu: CpuCost,
     /// How far the wall clock is ahead of the true time.
-    pub(super) clock_offset: i64,
+    pub(crate) clock_offset: i64,
     /// When the disk has stored all writes so far.
     written_at: u64,
 }

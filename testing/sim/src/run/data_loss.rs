@@ -53,6 +53,7 @@ impl Run {
                 );
             }
             7 => self.replace_catalogue(victim, backup.0.read(Path::new(CATALOGUE))),
+            8 => self.work_with_a_wrong_clock(victim)?,
             _ => {}
         }
         self.work(steps, fault_interval)

@@ -1,10 +1,11 @@
-//! Faults between healthy and dead: slow links, disks and processors, and an exhausted account.
+//! Faults between healthy and dead: slow links, disks and processors, an exhausted account, and a wrong clock.
 
 use jetstream::limits::TierLimits;
 
 use super::state::Run;
 use crate::cluster::{CpuCost, DiskSpeed, LinkSpeed};
-use crate::time::{MICROSECOND, MILLISECOND};
+use crate::rule::Checked;
+use crate::time::{DAY, MICROSECOND, MILLISECOND};
 
 impl Run {
     pub(super) fn limit_a_resource(&mut self, index: usize) -> &'static str {
@@ -61,5 +62,18 @@ impl Run {
 
     fn set_limits(&mut self, limits: &TierLimits) {
         self.cluster.servers.iter_mut().for_each(|server| server.set_account_limits(limits));
+    }
+
+    /// One clock is wrong by days, which excuses nothing. A server can only tell that from its peers, so no other fault
+    /// happens meanwhile.
+    pub(super) fn work_with_a_wrong_clock(&mut self, index: usize) -> Checked {
+        self.heal()?;
+        self.await_convergence()?;
+        self.note("wrong clocks", index);
+        let step = self.random.choose([2, 2, -2]) * DAY.cast_signed();
+        self.cluster.world.lock().hardware[index].clock_offset += step;
+        self.work(15, 0)?;
+        self.cluster.world.lock().hardware[index].clock_offset -= step;
+        self.work(5, 0)
     }
 }
