@@ -39,6 +39,12 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.pod }} had a replica that differed from its peers."
+      - alert: MyelinClockSkew
+        expr: abs(myelin_jetstream_clock_skew_seconds) > 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The clock of {{ $labels.namespace }}/{{ $labels.pod }} differs from the cluster's. Check NTP on its node."
       - alert: MyelinWalFailed
         expr: myelin_jetstream_log_failed > 0
         for: 1m

@@ -12,6 +12,11 @@ pub(super) fn show(text: &mut Exposition, engine: &Engine) {
         return;
     }
     let view = engine.cluster();
+    text.gauge(
+        "myelin_jetstream_clock_skew_seconds",
+        "How far the system clock is ahead of the time that the cluster agrees on",
+        view.clock_skew_seconds,
+    );
     let mut gauge =
         |name, help, value: usize| text.gauge(&format!("myelin_jetstream_{name}"), help, value as f64);
     gauge("has_meta_leader", "1 if this server knows a meta leader", view.meta_leader.is_some().into());

@@ -111,6 +111,7 @@ async fn health_and_metrics_follow_the_loss_and_return_of_a_quorum() {
     let [first, second] = [1, 2].map(|step| (leader + step) % 3);
     await_metrics(&cluster[leader], &[("has_meta_leader", 1), ("leaderships", 1), ("lagging_replicas", 0)])
         .await;
+    await_metrics(&cluster[leader], &[("clock_skew_seconds", 0)]).await;
     let follower = cluster[first].get("/metrics").await.body;
     assert!(
         follower.contains(&format!(r#"stream_name="S",stream_leader="n{leader}",is_stream_leader="false""#))

@@ -57,8 +57,9 @@ impl ClusterTime {
         matches!(self.agreement, Agreement::Provisional { .. }) && self.saved.is_some_and(is_far)
     }
 
+    /// In whole milliseconds, which hides the time between the readings of the two clocks.
     pub(super) fn skew_seconds(&self) -> f64 {
-        self.skew as f64 / 1e9
+        (self.skew / 1_000_000) as f64 / 1e3
     }
 
     pub(super) fn warning(&self) -> Option<String> {
