@@ -170,6 +170,7 @@ impl Meta {
             let commit = self.raft.status(GROUP).map_or(0, |status| status.leader_commit.max(status.commit));
             self.commit_marks = [self.commit_marks[1], commit];
             self.save_witnesses();
+            self.check_leader();
             self.replace_dead_voters();
             self.heal();
         }

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 
-use super::Meta;
 use super::peers::Peer;
+use super::{GROUP, Meta};
 use crate::catalogue::{META_GROUP, Node, Server, ServerState};
 use crate::clock::TICK;
 use crate::cluster::{ClusterView, GroupStatus, GroupView, ServerView};
@@ -89,6 +89,16 @@ impl Meta {
             self.shared.health.forget("", "");
         }
         self.shared.wake_api();
+    }
+
+    /// Wakes a hibernating replica whose leader no longer claims to lead. A leader that loses its quorum asks only
+    /// the voters for their votes, so a learner would follow it for ever.
+    pub(super) fn check_leader(&mut self) {
+        let leader = self.raft.status(GROUP).and_then(|status| status.leader).map(|peer| peer.node().0);
+        let Some(node) = leader.filter(|node| *node != self.identity.node) else { return };
+        if !self.members().get(&node).is_some_and(|peer| peer.is_online() && peer.hello.leads_meta) {
+            PeerEvent::StoppedLeader.apply(&mut self.raft, node);
+        }
     }
 
     fn report_liveness(&mut self, node: Node, state: Option<(u64, u64)>) {

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::testbed::{MIB, Testbed};
 use crate::cluster::{LinkSpeed, Outage, server_name};
 use crate::message::{ACCOUNT, Message, SYSTEM_ACCOUNT};
-use crate::time::{EPOCH, SECOND};
+use crate::time::{EPOCH, MILLISECOND, SECOND};
 
 const DAY: i64 = 86_400 * SECOND.cast_signed();
 
@@ -207,6 +207,26 @@ mod voters {
         bed.run_for(60 * SECOND);
         await_health(&mut bed);
         assert_eq!(voters(&bed), five);
+    }
+
+    #[test]
+    fn learners_forget_a_lost_leader_and_can_rescue_the_group() {
+        for (seed, keeps_leader) in (0..6).zip([false, true].into_iter().cycle()) {
+            let mut bed = Testbed::with(7, seed, |_, _| {});
+            bed.create_stream("S", 1, json!({}));
+            bed.world().conditions.reordering = 50;
+            bed.world().conditions.network_delay = 10 * MILLISECOND;
+            // The group hibernates a second after its last entry.
+            bed.run_for(900 * MILLISECOND + seed * 100 * MILLISECOND);
+            let spared = bed.meta_leader(0).filter(|_| keeps_leader);
+            voters(&bed).into_iter().filter(|own| Some(*own) != spared).for_each(|own| bed.kill(own));
+            bed.run_for(10 * SECOND);
+            let survivors = running(&bed);
+            assert!(survivors.iter().all(|server| bed.meta_leader(*server).is_none()), "seed {seed}");
+            let answer = bed.api(survivors[1], SYSTEM_ACCOUNT, "META.RESCUE", json!({"quorum_needed": 1}));
+            assert!(answer.is_object() && answer["error"].is_null(), "seed {seed}: {answer}");
+            bed.create_stream("T", 1, json!({}));
+        }
     }
 
     #[test]
