@@ -68,6 +68,14 @@ pub(crate) struct Sighting {
     pub(super) runs: Vec<Boot>,
 }
 
+/// A run of a store that belongs to another history.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct Fork {
+    pub(crate) store: u64,
+    /// The id of the run.
+    pub(crate) boot: u64,
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

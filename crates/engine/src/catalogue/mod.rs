@@ -23,7 +23,7 @@ use account::Account;
 pub(crate) use assignment::{Assignment, FIRST_NODE, Node, Origin, ReplicaId, Rescue};
 use format::Snapshot;
 pub(crate) use format::{Asset, Command, DecodeError, RaftState, standalone};
-pub(crate) use lineage::{Boot, Lineage, Sighting};
+pub(crate) use lineage::{Boot, Fork, Lineage, Sighting};
 pub(crate) use servers::{Amnesia, META_VOTERS_MAX, Profile, Ranking, Server, ServerState, Servers};
 
 pub(crate) const META_GROUP: u64 = 1;

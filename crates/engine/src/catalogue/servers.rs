@@ -6,7 +6,7 @@ use api::jetstream::stream::Storage;
 use serde::{Deserialize, Serialize};
 
 use super::assignment::{Node, ReplicaId};
-use super::lineage::{Boot, Lineage, Sighting};
+use super::lineage::{Boot, Fork, Lineage, Sighting};
 
 /// Voters of the meta group. Other servers are learners.
 pub(crate) const META_VOTERS_MAX: usize = 5;
@@ -98,12 +98,19 @@ impl Server {
         Sighting { store, incarnation, started, runs: self.lineage.shown().chain(witness).collect() }
     }
 
-    /// Whether the store was set back after the sighting, and was then registered without any server noticing.
-    /// Both histories contradict each other, so the start times tell which one is the fork.
-    pub(crate) fn has_forked_since(&self, sighting: &Sighting) -> bool {
-        (self.profile.store, self.profile.incarnation) == (sighting.store, sighting.incarnation)
-            && self.profile.started > sighting.started
-            && sighting.runs.iter().any(|run| self.lineage.contradicts(*run))
+    /// A run in the sighting that this record contradicts, if no server has exposed the store in between. Both
+    /// sides contradict each other, so only the one with the later start reports it.
+    pub(crate) fn find_fork(&self, sighting: &Sighting) -> Option<Fork> {
+        let Profile { store, incarnation, started, .. } = self.profile;
+        let is_later =
+            (store, incarnation) == (sighting.store, sighting.incarnation) && started > sighting.started;
+        let run = sighting.runs.iter().find(|run| is_later && self.lineage.contradicts(**run))?;
+        Some(Fork { store, boot: run.id })
+    }
+
+    /// Whether the catalogue has recorded this run of the server.
+    pub(crate) fn has_run(&self, boot: u64) -> bool {
+        self.profile.boot == boot || self.lineage.shown().any(|run| run.id == boot)
     }
 
     pub(crate) fn is_active(&self) -> bool {

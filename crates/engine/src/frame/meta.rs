@@ -5,7 +5,7 @@ use std::sync::Arc;
 use api::jetstream::consumer::ConsumerConfig;
 use serde::{Deserialize, Serialize};
 
-use crate::catalogue::{Amnesia, Boot, Lineage, Node, Profile, ReplicaId, Sighting};
+use crate::catalogue::{Amnesia, Boot, Fork, Lineage, Node, Profile, ReplicaId, Sighting};
 use crate::disk_state::DiskState;
 
 /// The periodic heartbeat between two servers. It also carries discovery and admission.
@@ -75,9 +75,9 @@ pub(crate) struct ClockReport {
 pub(crate) struct Echo {
     pub(crate) store: u64,
     pub(crate) witness: Option<Boot>,
-    /// A store that has lost writes which the receiver saw, and has since committed others with the sender.
+    /// A run in the receiver's sightings that the sender's catalogue contradicts.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) forked_store: Option<u64>,
+    pub(crate) fork: Option<Fork>,
     /// The sender has checked its own store against the receiver's witness.
     pub(crate) is_verified: bool,
     /// A time that the receiver's monotonic clock had reached when the sender read its clocks.

@@ -234,7 +234,7 @@ impl Meta {
                 self.peers.all.get(&routed.server_id).filter(|peer| peer.is_heard()).map(|peer| Echo {
                     store: peer.hello.profile.store,
                     witness: self.peers.witnesses.get(&peer.hello.profile.store).copied(),
-                    forked_store: self.forked_store(&peer.hello),
+                    fork: self.find_fork(&peer.hello),
                     is_verified: peer.is_self_verified,
                     monotonic: peer.monotonic_at(system.monotonic),
                     admission: self.admission(peer),

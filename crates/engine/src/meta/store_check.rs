@@ -6,7 +6,7 @@
 
 use super::Meta;
 use super::peers::Peer;
-use crate::catalogue::{Amnesia, Boot, FORK_VERSION, Server, Sighting};
+use crate::catalogue::{Amnesia, Boot, FORK_VERSION, Fork, Sighting};
 use crate::frame::Hello;
 
 /// Ticks for which the server that caused a fork waits for the peer to give way.
@@ -21,24 +21,22 @@ impl Meta {
             .collect()
     }
 
-    /// The store whose history has forked since the sender of the heartbeat saw it.
-    pub(super) fn forked_store(&self, hello: &Hello) -> Option<u64> {
-        let is_forked =
-            |seen: &&Sighting| self.catalogue.servers.active().any(|own| own.has_forked_since(seen));
+    /// A run that the sender of the heartbeat has seen, and that this catalogue contradicts.
+    pub(super) fn find_fork(&self, hello: &Hello) -> Option<Fork> {
         let mut sightings = hello.sightings.iter().filter(|_| hello.cluster == self.identity.cluster);
-        sightings.find(is_forked).map(|seen| seen.store)
+        sightings.find_map(|seen| self.catalogue.servers.active().find_map(|own| own.find_fork(seen)))
     }
 
     /// Checks this store against a peer's heartbeat. Returns false if the check has to be repeated.
     pub(super) fn verify_store(&mut self, peer: &Peer, hello: &Hello) -> bool {
         let Some(echo) = &hello.echo else { return false };
-        let has_caused_fork = self.forked_store(hello) == Some(self.identity.store)
+        let has_caused_fork = self.find_fork(hello).is_some_and(|fork| fork.store == self.identity.store)
             && !self.identity.has_pending_amnesia(&self.catalogue);
         if has_caused_fork && self.ticks < peer.first_tick + GIVE_WAY_TICKS {
             return false;
         }
-        if let Some(store) = echo.forked_store {
-            self.give_way(store);
+        if let Some(fork) = echo.fork {
+            self.give_way(fork);
         }
         if let Some(witness) = echo.witness.filter(|witness| !self.identity.accounts_for(*witness)) {
             tracing::error!(
@@ -51,30 +49,43 @@ impl Meta {
         self.is_recorded || !self.identity.is_meta_retired || self.save_identity()
     }
 
-    /// Leaves the history that the store has lost, unless this server already follows the majority.
-    fn give_way(&mut self, store: u64) {
+    /// Leaves the history that contains the run, unless this server already follows a meta leader.
+    fn give_way(&mut self, fork: Fork) {
         if self.is_current() || self.server_below(FORK_VERSION).is_some() {
             return;
         }
-        self.peers.witnesses.remove(&store);
+        let Some(cause) = self.catalogue.servers.iter().find(|own| own.profile.store == fork.store) else {
+            return;
+        };
+        self.peers.witnesses.remove(&fork.store);
         if self.identity.amnesia.is_forked && self.identity.has_pending_amnesia(&self.catalogue) {
             return;
         }
-        let is_cause = |server: &&Server| server.profile.store == store;
         tracing::error!(
-            "JetStream: server {:?} was set back to an old copy of its store, and the cluster has continued without \
-             writes that this server has. Each stream on this server keeps the longer of its two histories, and \
-             changes to the catalogue that only this server knows are dropped",
-            self.catalogue.servers.iter().find(is_cause).map_or("", |server| &server.profile.name)
+            "JetStream: server {:?} was set back to an old copy of its store, and the cluster's history has forked. \
+             Each stream on this server keeps the longer of its two histories, and changes to the catalogue that \
+             only this server knows are dropped",
+            cause.profile.name
         );
-        self.give_up_ids(Amnesia { is_forked: true, ..Amnesia::ALL }, None);
+        // If the run was never registered, only streams have forked, and the meta group may need this vote.
+        let amnesia = if cause.has_run(fork.boot) {
+            Amnesia::ALL
+        } else {
+            Amnesia { groups: self.catalogue.all().map(|asset| asset.group).collect(), ..Amnesia::default() }
+        };
+        self.give_up_ids(Amnesia { is_forked: true, ..amnesia }, None);
     }
 
     fn give_up_ids(&mut self, amnesia: Amnesia, lost: Option<Boot>) {
         self.identity.forget(amnesia, self.shared.host.random(), &self.catalogue);
         lost.into_iter().for_each(|witness| self.identity.accept(witness));
         self.is_recorded = false;
-        self.retire();
+        if self.identity.is_meta_retired {
+            self.retire();
+        } else {
+            self.save_identity();
+        }
+        self.has_news = true;
         self.reconcile_all();
     }
 }
