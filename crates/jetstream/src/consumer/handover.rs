@@ -1,10 +1,8 @@
 //! Carries the clients of a consumer to the next leader in a planned leader change, so that they notice nothing.
 //!
-//! 1. The old leader calls [`Consumer::export`], which moves the waiting pull requests into a [`HandoverWriter`] and
-//!    pauses deliveries. It should transfer the leadership only after its commands in flight are applied, because a
-//!    client whose deliveries still wait for their commit gets a 409 status.
-//! 2. The next leader, which is the old one if the transfer fails, calls [`Consumer::resume`] and imports each
-//!    [`Clients`] of the [`Handover`].
+//! 1. The old leader calls [`Consumer::export`], which moves the waiting pull requests into a [`HandoverWriter`], and
+//!    steps down before it delivers again. A client whose deliveries still wait for their commit gets a 409 status.
+//! 2. The next leader, which is the old one if the transfer fails, imports each [`Clients`] of the [`Handover`].
 //! 3. If no leader can import it, [`cancel_handover`] ends the pull requests.
 //!
 //! Exactly one of steps 2 and 3 should happen. A lost handover leaves clients waiting until their own timeouts, and one
@@ -32,7 +30,7 @@ const VERSION: u8 = 1;
 pub const HANDOVER_BYTES_MAX: usize = 4 << 20;
 /// Queued redeliveries that are carried for one consumer. The others are repeated when their ack wait ends.
 const REDELIVERIES_MAX: usize = 4_096;
-/// The longest time that a leader change is expected to take. Deliveries resume after it even without an import.
+/// The longest time that a leader change is expected to take.
 const TRANSFER_MAX: Duration = Duration::from_secs(5);
 
 /// Tags of the records. A record belongs to the last `CONSUMER` before it.
@@ -63,6 +61,7 @@ pub enum HandoverError {
 #[derive(Debug)]
 pub struct HandoverWriter {
     bytes: Vec<u8>,
+    header_bytes: usize,
 }
 
 impl HandoverWriter {
@@ -70,12 +69,12 @@ impl HandoverWriter {
     pub fn new(now: Timestamp) -> Self {
         let mut bytes = vec![VERSION];
         bytes.put_signed(now.0);
-        Self { bytes }
+        Self { header_bytes: bytes.len(), bytes }
     }
 
-    /// The encoded handover, of at most [`HANDOVER_BYTES_MAX`].
+    /// The encoded handover, of at most [`HANDOVER_BYTES_MAX`]. It is empty if no consumer was exported.
     pub fn finish(self) -> Bytes {
-        self.bytes.into()
+        if self.bytes.len() == self.header_bytes { Bytes::new() } else { self.bytes.into() }
     }
 
     /// Appends a record. Returns false if it does not fit.
@@ -173,16 +172,13 @@ pub fn cancel_handover(effects: &mut Effects, bytes: &[u8]) -> Result<(), Handov
 }
 
 impl Consumer {
-    /// Moves the clients into a handover, logs the position, and pauses deliveries until `resume`. A second export
-    /// moves the pull requests that have arrived since.
+    /// Moves the clients into a handover, and logs the position.
     pub fn export(&mut self, ctx: &mut Context<'_>, id: u64, out: &mut HandoverWriter) {
         if self.ends_with_leader(ctx) {
             return;
         }
         self.prepare_transfer(ctx);
         let Some(lead) = &mut self.lead else { return };
-        let resume_at = ctx.now().saturating_add(TRANSFER_MAX);
-        lead.pace.not_before = Some(resume_at);
         let fits = out.record(CONSUMER, |out| {
             out.put_number(id);
             put_time(out, self.activity.delivered_at);
@@ -197,21 +193,11 @@ impl Consumer {
                 out.put_number(push.flow.as_ref().map_or(0, |flow| flow.window_bytes()));
             });
         }
-        if lead.pulls.remove_while(|pull| out.record(PULL, |out| put_pull(out, pull))) > 0 {
-            // The exported requests keep the consumer from being deleted as inactive.
-            lead.pulls.active_at = resume_at;
-        }
+        lead.pulls.remove_while(|pull| out.record(PULL, |out| put_pull(out, pull)));
         for sequence in lead.queue.iter().take(REDELIVERIES_MAX) {
             out.record(REDELIVERY, |out| out.put_number(sequence));
         }
         lead.account(&self.state);
-    }
-
-    /// Ends the pause that `export` began.
-    pub fn resume(&mut self) {
-        if let Some(lead) = &mut self.lead {
-            (lead.pace.not_before, lead.ready) = (None, true);
-        }
     }
 
     /// Takes over exported clients. Their pull requests go before those that have reached this leader already.
@@ -232,7 +218,6 @@ impl Consumer {
             }
         }
         lead.pulls.prepend(pulls, self.settings.priority);
-        lead.pulls.active_at = ctx.now();
         for sequence in redeliveries {
             if self.state.pending.contains_key(&sequence) && !self.state.is_given_up(sequence) {
                 lead.queue.push(sequence);

@@ -142,20 +142,20 @@ impl Pulls {
         std::mem::take(self).waiting.into_iter()
     }
 
-    /// Removes requests from the front while `accept` takes them, and returns their number.
-    pub(super) fn remove_while(&mut self, mut accept: impl FnMut(&Pull) -> bool) -> usize {
-        let before = self.len();
+    /// Removes requests from the front while `accept` takes them.
+    pub(super) fn remove_while(&mut self, mut accept: impl FnMut(&Pull) -> bool) {
         while self.waiting.front().is_some_and(&mut accept) {
             self.take(0);
         }
-        before - self.len()
     }
 
     /// Adds requests that have waited longer than the present ones.
     pub(super) fn prepend(&mut self, pulls: Vec<Pull>, policy: PriorityPolicy) {
+        let active_at = self.active_at;
         for pull in pulls.into_iter().chain(self.drain()) {
             self.add(pull, policy);
         }
+        self.active_at = active_at;
     }
 
     pub(super) fn first_timeout(&self) -> Option<Timestamp> {

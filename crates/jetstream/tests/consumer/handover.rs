@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use api::jetstream::consumer::{ConsumerConfig, ConsumerInfo};
 use api::jetstream::stream::Retention;
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use jetstream::consumer::{HANDOVER_BYTES_MAX, Handover, HandoverError, HandoverWriter, cancel_handover};
 use jetstream::effect::{Effect, Effects};
 use serde_json::{Value, json};
 use store::Timestamp;
 
-use crate::harness::{Harness, Replica, START};
+use crate::harness::{Entry, Harness, Replica, START};
 
 const ID: u64 = 7;
 const SECOND: Duration = Duration::from_secs(1);
@@ -49,10 +49,15 @@ impl Group {
         follower
     }
 
+    /// Exports and steps down, as the engine does.
     fn export(&mut self) -> Bytes {
         let mut writer = HandoverWriter::new(self.leader.world.now);
         self.leader.with(|consumer, ctx| consumer.export(ctx, ID, &mut writer));
-        self.leader.settle();
+        let mut command = BytesMut::new();
+        if self.leader.replica.consumer.take_command(&mut command) {
+            self.leader.log.push(Entry::Command(command.freeze()));
+        }
+        self.leader.with(|consumer, ctx| consumer.step_down(ctx));
         writer.finish()
     }
 
@@ -65,7 +70,6 @@ impl Group {
     }
 
     fn import(&mut self, handover: &[u8]) {
-        self.leader.replica.consumer.resume();
         for (id, clients) in Handover::decode(handover, self.leader.world.now).unwrap() {
             assert_eq!(id, ID);
             self.leader.with(|consumer, ctx| consumer.import(ctx, clients));
@@ -109,6 +113,8 @@ fn assert_unnoticed(options: &Value, before: impl Fn(&mut Group), after: impl Fn
     let stay: fn(&mut Group) = |_| {};
     let fail: fn(&mut Group) = |group| {
         let handover = group.export();
+        group.leader.apply_all();
+        group.leader.with(|consumer, ctx| consumer.lead(ctx));
         group.import(&handover);
     };
     let [stayed, moved, failed] = [stay, Group::hand_over, fail].map(|change| {
@@ -247,30 +253,23 @@ fn a_pull_keeps_its_remaining_time_on_a_leader_with_another_clock() {
 }
 
 #[test]
-fn exported_pulls_go_first_and_late_ones_get_a_status() {
+fn exported_pulls_go_before_those_that_reach_the_new_leader_first() {
     let mut group = Group::new(json!({}));
     group.leader.pull("exported", "1");
     let handover = group.export();
-    group.leader.pull("late", "1");
     group.elect();
     group.leader.pull("new", "1");
     group.import(&handover);
     group.publish(2, 1);
-    assert_eq!(group.sent(), ["late 409 Leadership Change", "exported 1.1.1", "new 1.2.2"]);
+    assert_eq!(group.sent(), ["exported 1.1.1", "new 1.2.2"]);
 }
 
 #[test]
-fn a_consumer_whose_handover_is_lost_is_not_deleted_early_and_resumes() {
-    let mut group = Group::new(json!({"inactive_threshold": 1_000_000_000}));
+fn a_cancelled_handover_ends_its_pulls() {
+    let mut group = Group::new(json!({}));
     group.leader.pull("a", "1");
     let handover = group.export();
-    group.leader.advance(4 * SECOND);
-    assert!(!group.leader.replica.consumer.wants_deletion());
-    group.publish(1, 1);
-    group.leader.pull("b", "1");
     assert_eq!(group.sent(), NOTHING);
-    group.leader.advance(SECOND);
-    assert_eq!(group.sent(), ["b 1.1.1"]);
     cancel_handover(&mut group.leader.replica.effects, &handover).unwrap();
     assert_eq!(group.sent(), ["a 409 Leadership Change"]);
 }
