@@ -1,39 +1,16 @@
 //! What clients say about messages they got.
 
-use std::time::Duration;
-
 use api::jetstream::consumer::AckPolicy;
 use api::jetstream::decode::{Mode, decode};
 use bytes::Bytes;
 use store::Timestamp;
 
-use super::advise::Delivery;
+use super::advisory::Delivery;
 use super::command::Operation;
 use super::settings::SAMPLE_ALL;
 use super::state::State;
+use super::subjects::AckTokens;
 use super::{Consumer, Context};
-
-/// What the tokens of an acknowledgement subject say.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct AckTokens {
-    /// How often the message was delivered.
-    pub deliveries: u64,
-    /// Sequence of the message.
-    pub stream_sequence: u64,
-    /// Number of the delivery.
-    pub consumer_sequence: u64,
-}
-
-/// An acknowledgement subject.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct AckSubject<'a> {
-    /// The stream.
-    pub stream: &'a str,
-    /// The consumer.
-    pub consumer: &'a str,
-    /// The delivery; `None` if that is not numbers.
-    pub tokens: Option<AckTokens>,
-}
 
 /// An acknowledgement, for the stream whose consumer it is for.
 #[derive(Debug, Clone, Copy)]
@@ -48,75 +25,6 @@ pub struct Acknowledgement<'a> {
     pub body: &'a [u8],
 }
 
-/// A subject that answers a flow control request.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct FlowControlSubject<'a> {
-    /// The stream.
-    pub stream: &'a str,
-    /// The consumer.
-    pub consumer: &'a str,
-}
-
-/// Tokens that are looked at: domain, account, stream, consumer, and three numbers.
-const TOKENS: usize = 7;
-
-/// Stream, consumer and what follows, of either form: with domain and account in front, or without. Every acknowledgement comes through here, so
-/// it is one pass and allocates nothing.
-fn split<'a>(subject: &'a [u8], prefix: &[u8], following: usize) -> Option<[&'a [u8]; TOKENS]> {
-    let rest = subject.strip_prefix(prefix)?;
-    let mut tokens = [&rest[..0]; TOKENS];
-    let (mut count, mut start) = (0, 0);
-    let ends = rest.iter().enumerate().filter(|(_, byte)| **byte == b'.').map(|(at, _)| at);
-    for end in ends.chain([rest.len()]) {
-        if let Some(token) = tokens.get_mut(count) {
-            *token = &rest[start..end];
-        }
-        (count, start) = (count + 1, end + 1);
-    }
-    let short = 2 + following;
-    if count >= short + 2 {
-        tokens.rotate_left(2);
-    } else if count != short {
-        return None;
-    }
-    Some(tokens)
-}
-
-/// Decimal digits.
-fn number(digits: &[u8]) -> Option<u64> {
-    let add = |value: u64, digit: &u8| {
-        let digit = digit.wrapping_sub(b'0');
-        if digit > 9 { None } else { value.checked_mul(10)?.checked_add(u64::from(digit)) }
-    };
-    if digits.is_empty() { None } else { digits.iter().try_fold(0, add) }
-}
-
-impl<'a> AckSubject<'a> {
-    /// Reads `$JS.ACK.<stream>.<consumer>.<deliveries>.<sequence>.<delivery>.<time>.<pending>` and the form with `<domain>.<account>` in
-    /// front. `None` if it is neither.
-    pub fn parse(subject: &'a [u8]) -> Option<Self> {
-        let [stream, consumer, deliveries, sequence, position, ..] = split(subject, b"$JS.ACK.", 5)?;
-        let tokens = || {
-            Some(AckTokens {
-                deliveries: number(deliveries)?,
-                stream_sequence: number(sequence)?,
-                consumer_sequence: number(position)?,
-            })
-        };
-        let name = |token| std::str::from_utf8(token).ok();
-        Some(Self { stream: name(stream)?, consumer: name(consumer)?, tokens: tokens() })
-    }
-}
-
-impl<'a> FlowControlSubject<'a> {
-    /// Reads `$JS.FC.<stream>.<consumer>.<id>` and the form with `<domain>.<account>` in front. `None` if it is neither.
-    pub fn parse(subject: &'a [u8]) -> Option<Self> {
-        let [stream, consumer, ..] = split(subject, b"$JS.FC.", 1)?;
-        let name = |token| std::str::from_utf8(token).ok();
-        Some(Self { stream: name(stream)?, consumer: name(consumer)? })
-    }
-}
-
 /// What a client says.
 #[derive(Debug, PartialEq, Eq)]
 enum Verb<'a> {
@@ -128,7 +36,7 @@ enum Verb<'a> {
     Progress,
     Terminate(&'a str),
     /// The answer of a stream to a publish.
-    Answer,
+    PubAck,
     Unknown,
 }
 
@@ -137,7 +45,7 @@ impl<'a> Verb<'a> {
         match body {
             b"" | b"+ACK" | b"+OK" => return Self::Ack,
             b"+WPI" => return Self::Progress,
-            [b'{', ..] => return Self::Answer,
+            [b'{', ..] => return Self::PubAck,
             _ => {}
         }
         if let Some(rest) = body.strip_prefix(b"+NXT") {
@@ -165,13 +73,13 @@ impl Consumer {
     /// A client answers a delivery. It is told when that lasts, if it gave a subject for that.
     pub fn handle_ack(&mut self, ctx: &mut Context<'_>, ack: &Acknowledgement<'_>) {
         let Acknowledgement { tokens, reply, body, .. } = *ack;
-        if self.lead.is_none() || matches!(self.settings.ack, AckPolicy::None | AckPolicy::FlowControl) {
+        if self.leader.is_none() || matches!(self.settings.ack, AckPolicy::None | AckPolicy::FlowControl) {
             return;
         }
         let sequence = tokens.stream_sequence;
         let verb = Verb::parse(body);
         if sequence > self.state.delivered.stream || self.state.parked.contains(&sequence) {
-            return self.answer_undelivered(ctx, &verb, reply);
+            return self.handle_undelivered_ack(ctx, &verb, reply);
         }
         let now = ctx.now();
         let delivery =
@@ -186,19 +94,19 @@ impl Consumer {
                 }
                 return;
             }
-            Verb::Nak(delay) => self.refuse_message(ctx, delivery, delay, now),
+            Verb::Nak(delay) => self.nak(ctx, delivery, delay, now),
             Verb::Progress => {
                 self.postpone(ctx, sequence, now);
                 self.activity.delivered_at = Some(now);
             }
             // A letter is what its confirmation promises.
-            Verb::Terminate(_) if self.is_passed_over(ctx, sequence) => return,
+            Verb::Terminate(_) if self.is_filtered_out(ctx, sequence) => return,
             Verb::Terminate(reason) => {
                 self.terminate(ctx, sequence, (reason, now));
                 self.advise_terminated(ctx, delivery, reason);
             }
-            Verb::Answer => {
-                if self.letter_answered(ctx, sequence, body) {
+            Verb::PubAck => {
+                if self.handle_dead_letter_response(ctx, sequence, body) {
                     return;
                 }
             }
@@ -209,7 +117,7 @@ impl Consumer {
 
     /// A client speaks of a message that this consumer never delivered, one of the same name before it perhaps. Nothing changes; but whoever asks
     /// for more gets it, and only what would end the message is left without confirmation.
-    fn answer_undelivered(&mut self, ctx: &mut Context<'_>, verb: &Verb<'_>, reply: Option<&Bytes>) {
+    fn handle_undelivered_ack(&mut self, ctx: &mut Context<'_>, verb: &Verb<'_>, reply: Option<&Bytes>) {
         match verb {
             Verb::Ack | Verb::Terminate(_) => {}
             Verb::Next(request) => {
@@ -217,13 +125,13 @@ impl Consumer {
                     self.handle_pull(ctx, reply, &[], request);
                 }
             }
-            Verb::Nak(_) | Verb::Progress | Verb::Answer | Verb::Unknown => self.confirm(ctx, reply),
+            Verb::Nak(_) | Verb::Progress | Verb::PubAck | Verb::Unknown => self.confirm(ctx, reply),
         }
     }
 
     /// Whether the filter keeps this message from becoming a letter: it does not wait for an acknowledgement, and is in the stream. So it was done
     /// long ago, or a crash took its only delivery, which the client still has, and deliveries went on behind it under another filter.
-    fn is_passed_over(&self, ctx: &Context<'_>, sequence: u64) -> bool {
+    fn is_filtered_out(&self, ctx: &Context<'_>, sequence: u64) -> bool {
         let State { pending, exhausted, .. } = &self.state;
         self.settings.dead_letters
             && !pending.contains_key(&sequence)
@@ -234,9 +142,9 @@ impl Consumer {
     /// Tells the client, once what it caused lasts.
     fn confirm(&mut self, ctx: &mut Context<'_>, reply: Option<&Bytes>) {
         if let Some(reply) = reply
-            && let Some(lead) = &mut self.lead
+            && let Some(leader) = &mut self.leader
         {
-            lead.confirm(ctx, reply.clone());
+            leader.confirm(ctx, reply.clone());
         }
     }
 
@@ -255,10 +163,10 @@ impl Consumer {
     /// The client never wants the message again.
     fn terminate(&mut self, ctx: &mut Context<'_>, sequence: u64, how: (&str, Timestamp)) {
         let (reason, now) = how;
-        if !self.state.pending.contains_key(&sequence) || !self.wants_letter(ctx, sequence) {
+        if !self.state.pending.contains_key(&sequence) || !self.needs_dead_letter(ctx, sequence) {
             return self.finish_acked(ctx, sequence, now);
         }
-        self.condemn(sequence, Some(reason), now);
+        self.begin_dead_letter(sequence, Some(reason), now);
         self.activity.acked_at = Some(now);
     }
 
@@ -284,17 +192,17 @@ impl Consumer {
         }
         let now = ctx.now();
         if done {
-            self.free_key(ctx, sequence);
+            self.release_subject(ctx, sequence);
             self.state.finish(sequence);
         }
-        let Some(lead) = &mut self.lead else { return };
-        lead.queue.remove(sequence);
+        let Some(leader) = &mut self.leader else { return };
+        leader.queue.remove(sequence);
         if done {
-            lead.finished(&self.state, sequence);
+            leader.finished(&self.state, sequence);
         }
-        lead.record(Operation::Acked { first: sequence, count: 1 }, now);
+        leader.record(Operation::Acked { first: sequence, count: 1 }, now);
         // A place among the pending messages became free, perhaps.
-        lead.ready = true;
+        leader.ready = true;
     }
 
     /// All messages up to this one are done.
@@ -307,10 +215,10 @@ impl Consumer {
         {
             let first = *first;
             changed = true;
-            self.free_key(ctx, first);
+            self.release_subject(ctx, first);
             self.state.finish(first);
-            if let Some(lead) = &mut self.lead {
-                lead.queue.remove(first);
+            if let Some(leader) = &mut self.leader {
+                leader.queue.remove(first);
             }
         }
         let exhausted: Vec<u64> = self.state.exhausted.range(..=sequence).map(|(first, _)| *first).collect();
@@ -318,34 +226,28 @@ impl Consumer {
             changed = true;
             self.state.exhausted.remove(&first);
         }
-        if let Some(lead) = &mut self.lead
-            && (changed || sequence > lead.floor.stream)
+        if let Some(leader) = &mut self.leader
+            && (changed || sequence > leader.floor.stream)
         {
             // Also over messages that left the stream before.
-            lead.finished(&self.state, sequence);
+            leader.finished(&self.state, sequence);
             if !self.state.pending.is_empty() {
                 // What the filter passes over behind it is done with the next one.
-                lead.floor.stream = lead.floor.stream.min(sequence);
+                leader.floor.stream = leader.floor.stream.min(sequence);
             }
         }
         if !changed {
             return;
         }
-        if let Some(lead) = &mut self.lead {
+        if let Some(leader) = &mut self.leader {
             self.activity.acked_at = Some(now);
-            lead.record(Operation::AckedUpTo { sequence }, now);
-            lead.ready = true;
+            leader.record(Operation::AckedUpTo { sequence }, now);
+            leader.ready = true;
         }
     }
 
     /// The client does not want the message now.
-    fn refuse_message(
-        &mut self,
-        ctx: &mut Context<'_>,
-        delivery: Delivery,
-        delay: Option<i64>,
-        now: Timestamp,
-    ) {
+    fn nak(&mut self, ctx: &mut Context<'_>, delivery: Delivery, delay: Option<i64>, now: Timestamp) {
         let sequence = delivery.stream;
         if self.state.is_given_up(sequence) {
             return;
@@ -358,10 +260,10 @@ impl Consumer {
         let wait = self.settings.wait(count).unwrap_or(0);
         let at = Timestamp(now.0.saturating_add(delay).saturating_sub(wait));
         self.postpone(ctx, sequence, at);
-        if let Some(lead) = &mut self.lead {
-            lead.queue.remove(sequence);
-            lead.deadlines.trim(&self.state, &self.settings);
-            lead.deadlines.push(Timestamp(now.0.saturating_add(delay)), sequence);
+        if let Some(leader) = &mut self.leader {
+            leader.queue.remove(sequence);
+            leader.deadlines.trim(&self.state, &self.settings);
+            leader.deadlines.push(Timestamp(now.0.saturating_add(delay)), sequence);
         }
         self.activity.delivered_at = Some(now);
     }
@@ -374,43 +276,14 @@ impl Consumer {
         }
         let Some(pending) = self.state.pending.get_mut(&sequence) else { return };
         pending.at = at;
-        let Some(lead) = &mut self.lead else { return };
-        lead.record(Operation::Moved { sequence, at }, now);
+        let Some(leader) = &mut self.leader else { return };
+        leader.record(Operation::Postponed { sequence, at }, now);
     }
-}
-
-/// A nanosecond count as a duration, zero for a negative one.
-pub(super) fn nanos(count: i64) -> Duration {
-    Duration::from_nanos(count.max(0) as u64)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn both_forms_of_acknowledgement_subjects_are_read() {
-        let tokens = AckTokens { deliveries: 2, stream_sequence: 33, consumer_sequence: 44 };
-        let expected = Some(AckSubject { stream: "S", consumer: "c", tokens: Some(tokens) });
-        assert_eq!(AckSubject::parse(b"$JS.ACK.S.c.2.33.44.1796206330860469954.0"), expected);
-        assert_eq!(AckSubject::parse(b"$JS.ACK._.abcdefgh.S.c.2.33.44.55.0"), expected);
-        assert_eq!(AckSubject::parse(b"$JS.ACK.hub.abcdefgh.S.c.2.33.44.55.0.more"), expected);
-        assert_eq!(AckSubject::parse(b"$JS.ACK.S.c.1.9.9"), None);
-        let unreadable = Some(AckSubject { stream: "S", consumer: "c", tokens: None });
-        for subject in ["1.x.9.0.0", "1..9.0.0", "1.+2.9.0.0", "1.18446744073709551616.9.0.0"] {
-            let subject = format!("$JS.ACK.S.c.{subject}");
-            assert_eq!(AckSubject::parse(subject.as_bytes()), unreadable, "{subject}");
-        }
-        assert_eq!(AckSubject::parse(b"$JS.ACK.S.c.1.9.9.0.0.0"), None);
-    }
-
-    #[test]
-    fn both_forms_of_flow_control_subjects_are_read() {
-        let expected = Some(FlowControlSubject { stream: "S", consumer: "c" });
-        assert_eq!(FlowControlSubject::parse(b"$JS.FC.S.c.a1B2"), expected);
-        assert_eq!(FlowControlSubject::parse(b"$JS.FC._.abcdefgh.S.c.a1B2"), expected);
-        assert_eq!(FlowControlSubject::parse(b"$JS.FC.S.c"), None);
-    }
 
     #[test]
     fn verbs_are_told_apart() {
@@ -422,6 +295,6 @@ mod tests {
         assert_eq!(Verb::parse(b"-NAK soon"), Verb::Nak(None));
         assert_eq!(Verb::parse(b"+TERM because of it"), Verb::Terminate("because of it"));
         assert_eq!(Verb::parse(b"+ACKx"), Verb::Unknown);
-        assert_eq!(Verb::parse(b"{\"stream\":\"D\",\"seq\":1}"), Verb::Answer);
+        assert_eq!(Verb::parse(b"{\"stream\":\"D\",\"seq\":1}"), Verb::PubAck);
     }
 }

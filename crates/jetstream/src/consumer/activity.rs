@@ -24,9 +24,10 @@ impl Activity {
         has_acks: bool,
     ) {
         let time = match (operation, cause) {
-            (Operation::Delivered { .. } | Operation::Redelivered { .. } | Operation::Moved { .. }, _) => {
-                &mut self.delivered_at
-            }
+            (
+                Operation::Delivered { .. } | Operation::Redelivered { .. } | Operation::Postponed { .. },
+                _,
+            ) => &mut self.delivered_at,
             (Operation::Acked { .. } | Operation::AckedUpTo { .. }, _) if has_acks => &mut self.acked_at,
             (Operation::GivenUp { .. }, Some(Cause::Terminated(_))) => &mut self.acked_at,
             _ => return,

@@ -19,8 +19,8 @@ impl Consumer {
     ) -> Result<Applied, CommandError> {
         let mut operations = Operations::read(command)?;
         let unacknowledged = self.is_unacknowledged();
-        let is_follower = self.lead.is_none();
-        let state = self.lead.as_mut().map_or(&mut self.state, |lead| &mut lead.committed);
+        let is_follower = self.leader.is_none();
+        let state = self.leader.as_mut().map_or(&mut self.state, |leader| &mut leader.committed);
         // A reset cancels commands that were written before it, wherever they are in the log.
         let current = operations.generation == state.generation;
         let applied = Applied { time: operations.at, ..Applied::default() };
@@ -40,10 +40,10 @@ impl Consumer {
         self.dirty = true;
         if live {
             for sequence in &applied.given_up {
-                self.publish_letter(ctx, *sequence);
+                self.queue_dead_letter(ctx, *sequence);
             }
-            if let Some(lead) = &mut self.lead {
-                lead.release_committed(ctx);
+            if let Some(leader) = &mut self.leader {
+                leader.release_committed(ctx);
             }
         }
         Ok(applied)
@@ -70,8 +70,8 @@ impl Consumer {
 
 /// Whether a matching message that was not delivered yet will be.
 fn will_deliver(state: &State, sequence: u64) -> bool {
-    match &state.chosen {
-        Some(chosen) if sequence <= chosen.up_to => chosen.sequences.contains(sequence),
+    match &state.initial {
+        Some(initial) if sequence <= initial.up_to => initial.sequences.contains(sequence),
         _ => true,
     }
 }
@@ -99,7 +99,7 @@ impl Transition<'_> {
             }
             Operation::AckedUpTo { sequence } if self.unacknowledged => self.finish_delivered(0..=sequence),
             Operation::AckedUpTo { sequence } => self.ack_up_to(sequence),
-            Operation::Moved { sequence, at } => {
+            Operation::Postponed { sequence, at } => {
                 if let Some(pending) = self.state.pending.get_mut(&sequence) {
                     pending.at = at;
                 }
@@ -113,8 +113,8 @@ impl Transition<'_> {
                 self.state.give_up(sequence, cause.unwrap_or(Cause::MaxDeliver));
                 self.applied.given_up.push(sequence);
             }
-            Operation::Buried { sequence } => {
-                self.state.count_letter();
+            Operation::DeadLettered { sequence } => {
+                self.state.count_dead_letter();
                 self.ack(sequence);
             }
         }

@@ -13,7 +13,7 @@ use crate::effect::Effect;
 /// Format of commands; another one is refused.
 const VERSION: u8 = 1;
 /// Format of commands that are about dead letters too, so that a server that does not know them says so.
-const VERSION_LETTERS: u8 = 2;
+const VERSION_DEAD_LETTERS: u8 = 2;
 
 /// Bytes that are kept for the next command.
 const CAPACITY_KEPT: usize = 256;
@@ -22,11 +22,11 @@ const DELIVERED: u8 = 1;
 const REDELIVERED: u8 = 2;
 const ACKED: u8 = 3;
 const ACKED_UP_TO: u8 = 4;
-const MOVED: u8 = 5;
+const POSTPONED: u8 = 5;
 const EXHAUSTED: u8 = 6;
 const PARKED: u8 = 7;
 const GIVEN_UP: u8 = 8;
-const BURIED: u8 = 9;
+const DEAD_LETTERED: u8 = 9;
 
 /// How `GIVEN_UP` tells why.
 const MAX_DELIVER: u8 = 0;
@@ -36,7 +36,7 @@ const TERMINATED: u8 = 1;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum CommandError {
     /// Written by another version.
-    #[error("consumer command of version {found}, this server reads versions up to {VERSION_LETTERS}")]
+    #[error("consumer command of version {found}, this server reads versions up to {VERSION_DEAD_LETTERS}")]
     Version {
         /// The version found.
         found: u8,
@@ -61,7 +61,7 @@ pub(super) enum Operation {
     /// All messages up to this one were.
     AckedUpTo { sequence: u64 },
     /// The wait for the acknowledgement starts again as if at this time.
-    Moved { sequence: u64, at: Timestamp },
+    Postponed { sequence: u64, at: Timestamp },
     /// A message was delivered as often as allowed.
     Exhausted { sequence: u64 },
     /// A message was passed over.
@@ -69,7 +69,7 @@ pub(super) enum Operation {
     /// A pending message is not delivered any more and becomes a dead letter. Why is what `Operations::cause` says.
     GivenUp { sequence: u64 },
     /// A dead letter is stored.
-    Buried { sequence: u64 },
+    DeadLettered { sequence: u64 },
 }
 
 /// The command of the current turn, as far as it has come.
@@ -82,7 +82,7 @@ pub(super) struct Batch {
     /// The newest operation, which the next message may extend.
     open: Option<Operation>,
     /// Something is about dead letters.
-    letters: bool,
+    dead_letters: bool,
     /// Messages to send once the operations are committed.
     pub(super) output: Vec<Effect>,
 }
@@ -116,7 +116,7 @@ impl Batch {
             self.at = at;
         }
         self.close();
-        self.letters = true;
+        self.dead_letters = true;
         self.bytes.put_byte(GIVEN_UP);
         self.bytes.put_number(sequence);
         put_cause(&mut self.bytes, cause);
@@ -135,8 +135,8 @@ impl Batch {
     /// Moves the command to `out` and gives back who waits for it.
     pub(super) fn take(&mut self, generation: u64, out: &mut BytesMut) -> Vec<Effect> {
         self.close();
-        let letters = std::mem::take(&mut self.letters);
-        out.put_byte(if letters { VERSION_LETTERS } else { VERSION });
+        let dead_letters = std::mem::take(&mut self.dead_letters);
+        out.put_byte(if dead_letters { VERSION_DEAD_LETTERS } else { VERSION });
         out.put_number(generation);
         out.put_signed(self.at.0);
         out.extend_from_slice(&self.bytes);
@@ -150,13 +150,13 @@ impl Batch {
     /// Drops the operations, but not who waits for them.
     pub(super) fn forget_operations(&mut self) {
         self.open = None;
-        self.letters = false;
+        self.dead_letters = false;
         self.bytes.clear();
     }
 
     fn close(&mut self) {
         let Some(operation) = self.open.take() else { return };
-        self.letters |= matches!(operation, Operation::Buried { .. });
+        self.dead_letters |= matches!(operation, Operation::DeadLettered { .. });
         encode(&operation, &mut self.bytes);
     }
 }
@@ -203,8 +203,8 @@ fn encode(operation: &Operation, out: &mut BytesMut) {
             out.put_byte(ACKED_UP_TO);
             out.put_number(sequence);
         }
-        Operation::Moved { sequence, at } => {
-            out.put_byte(MOVED);
+        Operation::Postponed { sequence, at } => {
+            out.put_byte(POSTPONED);
             out.put_number(sequence);
             out.put_signed(at.0);
         }
@@ -221,8 +221,8 @@ fn encode(operation: &Operation, out: &mut BytesMut) {
             out.put_number(sequence);
             put_cause(out, &Cause::MaxDeliver);
         }
-        Operation::Buried { sequence } => {
-            out.put_byte(BURIED);
+        Operation::DeadLettered { sequence } => {
+            out.put_byte(DEAD_LETTERED);
             out.put_number(sequence);
         }
     }
@@ -247,7 +247,7 @@ impl<'a> Operations<'a> {
         let damaged = CommandError::Damaged { size };
         let mut reader = Reader(command);
         match reader.byte().ok_or(damaged)? {
-            VERSION | VERSION_LETTERS => {}
+            VERSION | VERSION_DEAD_LETTERS => {}
             found => return Err(CommandError::Version { found }),
         }
         let generation = reader.number().ok_or(damaged)?;
@@ -270,7 +270,7 @@ impl<'a> Operations<'a> {
             },
             ACKED => Operation::Acked { first: reader.number()?, count: reader.number()? },
             ACKED_UP_TO => Operation::AckedUpTo { sequence: reader.number()? },
-            MOVED => Operation::Moved { sequence: reader.number()?, at: Timestamp(reader.signed()?) },
+            POSTPONED => Operation::Postponed { sequence: reader.number()?, at: Timestamp(reader.signed()?) },
             EXHAUSTED => Operation::Exhausted { sequence: reader.number()? },
             PARKED => Operation::Parked { sequence: reader.number()? },
             GIVEN_UP => {
@@ -278,7 +278,7 @@ impl<'a> Operations<'a> {
                 self.cause = Some(read_cause(reader)?);
                 Operation::GivenUp { sequence }
             }
-            BURIED => Operation::Buried { sequence: reader.number()? },
+            DEAD_LETTERED => Operation::DeadLettered { sequence: reader.number()? },
             _ => return None,
         };
         let sound = match operation {
@@ -327,7 +327,7 @@ mod tests {
         let rest = [
             Operation::Redelivered { sequence: 8, position: 5, deliveries: 2 },
             Operation::AckedUpTo { sequence: 300 },
-            Operation::Moved { sequence: 8, at: Timestamp(-1) },
+            Operation::Postponed { sequence: 8, at: Timestamp(-1) },
             Operation::Exhausted { sequence: 8 },
             Operation::Parked { sequence: u64::MAX },
         ];
@@ -355,16 +355,16 @@ mod tests {
         batch.push(Operation::Acked { first: 1, count: 1 }, Timestamp(9));
         batch.push_given_up(2, &Cause::Terminated("no".into()), Timestamp(9));
         batch.push(Operation::Acked { first: 3, count: 1 }, Timestamp(9));
-        batch.push(Operation::Buried { sequence: 2 }, Timestamp(9));
+        batch.push(Operation::DeadLettered { sequence: 2 }, Timestamp(9));
         let mut command = BytesMut::new();
         batch.take(0, &mut command);
-        assert_eq!(command[0], VERSION_LETTERS);
+        assert_eq!(command[0], VERSION_DEAD_LETTERS);
         let mut operations = Operations::read(&command).unwrap();
         assert_eq!(operations.next(), Some(Ok(Operation::Acked { first: 1, count: 1 })));
         assert_eq!(operations.next(), Some(Ok(Operation::GivenUp { sequence: 2 })));
         assert_eq!(operations.cause, Some(Cause::Terminated("no".into())));
         assert_eq!(operations.next(), Some(Ok(Operation::Acked { first: 3, count: 1 })));
-        assert_eq!(operations.next(), Some(Ok(Operation::Buried { sequence: 2 })));
+        assert_eq!(operations.next(), Some(Ok(Operation::DeadLettered { sequence: 2 })));
         for length in 4..command.len() {
             let cut = read(&command[..length]).is_err();
             // Only between operations a cut cannot be seen; the log has lengths of its own.

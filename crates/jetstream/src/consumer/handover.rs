@@ -17,9 +17,9 @@ use bytes::Bytes;
 use store::Timestamp;
 
 use super::activity::Activity;
-use super::lead::{CONSUMER_DELETED, LEADERSHIP_CHANGE};
+use super::leader::{CONSUMER_DELETED, LEADERSHIP_CHANGE};
 use super::priority::Pin;
-use super::pull::Pull;
+use super::pull_queue::Pull;
 use super::wire::{Put, Reader};
 use super::{Consumer, Context};
 use crate::effect::{Effect, Effects, Send};
@@ -178,53 +178,53 @@ impl Consumer {
             return;
         }
         self.prepare_transfer(ctx);
-        let Some(lead) = &mut self.lead else { return };
+        let Some(leader) = &mut self.leader else { return };
         let fits = out.record(CONSUMER, |out| {
             out.put_number(id);
             put_time(out, self.activity.delivered_at);
             put_time(out, self.activity.acked_at);
         });
-        if !fits || lead.pin.as_ref().is_some_and(|pin| !out.record(PIN, |out| put_pin(out, pin))) {
+        if !fits || leader.pin.as_ref().is_some_and(|pin| !out.record(PIN, |out| put_pin(out, pin))) {
             return;
         }
-        if let Some(push) = &lead.push {
+        if let Some(push) = &leader.push {
             out.record(PUSH, |out| {
                 put_time(out, push.heartbeat_at);
                 out.put_number(push.flow.as_ref().map_or(0, |flow| flow.window_bytes()));
             });
         }
-        lead.pulls.remove_while(|pull| out.record(PULL, |out| put_pull(out, pull)));
-        for sequence in lead.queue.iter().take(REDELIVERIES_MAX) {
+        leader.pulls.remove_while(|pull| out.record(PULL, |out| put_pull(out, pull)));
+        for sequence in leader.queue.iter().take(REDELIVERIES_MAX) {
             out.record(REDELIVERY, |out| out.put_number(sequence));
         }
-        lead.account(&self.state);
+        leader.account(&self.state);
     }
 
     /// Takes over exported clients. Their pull requests go before those that have reached this leader already.
     pub fn import(&mut self, ctx: &mut Context<'_>, clients: Clients) {
-        let Some(lead) = &mut self.lead else { return clients.end(ctx.effects, LEADERSHIP_CHANGE) };
+        let Some(leader) = &mut self.leader else { return clients.end(ctx.effects, LEADERSHIP_CHANGE) };
         let Clients { activity, pin, push, pulls, redeliveries } = clients;
         // The old leader's times are exact. Those derived from the log can be later, since positions are logged late.
-        let merge = |own: Option<Timestamp>, carried| own.filter(|at| *at > lead.since).or(carried).or(own);
+        let merge = |own: Option<Timestamp>, carried| own.filter(|at| *at > leader.since).or(carried).or(own);
         self.activity = Activity {
             delivered_at: merge(self.activity.delivered_at, activity.delivered_at),
             acked_at: merge(self.activity.acked_at, activity.acked_at),
         };
-        lead.pin = lead.pin.take().or(pin);
-        if let (Some(own), Some(carried)) = (&mut lead.push, push) {
+        leader.pin = leader.pin.take().or(pin);
+        if let (Some(own), Some(carried)) = (&mut leader.push, push) {
             own.heartbeat_at = own.heartbeat_at.map(|at| at.min(carried.heartbeat_at.unwrap_or(at)));
             if let Some(flow) = &mut own.flow {
                 flow.continue_with(carried.window_bytes);
             }
         }
-        lead.pulls.prepend(pulls, self.settings.priority);
+        leader.pulls.prepend(pulls, self.settings.priority);
         for sequence in redeliveries {
             if self.state.pending.contains_key(&sequence) && !self.state.is_given_up(sequence) {
-                lead.queue.push(sequence);
+                leader.queue.push(sequence);
             }
         }
-        lead.account(&self.state);
-        lead.ready = true;
+        leader.account(&self.state);
+        leader.ready = true;
     }
 }
 

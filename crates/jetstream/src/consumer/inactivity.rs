@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use store::Timestamp;
 
-use super::ack::nanos;
+use super::settings::nanos;
 use super::{Consumer, Context};
 
 /// Added to the threshold of pull consumers, so that many of them are not deleted at once.
@@ -19,9 +19,9 @@ const LATE: Duration = Duration::from_secs(2);
 impl Consumer {
     /// Records activity of a client.
     pub(super) fn touch(&mut self, now: Timestamp) {
-        let Some(lead) = &mut self.lead else { return };
-        lead.active_at = now;
-        if let Some(due) = &mut lead.inactive_at {
+        let Some(leader) = &mut self.leader else { return };
+        leader.active_at = now;
+        if let Some(due) = &mut leader.inactive_at {
             // The timer may be set for the end of an ack wait that this activity has cut short.
             let latest = nanos(self.config.inactive_threshold.0) + Duration::from_millis(JITTER_MILLIS.end);
             *due = now.saturating_add(latest).min(*due);
@@ -32,12 +32,12 @@ impl Consumer {
     pub(super) fn arm_inactive(&mut self, ctx: &mut Context<'_>, since: Timestamp) {
         let threshold = nanos(self.config.inactive_threshold.0);
         let bound = self.is_push_bound();
-        let Some(lead) = &mut self.lead else { return };
-        lead.inactive_at = (!threshold.is_zero() && !bound).then(|| {
+        let Some(leader) = &mut self.leader else { return };
+        leader.inactive_at = (!threshold.is_zero() && !bound).then(|| {
             let jitter =
                 JITTER_MILLIS.start + ctx.outside.random() % (JITTER_MILLIS.end - JITTER_MILLIS.start);
             since.saturating_add(
-                threshold + Duration::from_millis(if lead.push.is_none() { jitter } else { 0 }),
+                threshold + Duration::from_millis(if leader.push.is_none() { jitter } else { 0 }),
             )
         });
     }
@@ -45,14 +45,14 @@ impl Consumer {
     /// Handles the timer: asks for deletion, or sets the timer again.
     pub(super) fn check_inactive(&mut self, ctx: &mut Context<'_>, now: Timestamp) {
         let threshold = nanos(self.config.inactive_threshold.0);
-        let Some(lead) = &mut self.lead else { return };
-        if lead.inactive_at.is_some_and(|due| due.saturating_add(LATE) < now) {
-            lead.active_at = now;
+        let Some(leader) = &mut self.leader else { return };
+        if leader.inactive_at.is_some_and(|due| due.saturating_add(LATE) < now) {
+            leader.active_at = now;
         }
         // Deleting the consumer would lose its unconfirmed dead letters.
-        let busy = lead.pulls.any_interest(ctx, now) || self.state.has_open_letters();
-        let mut used_until = if busy { now } else { lead.active_at.max(lead.pulls.active_at) };
-        if lead.push.is_none() && used_until.saturating_add(threshold) <= now {
+        let busy = leader.pulls.any_interest(ctx, now) || self.state.has_dead_letters();
+        let mut used_until = if busy { now } else { leader.active_at.max(leader.pulls.active_at) };
+        if leader.push.is_none() && used_until.saturating_add(threshold) <= now {
             let ack_waits = self.state.pending.values().map(|pending| {
                 pending.at.saturating_add(nanos(self.settings.wait(pending.count).unwrap_or(0)))
             });
@@ -61,7 +61,7 @@ impl Consumer {
         if used_until.saturating_add(threshold) > now {
             return self.arm_inactive(ctx, used_until);
         }
-        lead.inactive_at = None;
-        lead.wants_deletion = true;
+        leader.inactive_at = None;
+        leader.wants_deletion = true;
     }
 }

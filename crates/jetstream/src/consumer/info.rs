@@ -22,7 +22,7 @@ impl Consumer {
     fn describe(&mut self, ctx: &mut Context<'_>) -> ConsumerInfo {
         let now = ctx.now();
         let num_pending = self.num_pending(ctx);
-        self.count_keys(ctx);
+        self.count_subjects(ctx);
         let paused = self.pause_remaining(now);
         let mut info = ConsumerInfo {
             stream_name: ctx.facts.name().to_owned(),
@@ -30,15 +30,15 @@ impl Consumer {
             created: time(self.created),
             config: Some((*self.config).clone()),
             num_ack_pending: self.state.pending.len() as i64,
-            num_redelivered: self.state.redelivered_shown(self.settings.deliver_max) as i64,
+            num_redelivered: self.state.num_redelivered(self.settings.deliver_max) as i64,
             num_pending,
             push_bound: self.is_push_bound(),
             paused: paused.is_some(),
             pause_remaining: paused.map_or(Nanos::ZERO, Nanos::from),
             ts: time(now),
             priority_groups: self.groups(),
-            dead_letters: self.letters_told(),
-            subjects_ack_pending: self.subjects_told(),
+            dead_letters: self.describe_dead_letters(),
+            subjects_ack_pending: self.describe_subject_limit(),
             ..ConsumerInfo::default()
         };
         let describe = |position: Position, at: Option<Timestamp>| SequenceInfo {
@@ -48,26 +48,28 @@ impl Consumer {
         };
         info.delivered = describe(self.state.delivered, self.activity.delivered_at);
         info.ack_floor = describe(self.ack_floor(), self.activity.acked_at);
-        info.num_waiting = self.lead.as_mut().map_or(0, |lead| lead.pulls.sweep(ctx, now) as i64);
+        info.num_waiting = self.leader.as_mut().map_or(0, |leader| leader.pulls.sweep(ctx, now) as i64);
         info
     }
 
-    fn letters_told(&self) -> Option<DeadLetterState> {
+    fn describe_dead_letters(&self) -> Option<DeadLetterState> {
         if !self.settings.dead_letters {
             return None;
         }
-        let stored = self.committed().letters.as_ref().map_or(0, |letters| letters.stored);
-        let pending = self.state.letters.as_ref().map_or(0, |letters| letters.open.len() as u64);
-        let lead = self.lead.as_ref().and_then(|lead| lead.letters.as_ref());
-        let last_error = lead.map_or_else(String::new, |letters| letters.error().to_owned());
+        let stored = self.committed().dead_letters.as_ref().map_or(0, |dead_letters| dead_letters.stored);
+        let pending =
+            self.state.dead_letters.as_ref().map_or(0, |dead_letters| dead_letters.open.len() as u64);
+        let leader = self.leader.as_ref().and_then(|leader| leader.dead_letters.as_ref());
+        let last_error = leader.map_or_else(String::new, |dead_letters| dead_letters.error().to_owned());
         Some(DeadLetterState { stored, pending, last_error })
     }
 
-    fn subjects_told(&self) -> Option<SubjectsAckPending> {
+    fn describe_subject_limit(&self) -> Option<SubjectsAckPending> {
         if self.settings.pending_per_subject_max == usize::MAX {
             return None;
         }
-        let subjects = self.lead.as_ref().map_or(0, |lead| lead.keys.subjects_pending() as u64);
+        let subjects =
+            self.leader.as_ref().map_or(0, |leader| leader.subject_limit.subjects_pending() as u64);
         Some(SubjectsAckPending { subjects, held_back: self.state.parked.len() as u64 })
     }
 
@@ -75,7 +77,7 @@ impl Consumer {
         if self.settings.priority == PriorityPolicy::None {
             return Vec::new();
         }
-        let pin = self.lead.as_ref().and_then(|lead| lead.pin.as_ref());
+        let pin = self.leader.as_ref().and_then(|leader| leader.pin.as_ref());
         let state = |group: &String| PriorityGroupState {
             group: group.clone(),
             pinned_client_id: pin.map(|pin| pin.id.to_string()).unwrap_or_default(),

@@ -6,32 +6,37 @@
 
 mod ack;
 mod activity;
-mod advise;
+mod advisory;
 mod apply;
-mod codec;
+mod backlog;
+mod backup;
+mod checkpoint;
 mod command;
-mod deliver;
-mod document;
+mod dead_letters;
+mod deadlines;
+mod delivery;
 mod flow_control;
 mod handover;
 mod inactivity;
 mod info;
-mod keys;
-mod lead;
-mod letters;
+mod leader;
 mod listing;
-mod maintain;
 mod output;
-mod pending;
+mod pause;
 mod priority;
 mod pull;
+mod pull_queue;
 mod push;
-mod queue;
-mod redeliver;
+mod redelivery;
+mod redelivery_queue;
+mod removal;
+mod reset;
 mod sequence_list;
 mod settings;
 mod start;
 mod state;
+mod subject_limit;
+mod subjects;
 mod update;
 mod wire;
 
@@ -44,20 +49,21 @@ use bytes::BytesMut;
 use store::Timestamp;
 use store::stream::{Error as StoreError, Filter, StreamStore};
 
-pub use ack::{AckSubject, AckTokens, Acknowledgement, FlowControlSubject};
-pub use codec::StateError;
+pub use ack::Acknowledgement;
+pub use backup::DocumentError;
+pub use checkpoint::StateError;
 pub use command::CommandError;
-pub use document::DocumentError;
 pub use handover::{Clients, HANDOVER_BYTES_MAX, Handover, HandoverError, HandoverWriter, cancel_handover};
 pub use start::Start;
 pub use state::Position;
+pub use subjects::{AckSubject, AckTokens, FlowControlSubject};
 pub use update::Update;
 
 use crate::effect::Effects;
 use crate::facts::StreamFacts;
 use crate::outside::Outside;
 use activity::Activity;
-use lead::Lead;
+use leader::Leader;
 use settings::Settings;
 use state::State;
 
@@ -152,7 +158,7 @@ pub struct Consumer {
     /// It never led: whoever listens is told if it begins paused.
     fresh: bool,
     activity: Activity,
-    lead: Option<Box<Lead>>,
+    leader: Option<Box<Leader>>,
 }
 
 impl Consumer {
@@ -170,7 +176,7 @@ impl Consumer {
     /// Like `new`, with a start whose steps have been taken.
     pub fn started(name: Arc<str>, config: Arc<ConsumerConfig>, created: Timestamp, start: Start) -> Self {
         let (settings, state, activity) = (Settings::new(&config), start.into_state(), Activity::default());
-        Self { name, created, config, settings, state, dirty: true, fresh: true, activity, lead: None }
+        Self { name, created, config, settings, state, dirty: true, fresh: true, activity, leader: None }
     }
 
     /// Its name.
@@ -196,7 +202,7 @@ impl Consumer {
     /// Everything up to here is done, as people see it: it moves when something below the first open message is finished, not when a delivery
     /// shows that more was done.
     pub fn ack_floor(&self) -> Position {
-        self.lead.as_ref().map_or_else(|| self.state.floor(), |lead| lead.floor)
+        self.leader.as_ref().map_or_else(|| self.state.floor(), |leader| leader.floor)
     }
 
     /// The newest delivery.
@@ -211,14 +217,14 @@ impl Consumer {
 
     /// The state that the applied commands produce.
     fn committed(&self) -> &State {
-        self.lead.as_ref().map_or(&self.state, |lead| &lead.committed)
+        self.leader.as_ref().map_or(&self.state, |leader| &leader.committed)
     }
 
     /// Makes a committed change that the leader has not anticipated in its working copy.
     fn change_states(&mut self, mut change: impl FnMut(&mut State)) {
         change(&mut self.state);
-        if let Some(lead) = &mut self.lead {
-            change(&mut lead.committed);
+        if let Some(leader) = &mut self.leader {
+            change(&mut leader.committed);
         }
         self.dirty = true;
     }
@@ -246,29 +252,29 @@ impl Consumer {
     /// Moves the command for what happened in this turn to `out`. False if nothing did that must be replicated.
     pub fn take_command(&mut self, out: &mut BytesMut) -> bool {
         let generation = self.state.generation;
-        let Some(lead) = &mut self.lead else { return false };
-        lead.account(&self.state);
-        if lead.batch.is_empty() {
+        let Some(leader) = &mut self.leader else { return false };
+        leader.account(&self.state);
+        if leader.batch.is_empty() {
             return false;
         }
-        let output = lead.batch.take(generation, out);
-        lead.in_flight.push_back(output);
+        let output = leader.batch.take(generation, out);
+        leader.in_flight.push_back(output);
         true
     }
 
     /// Drops what happened in this turn instead, because no command lasts any more: nobody who waits for one is answered.
     pub fn drop_command(&mut self) {
-        let Some(lead) = &mut self.lead else { return };
-        lead.account(&self.state);
-        lead.batch.forget_operations();
-        lead.batch.output.clear();
+        let Some(leader) = &mut self.leader else { return };
+        leader.account(&self.state);
+        leader.batch.forget_operations();
+        leader.batch.output.clear();
         // Something stays in flight for ever: who asks again, after a change that is not recorded, is not answered either.
-        lead.in_flight = VecDeque::from([Vec::new()]);
+        leader.in_flight = VecDeque::from([Vec::new()]);
     }
 
     /// Whether a client waits for the newest command to last.
     pub fn is_awaited(&self) -> bool {
-        let newest = self.lead.as_ref().and_then(|lead| lead.in_flight.back());
+        let newest = self.leader.as_ref().and_then(|leader| leader.in_flight.back());
         newest.is_some_and(|output| !output.is_empty())
     }
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use super::lead::Lead;
+use super::leader::Leader;
 use super::{Consumer, Context};
 use crate::effect::{Effect, Send};
 
@@ -28,7 +28,7 @@ fn ordered(effect: &Effect) -> Option<(&Bytes, usize)> {
     Some((to, size + size_of::<Effect>()))
 }
 
-impl Lead {
+impl Leader {
     /// Output of the newest uncommitted command, if there is one.
     fn newest_output(&mut self) -> Option<&mut Vec<Effect>> {
         if self.batch.is_empty() { self.in_flight.back_mut() } else { Some(&mut self.batch.output) }
@@ -84,16 +84,16 @@ impl Consumer {
         let start = ctx.effects.queue.len();
         let result = work(self, ctx);
         let holds = ctx.facts.replicated && !self.is_unacknowledged() && !self.config.flow_control;
-        let Some(lead) = self.lead.as_mut().filter(|lead| holds || lead.held_bytes > 0) else {
+        let Some(leader) = self.leader.as_mut().filter(|leader| holds || leader.held_bytes > 0) else {
             return result;
         };
         for effect in ctx.effects.queue.split_off(start) {
-            if (lead.held_bytes > 0 || matches!(effect, Effect::Deliver(_)))
+            if (leader.held_bytes > 0 || matches!(effect, Effect::Deliver(_)))
                 && let Some((_, size)) = ordered(&effect)
-                && let Some(output) = lead.newest_output()
+                && let Some(output) = leader.newest_output()
             {
                 output.push(effect);
-                lead.held_bytes += size;
+                leader.held_bytes += size;
             } else {
                 ctx.effects.push(effect);
             }

@@ -41,7 +41,7 @@ impl Consumer {
     /// A client names itself as the pinned one. False if another one is.
     pub(super) fn refresh_pin(&mut self, ctx: &mut Context<'_>, id: &str) -> bool {
         let until = ctx.now().saturating_add(self.pin_timeout());
-        let Some(pin) = self.lead.as_mut().and_then(|lead| lead.pin.as_mut()) else { return true };
+        let Some(pin) = self.leader.as_mut().and_then(|leader| leader.pin.as_mut()) else { return true };
         if *pin.id != *id {
             return false;
         }
@@ -53,8 +53,8 @@ impl Consumer {
     pub(super) fn assign_pin(&mut self, ctx: &mut Context<'_>, now: Timestamp) -> String {
         let id = random_text(ctx, ID_LENGTH);
         let until = now.saturating_add(self.pin_timeout());
-        if let Some(lead) = &mut self.lead {
-            lead.pin = Some(Box::new(Pin { id: id.as_str().into(), since: now, until }));
+        if let Some(leader) = &mut self.leader {
+            leader.pin = Some(Box::new(Pin { id: id.as_str().into(), since: now, until }));
         }
         let advisory = ConsumerGroupPinned {
             account: ctx.facts.account().to_owned(),
@@ -69,9 +69,9 @@ impl Consumer {
     }
 
     fn remove_pin(&mut self, ctx: &mut Context<'_>, reason: &str) {
-        let Some(lead) = &mut self.lead else { return };
-        lead.pin = None;
-        lead.ready = true;
+        let Some(leader) = &mut self.leader else { return };
+        leader.pin = None;
+        leader.ready = true;
         let advisory = ConsumerGroupUnpinned {
             account: ctx.facts.account().to_owned(),
             stream: ctx.facts.name().to_owned(),
@@ -85,7 +85,7 @@ impl Consumer {
 
     /// The pinned client may have been silent for too long.
     pub(super) fn expire_pin(&mut self, ctx: &mut Context<'_>, now: Timestamp) {
-        let pin = self.lead.as_ref().and_then(|lead| lead.pin.as_ref());
+        let pin = self.leader.as_ref().and_then(|leader| leader.pin.as_ref());
         if pin.is_some_and(|pin| pin.until <= now) {
             self.remove_pin(ctx, "timeout");
         }

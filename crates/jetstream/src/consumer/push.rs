@@ -5,9 +5,9 @@ use bytes::Bytes;
 use store::Timestamp;
 
 use super::flow_control::FlowControl;
-use super::lead::send_status;
+use super::leader::send_status;
 use super::priority::random_text;
-use super::pull::heartbeat;
+use super::pull_queue::heartbeat;
 use super::state::Position;
 use super::{Consumer, Context};
 use crate::effect::{Effect, Send};
@@ -88,17 +88,17 @@ impl Consumer {
     /// Begins to watch the deliver subject.
     pub(super) fn start_push(&mut self, ctx: &mut Context<'_>, now: Timestamp) {
         let replay_to = if self.settings.replay_original { ctx.store.state().last_sequence } else { 0 };
-        let is_heard = self.is_heard(ctx);
-        let Some(lead) = &mut self.lead else { return };
-        lead.pace.replay_to = replay_to;
+        let has_subscriber = self.has_subscriber(ctx);
+        let Some(leader) = &mut self.leader else { return };
+        leader.pace.replay_to = replay_to;
         if self.config.is_pull() {
             return;
         }
         let subject = Bytes::copy_from_slice(self.config.deliver_subject.as_bytes());
         let silence = self.config.idle_heartbeat.0;
-        lead.push = Some(Box::new(Push {
+        leader.push = Some(Box::new(Push {
             subject: subject.clone(),
-            active: is_heard,
+            active: has_subscriber,
             seen: 0,
             heartbeat_at: (silence > 0).then(|| Timestamp(now.0.saturating_add(silence))),
             flow: self.config.flow_control.then(FlowControl::default),
@@ -107,15 +107,15 @@ impl Consumer {
     }
 
     /// Does somebody listen who may get its messages: a member of its deliver group, if it has one?
-    fn is_heard(&self, ctx: &Context<'_>) -> bool {
+    fn has_subscriber(&self, ctx: &Context<'_>) -> bool {
         ctx.outside.has_receiver(self.config.deliver_subject.as_bytes(), self.config.deliver_group.as_bytes())
     }
 
     /// Interest in the deliver subject changed.
     pub fn handle_interest(&mut self, ctx: &mut Context<'_>) {
-        let (now, present) = (ctx.now(), self.is_heard(ctx));
-        let Some(lead) = &mut self.lead else { return };
-        let Some(push) = &mut lead.push else { return };
+        let (now, present) = (ctx.now(), self.has_subscriber(ctx));
+        let Some(leader) = &mut self.leader else { return };
+        let Some(push) = &mut leader.push else { return };
         if push.active == present {
             return;
         }
@@ -124,32 +124,32 @@ impl Consumer {
         if let Some(flow) = &mut push.flow {
             flow.forget_outstanding();
         }
-        lead.ready |= present;
+        leader.ready |= present;
         self.arm_inactive(ctx, now);
     }
 
     /// Whether somebody listens to its deliveries.
     pub fn is_push_bound(&self) -> bool {
-        self.lead.as_ref().and_then(|lead| lead.push.as_ref()).is_some_and(|push| push.active)
+        self.leader.as_ref().and_then(|leader| leader.push.as_ref()).is_some_and(|push| push.active)
     }
 
     /// A message of this size was sent.
     pub(super) fn push_sent(&mut self, ctx: &mut Context<'_>, size: u64, now: Timestamp) {
         let silence = self.config.idle_heartbeat.0;
-        let Some(push) = self.lead.as_mut().and_then(|lead| lead.push.as_mut()) else { return };
+        let Some(push) = self.leader.as_mut().and_then(|leader| leader.push.as_mut()) else { return };
         if silence > 0 {
             push.heartbeat_at = Some(Timestamp(now.0.saturating_add(silence)));
         }
         if push.flow.as_mut().is_some_and(|flow| flow.handle_sent(size)) {
-            self.ask_flow(ctx);
+            self.request_flow_control(ctx);
         }
     }
 
     /// Asks the receiver to tell that it got what was sent.
-    fn ask_flow(&mut self, ctx: &mut Context<'_>) {
+    fn request_flow_control(&mut self, ctx: &mut Context<'_>) {
         let id = random_text(ctx, FLOW_ID_LENGTH);
         let subject = Bytes::from(format!("$JS.FC.{}.{}.{id}", ctx.stream_tokens(), self.name));
-        let Some(push) = self.lead.as_mut().and_then(|lead| lead.push.as_mut()) else { return };
+        let Some(push) = self.leader.as_mut().and_then(|leader| leader.push.as_mut()) else { return };
         let Some(flow) = &mut push.flow else { return };
         flow.handle_request(subject.clone(), ctx.now());
         let message = Send {
@@ -162,26 +162,26 @@ impl Consumer {
     }
 
     /// Messages wait for their acknowledgement, which only an answer to flow control brings.
-    pub(super) fn ask_flow_for_acks(&mut self, ctx: &mut Context<'_>) {
-        let Some(push) = self.lead.as_ref().and_then(|lead| lead.push.as_ref()) else { return };
+    pub(super) fn request_flow_control_for_acks(&mut self, ctx: &mut Context<'_>) {
+        let Some(push) = self.leader.as_ref().and_then(|leader| leader.push.as_ref()) else { return };
         let silent = push.flow.as_ref().is_some_and(|flow| flow.request().is_none());
         if push.active && silent && self.settings.ack == AckPolicy::FlowControl {
-            self.ask_flow(ctx);
+            self.request_flow_control(ctx);
         }
     }
 
     /// The receiver answered a flow control request. Its headers may say how far it is.
     pub fn handle_flow_control(&mut self, ctx: &mut Context<'_>, subject: &[u8], headers: &[u8]) {
-        let Some(lead) = &mut self.lead else { return };
-        let Some(flow) = lead.push.as_mut().and_then(|push| push.flow.as_mut()) else { return };
+        let Some(leader) = &mut self.leader else { return };
+        let Some(flow) = leader.push.as_mut().and_then(|push| push.flow.as_mut()) else { return };
         if flow.request() != Some(subject) {
             return;
         }
         flow.handle_response(ctx.now(), ctx.outside.limits().server.queue_bytes_max);
-        lead.ready = true;
+        leader.ready = true;
         // A window that has shrunk may be full already, and only another response opens it.
         if !flow.is_open() {
-            self.ask_flow(ctx);
+            self.request_flow_control(ctx);
         }
         if self.settings.ack == AckPolicy::FlowControl
             && let Some(sequence) = header_number(headers, b"\r\nNats-Last-Stream:")
@@ -193,13 +193,14 @@ impl Consumer {
     /// A heartbeat may be due.
     pub(super) fn push_timeout(&mut self, ctx: &mut Context<'_>, now: Timestamp) {
         let silence = self.config.idle_heartbeat.0;
-        let Some(lead) = &mut self.lead else { return };
-        if lead.pace.not_before.is_some_and(|time| time <= now) {
-            lead.pace.not_before = None;
-            lead.ready = true;
+        let Some(leader) = &mut self.leader else { return };
+        if leader.pace.not_before.is_some_and(|time| time <= now) {
+            leader.pace.not_before = None;
+            leader.ready = true;
         }
-        let last = Position { consumer: self.state.delivered.consumer, stream: lead.next.saturating_sub(1) };
-        let Some(push) = &mut lead.push else { return };
+        let last =
+            Position { consumer: self.state.delivered.consumer, stream: leader.next.saturating_sub(1) };
+        let Some(push) = &mut leader.push else { return };
         if push.heartbeat_at.is_none_or(|due| due > now) {
             return;
         }
@@ -209,7 +210,7 @@ impl Consumer {
             let headers = heartbeat(last, stalled);
             send_status(ctx, push.subject.clone(), headers);
             if !self.state.pending.is_empty() {
-                self.ask_flow_for_acks(ctx);
+                self.request_flow_control_for_acks(ctx);
             }
         }
     }

@@ -1,5 +1,7 @@
 //! What a consumer's configuration means for its work: numbers in the units of the machine, the filter ready for use.
 
+use std::time::Duration;
+
 use api::jetstream::consumer::{AckPolicy, ConsumerConfig, PriorityPolicy, ReplayPolicy};
 use api::jetstream::stream::Retention;
 use store::Timestamp;
@@ -82,6 +84,11 @@ pub(super) fn filter_of(config: &ConsumerConfig) -> Filter {
     let filters = config.filters();
     let is_all = filters.is_empty() || filters.iter().any(|filter| filter == ">");
     if is_all { Filter::All } else { Filter::Any(filters.iter().collect()) }
+}
+
+/// A nanosecond count as a duration, zero for a negative one.
+pub(super) fn nanos(count: i64) -> Duration {
+    Duration::from_nanos(count.max(0) as u64)
 }
 
 /// A configured time, clamped to the range of timestamps. The epoch if it is absent.

@@ -6,7 +6,7 @@ use store::stream::{Error, Filter, StreamStore};
 
 use super::listing::Listing;
 use super::settings::{filter_of, timestamp_of};
-use super::state::{Chosen, State};
+use super::state::{InitialValues, State};
 
 /// The search for a consumer's start. The store must not change until [`Start::step`] has returned true.
 #[derive(Debug)]
@@ -74,7 +74,7 @@ impl Start {
         let sequence = self.sequence.or(sequences.first().copied()).unwrap_or(up_to.saturating_add(1));
         State::starting_at(
             sequence,
-            (!sequences.is_empty()).then(|| Chosen { sequences: sequences.into(), up_to }),
+            (!sequences.is_empty()).then(|| InitialValues { sequences: sequences.into(), up_to }),
         )
     }
 }

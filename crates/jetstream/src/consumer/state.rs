@@ -32,7 +32,7 @@ pub(super) struct Pending {
 
 /// Messages chosen when the consumer was made (the last of each subject); after them it goes on in order.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Chosen {
+pub(super) struct InitialValues {
     /// Those not delivered yet, ascending; without acknowledgements those whose delivery is not applied yet.
     pub(super) sequences: SequenceList,
     /// Last sequence of the stream at that time.
@@ -61,7 +61,7 @@ pub(super) enum Cause {
 
 /// Messages that were given up and become dead letters.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Letters {
+pub(super) struct DeadLetterLog {
     /// Pending messages that are not delivered any more; they are done when their letter is stored.
     pub(super) open: BTreeMap<u64, Cause>,
     /// How many letters were stored since the consumer was made or reset.
@@ -83,21 +83,21 @@ pub(super) struct State {
     pub(super) unapplied: BTreeSet<u64>,
     /// Without acknowledgements: last delivery that is applied.
     pub(super) applied: u64,
-    pub(super) chosen: Option<Box<Chosen>>,
+    pub(super) initial: Option<Box<InitialValues>>,
     /// `None` as long as there never was one.
-    pub(super) letters: Option<Box<Letters>>,
+    pub(super) dead_letters: Option<Box<DeadLetterLog>>,
     /// Counts resets, so that commands from before one are told from those after it.
     pub(super) generation: u64,
 }
 
 impl State {
     /// A consumer that will deliver messages from `start` on.
-    pub(super) fn starting_at(start: u64, chosen: Option<Chosen>) -> Self {
+    pub(super) fn starting_at(start: u64, initial: Option<InitialValues>) -> Self {
         let position = Position { consumer: 0, stream: start.saturating_sub(1) };
         Self {
             delivered: position,
             applied: position.stream,
-            chosen: chosen.map(Box::new),
+            initial: initial.map(Box::new),
             ..Self::default()
         }
     }
@@ -121,7 +121,7 @@ impl State {
     /// Without acknowledgements: the delivery of a message is applied, and what was chosen up to it is done.
     pub(super) fn apply_delivery(&mut self, sequence: u64) {
         self.applied = self.applied.max(sequence);
-        self.choose_after(sequence);
+        self.skip_initial(sequence);
     }
 
     /// A message was delivered again.
@@ -148,23 +148,23 @@ impl State {
     /// New messages begin after this one.
     fn pass(&mut self, sequence: u64) {
         self.delivered.stream = self.delivered.stream.max(sequence);
-        self.choose_after(sequence);
+        self.skip_initial(sequence);
     }
 
     /// Of the messages chosen at the start those up to this one are done.
-    fn choose_after(&mut self, sequence: u64) {
-        let Some(chosen) = &mut self.chosen else { return };
-        chosen.sequences.remove_up_to(sequence);
-        if sequence >= chosen.up_to {
-            self.chosen = None;
+    fn skip_initial(&mut self, sequence: u64) {
+        let Some(initial) = &mut self.initial else { return };
+        initial.sequences.remove_up_to(sequence);
+        if sequence >= initial.up_to {
+            self.initial = None;
         }
     }
 
     /// A message needs no delivery any more. `None` if it did not wait for an acknowledgement.
     pub(super) fn finish(&mut self, sequence: u64) -> Option<Pending> {
         let pending = self.pending.remove(&sequence)?;
-        if let Some(letters) = &mut self.letters {
-            letters.open.remove(&sequence);
+        if let Some(dead_letters) = &mut self.dead_letters {
+            dead_letters.open.remove(&sequence);
         }
         self.redelivered -= u64::from(pending.count > 1);
         Some(pending)
@@ -182,13 +182,13 @@ impl State {
         if !self.pending.contains_key(&sequence) || self.is_given_up(sequence) {
             return false;
         }
-        self.letters.get_or_insert_default().open.insert(sequence, cause);
+        self.dead_letters.get_or_insert_default().open.insert(sequence, cause);
         true
     }
 
     /// Why a message waits for its letter, if it does.
     pub(super) fn given_up(&self, sequence: u64) -> Option<&Cause> {
-        self.letters.as_ref()?.open.get(&sequence)
+        self.dead_letters.as_ref()?.open.get(&sequence)
     }
 
     pub(super) fn is_given_up(&self, sequence: u64) -> bool {
@@ -196,18 +196,18 @@ impl State {
     }
 
     /// Whether any message waits for its letter.
-    pub(super) fn has_open_letters(&self) -> bool {
-        self.letters.as_ref().is_some_and(|letters| !letters.open.is_empty())
+    pub(super) fn has_dead_letters(&self) -> bool {
+        self.dead_letters.as_ref().is_some_and(|dead_letters| !dead_letters.open.is_empty())
     }
 
     /// That a letter is stored is applied, whatever became of the message meanwhile. Each command is applied once, so this counts them.
-    pub(super) fn count_letter(&mut self) {
-        self.letters.get_or_insert_default().stored += 1;
+    pub(super) fn count_dead_letter(&mut self) {
+        self.dead_letters.get_or_insert_default().stored += 1;
     }
 
     /// Messages that count as redelivered for people: those that are pending, and those that were given up, unless one delivery is all that a
     /// message gets.
-    pub(super) fn redelivered_shown(&self, deliver_max: u32) -> u64 {
+    pub(super) fn num_redelivered(&self, deliver_max: u32) -> u64 {
         let exhausted = self.exhausted.values().filter(|count| deliver_max != 1 || **count > 1);
         self.redelivered + exhausted.count() as u64
     }
@@ -228,27 +228,27 @@ impl State {
 
     /// Whether any message is known beside those that come next.
     pub(super) fn is_holding(&self) -> bool {
-        let Self { pending, exhausted, parked, unapplied, chosen, .. } = self;
+        let Self { pending, exhausted, parked, unapplied, initial, .. } = self;
         let open = [pending.is_empty(), exhausted.is_empty(), parked.is_empty(), unapplied.is_empty()];
-        open.contains(&false) || chosen.is_some()
+        open.contains(&false) || initial.is_some()
     }
 
     /// The messages in a range that the state refers to, in no order.
     pub(super) fn held(&self, range: RangeInclusive<u64>) -> impl Iterator<Item = u64> {
-        let Self { pending, exhausted, parked, unapplied, chosen, .. } = self;
+        let Self { pending, exhausted, parked, unapplied, initial, .. } = self;
         let (first, last) = range.into_inner();
         let pending = pending.range(first..=last).map(|(sequence, _)| sequence);
         let exhausted = exhausted.range(first..=last).map(|(sequence, _)| sequence);
         let others = parked.range(first..=last).chain(unapplied.range(first..=last));
-        let chosen =
-            chosen.iter().flat_map(move |chosen| chosen.sequences.between(first.saturating_sub(1), last));
-        pending.chain(exhausted).chain(others).copied().chain(chosen)
+        let initial =
+            initial.iter().flat_map(move |initial| initial.sequences.between(first.saturating_sub(1), last));
+        pending.chain(exhausted).chain(others).copied().chain(initial)
     }
 
     /// Whether the state may refer to this message.
     pub(super) fn covers(&self, sequence: u64) -> bool {
         sequence <= self.delivered.stream
-            || self.chosen.as_ref().is_some_and(|chosen| sequence <= chosen.up_to)
+            || self.initial.as_ref().is_some_and(|initial| sequence <= initial.up_to)
     }
 
     /// The message left the stream.
@@ -256,22 +256,22 @@ impl State {
         self.unapplied.remove(&sequence);
         self.exhausted.remove(&sequence);
         self.parked.remove(&sequence);
-        if let Some(chosen) = &mut self.chosen {
-            chosen.sequences.remove(sequence);
+        if let Some(initial) = &mut self.initial {
+            initial.sequences.remove(sequence);
         }
         self.finish(sequence)
     }
 
     /// All messages up to this one left the stream. The cost does not depend on the later ones.
     pub(super) fn purge(&mut self, up_to: u64) {
-        let Self { pending, exhausted, parked, unapplied, letters, .. } = self;
+        let Self { pending, exhausted, parked, unapplied, dead_letters, .. } = self;
         let purged = pending.extract_if(..=up_to, |_, _| true);
         self.redelivered -= purged.filter(|(_, pending)| pending.count > 1).count() as u64;
         exhausted.extract_if(..=up_to, |_, _| true).for_each(drop);
         parked.extract_if(..=up_to, |_| true).for_each(drop);
         unapplied.extract_if(..=up_to, |_| true).for_each(drop);
-        if let Some(letters) = letters {
-            letters.open.extract_if(..=up_to, |_, _| true).for_each(drop);
+        if let Some(dead_letters) = dead_letters {
+            dead_letters.open.extract_if(..=up_to, |_, _| true).for_each(drop);
         }
         self.applied = self.applied.max(up_to);
         self.pass(up_to);
@@ -334,24 +334,24 @@ mod tests {
         assert!(state.give_up(3, Cause::MaxDeliver));
         assert_eq!((state.given_up(2), state.pending.len()), (Some(&Cause::MaxDeliver), 3));
         state.finish(2);
-        state.count_letter();
+        state.count_dead_letter();
         state.finish(3);
-        let stored = |state: &State| state.letters.as_ref().map(|letters| letters.stored);
-        assert_eq!((stored(&state), state.has_open_letters(), state.floor().stream), (Some(1), false, 0));
+        let stored = |state: &State| state.dead_letters.as_ref().map(|dead_letters| dead_letters.stored);
+        assert_eq!((stored(&state), state.has_dead_letters(), state.floor().stream), (Some(1), false, 0));
         let mut state = delivered(&[1]);
         state.give_up(1, Cause::MaxDeliver);
         state.purge(1);
-        assert!(!state.has_open_letters());
+        assert!(!state.has_dead_letters());
     }
 
     #[test]
     fn exhausted_messages_are_remembered_until_they_are_removed() {
         let mut state = delivered(&[1, 2]);
         state.redeliver(1, 3, AT, 2);
-        assert_eq!(state.redelivered_shown(2), 1);
+        assert_eq!(state.num_redelivered(2), 1);
         assert!(state.exhaust(1).is_some());
-        assert_eq!((state.redelivered, state.redelivered_shown(1), state.floor().stream), (0, 1, 1));
+        assert_eq!((state.redelivered, state.num_redelivered(1), state.floor().stream), (0, 1, 1));
         state.remove(1);
-        assert_eq!(state.redelivered_shown(2), 0);
+        assert_eq!(state.num_redelivered(2), 0);
     }
 }

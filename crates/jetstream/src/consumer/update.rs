@@ -46,8 +46,8 @@ impl Consumer {
     /// A configuration has been proposed. If it has another filter, new deliveries stop until it is applied: the old
     /// filter would skip messages that, by the order of the log, the new one has to deliver.
     pub fn announce(&mut self, config: &ConsumerConfig) {
-        if let Some(lead) = &mut self.lead {
-            lead.refiltering |= self.config.filters() != config.filters();
+        if let Some(leader) = &mut self.leader {
+            leader.refiltering |= self.config.filters() != config.filters();
         }
     }
 
@@ -61,10 +61,10 @@ impl Consumer {
 
     /// Begins to apply a configuration in steps. Nothing changes before `finish_update`.
     pub fn begin_update(&self, config: Arc<ConsumerConfig>) -> Update {
-        let chosen = self.committed().chosen.as_ref().filter(|_| self.config.filters() != config.filters());
-        let refilter = chosen.map(|chosen| Refilter {
+        let initial = self.committed().initial.as_ref().filter(|_| self.config.filters() != config.filters());
+        let refilter = initial.map(|initial| Refilter {
             filter: filter_of(&config),
-            kept: chosen.sequences.clone(),
+            kept: initial.sequences.clone(),
             checked_up_to: 0,
         });
         Update { config, refilter }
@@ -75,22 +75,22 @@ impl Consumer {
         let before = std::mem::replace(&mut self.config, update.config);
         self.settings = Settings::new(&self.config);
         self.change_states(|state| {
-            if let (Some(chosen), Some(refilter)) = (&mut state.chosen, &update.refilter) {
+            if let (Some(initial), Some(refilter)) = (&mut state.initial, &update.refilter) {
                 // The working state may have delivered some of them.
-                let done = chosen.sequences.first().map_or(u64::MAX, |first| first - 1);
-                chosen.sequences.clone_from(&refilter.kept);
-                chosen.sequences.remove_up_to(done);
+                let done = initial.sequences.first().map_or(u64::MAX, |first| first - 1);
+                initial.sequences.clone_from(&refilter.kept);
+                initial.sequences.remove_up_to(done);
             }
         });
         let now = ctx.now();
-        let Some(lead) = &mut self.lead else { return };
-        lead.deadlines.rebuild(&self.state, &self.settings);
-        lead.keys.invalidate();
-        (lead.refiltering, lead.ready) = (false, true);
+        let Some(leader) = &mut self.leader else { return };
+        leader.deadlines.rebuild(&self.state, &self.settings);
+        leader.subject_limit.invalidate();
+        (leader.refiltering, leader.ready) = (false, true);
         if before.filters() != self.config.filters() {
             // Messages that the old filter skipped after the last delivery may match now. A new leader would find
             // them too.
-            lead.next = self.state.delivered.stream.saturating_add(1);
+            leader.next = self.state.delivered.stream.saturating_add(1);
         }
         let is_redirected = before.deliver_subject != self.config.deliver_subject;
         if is_redirected {
@@ -98,7 +98,7 @@ impl Consumer {
             self.start_push(ctx, now);
         }
         self.recount();
-        self.send_letters(ctx, now);
+        self.send_dead_letters(ctx, now);
         if is_redirected || before.inactive_threshold != self.config.inactive_threshold {
             self.arm_inactive(ctx, now);
         }

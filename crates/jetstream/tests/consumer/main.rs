@@ -2,10 +2,10 @@
 
 #![allow(clippy::unwrap_used, reason = "helpers of tests")]
 
+mod cases;
 mod handover;
 mod harness;
 mod model;
 mod replicas;
 mod script;
 mod start;
-mod unit;

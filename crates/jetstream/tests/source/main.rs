@@ -2,8 +2,8 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "helpers of tests")]
 
+mod cases;
 mod link;
 mod model;
-mod net;
+mod network;
 mod slow_link;
-mod unit;

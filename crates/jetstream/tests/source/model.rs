@@ -3,11 +3,11 @@
 
 use std::collections::BTreeSet;
 
-use crate::net::{Net, SECOND, header};
+use crate::network::{Network, SECOND, header};
 
 const STEPS: usize = 300;
 
-fn step(net: &mut Net, published: &mut u64) {
+fn step(net: &mut Network, published: &mut u64) {
     match net.random() % 20 {
         0..=9 => {
             *published += 1;
@@ -43,7 +43,7 @@ fn step(net: &mut Net, published: &mut u64) {
 }
 
 fn run(seed: u64) {
-    let mut net = Net::new(seed);
+    let mut net = Network::new(seed);
     net.create(r#"{"name":"O","subjects":["o.>"]}"#);
     net.create(r#"{"name":"M","mirror":{"name":"O"}}"#);
     net.create(

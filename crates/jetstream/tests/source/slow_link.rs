@@ -4,7 +4,7 @@ use api::jetstream::consumer::ConsumerAction;
 use jetstream::Request;
 
 use crate::link::Link;
-use crate::net::{Net, SECOND};
+use crate::network::{Network, SECOND};
 
 const KIB: u64 = 1 << 10;
 const MESSAGE_BYTES: u64 = 32 * KIB;
@@ -14,8 +14,8 @@ const CONFIGURED: &str =
     r#"{"name":"R","sources":[{"name":"O0","consumer":{"name":"D","deliver_subject":"d"}}]}"#;
 
 /// Streams `O0`, `O1`, .. behind a link.
-fn origins(count: u64, messages: u64, retention: &str, bytes_per_second: u64) -> Net {
-    let mut net = Net::new(1);
+fn origins(count: u64, messages: u64, retention: &str, bytes_per_second: u64) -> Network {
+    let mut net = Network::new(1);
     let body = "x".repeat(MESSAGE_BYTES as usize);
     for number in 0..count {
         let name = format!("O{number}");
@@ -26,26 +26,26 @@ fn origins(count: u64, messages: u64, retention: &str, bytes_per_second: u64) ->
     net
 }
 
-fn create_mirrors(net: &mut Net, count: u64) {
+fn create_mirrors(net: &mut Network, count: u64) {
     for number in 0..count {
         net.create(&format!(r#"{{"name":"M{number}","mirror":{{"name":"O{number}"}}}}"#));
     }
 }
 
-fn create_durable(net: &mut Net) {
+fn create_durable(net: &mut Network) {
     let config = r#"{"durable_name":"D","name":"D","deliver_subject":"d","ack_policy":"flow_control",
         "idle_heartbeat":1000000000,"flow_control":true,"max_ack_pending":1000}"#;
     let config = serde_json::from_str(config).unwrap();
     net.request("O0", Request::CreateConsumer { config, action: ConsumerAction::default(), pedantic: false });
 }
 
-fn occupy(net: &mut Net, seconds: i64) {
+fn occupy(net: &mut Network, seconds: i64) {
     let now = net.now();
     net.link.as_mut().unwrap().occupy(now, seconds * SECOND);
 }
 
 /// Gives the readers 1.25 times the time that the link needs for their messages, so 80 % of it must be useful.
-fn assert_copied(net: &mut Net, readers: &[String], messages: u64, bytes_per_second: u64) {
+fn assert_copied(net: &mut Network, readers: &[String], messages: u64, bytes_per_second: u64) {
     let useful = messages * MESSAGE_BYTES;
     for _ in 0..useful * 5 / 4 / bytes_per_second {
         net.pass(SECOND);

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use crate::net::{Net, SECOND, START, header};
+use crate::network::{Network, SECOND, START, header};
 
 const ORIGIN: &str = r#"{"name":"O","subjects":["o.>"]}"#;
 
-fn with_origin(messages: u64) -> Net {
-    let mut net = Net::new(1);
+fn with_origin(messages: u64) -> Network {
+    let mut net = Network::new(1);
     net.create(ORIGIN);
     for number in 1..=messages {
         net.publish("O", &format!("o.{number}"), &[], &format!("m{number}"));
@@ -212,7 +212,7 @@ fn origin_that_vanishes_is_asked_again_and_followed_when_it_is_back() {
 
 #[test]
 fn flow_control_is_answered_when_what_came_before_is_stored() {
-    let mut net = Net::new(3);
+    let mut net = Network::new(3);
     net.create(r#"{"name":"O","subjects":["o"],"retention":"workqueue"}"#);
     net.create(r#"{"name":"S","sources":[{"name":"O"}]}"#);
     net.pass(SECOND);
@@ -222,7 +222,8 @@ fn flow_control_is_answered_when_what_came_before_is_stored() {
         net.publish("O", "o", &[], &body);
     }
     net.pass(3 * SECOND);
-    let answers = |net: &Net| net.sent.iter().filter(|send| send.subject.starts_with(b"$JS.FC.O.")).count();
+    let answers =
+        |net: &Network| net.sent.iter().filter(|send| send.subject.starts_with(b"$JS.FC.O.")).count();
     assert_eq!((answers(&net), net.messages("O").len()), (0, 4));
     net.held.clear();
     net.pass(3 * SECOND);
@@ -260,7 +261,7 @@ fn duplicates_are_left_out_without_asking_again() {
 
 #[test]
 fn counters_of_several_streams_add_up() {
-    let mut net = Net::new(5);
+    let mut net = Network::new(5);
     for name in ["A", "B"] {
         net.create(&format!(r#"{{"name":"{name}","subjects":["{name}.*"],"allow_msg_counter":true}}"#));
         for value in ["+5", "-2"] {
@@ -295,7 +296,7 @@ fn counters_of_several_streams_add_up() {
 
 #[test]
 fn lasting_consumer_is_set_back_and_its_messages_go_when_they_are_stored() {
-    let mut net = Net::new(6);
+    let mut net = Network::new(6);
     net.create(r#"{"name":"O","subjects":["o"],"retention":"workqueue"}"#);
     let consumer = r#"{"durable_name":"D","name":"D","deliver_subject":"d.x","ack_policy":"flow_control","idle_heartbeat":1000000000,"flow_control":true,"max_ack_pending":10}"#;
     let config = serde_json::from_str(consumer).unwrap();
@@ -322,7 +323,7 @@ fn lasting_consumer_is_set_back_and_its_messages_go_when_they_are_stored() {
 #[test]
 fn queue_that_is_read_becomes_empty() {
     for reader in [r#"{"name":"R","mirror":{"name":"O"}}"#, r#"{"name":"R","sources":[{"name":"O"}]}"#] {
-        let mut net = Net::new(7);
+        let mut net = Network::new(7);
         net.create(r#"{"name":"O","subjects":["o"],"retention":"workqueue"}"#);
         net.publish("O", "o", &[], "before");
         net.create(reader);
@@ -359,7 +360,7 @@ fn silence_and_lost_messages_end_in_one_new_consumer_each() {
 
 #[test]
 fn update_of_sources_goes_on_where_the_queue_is() {
-    let mut net = Net::new(8);
+    let mut net = Network::new(8);
     net.create(r#"{"name":"O","subjects":["o.*"],"retention":"workqueue"}"#);
     net.create(r#"{"name":"S","sources":[{"name":"O","filter_subject":"o.a"}]}"#);
     for subject in ["o.b", "o.a"] {
@@ -405,7 +406,7 @@ fn a_mirror_resumes_within_seconds_of_a_restart_on_either_side() {
 
 #[test]
 fn an_origin_behind_a_cut_link_is_still_asked_every_few_seconds_after_a_long_time() {
-    let mut net = Net::new(1);
+    let mut net = Network::new(1);
     net.create(r#"{"name":"M","mirror":{"name":"O","external":{"api":"$JS.far.API"}}}"#);
     net.pass(600 * SECOND);
     net.sent.clear();

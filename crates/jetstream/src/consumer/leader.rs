@@ -6,15 +6,16 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes, BytesMut};
 use store::Timestamp;
 
+use super::backlog::Backlog;
 use super::command::{Batch, Operation};
-use super::keys::Keys;
-use super::letters::DeadLetters;
-use super::pending::{Deadlines, Remaining};
+use super::dead_letters::DeadLetterQueue;
+use super::deadlines::Deadlines;
 use super::priority::Pin;
-use super::pull::Pulls;
+use super::pull_queue::Pulls;
 use super::push::{Pace, Push};
-use super::queue::Queue;
+use super::redelivery_queue::RedeliveryQueue;
 use super::settings::keeps_messages;
+use super::subject_limit::SubjectLimit;
 use super::{Consumer, Context, Position, Settings, State};
 use crate::effect::{Effect, Send};
 use crate::waiting::Charge;
@@ -50,16 +51,16 @@ pub(super) enum Idle {
 }
 
 #[derive(Debug)]
-pub(super) struct Lead {
+pub(super) struct Leader {
     /// The state that the applied commands produce.
     pub(super) committed: State,
     /// Where the search for the next new message begins.
     pub(super) next: u64,
-    pub(super) remaining: Remaining,
+    pub(super) backlog: Backlog,
     /// What people see as the acknowledgement floor.
     pub(super) floor: Position,
     /// To be delivered again, in this order.
-    pub(super) queue: Queue,
+    pub(super) queue: RedeliveryQueue,
     pub(super) deadlines: Deadlines,
     pub(super) batch: Batch,
     /// For each proposed command, the messages to send when it is applied.
@@ -70,8 +71,8 @@ pub(super) struct Lead {
     pub(super) push: Option<Box<Push>>,
     pub(super) pace: Pace,
     pub(super) pin: Option<Box<Pin>>,
-    pub(super) letters: Option<Box<DeadLetters>>,
-    pub(super) keys: Keys,
+    pub(super) dead_letters: Option<Box<DeadLetterQueue>>,
+    pub(super) subject_limit: SubjectLimit,
     /// Every delivery is logged. Otherwise only the position is, at `position_due`.
     pub(super) logged: bool,
     pub(super) position_due: Option<Timestamp>,
@@ -95,7 +96,7 @@ pub(super) struct Lead {
     charge: Charge,
 }
 
-impl Lead {
+impl Leader {
     /// Cuts a string of bytes that `write` produces from the scratch block.
     pub(super) fn scratch(&mut self, write: impl FnOnce(&mut BytesMut)) -> Bytes {
         if self.scratch.capacity() < SCRATCH_REST_BYTES {
@@ -114,7 +115,7 @@ impl Lead {
     }
 
     /// Gives back memory that only a busy consumer needs.
-    pub(super) fn rest(&mut self) {
+    pub(super) fn go_idle(&mut self) {
         self.ready = false;
         self.scratch = BytesMut::new();
         self.pulls.shrink();
@@ -147,12 +148,12 @@ impl Consumer {
     pub fn lead(&mut self, ctx: &mut Context<'_>) {
         let now = ctx.now();
         let ack_prefix = format!("$JS.ACK.{}.{}.", ctx.stream_tokens(), self.name).into_bytes().into();
-        let mut lead = Lead {
+        let mut leader = Leader {
             committed: self.state.clone(),
             next: self.state.delivered.stream.saturating_add(1),
-            remaining: Remaining::default(),
+            backlog: Backlog::default(),
             floor: self.state.floor(),
-            queue: Queue::default(),
+            queue: RedeliveryQueue::default(),
             deadlines: Deadlines::default(),
             batch: Batch::default(),
             in_flight: VecDeque::new(),
@@ -161,8 +162,8 @@ impl Consumer {
             push: None,
             pace: Pace::default(),
             pin: None,
-            letters: None,
-            keys: Keys::default(),
+            dead_letters: None,
+            subject_limit: SubjectLimit::default(),
             logged: Settings::is_logged(&self.config, ctx),
             position_due: None,
             ready: true,
@@ -177,16 +178,16 @@ impl Consumer {
             scratch: BytesMut::new(),
             charge: Charge::new(ctx.outside.limits()),
         };
-        lead.deadlines.rebuild(&self.state, &self.settings);
+        leader.deadlines.rebuild(&self.state, &self.settings);
         for sequence in std::mem::take(&mut self.state.unapplied) {
-            lead.record(Operation::Acked { first: sequence, count: 1 }, now);
+            leader.record(Operation::Acked { first: sequence, count: 1 }, now);
         }
-        self.lead = Some(Box::new(lead));
+        self.leader = Some(Box::new(leader));
         if keeps_messages(ctx) {
             self.log_position(now);
         }
         self.recount();
-        self.resume_letters(ctx, now);
+        self.resume_dead_letters(ctx, now);
         self.start_push(ctx, now);
         self.set_pause(now);
         if std::mem::take(&mut self.fresh) && self.pause_remaining(now).is_some() {
@@ -198,23 +199,24 @@ impl Consumer {
     /// Logs how far a consumer with ack policy `none` has come, if the committed state lags behind.
     pub(super) fn log_position(&mut self, now: Timestamp) {
         let unacknowledged = self.is_unacknowledged();
-        let Some(lead) = &mut self.lead else { return };
+        let Some(leader) = &mut self.leader else { return };
         let Position { consumer, stream } = self.state.delivered;
-        lead.position_due = None;
-        if unacknowledged && (lead.committed.applied < stream || lead.committed.delivered.consumer < consumer)
+        leader.position_due = None;
+        if unacknowledged
+            && (leader.committed.applied < stream || leader.committed.delivered.consumer < consumer)
         {
-            lead.record(Operation::AckedUpTo { sequence: stream }, now);
-            lead.record(Operation::Delivered { first: stream, count: 1, position: consumer }, now);
+            leader.record(Operation::AckedUpTo { sequence: stream }, now);
+            leader.record(Operation::Delivered { first: stream, count: 1, position: consumer }, now);
         }
     }
 
     /// Logs the position and every later delivery, so that the next leader continues without repeating any.
     pub(crate) fn prepare_transfer(&mut self, ctx: &mut Context<'_>) {
-        if let Some(lead) = &mut self.lead
-            && !lead.logged
+        if let Some(leader) = &mut self.leader
+            && !leader.logged
             && !self.config.direct
         {
-            lead.logged = true;
+            leader.logged = true;
             self.log_position(ctx.now());
         }
     }
@@ -248,64 +250,64 @@ impl Consumer {
 
     /// The consumer was deleted.
     pub fn shut(&mut self, ctx: &mut Context<'_>) {
-        if let Some(lead) = self.lead.as_mut().filter(|lead| lead.held_bytes > 0) {
-            lead.release_all(ctx);
+        if let Some(leader) = self.leader.as_mut().filter(|leader| leader.held_bytes > 0) {
+            leader.release_all(ctx);
         }
         self.leave(ctx, CONSUMER_DELETED);
     }
 
     fn leave(&mut self, ctx: &mut Context<'_>, status: &'static [u8]) {
-        let Some(mut lead) = self.lead.take() else { return };
+        let Some(mut leader) = self.leader.take() else { return };
         // A fully served request has left the queue, but its client has not received the held messages.
-        let mut served = lead.held_receivers();
-        for pull in lead.pulls.drain() {
+        let mut served = leader.held_receivers();
+        for pull in leader.pulls.drain() {
             served.remove(&pull.reply);
             send_status(ctx, pull.reply, status);
         }
-        match lead.push {
+        match leader.push {
             Some(push) => ctx.effects.push(Effect::Unwatch(push.subject)),
             None => served.into_iter().for_each(|reply| send_status(ctx, reply, status)),
         }
-        self.state = lead.committed;
+        self.state = leader.committed;
     }
 
     /// Whether `deliver` may find something to do.
     pub fn is_ready(&self) -> bool {
-        self.lead.as_ref().is_some_and(|lead| lead.ready)
+        self.leader.as_ref().is_some_and(|leader| leader.ready)
     }
 
     /// Whether nobody has used it for its inactive threshold, so that it should be deleted.
     pub fn wants_deletion(&self) -> bool {
-        self.lead.as_ref().is_some_and(|lead| lead.wants_deletion)
+        self.leader.as_ref().is_some_and(|leader| leader.wants_deletion)
     }
 
     /// Whether somebody waits for its messages, so that a new one has to be told to it.
     pub fn is_waited_for(&self) -> bool {
-        let Some(lead) = &self.lead else { return false };
-        lead.push.as_ref().map_or(!lead.pulls.is_empty(), |push| push.active)
+        let Some(leader) = &self.leader else { return false };
+        leader.push.as_ref().map_or(!leader.pulls.is_empty(), |push| push.active)
     }
 
     /// A message was stored that it may want.
     pub fn handle_appended(&mut self) {
-        if let Some(lead) = &mut self.lead {
-            lead.ready = true;
+        if let Some(leader) = &mut self.leader {
+            leader.ready = true;
         }
     }
 
     /// When `handle_timeout` is wanted.
     pub fn poll_timeout(&self) -> Option<Timestamp> {
-        let lead = self.lead.as_ref()?;
+        let leader = self.leader.as_ref()?;
         let own = [
-            lead.deadlines.first(),
-            lead.pulls.first_timeout(),
-            lead.inactive_at,
-            lead.paused_until,
-            lead.position_due,
-            lead.letters.as_ref().and_then(|letters| letters.first()),
-            lead.pace.not_before,
-            lead.pin.as_ref().map(|pin| pin.until),
+            leader.deadlines.first(),
+            leader.pulls.first_timeout(),
+            leader.inactive_at,
+            leader.paused_until,
+            leader.position_due,
+            leader.dead_letters.as_ref().and_then(|dead_letters| dead_letters.first()),
+            leader.pace.not_before,
+            leader.pin.as_ref().map(|pin| pin.until),
         ];
-        let push = lead.push.as_ref().and_then(|push| push.first_timeout());
+        let push = leader.push.as_ref().and_then(|push| push.first_timeout());
         own.into_iter().chain([push]).flatten().min()
     }
 
@@ -316,21 +318,21 @@ impl Consumer {
 
     fn run_timers(&mut self, ctx: &mut Context<'_>) {
         let now = ctx.now();
-        if self.lead.as_ref().and_then(|lead| lead.position_due).is_some_and(|due| due <= now) {
+        if self.leader.as_ref().and_then(|leader| leader.position_due).is_some_and(|due| due <= now) {
             self.log_position(now);
         }
         self.check_overdue(ctx, now);
-        self.send_letters(ctx, now);
+        self.send_dead_letters(ctx, now);
         self.expire_pin(ctx, now);
         self.check_pause(ctx, now);
         self.push_timeout(ctx, now);
-        let Some(lead) = &mut self.lead else { return };
-        if lead.pulls.first_timeout().is_some_and(|due| due <= now) {
+        let Some(leader) = &mut self.leader else { return };
+        if leader.pulls.first_timeout().is_some_and(|due| due <= now) {
             let last =
-                Position { consumer: self.state.delivered.consumer, stream: lead.next.saturating_sub(1) };
-            lead.pulls.handle_timeout(ctx, now, last);
+                Position { consumer: self.state.delivered.consumer, stream: leader.next.saturating_sub(1) };
+            leader.pulls.handle_timeout(ctx, now, last);
         }
-        if lead.inactive_at.is_some_and(|due| due <= now) {
+        if leader.inactive_at.is_some_and(|due| due <= now) {
             self.check_inactive(ctx, now);
         }
     }
@@ -343,7 +345,7 @@ mod tests {
     #[test]
     fn what_an_idle_consumer_holds_is_small() {
         let config = size_of::<api::jetstream::consumer::ConsumerConfig>();
-        let sizes = [size_of::<Consumer>(), size_of::<Lead>(), config];
+        let sizes = [size_of::<Consumer>(), size_of::<Leader>(), config];
         assert!(sizes.iter().sum::<usize>() <= 1_608, "{sizes:?}");
     }
 }

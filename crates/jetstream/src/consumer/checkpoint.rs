@@ -11,19 +11,19 @@ use super::Consumer;
 use super::activity::Activity;
 use super::command::{put_cause, read_cause};
 use super::settings::Settings;
-use super::state::{Chosen, Letters, Pending, Position, State};
+use super::state::{DeadLetterLog, InitialValues, Pending, Position, State};
 use super::wire::{Put, Reader};
 
 /// Format of states; another one is refused.
 const VERSION: u8 = 1;
 /// Format of states with dead letters, so that a server that does not know them says so.
-const VERSION_LETTERS: u8 = 2;
+const VERSION_DEAD_LETTERS: u8 = 2;
 
 /// The bytes are no consumer of this version.
 #[derive(Debug, thiserror::Error)]
 pub enum StateError {
     /// Written by another version.
-    #[error("consumer state of version {found}, this server reads versions up to {VERSION_LETTERS}")]
+    #[error("consumer state of version {found}, this server reads versions up to {VERSION_DEAD_LETTERS}")]
     Version {
         /// The version found.
         found: u8,
@@ -60,13 +60,13 @@ fn ascending(reader: &mut Reader<'_>) -> Option<Vec<u64>> {
     Some(numbers)
 }
 
-fn letters(reader: &mut Reader<'_>) -> Option<Letters> {
+fn dead_letters(reader: &mut Reader<'_>) -> Option<DeadLetterLog> {
     let stored = reader.number()?;
     let mut open = BTreeMap::new();
     for sequence in ascending(reader)? {
         open.insert(sequence, read_cause(reader)?);
     }
-    Some(Letters { open, stored })
+    Some(DeadLetterLog { open, stored })
 }
 
 impl State {
@@ -78,8 +78,8 @@ impl State {
             parked,
             unapplied,
             applied,
-            chosen,
-            letters,
+            initial,
+            dead_letters,
             generation,
             redelivered: _,
         } = self;
@@ -98,25 +98,25 @@ impl State {
         exhausted.values().for_each(|count| out.put_number(u64::from(*count)));
         put_ascending(out, parked.len(), parked.iter().copied());
         put_ascending(out, unapplied.len(), unapplied.iter().copied());
-        match chosen {
-            Some(chosen) => {
-                out.put_number(chosen.up_to);
-                put_ascending(out, chosen.sequences.len(), chosen.sequences.after(0));
+        match initial {
+            Some(initial) => {
+                out.put_number(initial.up_to);
+                put_ascending(out, initial.sequences.len(), initial.sequences.after(0));
             }
             None => out.put_number(0),
         }
-        if let Some(letters) = letters
-            && self.version() == VERSION_LETTERS
+        if let Some(dead_letters) = dead_letters
+            && self.version() == VERSION_DEAD_LETTERS
         {
-            out.put_number(letters.stored);
-            put_ascending(out, letters.open.len(), letters.open.keys().copied());
-            letters.open.values().for_each(|cause| put_cause(out, cause));
+            out.put_number(dead_letters.stored);
+            put_ascending(out, dead_letters.open.len(), dead_letters.open.keys().copied());
+            dead_letters.open.values().for_each(|cause| put_cause(out, cause));
         }
     }
 
     fn version(&self) -> u8 {
-        let used = |letters: &Letters| letters.stored > 0 || !letters.open.is_empty();
-        if self.letters.as_deref().is_some_and(used) { VERSION_LETTERS } else { VERSION }
+        let used = |dead_letters: &DeadLetterLog| dead_letters.stored > 0 || !dead_letters.open.is_empty();
+        if self.dead_letters.as_deref().is_some_and(used) { VERSION_DEAD_LETTERS } else { VERSION }
     }
 
     pub(super) fn decode(reader: &mut Reader<'_>, version: u8) -> Option<Self> {
@@ -139,11 +139,12 @@ impl State {
         }
         let parked: BTreeSet<u64> = ascending(reader)?.into_iter().collect();
         let unapplied: BTreeSet<u64> = ascending(reader)?.into_iter().collect();
-        let chosen = match reader.number()? {
+        let initial = match reader.number()? {
             0 => None,
-            up_to => Some(Box::new(Chosen { sequences: ascending(reader)?.into(), up_to })),
+            up_to => Some(Box::new(InitialValues { sequences: ascending(reader)?.into(), up_to })),
         };
-        let letters = if version == VERSION_LETTERS { Some(Box::new(letters(reader)?)) } else { None };
+        let dead_letters =
+            if version == VERSION_DEAD_LETTERS { Some(Box::new(dead_letters(reader)?)) } else { None };
         let redelivered = pending.values().filter(|pending| pending.count > 1).count() as u64;
         let state = Self {
             delivered,
@@ -153,8 +154,8 @@ impl State {
             parked,
             unapplied,
             applied,
-            chosen,
-            letters,
+            initial,
+            dead_letters,
             generation,
         };
         reader.is_empty().then_some(state)
@@ -186,7 +187,7 @@ impl Consumer {
         let damaged = || StateError::Damaged { size: bytes.len() };
         let mut reader = Reader(bytes);
         let version = match reader.byte().ok_or_else(damaged)? {
-            known @ (VERSION | VERSION_LETTERS) => known,
+            known @ (VERSION | VERSION_DEAD_LETTERS) => known,
             found => return Err(StateError::Version { found }),
         };
         let name = reader.string().ok_or_else(damaged)?;
@@ -205,7 +206,7 @@ impl Consumer {
             dirty: false,
             fresh: false,
             activity: Activity::default(),
-            lead: None,
+            leader: None,
         })
     }
 }

@@ -34,7 +34,7 @@ const UNANSWERED: &str = "no stream has answered";
 
 /// Letters that no stream has confirmed, as far as their leader has come with them.
 #[derive(Debug, Default)]
-pub(super) struct DeadLetters {
+pub(super) struct DeadLetterQueue {
     waiting: BTreeSet<(Timestamp, u64)>,
     in_flight: BTreeSet<(Timestamp, u64)>,
     /// Where each stands: its time, and whether it is in flight.
@@ -43,7 +43,7 @@ pub(super) struct DeadLetters {
     error: Option<Box<str>>,
 }
 
-impl DeadLetters {
+impl DeadLetterQueue {
     /// When there is something to do.
     pub(super) fn first(&self) -> Option<Timestamp> {
         let room = self.in_flight.len() < IN_FLIGHT_MAX;
@@ -98,7 +98,7 @@ impl DeadLetters {
 /// What a stream answers to a publish.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct Answer {
+struct PubAck {
     stream: String,
     seq: u64,
     error: Option<ApiError>,
@@ -133,62 +133,65 @@ fn is_kept(name: &[u8]) -> bool {
 impl Consumer {
     /// Messages that are given up and whose letter is not stored.
     pub(crate) fn open_letters(&self) -> impl Iterator<Item = u64> {
-        self.committed().letters.iter().flat_map(|letters| letters.open.keys().copied())
+        self.committed().dead_letters.iter().flat_map(|dead_letters| dead_letters.open.keys().copied())
     }
 
     /// Whether a letter is written when this message is given up. One that came back as a message to this consumer is not: that would never end.
-    pub(super) fn wants_letter(&self, ctx: &Context<'_>, sequence: u64) -> bool {
+    pub(super) fn needs_dead_letter(&self, ctx: &Context<'_>, sequence: u64) -> bool {
         let own = self.config.dead_letter_subject.as_bytes();
         self.settings.dead_letters
             && !matches!(ctx.store.subject_of(sequence), Ok(Some(subject)) if subject == own)
     }
 
     /// A pending message is given up. Its letter is published when that lasts. `reason` is what the client said that terminated it.
-    pub(super) fn condemn(&mut self, sequence: u64, reason: Option<&str>, now: Timestamp) {
+    pub(super) fn begin_dead_letter(&mut self, sequence: u64, reason: Option<&str>, now: Timestamp) {
         let cause = reason.map_or(Cause::MaxDeliver, |reason| Cause::Terminated(clean(reason)));
         if !self.state.give_up(sequence, cause.clone()) {
             return;
         }
-        let Some(lead) = &mut self.lead else { return };
-        lead.queue.remove(sequence);
-        lead.batch.push_given_up(sequence, &cause, now);
+        let Some(leader) = &mut self.leader else { return };
+        leader.queue.remove(sequence);
+        leader.batch.push_given_up(sequence, &cause, now);
     }
 
     /// It lasts that these messages are given up: their letters go out.
-    pub(super) fn publish_letter(&mut self, ctx: &mut Context<'_>, sequence: u64) {
+    pub(super) fn queue_dead_letter(&mut self, ctx: &mut Context<'_>, sequence: u64) {
         let now = ctx.now();
-        let Some(lead) = &mut self.lead else { return };
-        lead.letters.get_or_insert_default().add(sequence, now);
-        self.send_letters(ctx, now);
+        let Some(leader) = &mut self.leader else { return };
+        leader.dead_letters.get_or_insert_default().add(sequence, now);
+        self.send_dead_letters(ctx, now);
     }
 
     /// A new leader goes on with all letters.
-    pub(super) fn resume_letters(&mut self, ctx: &mut Context<'_>, now: Timestamp) {
-        let Some(lead) = &mut self.lead else { return };
-        let Some(letters) = &self.state.letters else { return };
-        let resumed = lead.letters.get_or_insert_default();
-        letters.open.keys().for_each(|sequence| resumed.add(*sequence, now));
-        self.send_letters(ctx, now);
+    pub(super) fn resume_dead_letters(&mut self, ctx: &mut Context<'_>, now: Timestamp) {
+        let Some(leader) = &mut self.leader else { return };
+        let Some(dead_letters) = &self.state.dead_letters else { return };
+        let resumed = leader.dead_letters.get_or_insert_default();
+        dead_letters.open.keys().for_each(|sequence| resumed.add(*sequence, now));
+        self.send_dead_letters(ctx, now);
     }
 
     /// Publishes letters that are due.
-    pub(super) fn send_letters(&mut self, ctx: &mut Context<'_>, now: Timestamp) {
+    pub(super) fn send_dead_letters(&mut self, ctx: &mut Context<'_>, now: Timestamp) {
         if !self.settings.dead_letters {
-            return self.forgo_letters(ctx, now);
+            return self.cancel_dead_letters(ctx, now);
         }
         loop {
-            let Some(letters) = self.lead.as_mut().and_then(|lead| lead.letters.as_mut()) else { return };
-            if let Some(sequence) = letters.take_unanswered(now) {
-                self.letter_failed(ctx, sequence, (UNANSWERED, now));
-            } else if let Some(sequence) = letters.take_due(now) {
-                self.send_letter(ctx, sequence, now);
+            let Some(dead_letters) = self.leader.as_mut().and_then(|leader| leader.dead_letters.as_mut())
+            else {
+                return;
+            };
+            if let Some(sequence) = dead_letters.take_unanswered(now) {
+                self.fail_dead_letter(ctx, sequence, (UNANSWERED, now));
+            } else if let Some(sequence) = dead_letters.take_due(now) {
+                self.send_dead_letter(ctx, sequence, now);
             } else {
                 return;
             }
         }
     }
 
-    fn send_letter(&mut self, ctx: &mut Context<'_>, sequence: u64, now: Timestamp) {
+    fn send_dead_letter(&mut self, ctx: &mut Context<'_>, sequence: u64, now: Timestamp) {
         let (Some(pending), Some(cause)) =
             (self.state.pending.get(&sequence).copied(), self.state.given_up(sequence).cloned())
         else {
@@ -199,24 +202,24 @@ impl Consumer {
             Ok(None) => return self.write_off(ctx, sequence),
             Err(error) => {
                 let text = error.to_string();
-                if self.letter_failed(ctx, sequence, (&text, now.saturating_add(RETRY))) {
+                if self.fail_dead_letter(ctx, sequence, (&text, now.saturating_add(RETRY))) {
                     ctx.effects.push(Effect::Damaged(error.damage()));
                 }
                 return;
             }
         };
-        let headers = self.letter_headers(ctx, &message, (pending.count, &cause));
+        let headers = self.dead_letter_headers(ctx, &message, (pending.count, &cause));
         let subject = Bytes::copy_from_slice(self.config.dead_letter_subject.as_bytes());
-        let Some(lead) = &mut self.lead else { return };
-        lead.letters.get_or_insert_default().put(sequence, now.saturating_add(RETRY), true);
-        let reply = lead.ack_subject(&message, pending.count, pending.position, 0);
+        let Some(leader) = &mut self.leader else { return };
+        leader.dead_letters.get_or_insert_default().put(sequence, now.saturating_add(RETRY), true);
+        let reply = leader.ack_subject(&message, pending.count, pending.position, 0);
         let payload = message.payload;
         ctx.effects.push(Effect::Send(Send { subject, reply: Some(reply), headers, payload }));
     }
 
     /// The message's headers, and why and whence it comes. The id is that of this consumer's letter about this message, whoever sends it how often;
     /// the time of the consumer's making tells it from an earlier one of its name.
-    fn letter_headers(&self, ctx: &Context<'_>, message: &Message, why: (u32, &Cause)) -> Bytes {
+    fn dead_letter_headers(&self, ctx: &Context<'_>, message: &Message, why: (u32, &Cause)) -> Bytes {
         let (stream, consumer, sequence) = (ctx.facts.name(), &*self.name, message.sequence);
         let (deliveries, cause) = why;
         let id = format!("{stream}:{consumer}:{:x}:{sequence}", self.created.0);
@@ -245,11 +248,16 @@ impl Consumer {
     }
 
     /// Somebody answers a letter. False if this message has none.
-    pub(super) fn letter_answered(&mut self, ctx: &mut Context<'_>, sequence: u64, body: &[u8]) -> bool {
+    pub(super) fn handle_dead_letter_response(
+        &mut self,
+        ctx: &mut Context<'_>,
+        sequence: u64,
+        body: &[u8],
+    ) -> bool {
         if !self.state.is_given_up(sequence) {
             return false;
         }
-        let answer: Answer = serde_json::from_slice(body).unwrap_or_default();
+        let answer: PubAck = serde_json::from_slice(body).unwrap_or_default();
         let now = ctx.now();
         match answer.error {
             Some(error) => {
@@ -257,42 +265,42 @@ impl Consumer {
                     "" => format!("refused with code {}", error.code),
                     text => text.to_owned(),
                 };
-                self.letter_failed(ctx, sequence, (&text, now.saturating_add(RETRY)));
+                self.fail_dead_letter(ctx, sequence, (&text, now.saturating_add(RETRY)));
             }
             None if answer.stream.is_empty() || answer.seq == 0 => {
                 // Whoever listens there is no stream: the answer of one is still waited for.
             }
-            None => self.bury(ctx, sequence, now),
+            None => self.finish_dead_letter(ctx, sequence, now),
         }
-        self.send_letters(ctx, now);
+        self.send_dead_letters(ctx, now);
         true
     }
 
     /// The letter is stored: the message is done.
-    fn bury(&mut self, ctx: &mut Context<'_>, sequence: u64, now: Timestamp) {
-        self.free_key(ctx, sequence);
+    fn finish_dead_letter(&mut self, ctx: &mut Context<'_>, sequence: u64, now: Timestamp) {
+        self.release_subject(ctx, sequence);
         self.state.finish(sequence);
-        let Some(lead) = &mut self.lead else { return };
-        if let Some(letters) = &mut lead.letters {
-            letters.remove(sequence);
-            letters.error = None;
+        let Some(leader) = &mut self.leader else { return };
+        if let Some(dead_letters) = &mut leader.dead_letters {
+            dead_letters.remove(sequence);
+            dead_letters.error = None;
         }
-        lead.finished(&self.state, sequence);
-        lead.record(Operation::Buried { sequence }, now);
-        lead.ready = true;
+        leader.finished(&self.state, sequence);
+        leader.record(Operation::DeadLettered { sequence }, now);
+        leader.ready = true;
     }
 
     /// A letter is not stored, and goes out again at the given time. True if the one before was.
-    fn letter_failed(&mut self, ctx: &mut Context<'_>, sequence: u64, failure: (&str, Timestamp)) -> bool {
+    fn fail_dead_letter(&mut self, ctx: &mut Context<'_>, sequence: u64, failure: (&str, Timestamp)) -> bool {
         let (error, again) = failure;
         if !self.state.is_given_up(sequence) {
             return false;
         }
-        let Some(lead) = &mut self.lead else { return false };
-        let letters = lead.letters.get_or_insert_default();
-        letters.put(sequence, again, false);
-        let first = letters.error.is_none();
-        letters.error = Some(error.into());
+        let Some(leader) = &mut self.leader else { return false };
+        let dead_letters = leader.dead_letters.get_or_insert_default();
+        dead_letters.put(sequence, again, false);
+        let first = dead_letters.error.is_none();
+        dead_letters.error = Some(error.into());
         if first {
             let advisory = DeadLetterFailed {
                 stream: ctx.facts.name().to_owned(),
@@ -308,8 +316,8 @@ impl Consumer {
     }
 
     /// There is no subject for letters any more: what waits for one is given up as without.
-    fn forgo_letters(&mut self, ctx: &mut Context<'_>, now: Timestamp) {
-        let open = self.state.letters.iter().flat_map(|letters| &letters.open);
+    fn cancel_dead_letters(&mut self, ctx: &mut Context<'_>, now: Timestamp) {
+        let open = self.state.dead_letters.iter().flat_map(|dead_letters| &dead_letters.open);
         let open: Vec<(u64, Cause)> = open.map(|(sequence, cause)| (*sequence, cause.clone())).collect();
         for (sequence, cause) in open {
             match cause {
@@ -317,8 +325,8 @@ impl Consumer {
                 Cause::Terminated(_) => self.ack_one(ctx, sequence),
             }
         }
-        if let Some(lead) = &mut self.lead {
-            lead.letters = None;
+        if let Some(leader) = &mut self.leader {
+            leader.dead_letters = None;
         }
     }
 }
@@ -329,24 +337,27 @@ mod tests {
 
     #[test]
     fn no_more_letters_are_under_way_than_allowed() {
-        let mut letters = DeadLetters::default();
+        let mut dead_letters = DeadLetterQueue::default();
         let now = Timestamp(10);
         for sequence in 1..=IN_FLIGHT_MAX as u64 + 1 {
-            letters.add(sequence, now);
+            dead_letters.add(sequence, now);
         }
-        assert_eq!(letters.first(), Some(now));
-        while let Some(sequence) = letters.take_due(now) {
-            letters.put(sequence, Timestamp(100), true);
+        assert_eq!(dead_letters.first(), Some(now));
+        while let Some(sequence) = dead_letters.take_due(now) {
+            dead_letters.put(sequence, Timestamp(100), true);
         }
-        assert_eq!((letters.in_flight.len(), letters.waiting.len()), (IN_FLIGHT_MAX, 1));
+        assert_eq!((dead_letters.in_flight.len(), dead_letters.waiting.len()), (IN_FLIGHT_MAX, 1));
         // The one that waits must not make anybody look before there is room.
-        assert_eq!(letters.first(), Some(Timestamp(100)));
-        assert_eq!(letters.take_unanswered(Timestamp(99)), None);
-        assert_eq!(letters.take_unanswered(Timestamp(100)), Some(1));
-        assert_eq!(letters.first(), Some(now));
-        letters.remove(2);
-        letters.add(3, now);
-        assert_eq!((letters.in_flight.len(), letters.places.len()), (IN_FLIGHT_MAX - 2, IN_FLIGHT_MAX - 1));
+        assert_eq!(dead_letters.first(), Some(Timestamp(100)));
+        assert_eq!(dead_letters.take_unanswered(Timestamp(99)), None);
+        assert_eq!(dead_letters.take_unanswered(Timestamp(100)), Some(1));
+        assert_eq!(dead_letters.first(), Some(now));
+        dead_letters.remove(2);
+        dead_letters.add(3, now);
+        assert_eq!(
+            (dead_letters.in_flight.len(), dead_letters.places.len()),
+            (IN_FLIGHT_MAX - 2, IN_FLIGHT_MAX - 1)
+        );
     }
 
     #[test]

@@ -8,7 +8,7 @@ use std::time::Duration;
 use store::Timestamp;
 
 use super::command::Operation;
-use super::pending::Overdue;
+use super::deadlines::Overdue;
 use super::{Consumer, Context};
 
 /// Messages whose wait is over that are looked at in one call, so that one call never takes long.
@@ -21,19 +21,19 @@ impl Consumer {
     pub(super) fn check_overdue(&mut self, ctx: &mut Context<'_>, now: Timestamp) {
         let mut overdue = Vec::new();
         for _ in 0..OVERDUE_PER_CALL {
-            let Some(lead) = &mut self.lead else { return };
-            match lead.deadlines.pop(now, &self.state, &self.settings, &lead.queue) {
+            let Some(leader) = &mut self.leader else { return };
+            match leader.deadlines.pop(now, &self.state, &self.settings, &leader.queue) {
                 Some(Overdue::Redeliver(sequence)) => overdue.push(sequence),
                 Some(Overdue::GiveUp(sequence)) => self.give_up(ctx, sequence),
                 None => break,
             }
         }
-        if let Some(lead) = &mut self.lead
+        if let Some(leader) = &mut self.leader
             && !overdue.is_empty()
         {
             overdue.sort_unstable();
-            overdue.into_iter().for_each(|sequence| lead.queue.push(sequence));
-            lead.ready = true;
+            overdue.into_iter().for_each(|sequence| leader.queue.push(sequence));
+            leader.ready = true;
         }
     }
 
@@ -43,9 +43,9 @@ impl Consumer {
         if pending.count >= self.settings.deliver_max {
             return self.give_up(ctx, sequence);
         }
-        if let Some(lead) = &mut self.lead {
-            lead.queue.push(sequence);
-            lead.ready = true;
+        if let Some(leader) = &mut self.leader {
+            leader.queue.push(sequence);
+            leader.ready = true;
         }
     }
 
@@ -57,8 +57,8 @@ impl Consumer {
             return;
         }
         self.advise_max_deliveries(ctx, sequence, u64::from(pending.count));
-        if self.wants_letter(ctx, sequence) {
-            self.condemn(sequence, None, now);
+        if self.needs_dead_letter(ctx, sequence) {
+            self.begin_dead_letter(sequence, None, now);
         } else {
             self.exhaust(ctx, sequence, now);
         }
@@ -67,19 +67,19 @@ impl Consumer {
     /// The message is pending and was lost to damage, so nobody will acknowledge it.
     pub(super) fn write_off(&mut self, ctx: &mut Context<'_>, sequence: u64) {
         self.exhaust(ctx, sequence, ctx.now());
-        if let Some(lead) = &mut self.lead {
+        if let Some(leader) = &mut self.leader {
             // The store may not know its subject any more.
-            lead.keys.invalidate();
+            leader.subject_limit.invalidate();
         }
     }
 
     /// The message is not delivered any more, and stays in the stream.
     pub(super) fn exhaust(&mut self, ctx: &mut Context<'_>, sequence: u64, now: Timestamp) {
-        self.free_key(ctx, sequence);
+        self.release_subject(ctx, sequence);
         self.state.exhaust(sequence);
-        let Some(lead) = &mut self.lead else { return };
-        lead.queue.remove(sequence);
-        lead.ready = true;
-        lead.record(Operation::Exhausted { sequence }, now);
+        let Some(leader) = &mut self.leader else { return };
+        leader.queue.remove(sequence);
+        leader.ready = true;
+        leader.record(Operation::Exhausted { sequence }, now);
     }
 }

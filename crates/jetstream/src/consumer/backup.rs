@@ -95,7 +95,7 @@ impl Consumer {
             dirty: true,
             fresh: true,
             activity: Activity::default(),
-            lead: None,
+            leader: None,
         })
     }
 }

@@ -79,7 +79,7 @@ pub(crate) struct Wire {
 }
 
 /// The network.
-pub(crate) struct Net {
+pub(crate) struct Network {
     world: World,
     nodes: BTreeMap<String, Node>,
     /// Stream and number of its subscription, by subject.
@@ -108,7 +108,7 @@ fn open(config: &StreamConfig, created: Timestamp) -> Stream {
     Stream::new(identity, config.clone(), Box::new(MemoryStore::new()), Recovered::default()).expect("stream")
 }
 
-impl Net {
+impl Network {
     pub(crate) fn new(seed: u64) -> Self {
         Self {
             world: World { now: START, interest: BTreeSet::new(), random: seed, limits: Limits::default() },

@@ -17,7 +17,7 @@ pub(super) const PARKED_MAX: usize = 65_536;
 
 /// Messages by subject. Empty without a limit.
 #[derive(Debug, Default)]
-pub(super) struct Keys {
+pub(super) struct SubjectLimit {
     pending: HashMap<Bytes, usize>,
     /// Passed over, by subject. The first of each is next.
     parked: BTreeMap<Bytes, BTreeSet<u64>>,
@@ -27,7 +27,7 @@ pub(super) struct Keys {
     is_valid: bool,
 }
 
-impl Keys {
+impl SubjectLimit {
     /// The state has changed in a way that was not tracked.
     pub(super) fn invalidate(&mut self) {
         *self = Self::default();
@@ -96,35 +96,35 @@ impl Keys {
 
 impl Consumer {
     /// Whether the subject of a new message has no place left. Those passed over earlier go first.
-    pub(super) fn is_crowded(&self, subject: &Bytes) -> bool {
+    pub(super) fn is_subject_full(&self, subject: &Bytes) -> bool {
         let max = self.settings.pending_per_subject_max;
-        let Some(lead) = &self.lead else { return false };
-        if max == usize::MAX || lead.keys.freed().is_some() {
+        let Some(leader) = &self.leader else { return false };
+        if max == usize::MAX || leader.subject_limit.freed().is_some() {
             return false;
         }
-        lead.keys.pending.get(subject).is_some_and(|count| *count >= max)
-            || lead.keys.parked.contains_key(subject)
+        leader.subject_limit.pending.get(subject).is_some_and(|count| *count >= max)
+            || leader.subject_limit.parked.contains_key(subject)
     }
 
     /// Passes a message over until its subject has a place.
     pub(super) fn park(&mut self, ctx: &mut Context<'_>, message: &Message) {
         let now: Timestamp = ctx.now();
-        let Some(lead) = &mut self.lead else { return };
-        lead.taken(&self.state, message.sequence);
+        let Some(leader) = &mut self.leader else { return };
+        leader.taken(&self.state, message.sequence);
         self.state.park(message.sequence, true);
-        lead.keys.parked.entry(message.subject.clone()).or_default().insert(message.sequence);
-        lead.record(Operation::Parked { sequence: message.sequence }, now);
+        leader.subject_limit.parked.entry(message.subject.clone()).or_default().insert(message.sequence);
+        leader.record(Operation::Parked { sequence: message.sequence }, now);
     }
 
     /// A pending message is done: its subject has a place more.
-    pub(super) fn free_key(&mut self, ctx: &mut Context<'_>, sequence: u64) {
+    pub(super) fn release_subject(&mut self, ctx: &mut Context<'_>, sequence: u64) {
         if self.settings.pending_per_subject_max == usize::MAX {
             return;
         }
         match ctx.store.subject_of(sequence) {
             Ok(Some(subject)) => {
-                if let Some(lead) = &mut self.lead {
-                    lead.keys.finished(&self.settings, &subject);
+                if let Some(leader) = &mut self.leader {
+                    leader.subject_limit.finished(&self.settings, &subject);
                 }
             }
             // It was removed, and `handle_removed` has told us.
@@ -134,27 +134,29 @@ impl Consumer {
     }
 
     /// Looks up the subjects of all pending and parked messages, if the counts are invalid.
-    pub(super) fn count_keys(&mut self, ctx: &mut Context<'_>) {
-        let Some(lead) = self.lead.as_mut().filter(|lead| !lead.keys.is_valid) else { return };
-        lead.keys = Keys { is_valid: true, ..Keys::default() };
+    pub(super) fn count_subjects(&mut self, ctx: &mut Context<'_>) {
+        let Some(leader) = self.leader.as_mut().filter(|leader| !leader.subject_limit.is_valid) else {
+            return;
+        };
+        leader.subject_limit = SubjectLimit { is_valid: true, ..SubjectLimit::default() };
         if self.settings.pending_per_subject_max == usize::MAX {
             // Without a limit everything that was passed over may go.
-            lead.keys.freed = self.state.parked.clone();
+            leader.subject_limit.freed = self.state.parked.clone();
             return;
         }
         for sequence in self.state.pending.keys() {
             if let Ok(Some(subject)) = ctx.store.subject_of(*sequence) {
-                *lead.keys.pending.entry(subject).or_default() += 1;
+                *leader.subject_limit.pending.entry(subject).or_default() += 1;
             }
         }
         for sequence in &self.state.parked {
             if let Ok(Some(subject)) = ctx.store.subject_of(*sequence) {
-                lead.keys.parked.entry(subject).or_default().insert(*sequence);
+                leader.subject_limit.parked.entry(subject).or_default().insert(*sequence);
             }
         }
-        let subjects: Vec<Bytes> = lead.keys.parked.keys().cloned().collect();
+        let subjects: Vec<Bytes> = leader.subject_limit.parked.keys().cloned().collect();
         for subject in &subjects {
-            lead.keys.free(&self.settings, subject);
+            leader.subject_limit.free(&self.settings, subject);
         }
     }
 }

@@ -8,13 +8,13 @@ use bytes::{Bytes, BytesMut};
 use store::Timestamp;
 use store::stream::{Error, Message};
 
+use super::backlog::Backlog;
 use super::command::Operation;
-use super::keys::PARKED_MAX;
-use super::lead::{Idle, Lead, POSITION_INTERVAL, put_decimal, send_status};
-use super::pending::Remaining;
-use super::pull::{Choice, Receiver};
-use super::redeliver::READ_AGAIN;
+use super::leader::{Idle, Leader, POSITION_INTERVAL, put_decimal, send_status};
+use super::pull_queue::{Choice, Receiver};
+use super::redelivery::READ_AGAIN;
 use super::state::{Await, State};
+use super::subject_limit::PARKED_MAX;
 use super::{Budget, Consumer, Context};
 use crate::effect::{Deliver, Effect};
 use crate::waiting::{ACKS_FREE, PAUSE};
@@ -43,7 +43,7 @@ fn with_header(headers: &[u8], name: &str, value: &str) -> Bytes {
     out.freeze()
 }
 
-impl Lead {
+impl Leader {
     /// The subject that acknowledges a delivery: what it is about is in its tokens.
     pub(super) fn ack_subject(
         &mut self,
@@ -76,13 +76,13 @@ impl Consumer {
 
     fn deliver_within(&mut self, ctx: &mut Context<'_>, budget: &mut Budget) -> bool {
         let now = ctx.now();
-        let Some(lead) = &mut self.lead else { return false };
-        if lead.is_output_full(ctx) {
-            lead.rest();
+        let Some(leader) = &mut self.leader else { return false };
+        if leader.is_output_full(ctx) {
+            leader.go_idle();
             return false;
         }
-        lead.turn += 1;
-        lead.deadlines.trim(&self.state, &self.settings);
+        leader.turn += 1;
+        leader.deadlines.trim(&self.state, &self.settings);
         let idle = loop {
             if budget.is_spent() {
                 return true;
@@ -93,14 +93,14 @@ impl Consumer {
             }
         };
         if idle == Idle::Blocked {
-            self.ask_flow_for_acks(ctx);
+            self.request_flow_control_for_acks(ctx);
         }
         self.settle_pulls(ctx, idle);
-        if let Some(lead) = &mut self.lead {
+        if let Some(leader) = &mut self.leader {
             if idle == Idle::Congested {
-                lead.pace.not_before = Some(now.saturating_add(CONGESTION_PAUSE));
+                leader.pace.not_before = Some(now.saturating_add(CONGESTION_PAUSE));
             }
-            lead.rest();
+            leader.go_idle();
         }
         false
     }
@@ -111,13 +111,13 @@ impl Consumer {
         let mut candidate = self.candidate(ctx)?;
         let pending = self.num_pending(ctx) - u64::from(candidate.delivery == 1);
         let position = self.state.delivered.consumer + 1;
-        let Some(lead) = &mut self.lead else { return Err(Idle::NoReceiver) };
+        let Some(leader) = &mut self.leader else { return Err(Idle::NoReceiver) };
         let message = &candidate.message;
-        if let Some(time) = lead.pace.wait(message.timestamp, message.sequence, now) {
-            lead.pace.not_before = Some(time);
+        if let Some(time) = leader.pace.wait(message.timestamp, message.sequence, now) {
+            leader.pace.not_before = Some(time);
             return Err(Idle::Later);
         }
-        let reply = lead.ack_subject(message, candidate.delivery, position, pending);
+        let reply = leader.ack_subject(message, candidate.delivery, position, pending);
         if self.settings.headers_only {
             let size = message.payload.len().to_string();
             candidate.message.headers = with_header(&message.headers, "Nats-Msg-Size", &size);
@@ -133,15 +133,15 @@ impl Consumer {
 
     /// Whether anybody may take a message.
     fn check_receiver(&self) -> Result<(), Idle> {
-        let Some(lead) = &self.lead else { return Err(Idle::NoReceiver) };
-        if lead.pace.not_before.is_some() {
+        let Some(leader) = &self.leader else { return Err(Idle::NoReceiver) };
+        if leader.pace.not_before.is_some() {
             return Err(Idle::Later);
         }
-        let open = match &lead.push {
+        let open = match &leader.push {
             Some(push) => push.is_open(),
-            None => !lead.pulls.is_empty(),
+            None => !leader.pulls.is_empty(),
         };
-        if open && lead.paused_until.is_none() { Ok(()) } else { Err(Idle::NoReceiver) }
+        if open && leader.paused_until.is_none() { Ok(()) } else { Err(Idle::NoReceiver) }
     }
 
     /// Who takes the message.
@@ -154,9 +154,9 @@ impl Consumer {
     ) -> Result<Receiver, Idle> {
         let overflow = self.settings.priority == PriorityPolicy::Overflow;
         let pending = if overflow { self.num_pending(ctx) } else { 0 };
-        let Some(lead) = &mut self.lead else { return Err(Idle::NoReceiver) };
-        if let Some(push) = &mut lead.push {
-            if std::mem::replace(&mut push.seen, lead.turn) != lead.turn
+        let Some(leader) = &mut self.leader else { return Err(Idle::NoReceiver) };
+        if let Some(push) = &mut leader.push {
+            if std::mem::replace(&mut push.seen, leader.turn) != leader.turn
                 && ctx.outside.is_congested(&push.subject)
             {
                 return Err(Idle::Congested);
@@ -165,14 +165,14 @@ impl Consumer {
         }
         let choice = Choice {
             now,
-            turn: lead.turn,
+            turn: leader.turn,
             size: size as i64,
             pending: i64::try_from(pending).unwrap_or(i64::MAX),
             ack_pending: self.state.pending.len() as i64,
             policy: self.settings.priority,
         };
-        let pinned = lead.pin.as_ref().map(|pin| pin.id.clone());
-        let index = lead.pulls.choose(ctx, &choice, pinned.as_deref())?;
+        let pinned = leader.pin.as_ref().map(|pin| pin.id.clone());
+        let index = leader.pulls.choose(ctx, &choice, pinned.as_deref())?;
         if choice.policy == PriorityPolicy::PinnedClient {
             let id = match pinned {
                 Some(id) => id.into_string(),
@@ -180,12 +180,12 @@ impl Consumer {
             };
             let headers = &mut candidate.message.headers;
             *headers = with_header(headers, "Nats-Pin-Id", &id);
-            if let Some(lead) = &mut self.lead {
-                lead.pulls.pin(index, &id);
+            if let Some(leader) = &mut self.leader {
+                leader.pulls.pin(index, &id);
             }
         }
-        let Some(lead) = &mut self.lead else { return Err(Idle::NoReceiver) };
-        lead.pulls.serve(index, &choice).ok_or(Idle::Empty)
+        let Some(leader) = &mut self.leader else { return Err(Idle::NoReceiver) };
+        leader.pulls.serve(index, &choice).ok_or(Idle::Empty)
     }
 
     /// The message to deliver next.
@@ -193,12 +193,12 @@ impl Consumer {
         if let Some(candidate) = self.queued(ctx) {
             return Ok(candidate);
         }
-        self.count_keys(ctx);
+        self.count_subjects(ctx);
         if self.state.pending.len() >= self.settings.pending_max {
             return Err(Idle::Blocked);
         }
         self.check_memory(ctx)?;
-        if self.lead.as_ref().is_some_and(|lead| lead.refiltering) {
+        if self.leader.as_ref().is_some_and(|leader| leader.refiltering) {
             return Err(Idle::Later);
         }
         loop {
@@ -206,16 +206,18 @@ impl Consumer {
                 Ok(message) => message.ok_or(Idle::Empty)?,
                 Err(error) => {
                     ctx.effects.push(Effect::Damaged(error.damage()));
-                    let Some(lead) = &mut self.lead else { return Err(Idle::Empty) };
+                    let Some(leader) = &mut self.leader else { return Err(Idle::Empty) };
                     // Whatever is lost there must not hold up what is behind.
                     match error.damage().sequences {
-                        Some(range) if *range.end() >= lead.next => lead.next = range.end().saturating_add(1),
+                        Some(range) if *range.end() >= leader.next => {
+                            leader.next = range.end().saturating_add(1)
+                        }
                         _ => return Err(Idle::NoReceiver),
                     }
                     continue;
                 }
             };
-            if !self.is_crowded(&message.subject) {
+            if !self.is_subject_full(&message.subject) {
                 return Ok(Candidate { message, delivery: 1 });
             }
             if self.state.parked.len() >= PARKED_MAX {
@@ -232,15 +234,15 @@ impl Consumer {
             return Ok(());
         }
         limits.server_usage.waiting.held.fetch_add(1, Relaxed);
-        if let Some(lead) = &mut self.lead {
-            lead.pace.not_before = Some(ctx.now().saturating_add(PAUSE));
+        if let Some(leader) = &mut self.leader {
+            leader.pace.not_before = Some(ctx.now().saturating_add(PAUSE));
         }
         Err(Idle::Later)
     }
 
     /// The first message that waits to be delivered again.
     fn queued(&mut self, ctx: &mut Context<'_>) -> Option<Candidate> {
-        while let Some(sequence) = self.lead.as_mut()?.queue.first() {
+        while let Some(sequence) = self.leader.as_mut()?.queue.first() {
             let count = self.state.pending.get(&sequence).map(|pending| pending.count);
             match (count, ctx.store.load(sequence)) {
                 (Some(count), _) if count >= self.settings.deliver_max => self.give_up(ctx, sequence),
@@ -248,36 +250,36 @@ impl Consumer {
                 (Some(_), Ok(None)) => self.write_off(ctx, sequence),
                 (_, Err(error)) => {
                     ctx.effects.push(Effect::Damaged(error.damage()));
-                    self.lead.as_mut()?.deadlines.push(ctx.now().saturating_add(READ_AGAIN), sequence);
+                    self.leader.as_mut()?.deadlines.push(ctx.now().saturating_add(READ_AGAIN), sequence);
                 }
                 _ => {}
             }
-            self.lead.as_mut()?.queue.remove(sequence);
+            self.leader.as_mut()?.queue.remove(sequence);
         }
         None
     }
 
     /// The first message that was not delivered yet.
     fn next_new(&mut self, ctx: &mut Context<'_>) -> Result<Option<Message>, Error> {
-        let Some(lead) = &mut self.lead else { return Ok(None) };
-        while let Some(sequence) = lead.keys.freed() {
+        let Some(leader) = &mut self.leader else { return Ok(None) };
+        while let Some(sequence) = leader.subject_limit.freed() {
             if let Some(message) = ctx.store.load(sequence)? {
                 return Ok(Some(message));
             }
-            lead.keys.forget_freed(sequence);
+            leader.subject_limit.forget_freed(sequence);
         }
-        if let Some(chosen) = &self.state.chosen {
-            for sequence in chosen.sequences.after(self.state.delivered.stream) {
+        if let Some(initial) = &self.state.initial {
+            for sequence in initial.sequences.after(self.state.delivered.stream) {
                 if let Some(message) = ctx.store.load(sequence)? {
                     return Ok(Some(message));
                 }
             }
-            lead.next = lead.next.max(chosen.up_to.saturating_add(1));
+            leader.next = leader.next.max(initial.up_to.saturating_add(1));
         }
-        let message = ctx.store.next(&self.settings.filter, lead.next)?;
-        lead.next = match &message {
+        let message = ctx.store.next(&self.settings.filter, leader.next)?;
+        leader.next = match &message {
             Some(message) => message.sequence,
-            None => lead.next.max(ctx.store.state().last_sequence.saturating_add(1)),
+            None => leader.next.max(ctx.store.state().last_sequence.saturating_add(1)),
         };
         Ok(message)
     }
@@ -286,34 +288,34 @@ impl Consumer {
     fn record_delivery(&mut self, ctx: &Context<'_>, candidate: &Candidate, position: u64, now: Timestamp) {
         let tracked = !self.is_unacknowledged();
         let sequence = candidate.message.sequence;
-        let Self { lead, state, settings, config, activity, .. } = self;
-        let Some(lead) = lead else { return };
-        let at = lead.batch.time(now);
+        let Self { leader, state, settings, config, activity, .. } = self;
+        let Some(leader) = leader else { return };
+        let at = leader.batch.time(now);
         let operation = if candidate.delivery == 1 {
-            lead.taken(state, sequence);
+            leader.taken(state, sequence);
             state.deliver(sequence, position, at, if tracked { Await::Ack } else { Await::Apply });
             if !tracked {
-                lead.floor = state.floor();
+                leader.floor = state.floor();
                 state.apply_delivery(sequence);
             }
-            lead.keys.delivered(settings, &candidate.message.subject, sequence);
+            leader.subject_limit.delivered(settings, &candidate.message.subject, sequence);
             Operation::Delivered { first: sequence, count: 1, position }
         } else {
-            lead.queue.remove(sequence);
+            leader.queue.remove(sequence);
             state.redeliver(sequence, position, at, candidate.delivery);
             Operation::Redelivered { sequence, position, deliveries: candidate.delivery }
         };
         if let Some(wait) = settings.wait(candidate.delivery)
             && tracked
         {
-            lead.deadlines.push(Timestamp(at.0.saturating_add(wait)), sequence);
+            leader.deadlines.push(Timestamp(at.0.saturating_add(wait)), sequence);
         }
         activity.delivered_at = Some(now);
-        if lead.logged {
-            lead.record(operation, now);
-        } else if (ctx.facts.replicated && !config.direct) || lead.committed.chosen.is_some() {
+        if leader.logged {
+            leader.record(operation, now);
+        } else if (ctx.facts.replicated && !config.direct) || leader.committed.initial.is_some() {
             // The position limits repeats after a failover, and frees the committed list of chosen messages.
-            lead.position_due.get_or_insert_with(|| now.saturating_add(POSITION_INTERVAL));
+            leader.position_due.get_or_insert_with(|| now.saturating_add(POSITION_INTERVAL));
         }
     }
 
@@ -326,8 +328,8 @@ impl Consumer {
         now: Timestamp,
     ) {
         let size = message.subject.len() + reply.len() + message.headers.len() + message.payload.len();
-        if let Some(lead) = &mut self.lead {
-            lead.pace.sent(message.timestamp, size as u64, self.settings.rate, now);
+        if let Some(leader) = &mut self.leader {
+            leader.pace.sent(message.timestamp, size as u64, self.settings.rate, now);
         }
         let to = receiver.to;
         let Message { subject, headers, payload, .. } = message;
@@ -340,13 +342,13 @@ impl Consumer {
 
     /// Number of messages still to deliver.
     pub fn num_pending(&mut self, ctx: &mut Context<'_>) -> u64 {
-        let State { chosen, parked, delivered, .. } = &self.state;
-        let passed = chosen.as_ref().map_or(0, |chosen| chosen.up_to).max(delivered.stream);
-        let chosen = chosen.as_ref().map_or(0, |chosen| chosen.sequences.count_after(delivered.stream));
-        let own = (chosen + parked.len()) as u64;
-        let mut uncounted = Remaining::from(passed.saturating_add(1));
-        let remaining = self.lead.as_mut().map_or(&mut uncounted, |lead| &mut lead.remaining);
-        match remaining.get(ctx.store, &self.settings.filter) {
+        let State { initial, parked, delivered, .. } = &self.state;
+        let passed = initial.as_ref().map_or(0, |initial| initial.up_to).max(delivered.stream);
+        let initial = initial.as_ref().map_or(0, |initial| initial.sequences.count_after(delivered.stream));
+        let own = (initial + parked.len()) as u64;
+        let mut uncounted = Backlog::from(passed.saturating_add(1));
+        let backlog = self.leader.as_mut().map_or(&mut uncounted, |leader| &mut leader.backlog);
+        match backlog.get(ctx.store, &self.settings.filter) {
             Ok(count) => own + count,
             Err(error) => {
                 ctx.effects.push(Effect::Damaged(error.damage()));
@@ -357,19 +359,19 @@ impl Consumer {
 
     /// Counts what is still to deliver anew, when somebody asks.
     pub(super) fn recount(&mut self) {
-        let chosen = self.state.chosen.as_ref().map_or(0, |chosen| chosen.up_to.saturating_add(1));
-        if let Some(lead) = &mut self.lead {
-            lead.remaining = Remaining::from(lead.next.max(chosen));
+        let initial = self.state.initial.as_ref().map_or(0, |initial| initial.up_to.saturating_add(1));
+        if let Some(leader) = &mut self.leader {
+            leader.backlog = Backlog::from(leader.next.max(initial));
         }
     }
 }
 
-impl Lead {
+impl Leader {
     /// A message is not among those still to deliver any more.
     pub(super) fn taken(&mut self, state: &State, sequence: u64) {
-        let chosen = state.chosen.as_ref().is_some_and(|chosen| sequence <= chosen.up_to);
-        if !chosen && !state.parked.contains(&sequence) {
-            self.remaining.taken(sequence);
+        let initial = state.initial.as_ref().is_some_and(|initial| sequence <= initial.up_to);
+        if !initial && !state.parked.contains(&sequence) {
+            self.backlog.taken(sequence);
         }
         self.next = self.next.max(sequence.saturating_add(1));
     }

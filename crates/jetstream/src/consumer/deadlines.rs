@@ -6,9 +6,8 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
 use store::Timestamp;
-use store::stream::{Error, Filter, StreamStore};
 
-use super::queue::Queue;
+use super::redelivery_queue::RedeliveryQueue;
 use super::settings::Settings;
 use super::state::State;
 
@@ -16,48 +15,6 @@ use super::state::State;
 const STALE_FACTOR: usize = 2;
 /// Entries below which that never happens.
 const STALE_MIN: usize = 1_024;
-
-/// Number of messages to deliver, exact at any time. Messages up to `through` are counted, the rest is counted when somebody asks.
-#[derive(Debug, Default)]
-pub(super) struct Remaining {
-    count: u64,
-    through: u64,
-}
-
-impl Remaining {
-    /// Nothing is counted; counting begins at `next`.
-    pub(super) fn from(next: u64) -> Self {
-        Self { count: 0, through: next.saturating_sub(1) }
-    }
-
-    /// How many there are.
-    pub(super) fn get(&mut self, store: &dyn StreamStore, filter: &Filter) -> Result<u64, Error> {
-        let last = store.state().last_sequence;
-        if last > self.through {
-            self.count += store.count(filter, self.through + 1..=last)?;
-            self.through = last;
-        }
-        Ok(self.count)
-    }
-
-    /// A message with this sequence was taken for delivery.
-    pub(super) fn taken(&mut self, sequence: u64) {
-        if sequence <= self.through {
-            self.count = self.count.saturating_sub(1);
-        } else {
-            // All before it were taken or do not match.
-            self.through = sequence;
-            self.count = 0;
-        }
-    }
-
-    /// A message that matches left the store before it was delivered.
-    pub(super) fn removed(&mut self, sequence: u64) {
-        if sequence <= self.through {
-            self.count = self.count.saturating_sub(1);
-        }
-    }
-}
 
 /// Deadlines of pending messages. An entry may be stale; it never comes later than the true deadline, and what the state says counts.
 #[derive(Debug, Default)]
@@ -107,7 +64,7 @@ impl Deadlines {
         now: Timestamp,
         state: &State,
         settings: &Settings,
-        queued: &Queue,
+        queued: &RedeliveryQueue,
     ) -> Option<Overdue> {
         while let Some(Reverse((deadline, sequence))) = self.heap.peek().copied()
             && deadline <= now
@@ -162,7 +119,7 @@ mod tests {
         }
         state.finish(1);
         state.redeliver(2, 4, Timestamp(50), 2);
-        let mut pop = |now| deadlines.pop(Timestamp(now), &state, &settings, &Queue::default());
+        let mut pop = |now| deadlines.pop(Timestamp(now), &state, &settings, &RedeliveryQueue::default());
         assert_eq!(pop(99), None);
         assert_eq!(pop(100), Some(Overdue::Redeliver(3)));
         assert_eq!(pop(149), None);
@@ -180,34 +137,5 @@ mod tests {
             deadlines.trim(&state, &settings);
             assert_eq!(deadlines.heap.len(), kept);
         }
-    }
-
-    #[test]
-    fn remaining_messages_are_counted_when_somebody_asks() {
-        use store::stream::{Append, Expiry, MemoryStore};
-        let mut store = MemoryStore::default();
-        let append = |store: &mut MemoryStore, sequence, subject: &[u8]| {
-            let (timestamp, expiry) = (Timestamp(1), Expiry::default());
-            store
-                .append(Append { sequence, timestamp, subject, headers: b"", payload: b"", expiry })
-                .unwrap();
-        };
-        let filter = Filter::one(b"a");
-        for (sequence, subject) in [(1, b"a"), (2, b"b"), (3, b"a")] {
-            append(&mut store, sequence, subject);
-        }
-        let mut remaining = Remaining::from(1);
-        assert_eq!(remaining.get(&store, &filter).unwrap(), 2);
-        remaining.taken(1);
-        append(&mut store, 4, b"a");
-        // Not counted yet, so its removal needs no correction.
-        store.remove(4, false).unwrap();
-        remaining.removed(4);
-        assert_eq!(remaining.get(&store, &filter).unwrap(), 1);
-        store.remove(3, false).unwrap();
-        remaining.removed(3);
-        append(&mut store, 5, b"a");
-        remaining.taken(5);
-        assert_eq!(remaining.get(&store, &filter).unwrap(), 0);
     }
 }

@@ -9,7 +9,7 @@ const STALE_MIN: usize = 64;
 
 /// A queue that knows what is in it. A message that is in it already keeps its place. An empty one holds no memory.
 #[derive(Debug, Default)]
-pub(super) struct Queue(Option<Box<Order>>);
+pub(super) struct RedeliveryQueue(Option<Box<Order>>);
 
 #[derive(Debug, Default)]
 struct Order {
@@ -19,7 +19,7 @@ struct Order {
     next: u64,
 }
 
-impl Queue {
+impl RedeliveryQueue {
     pub(super) fn len(&self) -> usize {
         self.0.as_ref().map_or(0, |order| order.numbers.len())
     }
@@ -100,7 +100,7 @@ impl Order {
 mod tests {
     use super::*;
 
-    fn all(queue: &mut Queue) -> Vec<u64> {
+    fn all(queue: &mut RedeliveryQueue) -> Vec<u64> {
         let mut all = Vec::new();
         while let Some(first) = queue.first() {
             assert!(queue.remove(first));
@@ -111,7 +111,7 @@ mod tests {
 
     #[test]
     fn order_is_that_of_coming() {
-        let mut queue = Queue::default();
+        let mut queue = RedeliveryQueue::default();
         for sequence in [5, 2, 9, 2, 7] {
             queue.push(sequence);
         }
@@ -124,7 +124,7 @@ mod tests {
 
     #[test]
     fn purge_takes_out_what_lies_before() {
-        let mut queue = Queue::default();
+        let mut queue = RedeliveryQueue::default();
         for sequence in [5, 2, 9, 7] {
             queue.push(sequence);
         }
@@ -134,7 +134,7 @@ mod tests {
 
     #[test]
     fn places_are_bounded_by_what_is_queued() {
-        let mut queue = Queue::default();
+        let mut queue = RedeliveryQueue::default();
         queue.push(1);
         for _ in 0..10_000 {
             queue.push(2);

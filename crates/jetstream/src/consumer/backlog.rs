@@ -1,0 +1,81 @@
+//! Counts the messages that a consumer has yet to deliver. The leader can rebuild the count at any time.
+
+use store::stream::{Error, Filter, StreamStore};
+
+/// Number of messages to deliver, exact at any time. Messages up to `through` are counted, the rest is counted when somebody asks.
+#[derive(Debug, Default)]
+pub(super) struct Backlog {
+    count: u64,
+    through: u64,
+}
+
+impl Backlog {
+    /// Nothing is counted; counting begins at `next`.
+    pub(super) fn from(next: u64) -> Self {
+        Self { count: 0, through: next.saturating_sub(1) }
+    }
+
+    /// How many there are.
+    pub(super) fn get(&mut self, store: &dyn StreamStore, filter: &Filter) -> Result<u64, Error> {
+        let last = store.state().last_sequence;
+        if last > self.through {
+            self.count += store.count(filter, self.through + 1..=last)?;
+            self.through = last;
+        }
+        Ok(self.count)
+    }
+
+    /// A message with this sequence was taken for delivery.
+    pub(super) fn taken(&mut self, sequence: u64) {
+        if sequence <= self.through {
+            self.count = self.count.saturating_sub(1);
+        } else {
+            // All before it were taken or do not match.
+            self.through = sequence;
+            self.count = 0;
+        }
+    }
+
+    /// A message that matches left the store before it was delivered.
+    pub(super) fn removed(&mut self, sequence: u64) {
+        if sequence <= self.through {
+            self.count = self.count.saturating_sub(1);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use store::Timestamp;
+
+    use super::*;
+
+    #[test]
+    fn remaining_messages_are_counted_when_somebody_asks() {
+        use store::stream::{Append, Expiry, MemoryStore};
+        let mut store = MemoryStore::default();
+        let append = |store: &mut MemoryStore, sequence, subject: &[u8]| {
+            let (timestamp, expiry) = (Timestamp(1), Expiry::default());
+            store
+                .append(Append { sequence, timestamp, subject, headers: b"", payload: b"", expiry })
+                .unwrap();
+        };
+        let filter = Filter::one(b"a");
+        for (sequence, subject) in [(1, b"a"), (2, b"b"), (3, b"a")] {
+            append(&mut store, sequence, subject);
+        }
+        let mut backlog = Backlog::from(1);
+        assert_eq!(backlog.get(&store, &filter).unwrap(), 2);
+        backlog.taken(1);
+        append(&mut store, 4, b"a");
+        // Not counted yet, so its removal needs no correction.
+        store.remove(4, false).unwrap();
+        backlog.removed(4);
+        assert_eq!(backlog.get(&store, &filter).unwrap(), 1);
+        store.remove(3, false).unwrap();
+        backlog.removed(3);
+        append(&mut store, 5, b"a");
+        backlog.taken(5);
+        assert_eq!(backlog.get(&store, &filter).unwrap(), 0);
+    }
+}

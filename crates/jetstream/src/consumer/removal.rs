@@ -1,0 +1,114 @@
+//! Follows the removal of messages from the stream, and changes of its retention policy.
+
+use store::stream::Removed;
+
+use super::advisory::Delivery;
+use super::settings::{Settings, keeps_messages};
+use super::{Consumer, Context, RemoveReason};
+
+/// Why a message that left the stream is not delivered again.
+const REMOVED_TEXT: &str = "Unacknowledged message was deleted";
+
+impl Consumer {
+    /// A message left the store.
+    pub fn handle_removed(&mut self, ctx: &mut Context<'_>, removed: &Removed, reason: RemoveReason) {
+        let sequence = removed.sequence;
+        let committed = self.leader.as_mut().map_or(&mut self.state, |leader| &mut leader.committed);
+        if committed.covers(sequence) && committed.is_holding() {
+            committed.remove(sequence);
+            self.dirty = true;
+        }
+        if self.leader.is_none() {
+            return;
+        }
+        let fresh = self.leader.as_ref().is_some_and(|leader| sequence >= leader.next);
+        let initial = self.state.initial.as_ref().is_some_and(|initial| sequence <= initial.up_to);
+        if fresh
+            && !initial
+            && self.settings.filter.matches(&removed.subject)
+            && let Some(leader) = &mut self.leader
+        {
+            leader.backlog.removed(sequence);
+        }
+        if !self.state.covers(sequence) {
+            return;
+        }
+        let parked = self.state.parked.contains(&sequence);
+        let exhausted = self.state.exhausted.contains_key(&sequence);
+        let pending = self.state.remove(sequence);
+        let Some(leader) = &mut self.leader else { return };
+        if parked {
+            leader.subject_limit.removed(&self.settings, &removed.subject, sequence);
+            leader.ready = true;
+        }
+        if exhausted && matches!(reason, RemoveReason::Deleted | RemoveReason::SubjectPurged) {
+            self.activity.acked_at = Some(ctx.now());
+        }
+        if exhausted && matches!(reason, RemoveReason::Purged | RemoveReason::SubjectPurged) {
+            // It was given up and held the floor down; now it is not there to be seen.
+            leader.finished(&self.state, sequence);
+        }
+        let Some(pending) = pending else { return };
+        leader.queue.remove(sequence);
+        leader.subject_limit.finished(&self.settings, &removed.subject);
+        leader.ready = true;
+        leader.finished(&self.state, sequence);
+        if reason == RemoveReason::Acked {
+            return;
+        }
+        self.activity.acked_at = Some(ctx.now());
+        if reason == RemoveReason::Purged {
+            return;
+        }
+        let delivery =
+            Delivery { stream: sequence, consumer: pending.position, count: u64::from(pending.count) };
+        self.advise_terminated(ctx, delivery, REMOVED_TEXT);
+    }
+
+    /// Messages left the store, in ascending order. The cost follows their number or that of the held ones among
+    /// them, whichever is smaller.
+    pub fn handle_removed_many(&mut self, ctx: &mut Context<'_>, removed: &[Removed], reason: RemoveReason) {
+        let (Some(first), Some(last)) = (removed.first(), removed.last()) else { return };
+        let states = [&self.state].into_iter().chain(self.leader.as_ref().map(|leader| &leader.committed));
+        let held = states.flat_map(|state| state.held(first.sequence..=last.sequence));
+        let mut held = Vec::from_iter(held.take(removed.len()));
+        if held.len() == removed.len() {
+            held = removed.iter().map(|message| message.sequence).collect();
+        }
+        held.sort_unstable();
+        held.dedup();
+        for sequence in held {
+            if let Ok(at) = removed.binary_search_by_key(&sequence, |message| message.sequence) {
+                self.handle_removed(ctx, &removed[at], reason);
+            }
+        }
+        self.recount();
+    }
+
+    /// All messages up to this one left the store.
+    pub fn handle_purged(&mut self, ctx: &mut Context<'_>, up_to: u64) {
+        let waited = self.state.pending.first_key_value().is_some_and(|(first, _)| *first <= up_to);
+        self.change_states(|state| state.purge(up_to));
+        let now = ctx.now();
+        let Some(leader) = &mut self.leader else { return };
+        leader.queue.remove_up_to(up_to);
+        leader.next = leader.next.max(up_to.saturating_add(1));
+        leader.finished(&self.state, up_to);
+        if waited {
+            self.activity.acked_at = Some(now);
+        }
+        leader.ready = true;
+        leader.subject_limit.invalidate();
+        self.recount();
+    }
+
+    /// The stream keeps messages by another rule.
+    pub(crate) fn handle_retention(&mut self, ctx: &mut Context<'_>) {
+        let Some(leader) = &mut self.leader else { return };
+        leader.logged = Settings::is_logged(&self.config, ctx);
+        if keeps_messages(ctx) {
+            // Unlogged deliveries now count as acknowledgements.
+            self.log_position(ctx.now());
+        }
+    }
+}

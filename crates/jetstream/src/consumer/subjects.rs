@@ -1,0 +1,121 @@
+//! Parses ack and flow control subjects, in their short form and in the long one of NATS ADR-15.
+
+/// What the tokens of an acknowledgement subject say.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct AckTokens {
+    /// How often the message was delivered.
+    pub deliveries: u64,
+    /// Sequence of the message.
+    pub stream_sequence: u64,
+    /// Number of the delivery.
+    pub consumer_sequence: u64,
+}
+
+/// An acknowledgement subject.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct AckSubject<'a> {
+    /// The stream.
+    pub stream: &'a str,
+    /// The consumer.
+    pub consumer: &'a str,
+    /// The delivery; `None` if that is not numbers.
+    pub tokens: Option<AckTokens>,
+}
+
+/// A subject that answers a flow control request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct FlowControlSubject<'a> {
+    /// The stream.
+    pub stream: &'a str,
+    /// The consumer.
+    pub consumer: &'a str,
+}
+
+/// Tokens that are looked at: domain, account, stream, consumer, and three numbers.
+const TOKENS: usize = 7;
+
+/// Stream, consumer and what follows, of either form: with domain and account in front, or without. Every acknowledgement comes through here, so
+/// it is one pass and allocates nothing.
+fn split<'a>(subject: &'a [u8], prefix: &[u8], following: usize) -> Option<[&'a [u8]; TOKENS]> {
+    let rest = subject.strip_prefix(prefix)?;
+    let mut tokens = [&rest[..0]; TOKENS];
+    let (mut count, mut start) = (0, 0);
+    let ends = rest.iter().enumerate().filter(|(_, byte)| **byte == b'.').map(|(at, _)| at);
+    for end in ends.chain([rest.len()]) {
+        if let Some(token) = tokens.get_mut(count) {
+            *token = &rest[start..end];
+        }
+        (count, start) = (count + 1, end + 1);
+    }
+    let short = 2 + following;
+    if count >= short + 2 {
+        tokens.rotate_left(2);
+    } else if count != short {
+        return None;
+    }
+    Some(tokens)
+}
+
+/// Decimal digits.
+fn number(digits: &[u8]) -> Option<u64> {
+    let add = |value: u64, digit: &u8| {
+        let digit = digit.wrapping_sub(b'0');
+        if digit > 9 { None } else { value.checked_mul(10)?.checked_add(u64::from(digit)) }
+    };
+    if digits.is_empty() { None } else { digits.iter().try_fold(0, add) }
+}
+
+impl<'a> AckSubject<'a> {
+    /// Reads `$JS.ACK.<stream>.<consumer>.<deliveries>.<sequence>.<delivery>.<time>.<pending>` and the form with `<domain>.<account>` in
+    /// front. `None` if it is neither.
+    pub fn parse(subject: &'a [u8]) -> Option<Self> {
+        let [stream, consumer, deliveries, sequence, position, ..] = split(subject, b"$JS.ACK.", 5)?;
+        let tokens = || {
+            Some(AckTokens {
+                deliveries: number(deliveries)?,
+                stream_sequence: number(sequence)?,
+                consumer_sequence: number(position)?,
+            })
+        };
+        let name = |token| std::str::from_utf8(token).ok();
+        Some(Self { stream: name(stream)?, consumer: name(consumer)?, tokens: tokens() })
+    }
+}
+
+impl<'a> FlowControlSubject<'a> {
+    /// Reads `$JS.FC.<stream>.<consumer>.<id>` and the form with `<domain>.<account>` in front. `None` if it is neither.
+    pub fn parse(subject: &'a [u8]) -> Option<Self> {
+        let [stream, consumer, ..] = split(subject, b"$JS.FC.", 1)?;
+        let name = |token| std::str::from_utf8(token).ok();
+        Some(Self { stream: name(stream)?, consumer: name(consumer)? })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn both_forms_of_acknowledgement_subjects_are_read() {
+        let tokens = AckTokens { deliveries: 2, stream_sequence: 33, consumer_sequence: 44 };
+        let expected = Some(AckSubject { stream: "S", consumer: "c", tokens: Some(tokens) });
+        assert_eq!(AckSubject::parse(b"$JS.ACK.S.c.2.33.44.1796206330860469954.0"), expected);
+        assert_eq!(AckSubject::parse(b"$JS.ACK._.abcdefgh.S.c.2.33.44.55.0"), expected);
+        assert_eq!(AckSubject::parse(b"$JS.ACK.hub.abcdefgh.S.c.2.33.44.55.0.more"), expected);
+        assert_eq!(AckSubject::parse(b"$JS.ACK.S.c.1.9.9"), None);
+        let unreadable = Some(AckSubject { stream: "S", consumer: "c", tokens: None });
+        for subject in ["1.x.9.0.0", "1..9.0.0", "1.+2.9.0.0", "1.18446744073709551616.9.0.0"] {
+            let subject = format!("$JS.ACK.S.c.{subject}");
+            assert_eq!(AckSubject::parse(subject.as_bytes()), unreadable, "{subject}");
+        }
+        assert_eq!(AckSubject::parse(b"$JS.ACK.S.c.1.9.9.0.0.0"), None);
+    }
+
+    #[test]
+    fn both_forms_of_flow_control_subjects_are_read() {
+        let expected = Some(FlowControlSubject { stream: "S", consumer: "c" });
+        assert_eq!(FlowControlSubject::parse(b"$JS.FC.S.c.a1B2"), expected);
+        assert_eq!(FlowControlSubject::parse(b"$JS.FC._.abcdefgh.S.c.a1B2"), expected);
+        assert_eq!(FlowControlSubject::parse(b"$JS.FC.S.c"), None);
+    }
+}
