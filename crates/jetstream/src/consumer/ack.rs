@@ -1,4 +1,4 @@
-//! What clients say about messages they got.
+//! Acknowledgements: ack, nak, progress, terminate and next.
 
 use api::jetstream::consumer::AckPolicy;
 use api::jetstream::decode::{Mode, decode};
@@ -12,30 +12,30 @@ use super::state::State;
 use super::subjects::AckTokens;
 use super::{Consumer, Context};
 
-/// An acknowledgement, for the stream whose consumer it is for.
+/// An acknowledgement for one of a stream's consumers.
 #[derive(Debug, Clone, Copy)]
 pub struct Acknowledgement<'a> {
-    /// Number of the consumer.
+    /// Id of the consumer.
     pub consumer: u64,
-    /// The delivery.
+    /// The tokens of the ack subject.
     pub tokens: AckTokens,
-    /// Where the confirmation goes.
+    /// The subject for the confirmation, if the client wants one.
     pub reply: Option<&'a Bytes>,
-    /// What the client says.
+    /// The payload, such as `+ACK` or `-NAK`.
     pub body: &'a [u8],
 }
 
-/// What a client says.
+/// The parsed payload of an acknowledgement.
 #[derive(Debug, PartialEq, Eq)]
 enum Verb<'a> {
     Ack,
-    /// And asks for more.
+    /// An ack with a pull request.
     Next(&'a [u8]),
-    /// Again, after this many nanoseconds if given.
+    /// With an optional delay in nanoseconds.
     Nak(Option<i64>),
     Progress,
     Terminate(&'a str),
-    /// The answer of a stream to a publish.
+    /// A stream's response to a dead letter.
     PubAck,
     Unknown,
 }
@@ -60,7 +60,7 @@ impl<'a> Verb<'a> {
     }
 }
 
-/// The delay of a refusal; `None` if there is none that can be read.
+/// The delay of a nak; `None` if it is absent or malformed.
 fn delay(text: &[u8]) -> Option<i64> {
     if text.first() == Some(&b'{') {
         let options: api::jetstream::request::NakOptions = decode(text, Mode::Lenient).ok()?;
@@ -70,7 +70,7 @@ fn delay(text: &[u8]) -> Option<i64> {
 }
 
 impl Consumer {
-    /// A client answers a delivery. It is told when that lasts, if it gave a subject for that.
+    /// Handles an acknowledgement. One with a reply subject is confirmed once it has committed.
     pub fn handle_ack(&mut self, ctx: &mut Context<'_>, ack: &Acknowledgement<'_>) {
         let Acknowledgement { tokens, reply, body, .. } = *ack;
         if self.leader.is_none() || matches!(self.settings.ack, AckPolicy::None | AckPolicy::FlowControl) {
@@ -99,7 +99,7 @@ impl Consumer {
                 self.postpone(ctx, sequence, now);
                 self.activity.delivered_at = Some(now);
             }
-            // A letter is what its confirmation promises.
+            // A confirmation would promise a dead letter that will never be written.
             Verb::Terminate(_) if self.is_filtered_out(ctx, sequence) => return,
             Verb::Terminate(reason) => {
                 self.terminate(ctx, sequence, (reason, now));
@@ -115,8 +115,9 @@ impl Consumer {
         self.confirm(ctx, reply);
     }
 
-    /// A client speaks of a message that this consumer never delivered, one of the same name before it perhaps. Nothing changes; but whoever asks
-    /// for more gets it, and only what would end the message is left without confirmation.
+    /// Handles an ack for a message that this consumer has not delivered, perhaps meant for an earlier
+    /// consumer of its name. The state does not change. A pull request is served, and acks and terminations
+    /// are not confirmed.
     fn handle_undelivered_ack(&mut self, ctx: &mut Context<'_>, verb: &Verb<'_>, reply: Option<&Bytes>) {
         match verb {
             Verb::Ack | Verb::Terminate(_) => {}
@@ -129,8 +130,8 @@ impl Consumer {
         }
     }
 
-    /// Whether the filter keeps this message from becoming a letter: it does not wait for an acknowledgement, and is in the stream. So it was done
-    /// long ago, or a crash took its only delivery, which the client still has, and deliveries went on behind it under another filter.
+    /// Whether a stored message that is not pending can no longer become a dead letter, because the filter
+    /// excludes it. This happens when a crash loses its only delivery and the filter changes afterwards.
     fn is_filtered_out(&self, ctx: &Context<'_>, sequence: u64) -> bool {
         let State { pending, exhausted, .. } = &self.state;
         self.settings.dead_letters
@@ -139,7 +140,7 @@ impl Consumer {
             && matches!(ctx.store.subject_of(sequence), Ok(Some(subject)) if !self.settings.filter.matches(&subject))
     }
 
-    /// Tells the client, once what it caused lasts.
+    /// Confirms an acknowledgement after its commit.
     fn confirm(&mut self, ctx: &mut Context<'_>, reply: Option<&Bytes>) {
         if let Some(reply) = reply
             && let Some(leader) = &mut self.leader
@@ -148,7 +149,7 @@ impl Consumer {
         }
     }
 
-    /// The message is done, as far as this client is concerned.
+    /// Handles `+ACK`, and samples it for the ack metric.
     fn acknowledge(&mut self, ctx: &mut Context<'_>, delivery: Delivery, now: Timestamp) {
         if let Some(pending) = self.state.pending.get(&delivery.stream)
             && self.settings.ack == AckPolicy::Explicit
@@ -160,7 +161,7 @@ impl Consumer {
         self.finish_acked(ctx, delivery.stream, now);
     }
 
-    /// The client never wants the message again.
+    /// Handles `+TERM`.
     fn terminate(&mut self, ctx: &mut Context<'_>, sequence: u64, how: (&str, Timestamp)) {
         let (reason, now) = how;
         if !self.state.pending.contains_key(&sequence) || !self.needs_dead_letter(ctx, sequence) {
@@ -184,7 +185,7 @@ impl Consumer {
             && (sample >= SAMPLE_ALL || ctx.outside.random() % u64::from(SAMPLE_ALL) < u64::from(sample))
     }
 
-    /// One message is done.
+    /// Acknowledges one message.
     pub(super) fn ack_one(&mut self, ctx: &mut Context<'_>, sequence: u64) {
         let done = self.state.pending.contains_key(&sequence);
         if !done && self.state.exhausted.remove(&sequence).is_none() {
@@ -201,11 +202,11 @@ impl Consumer {
             leader.finished(&self.state, sequence);
         }
         leader.record(Operation::Acked { first: sequence, count: 1 }, now);
-        // A place among the pending messages became free, perhaps.
+        // The consumer may be below `max_ack_pending` again.
         leader.ready = true;
     }
 
-    /// All messages up to this one are done.
+    /// Acknowledges all messages up to this one.
     pub(super) fn ack_up_to(&mut self, ctx: &mut Context<'_>, sequence: u64) {
         let sequence = sequence.min(self.state.delivered.stream);
         let now = ctx.now();
@@ -229,10 +230,10 @@ impl Consumer {
         if let Some(leader) = &mut self.leader
             && (changed || sequence > leader.floor.stream)
         {
-            // Also over messages that left the stream before.
+            // The floor also passes messages that were removed from the stream.
             leader.finished(&self.state, sequence);
             if !self.state.pending.is_empty() {
-                // What the filter passes over behind it is done with the next one.
+                // Later messages that the filter skips join the floor with the next ack.
                 leader.floor.stream = leader.floor.stream.min(sequence);
             }
         }
@@ -246,7 +247,7 @@ impl Consumer {
         }
     }
 
-    /// The client does not want the message now.
+    /// Handles `-NAK`.
     fn nak(&mut self, ctx: &mut Context<'_>, delivery: Delivery, delay: Option<i64>, now: Timestamp) {
         let sequence = delivery.stream;
         if self.state.is_given_up(sequence) {
@@ -256,7 +257,7 @@ impl Consumer {
         let count = pending.count;
         self.advise_naked(ctx, delivery);
         let Some(delay) = delay.filter(|delay| *delay > 0) else { return self.requeue(ctx, sequence) };
-        // The wait is counted from a time that makes it end after the delay.
+        // Backdate the ack wait, so that it ends after the delay.
         let wait = self.settings.wait(count).unwrap_or(0);
         let at = Timestamp(now.0.saturating_add(delay).saturating_sub(wait));
         self.postpone(ctx, sequence, at);
@@ -268,7 +269,7 @@ impl Consumer {
         self.activity.delivered_at = Some(now);
     }
 
-    /// The wait for the message's acknowledgement begins at this time. One that is queued already keeps its place.
+    /// Restarts a message's ack wait at this time. A redelivery that is queued stays queued.
     fn postpone(&mut self, ctx: &mut Context<'_>, sequence: u64, at: Timestamp) {
         let now = ctx.now();
         if self.state.is_given_up(sequence) {

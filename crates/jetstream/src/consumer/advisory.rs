@@ -1,4 +1,4 @@
-//! Advisories and metrics about single messages.
+//! Advisories and metrics about a consumer and its messages.
 
 use api::Time;
 use api::jetstream::advisory::{
@@ -9,12 +9,12 @@ use store::Timestamp;
 use super::{Consumer, Context};
 use crate::effect::{Advisory, Effect};
 
-/// Which delivery something is about.
+/// The delivery that an advisory is about.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Delivery {
-    /// Sequence of the message.
+    /// The stream sequence.
     pub(super) stream: u64,
-    /// Number of the delivery.
+    /// The consumer sequence.
     pub(super) consumer: u64,
     /// How often the message was delivered.
     pub(super) count: u64,
@@ -29,7 +29,7 @@ fn advise(ctx: &mut Context<'_>, advisory: Advisory) {
 }
 
 impl Consumer {
-    /// It was made or deleted.
+    /// Announces that the consumer was created or deleted.
     pub(crate) fn advise_action(&self, ctx: &mut Context<'_>, action: Action) {
         let advisory = ConsumerAction {
             stream: ctx.facts.name().to_owned(),
@@ -76,7 +76,7 @@ impl Consumer {
         advise(ctx, Advisory::Terminated(advisory));
     }
 
-    /// Measures an acknowledgement.
+    /// Publishes the metric for a sampled acknowledgement.
     pub(super) fn advise_acked(&self, ctx: &mut Context<'_>, delivery: Delivery, ack_time: i64) {
         let advisory = ConsumerAck {
             stream: ctx.facts.name().to_owned(),

@@ -2,7 +2,7 @@
 
 use store::stream::{Error, Filter, StreamStore};
 
-/// Number of messages to deliver, exact at any time. Messages up to `through` are counted, the rest is counted when somebody asks.
+/// The exact number of undelivered messages. Those up to `through` are counted, and later ones on demand.
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
     count: u64,
@@ -10,12 +10,12 @@ pub(super) struct Backlog {
 }
 
 impl Backlog {
-    /// Nothing is counted; counting begins at `next`.
+    /// A backlog that begins at `next` and has not been counted.
     pub(super) fn from(next: u64) -> Self {
         Self { count: 0, through: next.saturating_sub(1) }
     }
 
-    /// How many there are.
+    /// Counts the messages that were stored since the last call, and returns the total.
     pub(super) fn get(&mut self, store: &dyn StreamStore, filter: &Filter) -> Result<u64, Error> {
         let last = store.state().last_sequence;
         if last > self.through {
@@ -25,18 +25,18 @@ impl Backlog {
         Ok(self.count)
     }
 
-    /// A message with this sequence was taken for delivery.
+    /// The message with this sequence was delivered or parked.
     pub(super) fn taken(&mut self, sequence: u64) {
         if sequence <= self.through {
             self.count = self.count.saturating_sub(1);
         } else {
-            // All before it were taken or do not match.
+            // All earlier messages were taken or do not match.
             self.through = sequence;
             self.count = 0;
         }
     }
 
-    /// A message that matches left the store before it was delivered.
+    /// A matching message was removed before its delivery.
     pub(super) fn removed(&mut self, sequence: u64) {
         if sequence <= self.through {
             self.count = self.count.saturating_sub(1);
@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn remaining_messages_are_counted_when_somebody_asks() {
+    fn the_backlog_is_counted_on_demand() {
         use store::stream::{Append, Expiry, MemoryStore};
         let mut store = MemoryStore::default();
         let append = |store: &mut MemoryStore, sequence, subject: &[u8]| {

@@ -1,7 +1,8 @@
-//! A consumer as a document of a snapshot, which other servers read and write too (jetstream-api, section 14).
+//! A consumer in a stream backup, in the JSON format of nats-server.
 //!
-//! The document knows less than a checkpoint: what was passed over because its subject was busy is written as pending, so that it is delivered
-//! once more instead of never; and messages chosen at the beginning are gone, as they are after a restart of the reference.
+//! That format holds less than a checkpoint. Parked messages are written as pending, so they are still
+//! delivered after a restore. The initial values of a `last_per_subject` consumer are lost, as they are when
+//! nats-server restarts.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,13 +16,13 @@ use super::settings::Settings;
 use super::state::{Pending, Position, State};
 use crate::snapshot::document::{ConsumerDocument, ConsumerState, Pair, PendingMessage};
 
-/// A document contradicts itself.
+/// A consumer's state in a backup is inconsistent.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DocumentError {
-    /// More is done than was delivered.
+    /// The ack floor is above the last delivery.
     #[error("bad ack floor for consumer")]
     Floor,
-    /// A message waits that was never delivered, or is done.
+    /// A pending message lies behind the last delivery.
     #[error("bad pending entry, sequence [{sequence}] out of range")]
     Pending {
         /// Its sequence.
@@ -30,7 +31,8 @@ pub enum DocumentError {
 }
 
 impl Consumer {
-    /// The consumer as if the stream ended at `last`. The floor is the one that people see, which its state need not tell.
+    /// The consumer as if the stream ended at `last`. `floor` is the reported ack floor, which can lag behind
+    /// the state.
     pub fn document(&self, floor: Position, last: u64) -> ConsumerDocument {
         let state = &self.state;
         let pair = |position: Position| Pair {
@@ -54,7 +56,7 @@ impl Consumer {
         ConsumerDocument { config: Some((*self.config).clone()), state: Some(state) }
     }
 
-    /// The consumer that a document tells of; its configuration is checked already, and so is what the stream holds: `first` to `last`.
+    /// Restores a consumer whose configuration has been validated, in a stream that holds `first` to `last`.
     pub fn from_document(
         config: ConsumerConfig,
         document: &ConsumerState,
@@ -129,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_document_comes_back() {
+    fn a_backup_survives_a_round_trip() {
         let consumer = consumer();
         assert_eq!(consumer.ack_floor(), Position { consumer: 2, stream: 11 });
         assert_eq!((consumer.state.redelivered, consumer.state.exhausted.clone()), (1, [(13, 3)].into()));
@@ -146,14 +148,14 @@ mod tests {
     }
 
     #[test]
-    fn what_lies_behind_the_copy_is_left_out() {
+    fn messages_after_the_end_of_the_backup_are_left_out() {
         let state = consumer().document(Position { consumer: 2, stream: 11 }, 13).state.unwrap();
         assert_eq!((state.delivered.stream_seq, state.pending.len()), (13, 1));
         assert_eq!(state.redelivered, [(13, 2)].into());
     }
 
     #[test]
-    fn what_was_passed_over_is_delivered_again() {
+    fn parked_messages_are_backed_up_as_pending() {
         let mut consumer = consumer();
         consumer.state.park(21, true);
         let state = consumer.document(Position { consumer: 2, stream: 11 }, 30).state.unwrap();

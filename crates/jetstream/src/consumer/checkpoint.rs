@@ -1,4 +1,4 @@
-//! A consumer as bytes, for checkpoints and snapshots.
+//! The encoding of a consumer in checkpoints and Raft snapshots.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,32 +14,32 @@ use super::settings::Settings;
 use super::state::{DeadLetterLog, InitialValues, Pending, Position, State};
 use super::wire::{Put, Reader};
 
-/// Format of states; another one is refused.
+/// The version of a state without dead letters.
 const VERSION: u8 = 1;
-/// Format of states with dead letters, so that a server that does not know them says so.
+/// The version of a state with dead letters, which servers without that feature must refuse.
 const VERSION_DEAD_LETTERS: u8 = 2;
 
-/// The bytes are no consumer of this version.
+/// An encoded consumer cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum StateError {
-    /// Written by another version.
+    /// It has an unknown version.
     #[error("consumer state of version {found}, this server reads versions up to {VERSION_DEAD_LETTERS}")]
     Version {
         /// The version found.
         found: u8,
     },
-    /// The bytes end early or make no sense.
+    /// It is truncated or malformed.
     #[error("damaged consumer state of {size} bytes")]
     Damaged {
         /// Its length.
         size: usize,
     },
-    /// The configuration in it cannot be read.
+    /// Its configuration cannot be parsed.
     #[error("consumer state with a damaged configuration: {0}")]
     Config(#[from] DecodeError),
 }
 
-/// Writes ascending numbers by their gaps.
+/// Writes ascending numbers as differences.
 fn put_ascending(out: &mut Vec<u8>, count: usize, numbers: impl Iterator<Item = u64>) {
     out.put_number(count as u64);
     let mut previous = 0;

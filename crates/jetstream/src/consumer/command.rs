@@ -1,7 +1,7 @@
-//! Changes of a consumer, gathered over one turn into one command.
+//! The log command with the changes that a consumer has made in one turn.
 //!
-//! A command is a version, the generation of the consumer, a time, and operations. Consecutive messages share one operation. Replicas
-//! that get it do what the leader did.
+//! A command holds a version, the consumer's generation, a time and operations. Consecutive messages share
+//! one operation.
 
 use bytes::BytesMut;
 use store::Timestamp;
@@ -10,12 +10,12 @@ use super::state::Cause;
 use super::wire::{Put, Reader};
 use crate::effect::Effect;
 
-/// Format of commands; another one is refused.
+/// The version of a command without dead letters.
 const VERSION: u8 = 1;
-/// Format of commands that are about dead letters too, so that a server that does not know them says so.
+/// The version of a command with dead letters, which servers without that feature must refuse.
 const VERSION_DEAD_LETTERS: u8 = 2;
 
-/// Bytes that are kept for the next command.
+/// Buffer capacity that is kept for the next command.
 const CAPACITY_KEPT: usize = 256;
 
 const DELIVERED: u8 = 1;
@@ -28,20 +28,20 @@ const PARKED: u8 = 7;
 const GIVEN_UP: u8 = 8;
 const DEAD_LETTERED: u8 = 9;
 
-/// How `GIVEN_UP` tells why.
+/// The causes in a `GIVEN_UP` operation.
 const MAX_DELIVER: u8 = 0;
 const TERMINATED: u8 = 1;
 
-/// The bytes are no command of this version.
+/// A consumer command cannot be read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum CommandError {
-    /// Written by another version.
+    /// It has an unknown version.
     #[error("consumer command of version {found}, this server reads versions up to {VERSION_DEAD_LETTERS}")]
     Version {
         /// The version found.
         found: u8,
     },
-    /// The bytes end early or make no sense.
+    /// It is truncated or malformed.
     #[error("damaged consumer command of {size} bytes")]
     Damaged {
         /// Its length.
@@ -49,39 +49,40 @@ pub enum CommandError {
     },
 }
 
-/// One change.
+/// One change of a consumer's state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Operation {
-    /// Messages `first`, `first + 1`, .. were delivered for the first time, as deliveries `position`, `position + 1`, ..
+    /// `count` consecutive messages were delivered for the first time, from the consumer sequence `position`
+    /// on.
     Delivered { first: u64, count: u64, position: u64 },
     /// A message was delivered again.
     Redelivered { sequence: u64, position: u64, deliveries: u32 },
-    /// Messages `first`, `first + 1`, .. were acknowledged or terminated.
+    /// `count` consecutive messages were acknowledged or terminated.
     Acked { first: u64, count: u64 },
-    /// All messages up to this one were.
+    /// All messages up to this one were acknowledged.
     AckedUpTo { sequence: u64 },
-    /// The wait for the acknowledgement starts again as if at this time.
+    /// A message's ack wait restarts at this time.
     Postponed { sequence: u64, at: Timestamp },
-    /// A message was delivered as often as allowed.
+    /// A message has reached `max_deliver`.
     Exhausted { sequence: u64 },
-    /// A message was passed over.
+    /// A message was held back by the limit per subject.
     Parked { sequence: u64 },
-    /// A pending message is not delivered any more and becomes a dead letter. Why is what `Operations::cause` says.
+    /// A pending message becomes a dead letter, for the reason in `Operations::cause`.
     GivenUp { sequence: u64 },
-    /// A dead letter is stored.
+    /// The dead letter of a message has been stored.
     DeadLettered { sequence: u64 },
 }
 
-/// The command of the current turn, as far as it has come.
+/// The command of the current turn.
 #[derive(Debug, Default)]
 pub(super) struct Batch {
-    /// Operations written out.
+    /// The encoded operations before `open`.
     bytes: BytesMut,
-    /// Time of the operations; all of one turn share it.
+    /// The time that all operations share.
     at: Timestamp,
     /// The newest operation, which the next message may extend.
     open: Option<Operation>,
-    /// Something is about dead letters.
+    /// The command needs `VERSION_DEAD_LETTERS`.
     dead_letters: bool,
     /// Messages to send once the operations are committed.
     pub(super) output: Vec<Effect>,
@@ -110,7 +111,7 @@ impl Batch {
         }
     }
 
-    /// Adds that a message was given up.
+    /// Adds a `GivenUp` operation with its cause.
     pub(super) fn push_given_up(&mut self, sequence: u64, cause: &Cause, at: Timestamp) {
         if self.is_empty() {
             self.at = at;
@@ -127,12 +128,12 @@ impl Batch {
         self.open.is_none() && self.bytes.is_empty()
     }
 
-    /// Time that replicas will take for the operations. Commands of a turn that comes while one is open share it.
+    /// The time that replicas will record for the next operation.
     pub(super) fn time(&self, now: Timestamp) -> Timestamp {
         if self.is_empty() { now } else { self.at }
     }
 
-    /// Moves the command to `out` and gives back who waits for it.
+    /// Moves the command to `out`, and returns the messages that wait for its commit.
     pub(super) fn take(&mut self, generation: u64, out: &mut BytesMut) -> Vec<Effect> {
         self.close();
         let dead_letters = std::mem::take(&mut self.dead_letters);
@@ -147,7 +148,7 @@ impl Batch {
         std::mem::take(&mut self.output)
     }
 
-    /// Drops the operations, but not who waits for them.
+    /// Drops the operations, but keeps the messages that wait for them.
     pub(super) fn forget_operations(&mut self) {
         self.open = None;
         self.dead_letters = false;
@@ -367,7 +368,7 @@ mod tests {
         assert_eq!(operations.next(), Some(Ok(Operation::DeadLettered { sequence: 2 })));
         for length in 4..command.len() {
             let cut = read(&command[..length]).is_err();
-            // Only between operations a cut cannot be seen; the log has lengths of its own.
+            // A cut between two operations is undetectable here. The log records the length of each command.
             assert_eq!(cut, ![6, 12, 15].contains(&length), "cut at {length}");
         }
         command.clear();

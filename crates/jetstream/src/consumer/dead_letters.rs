@@ -1,8 +1,10 @@
-//! Dead letters: a message that is given up goes to another stream before it counts as done.
+//! Dead letters: a message that the consumer gives up is stored in another stream before it counts as
+//! acknowledged.
 //!
-//! Giving up and storing the letter happen in two groups, so the order is what keeps messages: first it is durable that the message is given up
-//! (it is not delivered again, but still pending), then the letter is published, and only the other stream's confirmation makes the message done.
-//! Until then the letter is published again, also by the next leader. Its id lets the other stream take it once within its window.
+//! The two streams are different Raft groups, so only the order of the steps prevents a loss. First the
+//! consumer commits that the message is given up; it stays pending. Then the leader publishes the dead
+//! letter, and repeats that until a stream confirms it. Only the confirmation acknowledges the message. The
+//! dead letter's message id lets the other stream drop repeats within its duplicate window.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -20,43 +22,43 @@ use super::{Consumer, Context};
 use crate::effect::{Advisory, Effect, Send};
 use crate::headers::{self, Builder};
 
-/// How long the other stream's answer is waited for, and how long after a refusal the letter is published again.
+/// The timeout for a confirmation, and the pause after a refusal.
 const RETRY: Duration = Duration::from_secs(5);
-/// Letters of one consumer whose answer is waited for, so that many of them do not flood the other stream.
+/// Unconfirmed dead letters of one consumer, limited so that they do not flood the other stream.
 const IN_FLIGHT_MAX: usize = 256;
-/// Bytes that are kept of the reason that a client gave.
+/// A client's reason for a termination is truncated to this length.
 const REASON_BYTES_MAX: usize = 256;
-/// Room for the lines that a letter gets.
+/// Bytes reserved for the added headers.
 const HEADERS_ADDED: usize = 384;
 
-/// Text for people when no stream took a letter.
+/// The reported error after a timeout.
 const UNANSWERED: &str = "no stream has answered";
 
-/// Letters that no stream has confirmed, as far as their leader has come with them.
+/// The leader's schedule of unconfirmed dead letters.
 #[derive(Debug, Default)]
 pub(super) struct DeadLetterQueue {
     waiting: BTreeSet<(Timestamp, u64)>,
     in_flight: BTreeSet<(Timestamp, u64)>,
-    /// Where each stands: its time, and whether it is in flight.
+    /// For each sequence, its time in one of the sets above, and whether that set is `in_flight`.
     places: BTreeMap<u64, (Timestamp, bool)>,
-    /// Why the newest attempt failed, until one succeeds.
+    /// The last error, until an attempt succeeds.
     error: Option<Box<str>>,
 }
 
 impl DeadLetterQueue {
-    /// When there is something to do.
+    /// The next timeout.
     pub(super) fn first(&self) -> Option<Timestamp> {
         let room = self.in_flight.len() < IN_FLIGHT_MAX;
         let waiting = self.waiting.first().filter(|_| room);
         waiting.into_iter().chain(self.in_flight.first()).map(|(at, _)| *at).min()
     }
 
-    /// Why the newest attempt failed, until one succeeds.
+    /// The last error, until an attempt succeeds.
     pub(super) fn error(&self) -> &str {
         self.error.as_deref().unwrap_or_default()
     }
 
-    /// To be published at this time, if it is not known already.
+    /// Schedules a dead letter, unless it is scheduled already.
     pub(super) fn add(&mut self, sequence: u64, at: Timestamp) {
         if !self.places.contains_key(&sequence) {
             self.put(sequence, at, false);
@@ -77,7 +79,7 @@ impl DeadLetterQueue {
         }
     }
 
-    /// The next one to publish.
+    /// Takes the next dead letter that is due.
     fn take_due(&mut self, now: Timestamp) -> Option<u64> {
         if self.in_flight.len() >= IN_FLIGHT_MAX {
             return None;
@@ -87,7 +89,7 @@ impl DeadLetterQueue {
         Some(sequence)
     }
 
-    /// The next one whose answer does not come.
+    /// Takes the next dead letter whose confirmation is overdue.
     fn take_unanswered(&mut self, now: Timestamp) -> Option<u64> {
         let (_, sequence) = self.in_flight.first().copied().filter(|(at, _)| *at <= now)?;
         self.remove(sequence);
@@ -95,7 +97,7 @@ impl DeadLetterQueue {
     }
 }
 
-/// What a stream answers to a publish.
+/// A stream's response to a publish.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct PubAck {
@@ -104,7 +106,7 @@ struct PubAck {
     error: Option<ApiError>,
 }
 
-/// The reason that a client gave, as a header can carry it.
+/// Makes a client's reason fit for a header value.
 fn clean(reason: &str) -> Box<str> {
     let mut end = reason.len().min(REASON_BYTES_MAX);
     while !reason.is_char_boundary(end) {
@@ -114,8 +116,8 @@ fn clean(reason: &str) -> Box<str> {
     reason[..end].chars().map(printable).collect::<String>().trim().into()
 }
 
-/// Whether a header of the message goes into its letter. Those that tell a stream what to do were obeyed when the message was stored; in the
-/// letter they would delete, delay or refuse.
+/// Whether a header is copied into the dead letter. Instructions to a stream are not: they would make the
+/// other stream remove, delay or refuse messages.
 fn is_kept(name: &[u8]) -> bool {
     let prefixes: [&[u8]; 4] =
         [headers::EXPECTED_PREFIX, headers::SCHEDULE_PREFIX, b"Nats-Batch-", b"Nats-Dead-Letter-"];
@@ -131,19 +133,21 @@ fn is_kept(name: &[u8]) -> bool {
 }
 
 impl Consumer {
-    /// Messages that are given up and whose letter is not stored.
+    /// The messages whose dead letter is not confirmed, according to the committed state.
     pub(crate) fn open_letters(&self) -> impl Iterator<Item = u64> {
         self.committed().dead_letters.iter().flat_map(|dead_letters| dead_letters.open.keys().copied())
     }
 
-    /// Whether a letter is written when this message is given up. One that came back as a message to this consumer is not: that would never end.
+    /// Whether giving up this message produces a dead letter. One of the consumer's own dead letters does
+    /// not, or it would loop.
     pub(super) fn needs_dead_letter(&self, ctx: &Context<'_>, sequence: u64) -> bool {
         let own = self.config.dead_letter_subject.as_bytes();
         self.settings.dead_letters
             && !matches!(ctx.store.subject_of(sequence), Ok(Some(subject)) if subject == own)
     }
 
-    /// A pending message is given up. Its letter is published when that lasts. `reason` is what the client said that terminated it.
+    /// Gives up a pending message. Its dead letter is published after the commit. `reason` is set for a
+    /// termination.
     pub(super) fn begin_dead_letter(&mut self, sequence: u64, reason: Option<&str>, now: Timestamp) {
         let cause = reason.map_or(Cause::MaxDeliver, |reason| Cause::Terminated(clean(reason)));
         if !self.state.give_up(sequence, cause.clone()) {
@@ -154,7 +158,7 @@ impl Consumer {
         leader.batch.push_given_up(sequence, &cause, now);
     }
 
-    /// It lasts that these messages are given up: their letters go out.
+    /// Publishes the dead letter of a message whose `GivenUp` has committed.
     pub(super) fn queue_dead_letter(&mut self, ctx: &mut Context<'_>, sequence: u64) {
         let now = ctx.now();
         let Some(leader) = &mut self.leader else { return };
@@ -162,7 +166,7 @@ impl Consumer {
         self.send_dead_letters(ctx, now);
     }
 
-    /// A new leader goes on with all letters.
+    /// Schedules all unconfirmed dead letters on a new leader.
     pub(super) fn resume_dead_letters(&mut self, ctx: &mut Context<'_>, now: Timestamp) {
         let Some(leader) = &mut self.leader else { return };
         let Some(dead_letters) = &self.state.dead_letters else { return };
@@ -171,7 +175,7 @@ impl Consumer {
         self.send_dead_letters(ctx, now);
     }
 
-    /// Publishes letters that are due.
+    /// Publishes the dead letters that are due.
     pub(super) fn send_dead_letters(&mut self, ctx: &mut Context<'_>, now: Timestamp) {
         if !self.settings.dead_letters {
             return self.cancel_dead_letters(ctx, now);
@@ -217,8 +221,8 @@ impl Consumer {
         ctx.effects.push(Effect::Send(Send { subject, reply: Some(reply), headers, payload }));
     }
 
-    /// The message's headers, and why and whence it comes. The id is that of this consumer's letter about this message, whoever sends it how often;
-    /// the time of the consumer's making tells it from an earlier one of its name.
+    /// The message's headers, followed by its origin and the cause. The message id is the same in every
+    /// attempt, and differs between consumers of the same name by their creation time.
     fn dead_letter_headers(&self, ctx: &Context<'_>, message: &Message, why: (u32, &Cause)) -> Bytes {
         let (stream, consumer, sequence) = (ctx.facts.name(), &*self.name, message.sequence);
         let (deliveries, cause) = why;
@@ -247,7 +251,7 @@ impl Consumer {
         built.finish().into()
     }
 
-    /// Somebody answers a letter. False if this message has none.
+    /// Handles the response to a dead letter. Returns false if the message has none.
     pub(super) fn handle_dead_letter_response(
         &mut self,
         ctx: &mut Context<'_>,
@@ -268,7 +272,7 @@ impl Consumer {
                 self.fail_dead_letter(ctx, sequence, (&text, now.saturating_add(RETRY)));
             }
             None if answer.stream.is_empty() || answer.seq == 0 => {
-                // Whoever listens there is no stream: the answer of one is still waited for.
+                // The response is not from a stream, so keep waiting.
             }
             None => self.finish_dead_letter(ctx, sequence, now),
         }
@@ -276,7 +280,7 @@ impl Consumer {
         true
     }
 
-    /// The letter is stored: the message is done.
+    /// Acknowledges a message whose dead letter has been stored.
     fn finish_dead_letter(&mut self, ctx: &mut Context<'_>, sequence: u64, now: Timestamp) {
         self.release_subject(ctx, sequence);
         self.state.finish(sequence);
@@ -290,7 +294,7 @@ impl Consumer {
         leader.ready = true;
     }
 
-    /// A letter is not stored, and goes out again at the given time. True if the one before was.
+    /// Schedules another attempt at the given time. Returns true for the first failure after a success.
     fn fail_dead_letter(&mut self, ctx: &mut Context<'_>, sequence: u64, failure: (&str, Timestamp)) -> bool {
         let (error, again) = failure;
         if !self.state.is_given_up(sequence) {
@@ -315,7 +319,8 @@ impl Consumer {
         first
     }
 
-    /// There is no subject for letters any more: what waits for one is given up as without.
+    /// The dead letter subject was removed from the configuration. Ends the waiting messages as if there had
+    /// been none.
     fn cancel_dead_letters(&mut self, ctx: &mut Context<'_>, now: Timestamp) {
         let open = self.state.dead_letters.iter().flat_map(|dead_letters| &dead_letters.open);
         let open: Vec<(u64, Cause)> = open.map(|(sequence, cause)| (*sequence, cause.clone())).collect();
@@ -336,7 +341,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_more_letters_are_under_way_than_allowed() {
+    fn dead_letters_in_flight_are_bounded() {
         let mut dead_letters = DeadLetterQueue::default();
         let now = Timestamp(10);
         for sequence in 1..=IN_FLIGHT_MAX as u64 + 1 {
@@ -347,7 +352,7 @@ mod tests {
             dead_letters.put(sequence, Timestamp(100), true);
         }
         assert_eq!((dead_letters.in_flight.len(), dead_letters.waiting.len()), (IN_FLIGHT_MAX, 1));
-        // The one that waits must not make anybody look before there is room.
+        // The waiting one sets no timeout until there is room.
         assert_eq!(dead_letters.first(), Some(Timestamp(100)));
         assert_eq!(dead_letters.take_unanswered(Timestamp(99)), None);
         assert_eq!(dead_letters.take_unanswered(Timestamp(100)), Some(1));
@@ -368,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn headers_that_command_a_stream_stay_behind() {
+    fn instructions_to_a_stream_are_not_copied() {
         let block = b"NATS/1.0\r\nA: 1\r\nNats-Rollup: all\r\nNats-Expected-Stream: S\r\nNats-Msg-Id: m\r\nNats-TTL: 5\r\n\
             Nats-Scheduler: x\r\nNats-Dead-Letter-Reason: terminated\r\nNats-Marker-Reason: MaxAge\r\n\r\n";
         let kept = Builder::filtered(block, 0, is_kept).finish();

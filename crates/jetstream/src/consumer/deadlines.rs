@@ -1,6 +1,4 @@
-//! Counting what is still to deliver, and finding what waited too long.
-//!
-//! Both hold only what the leader can work out again from the state.
+//! The ack wait deadlines of pending messages. The leader can rebuild them from the state.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -11,38 +9,36 @@ use super::redelivery_queue::RedeliveryQueue;
 use super::settings::Settings;
 use super::state::State;
 
-/// The heap of deadlines is made anew when it has grown to this many times the pending messages.
+/// The heap is rebuilt when it has this many entries for each pending message.
 const STALE_FACTOR: usize = 2;
-/// Entries below which that never happens.
+/// A smaller heap is never rebuilt.
 const STALE_MIN: usize = 1_024;
 
-/// Deadlines of pending messages. An entry may be stale; it never comes later than the true deadline, and what the state says counts.
+/// A heap of deadlines. An entry may be stale or early, but never late, so each is checked against the state.
 #[derive(Debug, Default)]
 pub(super) struct Deadlines {
     heap: BinaryHeap<Reverse<(Timestamp, u64)>>,
 }
 
-/// What to do about a message whose wait is over.
+/// What happens to a message whose ack wait has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Overdue {
-    /// It may be delivered again.
     Redeliver(u64),
-    /// It was delivered as often as allowed.
+    /// It has reached `max_deliver`.
     GiveUp(u64),
 }
 
 impl Deadlines {
-    /// The message waits until then.
     pub(super) fn push(&mut self, deadline: Timestamp, sequence: u64) {
         self.heap.push(Reverse((deadline, sequence)));
     }
 
-    /// When to look next.
+    /// The earliest deadline.
     pub(super) fn first(&self) -> Option<Timestamp> {
         self.heap.peek().map(|Reverse((deadline, _))| *deadline)
     }
 
-    /// Forgets entries of messages that are long done, when they are too many.
+    /// Drops the stale entries if there are too many.
     pub(super) fn trim(&mut self, state: &State, settings: &Settings) {
         if self.heap.len() > STALE_MIN.max(state.pending.len() * STALE_FACTOR) {
             self.rebuild(state, settings);
@@ -58,7 +54,7 @@ impl Deadlines {
         self.heap = state.pending.iter().filter_map(deadline).collect();
     }
 
-    /// The next message whose wait is over at `now` and which is not queued already.
+    /// The next message whose ack wait has ended at `now`, and which is not queued for redelivery.
     pub(super) fn pop(
         &mut self,
         now: Timestamp,
@@ -110,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn stale_deadlines_are_put_right_when_they_come() {
+    fn stale_deadlines_are_corrected_when_they_expire() {
         let (settings, mut state) = (settings(), State::starting_at(1, None));
         let mut deadlines = Deadlines::default();
         for sequence in 1..=3 {
@@ -128,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn deadlines_are_bounded_by_what_is_pending() {
+    fn deadlines_are_bounded_by_the_pending_messages() {
         let (settings, state) = (settings(), State::starting_at(1, None));
         let mut deadlines = Deadlines::default();
         for (count, kept) in [(STALE_MIN, STALE_MIN), (STALE_MIN + 1, 0)] {

@@ -1,4 +1,4 @@
-//! Which message goes next, and sending it.
+//! Selects the next message and its receiver, and delivers it.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -19,12 +19,12 @@ use super::{Budget, Consumer, Context};
 use crate::effect::{Deliver, Effect};
 use crate::waiting::{ACKS_FREE, PAUSE};
 
-/// Most digits and dots behind the prefix of an acknowledgement subject.
+/// Longest part of an ack subject after its prefix.
 const ACK_TOKENS_BYTES_MAX: usize = 5 * 21;
 /// Pause before a consumer checks a congested receiver again.
 const CONGESTION_PAUSE: Duration = Duration::from_millis(2);
 
-/// A message that may go, and the number of its delivery.
+/// The next message, with its delivery count.
 struct Candidate {
     message: Message,
     delivery: u32,
@@ -44,7 +44,7 @@ fn with_header(headers: &[u8], name: &str, value: &str) -> Bytes {
 }
 
 impl Leader {
-    /// The subject that acknowledges a delivery: what it is about is in its tokens.
+    /// Builds the ack subject of a delivery.
     pub(super) fn ack_subject(
         &mut self,
         message: &Message,
@@ -69,7 +69,7 @@ impl Leader {
 }
 
 impl Consumer {
-    /// Sends what can be sent, redeliveries first, until the budget is spent. True if there is more.
+    /// Delivers until the budget is spent, redeliveries first. Returns true if more can be delivered.
     pub fn deliver(&mut self, ctx: &mut Context<'_>, budget: &mut Budget) -> bool {
         self.with_ordered_output(ctx, |consumer, ctx| consumer.deliver_within(ctx, budget))
     }
@@ -105,7 +105,7 @@ impl Consumer {
         false
     }
 
-    /// Sends one message and gives its size.
+    /// Delivers one message and returns its size.
     fn step(&mut self, ctx: &mut Context<'_>, now: Timestamp) -> Result<u64, Idle> {
         self.check_receiver()?;
         let mut candidate = self.candidate(ctx)?;
@@ -131,7 +131,7 @@ impl Consumer {
         Ok(size as u64)
     }
 
-    /// Whether anybody may take a message.
+    /// Checks that a receiver can take a message now.
     fn check_receiver(&self) -> Result<(), Idle> {
         let Some(leader) = &self.leader else { return Err(Idle::NoReceiver) };
         if leader.pace.not_before.is_some() {
@@ -144,7 +144,7 @@ impl Consumer {
         if open && leader.paused_until.is_none() { Ok(()) } else { Err(Idle::NoReceiver) }
     }
 
-    /// Who takes the message.
+    /// Selects the receiver of a message.
     fn receiver(
         &mut self,
         ctx: &mut Context<'_>,
@@ -207,7 +207,7 @@ impl Consumer {
                 Err(error) => {
                     ctx.effects.push(Effect::Damaged(error.damage()));
                     let Some(leader) = &mut self.leader else { return Err(Idle::Empty) };
-                    // Whatever is lost there must not hold up what is behind.
+                    // Skip the damaged range, so that it does not block later messages.
                     match error.damage().sequences {
                         Some(range) if *range.end() >= leader.next => {
                             leader.next = range.end().saturating_add(1)
@@ -227,7 +227,7 @@ impl Consumer {
         }
     }
 
-    /// A message more to wait for takes memory, which may be used up.
+    /// Checks that there is working memory for another pending message.
     fn check_memory(&mut self, ctx: &Context<'_>) -> Result<(), Idle> {
         let limits = ctx.outside.limits();
         if self.state.pending.len() < ACKS_FREE || !limits.waiting_exceeded() {
@@ -240,7 +240,7 @@ impl Consumer {
         Err(Idle::Later)
     }
 
-    /// The first message that waits to be delivered again.
+    /// The next redelivery.
     fn queued(&mut self, ctx: &mut Context<'_>) -> Option<Candidate> {
         while let Some(sequence) = self.leader.as_mut()?.queue.first() {
             let count = self.state.pending.get(&sequence).map(|pending| pending.count);
@@ -259,7 +259,7 @@ impl Consumer {
         None
     }
 
-    /// The first message that was not delivered yet.
+    /// The next message that has never been delivered.
     fn next_new(&mut self, ctx: &mut Context<'_>) -> Result<Option<Message>, Error> {
         let Some(leader) = &mut self.leader else { return Ok(None) };
         while let Some(sequence) = leader.subject_limit.freed() {
@@ -284,7 +284,7 @@ impl Consumer {
         Ok(message)
     }
 
-    /// The state after a delivery.
+    /// Records a delivery in the working state and in the next command.
     fn record_delivery(&mut self, ctx: &Context<'_>, candidate: &Candidate, position: u64, now: Timestamp) {
         let tracked = !self.is_unacknowledged();
         let sequence = candidate.message.sequence;
@@ -314,7 +314,7 @@ impl Consumer {
         if leader.logged {
             leader.record(operation, now);
         } else if (ctx.facts.replicated && !config.direct) || leader.committed.initial.is_some() {
-            // The position limits repeats after a failover, and frees the committed list of chosen messages.
+            // The position limits repeats after a failover, and frees the committed list of initial values.
             leader.position_due.get_or_insert_with(|| now.saturating_add(POSITION_INTERVAL));
         }
     }
@@ -340,7 +340,7 @@ impl Consumer {
         self.push_sent(ctx, size as u64, now);
     }
 
-    /// Number of messages still to deliver.
+    /// The number of messages that have yet to be delivered.
     pub fn num_pending(&mut self, ctx: &mut Context<'_>) -> u64 {
         let State { initial, parked, delivered, .. } = &self.state;
         let passed = initial.as_ref().map_or(0, |initial| initial.up_to).max(delivered.stream);
@@ -357,7 +357,7 @@ impl Consumer {
         }
     }
 
-    /// Counts what is still to deliver anew, when somebody asks.
+    /// Invalidates the count of the backlog.
     pub(super) fn recount(&mut self) {
         let initial = self.state.initial.as_ref().map_or(0, |initial| initial.up_to.saturating_add(1));
         if let Some(leader) = &mut self.leader {
@@ -367,7 +367,7 @@ impl Consumer {
 }
 
 impl Leader {
-    /// A message is not among those still to deliver any more.
+    /// Takes a message out of the backlog.
     pub(super) fn taken(&mut self, state: &State, sequence: u64) {
         let initial = state.initial.as_ref().is_some_and(|initial| sequence <= initial.up_to);
         if !initial && !state.parked.contains(&sequence) {

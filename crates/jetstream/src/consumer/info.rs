@@ -1,4 +1,4 @@
-//! What a consumer tells about itself.
+//! Consumer info.
 
 use api::Time;
 use api::duration::Nanos;
@@ -14,7 +14,7 @@ fn time(timestamp: Timestamp) -> Time {
 }
 
 impl Consumer {
-    /// Everything about it; the shell adds what it knows of the cluster.
+    /// The consumer's info, without the cluster section, which the engine adds.
     pub fn info(&mut self, ctx: &mut Context<'_>) -> ConsumerInfo {
         self.with_ordered_output(ctx, Self::describe)
     }

@@ -1,4 +1,4 @@
-//! The leader's part of a consumer: clients, timers, and what waits to be proposed or applied.
+//! The leader's state of a consumer: clients, timers and uncommitted changes.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -20,11 +20,12 @@ use super::{Consumer, Context, Position, Settings, State};
 use crate::effect::{Effect, Send};
 use crate::waiting::Charge;
 
-/// Acknowledgement subjects are cut from blocks, so that few of them cost an allocation: the first of a turn is small, for the turn may be short.
+/// Ack subjects are cut from shared blocks to save allocations. The first block of a turn is small, because
+/// the turn may be short.
 const SCRATCH_FIRST_BYTES: usize = 512;
-/// Size of the others.
+/// Size of the later blocks.
 const SCRATCH_BYTES: usize = 8 * 1024;
-/// A block with less space than this is given up. Longer subjects make it grow.
+/// A block with less space left is replaced.
 const SCRATCH_REST_BYTES: usize = 256;
 
 /// A consumer with unlogged deliveries logs its position this long after the first of them.
@@ -40,11 +41,11 @@ pub(super) enum Idle {
     /// There is no message.
     #[default]
     Empty,
-    /// Too many messages wait for their acknowledgement.
+    /// `max_ack_pending` is reached.
     Blocked,
-    /// Nobody takes messages now.
+    /// No pull request waits, the deliver subject has no subscriber, or its window is full.
     NoReceiver,
-    /// It is not time for the next message.
+    /// The next message has to wait for a timer or a commit.
     Later,
     /// The receivers have not read earlier deliveries yet.
     Congested,
@@ -57,9 +58,8 @@ pub(super) struct Leader {
     /// Where the search for the next new message begins.
     pub(super) next: u64,
     pub(super) backlog: Backlog,
-    /// What people see as the acknowledgement floor.
+    /// The reported ack floor.
     pub(super) floor: Position,
-    /// To be delivered again, in this order.
     pub(super) queue: RedeliveryQueue,
     pub(super) deadlines: Deadlines,
     pub(super) batch: Batch,
@@ -78,15 +78,15 @@ pub(super) struct Leader {
     pub(super) position_due: Option<Timestamp>,
     /// Deliveries may be possible.
     pub(super) ready: bool,
-    /// Changes whenever `deliver` is called, so that interest is looked up once a call.
+    /// Counts the calls of `deliver`, so that each receiver is checked once per call.
     pub(super) turn: u64,
     /// When this replica became the leader.
     pub(super) since: Timestamp,
-    /// When it is looked whether anybody still uses the consumer.
+    /// When inactivity is checked next.
     pub(super) inactive_at: Option<Timestamp>,
     pub(super) active_at: Timestamp,
     pub(super) wants_deletion: bool,
-    /// Another filter is proposed and not applied.
+    /// A new filter has been proposed and is not applied yet.
     pub(super) refiltering: bool,
     /// Deliveries are stopped until then.
     pub(super) paused_until: Option<Timestamp>,
@@ -97,7 +97,7 @@ pub(super) struct Leader {
 }
 
 impl Leader {
-    /// Cuts a string of bytes that `write` produces from the scratch block.
+    /// Returns the bytes that `write` produces, cut from the scratch block.
     pub(super) fn scratch(&mut self, write: impl FnOnce(&mut BytesMut)) -> Bytes {
         if self.scratch.capacity() < SCRATCH_REST_BYTES {
             let first = self.scratch.capacity() == 0;
@@ -107,26 +107,26 @@ impl Leader {
         self.scratch.split().freeze()
     }
 
-    /// A message is done: the floor moves if none that is open lies before it.
+    /// Advances the ack floor if no pending message precedes this finished one.
     pub(super) fn finished(&mut self, state: &State, sequence: u64) {
         if state.pending.first_key_value().is_none_or(|(first, _)| sequence < *first) {
             self.floor = state.floor();
         }
     }
 
-    /// Gives back memory that only a busy consumer needs.
+    /// Frees the memory that only a busy consumer needs.
     pub(super) fn go_idle(&mut self) {
         self.ready = false;
         self.scratch = BytesMut::new();
         self.pulls.shrink();
     }
 
-    /// Says how much memory it holds because of clients.
+    /// Updates the working memory that the consumer is charged for.
     pub(super) fn account(&mut self, state: &State) {
         self.charge.set(self.pulls.len(), self.pulls.reply_bytes() + self.held_bytes, state.pending.len());
     }
 
-    /// Records a change of the state.
+    /// Adds an operation to this turn's command.
     pub(super) fn record(&mut self, operation: Operation, now: Timestamp) {
         self.batch.push(operation, now);
     }
@@ -144,7 +144,8 @@ pub(super) fn put_decimal(out: &mut BytesMut, value: u64) {
 }
 
 impl Consumer {
-    /// Takes the lead: watches for clients, sets timers, proposes again what was acknowledged but may be lost.
+    /// Becomes the leader: watches for subscribers, sets timers, and proposes acks again that may have been
+    /// lost.
     pub fn lead(&mut self, ctx: &mut Context<'_>) {
         let now = ctx.now();
         let ack_prefix = format!("$JS.ACK.{}.{}.", ctx.stream_tokens(), self.name).into_bytes().into();
@@ -243,12 +244,12 @@ impl Consumer {
         self.settings.ack == api::jetstream::consumer::AckPolicy::None
     }
 
-    /// Gives up the lead: clients are told, and what only the leader knows is forgotten.
+    /// Becomes a follower. Waiting pull requests end, and uncommitted changes are discarded.
     pub fn step_down(&mut self, ctx: &mut Context<'_>) {
         self.leave(ctx, LEADERSHIP_CHANGE);
     }
 
-    /// The consumer was deleted.
+    /// Ends the waiting pull requests of a deleted consumer.
     pub fn shut(&mut self, ctx: &mut Context<'_>) {
         if let Some(leader) = self.leader.as_mut().filter(|leader| leader.held_bytes > 0) {
             leader.release_all(ctx);
@@ -276,25 +277,25 @@ impl Consumer {
         self.leader.as_ref().is_some_and(|leader| leader.ready)
     }
 
-    /// Whether nobody has used it for its inactive threshold, so that it should be deleted.
+    /// Whether the consumer has been unused for its inactive threshold.
     pub fn wants_deletion(&self) -> bool {
         self.leader.as_ref().is_some_and(|leader| leader.wants_deletion)
     }
 
-    /// Whether somebody waits for its messages, so that a new one has to be told to it.
+    /// Whether a client waits for messages, so that `handle_appended` must be called.
     pub fn is_waited_for(&self) -> bool {
         let Some(leader) = &self.leader else { return false };
         leader.push.as_ref().map_or(!leader.pulls.is_empty(), |push| push.active)
     }
 
-    /// A message was stored that it may want.
+    /// A matching message has been stored.
     pub fn handle_appended(&mut self) {
         if let Some(leader) = &mut self.leader {
             leader.ready = true;
         }
     }
 
-    /// When `handle_timeout` is wanted.
+    /// When `handle_timeout` is due.
     pub fn poll_timeout(&self) -> Option<Timestamp> {
         let leader = self.leader.as_ref()?;
         let own = [
@@ -311,7 +312,7 @@ impl Consumer {
         own.into_iter().chain([push]).flatten().min()
     }
 
-    /// The time that `poll_timeout` named has come.
+    /// Runs the timers that are due.
     pub fn handle_timeout(&mut self, ctx: &mut Context<'_>) {
         self.with_ordered_output(ctx, Self::run_timers);
     }
@@ -343,7 +344,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_an_idle_consumer_holds_is_small() {
+    fn an_idle_leader_is_small() {
         let config = size_of::<api::jetstream::consumer::ConsumerConfig>();
         let sizes = [size_of::<Consumer>(), size_of::<Leader>(), config];
         assert!(sizes.iter().sum::<usize>() <= 1_608, "{sizes:?}");

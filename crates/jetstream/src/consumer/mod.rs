@@ -1,8 +1,8 @@
-//! One consumer: which message of its stream goes to whom and when, and what came of it.
+//! The state machine of one consumer: deliveries, acknowledgements and redeliveries.
 //!
 //! Every replica holds the committed `State`, which only applied commands change. The leader also holds
-//! clients and timers (`Lead`) and works on a copy of the state that runs ahead of the log. Its changes become
-//! one command per turn (`take_command`). Stepping down discards the copy.
+//! clients and timers (`Leader`), and works on a copy of the state that runs ahead of the log. Its changes
+//! become one command per turn (`take_command`). Stepping down discards the copy.
 
 mod ack;
 mod activity;
@@ -67,15 +67,15 @@ use leader::Leader;
 use settings::Settings;
 use state::State;
 
-/// What a consumer works with during one call.
+/// A consumer's view of its stream and server during one call.
 pub struct Context<'a> {
-    /// The world.
+    /// The server's clock, subscriptions and limits.
     pub outside: &'a mut dyn Outside,
-    /// Where its wishes go.
+    /// Collects the consumer's output.
     pub effects: &'a mut Effects,
-    /// Messages of its stream.
+    /// The stream's messages.
     pub store: &'a dyn StreamStore,
-    /// Its stream.
+    /// The stream's identity and configuration.
     pub facts: &'a StreamFacts,
 }
 
@@ -105,7 +105,7 @@ pub struct Budget {
 }
 
 impl Budget {
-    /// Whether nothing may be delivered any more.
+    /// Whether either limit is reached.
     pub fn is_spent(&self) -> bool {
         self.messages == 0 || self.bytes == 0
     }
@@ -119,26 +119,26 @@ impl Budget {
 /// Why a message left the stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RemoveReason {
-    /// A limit of the stream: size, number, age, time to live.
+    /// A limit on size, count or age, or a TTL.
     Limits,
-    /// Somebody deleted it.
+    /// A request deleted it.
     Deleted,
-    /// Somebody purged its subject.
+    /// A request purged its subject.
     SubjectPurged,
-    /// The whole stream was purged, or a roll-up took its place: single messages are not told of.
+    /// The whole stream was purged or rolled up. No advisories are sent for single messages.
     Purged,
-    /// Nobody needs it.
+    /// No consumer of an interest or work queue stream needs it.
     Acked,
 }
 
-/// What a command did.
+/// The consequences of an applied command for the stream.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Applied {
     /// Messages that this consumer does not need any more.
     pub acked: Vec<RangeInclusive<u64>>,
-    /// Messages that it has given up, and that stay until their letter is stored.
+    /// Messages that must stay until their dead letter is stored.
     pub given_up: Vec<u64>,
-    /// Messages that it was given as often as allowed, and that get no letter.
+    /// Messages that have reached `max_deliver` and get no dead letter.
     pub exhausted: Vec<u64>,
     /// The leader's time when it wrote the command.
     pub time: Timestamp,
@@ -155,14 +155,14 @@ pub struct Consumer {
     state: State,
     /// The committed state changed since the last checkpoint.
     dirty: bool,
-    /// It never led: whoever listens is told if it begins paused.
+    /// Its creation has not been announced, so its first leader reports whether it starts paused.
     fresh: bool,
     activity: Activity,
     leader: Option<Box<Leader>>,
 }
 
 impl Consumer {
-    /// A new consumer; the same on every replica that applies its creation at the same point.
+    /// Creates a consumer. Replicas that do so at the same log index get the same state.
     pub fn new(
         ctx: &mut Context<'_>,
         name: Arc<str>,
@@ -179,33 +179,33 @@ impl Consumer {
         Self { name, created, config, settings, state, dirty: true, fresh: true, activity, leader: None }
     }
 
-    /// Its name.
+    /// The name.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Its configuration.
+    /// The configuration.
     pub fn config(&self) -> &Arc<ConsumerConfig> {
         &self.config
     }
 
-    /// When it was made.
+    /// The creation time.
     pub fn created(&self) -> Timestamp {
         self.created
     }
 
-    /// Messages it wants.
+    /// The subjects that it delivers.
     pub fn filter(&self) -> &Filter {
         &self.settings.filter
     }
 
-    /// Everything up to here is done, as people see it: it moves when something below the first open message is finished, not when a delivery
-    /// shows that more was done.
+    /// The reported ack floor. As on nats-server, it moves when a message is acknowledged or removed, and not
+    /// when a delivery skips messages.
     pub fn ack_floor(&self) -> Position {
         self.leader.as_ref().map_or_else(|| self.state.floor(), |leader| leader.floor)
     }
 
-    /// The newest delivery.
+    /// The last delivery.
     pub fn delivered(&self) -> Position {
         self.state.delivered
     }
@@ -234,7 +234,7 @@ impl Consumer {
         self.fresh = false;
     }
 
-    /// Whether it holds any message that it has delivered, passed over or chosen.
+    /// Whether its state refers to any message: pending, exhausted, parked or an initial value.
     pub fn is_holding(&self) -> bool {
         self.state.is_holding() || self.committed().is_holding()
     }
@@ -244,12 +244,12 @@ impl Consumer {
         self.dirty
     }
 
-    /// The state was put into a checkpoint.
+    /// Records that a checkpoint contains the state.
     pub fn clear_dirty(&mut self) {
         self.dirty = false;
     }
 
-    /// Moves the command for what happened in this turn to `out`. False if nothing did that must be replicated.
+    /// Moves this turn's command to `out`. Returns false if there is nothing to replicate.
     pub fn take_command(&mut self, out: &mut BytesMut) -> bool {
         let generation = self.state.generation;
         let Some(leader) = &mut self.leader else { return false };
@@ -262,17 +262,18 @@ impl Consumer {
         true
     }
 
-    /// Drops what happened in this turn instead, because no command lasts any more: nobody who waits for one is answered.
+    /// Drops this turn's command, because the stream can no longer commit. Clients that wait for it get no
+    /// response.
     pub fn drop_command(&mut self) {
         let Some(leader) = &mut self.leader else { return };
         leader.account(&self.state);
         leader.batch.forget_operations();
         leader.batch.output.clear();
-        // Something stays in flight for ever: who asks again, after a change that is not recorded, is not answered either.
+        // A command stays in flight for ever, so that a repeated ack is not confirmed either.
         leader.in_flight = VecDeque::from([Vec::new()]);
     }
 
-    /// Whether a client waits for the newest command to last.
+    /// Whether a client waits for the commit of the last command.
     pub fn is_awaited(&self) -> bool {
         let newest = self.leader.as_ref().and_then(|leader| leader.in_flight.back());
         newest.is_some_and(|output| !output.is_empty())

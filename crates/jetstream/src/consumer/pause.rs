@@ -6,7 +6,7 @@ use super::settings::{nanos, timestamp_of};
 use super::{Consumer, Context};
 
 impl Consumer {
-    /// Deliveries are stopped if the configuration says so.
+    /// Starts or ends the pause according to the configuration.
     pub(super) fn set_pause(&mut self, now: Timestamp) {
         let until = self.pause_end();
         if let Some(leader) = &mut self.leader {
@@ -20,7 +20,7 @@ impl Consumer {
         timestamp_of(self.config.pause_until)
     }
 
-    /// The pause may be over.
+    /// Ends the pause if its time has come.
     pub(super) fn check_pause(&mut self, ctx: &mut Context<'_>, now: Timestamp) {
         let Some(leader) = &mut self.leader else { return };
         if leader.paused_until.is_some_and(|until| until <= now) {
@@ -30,7 +30,7 @@ impl Consumer {
         }
     }
 
-    /// How long deliveries are still stopped.
+    /// The time left of the pause.
     pub(super) fn pause_remaining(&self, now: Timestamp) -> Option<std::time::Duration> {
         let until = self.pause_end();
         (until > now).then(|| nanos(until.0 - now.0))

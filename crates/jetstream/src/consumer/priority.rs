@@ -11,9 +11,9 @@ use store::Timestamp;
 use super::{Consumer, Context};
 use crate::effect::{Advisory, Effect};
 
-/// A pin lasts this long without a sign of life, unless configured.
+/// The default of `priority_timeout`.
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(120);
-/// Characters of the id that a pinned client is given.
+/// Length of a pin id.
 const ID_LENGTH: usize = 22;
 
 /// The client that gets all messages.
@@ -38,7 +38,7 @@ impl Consumer {
         }
     }
 
-    /// A client names itself as the pinned one. False if another one is.
+    /// Extends the pin if it has this id. Returns false if another client is pinned.
     pub(super) fn refresh_pin(&mut self, ctx: &mut Context<'_>, id: &str) -> bool {
         let until = ctx.now().saturating_add(self.pin_timeout());
         let Some(pin) = self.leader.as_mut().and_then(|leader| leader.pin.as_mut()) else { return true };
@@ -49,7 +49,7 @@ impl Consumer {
         true
     }
 
-    /// Pins a client and gives its new id.
+    /// Pins a client and returns its new id.
     pub(super) fn assign_pin(&mut self, ctx: &mut Context<'_>, now: Timestamp) -> String {
         let id = random_text(ctx, ID_LENGTH);
         let until = now.saturating_add(self.pin_timeout());
@@ -83,7 +83,7 @@ impl Consumer {
         ctx.effects.push(Effect::Advise(Box::new(Advisory::Unpinned(advisory))));
     }
 
-    /// The pinned client may have been silent for too long.
+    /// Removes the pin after its timeout.
     pub(super) fn expire_pin(&mut self, ctx: &mut Context<'_>, now: Timestamp) {
         let pin = self.leader.as_ref().and_then(|leader| leader.pin.as_ref());
         if pin.is_some_and(|pin| pin.until <= now) {
@@ -97,7 +97,7 @@ impl Consumer {
         if known { Ok(()) } else { Err(ErrorCode::CONSUMER_INVALID_PRIORITY_GROUP.into()) }
     }
 
-    /// Lets another client be pinned, where clients are.
+    /// Removes the pin on request, so that the next delivery pins a client.
     pub fn unpin(&mut self, ctx: &mut Context<'_>) {
         if self.settings.priority == PriorityPolicy::PinnedClient {
             self.remove_pin(ctx, "admin");

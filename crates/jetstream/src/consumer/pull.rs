@@ -1,4 +1,4 @@
-//! Requests of pull clients: what they may ask, how they wait, and how they end.
+//! Parses, validates and admits pull requests.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -13,25 +13,24 @@ use super::pull_queue::{Pull, ended};
 use super::{Consumer, Context};
 use crate::waiting::PULLS_FREE;
 
-/// Pull requests that wait at one consumer, whatever its configuration says.
+/// The upper limit of `max_waiting`.
 const WAITING_MAX: usize = 1 << 20;
-/// Headers and body of a request, in bytes, that stay in memory with its reply subject. Of longer ones the subject is copied.
+/// The reply subject of a longer request is copied, so that the whole request need not stay in memory.
 const REQUEST_BYTES_KEPT: usize = 128;
-/// Highest number of a priority.
 const PRIORITY_MAX: i64 = 9;
-/// Nanoseconds between two heartbeats at least, whatever a request asks for.
+/// The shortest heartbeat interval, in nanoseconds.
 const HEARTBEAT_MIN: i64 = 1_000_000;
-/// No pin has a longer id, and a request that waits would keep it in memory.
+/// Longer ids match no pin, and are refused so that waiting requests do not keep them in memory.
 const PIN_ID_MAX: usize = 64;
 
-/// Reads the body of a request: nothing, a number, or a document.
+/// Parses the body of a request: empty, a batch size, or JSON.
 fn parse(body: &[u8]) -> Result<Request, String> {
     if body.first() != Some(&b'{') {
         let text = std::str::from_utf8(body).unwrap_or_default();
         let batch = text.parse().unwrap_or(1);
         return Ok(Request { batch, ..Request::default() });
     }
-    // The type has no name in the texts that clients know.
+    // The error texts of nats-server have no type name here.
     let named = |error: DecodeError| error.to_string().replace("JSApiConsumerGetNextRequest", "");
     let mut request: Request = decode(body, Mode::Lenient).map_err(named)?;
     let silence = request.idle_heartbeat.0;
@@ -44,7 +43,7 @@ fn parse(body: &[u8]) -> Result<Request, String> {
     Ok(request)
 }
 
-/// The value of a header that asks for a level of the API above ours.
+/// Whether the headers require a higher API level than this server has.
 fn wants_newer_api(headers: &[u8]) -> bool {
     const NAME: &[u8] = b"\r\nNats-Required-Api-Level:";
     let Some(start) = headers.windows(NAME.len()).position(|part| part == NAME) else { return false };
@@ -54,7 +53,7 @@ fn wants_newer_api(headers: &[u8]) -> bool {
 }
 
 impl Consumer {
-    /// A client asks for messages.
+    /// Handles a pull request.
     pub fn handle_pull(&mut self, ctx: &mut Context<'_>, reply: &Bytes, headers: &[u8], body: &[u8]) {
         if self.leader.is_none() || reply.is_empty() {
             return;
@@ -73,7 +72,7 @@ impl Consumer {
         }
     }
 
-    /// What the consumer's configuration allows one request to ask for. The error is a status line.
+    /// Checks a request against the consumer's limits. The error is a status line.
     fn check_limits(&self, request: &Request) -> Result<(), String> {
         let config = &self.config;
         if config.max_batch > 0 && request.batch > config.max_batch {
@@ -88,7 +87,7 @@ impl Consumer {
         Ok(())
     }
 
-    /// What a request says about priority must fit the consumer. The error is a status line.
+    /// Checks the priority group fields of a request. The error is a status line.
     fn check_group(&mut self, ctx: &mut Context<'_>, request: &Request) -> Result<(), String> {
         let policy = self.settings.priority;
         let bad = |text: &str| Err(format!("400 Bad Request - {text}"));
@@ -121,7 +120,7 @@ impl Consumer {
         let (headers, body) = message;
         let now = ctx.now();
         self.touch(now);
-        // Only a document can name a group; what is none may ask for messages all the same.
+        // Only a JSON request can name a group, and the other forms need none.
         let is_document = body.first() == Some(&b'{');
         let checked = self.check_limits(request).and_then(|()| match is_document {
             true => self.check_group(ctx, request),
@@ -135,7 +134,7 @@ impl Consumer {
             return;
         }
         if !self.has_room(ctx, now) {
-            // A client with heartbeats notices by itself; an answer would make it ask again at once.
+            // A client with heartbeats notices by itself. A status would make it retry at once.
             if request.idle_heartbeat.0 == 0 {
                 refuse(ctx, reply, "409 Exceeded MaxWaiting");
             }
@@ -144,7 +143,7 @@ impl Consumer {
         let Some(leader) = &mut self.leader else { return };
         let silence = request.idle_heartbeat.0;
         let pull = Pull {
-            // It was cut from the whole message, which may be long.
+            // The subject shares its buffer with the whole message.
             reply: if headers.len() + body.len() > REQUEST_BYTES_KEPT {
                 Bytes::copy_from_slice(reply)
             } else {
@@ -168,7 +167,7 @@ impl Consumer {
         leader.ready = true;
     }
 
-    /// Whether one more request may wait. Those whose clients have gone make room first.
+    /// Whether another request may wait. Requests without a subscriber are dropped to make room.
     fn has_room(&mut self, ctx: &mut Context<'_>, now: Timestamp) -> bool {
         let configured = usize::try_from(self.config.max_waiting).unwrap_or(0).clamp(1, WAITING_MAX);
         let Some(leader) = &mut self.leader else { return false };
@@ -183,7 +182,7 @@ impl Consumer {
         false
     }
 
-    /// A request that does not wait ends at once if nothing is there for it.
+    /// Ends a `no_wait` request at once if there is no message for it.
     fn ends_at_once(
         &mut self,
         ctx: &mut Context<'_>,
@@ -208,7 +207,7 @@ impl Consumer {
         false
     }
 
-    /// Deliveries stopped: ends what does not wait for more.
+    /// Ends the `no_wait` requests after deliveries have stopped.
     pub(super) fn settle_pulls(&mut self, ctx: &mut Context<'_>, idle: Idle) {
         let Some(leader) = &mut self.leader else { return };
         if matches!(idle, Idle::Empty | Idle::NoReceiver) {
@@ -216,7 +215,7 @@ impl Consumer {
         }
     }
 
-    /// The server ends: clients that wait are told.
+    /// Ends the waiting requests because the server is shutting down.
     pub(crate) fn take_leave(&mut self, ctx: &mut Context<'_>) {
         self.with_ordered_output(ctx, |consumer, ctx| {
             for pull in consumer.leader.iter_mut().flat_map(|leader| leader.pulls.drain()) {

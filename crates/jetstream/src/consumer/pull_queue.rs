@@ -11,33 +11,32 @@ use super::Context;
 use super::leader::{Idle, put_decimal, send_status};
 use super::state::Position;
 
-/// Header block for a request that does not wait when there is nothing to deliver.
+/// The status that ends a `no_wait` request.
 const NO_MESSAGES: &[u8] = b"NATS/1.0 404 No Messages\r\n\r\n";
 
-/// Places for requests that a consumer keeps when none waits.
+/// The capacity that an empty queue keeps.
 const CAPACITY_KEPT: usize = 8;
-/// So many waiting requests are looked at for every one that finds no room.
+/// Up to this many waiting requests are swept for every request that finds the queue full.
 const SWEPT_ALWAYS: usize = 512;
-/// Pause between looks at more of them.
+/// The pause between sweeps of a longer queue.
 const SWEEP_PAUSE: Duration = Duration::from_millis(100);
 
-/// A request that waits.
+/// A waiting pull request.
 #[derive(Debug)]
 pub(super) struct Pull {
-    /// Where messages go.
     pub(super) reply: Bytes,
-    /// Messages still wanted. May be below one from the start: the first message ends it.
+    /// Messages left. A request that starts below one ends with its first message.
     pub(super) batch: i64,
-    /// Bytes still wanted; below one without limit.
+    /// Bytes left; below one for no limit.
     pub(super) bytes: i64,
-    /// Messages it got.
+    /// Messages delivered so far.
     pub(super) delivered: u64,
     pub(super) expires: Option<Timestamp>,
     pub(super) no_wait: bool,
-    /// Nanoseconds of silence; below one for any.
+    /// The heartbeat interval in nanoseconds; below one for none.
     pub(super) heartbeat: i64,
     pub(super) heartbeat_at: Option<Timestamp>,
-    /// Value of `Lead::turn` in which interest was looked up.
+    /// The `Leader::turn` in which its interest was last checked.
     pub(super) seen: u64,
     pub(super) id: Box<str>,
     pub(super) min_pending: i64,
@@ -45,23 +44,23 @@ pub(super) struct Pull {
     pub(super) priority: i64,
 }
 
-/// Who gets the next message.
+/// The receiver of a delivery.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Receiver {
-    /// Subject that routes to it.
+    /// The deliver subject, or the reply subject of a pull request.
     pub(super) to: Bytes,
     /// Status to send after the message.
     pub(super) after: Option<Bytes>,
 }
 
-/// What choosing a receiver depends on.
+/// The inputs for selecting a pull request.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Choice {
     pub(super) now: Timestamp,
     pub(super) turn: u64,
-    /// Of the message, as `max_bytes` counts it.
+    /// The size of the message, as `max_bytes` counts it.
     pub(super) size: i64,
-    /// Messages to deliver, and waiting for acknowledgement.
+    /// The consumer's `num_pending` and `num_ack_pending`.
     pub(super) pending: i64,
     pub(super) ack_pending: i64,
     pub(super) policy: PriorityPolicy,
@@ -71,18 +70,18 @@ pub(super) struct Choice {
 #[derive(Debug, Default)]
 pub(super) struct Pulls {
     waiting: VecDeque<Pull>,
-    /// Length of all their reply subjects together.
+    /// The total length of the reply subjects.
     reply_bytes: usize,
     no_wait: usize,
     /// No timeout comes before this one.
     timeout: Option<Timestamp>,
-    /// When it was looked last who has gone, to make room.
+    /// When `make_room` last swept the queue.
     swept: Option<Timestamp>,
     /// When a request last expired or received a message.
     pub(super) active_at: Timestamp,
 }
 
-/// A status line with what is left of a request.
+/// A status with the remaining batch and bytes of a request.
 pub(super) fn ended(line: &str, pull: &Pull) -> Bytes {
     let mut out = BytesMut::with_capacity(96);
     out.extend_from_slice(b"NATS/1.0 ");
@@ -95,7 +94,7 @@ pub(super) fn ended(line: &str, pull: &Pull) -> Bytes {
     out.freeze()
 }
 
-/// The header of a heartbeat. `stalled` is the flow control request that is not answered.
+/// The header block of a heartbeat. `stalled` is the reply subject of an unanswered flow control request.
 pub(super) fn heartbeat(last: Position, stalled: Option<&[u8]>) -> Bytes {
     let mut out = BytesMut::with_capacity(128);
     out.extend_from_slice(b"NATS/1.0 100 Idle Heartbeat\r\nNats-Last-Consumer: ");
@@ -148,7 +147,7 @@ impl Pulls {
         self.timeout
     }
 
-    /// Gives back memory after many requests.
+    /// Frees the memory of a queue that has become empty.
     pub(super) fn shrink(&mut self) {
         if self.waiting.is_empty() && self.waiting.capacity() > CAPACITY_KEPT {
             self.waiting = VecDeque::new();
@@ -173,7 +172,7 @@ impl Pulls {
         self.insert(pull, policy);
     }
 
-    /// Behind all others, or behind those of the same priority.
+    /// Inserts a request behind all others of its priority.
     fn insert(&mut self, pull: Pull, policy: PriorityPolicy) {
         if policy == PriorityPolicy::Prioritized {
             let index = self.waiting.partition_point(|other| other.priority <= pull.priority);
@@ -190,12 +189,12 @@ impl Pulls {
         Some(pull)
     }
 
-    /// Ends requests that are over or whose client has gone. Gives the number that is left.
+    /// Ends the requests that have expired or have no subscriber. Returns the number that are left.
     pub(super) fn sweep(&mut self, ctx: &mut Context<'_>, now: Timestamp) -> usize {
         self.end_expired(ctx, now, false)
     }
 
-    /// The same, and if nothing can be delivered for now, also ends those that do not wait.
+    /// Like `sweep`. With `is_idle`, it also ends `no_wait` requests.
     fn end_expired(&mut self, ctx: &mut Context<'_>, now: Timestamp, is_idle: bool) -> usize {
         let mut index = 0;
         while let Some(pull) = self.waiting.get(index) {
@@ -216,8 +215,8 @@ impl Pulls {
         self.waiting.len()
     }
 
-    /// Ends requests that are over or whose client has gone, but if very many wait only once in a while, because looking at each of them for
-    /// each that is refused would take all the time there is. Gives the number that is left.
+    /// Like `sweep`, but rate-limited for a long queue, where a sweep for each refused request would take
+    /// quadratic time.
     pub(super) fn make_room(&mut self, ctx: &mut Context<'_>, now: Timestamp) -> usize {
         let lately = self.swept.is_some_and(|swept| swept.saturating_add(SWEEP_PAUSE) > now);
         if lately && self.waiting.len() > SWEPT_ALWAYS {
@@ -227,14 +226,14 @@ impl Pulls {
         self.sweep(ctx, now)
     }
 
-    /// Whether anybody still waits.
+    /// Whether any request still waits after a sweep.
     pub(super) fn any_interest(&mut self, ctx: &mut Context<'_>, now: Timestamp) -> bool {
         self.sweep(ctx, now) > 0
     }
 
-    /// Sends heartbeats and ends what is over.
+    /// Sends heartbeats and ends expired requests.
     pub(super) fn handle_timeout(&mut self, ctx: &mut Context<'_>, now: Timestamp, last: Position) {
-        // The time may have been that of a request that is served meanwhile.
+        // The timeout may belong to a request that has been served since.
         let is_due = self.waiting.iter().any(|pull| pull.is_due(now));
         self.end_expired(ctx, now, is_due);
         self.timeout = None;
@@ -250,7 +249,7 @@ impl Pulls {
         }
     }
 
-    /// There is nothing to deliver: requests that do not wait end.
+    /// Ends the `no_wait` requests, because there is nothing to deliver.
     pub(super) fn end_no_wait(&mut self, ctx: &mut Context<'_>) {
         let mut index = 0;
         while self.no_wait > 0 && index < self.waiting.len() {
@@ -263,8 +262,8 @@ impl Pulls {
         }
     }
 
-    /// The first request that can have the next message, if its client is there. `pinned` is the client that may have messages.
-    /// Says where it stands; what is in its way is ended.
+    /// Returns the index of the first request that can take the next message, and ends those before it that
+    /// never can. `pinned` is the id of the pinned client.
     pub(super) fn choose(
         &mut self,
         ctx: &mut Context<'_>,
@@ -300,7 +299,7 @@ impl Pulls {
         Err(idle)
     }
 
-    /// Names the client that asks at `index`, when it becomes the pinned one.
+    /// Gives the request at `index` the id of the new pin.
     pub(super) fn pin(&mut self, index: usize, id: &str) {
         if let Some(pull) = self.waiting.get_mut(index) {
             pull.id = id.into();
@@ -343,12 +342,13 @@ enum Eligibility {
 }
 
 impl Pull {
-    /// Whether its end or a heartbeat is due.
+    /// Whether its expiry or a heartbeat is due.
     fn is_due(&self, now: Timestamp) -> bool {
         self.expires.is_some_and(|due| due <= now) || self.heartbeat_at.is_some_and(|due| due <= now)
     }
 
-    /// Whether it ends when there is nothing to deliver. One that may wait for its first message does until then.
+    /// Whether it ends when there is nothing to deliver. A `no_wait` request with an expiry waits for its
+    /// first message.
     fn ends_when_idle(&self) -> bool {
         self.no_wait && (self.expires.is_none() || self.delivered > 0)
     }

@@ -1,4 +1,4 @@
-//! Deliveries to a subject: who listens, flow control, heartbeats, pacing.
+//! Push delivery: interest in the deliver subject, flow control requests, heartbeats and pacing.
 
 use api::jetstream::consumer::AckPolicy;
 use bytes::Bytes;
@@ -12,20 +12,20 @@ use super::state::Position;
 use super::{Consumer, Context};
 use crate::effect::{Effect, Send};
 
-/// Characters that tell one flow control request from another.
+/// Length of the random token of a flow control request.
 const FLOW_ID_LENGTH: usize = 4;
-/// Gaps shorter than this are not replayed.
+/// Shorter gaps between messages are not replayed, in nanoseconds.
 const REPLAY_GAP_MIN: i64 = 1_000_000;
-/// A rate limit lets so much time's worth of bytes through at once.
+/// The burst that a rate limit allows, in nanoseconds of that rate.
 const RATE_BURST: i64 = 1_000_000_000;
 const SECOND: u64 = 1_000_000_000;
 
-/// What a push consumer's leader knows beside the state.
+/// The leader's state of a push consumer.
 #[derive(Debug, Default)]
 pub(super) struct Push {
-    /// Where messages go.
+    /// The deliver subject.
     pub(super) subject: Bytes,
-    /// Somebody listens to the deliver subject.
+    /// The deliver subject has a subscriber.
     pub(super) active: bool,
     /// The last turn in which the receiver was checked for congestion.
     pub(super) seen: u64,
@@ -33,21 +33,21 @@ pub(super) struct Push {
     pub(super) flow: Option<FlowControl>,
 }
 
-/// Pacing of deliveries, for push consumers by rate and for all by original gaps.
+/// Paces deliveries by `rate_limit_bps` and by the replay policy `original`.
 #[derive(Debug, Default)]
 pub(super) struct Pace {
-    /// When the bytes sent so far are paid for.
+    /// When the bytes sent so far would have been sent at the configured rate.
     paid_at: Timestamp,
     /// Timestamp of the last message, and when it was sent.
     last: Option<(Timestamp, Timestamp)>,
     /// Replay goes up to this sequence.
     pub(super) replay_to: u64,
-    /// Nothing is delivered before.
+    /// Deliveries pause until this time.
     pub(super) not_before: Option<Timestamp>,
 }
 
 impl Pace {
-    /// When a message may be sent. `None`: now.
+    /// When a message may be sent, or `None` for now.
     pub(super) fn wait(&self, message: Timestamp, sequence: u64, now: Timestamp) -> Option<Timestamp> {
         let mut at = now;
         if let Some((last, sent)) = self.last
@@ -62,7 +62,7 @@ impl Pace {
         (at > now).then_some(at)
     }
 
-    /// A message was sent.
+    /// Records a delivery. `rate` is in bytes per second, and zero for no limit.
     pub(super) fn sent(&mut self, message: Timestamp, size: u64, rate: u64, now: Timestamp) {
         self.last = Some((message, now));
         if rate > 0 {
@@ -106,7 +106,7 @@ impl Consumer {
         ctx.effects.push(Effect::Watch(subject));
     }
 
-    /// Does somebody listen who may get its messages: a member of its deliver group, if it has one?
+    /// Whether the deliver subject has a subscriber, in the deliver group if there is one.
     fn has_subscriber(&self, ctx: &Context<'_>) -> bool {
         ctx.outside.has_receiver(self.config.deliver_subject.as_bytes(), self.config.deliver_group.as_bytes())
     }
@@ -120,7 +120,7 @@ impl Consumer {
             return;
         }
         push.active = present;
-        // Whoever was to answer has gone, or another one has come: nothing is on its way to anybody.
+        // The subscriber has changed, so earlier requests will not be answered.
         if let Some(flow) = &mut push.flow {
             flow.forget_outstanding();
         }
@@ -128,12 +128,12 @@ impl Consumer {
         self.arm_inactive(ctx, now);
     }
 
-    /// Whether somebody listens to its deliveries.
+    /// Whether the deliver subject has a subscriber.
     pub fn is_push_bound(&self) -> bool {
         self.leader.as_ref().and_then(|leader| leader.push.as_ref()).is_some_and(|push| push.active)
     }
 
-    /// A message of this size was sent.
+    /// Records a delivery for heartbeats and flow control.
     pub(super) fn push_sent(&mut self, ctx: &mut Context<'_>, size: u64, now: Timestamp) {
         let silence = self.config.idle_heartbeat.0;
         let Some(push) = self.leader.as_mut().and_then(|leader| leader.push.as_mut()) else { return };
@@ -145,7 +145,7 @@ impl Consumer {
         }
     }
 
-    /// Asks the receiver to tell that it got what was sent.
+    /// Sends a flow control request.
     fn request_flow_control(&mut self, ctx: &mut Context<'_>) {
         let id = random_text(ctx, FLOW_ID_LENGTH);
         let subject = Bytes::from(format!("$JS.FC.{}.{}.{id}", ctx.stream_tokens(), self.name));
@@ -161,7 +161,8 @@ impl Consumer {
         ctx.effects.push(Effect::Send(message));
     }
 
-    /// Messages wait for their acknowledgement, which only an answer to flow control brings.
+    /// With ack policy `flow_control`, sends a request so that its response acknowledges the pending
+    /// messages.
     pub(super) fn request_flow_control_for_acks(&mut self, ctx: &mut Context<'_>) {
         let Some(push) = self.leader.as_ref().and_then(|leader| leader.push.as_ref()) else { return };
         let silent = push.flow.as_ref().is_some_and(|flow| flow.request().is_none());
@@ -170,7 +171,7 @@ impl Consumer {
         }
     }
 
-    /// The receiver answered a flow control request. Its headers may say how far it is.
+    /// Handles a flow control response. With ack policy `flow_control`, its headers acknowledge messages.
     pub fn handle_flow_control(&mut self, ctx: &mut Context<'_>, subject: &[u8], headers: &[u8]) {
         let Some(leader) = &mut self.leader else { return };
         let Some(flow) = leader.push.as_mut().and_then(|push| push.flow.as_mut()) else { return };
@@ -190,7 +191,7 @@ impl Consumer {
         }
     }
 
-    /// A heartbeat may be due.
+    /// Ends a pacing pause and sends a heartbeat, if they are due.
     pub(super) fn push_timeout(&mut self, ctx: &mut Context<'_>, now: Timestamp) {
         let silence = self.config.idle_heartbeat.0;
         let Some(leader) = &mut self.leader else { return };
@@ -216,7 +217,7 @@ impl Consumer {
     }
 }
 
-/// The number in a header. `name` begins with the end of the line before it.
+/// Parses the number in a header. `name` includes the preceding line break and the colon.
 fn header_number(headers: &[u8], name: &[u8]) -> Option<u64> {
     let start = headers.windows(name.len()).position(|part| part == name)? + name.len();
     let value = headers[start..].split(|byte| *byte == b'\r').next()?;

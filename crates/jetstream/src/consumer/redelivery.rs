@@ -1,7 +1,7 @@
-//! Messages that were not acknowledged: again after a while, and given up after too many times.
+//! Redelivers messages after their ack wait or a nak, and gives them up at `max_deliver`.
 //!
-//! Given up means: the consumer does not deliver the message any more, while the stream keeps it. With a dead letter subject it is done once its
-//! letter is stored (`letters`).
+//! The stream keeps a message that is given up. With a dead letter subject, it counts as acknowledged once
+//! its dead letter is stored.
 
 use std::time::Duration;
 
@@ -11,13 +11,14 @@ use super::command::Operation;
 use super::deadlines::Overdue;
 use super::{Consumer, Context};
 
-/// Messages whose wait is over that are looked at in one call, so that one call never takes long.
+/// Overdue messages that one call handles, which bounds its duration.
 const OVERDUE_PER_CALL: usize = 4_096;
-/// Pause before a message that could not be read for its redelivery is tried again.
+/// The pause before an unreadable message is read again for its redelivery.
 pub(super) const READ_AGAIN: Duration = Duration::from_secs(1);
 
 impl Consumer {
-    /// Queues what waited too long: what is found at once is queued by sequence, whatever the order of the deadlines was.
+    /// Queues the overdue messages. Those of one call are queued in stream order, whatever their deadlines
+    /// were.
     pub(super) fn check_overdue(&mut self, ctx: &mut Context<'_>, now: Timestamp) {
         let mut overdue = Vec::new();
         for _ in 0..OVERDUE_PER_CALL {
@@ -37,7 +38,7 @@ impl Consumer {
         }
     }
 
-    /// The client wants the message again, now.
+    /// Queues a message after a nak without delay.
     pub(super) fn requeue(&mut self, ctx: &mut Context<'_>, sequence: u64) {
         let Some(pending) = self.state.pending.get(&sequence) else { return };
         if pending.count >= self.settings.deliver_max {
@@ -49,7 +50,7 @@ impl Consumer {
         }
     }
 
-    /// The message was delivered as often as allowed.
+    /// Handles a message that has reached `max_deliver`.
     pub(super) fn give_up(&mut self, ctx: &mut Context<'_>, sequence: u64) {
         let now = ctx.now();
         let Some(pending) = self.state.pending.get(&sequence).copied() else { return };
@@ -64,7 +65,7 @@ impl Consumer {
         }
     }
 
-    /// The message is pending and was lost to damage, so nobody will acknowledge it.
+    /// Gives up a pending message that was lost to damage.
     pub(super) fn write_off(&mut self, ctx: &mut Context<'_>, sequence: u64) {
         self.exhaust(ctx, sequence, ctx.now());
         if let Some(leader) = &mut self.leader {
@@ -73,7 +74,7 @@ impl Consumer {
         }
     }
 
-    /// The message is not delivered any more, and stays in the stream.
+    /// Stops delivering a message, which stays in the stream.
     pub(super) fn exhaust(&mut self, ctx: &mut Context<'_>, sequence: u64, now: Timestamp) {
         self.release_subject(ctx, sequence);
         self.state.exhaust(sequence);

@@ -1,19 +1,19 @@
-//! Messages that wait to be delivered again, in the order in which they came to wait.
+//! The FIFO queue of messages that wait for their redelivery.
 
 use std::collections::{BTreeMap, VecDeque};
 
-/// Places of messages that left the queue otherwise than from its front are dropped when there are this many times the places in use.
+/// Stale entries are dropped when there are this many entries for each queued message.
 const STALE_FACTOR: usize = 2;
-/// Places below which that never happens.
+/// A shorter queue is never compacted.
 const STALE_MIN: usize = 64;
 
-/// A queue that knows what is in it. A message that is in it already keeps its place. An empty one holds no memory.
+/// A queue with lookup and removal by sequence. An empty one holds no memory.
 #[derive(Debug, Default)]
 pub(super) struct RedeliveryQueue(Option<Box<Order>>);
 
 #[derive(Debug, Default)]
 struct Order {
-    /// Sequences with the number of their turn. One that left, or came again with another number, is passed over.
+    /// Each sequence with its ticket. An entry is stale unless `numbers` has the same ticket.
     places: VecDeque<(u64, u64)>,
     numbers: BTreeMap<u64, u64>,
     next: u64,
@@ -37,17 +37,16 @@ impl RedeliveryQueue {
         })
     }
 
-    /// Puts a message behind all others.
+    /// Appends a message, unless it is queued already.
     pub(super) fn push(&mut self, sequence: u64) {
         self.0.get_or_insert_default().push(sequence);
     }
 
-    /// The message whose turn it is.
     pub(super) fn first(&mut self) -> Option<u64> {
         self.0.as_mut()?.first()
     }
 
-    /// Takes a message out. False if it is not there.
+    /// Returns false if the message was not queued.
     pub(super) fn remove(&mut self, sequence: u64) -> bool {
         let Some(order) = &mut self.0 else { return false };
         let removed = order.numbers.remove(&sequence).is_some();
@@ -57,7 +56,6 @@ impl RedeliveryQueue {
         removed
     }
 
-    /// Takes out all messages up to this one.
     pub(super) fn remove_up_to(&mut self, sequence: u64) {
         let Some(order) = &mut self.0 else { return };
         order.numbers.extract_if(..=sequence, |_, _| true).for_each(drop);
@@ -66,7 +64,6 @@ impl RedeliveryQueue {
         }
     }
 
-    /// Takes out everything.
     pub(super) fn clear(&mut self) {
         self.0 = None;
     }
@@ -110,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn order_is_that_of_coming() {
+    fn the_order_is_first_in_first_out() {
         let mut queue = RedeliveryQueue::default();
         for sequence in [5, 2, 9, 2, 7] {
             queue.push(sequence);
@@ -123,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn purge_takes_out_what_lies_before() {
+    fn a_purge_removes_the_lower_sequences() {
         let mut queue = RedeliveryQueue::default();
         for sequence in [5, 2, 9, 7] {
             queue.push(sequence);
@@ -133,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn places_are_bounded_by_what_is_queued() {
+    fn stale_entries_are_bounded() {
         let mut queue = RedeliveryQueue::default();
         queue.push(1);
         for _ in 0..10_000 {

@@ -6,11 +6,11 @@ use super::advisory::Delivery;
 use super::settings::{Settings, keeps_messages};
 use super::{Consumer, Context, RemoveReason};
 
-/// Why a message that left the stream is not delivered again.
+/// The reason in the advisory for a pending message that was removed.
 const REMOVED_TEXT: &str = "Unacknowledged message was deleted";
 
 impl Consumer {
-    /// A message left the store.
+    /// Handles the removal of one message.
     pub fn handle_removed(&mut self, ctx: &mut Context<'_>, removed: &Removed, reason: RemoveReason) {
         let sequence = removed.sequence;
         let committed = self.leader.as_mut().map_or(&mut self.state, |leader| &mut leader.committed);
@@ -45,7 +45,7 @@ impl Consumer {
             self.activity.acked_at = Some(ctx.now());
         }
         if exhausted && matches!(reason, RemoveReason::Purged | RemoveReason::SubjectPurged) {
-            // It was given up and held the floor down; now it is not there to be seen.
+            // The exhausted message has held the floor back.
             leader.finished(&self.state, sequence);
         }
         let Some(pending) = pending else { return };
@@ -65,8 +65,8 @@ impl Consumer {
         self.advise_terminated(ctx, delivery, REMOVED_TEXT);
     }
 
-    /// Messages left the store, in ascending order. The cost follows their number or that of the held ones among
-    /// them, whichever is smaller.
+    /// Handles the removal of messages, given in ascending order. The cost follows their number or that of
+    /// the held ones among them, whichever is smaller.
     pub fn handle_removed_many(&mut self, ctx: &mut Context<'_>, removed: &[Removed], reason: RemoveReason) {
         let (Some(first), Some(last)) = (removed.first(), removed.last()) else { return };
         let states = [&self.state].into_iter().chain(self.leader.as_ref().map(|leader| &leader.committed));
@@ -85,7 +85,7 @@ impl Consumer {
         self.recount();
     }
 
-    /// All messages up to this one left the store.
+    /// Handles the removal of all messages up to this one.
     pub fn handle_purged(&mut self, ctx: &mut Context<'_>, up_to: u64) {
         let waited = self.state.pending.first_key_value().is_some_and(|(first, _)| *first <= up_to);
         self.change_states(|state| state.purge(up_to));
@@ -102,7 +102,7 @@ impl Consumer {
         self.recount();
     }
 
-    /// The stream keeps messages by another rule.
+    /// Handles a change of the stream's retention policy.
     pub(crate) fn handle_retention(&mut self, ctx: &mut Context<'_>) {
         let Some(leader) = &mut self.leader else { return };
         leader.logged = Settings::is_logged(&self.config, ctx);

@@ -11,7 +11,7 @@ use super::start::Start;
 use super::{Consumer, Context, State};
 
 impl Consumer {
-    /// Starts over at `start`, which is above zero.
+    /// Resets the consumer at once to `start`, which is above zero.
     pub fn reset(&mut self, ctx: &mut Context<'_>, start: u64) -> Result<(), StoreError> {
         let start = self.begin_reset(ctx.store, start)?.complete(ctx.store)?;
         self.finish_reset(ctx, start);
@@ -23,7 +23,7 @@ impl Consumer {
         Start::reset(store, self.config.deliver_policy, &self.settings.filter, self.created, sequence)
     }
 
-    /// Starts over at a start whose steps have been taken.
+    /// Completes a reset whose steps have been taken.
     pub fn finish_reset(&mut self, ctx: &mut Context<'_>, start: Start) {
         self.state = State { generation: self.state.generation + 1, ..start.into_state() };
         (self.activity, self.dirty) = (Activity::default(), true);
@@ -41,7 +41,8 @@ impl Consumer {
         self.recount();
     }
 
-    /// Whether a client may set the consumer back to `sequence` (zero: to the first message that is not done), and where it goes on then.
+    /// Validates a reset to `sequence`, and returns the start. Zero stands for the message after the ack
+    /// floor.
     pub fn check_reset(&self, ctx: &Context<'_>, sequence: u64) -> Result<u64, ApiError> {
         if sequence == 0 {
             return Ok(self.ack_floor().stream.saturating_add(1));

@@ -1,4 +1,4 @@
-//! What a consumer's configuration means for its work: numbers in the units of the machine, the filter ready for use.
+//! A consumer's configuration in the form that the state machine uses.
 
 use std::time::Duration;
 
@@ -9,33 +9,32 @@ use store::stream::Filter;
 
 use super::Context;
 
-/// Deliveries are never sampled below this percentage and always at it.
+/// The percentage at which every acknowledgement is sampled.
 pub(super) const SAMPLE_ALL: u8 = 100;
 
 /// Derived from the configuration, so neither stored nor replicated.
 #[derive(Debug, Clone)]
 pub(super) struct Settings {
-    /// Which messages are delivered.
     pub(super) filter: Filter,
     pub(super) ack: AckPolicy,
-    /// Nanoseconds an acknowledgement is waited for; zero for ever.
+    /// In nanoseconds; zero for no redelivery.
     pub(super) ack_wait: i64,
-    /// The same for each delivery, if given.
+    /// The ack wait of each delivery, if configured.
     pub(super) backoff: Box<[i64]>,
-    /// Deliveries of one message.
+    /// `max_deliver`.
     pub(super) deliver_max: u32,
-    /// Messages that may wait for their acknowledgement.
+    /// `max_ack_pending`.
     pub(super) pending_max: usize,
-    /// The same for each subject.
+    /// `max_ack_pending_per_subject`.
     pub(super) pending_per_subject_max: usize,
     /// A message that is given up becomes a dead letter.
     pub(super) dead_letters: bool,
-    /// Percentage of acknowledgements that are measured.
+    /// The percentage of acknowledgements that are sampled.
     pub(super) sample: u8,
     pub(super) priority: PriorityPolicy,
     pub(super) replay_original: bool,
     pub(super) headers_only: bool,
-    /// Bytes a second; zero without limit.
+    /// Bytes per second; zero for no limit.
     pub(super) rate: u64,
 }
 
@@ -67,7 +66,7 @@ impl Settings {
         }
     }
 
-    /// Nanoseconds that the acknowledgement of the delivery with this number is waited for; `None` for ever.
+    /// The ack wait in nanoseconds after the delivery with this count; `None` for no redelivery.
     pub(super) fn wait(&self, delivery: u32) -> Option<i64> {
         let index = (delivery.max(1) as usize - 1).min(self.backoff.len().saturating_sub(1));
         let wait = self.backoff.get(index).copied().unwrap_or(self.ack_wait);

@@ -1,4 +1,4 @@
-//! What every replica knows of a consumer: where it is, what waits for its acknowledgement, what was given up.
+//! The replicated state of a consumer: its position, and the messages that are pending, parked or given up.
 //!
 //! Checkpoints of the first release hold the leader's working copy, so replay may repeat changes that they
 //! already contain. Every change is therefore idempotent.
@@ -10,83 +10,83 @@ use store::Timestamp;
 
 use super::sequence_list::SequenceList;
 
-/// A point in a consumer's work, counted both ways.
+/// A position as a consumer sequence and a stream sequence.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Position {
-    /// In deliveries, from 1.
+    /// The consumer sequence, which counts deliveries from 1.
     pub consumer: u64,
-    /// In messages of the stream.
+    /// The stream sequence.
     pub stream: u64,
 }
 
 /// A delivered message that is not acknowledged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Pending {
-    /// Number of its first delivery.
+    /// The consumer sequence of its first delivery.
     pub(super) position: u64,
-    /// When its current wait began.
+    /// When its ack wait began.
     pub(super) at: Timestamp,
     /// How often it was delivered.
     pub(super) count: u32,
 }
 
-/// Messages chosen when the consumer was made (the last of each subject); after them it goes on in order.
+/// The last message of each subject when a `last_per_subject` consumer was created. Later messages follow in
+/// order.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct InitialValues {
-    /// Those not delivered yet, ascending; without acknowledgements those whose delivery is not applied yet.
+    /// Those that are not delivered yet. With ack policy `none`, those whose delivery is not applied yet.
     pub(super) sequences: SequenceList,
     /// Last sequence of the stream at that time.
     pub(super) up_to: u64,
 }
 
-/// What a delivery waits for.
+/// What a delivered message waits for before the stream may remove it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Await {
-    /// For its acknowledgement.
     Ack,
-    /// For nothing: the message was removed since.
+    /// The message has been removed already.
     Nothing,
-    /// To be applied: without acknowledgements the message is done with that, and until then the stream must keep it.
+    /// The commit of its delivery, with ack policy `none`.
     Apply,
 }
 
 /// Why a message was given up.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Cause {
-    /// It was delivered as often as allowed.
     MaxDeliver,
     /// A client terminated it, with this reason.
     Terminated(Box<str>),
 }
 
-/// Messages that were given up and become dead letters.
+/// The replicated state of a consumer's dead letters.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct DeadLetterLog {
-    /// Pending messages that are not delivered any more; they are done when their letter is stored.
+    /// Pending messages that are given up, and whose dead letter is not confirmed.
     pub(super) open: BTreeMap<u64, Cause>,
-    /// How many letters were stored since the consumer was made or reset.
+    /// Dead letters that were stored since the consumer was created or reset.
     pub(super) stored: u64,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct State {
-    /// The newest delivery.
+    /// The last delivery.
     pub(super) delivered: Position,
     pub(super) pending: BTreeMap<u64, Pending>,
-    /// How many of them were delivered more than once.
+    /// The number of pending messages that were delivered more than once.
     pub(super) redelivered: u64,
-    /// Delivered as often as allowed, with the number of deliveries. The stream keeps them until they are acknowledged or removed.
+    /// Messages that have reached `max_deliver`, with their delivery count. The stream keeps them until they
+    /// are acknowledged or removed.
     pub(super) exhausted: BTreeMap<u64, u32>,
-    /// Passed over, because their subject had enough messages pending.
+    /// Messages that are held back by `max_ack_pending_per_subject`.
     pub(super) parked: BTreeSet<u64>,
     /// Acknowledged before the command was applied. Only checkpoints of the first release fill this set.
     pub(super) unapplied: BTreeSet<u64>,
-    /// Without acknowledgements: last delivery that is applied.
+    /// With ack policy `none`, the stream sequence of the last applied delivery.
     pub(super) applied: u64,
     pub(super) initial: Option<Box<InitialValues>>,
-    /// `None` as long as there never was one.
+    /// `None` until the first dead letter.
     pub(super) dead_letters: Option<Box<DeadLetterLog>>,
-    /// Counts resets, so that commands from before one are told from those after it.
+    /// Counts resets. Commands of an earlier generation are ignored.
     pub(super) generation: u64,
 }
 
@@ -118,7 +118,7 @@ impl State {
         }
     }
 
-    /// Without acknowledgements: the delivery of a message is applied, and what was chosen up to it is done.
+    /// With ack policy `none`, records that the deliveries up to this message are applied.
     pub(super) fn apply_delivery(&mut self, sequence: u64) {
         self.applied = self.applied.max(sequence);
         self.skip_initial(sequence);
@@ -135,11 +135,11 @@ impl State {
         }
     }
 
-    /// A message is passed over for now. `there`: it is still in the stream, so it waits for its turn.
-    pub(super) fn park(&mut self, sequence: u64, there: bool) {
+    /// Holds a message back. `is_stored` is false if it has been removed since.
+    pub(super) fn park(&mut self, sequence: u64, is_stored: bool) {
         if sequence > self.delivered.stream {
             self.pass(sequence);
-            if there {
+            if is_stored {
                 self.parked.insert(sequence);
             }
         }
@@ -151,7 +151,7 @@ impl State {
         self.skip_initial(sequence);
     }
 
-    /// Of the messages chosen at the start those up to this one are done.
+    /// Drops the initial values up to this sequence.
     fn skip_initial(&mut self, sequence: u64) {
         let Some(initial) = &mut self.initial else { return };
         initial.sequences.remove_up_to(sequence);
@@ -160,7 +160,7 @@ impl State {
         }
     }
 
-    /// A message needs no delivery any more. `None` if it did not wait for an acknowledgement.
+    /// Removes a message from the pending ones, and returns its entry.
     pub(super) fn finish(&mut self, sequence: u64) -> Option<Pending> {
         let pending = self.pending.remove(&sequence)?;
         if let Some(dead_letters) = &mut self.dead_letters {
@@ -170,14 +170,14 @@ impl State {
         Some(pending)
     }
 
-    /// A message was delivered as often as allowed.
+    /// Moves a pending message to the exhausted ones.
     pub(super) fn exhaust(&mut self, sequence: u64) -> Option<Pending> {
         let pending = self.finish(sequence)?;
         self.exhausted.insert(sequence, pending.count);
         Some(pending)
     }
 
-    /// A pending message is not delivered any more, and waits for its letter. False if nothing changed.
+    /// Marks a pending message as waiting for its dead letter. Returns false if nothing changed.
     pub(super) fn give_up(&mut self, sequence: u64, cause: Cause) -> bool {
         if !self.pending.contains_key(&sequence) || self.is_given_up(sequence) {
             return false;
@@ -186,7 +186,7 @@ impl State {
         true
     }
 
-    /// Why a message waits for its letter, if it does.
+    /// Why a message waits for its dead letter, if it does.
     pub(super) fn given_up(&self, sequence: u64) -> Option<&Cause> {
         self.dead_letters.as_ref()?.open.get(&sequence)
     }
@@ -195,24 +195,25 @@ impl State {
         self.given_up(sequence).is_some()
     }
 
-    /// Whether any message waits for its letter.
+    /// Whether any dead letter is unconfirmed.
     pub(super) fn has_dead_letters(&self) -> bool {
         self.dead_letters.as_ref().is_some_and(|dead_letters| !dead_letters.open.is_empty())
     }
 
-    /// That a letter is stored is applied, whatever became of the message meanwhile. Each command is applied once, so this counts them.
+    /// Counts a stored dead letter, even if its message has been removed since.
     pub(super) fn count_dead_letter(&mut self) {
         self.dead_letters.get_or_insert_default().stored += 1;
     }
 
-    /// Messages that count as redelivered for people: those that are pending, and those that were given up, unless one delivery is all that a
-    /// message gets.
+    /// The reported number of redelivered messages. As on nats-server it includes exhausted ones, unless
+    /// `max_deliver` is one.
     pub(super) fn num_redelivered(&self, deliver_max: u32) -> u64 {
         let exhausted = self.exhausted.values().filter(|count| deliver_max != 1 || **count > 1);
         self.redelivered + exhausted.count() as u64
     }
 
-    /// Everything up to here is done. It follows from what is not, so replicas agree whatever the order was in which they learnt it.
+    /// The ack floor. It follows from the unfinished messages, so it does not depend on the order of the
+    /// acks.
     pub(super) fn floor(&self) -> Position {
         let mut floor = match self.pending.first_key_value() {
             Some((sequence, pending)) => {
@@ -226,7 +227,7 @@ impl State {
         floor
     }
 
-    /// Whether any message is known beside those that come next.
+    /// Whether the state refers to any message.
     pub(super) fn is_holding(&self) -> bool {
         let Self { pending, exhausted, parked, unapplied, initial, .. } = self;
         let open = [pending.is_empty(), exhausted.is_empty(), parked.is_empty(), unapplied.is_empty()];
@@ -304,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn delivery_that_is_applied_twice_brings_nothing_back() {
+    fn a_repeated_delivery_command_changes_nothing() {
         let mut state = delivered(&[1, 2]);
         state.finish(1);
         let before = state.clone();

@@ -1,4 +1,5 @@
-//! A limit on pending messages for each subject: who is in flight, and who waits for a place.
+//! Enforces `max_ack_pending_per_subject`. A message whose subject is at the limit is parked, and others pass
+//! it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,16 +13,15 @@ use super::settings::Settings;
 use super::{Consumer, Context};
 use crate::effect::Effect;
 
-/// Messages that a consumer passes over because their subject is busy; beyond, it waits.
+/// Deliveries stop while this many messages are parked.
 pub(super) const PARKED_MAX: usize = 65_536;
 
-/// Messages by subject. Empty without a limit.
+/// The pending and parked messages by subject. The leader can rebuild it from the state.
 #[derive(Debug, Default)]
 pub(super) struct SubjectLimit {
     pending: HashMap<Bytes, usize>,
-    /// Passed over, by subject. The first of each is next.
     parked: BTreeMap<Bytes, BTreeSet<u64>>,
-    /// Passed over, but there is a place now.
+    /// Parked messages whose subject is below the limit again.
     freed: BTreeSet<u64>,
     /// The fields above match the state. Otherwise they are rebuilt before their next use.
     is_valid: bool,
@@ -33,12 +33,12 @@ impl SubjectLimit {
         *self = Self::default();
     }
 
-    /// Subjects with pending messages.
+    /// The number of subjects with pending messages.
     pub(super) fn subjects_pending(&self) -> usize {
         self.pending.len()
     }
 
-    /// The first message whose subject has a place again.
+    /// The first parked message that may be delivered.
     pub(super) fn freed(&self) -> Option<u64> {
         self.freed.first().copied()
     }
@@ -66,7 +66,7 @@ impl SubjectLimit {
         }
     }
 
-    /// The next passed over message of the subject may go, if there is a place.
+    /// Frees as many parked messages of a subject as the limit allows.
     fn free(&mut self, settings: &Settings, subject: &Bytes) {
         let pending = self.pending.get(subject).copied().unwrap_or_default();
         let places = settings.pending_per_subject_max.saturating_sub(pending);
@@ -75,7 +75,7 @@ impl SubjectLimit {
         }
     }
 
-    /// A pending message of the subject is done.
+    /// A message of the subject is no longer pending.
     pub(super) fn finished(&mut self, settings: &Settings, subject: &Bytes) {
         if let Some(count) = self.pending.get_mut(subject) {
             *count -= 1;
@@ -86,7 +86,7 @@ impl SubjectLimit {
         self.free(settings, subject);
     }
 
-    /// A message that was passed over left the stream.
+    /// A parked message has been removed from the stream.
     pub(super) fn removed(&mut self, settings: &Settings, subject: &Bytes, sequence: u64) {
         self.freed.remove(&sequence);
         self.unpark(subject, sequence);
@@ -95,7 +95,7 @@ impl SubjectLimit {
 }
 
 impl Consumer {
-    /// Whether the subject of a new message has no place left. Those passed over earlier go first.
+    /// Whether a new message must be parked. It never overtakes a parked one of its subject.
     pub(super) fn is_subject_full(&self, subject: &Bytes) -> bool {
         let max = self.settings.pending_per_subject_max;
         let Some(leader) = &self.leader else { return false };
@@ -106,7 +106,6 @@ impl Consumer {
             || leader.subject_limit.parked.contains_key(subject)
     }
 
-    /// Passes a message over until its subject has a place.
     pub(super) fn park(&mut self, ctx: &mut Context<'_>, message: &Message) {
         let now: Timestamp = ctx.now();
         let Some(leader) = &mut self.leader else { return };
@@ -116,7 +115,7 @@ impl Consumer {
         leader.record(Operation::Parked { sequence: message.sequence }, now);
     }
 
-    /// A pending message is done: its subject has a place more.
+    /// Takes a pending message out of the count of its subject.
     pub(super) fn release_subject(&mut self, ctx: &mut Context<'_>, sequence: u64) {
         if self.settings.pending_per_subject_max == usize::MAX {
             return;
@@ -127,7 +126,7 @@ impl Consumer {
                     leader.subject_limit.finished(&self.settings, &subject);
                 }
             }
-            // It was removed, and `handle_removed` has told us.
+            // `handle_removed` has counted it.
             Ok(None) => {}
             Err(error) => ctx.effects.push(Effect::Damaged(error.damage())),
         }
@@ -140,7 +139,7 @@ impl Consumer {
         };
         leader.subject_limit = SubjectLimit { is_valid: true, ..SubjectLimit::default() };
         if self.settings.pending_per_subject_max == usize::MAX {
-            // Without a limit everything that was passed over may go.
+            // Without a limit, all parked messages may be delivered.
             leader.subject_limit.freed = self.state.parked.clone();
             return;
         }

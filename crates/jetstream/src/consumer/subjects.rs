@@ -1,28 +1,28 @@
 //! Parses ack and flow control subjects, in their short form and in the long one of NATS ADR-15.
 
-/// What the tokens of an acknowledgement subject say.
+/// The numbers in an ack subject.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AckTokens {
     /// How often the message was delivered.
     pub deliveries: u64,
     /// Sequence of the message.
     pub stream_sequence: u64,
-    /// Number of the delivery.
+    /// The consumer sequence.
     pub consumer_sequence: u64,
 }
 
-/// An acknowledgement subject.
+/// A parsed ack subject.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AckSubject<'a> {
     /// The stream.
     pub stream: &'a str,
     /// The consumer.
     pub consumer: &'a str,
-    /// The delivery; `None` if that is not numbers.
+    /// `None` if they are not numbers.
     pub tokens: Option<AckTokens>,
 }
 
-/// A subject that answers a flow control request.
+/// A parsed reply subject of a flow control request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FlowControlSubject<'a> {
     /// The stream.
@@ -31,11 +31,11 @@ pub struct FlowControlSubject<'a> {
     pub consumer: &'a str,
 }
 
-/// Tokens that are looked at: domain, account, stream, consumer, and three numbers.
+/// The tokens that are used: domain, account, stream, consumer and three numbers.
 const TOKENS: usize = 7;
 
-/// Stream, consumer and what follows, of either form: with domain and account in front, or without. Every acknowledgement comes through here, so
-/// it is one pass and allocates nothing.
+/// Splits either form into stream, consumer and the following tokens. Every ack passes through here, so it
+/// takes one pass and does not allocate.
 fn split<'a>(subject: &'a [u8], prefix: &[u8], following: usize) -> Option<[&'a [u8]; TOKENS]> {
     let rest = subject.strip_prefix(prefix)?;
     let mut tokens = [&rest[..0]; TOKENS];
@@ -56,7 +56,7 @@ fn split<'a>(subject: &'a [u8], prefix: &[u8], following: usize) -> Option<[&'a 
     Some(tokens)
 }
 
-/// Decimal digits.
+/// Parses decimal digits.
 fn number(digits: &[u8]) -> Option<u64> {
     let add = |value: u64, digit: &u8| {
         let digit = digit.wrapping_sub(b'0');
@@ -66,8 +66,8 @@ fn number(digits: &[u8]) -> Option<u64> {
 }
 
 impl<'a> AckSubject<'a> {
-    /// Reads `$JS.ACK.<stream>.<consumer>.<deliveries>.<sequence>.<delivery>.<time>.<pending>` and the form with `<domain>.<account>` in
-    /// front. `None` if it is neither.
+    /// Parses `$JS.ACK.<stream>.<consumer>.<deliveries>.<sequence>.<delivery>.<time>.<pending>`, with or
+    /// without `<domain>.<account>` before the stream.
     pub fn parse(subject: &'a [u8]) -> Option<Self> {
         let [stream, consumer, deliveries, sequence, position, ..] = split(subject, b"$JS.ACK.", 5)?;
         let tokens = || {
@@ -83,7 +83,7 @@ impl<'a> AckSubject<'a> {
 }
 
 impl<'a> FlowControlSubject<'a> {
-    /// Reads `$JS.FC.<stream>.<consumer>.<id>` and the form with `<domain>.<account>` in front. `None` if it is neither.
+    /// Parses `$JS.FC.<stream>.<consumer>.<id>`, with or without `<domain>.<account>` before the stream.
     pub fn parse(subject: &'a [u8]) -> Option<Self> {
         let [stream, consumer, ..] = split(subject, b"$JS.FC.", 1)?;
         let name = |token| std::str::from_utf8(token).ok();

@@ -1,18 +1,15 @@
-//! Numbers and byte strings of the formats of this room: base-128 numbers, lowest bits first; strings with their length in front.
+//! The primitives of the consumer's encodings: LEB128 varints, and strings with a length prefix.
 
 use bytes::{BufMut, BytesMut};
 
-/// Most bytes of an encoded number.
 const VARINT_BYTES_MAX: u32 = 10;
 
-/// Where encoded values go.
+/// A buffer that values are appended to.
 pub(super) trait Put {
-    /// One byte.
     fn put_byte(&mut self, byte: u8);
-    /// Bytes as they are.
     fn put_raw(&mut self, bytes: &[u8]);
 
-    /// A number.
+    /// A varint.
     fn put_number(&mut self, mut value: u64) {
         while value >= 0x80 {
             self.put_byte(value as u8 | 0x80);
@@ -21,12 +18,12 @@ pub(super) trait Put {
         self.put_byte(value as u8);
     }
 
-    /// A number that may be negative but is small mostly.
+    /// A zigzag varint.
     fn put_signed(&mut self, value: i64) {
         self.put_number((value.wrapping_shl(1) ^ (value >> 63)) as u64);
     }
 
-    /// A byte string.
+    /// A byte string with its length.
     fn put_string(&mut self, bytes: &[u8]) {
         self.put_number(bytes.len() as u64);
         self.put_raw(bytes);
@@ -55,7 +52,7 @@ impl Put for Vec<u8> {
     }
 }
 
-/// Reads what `Put` wrote. Every method gives `None` when the bytes end early or make no sense.
+/// Reads what `Put` wrote. Every method returns `None` for truncated or malformed bytes.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Reader<'a>(pub &'a [u8]);
 
@@ -99,7 +96,7 @@ impl<'a> Reader<'a> {
         Some(string)
     }
 
-    /// How many of something follow, each of at least one byte: a larger count is nonsense.
+    /// The length of a list. Each item takes at least one byte, so a larger count is malformed.
     pub(super) fn count(&mut self) -> Option<usize> {
         let count = usize::try_from(self.number()?).ok()?;
         (count <= self.0.len()).then_some(count)
@@ -124,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn broken_bytes_give_nothing() {
+    fn malformed_bytes_are_refused() {
         assert_eq!(Reader(&[0x80]).number(), None);
         assert_eq!(Reader(&[0xff; 11]).number(), None);
         assert_eq!(Reader(&[3, b'a']).string(), None);

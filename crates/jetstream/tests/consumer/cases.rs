@@ -1,4 +1,4 @@
-//! Single rules that neither scripts nor models show well.
+//! Single rules that the scripts and models do not cover.
 
 use std::time::Duration;
 
@@ -42,7 +42,7 @@ fn confirmation_waits_for_the_command() {
     harness.turn();
     assert_eq!(sent_to(&harness.effects(), "sure"), 0);
     assert!(harness.replica.consumer.needs(1, b"a"));
-    // Acknowledged again while the command is under way: that waits for it too.
+    // A repeated ack also waits for the command in flight.
     harness.ack(&reply, b"+ACK", Some("sure"));
     harness.turn();
     assert_eq!(sent_to(&harness.effects(), "sure"), 0);
@@ -54,9 +54,9 @@ fn confirmation_waits_for_the_command() {
     assert_eq!(sent_to(&harness.effects(), "sure"), 1);
 }
 
-/// Whether others may be the last to need a message must not depend on deliveries that are under way: replicas have not heard of them.
+/// Retention must not depend on uncommitted deliveries, which followers do not know.
 #[test]
-fn what_is_needed_without_acknowledgements_follows_from_what_is_applied() {
+fn without_acks_a_message_is_needed_until_its_delivery_is_applied() {
     let config = ConsumerConfig {
         durable_name: "c".into(),
         deliver_policy: DeliverPolicy::LastPerSubject,
@@ -124,7 +124,7 @@ fn idle_consumer_is_small() {
 }
 
 #[test]
-fn deadlines_do_not_grow_with_what_is_done() {
+fn acknowledged_messages_leave_no_deadlines() {
     let mut harness = filled(&explicit(), 0);
     for _ in 0..50 {
         for _ in 0..200 {
@@ -139,7 +139,7 @@ fn deadlines_do_not_grow_with_what_is_done() {
         }
         harness.settle();
     }
-    // All is done, so only stale deadlines can call; they end after the wait.
+    // Only stale deadlines are left, and they expire with the ack wait.
     harness.advance(Duration::from_secs(2));
     assert_eq!(harness.replica.consumer.poll_timeout(), None);
 }
@@ -179,7 +179,7 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// What version 1 looks like. It must stay readable for ever.
+/// A state of version 1, which must stay readable.
 const STATE_1: &str = "01016380c0a8ca9a3aa6017b2264757261626c655f6e616d65223a2263222c2264656c697665725f706f6c6963\
     79223a22616c6c222c2261636b5f706f6c696379223a226578706c69636974222c2261636b5f77616974223a31\
     3030303030303030302c226d61785f64656c69766572223a322c227265706c61795f706f6c696379223a22696e\
@@ -187,7 +187,7 @@ const STATE_1: &str = "01016380c0a8ca9a3aa6017b2264757261626c655f6e616d65223a226
     0001030680c0a8ca9a3a0101010200010200";
 
 #[test]
-fn states_survive_a_round_trip_and_damage_is_told() {
+fn states_survive_a_round_trip_and_damage_is_detected() {
     let state = busy().replica.state();
     let restored = Consumer::restore(&state).unwrap();
     let mut again = Vec::new();
@@ -226,7 +226,7 @@ fn states_of_version_1_stay_readable() {
 }
 
 #[test]
-fn message_that_is_removed_before_the_command_that_passed_it_over_is_passed_over_by_replicas_too() {
+fn replicas_agree_on_a_message_that_is_removed_while_it_is_being_parked() {
     let config = ConsumerConfig { max_ack_pending_per_subject: 1, ..explicit() };
     let mut harness = filled(&config, 2);
     let before = harness.log.clone();
@@ -243,7 +243,7 @@ fn message_that_is_removed_before_the_command_that_passed_it_over_is_passed_over
     assert_eq!(hex(&replica.state()), hex(&harness.replica.state()));
 }
 
-/// One message, given up by its client and by the log, whose letter is under way.
+/// One terminated message whose dead letter is in flight.
 fn given_up() -> (ConsumerConfig, Harness) {
     let config = ConsumerConfig { dead_letter_subject: "dead".into(), ..explicit() };
     let mut harness = filled(&config, 1);
@@ -256,13 +256,14 @@ fn given_up() -> (ConsumerConfig, Harness) {
 }
 
 #[test]
-fn letters_are_closed_in_a_checkpoint_when_the_command_that_closes_them_is_applied() {
+fn a_checkpoint_keeps_a_dead_letter_until_its_confirmation_is_applied() {
     for body in [&b"+ACK"[..], b"{\"stream\":\"D\",\"seq\":1}"] {
         let (config, mut harness) = given_up();
         let open = hex(&harness.replica.state());
         harness.ack(b"$JS.ACK.S.c.1.1.1.0.0", body, None);
         harness.turn();
-        // The stream holds the message until then, so what is made from a checkpoint must as well.
+        // The stream keeps the message until the commit, so a consumer restored from a checkpoint must keep
+        // it too.
         assert_eq!(hex(&harness.replica.state()), open);
         let restored = Consumer::restore(&harness.replica.state()).unwrap();
         assert_eq!((restored.delivered().stream, restored.ack_floor().stream), (1, 0));
@@ -276,14 +277,14 @@ fn letters_are_closed_in_a_checkpoint_when_the_command_that_closes_them_is_appli
 }
 
 #[test]
-fn letters_whose_end_is_not_applied_are_open_again_when_the_lead_ends() {
+fn a_stepdown_discards_an_uncommitted_dead_letter_confirmation() {
     let (config, mut harness) = given_up();
     let open = hex(&harness.replica.state());
     harness.ack(b"$JS.ACK.S.c.1.1.1.0.0", b"+ACK", None);
     harness.turn();
     harness.with(|consumer, ctx| consumer.step_down(ctx));
     assert_eq!(hex(&harness.replica.state()), open);
-    // What was under way is applied after all.
+    // The command in flight commits under the next leader.
     let entry = harness.log[harness.replica.applied].clone();
     harness.replica.apply(&mut harness.world, &entry, false);
     let mut world = World::new(0);
@@ -292,9 +293,9 @@ fn letters_whose_end_is_not_applied_are_open_again_when_the_lead_ends() {
     assert_eq!(hex(&replica.state()), hex(&harness.replica.state()));
 }
 
-/// The client has a message whose delivery nobody else remembers, and by now the consumer wants other ones.
+/// A crash has lost the delivery of a message, and the filter has changed since.
 #[test]
-fn end_of_a_message_that_gets_no_letter_is_not_confirmed() {
+fn a_termination_that_cannot_produce_its_dead_letter_is_not_confirmed() {
     let config = ConsumerConfig { dead_letter_subject: "dead".into(), ..explicit() };
     let letters = |filter: &str| ConsumerConfig { filter_subject: filter.into(), ..config.clone() };
     let empty = Harness::new(1, Retention::Limits, &config, Vec::new());

@@ -1,4 +1,5 @@
-//! A consumer with its stream, as a stream machine would drive it: proposals lie in a log and are applied when the test says so.
+//! Drives a consumer as a stream does. Its commands go into a log, and the test decides when they are
+//! applied.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,14 +16,14 @@ use jetstream::outside::Outside;
 use store::Timestamp;
 use store::stream::{Append, Expiry, MemoryStore, StreamStore};
 
-/// When tests begin.
+/// The time at which tests begin.
 pub(crate) const START: i64 = 1_000_000_000_000;
 
-/// The world of a test.
+/// The clock, subscriptions and limits of a test.
 #[derive(Debug)]
 pub(crate) struct World {
     pub(crate) now: Timestamp,
-    /// Subjects somebody listens to.
+    /// Subjects that have a subscriber.
     pub(crate) interest: BTreeSet<Vec<u8>>,
     seed: u64,
     limits: Limits,
@@ -92,7 +93,7 @@ pub(crate) fn facts(retention: Retention) -> StreamFacts {
 }
 
 impl Replica {
-    /// A stream with what `log` holds before the consumer is made.
+    /// A replica whose consumer is created after the entries of `log`.
     pub(crate) fn new(
         world: &mut World,
         retention: Retention,
@@ -175,7 +176,7 @@ impl Replica {
         }
     }
 
-    /// Removes a message that nobody needs, as a stream with interest does.
+    /// Removes a message that is not needed any more, as an interest stream does.
     fn release(&mut self, world: &mut World, sequence: u64) {
         if self.facts.config.retention == Retention::Limits {
             return;
@@ -240,7 +241,7 @@ impl Harness {
         self.replica.with(&mut self.world, call)
     }
 
-    /// Ends a turn: deliveries, then one command. Gives whether more could be delivered.
+    /// Ends a turn with deliveries and one command. Returns true if more can be delivered.
     pub(crate) fn turn(&mut self) -> bool {
         let mut budget = self.budget;
         let more = self.with(|consumer, ctx| consumer.deliver(ctx, &mut budget));
@@ -251,7 +252,7 @@ impl Harness {
         more
     }
 
-    /// Applies what lies in the log.
+    /// Applies the rest of the log.
     pub(crate) fn apply_all(&mut self) {
         while self.replica.applied < self.log.len() {
             self.apply_one();
@@ -263,7 +264,7 @@ impl Harness {
         self.replica.apply(&mut self.world, &entry, true);
     }
 
-    /// Turns and applies until nothing moves.
+    /// Takes turns and applies commands until the consumer is idle.
     pub(crate) fn settle(&mut self) {
         while self.turn() || self.replica.applied < self.log.len() || self.replica.consumer.is_ready() {
             self.apply_all();
@@ -282,7 +283,7 @@ impl Harness {
         true
     }
 
-    /// Lets time pass, with all timeouts on the way.
+    /// Advances the clock and runs the timers that come due.
     pub(crate) fn advance(&mut self, time: Duration) {
         let end = self.world.now.saturating_add(time);
         while self.step_to(end) {}

@@ -1,5 +1,5 @@
-//! Random work against a plain model: every matching message is delivered, none comes back after its acknowledgement, nothing comes back too
-//! early, and the numbers that people see are what counting gives.
+//! Random operations against a simple model: every matching message is delivered, none is redelivered after
+//! its ack or too early, and consumer info matches the model's counts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -21,12 +21,12 @@ const SUBJECTS: [&str; 4] = ["a.1", "a.2", "b.1", "b.2"];
 
 #[derive(Debug, Default)]
 struct Model {
-    /// Deliveries of each message: how many, and the latest time before which it may not come again.
+    /// For each message, its delivery count and the earliest time of a redelivery.
     delivered: BTreeMap<u64, (u64, Timestamp)>,
-    /// Done, one way or another.
+    /// Acknowledged, terminated or given up.
     done: BTreeSet<u64>,
     removed: BTreeSet<u64>,
-    /// Acknowledgement subject of the newest delivery of each message that waits.
+    /// The ack subject of the last delivery of each pending message.
     open: BTreeMap<u64, Bytes>,
 }
 
@@ -181,7 +181,7 @@ impl Run {
         }
     }
 
-    /// With patient clients everything is delivered and done.
+    /// Clients that keep pulling and acknowledging finish all messages.
     fn finish(&mut self) {
         for _ in 0..1_000 {
             self.harness.pull("in.1", "100");
@@ -207,7 +207,7 @@ impl Run {
 }
 
 #[test]
-fn everything_is_delivered_and_nothing_comes_back() {
+fn every_message_is_delivered_and_none_after_its_ack() {
     for seed in 0..SEEDS {
         let mut run = Run::new(seed);
         for _ in 0..STEPS {

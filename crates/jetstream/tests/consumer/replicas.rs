@@ -1,5 +1,5 @@
-//! Random work of a leader; a replica that gets only its log, and one that restarts from a checkpoint taken in the middle, come to the
-//! same state, the same acknowledged messages and the same stream.
+//! A leader does random work. A follower that applies its log, and a replica that restarts from any of its
+//! checkpoints, reach the same state and keep the same messages.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -164,7 +164,7 @@ impl Run {
         harness.log.push(entry);
     }
 
-    /// What a checkpoint would hold: working state, and the stream as far as the log is applied.
+    /// Records the committed state and the removed messages, as a checkpoint does.
     fn checkpoint(&mut self) {
         let replica = &self.harness.replica;
         let removed = replica
@@ -218,7 +218,7 @@ fn show(replica: &Replica) -> String {
 }
 
 #[test]
-fn replicas_and_restarts_come_to_the_state_of_the_leader() {
+fn followers_and_restarted_replicas_reach_the_state_of_the_leader() {
     for seed in 0..SEEDS {
         let mut run = Run::new(seed);
         for _ in 0..STEPS {

@@ -1,9 +1,11 @@
-//! Scripts in `testdata/consumer/*.txt`: lines that begin with `> ` are done, the lines below show what came of it. `UPDATE=1` writes
-//! those anew.
+//! Runs the scripts in `testdata/consumer/*.txt`. A line that begins with `> ` is a command, and the lines
+//! below it are the expected output. `UPDATE=1` rewrites the output.
 //!
-//! `stream <retention>`, `at <milliseconds>`, `publish <subject> <payload>..` before or after `create <configuration>`, `pull <reply> <body>`,
-//! `ack <acknowledgement subject> <body> [<reply>]`, `interest <subject>`, `gone <subject>`, `advance <milliseconds>`, `delete <sequence>`,
-//! `purge <sequence>`, `update <configuration>`, `reset <sequence>`, `unpin`, `flow <subject> <headers>`, `info`, `delete-consumer`.
+//! Commands: `stream <retention>`, `at <milliseconds>`, `publish <subject> <payload>..` before or after
+//! `create <configuration>`, `pull <reply> <body>`, `ack <ack subject> <body> [=> <reply>]`, `interest
+//! <subject>`, `gone <subject>`, `advance <milliseconds>`, `delete <sequence>`, `purge <sequence>`, `update
+//! <configuration>`, `reset <sequence>`, `unpin`, `flow <subject> <headers>`, `info`, `delete-consumer`,
+//! `step-down`, `lead` and `new`.
 
 use std::fmt::Write;
 use std::path::Path;

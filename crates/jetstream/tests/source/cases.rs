@@ -1,4 +1,4 @@
-//! One thing at a time.
+//! Single features and faults of mirrors and sources.
 
 use std::collections::BTreeMap;
 
@@ -58,7 +58,7 @@ fn filtered_mirror_is_found_by_the_times_of_its_origin() {
 }
 
 #[test]
-fn mirror_starts_where_it_is_told() {
+fn mirror_starts_at_the_configured_sequence_or_time() {
     let mut net = with_origin(5);
     net.create(r#"{"name":"M","mirror":{"name":"O","opt_start_seq":4}}"#);
     net.create(r#"{"name":"T","mirror":{"name":"O","opt_start_time":"2026-01-01T00:00:00.002Z"}}"#);
@@ -68,7 +68,7 @@ fn mirror_starts_where_it_is_told() {
 }
 
 #[test]
-fn mirror_changes_subjects_and_leaves_out_what_was_for_the_origin_only() {
+fn mirror_transforms_subjects_and_drops_expectation_headers() {
     let mut net = with_origin(0);
     net.publish("O", "o.a.1", &["Nats-Expected-Stream: O", "X:y", "Nats-Msg-Id: 1"], "m");
     let transforms = r#"[{"src":"o.a.*","dest":"n.{{wildcard(1)}}"},{"src":"o.b","dest":""}]"#;
@@ -113,7 +113,7 @@ fn source_in_a_chain_names_only_the_last_origin() {
 }
 
 #[test]
-fn restarted_source_goes_on_although_its_messages_are_gone() {
+fn restarted_source_keeps_its_position_although_its_messages_are_gone() {
     let mut net = with_origin(4);
     net.create(r#"{"name":"S","sources":[{"name":"O"}],"max_msgs":1}"#);
     net.pass(SECOND);
@@ -126,7 +126,7 @@ fn restarted_source_goes_on_although_its_messages_are_gone() {
 }
 
 #[test]
-fn restored_stream_goes_on_where_its_archive_ends() {
+fn restored_stream_resumes_its_sources_where_the_backup_ends() {
     let mut net = with_origin(5);
     net.create(r#"{"name":"P","subjects":["p.>"]}"#);
     let config =
@@ -146,7 +146,7 @@ fn restored_stream_goes_on_where_its_archive_ends() {
     assert_eq!(bodies.pop().as_deref(), Some("m7"));
     bodies[6..].sort();
     assert_eq!(bodies[6..], ["m6", "p1"]);
-    // What the new configuration has no place for was taken nevertheless.
+    // The position includes messages that the new limits have dropped.
     let archive = net.archive("S");
     net.restore(r#"{"name":"S","sources":[{"name":"O","filter_subject":"o.>"}],"max_msgs":1}"#, &archive);
     net.publish("O", "o.8", &[], "m8");
@@ -155,7 +155,7 @@ fn restored_stream_goes_on_where_its_archive_ends() {
 }
 
 #[test]
-fn source_that_was_away_finds_its_place_by_its_messages() {
+fn source_that_is_added_again_finds_its_position_in_stored_headers() {
     let mut net = with_origin(3);
     let with = r#"{"name":"S","subjects":["s"],"sources":[{"name":"O"}]}"#;
     net.create(with);
@@ -184,7 +184,7 @@ fn promoted_mirror_takes_nothing_more_from_its_origin() {
 }
 
 #[test]
-fn origin_that_vanishes_is_asked_again_and_followed_when_it_is_back() {
+fn deleted_origin_is_retried_with_backoff_and_read_once_it_is_recreated() {
     let mut net = with_origin(2);
     net.create(r#"{"name":"M","mirror":{"name":"O"}}"#);
     net.create(r#"{"name":"S","sources":[{"name":"O"}]}"#);
@@ -203,7 +203,7 @@ fn origin_that_vanishes_is_asked_again_and_followed_when_it_is_back() {
         net.publish("O", "o.x", &[], &format!("n{number}"));
     }
     net.pass(120 * SECOND);
-    // A mirror goes on behind what it has; a source sees that this is another stream.
+    // A mirror continues after its last sequence. A source detects that the origin was recreated.
     assert_eq!(net.bodies("M"), ["m1", "m2", "n3", "n4"]);
     assert_eq!(net.bodies("S"), ["m1", "m2", "n1", "n2", "n3", "n4"]);
     assert_eq!((net.mirror("M").error, net.mirror("M").lag), (None, 0));
@@ -211,7 +211,7 @@ fn origin_that_vanishes_is_asked_again_and_followed_when_it_is_back() {
 }
 
 #[test]
-fn flow_control_is_answered_when_what_came_before_is_stored() {
+fn flow_control_is_answered_once_the_earlier_messages_are_stored() {
     let mut net = Network::new(3);
     net.create(r#"{"name":"O","subjects":["o"],"retention":"workqueue"}"#);
     net.create(r#"{"name":"S","sources":[{"name":"O"}]}"#);
@@ -235,7 +235,7 @@ fn flow_control_is_answered_when_what_came_before_is_stored() {
 }
 
 #[test]
-fn what_does_not_fit_comes_again_when_there_is_room() {
+fn refused_messages_are_fetched_again_when_there_is_room() {
     let mut net = with_origin(4);
     net.create(r#"{"name":"S","sources":[{"name":"O"}],"discard":"new","max_msgs":2}"#);
     net.pass(10 * SECOND);
@@ -247,7 +247,7 @@ fn what_does_not_fit_comes_again_when_there_is_room() {
 }
 
 #[test]
-fn duplicates_are_left_out_without_asking_again() {
+fn duplicates_are_dropped_without_a_new_consumer() {
     let mut net = with_origin(0);
     net.create(r#"{"name":"S","subjects":["s"],"sources":[{"name":"O"}],"duplicate_window":60000000000}"#);
     net.pass(SECOND);
@@ -295,7 +295,7 @@ fn counters_of_several_streams_add_up() {
 }
 
 #[test]
-fn lasting_consumer_is_set_back_and_its_messages_go_when_they_are_stored() {
+fn configured_consumer_is_reset_and_acknowledged_once_messages_are_stored() {
     let mut net = Network::new(6);
     net.create(r#"{"name":"O","subjects":["o"],"retention":"workqueue"}"#);
     let consumer = r#"{"durable_name":"D","name":"D","deliver_subject":"d.x","ack_policy":"flow_control","idle_heartbeat":1000000000,"flow_control":true,"max_ack_pending":10}"#;
@@ -321,7 +321,7 @@ fn lasting_consumer_is_set_back_and_its_messages_go_when_they_are_stored() {
 }
 
 #[test]
-fn queue_that_is_read_becomes_empty() {
+fn work_queue_origin_is_drained() {
     for reader in [r#"{"name":"R","mirror":{"name":"O"}}"#, r#"{"name":"R","sources":[{"name":"O"}]}"#] {
         let mut net = Network::new(7);
         net.create(r#"{"name":"O","subjects":["o"],"retention":"workqueue"}"#);
@@ -359,7 +359,7 @@ fn silence_and_lost_messages_end_in_one_new_consumer_each() {
 }
 
 #[test]
-fn update_of_sources_goes_on_where_the_queue_is() {
+fn updated_sources_continue_at_the_position_of_the_work_queue() {
     let mut net = Network::new(8);
     net.create(r#"{"name":"O","subjects":["o.*"],"retention":"workqueue"}"#);
     net.create(r#"{"name":"S","sources":[{"name":"O","filter_subject":"o.a"}]}"#);
@@ -369,11 +369,11 @@ fn update_of_sources_goes_on_where_the_queue_is() {
     net.pass(3 * SECOND);
     assert_eq!((net.bodies("S"), net.bodies("O")), (vec!["o.a".to_owned()], vec!["o.b".to_owned()]));
     let asked = net.requests.len();
-    // The same source, whatever it would begin with.
+    // A new start sequence does not restart the source.
     net.update(r#"{"name":"S","sources":[{"name":"O","filter_subject":"o.a","opt_start_seq":1}]}"#);
     net.pass(3 * SECOND);
     assert_eq!(net.requests.len(), asked);
-    // Another one, which has the consumer of the one before: what that passed over is done.
+    // A new filter inherits the consumer, so the messages that the old filter skipped stay skipped.
     net.update(r#"{"name":"S","sources":[{"name":"O"}]}"#);
     net.publish("O", "o.b", &[], "new");
     net.pass(5 * SECOND);
@@ -381,7 +381,7 @@ fn update_of_sources_goes_on_where_the_queue_is() {
         (net.bodies("S"), net.bodies("O")),
         (vec!["o.a".to_owned(), "new".to_owned()], vec!["o.b".to_owned()])
     );
-    // Two of one stream have consumers of other names, and the queue keeps nothing for the one that is gone.
+    // Two sources of one origin use other consumer names, and the old consumer is deleted.
     net.update(r#"{"name":"S","sources":[{"name":"O"},{"name":"O","filter_subject":"o.c"}]}"#);
     net.pass(5 * SECOND);
     assert_eq!(net.info("O").state.consumer_count, 2);

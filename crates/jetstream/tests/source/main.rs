@@ -1,4 +1,4 @@
-//! Mirrors and sources: streams that take messages from each other over a network that the test owns.
+//! Tests of mirrors and sources, over a simulated network.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "helpers of tests")]
 

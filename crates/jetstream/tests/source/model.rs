@@ -1,5 +1,5 @@
-//! Random histories: publishing, deleting, purging, restarts, lost messages, held commits. At the end, when nothing is lost any more, a mirror is
-//! what its origin is, and a source has every message once and in order.
+//! Random publishes, deletions, restarts, lost messages and delayed commits. Once the faults end, a mirror
+//! equals its origin, and a source has every message once and in order.
 
 use std::collections::BTreeSet;
 
@@ -57,7 +57,7 @@ fn run(seed: u64) {
     net.held.clear();
     net.settle();
     net.pass(240 * SECOND);
-    // Deleted after it was mirrored: the mirror keeps it. Deleted before: the mirror never had it.
+    // The mirror may also hold messages that the origin has deleted since.
     let mirrored = net.messages("M");
     for message in net.messages("O") {
         assert!(mirrored.contains(&message), "seed {seed}: {} is missing", message.sequence);

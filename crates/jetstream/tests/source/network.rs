@@ -1,4 +1,4 @@
-//! Streams of one account and everything between them: subscriptions, the consumer API, time, and faults on request.
+//! The streams of one account with their subscriptions, the consumer API, a clock and injectable faults.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -25,7 +25,7 @@ use crate::link::Link;
 /// 2026-01-01.
 pub(crate) const START: i64 = 1_767_225_600_000_000_000;
 pub(crate) const SECOND: i64 = 1_000_000_000;
-/// Steps after which something goes round in circles.
+/// More steps than this indicate a livelock.
 const STEPS_MAX: usize = 1_000_000;
 
 struct World {
@@ -68,7 +68,7 @@ struct Node {
     created: Timestamp,
 }
 
-/// A message on its way.
+/// A message in transit.
 #[derive(Debug, Clone)]
 pub(crate) struct Wire {
     to: Bytes,
@@ -87,16 +87,16 @@ pub(crate) struct Network {
     wires: VecDeque<Wire>,
     replies: BTreeMap<u64, Bytes>,
     next_token: u64,
-    /// One of so many messages between streams is lost; zero for none.
+    /// One in this many messages is lost; zero for none.
     pub(crate) loss: u64,
     /// Carries everything that streams whose name begins with `O` send.
     pub(crate) link: Option<Link<Wire>>,
     pub(crate) loses_flow_control: bool,
     /// Answers describe a consumer after it has delivered everything, as those of nats-server may.
     pub(crate) answers_late: bool,
-    /// Subjects of all requests, in order.
+    /// The operation and subject of each API request, in order.
     pub(crate) requests: Vec<(String, String)>,
-    /// What was published to nobody's knowledge: flow control answers and the like.
+    /// Every message that a stream has published, apart from deliveries.
     pub(crate) sent: Vec<Send>,
     /// Streams whose proposals are not committed for now.
     pub(crate) held: BTreeSet<String>,
@@ -140,7 +140,7 @@ impl Network {
         self.world.now
     }
 
-    /// Makes a stream from a JSON document.
+    /// Creates a stream from a JSON configuration.
     pub(crate) fn create(&mut self, config: &str) {
         let config: StreamConfig = serde_json::from_str(config).expect("configuration");
         let created = Timestamp(self.world.now);
@@ -161,7 +161,7 @@ impl Network {
         self.refresh_interest();
     }
 
-    /// The process of a stream dies; another one replays its log.
+    /// Crashes a stream and replays its log.
     pub(crate) fn restart(&mut self, name: &str) {
         self.subscriptions.retain(|(_, owner, _), ()| owner != name);
         self.refresh_interest();
@@ -177,7 +177,7 @@ impl Network {
         self.settle();
     }
 
-    /// Takes a stream with its messages away; they come back with `restore`.
+    /// Backs a stream up and deletes it.
     pub(crate) fn archive(&mut self, name: &str) -> Vec<u8> {
         let stream = &mut self.nodes.get_mut(name).expect("stream").stream;
         let mut image = Image::new(stream, false).expect("image");
@@ -198,7 +198,7 @@ impl Network {
         archive
     }
 
-    /// Makes a stream from an archive.
+    /// Restores a stream from a backup.
     pub(crate) fn restore(&mut self, config: &str, archive: &[u8]) {
         let config: StreamConfig = serde_json::from_str(config).expect("configuration");
         let created = Timestamp(self.world.now);
@@ -253,7 +253,7 @@ impl Network {
         self.info(name).mirror.expect("mirror")
     }
 
-    /// Everything that a stream holds.
+    /// All messages of a stream.
     pub(crate) fn messages(&self, name: &str) -> Vec<Message> {
         let store = self.nodes[name].stream.store();
         let mut messages = Vec::new();
@@ -265,7 +265,7 @@ impl Network {
         messages
     }
 
-    /// Bodies of what a stream holds.
+    /// The payloads of a stream's messages.
     pub(crate) fn bodies(&self, name: &str) -> Vec<String> {
         let messages = self.messages(name);
         messages.iter().map(|message| String::from_utf8_lossy(&message.payload).into_owned()).collect()
@@ -284,7 +284,7 @@ impl Network {
         self.nodes.keys().cloned().collect()
     }
 
-    /// Works until nothing is on its way.
+    /// Runs until all streams are idle and only the link has messages in transit.
     pub(crate) fn settle(&mut self) {
         for _ in 0..STEPS_MAX {
             let mut idle = true;
@@ -465,7 +465,7 @@ impl Network {
         self.with(stream, |stream, outside, effects| stream.handle_request(outside, effects, token, request));
     }
 
-    /// Lets time pass, with everything in it.
+    /// Advances the clock, running timers and delivering the link's messages.
     pub(crate) fn pass(&mut self, nanos: i64) {
         let end = self.world.now + nanos;
         self.settle();
