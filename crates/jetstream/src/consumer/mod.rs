@@ -47,7 +47,7 @@ use std::sync::Arc;
 use api::jetstream::consumer::ConsumerConfig;
 use bytes::BytesMut;
 use store::Timestamp;
-use store::stream::{Error as StoreError, Filter, StreamStore};
+use store::stream::{Filter, StreamStore};
 
 pub use ack::Acknowledgement;
 pub use backup::DocumentError;
@@ -162,18 +162,8 @@ pub struct Consumer {
 }
 
 impl Consumer {
-    /// Creates a consumer. Replicas that do so at the same log index get the same state.
-    pub fn new(
-        ctx: &mut Context<'_>,
-        name: Arc<str>,
-        config: Arc<ConsumerConfig>,
-        created: Timestamp,
-    ) -> Result<Self, StoreError> {
-        let start = Start::new(ctx.store, &config)?.complete(ctx.store)?;
-        Ok(Self::started(name, config, created, start))
-    }
-
-    /// Like `new`, with a start whose steps have been taken.
+    /// Creates a consumer from a start whose steps have been taken. Replicas that do so at the same log index get
+    /// the same state.
     pub fn started(name: Arc<str>, config: Arc<ConsumerConfig>, created: Timestamp, start: Start) -> Self {
         let (settings, state, activity) = (Settings::new(&config), start.into_state(), Activity::default());
         Self { name, created, config, settings, state, dirty: true, fresh: true, activity, leader: None }

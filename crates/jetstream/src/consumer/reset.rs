@@ -11,13 +11,6 @@ use super::start::Start;
 use super::{Consumer, Context, State};
 
 impl Consumer {
-    /// Resets the consumer at once to `start`, which is above zero.
-    pub fn reset(&mut self, ctx: &mut Context<'_>, start: u64) -> Result<(), StoreError> {
-        let start = self.begin_reset(ctx.store, start)?.complete(ctx.store)?;
-        self.finish_reset(ctx, start);
-        Ok(())
-    }
-
     /// Begins a reset to `sequence` in steps. Nothing changes before `finish_reset`.
     pub fn begin_reset(&self, store: &dyn StreamStore, sequence: u64) -> Result<Start, StoreError> {
         Start::reset(store, self.config.deliver_policy, &self.settings.filter, self.created, sequence)

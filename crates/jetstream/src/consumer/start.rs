@@ -61,17 +61,11 @@ impl Start {
         self.listing.as_mut().map_or(Ok(true), |listing| listing.step(store, allowance))
     }
 
-    /// Takes all remaining steps.
-    pub(super) fn complete(mut self, store: &dyn StreamStore) -> Result<Self, Error> {
-        let mut allowance = u64::MAX;
-        self.step(store, &mut allowance)?;
-        Ok(self)
-    }
-
     /// The state of a consumer that has delivered nothing.
     pub(super) fn into_state(self) -> State {
         let (sequences, up_to) = self.listing.map(Listing::finish).unwrap_or_default();
-        let sequence = self.sequence.or(sequences.first().copied()).unwrap_or(up_to.saturating_add(1));
+        let listed = sequences.first().copied().unwrap_or_else(|| up_to.saturating_add(1));
+        let sequence = self.sequence.unwrap_or(listed);
         State::starting_at(
             sequence,
             (!sequences.is_empty()).then(|| InitialValues { sequences: sequences.into(), up_to }),

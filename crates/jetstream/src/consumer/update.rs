@@ -1,4 +1,4 @@
-//! Changes of a consumer's configuration.
+//! Changes of a consumer's configuration, which include pausing it.
 
 use std::sync::Arc;
 
@@ -49,14 +49,6 @@ impl Consumer {
         if let Some(leader) = &mut self.leader {
             leader.refiltering |= self.config.filters() != config.filters();
         }
-    }
-
-    /// Applies a configuration at once. Pausing is a configuration change too.
-    pub fn update(&mut self, ctx: &mut Context<'_>, config: Arc<ConsumerConfig>) -> Result<(), StoreError> {
-        let (mut update, mut allowance) = (self.begin_update(config), u64::MAX);
-        update.step(ctx.store, &mut allowance)?;
-        self.finish_update(ctx, update);
-        Ok(())
     }
 
     /// Begins to apply a configuration in steps. Nothing changes before `finish_update`.

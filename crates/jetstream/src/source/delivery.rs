@@ -59,7 +59,7 @@ impl<'a> Delivery<'a> {
 
 /// A status message.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Control<'a> {
+pub(crate) enum Status<'a> {
     FlowControl {
         reply: &'a Bytes,
     },
@@ -73,7 +73,7 @@ pub(crate) enum Control<'a> {
     },
 }
 
-impl<'a> Control<'a> {
+impl<'a> Status<'a> {
     /// `None` for a stored message.
     pub(crate) fn parse(block: &'a [u8], payload: &[u8], reply: Option<&'a Bytes>) -> Option<Self> {
         if reply.is_none() && block == LEADERSHIP_CHANGE {
@@ -131,16 +131,16 @@ mod tests {
     }
 
     #[test]
-    fn control_messages_are_told_from_stored_ones() {
+    fn status_messages_are_told_from_stored_ones() {
         let beat = b"NATS/1.0 100 Idle Heartbeat\r\nNats-Last-Consumer: 7\r\nNats-Last-Stream: 9\r\n\r\n";
-        assert_eq!(Control::parse(beat, b"", None), Some(Control::Heartbeat { last: 7, stalled: None }));
-        assert_eq!(Control::parse(beat, b"x", None), None);
+        assert_eq!(Status::parse(beat, b"", None), Some(Status::Heartbeat { last: 7, stalled: None }));
+        assert_eq!(Status::parse(beat, b"x", None), None);
         let flow = b"NATS/1.0 100 FlowControl Request\r\n\r\n";
         let reply = &Bytes::from_static(b"$JS.FC.O.c.i");
-        assert_eq!(Control::parse(flow, b"", Some(reply)), Some(Control::FlowControl { reply }));
+        assert_eq!(Status::parse(flow, b"", Some(reply)), Some(Status::FlowControl { reply }));
         let stalled = b"NATS/1.0 100 Idle Heartbeat\r\nNats-Last-Consumer: 7\r\nNats-Consumer-Stalled: $JS.FC.O.c.i\r\n\r\n";
-        let expected = Control::Heartbeat { last: 7, stalled: Some(b"$JS.FC.O.c.i") };
-        assert_eq!(Control::parse(stalled, b"", None), Some(expected));
-        assert_eq!(Control::parse(b"NATS/1.0\r\nA: b\r\n\r\n", b"", None), None);
+        let expected = Status::Heartbeat { last: 7, stalled: Some(b"$JS.FC.O.c.i") };
+        assert_eq!(Status::parse(stalled, b"", None), Some(expected));
+        assert_eq!(Status::parse(b"NATS/1.0\r\nA: b\r\n\r\n", b"", None), None);
     }
 }

@@ -13,7 +13,7 @@ use store::Timestamp;
 
 use super::context::{Context, Inboxes};
 use super::cursor::{Cursor, Order};
-use super::delivery::{Control, Delivery};
+use super::delivery::{Delivery, Status};
 use super::flow_control::FlowControl;
 use super::mark::Position;
 use super::message::{Kind, Outcome, Sourced, Taken};
@@ -244,7 +244,7 @@ impl Source {
             lag: self.cursor.lag,
             seq: position.map_or(0, |position| position.sequence),
             active: self.heard_at.map_or(Nanos(-1), |at| now.saturating_since(at).into()),
-            error: self.error.clone().or(stalled.map(ApiError::from)),
+            error: self.error.clone().or_else(|| stalled.map(ApiError::from)),
             filter_subject: self.config.filter_subject.clone(),
             subject_transforms: self.rewriter.describe(&self.config),
         }
@@ -411,8 +411,8 @@ impl Source {
         self.heard_at = Some(ctx.now());
         self.handle_heard(ctx);
         let reply = message.reply.as_ref().filter(|reply| !reply.is_empty());
-        if let Some(control) = Control::parse(&message.headers, &message.payload, reply) {
-            self.handle_control(ctx, control);
+        if let Some(status) = Status::parse(&message.headers, &message.payload, reply) {
+            self.handle_status(ctx, status);
             return Outcome::Nothing;
         }
         let Some(delivery) = reply.and_then(|reply| Delivery::parse(reply)) else { return Outcome::Nothing };
@@ -438,19 +438,19 @@ impl Source {
         })
     }
 
-    fn handle_control(&mut self, ctx: &mut Context<'_>, control: Control<'_>) {
-        match control {
-            Control::FlowControl { reply } => {
+    fn handle_status(&mut self, ctx: &mut Context<'_>, status: Status<'_>) {
+        match status {
+            Status::FlowControl { reply } => {
                 self.flow_control.handle_request(reply.clone(), &self.cursor, ctx.last_sequence);
             }
-            Control::LeadershipChange => self.restart(ctx),
-            Control::Heartbeat { last, .. } if last > 0 && last != self.cursor.delivered => self.restart(ctx),
-            Control::Heartbeat { stalled: Some(reply), .. } => {
+            Status::LeadershipChange => self.restart(ctx),
+            Status::Heartbeat { last, .. } if last > 0 && last != self.cursor.delivered => self.restart(ctx),
+            Status::Heartbeat { stalled: Some(reply), .. } => {
                 if self.flow_control.handle_stalled(ctx.effects, reply) {
                     self.probe.send(ctx, &mut self.inboxes, (self.kind, &self.config), Suspicion::Stall);
                 }
             }
-            Control::Heartbeat { stalled: None, .. } => {
+            Status::Heartbeat { stalled: None, .. } => {
                 self.cursor.lag = 0;
                 self.handle_progress(ctx, 0);
             }

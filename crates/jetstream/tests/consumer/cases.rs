@@ -236,7 +236,7 @@ fn replicas_agree_on_a_message_that_is_removed_while_it_is_being_parked() {
     harness.apply_all();
     assert_eq!(harness.replica.consumer.delivered().stream, 2);
     let mut world = World::new(0);
-    let mut replica = Replica::new(&mut world, harness.retention, &config, &before);
+    let mut replica = Replica::new(harness.retention, &config, &before);
     for entry in &harness.log[before.len()..] {
         replica.apply(&mut world, entry, false);
     }
@@ -270,7 +270,7 @@ fn a_checkpoint_keeps_a_dead_letter_until_its_confirmation_is_applied() {
         harness.apply_all();
         assert_ne!(hex(&harness.replica.state()), open);
         let mut world = World::new(0);
-        let mut replica = Replica::new(&mut world, harness.retention, &config, &harness.log[..1]);
+        let mut replica = Replica::new(harness.retention, &config, &harness.log[..1]);
         harness.log[1..].iter().for_each(|entry| replica.apply(&mut world, entry, false));
         assert_eq!(hex(&replica.state()), hex(&harness.replica.state()));
     }
@@ -288,7 +288,7 @@ fn a_stepdown_discards_an_uncommitted_dead_letter_confirmation() {
     let entry = harness.log[harness.replica.applied].clone();
     harness.replica.apply(&mut harness.world, &entry, false);
     let mut world = World::new(0);
-    let mut replica = Replica::new(&mut world, harness.retention, &config, &harness.log[..1]);
+    let mut replica = Replica::new(harness.retention, &config, &harness.log[..1]);
     harness.log[1..].iter().for_each(|entry| replica.apply(&mut world, entry, false));
     assert_eq!(hex(&replica.state()), hex(&harness.replica.state()));
 }

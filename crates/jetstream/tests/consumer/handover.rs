@@ -43,7 +43,7 @@ impl Group {
     /// A follower that has applied the whole log.
     fn follower(&mut self) -> Replica {
         let Harness { world, log, .. } = &mut self.leader;
-        let mut follower = Replica::new(world, Retention::Limits, &self.config, &[]);
+        let mut follower = Replica::new(Retention::Limits, &self.config, &[]);
         follower.facts.replicated = true;
         log.iter().for_each(|entry| follower.apply(world, entry, false));
         follower

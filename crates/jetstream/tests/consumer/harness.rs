@@ -8,7 +8,9 @@ use std::time::Duration;
 use api::jetstream::consumer::ConsumerConfig;
 use api::jetstream::stream::{Retention, StreamConfig};
 use bytes::{Bytes, BytesMut};
-use jetstream::consumer::{AckSubject, Acknowledgement, Applied, Budget, Consumer, Context, RemoveReason};
+use jetstream::consumer::{
+    AckSubject, Acknowledgement, Applied, Budget, Consumer, Context, RemoveReason, Start,
+};
 use jetstream::effect::{Deliver, Effect, Effects};
 use jetstream::facts::{Identity, StreamFacts};
 use jetstream::limits::Limits;
@@ -18,6 +20,8 @@ use store::stream::{Append, Expiry, MemoryStore, StreamStore};
 
 /// The time at which tests begin.
 pub(crate) const START: i64 = 1_000_000_000_000;
+/// The allowance of each step of a long command.
+const STEP: u64 = 3;
 
 /// The clock, subscriptions and limits of a test.
 #[derive(Debug)]
@@ -94,21 +98,16 @@ pub(crate) fn facts(retention: Retention) -> StreamFacts {
 
 impl Replica {
     /// A replica whose consumer is created after the entries of `log`.
-    pub(crate) fn new(
-        world: &mut World,
-        retention: Retention,
-        config: &ConsumerConfig,
-        log: &[Entry],
-    ) -> Self {
+    pub(crate) fn new(retention: Retention, config: &ConsumerConfig, log: &[Entry]) -> Self {
         let facts = facts(retention);
         let mut store = MemoryStore::default();
         for entry in log {
             change(&mut store, entry);
         }
-        let mut effects = Effects::default();
-        let mut ctx = Context { outside: world, effects: &mut effects, store: &store, facts: &facts };
-        let consumer =
-            Consumer::new(&mut ctx, "c".into(), Arc::new(config.clone()), Timestamp(START)).unwrap();
+        let mut start = Start::new(&store, config).unwrap();
+        while !start.step(&store, &mut { STEP }).unwrap() {}
+        let consumer = Consumer::started("c".into(), Arc::new(config.clone()), Timestamp(START), start);
+        let effects = Effects::default();
         Self { store, facts, consumer, effects, applied: log.len(), acked: BTreeSet::new() }
     }
 
@@ -156,9 +155,15 @@ impl Replica {
                 self.with(world, |consumer, ctx| consumer.handle_purged(ctx, *up_to));
             }
             Entry::Update(config) => {
-                self.with(world, |consumer, ctx| consumer.update(ctx, config.clone())).unwrap();
+                let mut update = self.consumer.begin_update(config.clone());
+                while !update.step(&self.store, &mut { STEP }).unwrap() {}
+                self.with(world, |consumer, ctx| consumer.finish_update(ctx, update));
             }
-            Entry::Reset(start) => self.with(world, |consumer, ctx| consumer.reset(ctx, *start).unwrap()),
+            Entry::Reset(sequence) => {
+                let mut start = self.consumer.begin_reset(&self.store, *sequence).unwrap();
+                while !start.step(&self.store, &mut { STEP }).unwrap() {}
+                self.with(world, |consumer, ctx| consumer.finish_reset(ctx, start));
+            }
             Entry::Command(command) => {
                 let Applied { acked, .. } =
                     self.with(world, |consumer, ctx| consumer.apply(ctx, command, live)).unwrap();
@@ -222,7 +227,7 @@ pub(crate) struct Harness {
 impl Harness {
     pub(crate) fn new(seed: u64, retention: Retention, config: &ConsumerConfig, log: Vec<Entry>) -> Self {
         let mut world = World::new(seed);
-        let mut replica = Replica::new(&mut world, retention, config, &log);
+        let mut replica = Replica::new(retention, config, &log);
         replica.with(&mut world, |consumer, ctx| consumer.lead(ctx));
         let budget = Budget { messages: 1_000_000, bytes: u64::MAX };
         Self { world, replica, log, retention, budget }

@@ -186,8 +186,7 @@ impl Run {
         let Self { harness, initial, .. } = self;
         let mut world = World::new(0);
         let first_config = harness_config(seed);
-        let mut replica =
-            Replica::new(&mut world, harness.retention, &first_config, &harness.log[..*initial]);
+        let mut replica = Replica::new(harness.retention, &first_config, &harness.log[..*initial]);
         for entry in &harness.log[*initial..] {
             replica.apply(&mut world, entry, false);
         }
