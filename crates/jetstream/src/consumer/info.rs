@@ -21,7 +21,9 @@ impl Consumer {
 
     fn describe(&mut self, ctx: &mut Context<'_>) -> ConsumerInfo {
         let now = ctx.now();
-        let num_pending = self.num_pending(ctx);
+        // Dashboards add up the backlog over all servers, so followers report none, like those of nats-server.
+        let is_follower = self.leader.is_none() && ctx.facts.replicated;
+        let num_pending = if is_follower { 0 } else { self.num_pending(ctx) };
         self.count_subjects(ctx);
         let paused = self.pause_remaining(now);
         let mut info = ConsumerInfo {

@@ -311,7 +311,7 @@ fn the_encoding_is_stable_and_damage_is_refused() {
 }
 
 #[test]
-fn followers_know_the_activity_times() {
+fn followers_know_the_activity_times_and_report_no_backlog() {
     let mut group = Group::new(json!({}));
     group.publish(10, 1);
     group.leader.advance(SECOND);
@@ -325,6 +325,7 @@ fn followers_know_the_activity_times() {
     );
     group.leader.advance(SECOND);
     let follower = group.follower().with(&mut group.leader.world, |consumer, ctx| consumer.info(ctx));
+    assert_eq!((leader.num_pending, follower.num_pending), (9, 0));
     group.elect();
     for other in [follower, group.info()] {
         assert_eq!((&other.delivered, &other.ack_floor), (&leader.delivered, &leader.ack_floor));
