@@ -88,8 +88,7 @@ impl Run {
             self.recover_and_audit()?;
             match self.random.below(12) {
                 0 | 1 => self.restore_a_stream()?,
-                // A learner of a larger cluster remembers a lost meta leader, and then refuses the rescue.
-                2 if [3, 5].contains(&servers) => self.rescue_from_a_minority()?,
+                2 if servers > 1 && self.clients.sites.is_empty() => self.rescue_from_a_minority()?,
                 _ => {}
             }
         }
