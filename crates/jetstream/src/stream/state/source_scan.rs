@@ -15,8 +15,9 @@ use crate::source::mark::{self, Mark, Positions};
 const WINDOW: u64 = 1024;
 /// The cost of an index search, in removals.
 const SEARCH_COST: u64 = 128;
-/// Bytes of messages that are read for the cost of one removal.
-const BYTES_PER_REMOVAL: u64 = 1024;
+/// Bytes of messages that are read for the cost of one removal. A step then reads about 512 KiB, usually from disk,
+/// and another stream's publish needs several turns of the shard.
+const BYTES_PER_REMOVAL: u64 = 64;
 
 /// A search for the positions of new sources. The store must not change until it is done.
 #[derive(Debug)]
