@@ -128,13 +128,14 @@ impl Engine {
         self.shared.post_to_shards(|| ShardInput::HandOver);
     }
 
-    /// Whether this server leads no replicated group, or has no peer to hand over to.
+    /// Whether this server leads no replicated group and has passed on their clients, or has no peer to hand over to.
     pub fn is_handed_over(&self) -> bool {
         let view = self.cluster();
         let mut others = view.servers.iter().filter(|(node, _)| **node != view.node);
         let leads_meta = view.meta_leader == Some(view.node) && view.quorum > 1;
+        let counters = &self.shared.counters;
         !others.any(|(_, server)| server.is_online && !server.is_leaving)
-            || !leads_meta && self.shared.counters.leaders.load(Relaxed) == 0
+            || !leads_meta && counters.leaders.load(Relaxed) == 0 && counters.handovers.load(Relaxed) == 0
     }
 
     /// Tells waiting clients that the server is shutting down. Each shard then calls `done`.

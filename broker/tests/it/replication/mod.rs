@@ -4,6 +4,7 @@ mod api;
 mod faults;
 mod features;
 mod formation;
+mod handover;
 mod leftovers;
 mod offline_reads;
 mod slow_links;

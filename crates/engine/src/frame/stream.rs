@@ -18,6 +18,21 @@ pub(crate) enum StreamFrame {
     Repair { epoch: u32 },
     /// Needs protocol version 3.
     Check(DigestFrame),
+    /// Needs protocol version 3.
+    Handover(HandoverFrame),
+}
+
+/// The frames that move waiting pull requests to the leader of `term`.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum HandoverFrame {
+    /// The data is an encoded `jetstream::consumer::Handover`.
+    Offer {
+        term: u64,
+    },
+    Answer {
+        term: u64,
+        is_imported: bool,
+    },
 }
 
 /// The frames of a digest check.

@@ -66,6 +66,9 @@ fn handle_frame(replicas: &mut Replicas, group: GroupId, from: Node, frame: Stre
         StreamFrame::Repair { epoch } => {
             replicas.with(group, |replica, cx| replica.apply_repair(cx, epoch, data));
         }
+        StreamFrame::Handover(frame) => {
+            replicas.with(group, |replica, cx| replica.handle_handover_frame(cx, from, frame, data));
+        }
         StreamFrame::Check(frame) => {
             replicas.with(group, |replica, cx| replica.handle_digest_frame(cx, from, frame));
         }

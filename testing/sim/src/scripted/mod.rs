@@ -1,5 +1,6 @@
 //! Tests that play one situation step by step on a [`testbed::Testbed`], in simulated time.
 
+mod handover;
 mod meta;
 mod resources;
 mod shard;

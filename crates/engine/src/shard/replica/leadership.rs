@@ -39,6 +39,7 @@ impl Replica {
             (_, Stage::Starting) if !self.is_replicated() => {}
             _ => self.set_stage(cx, Stage::Following),
         }
+        self.advance_clients(cx);
         cx.agenda.reports.insert(self.group);
     }
 
@@ -67,7 +68,16 @@ impl Replica {
         if let Some(leader) = self.role.enter(stage) {
             refund(*leader, cx);
         }
-        if matches!(stage, Stage::Draining { .. } | Stage::Transferring) {
+        if stage == Stage::Abstaining {
+            self.abandon_clients(cx);
+        }
+        self.update_transferring(cx);
+    }
+
+    /// Tells the shard whether to call [`Self::advance_handover`].
+    pub(super) fn update_transferring(&self, cx: &mut Context) {
+        if matches!(self.stage(), Stage::Draining { .. } | Stage::Transferring) || self.handover.is_pending()
+        {
             cx.agenda.transferring.insert(self.group);
         } else {
             cx.agenda.transferring.remove(&self.group);
@@ -115,6 +125,7 @@ impl Replica {
         }
         let early = self.requests.take_early();
         self.drive(cx, Stream::lead);
+        self.advance_clients(cx);
         self.reconfigure(cx);
         // A new stream's first entry is not synced on its own, so it must not carry clients' commands.
         self.propose(cx);
@@ -210,8 +221,9 @@ impl Replica {
 
     /// Transfers the leadership once the leader has drained, and resumes it if the transfer has failed.
     pub(in crate::shard) fn advance_handover(&mut self, cx: &mut Context) {
+        self.advance_clients(cx);
         let Stage::Draining { since, to } = self.stage() else {
-            let status = cx.raft.status(self.group);
+            let status = cx.raft.status(self.group).filter(|_| self.stage() == Stage::Transferring);
             if status.is_some_and(|status| status.role == multiraft::Role::Leader && !status.is_transferring)
             {
                 self.set_stage(cx, Stage::Leading);
@@ -221,7 +233,7 @@ impl Replica {
         let has_held_output = self.role.leader().is_some_and(|leader| !leader.barriers.is_empty());
         let is_busy = self.stream.has_in_flight() || has_held_output || self.has_backlog() || self.is_touched;
         if cx.now.monotonic >= since + if is_busy { DRAIN_MAX } else { DRAIN_MIN } {
-            self.drive(cx, Stream::prepare_transfer);
+            self.export_clients(cx);
             self.propose(cx);
             // Proposing may have failed the replica.
             if self.stage().is_leader() {

@@ -13,6 +13,7 @@ mod condition;
 mod digest;
 mod effects;
 mod failure;
+mod handover;
 mod install;
 mod interest;
 mod leader_watch;
@@ -48,6 +49,7 @@ use crate::raft_log::Descriptor;
 use checkpointer::Checkpointer;
 use condition::StoreCondition;
 use digest::PendingCheck;
+use handover::Handover;
 use interest::Interest;
 use leader_watch::LeaderWatch;
 pub(super) use open::Unopened;
@@ -76,6 +78,7 @@ pub(super) struct Replica {
     interest: Interest,
     checkpoints: Checkpointer,
     leader_watch: LeaderWatch,
+    handover: Handover,
     pending_check: Option<Box<PendingCheck>>,
     deadline: Option<Timestamp>,
     applied: Position,
@@ -150,6 +153,7 @@ impl Replica {
             interest: Interest::default(),
             checkpoints: Checkpointer::new(assign.log.released.index),
             leader_watch: LeaderWatch::default(),
+            handover: Handover::default(),
             pending_check: None,
             deadline: None,
             applied: Position::default(),

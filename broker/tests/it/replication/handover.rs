@@ -1,0 +1,131 @@
+//! A planned leader change carries waiting pull requests and activity times to the next leader.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Value, json};
+use testkit::Client;
+use testkit::jetstream::JetStream;
+use testkit::jetstream_cluster::{JetStreamCluster, recovers};
+
+use super::api::myelin;
+
+/// An ordered consumer as clients create it, and a durable one.
+const CONSUMERS: [&str; 2] = ["ordered", "durable"];
+
+async fn create(cluster: &JetStreamCluster, stream: &str) {
+    cluster.api(0, &format!("STREAM.CREATE.{stream}"), &json!({"name": stream, "num_replicas": 3})).await;
+    create_consumers(cluster, stream).await;
+}
+
+async fn create_consumers(cluster: &JetStreamCluster, stream: &str) {
+    let configs = [
+        json!({"name": "ordered", "ack_policy": "none", "num_replicas": 1, "mem_storage": true,
+            "inactive_threshold": 600_000_000_000u64}),
+        json!({"durable_name": "durable", "ack_policy": "explicit", "ack_wait": 600_000_000_000u64}),
+    ];
+    for (name, config) in CONSUMERS.into_iter().zip(configs) {
+        let body = json!({"stream_name": stream, "config": config});
+        cluster.api(0, &format!("CONSUMER.CREATE.{stream}.{name}"), &body).await;
+    }
+}
+
+async fn info(cluster: &JetStreamCluster, stream: &str, consumer: &str) -> Value {
+    cluster.api(0, &format!("CONSUMER.INFO.{stream}.{consumer}"), &Value::Null).await
+}
+
+/// A client of n0 with one waiting pull request for each consumer of these streams.
+async fn pull(cluster: &JetStreamCluster, streams: &[&str], batch: usize) -> JetStream {
+    let mut js = JetStream::over(Client::ready(&cluster[0]).await, "puller").await;
+    for (stream, consumer) in streams.iter().flat_map(|stream| CONSUMERS.map(|consumer| (stream, consumer))) {
+        let (subject, inbox) = (format!("$JS.API.CONSUMER.MSG.NEXT.{stream}.{consumer}"), js.new_inbox());
+        js.send(&subject, &inbox, "", &json!({"batch": batch, "expires": 600_000_000_000u64}).to_string())
+            .await;
+        recovers("the pull request waits", async || {
+            let info = info(cluster, stream, consumer).await;
+            if info["num_waiting"] == 1 { Ok(()) } else { Err(info.to_string()) }
+        })
+        .await;
+    }
+    js
+}
+
+/// Publishes to each stream, and requires that each pull request gets this message next, and no status.
+async fn assert_delivered(cluster: &JetStreamCluster, js: &mut JetStream, streams: &[&str], sequence: u64) {
+    let mut expected = BTreeSet::new();
+    for stream in streams {
+        // The leader is asked through n0, so its subscription has reached n0 too.
+        cluster.stream_leader(0, stream).await;
+        js.send(stream, "", "", "x").await;
+        expected.extend(
+            CONSUMERS.map(|consumer| format!("$JS.ACK.{stream}.{consumer}.1.{sequence}.{sequence}.")),
+        );
+    }
+    while !expected.is_empty() {
+        let message = js.client.message().await;
+        let reply = message.reply.as_deref().unwrap_or_default();
+        let before = expected.len();
+        expected.retain(|start| !reply.starts_with(start));
+        assert!(expected.len() < before, "{message:?} instead of one of {expected:?}");
+    }
+}
+
+#[tokio::test]
+async fn pulls_and_activity_times_follow_a_stepdown() {
+    let cluster = JetStreamCluster::start(&myelin(), 3).await;
+    create(&cluster, "S").await;
+    let mut js = pull(&cluster, &["S"], 4).await;
+    assert_delivered(&cluster, &mut js, &["S"], 1).await;
+    js.request("$JS.ACK.S.durable.1.1.1.0.0", "", "+ACK").await;
+    for sequence in 2..=4 {
+        let before = [info(&cluster, "S", "ordered").await, info(&cluster, "S", "durable").await];
+        assert!(before[1]["ack_floor"]["last_active"].is_string(), "{}", before[1]);
+        cluster.move_leader("S", (cluster.stream_leader(0, "S").await + 1) % 3).await;
+        for (consumer, before) in CONSUMERS.into_iter().zip(before) {
+            let carried =
+                |info: &Value| ["num_waiting", "delivered", "ack_floor"].map(|key| info[key].clone());
+            recovers("the new leader reports the same", async || {
+                let after = info(&cluster, "S", consumer).await;
+                if carried(&after) == carried(&before) {
+                    Ok(())
+                } else {
+                    Err(format!("{after}, not {before}"))
+                }
+            })
+            .await;
+        }
+        assert_delivered(&cluster, &mut js, &["S"], sequence).await;
+    }
+    assert_eq!(info(&cluster, "S", "durable").await["num_waiting"], 0, "the batch of four is complete");
+}
+
+#[tokio::test]
+async fn pulls_outlast_a_clean_stop_of_the_leader() {
+    let mut cluster = JetStreamCluster::start(&myelin(), 3).await;
+    create(&cluster, "S").await;
+    cluster.move_leader("S", 2).await;
+    let mut js = pull(&cluster, &["S"], 10).await;
+    assert_delivered(&cluster, &mut js, &["S"], 1).await;
+    cluster[2].stop().await;
+    assert_delivered(&cluster, &mut js, &["S"], 2).await;
+}
+
+#[tokio::test]
+async fn pulls_follow_the_leaders_that_move_to_a_restarted_server() {
+    let mut cluster = JetStreamCluster::start(&myelin(), 3).await;
+    let streams = ["A", "B", "C", "D", "E", "F"];
+    for stream in streams {
+        create(&cluster, stream).await;
+    }
+    cluster[2].stop().await;
+    let mut js = pull(&cluster, &streams, 10).await;
+    cluster[2].restart().await;
+    // Requests to the streams would keep them awake, and only idle streams move.
+    recovers("n2 leads two streams", async || {
+        let jsz = cluster[2].get_json("/jsz?streams=true").await;
+        let streams = jsz["account_details"][0]["stream_detail"].as_array().ok_or_else(|| jsz.to_string())?;
+        let led = streams.iter().filter(|stream| stream["cluster"]["leader"] == "n2").count();
+        if led == 2 { Ok(()) } else { Err(led.to_string()) }
+    })
+    .await;
+    assert_delivered(&cluster, &mut js, &streams, 1).await;
+}

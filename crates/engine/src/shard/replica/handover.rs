@@ -1,0 +1,192 @@
+//! Passes the waiting pull requests of a stream to its next leader, after a planned leader change.
+//!
+//! The old leader exports its consumers' clients when it stops serving, and keeps them until it learns who has won
+//! the election. That may be the intended successor, another replica, or itself. It offers them to one leader at a
+//! time, so they are imported at most once. Unless a leader confirms the import in time, the requests end with
+//! `409 Leadership Change`, as they do in an unplanned change.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use bytes::Bytes;
+use jetstream::consumer::cancel_handover;
+use jetstream::effect::{Effect, Effects};
+
+use super::{Replica, Stage};
+use crate::catalogue::Node;
+use crate::frame::{FLOW_CONTROL_VERSION, HandoverFrame, StreamFrame};
+use crate::host::Lane;
+use crate::message::Outbound;
+use crate::shard::context::{Context, Phase};
+
+/// How long clients wait for a new leader, and again for its confirmation.
+const WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// The clients that are on their way from or to this replica.
+#[derive(Default)]
+pub(super) struct Handover {
+    export: Option<Box<Export>>,
+    import: Option<Box<Import>>,
+}
+
+/// Clients that this replica has served. Each export is counted in `Counters::handovers`.
+struct Export {
+    clients: Bytes,
+    offer: Offer,
+    deadline: Duration,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Offer {
+    /// Waits for the leader of a later term.
+    Due { after_term: u64 },
+    /// Waits for the answer of the leader of this term.
+    Sent { term: u64 },
+}
+
+/// Clients that have arrived before this leader serves.
+struct Import {
+    clients: Bytes,
+    from: Node,
+    term: u64,
+    deadline: Duration,
+}
+
+impl Handover {
+    /// Whether [`Replica::advance_clients`] has work left.
+    pub(super) fn is_pending(&self) -> bool {
+        self.export.is_some() || self.import.is_some()
+    }
+
+    fn take_export(&mut self, cx: &Context) -> Option<Box<Export>> {
+        self.export.take().inspect(|_| _ = cx.shared.counters.handovers.fetch_sub(1, Relaxed))
+    }
+}
+
+impl Replica {
+    /// Takes the clients out of the stream, which must stop serving before its next turn.
+    pub(super) fn export_clients(&mut self, cx: &mut Context) {
+        let clients = self.call(cx, |stream, outside, effects| stream.export_handover(outside, effects));
+        if clients.is_empty() {
+            return;
+        }
+        self.cancel_export(cx);
+        let offer = Offer::Due { after_term: cx.raft.status(self.group).map_or(0, |status| status.term) };
+        self.handover.export =
+            Some(Box::new(Export { clients, offer, deadline: cx.now.monotonic + WAIT_MAX }));
+        cx.shared.counters.handovers.fetch_add(1, Relaxed);
+    }
+
+    /// Imports, sends or gives up the pending clients, as far as the state of the group allows.
+    pub(super) fn advance_clients(&mut self, cx: &mut Context) {
+        if !self.handover.is_pending() {
+            return;
+        }
+        self.advance_import(cx);
+        self.advance_export(cx);
+        self.update_transferring(cx);
+    }
+
+    /// Gives up the pending clients of a replica that leaves its group, without calling the stream.
+    pub(super) fn abandon_clients(&mut self, cx: &mut Context) {
+        if let Some(import) = self.handover.import.take() {
+            self.answer_offer(cx, import.from, import.term, false);
+        }
+        match self.handover.export.as_ref().map(|export| export.offer) {
+            // The answer cannot be received any more, and is almost always a confirmation.
+            Some(Offer::Sent { .. }) => drop(self.handover.take_export(cx)),
+            _ => self.cancel_export(cx),
+        }
+    }
+
+    pub(in crate::shard) fn handle_handover_frame(
+        &mut self,
+        cx: &mut Context,
+        from: Node,
+        frame: HandoverFrame,
+        clients: Bytes,
+    ) {
+        match frame {
+            HandoverFrame::Offer { term } if self.handover.import.is_some() => {
+                self.answer_offer(cx, from, term, false);
+            }
+            HandoverFrame::Offer { term } => {
+                let deadline = cx.now.monotonic + WAIT_MAX;
+                self.handover.import = Some(Box::new(Import { clients, from, term, deadline }));
+            }
+            HandoverFrame::Answer { term, is_imported } => match &mut self.handover.export {
+                Some(export) if export.offer != (Offer::Sent { term }) => {}
+                Some(export) if !is_imported => export.offer = Offer::Due { after_term: term },
+                _ => drop(self.handover.take_export(cx)),
+            },
+        }
+        self.advance_clients(cx);
+    }
+
+    fn advance_import(&mut self, cx: &mut Context) {
+        // Followers learn of a leader before its first entry commits, and only then does it take up its role.
+        let term = cx.raft.status(self.group).map(|status| status.term);
+        let may_start =
+            !self.stream.is_leading() && matches!(self.stage(), Stage::Following | Stage::Leading);
+        let is_due = |import: &mut Box<Import>| {
+            !may_start || term != Some(import.term) || cx.now.monotonic >= import.deadline
+        };
+        let Some(import) = self.handover.import.take_if(is_due) else { return };
+        let is_imported = self.stream.is_leading() && self.import_clients(cx, &import.clients);
+        self.answer_offer(cx, import.from, import.term, is_imported);
+    }
+
+    fn advance_export(&mut self, cx: &mut Context) {
+        let Some(export) = &mut self.handover.export else { return };
+        if cx.now.monotonic >= export.deadline || cx.phase != Phase::Running {
+            return self.cancel_export(cx);
+        }
+        let Offer::Due { after_term } = export.offer else { return };
+        if self.stream.is_leading() {
+            if let Some(export) = self.handover.take_export(cx) {
+                self.import_clients(cx, &export.clients);
+            }
+            return;
+        }
+        let Some(status) = cx.raft.status(self.group).filter(|status| status.term > after_term) else {
+            return;
+        };
+        let Some(leader) = status.leader.filter(|peer| *peer != self.descriptor.replica.peer()) else {
+            return;
+        };
+        let (to, term) = (leader.node().0, status.term);
+        (export.offer, export.deadline) = (Offer::Sent { term }, cx.now.monotonic + WAIT_MAX);
+        let frame = StreamFrame::Handover(HandoverFrame::Offer { term });
+        let is_supported = cx.shared.cluster.load().supports(to, FLOW_CONTROL_VERSION);
+        if !(is_supported && cx.send((self.group, to), Lane::Append, frame, &export.clients)) {
+            self.cancel_export(cx);
+        }
+    }
+
+    /// Returns false if the clients cannot be read.
+    fn import_clients(&mut self, cx: &mut Context, clients: &[u8]) -> bool {
+        let result =
+            self.call(cx, |stream, outside, effects| stream.import_handover(outside, effects, clients));
+        self.touch(cx);
+        result.inspect_err(|error| tracing::warn!("{self} cannot take over pull requests: {error}")).is_ok()
+    }
+
+    fn answer_offer(&self, cx: &mut Context, to: Node, term: u64, is_imported: bool) {
+        let frame = StreamFrame::Handover(HandoverFrame::Answer { term, is_imported });
+        // Without an answer, the old leader ends the requests at its deadline.
+        cx.send((self.group, to), Lane::Control, frame, &[]);
+    }
+
+    fn cancel_export(&mut self, cx: &mut Context) {
+        let Some(export) = self.handover.take_export(cx) else { return };
+        let mut effects = Effects::default();
+        if let Err(error) = cancel_handover(&mut effects, &export.clients) {
+            tracing::warn!("{self} cannot end its pull requests: {error}");
+        }
+        for effect in effects.queue {
+            if let Effect::Send(status) = effect {
+                cx.outgoing.send(&self.account.name, &Outbound::new(&status.subject, &status.headers, b""));
+            }
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! A waiting pull request in a planned leader change that servers fail in.
+
+use serde_json::json;
+
+use crate::message::{ACCOUNT, text};
+use crate::testbed::{Testbed, Ticket};
+use crate::time::{MILLISECOND, SECOND};
+
+/// A pull request for one message, from a client of n0. Then n0 begins to hand the stream over to n1.
+fn begin_handover() -> (Testbed, Ticket) {
+    let mut bed = Testbed::new(3);
+    bed.create_stream("S", 3, json!({}));
+    bed.move_leader("S", 0);
+    let consumer = json!({"stream_name": "S", "config": {"durable_name": "C", "ack_policy": "none"}});
+    assert_eq!(bed.api(0, ACCOUNT, "CONSUMER.CREATE.S.C", consumer)["name"], "C");
+    let pull = bed.send_api(0, ACCOUNT, "CONSUMER.MSG.NEXT.S.C", json!({"batch": 1}));
+    bed.run_for(SECOND);
+    bed.send_api(0, ACCOUNT, "STREAM.LEADER.STEPDOWN.S", json!({"placement": {"preferred": "n1"}}));
+    (bed, pull)
+}
+
+/// Publishes two messages once the cluster has settled, and returns what the pull request has received.
+fn outcome(bed: &mut Testbed, pull: Ticket) -> Vec<String> {
+    bed.run_for(12 * SECOND);
+    bed.publish(0, "S", 1);
+    bed.publish(0, "S", 1);
+    bed.run_for(SECOND);
+    let messages = bed.answers(pull).iter().map(|answer| &answer.message);
+    messages.map(|message| format!("{}{}", message.headers.trim(), text(&message.body))).collect()
+}
+
+#[test]
+fn the_successor_serves_the_pull() {
+    let (mut bed, pull) = begin_handover();
+    assert_eq!(outcome(&mut bed, pull), ["x"]);
+    assert_eq!(bed.leader("S"), Some(1));
+}
+
+#[test]
+fn the_old_leader_takes_the_pull_back_if_the_transfer_fails() {
+    let (mut bed, pull) = begin_handover();
+    bed.run_for(10 * MILLISECOND);
+    bed.kill(1);
+    assert_eq!(outcome(&mut bed, pull), ["x"]);
+    assert_eq!(bed.leader("S"), Some(0));
+}
+
+#[test]
+fn the_pull_ends_with_a_status_if_no_leader_is_left() {
+    let (mut bed, pull) = begin_handover();
+    bed.run_for(10 * MILLISECOND);
+    bed.kill(1);
+    bed.kill(2);
+    assert_eq!(outcome(&mut bed, pull), ["NATS/1.0 409 Leadership Change"]);
+}
+
+#[test]
+fn the_pull_is_answered_at_most_once_whenever_the_successor_crashes() {
+    let outcomes = Vec::from_iter((18..30).chain([35, 50, 1_000]).map(|millis| {
+        let (mut bed, pull) = begin_handover();
+        bed.run_for(millis * MILLISECOND);
+        bed.kill(1);
+        outcome(&mut bed, pull)
+    }));
+    // A crash after the confirmation is an unplanned change, which loses the request. No earlier crash does.
+    let answered = outcomes.iter().take_while(|outcome| outcome.len() == 1).count();
+    assert!((1..outcomes.len()).contains(&answered), "{outcomes:?}");
+    assert!(outcomes[answered..].iter().all(Vec::is_empty), "{outcomes:?}");
+}
