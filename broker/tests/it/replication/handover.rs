@@ -129,3 +129,22 @@ async fn pulls_follow_the_leaders_that_move_to_a_restarted_server() {
     .await;
     assert_delivered(&cluster, &mut js, &streams, 1).await;
 }
+
+#[tokio::test]
+async fn pulls_follow_a_stream_that_moves_to_another_server() {
+    let config = |at| format!("{}server_tags: [\"n{at}\"]", testkit::jetstream_cluster::CONFIG);
+    let cluster = JetStreamCluster::start_with(&myelin(), 3, config).await;
+    let placed = |at: usize| json!({"name": "S", "placement": {"tags": [format!("n{at}")]}});
+    cluster.api(0, "STREAM.CREATE.S", &placed(0)).await;
+    create_consumers(&cluster, "S").await;
+    let mut js = pull(&cluster, &["S"], 10).await;
+    for (sequence, at) in [(1, 1), (2, 2)] {
+        cluster.api(0, "STREAM.UPDATE.S", &placed(at)).await;
+        recovers("the stream has moved", async || {
+            let replicas = cluster.await_replicas(0, "S").await;
+            if replicas == [at] { Ok(()) } else { Err(format!("{replicas:?}")) }
+        })
+        .await;
+        assert_delivered(&cluster, &mut js, &["S"], sequence).await;
+    }
+}

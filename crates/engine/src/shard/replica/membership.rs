@@ -206,6 +206,11 @@ impl Replica {
         let is_replicated = members.members().any(|peer| peer != own);
         if is_replicated != self.is_replicated() {
             self.set_replicated(is_replicated);
+            if !self.stream.is_leading() {
+                // A sole replica that starts to lead takes that for a restart, and ends its memory consumers. This
+                // one takes over from a peer, so `update_serving` tells the stream only afterwards.
+                self.stream.set_replicated(true);
+            }
             // Until now a start could take its configuration from the catalogue, which peers cannot repeat.
             if is_replicated && self.checkpoints.released() > 0 && self.stream.newest_checkpoint() == BARE {
                 self.begin_checkpoint(cx);
