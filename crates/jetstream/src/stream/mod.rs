@@ -180,7 +180,8 @@ impl Stream {
     }
 
     /// Digest of the configuration, store counters, consumers, message ids, schedules and source positions.
-    /// Replicas with the same applied index have the same digest.
+    /// Replicas with the same applied index have the same digest. The engine replaces a replica whose digest differs,
+    /// so any change to what it covers, or to how that is encoded, needs a new `DIGEST_VERSION` there.
     pub fn digest(&self) -> u64 {
         self.state.digest()
     }
