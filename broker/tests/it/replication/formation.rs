@@ -150,9 +150,9 @@ async fn a_nats_server_with_jetstream_in_the_domain_is_named() {
     cluster.add(&reference, CONFIG).await;
     cluster.add(&myelin(), CONFIG).await;
     await_health_error(&cluster, 1, "n0\\\" has JetStream enabled in this domain").await;
-    let mut subscriber = testkit::Client::ready(&cluster[0]).await;
+    let mut subscriber = Client::ready(&cluster[0]).await;
     subscriber.subscribe("core", "1").await;
-    let mut publisher = testkit::Client::ready(&cluster[1]).await;
+    let mut publisher = Client::ready(&cluster[1]).await;
     recovers("core messages cross the route", async || {
         publisher.publish("core", "hello").await;
         subscriber

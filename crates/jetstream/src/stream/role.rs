@@ -39,14 +39,6 @@ impl Stream {
         self.leader = Some(Leader::start(&mut self.context(outside, effects), initial_version, source_ids));
     }
 
-    /// Before a planned handover, proposes the positions of consumers with unlogged deliveries. The stream keeps
-    /// working, so a cancelled handover needs no further call.
-    pub fn prepare_transfer(&mut self, outside: &mut dyn Outside, effects: &mut Effects) {
-        if let Some((leader, mut ctx)) = self.as_leader(outside, effects) {
-            leader.prepare_transfer(&mut ctx);
-        }
-    }
-
     /// Takes the waiting pull requests and activity times for the next leader. The driver calls [`Self::follow`]
     /// directly afterwards. Empty on a follower.
     pub fn export_handover(&mut self, outside: &mut dyn Outside, effects: &mut Effects) -> Bytes {

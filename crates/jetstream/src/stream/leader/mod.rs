@@ -212,14 +212,7 @@ impl Leader {
         has_more
     }
 
-    /// Proposes the positions of consumers with unlogged deliveries.
-    pub(super) fn prepare_transfer(&mut self, ctx: &mut Context<'_>) {
-        let (consumers, mut consumer_ctx) = ctx.consumers();
-        consumers.prepare_transfer(&mut consumer_ctx);
-        self.flush_consumers(ctx);
-    }
-
-    /// Like [`Self::prepare_transfer`], but also returns the consumers' clients.
+    /// Proposes the positions of consumers with unlogged deliveries, and returns their clients.
     pub(super) fn export_handover(&mut self, ctx: &mut Context<'_>) -> Bytes {
         let (consumers, mut consumer_ctx) = ctx.consumers();
         let handover = consumers.export_handover(&mut consumer_ctx);

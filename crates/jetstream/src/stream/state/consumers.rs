@@ -445,10 +445,6 @@ impl Consumers {
         ended
     }
 
-    pub(crate) fn prepare_transfer(&mut self, ctx: &mut Context<'_>) {
-        self.for_each(ctx, Consumer::prepare_transfer);
-    }
-
     /// Moves the clients of all consumers into a handover.
     pub(crate) fn export_handover(&mut self, ctx: &mut Context<'_>) -> Bytes {
         let mut writer = HandoverWriter::new(ctx.now());

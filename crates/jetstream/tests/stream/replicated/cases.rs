@@ -97,7 +97,7 @@ fn unlogged_deliveries_reach_followers_after_a_second_or_at_a_handover() {
     group.settle();
     assert_eq!(consumer_positions(&mut group.replicas[1]), [[1, 1, 0, 1]]);
     let Bench { stream, world, effects, .. } = group.leader();
-    stream.prepare_transfer(world, effects);
+    stream.export_handover(world, effects);
     group.settle();
     group.elect(1, 0);
     assert_eq!(consumer_positions(group.leader()), [[2, 2, 0, 0]]);

@@ -219,7 +219,10 @@ impl Run {
     fn settle(&mut self) {
         self.group.settle();
         let Bench { stream, world, effects, .. } = self.group.leader();
-        stream.prepare_transfer(world, effects);
+        // Only a leader with peers hands over. This one then takes its clients back, as after a failed transfer.
+        stream.set_replicated(true);
+        let clients = stream.export_handover(world, effects);
+        stream.import_handover(world, effects, &clients).unwrap();
         self.group.settle();
         let [first, rest @ ..] = self.group.replicas.each_mut().map(super::group::consumer_positions);
         rest.iter().for_each(|other| assert_eq!(*other, first));
