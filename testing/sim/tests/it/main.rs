@@ -76,9 +76,9 @@ fn long_a_super_cluster_keeps_its_promises() {
     assert_super_cluster_passes(2..60);
 }
 
-/// A replica restarts with a damaged block and waits for a snapshot while the scrub passes.
+/// An update has removed the filter of one consumer, which therefore overlaps with another.
 #[test]
-fn a_replica_that_the_scrub_skipped_is_repaired() {
+fn a_work_queue_with_overlapping_consumers_is_restored() {
     assert_eq!(Scenario { servers: 5, ..Scenario::new(7542) }.run().violation, None);
 }
 

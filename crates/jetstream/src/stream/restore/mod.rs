@@ -19,7 +19,7 @@ use store::stream::{Append, Error as StoreError, Expiry};
 
 use super::Stream;
 use super::leader::{admit_consumer, check_restored};
-use super::state::Env;
+use super::state::{Consumers, Env};
 use super::ttl::Ttl;
 use crate::clock::timestamp;
 use crate::command::{STORED_SEQUENCE_MAX, is_storable_subject};
@@ -332,14 +332,7 @@ impl Restore {
         if config.num_replicas > stream.num_replicas || stream.retention != Retention::Limits {
             config.num_replicas = config.num_replicas.min(1) * stream.num_replicas;
         }
-        let admitted = admit_consumer(
-            &stream,
-            &self.stream.state.consumers,
-            outside,
-            &config,
-            ConsumerAction::Create,
-            false,
-        );
+        let admitted = admit_restored(&stream, &self.stream.state.consumers, outside, &config);
         let refused = |error: ApiError| {
             failed("failed to add", &format_args!("{} ({})", error.description, error.err_code))
         };
@@ -459,6 +452,28 @@ fn after_consumers(left: usize) -> Stage {
 fn check_document(header: &Header) -> Result<(), RestoreError> {
     let size = header.headers.saturating_add(header.payload);
     if size > DOCUMENT_BYTES_MAX { Err(RestoreError::TooLarge { size }) } else { Ok(()) }
+}
+
+/// Admits a consumer of a backup. An update can remove the filter of a work queue's consumer, which then overlaps
+/// with the others, so a backup may hold that too.
+fn admit_restored(
+    stream: &StreamConfig,
+    consumers: &Consumers,
+    outside: &dyn Outside,
+    config: &ConsumerConfig,
+) -> Result<Admission, ApiError> {
+    let admit = |stream: &StreamConfig| {
+        admit_consumer(stream, consumers, outside, config, ConsumerAction::Create, false)
+    };
+    let has_unfiltered =
+        config.filters().is_empty() || consumers.iter().any(|other| other.config().filters().is_empty());
+    let overlaps = [ErrorCode::CONSUMER_WQ_CONSUMER_NOT_UNIQUE, ErrorCode::CONSUMER_WQ_MULTIPLE_UNFILTERED];
+    match admit(stream) {
+        Err(error) if has_unfiltered && overlaps.iter().any(|code| code.is(&error)) => {
+            admit(&StreamConfig { retention: Retention::Interest, ..stream.clone() })
+        }
+        result => result,
+    }
 }
 
 /// The configuration without the rules for new consumers that an update can tighten. Existing consumers outlive
