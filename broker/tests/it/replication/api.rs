@@ -59,6 +59,18 @@ pub(super) async fn await_holders(cluster: &JetStreamCluster, expected: &[usize]
     .await;
 }
 
+/// Waits until n2 leads two streams. It asks monitoring, because requests would keep the streams awake, and only
+/// idle streams move.
+pub(super) async fn await_balance(cluster: &JetStreamCluster) {
+    recovers("n2 leads two streams", async || {
+        let jsz = cluster[2].get_json("/jsz?streams=true").await;
+        let streams = jsz["account_details"][0]["stream_detail"].as_array().ok_or_else(|| jsz.to_string())?;
+        let led = streams.iter().filter(|stream| stream["cluster"]["leader"] == "n2").count();
+        if led == 2 { Ok(()) } else { Err(led.to_string()) }
+    })
+    .await;
+}
+
 #[tokio::test]
 async fn placement_follows_tags_and_zones() {
     let cluster = tagged(4).await;
@@ -278,12 +290,5 @@ async fn a_restarted_server_gets_its_share_of_the_leaders_back() {
         assert_ne!(cluster.stream_leader(0, name).await, 2);
     }
     cluster[2].restart().await;
-    // Requests to the streams would keep them awake, and only idle streams move.
-    recovers("n2 leads two streams", async || {
-        let jsz = cluster[2].get_json("/jsz?streams=true").await;
-        let streams = jsz["account_details"][0]["stream_detail"].as_array().ok_or_else(|| jsz.to_string())?;
-        let led = streams.iter().filter(|stream| stream["cluster"]["leader"] == "n2").count();
-        if led == 2 { Ok(()) } else { Err(led.to_string()) }
-    })
-    .await;
+    await_balance(&cluster).await;
 }

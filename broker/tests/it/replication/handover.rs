@@ -7,7 +7,7 @@ use testkit::Client;
 use testkit::jetstream::JetStream;
 use testkit::jetstream_cluster::{JetStreamCluster, recovers};
 
-use super::api::myelin;
+use super::api::{await_balance, myelin};
 
 /// An ordered consumer as clients create it, and a durable one.
 const CONSUMERS: [&str; 2] = ["ordered", "durable"];
@@ -119,14 +119,7 @@ async fn pulls_follow_the_leaders_that_move_to_a_restarted_server() {
     cluster[2].stop().await;
     let mut js = pull(&cluster, &streams, 10).await;
     cluster[2].restart().await;
-    // Requests to the streams would keep them awake, and only idle streams move.
-    recovers("n2 leads two streams", async || {
-        let jsz = cluster[2].get_json("/jsz?streams=true").await;
-        let streams = jsz["account_details"][0]["stream_detail"].as_array().ok_or_else(|| jsz.to_string())?;
-        let led = streams.iter().filter(|stream| stream["cluster"]["leader"] == "n2").count();
-        if led == 2 { Ok(()) } else { Err(led.to_string()) }
-    })
-    .await;
+    await_balance(&cluster).await;
     assert_delivered(&cluster, &mut js, &streams, 1).await;
 }
 
