@@ -26,6 +26,10 @@ impl Network for RaftNetwork {
         group.0 == META_GROUP || self.0.reserve(node.0, Flow::Log(group.0), bytes as usize)
     }
 
+    fn append_bytes_max(&self, node: NodeId) -> Option<u64> {
+        self.0.links.frame_bytes_max(node.0).map(|bytes| bytes as u64)
+    }
+
     fn slow_peers(&self) -> Vec<SlowPeer> {
         let view = self.0.cluster.load();
         let peers = view.servers.keys().map(|node| {

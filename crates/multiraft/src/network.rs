@@ -11,6 +11,11 @@ pub trait Network {
     /// Like [`Self::admit`], for an append that is sent in a later turn, because its entries have to be read first.
     fn reserve(&self, node: NodeId, group: GroupId, bytes: u64) -> bool;
 
+    /// A lower limit than [`crate::Limits::append_bytes_max`] for the next append to `node`, if its link is congested.
+    fn append_bytes_max(&self, _node: NodeId) -> Option<u64> {
+        None
+    }
+
     /// The servers that need longer timeouts than [`crate::NodeConfig`] gives. Called once per tick.
     fn slow_peers(&self) -> Vec<SlowPeer>;
 }

@@ -14,7 +14,7 @@ mod window;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -33,8 +33,8 @@ pub(crate) struct Link {
     pub(crate) server_id: Arc<str>,
     /// Held while a frame is handed to the connection, so that frames and marks keep their order.
     sender: Mutex<Sender>,
-    /// A copy of `Sender::is_contended`, which every append reads.
-    is_contended: AtomicBool,
+    /// A copy of `Sender::frame_bytes_max`, which every append reads. Zero stands for `None`.
+    frame_bytes_max: AtomicUsize,
     reassembly: Mutex<Reassembly>,
     status: Mutex<LinkStatus>,
     /// The monotonic time, in nanoseconds, at which bytes from the peer last arrived.
@@ -47,7 +47,7 @@ impl Link {
             node,
             server_id,
             sender: Mutex::new(Sender::new(now)),
-            is_contended: false.into(),
+            frame_bytes_max: 0.into(),
             reassembly: Mutex::default(),
             status: Mutex::default(),
             heard_at: 0.into(),
@@ -57,7 +57,7 @@ impl Link {
     pub(crate) fn with_sender<T>(&self, work: impl FnOnce(&mut Sender) -> T) -> T {
         let mut sender = self.sender.lock();
         let result = work(&mut sender);
-        self.is_contended.store(sender.is_contended(), Relaxed);
+        self.frame_bytes_max.store(sender.frame_bytes_max().unwrap_or(0), Relaxed);
         result
     }
 
@@ -111,7 +111,12 @@ impl Links {
 
     /// Whether flows have to ask before they build a frame for this server.
     pub(crate) fn is_contended(&self, node: Node) -> bool {
-        self.0.load().get(&node).is_some_and(|link| link.is_contended.load(Relaxed))
+        self.frame_bytes_max(node).is_some()
+    }
+
+    /// The size that new frames for this server should keep to, while its link is contended.
+    pub(crate) fn frame_bytes_max(&self, node: Node) -> Option<usize> {
+        Some(self.0.load().get(&node)?.frame_bytes_max.load(Relaxed)).filter(|bytes| *bytes > 0)
     }
 
     pub(crate) fn all(&self) -> Arc<BTreeMap<Node, Arc<Link>>> {

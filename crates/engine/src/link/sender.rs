@@ -53,6 +53,12 @@ impl Sender {
         !self.admission.is_empty()
     }
 
+    /// A frame is of no use until its last fragment has arrived, and all flows send fragments in turn. On a
+    /// contended link, frames of a quarter of the window keep that delay near a few round trips.
+    pub(super) fn frame_bytes_max(&self) -> Option<usize> {
+        self.is_contended().then(|| self.window.bytes() / 4)
+    }
+
     pub(crate) fn has_backlog(&self) -> bool {
         !self.queue.is_empty()
     }

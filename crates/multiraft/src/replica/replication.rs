@@ -66,7 +66,7 @@ impl Replica {
 
     /// Asks the owner for entries, once the network has reserved room for them. Returns `first` if it did.
     fn request_entries(&mut self, shared: &Shared, follower: &mut Follower, first: u64) -> Option<u64> {
-        let (last, bytes_max) = (self.log().first_cached() - 1, shared.config.limits.append_bytes_max);
+        let (last, bytes_max) = (self.log().first_cached() - 1, append_bytes_max(shared, follower));
         follower.has_reservation = shared.network.reserve(follower.id.node(), self.group, bytes_max);
         follower.has_reservation.then(|| {
             self.effects.events.push(Output::NeedEntries { group: self.group, first, last, bytes_max });
@@ -125,9 +125,9 @@ impl Replica {
                 return Pause::Follower;
             }
             let (entries, bytes) = if let Some(cached) = self.log().cached_from(next) {
-                take_within(cached, limits.append_bytes_max)
+                take_within(cached, append_bytes_max(shared, follower))
             } else if let Ok(offset) = supplied.binary_search_by_key(&next, |entry| entry.index) {
-                take_within(supplied[offset..].iter(), limits.append_bytes_max)
+                take_within(supplied[offset..].iter(), append_bytes_max(shared, follower))
             } else {
                 return Pause::Read(next);
             };
@@ -244,6 +244,11 @@ impl Replica {
             follower.window.pop_front();
         }
     }
+}
+
+fn append_bytes_max(shared: &Shared, follower: &Follower) -> u64 {
+    let limit = shared.config.limits.append_bytes_max;
+    shared.network.append_bytes_max(follower.id.node()).map_or(limit, |bytes| bytes.min(limit))
 }
 
 fn take_within<'a>(entries: impl Iterator<Item = &'a Entry> + Clone, bytes_max: u64) -> (Vec<Entry>, u64) {

@@ -77,6 +77,26 @@ fn links_that_are_offered_twice_their_capacity_in_both_directions_stay_useful() 
 }
 
 #[test]
+fn many_streams_on_an_overloaded_link_commit_at_its_pace() {
+    const BYTES: usize = 16 * KIB;
+    let mut bed = Testbed::new(3);
+    let names = create_streams(&mut bed, &[0; 16]);
+    bed.world().set_links(LinkSpeed::megabits(4));
+    let (mut streams, mut tickets, mut acked) = (names.iter().cycle(), Vec::new(), Vec::new());
+    for _ in 0..8 {
+        // Four times the link's rate, for two seconds.
+        for name in streams.by_ref().take(250) {
+            tickets.push(bed.publish(0, name, BYTES));
+            bed.run_for(8 * MILLISECOND);
+        }
+        acked.push(count_acked(&bed, &tickets));
+    }
+    // The link carries 61 messages in that time.
+    assert!(acked.windows(2).all(|counts| counts[1] - counts[0] >= 40), "{acked:?}");
+    assert!(acked[7] - acked[0] >= 7 * 55, "{acked:?}");
+}
+
+#[test]
 fn a_leader_is_elected_and_stays_when_a_round_trip_exceeds_the_election_timeout() {
     let mut bed = Testbed::new(3);
     create_streams(&mut bed, &[0]);
