@@ -111,6 +111,11 @@ impl<F: Formatter> Formatter for Reference<F> {
         writer: &mut W,
         fragment: &str,
     ) -> io::Result<()> {
+        // Most text has none of these, and a search for bytes is many times faster. 0xe2 begins the last two.
+        let bytes = fragment.as_bytes();
+        if b"<>&\xe2".iter().all(|special| !bytes.contains(special)) {
+            return writer.write_all(bytes);
+        }
         let mut rest = fragment;
         while let Some(at) = rest.find(['<', '>', '&', '\u{2028}', '\u{2029}']) {
             let (plain, special) = rest.split_at(at);

@@ -57,6 +57,20 @@ pub enum Effect {
     Damaged(Damage),
 }
 
+impl Effect {
+    /// About the memory that it takes, and the size of what it sends.
+    #[inline]
+    pub fn size(&self) -> usize {
+        size_of::<Self>()
+            + match self {
+                Self::Send(send) => send.headers.len() + send.payload.len(),
+                Self::Deliver(deliver) => deliver.headers.len() + deliver.payload.len(),
+                Self::Reply(_, Ok(response)) => response.size(),
+                _ => 0,
+            }
+    }
+}
+
 /// An advisory or metric. The driver adds the id, time and domain, and chooses the subject.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Advisory {

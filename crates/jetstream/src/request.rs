@@ -160,3 +160,20 @@ pub enum Response {
         sequence: u64,
     },
 }
+
+impl Response {
+    /// About the size of the parts that grow with the stream.
+    pub(crate) fn size(&self) -> usize {
+        let text = |text: &String| size_of::<String>() + text.len();
+        match self {
+            Self::Message(message) => message.hdrs.len() + message.data.len(),
+            Self::StreamPage { info, .. } => {
+                info.state.subjects.keys().map(text).sum::<usize>() + size_of_val(&info.state.deleted[..])
+            }
+            Self::Consumers { names, infos, .. } => {
+                names.iter().map(text).sum::<usize>() + size_of_val(&infos[..])
+            }
+            _ => 0,
+        }
+    }
+}

@@ -158,7 +158,7 @@ impl Stream {
     fn read(&mut self, outside: &mut dyn Outside, effects: &mut Effects, token: Token, request: Request) {
         let mut ctx = Context::new(&mut self.state, &self.health, outside, effects);
         match &mut self.leader {
-            Some(leader) => leader.execute(&mut ctx, &mut self.direct_gets, token, request),
+            Some(leader) => leader.answer_read(&mut ctx, &mut self.direct_gets, token, request),
             None => read::answer(&mut ctx, &mut self.direct_gets, token, request, |ctx| {
                 read::info::stream_info(&ctx.state, ctx.health, ctx.now())
             }),

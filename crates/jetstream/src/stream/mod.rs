@@ -226,10 +226,18 @@ impl Stream {
         if self.state.checkpoints.watch_garbage(&*self.state.store, self.state.facts.now(outside)) {
             effects.push(Effect::Checkpoint);
         }
+        let has_reads = match &mut self.leader {
+            Some(leader) if budget.is_spent() => leader.has_waiting_reads(),
+            Some(leader) => {
+                let mut ctx = Context::new(&mut self.state, &self.health, outside, effects);
+                leader.continue_reads(&mut ctx, &mut self.direct_gets)
+            }
+            None => false,
+        };
         let has_direct_gets = self.direct_gets.send(&self.state, effects, budget);
         let has_deliveries =
             self.as_leader(outside, effects).is_some_and(|(leader, mut ctx)| leader.turn(&mut ctx, budget));
-        has_deliveries || has_direct_gets
+        has_deliveries || has_direct_gets || has_reads
     }
 
     /// Updates the usage counters of server and account. `turn` and `apply` call it too.

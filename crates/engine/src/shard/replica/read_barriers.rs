@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 
 use jetstream::effect::Effect;
 
-/// Deliveries pause while this much output waits.
+/// Deliveries and reads pause while this much output waits.
 const HELD_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Default)]
@@ -32,7 +32,7 @@ impl ReadBarriers {
     }
 
     pub(super) fn hold(&mut self, token: u64, effect: Effect) {
-        self.bytes += size(&effect);
+        self.bytes += effect.size();
         self.held.push_back((token, effect));
     }
 
@@ -42,7 +42,7 @@ impl ReadBarriers {
             self.held.shrink_to(2 * self.held.len());
             return None;
         };
-        self.bytes -= size(&effect);
+        self.bytes -= effect.size();
         Some(effect)
     }
 }
@@ -50,13 +50,4 @@ impl ReadBarriers {
 /// Whether clients see the effect.
 pub(super) fn is_output(effect: &Effect) -> bool {
     matches!(effect, Effect::Send(_) | Effect::Deliver(_) | Effect::Reply(..) | Effect::Advise(_))
-}
-
-fn size(effect: &Effect) -> usize {
-    size_of::<Effect>()
-        + match effect {
-            Effect::Send(send) => send.headers.len() + send.payload.len(),
-            Effect::Deliver(deliver) => deliver.headers.len() + deliver.payload.len(),
-            _ => 0,
-        }
 }

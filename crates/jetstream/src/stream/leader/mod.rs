@@ -17,6 +17,7 @@ mod pending;
 mod proposer;
 mod pub_ack;
 mod publish;
+mod read_queue;
 mod request_info;
 mod requests;
 mod scheduler;
@@ -38,6 +39,7 @@ pub use message::Publish;
 use pending::{PendingCommand, PendingCommands};
 use proposer::{Proposer, ack_subject};
 pub use pub_ack::publish_error;
+use read_queue::ReadQueue;
 pub use requests::check_purgeable;
 use scheduler::Scheduler;
 pub(super) use sources::SourceIds;
@@ -60,6 +62,7 @@ use crate::source::Sourced;
 pub(super) struct Leader {
     proposer: Proposer,
     backlog: Backlog,
+    reads: ReadQueue,
     atomic_batches: AtomicBatches,
     fast_batches: FastBatches,
     expirer: Expirer,
@@ -80,6 +83,7 @@ impl Leader {
         let mut leader = Box::new(Self {
             proposer: Proposer::new(&ctx.state),
             backlog: Backlog::default(),
+            reads: ReadQueue::default(),
             atomic_batches: AtomicBatches::default(),
             fast_batches: FastBatches::default(),
             expirer: Expirer::default(),
@@ -235,7 +239,8 @@ impl Leader {
         to_publishes: &ApiError,
     ) {
         self.import_parts.clear();
-        for token in self.proposer.pending.take_requests() {
+        let reads = std::iter::from_fn(|| self.reads.pop()).map(|(token, _)| token);
+        for token in reads.chain(self.proposer.pending.take_requests()) {
             effects.push(Effect::Reply(token, Err(to_requests.clone())));
         }
         while let Some(input) = self.backlog.pop_front() {

@@ -13,6 +13,7 @@ use super::pending::PendingCommand;
 use super::validate::{View, staged_error};
 use super::{Leader, consumer_requests as consumers, import};
 use crate::command::Command;
+use crate::effect::Effect;
 use crate::request::{Request, Token, check_purge};
 use crate::stream::context::Context;
 use crate::stream::read;
@@ -123,14 +124,59 @@ impl Leader {
             | Request::GetMessage(_)
             | Request::DirectGet { .. }
             | Request::ConsumerInfo { .. }
-            | Request::ListConsumers { .. } => {
-                let info = |ctx: &Context<'_>| self.stream_info(&ctx.state, ctx.health, ctx.now());
-                return read::answer(ctx, direct_gets, token, request, info);
-            }
+            | Request::ListConsumers { .. } => return self.schedule_read(ctx, direct_gets, token, request),
         };
         if let Some(answer) = handled.transpose() {
             ctx.reply(token, answer);
         }
+    }
+
+    fn schedule_read(
+        &mut self,
+        ctx: &mut Context<'_>,
+        direct_gets: &mut DirectGets,
+        token: Token,
+        request: Request,
+    ) {
+        if !self.reads.is_busy() {
+            self.answer_read(ctx, direct_gets, token, request);
+        } else if self.reads.is_full() {
+            refuse_as_busy(ctx, token, request);
+        } else {
+            self.reads.push(token, request);
+        }
+    }
+
+    /// Answers the waiting reads that fit into a new turn. Returns true if more are left.
+    pub(crate) fn continue_reads(&mut self, ctx: &mut Context<'_>, direct_gets: &mut DirectGets) -> bool {
+        self.reads.begin_turn();
+        // A paused command is half applied. Its end brings another turn.
+        if ctx.state.is_paused() {
+            return false;
+        }
+        while let Some((token, request)) = self.reads.pop_due() {
+            self.answer_read(ctx, direct_gets, token, request);
+        }
+        !self.reads.is_empty()
+    }
+
+    /// Whether reads wait for a later turn.
+    pub(crate) fn has_waiting_reads(&self) -> bool {
+        !self.reads.is_empty()
+    }
+
+    /// Answers a read at once.
+    pub(crate) fn answer_read(
+        &mut self,
+        ctx: &mut Context<'_>,
+        direct_gets: &mut DirectGets,
+        token: Token,
+        request: Request,
+    ) {
+        let start = ctx.env.effects.queue.len();
+        let info = |ctx: &Context<'_>| self.stream_info(&ctx.state, ctx.health, ctx.now());
+        read::answer(ctx, direct_gets, token, request, info);
+        self.reads.count_answer(ctx.env.effects.queue.range(start..).map(Effect::size).sum());
     }
 
     fn update(

@@ -4,3 +4,4 @@ mod backpressure;
 mod disks;
 mod divergence;
 mod quarantine;
+mod reads;
