@@ -10,7 +10,7 @@ use api::jetstream::stream::{Placement, StreamInfo};
 use bytes::Bytes;
 use jetstream::{Request, Response, Stream};
 use multiraft::Entry;
-use store::disk::Failure;
+use store::disk::{self, Failure};
 use store::stream::{CheckpointDone, Error as StoreError};
 
 use crate::catalogue::{Asset, Node};
@@ -119,8 +119,15 @@ pub(crate) enum StreamInput {
     Destroy {
         is_deleted: bool,
     },
-    CheckpointDone(Box<Result<CheckpointDone, StoreError>>),
+    JobDone(Box<JobResult>),
     Frame(Node, Box<StreamFrame>, Bytes),
+}
+
+/// The end of a replica's background job.
+pub(crate) enum JobResult {
+    Checkpoint(Result<CheckpointDone, StoreError>),
+    /// The deletion of its files.
+    Deletion(disk::Result<()>),
 }
 
 /// Tells a shard what the catalogue says about a stream that has, or should have, a local replica.

@@ -16,13 +16,16 @@ use crate::catalogue::{Asset, Node};
 use crate::frame::{Body, StreamFrame};
 use crate::health::{Fault, Report};
 use crate::host::{Lane, Now, Outgoing};
-use crate::input::ShardInput;
+use crate::input::{JobResult, ShardInput, StreamInput};
 use crate::mailbox::Mailbox;
 use crate::raft_network::RaftNetwork;
 use crate::shared::Shared;
 
 /// Raft leaves the handover of a removed leader to the shard for this many ticks, longer than draining takes.
 const HANDOVER_TICKS: u32 = 7;
+
+/// Files that a shard deletes itself. Each block takes milliseconds, in which its other streams wait.
+const INLINE_DELETIONS_MAX: usize = 64;
 
 /// How far the shard is with shutting down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -99,6 +102,25 @@ impl Context {
         data: &[u8],
     ) -> bool {
         self.shared.send(&mut *self.outgoing, to, lane, Body::Stream(group.0, frame), data)
+    }
+
+    /// Whether the shard may delete the group's files on its own thread.
+    pub(super) fn is_deletion_brief(&self, group: GroupId) -> bool {
+        self.shared.wal.sync_times.are_brief()
+            && self.shared.storage.stream_files(group.0).len() <= INLINE_DELETIONS_MAX
+    }
+
+    /// Deletes the group's files durably, in a job.
+    pub(super) fn spawn_deletion(&mut self, group: GroupId) {
+        self.jobs += 1;
+        let shared = Arc::clone(&self.shared);
+        self.shared.host.spawn(Box::new(move || {
+            let result = shared
+                .storage
+                .wipe_stream(group.0)
+                .inspect_err(|error| tracing::error!("JetStream: {error}"));
+            shared.post(group.0, StreamInput::JobDone(Box::new(JobResult::Deletion(result))));
+        }));
     }
 
     /// Ends the group's snapshot transfers in both directions.

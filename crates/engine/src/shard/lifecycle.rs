@@ -1,7 +1,6 @@
 //! Opens, reopens and destroys replicas as the catalogue says.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use api::error::jetstream::ErrorCode;
@@ -14,12 +13,9 @@ use super::reopens::Obstacles;
 use super::replica::{Replica, Stage, Unopened};
 use super::replicas::Replicas;
 use super::{catch_up, space};
-use crate::input::{Assign, StreamInput};
+use crate::input::{Assign, JobResult};
 use crate::raft_log::GroupLog;
 use crate::wal_batch::Record;
-
-/// Files that a shard deletes itself. Each block takes milliseconds, in which its other streams wait.
-const INLINE_REMOVALS_MAX: usize = 64;
 
 pub(super) fn assign(replicas: &mut Replicas, assign: Box<Assign>) {
     let group = GroupId(assign.asset.group);
@@ -95,37 +91,40 @@ fn close(replicas: &mut Replicas, group: GroupId, error: ErrorCode) {
     }
 }
 
-/// Deletes the files of a closed replica. Returns true if that would take so long that a job does it, which
-/// ends like a cancelled checkpoint. The caller then has to list the group as dying.
+/// Deletes the files of a closed replica. Returns true if a job does it; the caller then has to list the
+/// group as dying.
 fn remove_files(cx: &mut Context, group: GroupId) -> bool {
-    let storage = &cx.shared.storage;
-    if cx.shared.wal.sync_times.are_brief() && storage.stream_files(group.0).len() <= INLINE_REMOVALS_MAX {
-        storage.remove_stream(group.0);
-        return false;
+    let is_brief = cx.is_deletion_brief(group);
+    if is_brief {
+        cx.shared.storage.remove_stream(group.0);
+    } else {
+        cx.spawn_deletion(group);
     }
-    cx.jobs += 1;
-    let shared = Arc::clone(&cx.shared);
-    cx.shared.host.spawn(Box::new(move || {
-        shared.storage.remove_stream(group.0);
-        shared.post(group.0, StreamInput::CheckpointDone(Box::new(Err(StoreError::Cancelled))));
-    }));
-    true
+    !is_brief
 }
 
-/// Handles the end of a checkpoint, or of the removal of a replica's files.
-pub(super) fn job_done(replicas: &mut Replicas, group: GroupId, result: Result<CheckpointDone, StoreError>) {
+pub(super) fn job_done(replicas: &mut Replicas, group: GroupId, result: JobResult) {
     replicas.cx.jobs -= 1;
     if replicas.abandoned_jobs.remove(&group) {
         return;
     }
     if let Some(successor) = replicas.dying.remove(&group) {
-        if !matches!(result, Err(StoreError::Cancelled)) && remove_files(&mut replicas.cx, group) {
+        if matches!(result, JobResult::Checkpoint(_)) && remove_files(&mut replicas.cx, group) {
             replicas.dying.insert(group, successor);
         } else if let Some(successor) = successor {
             assign(replicas, successor);
         }
         return;
     }
+    match result {
+        JobResult::Checkpoint(result) => checkpoint_done(replicas, group, result),
+        JobResult::Deletion(result) => {
+            _ = replicas.with(group, |replica, cx| replica.deletion_done(cx, result))
+        }
+    }
+}
+
+fn checkpoint_done(replicas: &mut Replicas, group: GroupId, result: Result<CheckpointDone, StoreError>) {
     let Some(Some(finished)) = replicas.with(group, |replica, cx| replica.checkpoint_done(cx, result)) else {
         return;
     };

@@ -344,6 +344,6 @@ fn is_needed_to_stop(input: &ShardInput) -> bool {
     matches!(
         input,
         ShardInput::Wal(WalEvent::Persisted(_) | WalEvent::Failed(_))
-            | ShardInput::Stream(_, StreamInput::CheckpointDone(_))
+            | ShardInput::Stream(_, StreamInput::JobDone(_))
     )
 }

@@ -7,12 +7,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use multiraft::{GroupId, Position};
-use store::disk::Failure;
+use store::disk::{self, Failure};
 use store::stream::{CheckpointDone, CheckpointJob, Error as StoreError};
 
 use super::condition::StoreCondition;
 use super::{Replica, Stage};
-use crate::input::StreamInput;
+use crate::input::{JobResult, StreamInput};
 use crate::shard::context::Context;
 use crate::shared::Shared;
 use crate::wal_batch::Record;
@@ -67,6 +67,15 @@ impl Replica {
         self.stream.checkpoint_done(result).inspect_err(|error| self.fail(cx, &Failure::of(error))).ok()?;
         self.checkpoint_covers(cx, job.covers);
         Some(Finished { has_garbage: self.stream.store().has_garbage(), is_repeated: job.is_repeated })
+    }
+
+    /// Takes the result of deleting the files. The leader's next offer starts the snapshot.
+    pub(in crate::shard) fn deletion_done(&mut self, cx: &mut Context, result: disk::Result<()>) {
+        self.checkpoints.finish();
+        match result {
+            Ok(()) => self.reconcile(cx),
+            Err(error) => self.fail(cx, &Failure::of(&error)),
+        }
     }
 
     /// Resumes the work that has waited for a checkpoint.
@@ -126,5 +135,5 @@ fn run_job(shared: &Shared, group: GroupId, job: CheckpointJob) {
         .unwrap_or_else(|_| Err(StoreError::Failed { reason: "its checkpoint panicked".to_owned() }));
     shared.counters.checkpoints.fetch_add(1, Relaxed);
     shared.counters.slow_checkpoints.record("a checkpoint", began, shared.host.now().monotonic);
-    shared.post(group.0, StreamInput::CheckpointDone(Box::new(result)));
+    shared.post(group.0, StreamInput::JobDone(Box::new(JobResult::Checkpoint(result))));
 }

@@ -18,10 +18,10 @@ pub(super) struct Checkpointer {
     dirty_bytes: u64,
 }
 
-/// A running checkpoint.
+/// A running checkpoint, or a running deletion of the files.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Job {
-    /// The log position that it covers. `None` during an install.
+    /// The log position that it covers. `None` during an install or a deletion.
     pub(super) covers: Option<Position>,
     /// Another checkpoint is wanted afterwards.
     pub(super) is_repeated: bool,

@@ -70,7 +70,7 @@ impl Replica {
             | StreamInput::Assign(_)
             | StreamInput::Reopen(_)
             | StreamInput::Destroy { .. }
-            | StreamInput::CheckpointDone(_)
+            | StreamInput::JobDone(_)
             | StreamInput::Frame(..) => unreachable!("the shard handles this input itself"),
         }
     }

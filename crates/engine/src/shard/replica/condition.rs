@@ -9,6 +9,8 @@ pub(super) enum StoreCondition {
     Unusable,
     /// As `Unusable`, but the files could not be opened, so the stream is an empty placeholder.
     Missing,
+    /// As `Missing`, because a job deletes or has deleted the files.
+    Deleted,
     /// The replica accepts no more changes, for this reason. Only reopening it ends that.
     Failed(Arc<str>),
 }
@@ -22,7 +24,8 @@ impl StoreCondition {
             (Self::Failed(_), _) => false,
             (_, Self::Intact | Self::Failed(_)) => true,
             (Self::Intact | Self::Unusable, Self::Unusable) => true,
-            (Self::Missing, Self::Unusable) | (_, Self::Missing) => false,
+            (Self::Intact | Self::Unusable | Self::Missing, Self::Deleted) => true,
+            (_, Self::Unusable | Self::Missing | Self::Deleted) => false,
         };
         assert!(is_legal, "a store cannot go from {self:?} to {next:?}");
         *self = next;
@@ -36,7 +39,11 @@ impl StoreCondition {
     }
 
     pub(super) fn needs_wipe(&self) -> bool {
-        matches!(self, Self::Unusable | Self::Missing)
+        *self == Self::Unusable || self.is_placeholder()
+    }
+
+    pub(super) fn is_placeholder(&self) -> bool {
+        matches!(self, Self::Missing | Self::Deleted)
     }
 
     pub(super) fn failure(&self) -> Option<&str> {

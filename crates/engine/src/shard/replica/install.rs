@@ -44,11 +44,31 @@ impl Replica {
     pub(in crate::shard) fn prepare_install(&mut self, cx: &mut Context) -> bool {
         let epoch = self.asset.assignment.epoch;
         let must_wipe = self.condition.needs_wipe() || self.descriptor.epoch != epoch;
-        if self.is_checkpointing() || must_wipe && !self.wipe(cx) {
+        if self.is_checkpointing() || must_wipe && (self.begin_deletion(cx) || !self.wipe(cx)) {
             return false;
         }
         (self.descriptor.is_installing, self.descriptor.epoch) = (true, epoch);
         self.save_descriptor(cx);
+        true
+    }
+
+    /// Lets a job delete the files if that would keep the shard waiting. Returns false if it does not.
+    fn begin_deletion(&mut self, cx: &mut Context) -> bool {
+        if !self.is_durable() || self.condition == StoreCondition::Deleted || cx.is_deletion_brief(self.group)
+        {
+            return false;
+        }
+        self.drive(cx, Stream::close);
+        match cx.shared.storage.placeholder(&self.asset) {
+            Ok(placeholder) => {
+                self.stream = placeholder;
+                self.condition.enter(StoreCondition::Deleted);
+                (self.applied, self.salvage, self.effects) = Default::default();
+                self.checkpoints.start(None);
+                cx.spawn_deletion(self.group);
+            }
+            Err(error) => self.fail(cx, &Failure::of(&error)),
+        }
         true
     }
 
@@ -59,7 +79,7 @@ impl Replica {
         let mut reopen = || -> Result<(), Box<dyn std::error::Error>> {
             // This closes the old files first.
             self.stream = storage.placeholder(&self.asset)?;
-            if self.is_durable() {
+            if self.is_durable() && self.condition != StoreCondition::Deleted {
                 storage.wipe_stream(self.group.0)?;
             }
             self.stream = storage.open_stream(&self.asset, OpenHints::empty(true))?.0;

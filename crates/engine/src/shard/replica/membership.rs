@@ -172,7 +172,7 @@ impl Replica {
     /// Whether a rescue can continue from its store. A partly installed file stream is better than nothing.
     fn has_usable_store(&self) -> bool {
         let has_messages = self.is_durable() && self.stream.state().messages > 0;
-        self.condition != StoreCondition::Missing && (!self.stream.is_installing() || has_messages)
+        !self.condition.is_placeholder() && (!self.stream.is_installing() || has_messages)
     }
 
     fn salvaged_end(&self) -> Position {

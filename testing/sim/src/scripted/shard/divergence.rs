@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use serde_json::json;
 
+use crate::cluster::DiskSpeed;
 use crate::message::{ACCOUNT, Message};
 use crate::plant::{Plant, Planted};
 use crate::scripted::testbed::Testbed;
@@ -86,4 +87,20 @@ fn an_old_difference_is_found_while_the_stream_is_busy() {
     assert!(is_found);
     assert_heals_to(&mut bed, "S.k4");
     assert_eq!(discarded(&bed), [0, 1, 0]);
+}
+
+#[test]
+fn deleting_a_wrong_copy_on_a_slow_disk_delays_no_other_stream() {
+    let mut bed = diverged_cluster("file", Some(2));
+    bed.create_stream("M", 1, json!({"storage": "memory", "placement": {"tags": ["n1"]}}));
+    bed.world().hardware[1].disk = DiskSpeed::syncing_in(400 * MILLISECOND);
+    bed.start(2);
+    let mut tickets = Vec::new();
+    while bed.engine(1).counters().snapshots.load(Relaxed) == 0 {
+        assert!(tickets.len() < 600, "the copy is not replaced");
+        tickets.push(bed.publish(1, "M", 1));
+        bed.run_for(100 * MILLISECOND);
+    }
+    assert!(tickets.iter().all(|ticket| bed.acked(*ticket).is_some_and(|time| time < 50 * MILLISECOND)));
+    assert_heals_to(&mut bed, "S.k4");
 }
