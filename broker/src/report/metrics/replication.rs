@@ -55,7 +55,7 @@ pub(super) fn show(text: &mut Exposition, engine: &Engine) {
         ("repairs", "Damaged replicas repaired from peers", &counters.repairs),
         (
             "digest_mismatches",
-            "Replicas on this server that differed from their peers and were discarded",
+            "Differing replicas: counted where one is discarded, and on a leader that cannot tell yet which is wrong",
             &counters.digest_mismatches,
         ),
     ] {

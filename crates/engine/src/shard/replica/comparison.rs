@@ -30,6 +30,8 @@ pub(super) struct Comparison {
     pause_rounds: u32,
     /// Replicas that differ from the leader, while it is not known which copy is wrong.
     suspects: Vec<ReplicaId>,
+    /// A complete check has failed to tell which copy is wrong.
+    is_undecided: bool,
     /// Replicas with a wrong copy, until the catalogue has replaced them.
     diverged: Vec<ReplicaId>,
 }
@@ -126,10 +128,10 @@ impl Comparison {
         let differing = running.own().map(|own| running.differing_from(own.digest)).unwrap_or_default();
         let has_mismatch = !differing.is_empty();
         self.suspects.extend(Vec::from_iter(differing.into_iter().filter(|id| !self.suspects.contains(id))));
-        if let Some(running) = self.running.take_if(|running| running.answers.len() == running.asked.len())
-            && !has_mismatch
-        {
-            self.pass(&running);
+        match self.running.take_if(|running| running.answers.len() == running.asked.len()) {
+            Some(_) if has_mismatch => self.is_undecided |= self.diverged.is_empty(),
+            Some(running) => self.pass(&running),
+            None => {}
         }
         wrong
     }
@@ -157,6 +159,11 @@ impl Comparison {
     pub(super) fn retain_members(&mut self, replicas: &[ReplicaId]) {
         self.suspects.retain(|id| replicas.contains(id));
         self.diverged.retain(|id| replicas.contains(id));
+        self.is_undecided &= !self.suspects.is_empty();
+    }
+
+    pub(super) fn is_undecided(&self) -> bool {
+        self.is_undecided
     }
 
     pub(super) fn diverged(&self) -> &[ReplicaId] {

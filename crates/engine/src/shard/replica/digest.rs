@@ -147,7 +147,15 @@ impl Replica {
             return;
         };
         let voters = Vec::from_iter(members.voters.iter().map(|peer| ReplicaId(peer.0)));
-        for id in leader.comparison.record(check, answer, &voters) {
+        let was_undecided = leader.comparison.is_undecided();
+        let wrong = leader.comparison.record(check, answer, &voters);
+        if leader.comparison.is_undecided() && !was_undecided {
+            cx.shared.counters.digest_mismatches.fetch_add(1, Relaxed);
+            tracing::error!(
+                "{self} has replicas that differ; start its offline servers to find the wrong copy"
+            );
+        }
+        for id in wrong {
             let view = cx.shared.cluster.load();
             let (server, index) = (view.server_name(id.node()), check.index);
             tracing::error!(

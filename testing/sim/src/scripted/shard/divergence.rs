@@ -39,7 +39,7 @@ fn subjects(bed: &mut Testbed) -> Vec<String> {
     contents.filter_map(|own| own.messages.get(&ALTERED).map(subject)).collect()
 }
 
-fn discarded(bed: &Testbed) -> [u64; 3] {
+fn mismatches(bed: &Testbed) -> [u64; 3] {
     [0, 1, 2].map(|server| bed.engine(server).counters().digest_mismatches.load(Relaxed))
 }
 
@@ -59,9 +59,10 @@ fn a_follower_that_differs_is_not_current_and_is_replaced_once_a_majority_agrees
     bed.run_for(10 * SECOND);
     assert_eq!((subjects(&mut bed), current(&mut bed)), (vec!["S.k4".into(), "S.k3".into()], vec![false; 2]));
     assert!(bed.api(0, ACCOUNT, "STREAM.LEADER.STEPDOWN.S", "")["error"].is_object());
+    assert_eq!(bed.engine(0).counters().digest_mismatches.load(Relaxed), 1);
     bed.start(2);
     assert_heals_to(&mut bed, "S.k4");
-    assert_eq!(discarded(&bed), [0, 1, 0]);
+    assert_eq!(mismatches(&bed), [1, 1, 0]);
 }
 
 #[test]
@@ -69,7 +70,7 @@ fn a_leader_that_differs_from_both_followers_is_replaced() {
     for storage in ["file", "memory"] {
         let mut bed = diverged_cluster(storage, None);
         assert_heals_to(&mut bed, "S.k3");
-        assert_eq!(discarded(&bed), [1, 0, 0], "{storage}");
+        assert_eq!(mismatches(&bed), [1, 0, 0], "{storage}");
     }
 }
 
@@ -82,11 +83,11 @@ fn an_old_difference_is_found_while_the_stream_is_busy() {
     bed.start(2);
     let is_found = bed.run_until(30 * SECOND, |bed| {
         bed.publish(0, "S", 10);
-        discarded(bed) != [0; 3]
+        mismatches(bed) != [0; 3]
     });
     assert!(is_found);
     assert_heals_to(&mut bed, "S.k4");
-    assert_eq!(discarded(&bed), [0, 1, 0]);
+    assert_eq!(mismatches(&bed), [0, 1, 0]);
 }
 
 #[test]
