@@ -33,6 +33,18 @@ pub(crate) enum HandoverFrame {
         term: u64,
         is_imported: bool,
     },
+    /// A message that has reached the former leader since the offer.
+    Relay(RelayFrame),
+}
+
+/// Describes the data of a relayed message.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) enum RelayFrame {
+    /// The lengths of subject, reply subject and headers. The body follows them.
+    Pull { lengths: [usize; 3] },
+    /// The tokens are the delivery count, the stream sequence and the consumer sequence. The body follows the
+    /// reply subject.
+    Ack { consumer: u64, tokens: [u64; 3], reply_length: Option<usize> },
 }
 
 /// The frames of a digest check.

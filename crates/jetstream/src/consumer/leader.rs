@@ -32,7 +32,7 @@ const SCRATCH_REST_BYTES: usize = 256;
 pub(super) const POSITION_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Status for clients whose requests end with the leadership.
-pub(super) const LEADERSHIP_CHANGE: &[u8] = b"NATS/1.0 409 Leadership Change\r\n\r\n";
+pub const LEADERSHIP_CHANGE: &[u8] = b"NATS/1.0 409 Leadership Change\r\n\r\n";
 pub(super) const CONSUMER_DELETED: &[u8] = b"NATS/1.0 409 Consumer Deleted\r\n\r\n";
 
 /// Why deliveries stopped.

@@ -54,6 +54,7 @@ pub use backup::DocumentError;
 pub use checkpoint::StateError;
 pub use command::CommandError;
 pub use handover::{Clients, HANDOVER_BYTES_MAX, Handover, HandoverError, HandoverWriter, cancel_handover};
+pub use leader::LEADERSHIP_CHANGE;
 pub use start::Start;
 pub use state::Position;
 pub use subjects::{AckSubject, AckTokens, FlowControlSubject};

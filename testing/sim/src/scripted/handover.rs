@@ -2,8 +2,8 @@
 
 use serde_json::json;
 
-use crate::message::{ACCOUNT, text};
-use crate::testbed::{Testbed, Ticket};
+use crate::message::{ACCOUNT, Message, text};
+use crate::testbed::{Answer, Testbed, Ticket};
 use crate::time::{MILLISECOND, SECOND};
 
 /// A pull request for one message, from a client of n0. Then n0 begins to hand the stream over to n1.
@@ -25,8 +25,11 @@ fn outcome(bed: &mut Testbed, pull: Ticket) -> Vec<String> {
     bed.publish(0, "S", 1);
     bed.publish(0, "S", 1);
     bed.run_for(SECOND);
-    let messages = bed.answers(pull).iter().map(|answer| &answer.message);
-    messages.map(|message| format!("{}{}", message.headers.trim(), text(&message.body))).collect()
+    bed.answers(pull).iter().map(describe).collect()
+}
+
+fn describe(answer: &Answer) -> String {
+    format!("{}{}", answer.message.headers.trim(), text(&answer.message.body))
 }
 
 #[test]
@@ -66,4 +69,35 @@ fn the_pull_is_answered_at_most_once_whenever_the_successor_crashes() {
     let answered = outcomes.iter().take_while(|outcome| outcome.len() == 1).count();
     assert!((1..outcomes.len()).contains(&answered), "{outcomes:?}");
     assert!(outcomes[answered..].iter().all(Vec::is_empty), "{outcomes:?}");
+}
+
+#[test]
+fn pulls_and_acks_that_are_sent_during_the_change_are_served_once() {
+    const COUNT: usize = 40;
+    let mut bed = Testbed::new(3);
+    bed.create_stream("S", 3, json!({}));
+    bed.move_leader("S", 0);
+    let consumer = json!({"stream_name": "S", "config": {"durable_name": "C", "ack_policy": "explicit"}});
+    assert_eq!(bed.api(0, ACCOUNT, "CONSUMER.CREATE.S.C", consumer)["name"], "C");
+    (0..4 * COUNT).for_each(|_| _ = bed.publish(0, "S", 1));
+    let earlier = bed.send_api(0, ACCOUNT, "CONSUMER.MSG.NEXT.S.C", json!({"batch": COUNT}));
+    bed.run_for(SECOND);
+    let ack_subjects =
+        Vec::from_iter(bed.answers(earlier).iter().filter_map(|own| own.message.reply.clone()));
+    bed.send_api(0, ACCOUNT, "STREAM.LEADER.STEPDOWN.S", json!({"placement": {"preferred": "n1"}}));
+    let mut tickets = Vec::new();
+    for (via, subject) in (0..3).cycle().zip(ack_subjects) {
+        let pull = bed.send_api(via, ACCOUNT, "CONSUMER.MSG.NEXT.S.C", json!({"batch": 1}));
+        tickets.push((pull, bed.send(via, ACCOUNT, Message::new(subject, "+ACK"))));
+        bed.run_for(3 * MILLISECOND / 2);
+    }
+    bed.run_for(SECOND);
+    assert_eq!((bed.leader("S"), tickets.len()), (Some(1), COUNT));
+    let texts = |ticket| Vec::from_iter(bed.answers(ticket).iter().map(describe));
+    for (pull, ack) in tickets {
+        assert_eq!(texts(pull), ["x"]);
+        assert_eq!(texts(ack).first().map(String::as_str), Some(""));
+    }
+    let info = bed.api(1, ACCOUNT, "CONSUMER.INFO.S.C", "");
+    assert_eq!((&info["ack_floor"]["stream_seq"], &info["num_ack_pending"]), (&json!(COUNT), &json!(COUNT)));
 }

@@ -4,23 +4,30 @@
 //! the election. That may be the intended successor, another replica, or itself. It offers them to one leader at a
 //! time, so they are imported at most once. Unless a leader confirms the import in time, the requests end with
 //! `409 Leadership Change`, as they do in an unplanned change.
+//!
+//! The old leader also stays subscribed to pulls and acks until shortly after the confirmation, and relays them, so
+//! that they always have a responder.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
-use jetstream::consumer::cancel_handover;
+use jetstream::consumer::{LEADERSHIP_CHANGE, cancel_handover};
 use jetstream::effect::{Effect, Effects};
 
+use super::relay::{self, Relay};
 use super::{Replica, Stage};
-use crate::catalogue::Node;
+use crate::catalogue::{Node, ReplicaId};
 use crate::frame::{FLOW_CONTROL_VERSION, HandoverFrame, StreamFrame};
 use crate::host::Lane;
-use crate::message::Outbound;
+use crate::input::StreamInput;
+use crate::message::{Inbound, Outbound};
 use crate::shard::context::{Context, Phase};
 
 /// How long clients wait for a new leader, and again for its confirmation.
 const WAIT_MAX: Duration = Duration::from_secs(5);
+/// The time that all servers get to learn the new leader's subscriptions.
+const OVERLAP: Duration = Duration::from_millis(50);
 
 /// The clients that are on their way from or to this replica.
 #[derive(Default)]
@@ -33,6 +40,7 @@ pub(super) struct Handover {
 struct Export {
     clients: Bytes,
     offer: Offer,
+    relay: Relay,
     deadline: Duration,
 }
 
@@ -42,6 +50,8 @@ enum Offer {
     Due { after_term: u64 },
     /// Waits for the answer of the leader of this term.
     Sent { term: u64 },
+    /// The leader on this server has the clients.
+    Accepted { by: Node },
 }
 
 /// Clients that have arrived before this leader serves.
@@ -72,9 +82,51 @@ impl Replica {
         }
         self.cancel_export(cx);
         let offer = Offer::Due { after_term: cx.raft.status(self.group).map_or(0, |status| status.term) };
-        self.handover.export =
-            Some(Box::new(Export { clients, offer, deadline: cx.now.monotonic + WAIT_MAX }));
+        self.handover.export = Some(Box::new(Export {
+            clients,
+            offer,
+            relay: Relay::default(),
+            deadline: cx.now.monotonic + WAIT_MAX,
+        }));
         cx.shared.counters.handovers.fetch_add(1, Relaxed);
+    }
+
+    /// Whether it takes pulls and acks although it is handing over. A successor of an older version would not
+    /// share their queue group.
+    pub(super) fn takes_input_for_successor(&self, cx: &Context) -> bool {
+        let is_supported = |id: &ReplicaId| {
+            let view = cx.shared.cluster.load();
+            id.node() == view.node
+                || !view.is_online(id.node())
+                || view.supports(id.node(), FLOW_CONTROL_VERSION)
+        };
+        let is_draining = matches!(self.stage(), Stage::Draining { .. }) && self.stream.is_leading();
+        (is_draining || self.handover.export.is_some())
+            && self.asset.assignment.replicas.iter().all(is_supported)
+    }
+
+    /// Passes a pull or an ack to the next leader, or keeps it until there is one. Outside a handover it is dropped.
+    pub(super) fn relay(&mut self, cx: &mut Context, input: StreamInput) {
+        let Some(export) = &mut self.handover.export else { return };
+        if let Offer::Accepted { by } = export.offer {
+            self.forward(cx, by, input);
+        } else if let Some(input) = export.relay.hold(input) {
+            self.refuse_pull(cx, input);
+        }
+    }
+
+    fn forward(&self, cx: &mut Context, to: Node, input: StreamInput) {
+        if let Some((frame, data)) = relay::encode(input) {
+            // This lane never repeats a frame.
+            let frame = StreamFrame::Handover(HandoverFrame::Relay(frame));
+            cx.send((self.group, to), Lane::Account(&self.account.name), frame, &data);
+        }
+    }
+
+    fn refuse_pull(&self, cx: &mut Context, input: StreamInput) {
+        if let StreamInput::Pull(Inbound { reply: Some(reply), .. }) = input {
+            cx.outgoing.send(&self.account.name, &Outbound::new(&reply, LEADERSHIP_CHANGE, b""));
+        }
     }
 
     /// Imports, sends or gives up the pending clients, as far as the state of the group allows.
@@ -83,7 +135,11 @@ impl Replica {
             return;
         }
         self.advance_import(cx);
+        let was_exporting = self.handover.export.is_some();
         self.advance_export(cx);
+        if was_exporting && self.handover.export.is_none() {
+            self.update_interest(cx);
+        }
         self.update_transferring(cx);
     }
 
@@ -92,11 +148,13 @@ impl Replica {
         if let Some(import) = self.handover.import.take() {
             self.answer_offer(cx, import.from, import.term, false);
         }
-        match self.handover.export.as_ref().map(|export| export.offer) {
-            // The answer cannot be received any more, and is almost always a confirmation.
-            Some(Offer::Sent { .. }) => drop(self.handover.take_export(cx)),
-            _ => self.cancel_export(cx),
+        // The answer cannot be received any more, and is almost always a confirmation.
+        if let Some(export) =
+            self.handover.export.as_mut().filter(|export| matches!(export.offer, Offer::Sent { .. }))
+        {
+            export.clients.clear();
         }
+        self.cancel_export(cx);
     }
 
     pub(in crate::shard) fn handle_handover_frame(
@@ -104,7 +162,7 @@ impl Replica {
         cx: &mut Context,
         from: Node,
         frame: HandoverFrame,
-        clients: Bytes,
+        data: Bytes,
     ) {
         match frame {
             HandoverFrame::Offer { term } if self.handover.import.is_some() => {
@@ -112,13 +170,22 @@ impl Replica {
             }
             HandoverFrame::Offer { term } => {
                 let deadline = cx.now.monotonic + WAIT_MAX;
-                self.handover.import = Some(Box::new(Import { clients, from, term, deadline }));
+                self.handover.import = Some(Box::new(Import { clients: data, from, term, deadline }));
             }
             HandoverFrame::Answer { term, is_imported } => match &mut self.handover.export {
                 Some(export) if export.offer != (Offer::Sent { term }) => {}
                 Some(export) if !is_imported => export.offer = Offer::Due { after_term: term },
-                _ => drop(self.handover.take_export(cx)),
+                Some(export) => {
+                    export.clients.clear();
+                    export.offer = Offer::Accepted { by: from };
+                    export.deadline = cx.now.monotonic + cx.shared.stretch(OVERLAP);
+                    export.relay.take().into_iter().for_each(|input| self.forward(cx, from, input));
+                }
+                None => {}
             },
+            HandoverFrame::Relay(frame) => {
+                relay::decode(frame, data).into_iter().for_each(|input| self.dispatch(cx, input));
+            }
         }
         self.advance_clients(cx);
     }
@@ -133,6 +200,9 @@ impl Replica {
         };
         let Some(import) = self.handover.import.take_if(is_due) else { return };
         let is_imported = self.stream.is_leading() && self.import_clients(cx, &import.clients);
+        if is_imported {
+            self.update_interest(cx);
+        }
         self.answer_offer(cx, import.from, import.term, is_imported);
     }
 
@@ -143,8 +213,9 @@ impl Replica {
         }
         let Offer::Due { after_term } = export.offer else { return };
         if self.stream.is_leading() {
-            if let Some(export) = self.handover.take_export(cx) {
+            if let Some(mut export) = self.handover.take_export(cx) {
                 self.import_clients(cx, &export.clients);
+                export.relay.take().into_iter().for_each(|input| self.dispatch(cx, input));
             }
             return;
         }
@@ -177,8 +248,10 @@ impl Replica {
         cx.send((self.group, to), Lane::Control, frame, &[]);
     }
 
+    /// Ends the export, and the pull requests that are still in it.
     fn cancel_export(&mut self, cx: &mut Context) {
-        let Some(export) = self.handover.take_export(cx) else { return };
+        let Some(mut export) = self.handover.take_export(cx) else { return };
+        export.relay.take().into_iter().for_each(|input| self.refuse_pull(cx, input));
         let mut effects = Effects::default();
         if let Err(error) = cancel_handover(&mut effects, &export.clients) {
             tracing::warn!("{self} cannot end its pull requests: {error}");

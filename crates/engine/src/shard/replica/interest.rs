@@ -17,8 +17,8 @@ use crate::shared::Shared;
 
 /// Maintenance rounds without a leader after which followers answer direct gets.
 const STANDBY_ROUNDS: u32 = 2;
-/// The queue group of everything that answers direct gets, so that only the nearest one does.
-const DIRECT_QUEUE: Option<&[u8]> = Some(b"_sys_");
+/// The queue group of direct gets and pulls, which clients cannot join. Only the nearest subscriber takes each.
+const SYSTEM_QUEUE: Option<&[u8]> = Some(b"_sys_");
 
 /// A replica's subscriptions.
 #[derive(Default)]
@@ -30,8 +30,8 @@ pub(super) struct Interest {
     standby: Subscriptions,
     /// Direct gets for a mirror's origin.
     origin: Subscriptions,
-    /// In a cluster: pulls, acks and flow control, by consumer.
-    consumers: BTreeMap<Box<str>, Subscriptions>,
+    /// In a cluster, by consumer: pulls; and acks and flow control.
+    consumers: BTreeMap<Box<str>, [Subscriptions; 2]>,
     pub(super) sources: BTreeMap<u64, Subscription>,
 }
 
@@ -39,7 +39,8 @@ impl Interest {
     /// Ends all subscriptions.
     pub(super) fn clear(&mut self, outgoing: &mut Outgoing, account: &str) {
         let Self { publishes, api, standby, origin, consumers, sources } = std::mem::take(self);
-        for mut subscriptions in [publishes, api, standby, origin].into_iter().chain(consumers.into_values())
+        for mut subscriptions in
+            [publishes, api, standby, origin].into_iter().chain(consumers.into_values().flatten())
         {
             subscriptions.clear(outgoing, account);
         }
@@ -87,7 +88,7 @@ impl Replica {
         }
         self.interest
             .api
-            .update(outgoing, &account.name, api, DIRECT_QUEUE, || ApiHandler::shared(shared, account));
+            .update(outgoing, &account.name, api, SYSTEM_QUEUE, || ApiHandler::shared(shared, account));
         let consumers: Vec<Box<str>> = if is_serving {
             self.stream.consumers().map(|consumer| consumer.name().into()).collect()
         } else {
@@ -103,13 +104,15 @@ impl Replica {
         if !cx.shared.config.clustered {
             return;
         }
+        let takes_input = self.is_serving() || self.takes_input_for_successor(cx);
         let (shared, outgoing, account) = (&cx.shared, &mut *cx.outgoing, &self.account);
-        let Some(consumer) = self.stream.consumer(name).filter(|_| self.is_serving()) else {
-            return self.interest.consumers.remove(name).unwrap_or_default().clear(outgoing, &account.name);
+        let Some(consumer) = self.stream.consumer(name).filter(|_| takes_input) else {
+            let ended = self.interest.consumers.remove(name).into_iter().flatten();
+            return ended.for_each(|mut subscriptions| subscriptions.clear(outgoing, &account.name));
         };
         let names = format!("{}.{name}", self.entry.name);
-        let mut subjects: Vec<_> =
-            api_prefixes(shared).map(|prefix| format!("{prefix}CONSUMER.MSG.NEXT.{names}")).collect();
+        let pulls = api_prefixes(shared).map(|prefix| format!("{prefix}CONSUMER.MSG.NEXT.{names}")).collect();
+        let mut subjects = Vec::new();
         // The long forms have a domain and an account hash in front.
         if takes_acks(consumer.config()) {
             subjects.extend([format!("$JS.ACK.{names}.*.*.*.*.*"), format!("$JS.ACK.*.*.{names}.*.*.*.*.>")]);
@@ -117,8 +120,11 @@ impl Replica {
         if consumer.config().flow_control {
             subjects.extend([format!("$JS.FC.{names}.*"), format!("$JS.FC.*.*.{names}.*")]);
         }
-        let subscriptions = self.interest.consumers.entry(name.into()).or_default();
-        subscriptions.update(outgoing, &account.name, subjects, None, || ApiHandler::shared(shared, account));
+        let [to_pulls, to_acks] = self.interest.consumers.entry(name.into()).or_default();
+        // Two leaders are subscribed during a handover. A repeated ack is harmless, and a queue group could take
+        // it to a consumer of the same name in another domain.
+        to_pulls.update(outgoing, &account.name, pulls, SYSTEM_QUEUE, || ApiHandler::shared(shared, account));
+        to_acks.update(outgoing, &account.name, subjects, None, || ApiHandler::shared(shared, account));
     }
 
     /// Direct gets that no stream leader answers: those of a leaderless stream, and those for a mirror's origin
@@ -145,7 +151,7 @@ impl Replica {
             [(&mut self.interest.standby, own), (&mut self.interest.origin, origin)]
         {
             let subjects = direct_subjects(shared, stream);
-            subscriptions.update(outgoing, &account.name, subjects, DIRECT_QUEUE, || {
+            subscriptions.update(outgoing, &account.name, subjects, SYSTEM_QUEUE, || {
                 ApiHandler::shared(shared, account)
             });
         }

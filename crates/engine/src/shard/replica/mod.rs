@@ -23,6 +23,7 @@ mod membership;
 mod open;
 mod quarantine;
 mod read_barriers;
+mod relay;
 mod repair;
 mod requests;
 mod retained_log;
