@@ -385,8 +385,8 @@ impl Node {
 
 /// Snapshots.
 impl Node {
-    /// Suspends a replica until [`Self::restore`]. It keeps its log, votes and answers heartbeats, but ignores
-    /// appends, hands out no entries and does not lead.
+    /// Suspends a replica until [`Self::restore`]. It keeps its log, votes and answers heartbeats, but hands out no
+    /// entries and does not lead. It ignores appends, except those that a new leader needs for its first commit.
     pub fn hold(&mut self, id: GroupId) {
         self.with_group(id, |group, shared| group.leave_solo(shared).hold());
     }

@@ -36,7 +36,8 @@ impl Replica {
         self.early_election = Some(EarlyElection { ticks, retries: EARLY_RETRIES, is_transfer: false });
     }
 
-    /// Asks the leader for a heartbeat, or all voters if no leader is known.
+    /// Asks the leader for a heartbeat, or all members if no leader is known. Learners get no pre-votes, so only this
+    /// tells a hibernating one that the sender has stopped leading.
     pub(crate) fn ask_for_heartbeat(&mut self) {
         // Receivers conclude that the sender does not lead in this term, which a candidate cannot promise.
         if self.raft.term == 0 || matches!(self.raft.state, StateRole::Candidate | StateRole::Leader) {
@@ -44,7 +45,7 @@ impl Replica {
         }
         let receivers = match self.followed() {
             Some(leader) => vec![leader],
-            None => self.membership.all_voters().filter(|peer| *peer != self.id()).collect(),
+            None => self.membership.members().filter(|peer| *peer != self.id()).collect(),
         };
         for peer in receivers {
             self.effects.messages.push(self.message(peer, Kind::Wake));

@@ -45,13 +45,13 @@ impl Replica {
         let mut needs_snapshot = self.awaits_snapshot();
         if message.kind != Kind::Append {
             self.on_heartbeat(&message);
-        } else if needs_snapshot || self.has_forgotten {
+        } else if needs_snapshot && !self.must_establish(&message) || self.has_forgotten {
             self.send_status(from, 0);
         } else if message.log_term == 0 && message.index > self.log().last() {
             // raft-rs gives missing entries term 0, and would take this for a match.
             return false;
         } else {
-            needs_snapshot = message.has(flag::LOG_START) && self.lacks(message.index, message.log_term);
+            needs_snapshot |= message.has(flag::LOG_START) && self.lacks(message.index, message.log_term);
             self.step_raft(MessageType::MsgAppend, message);
         }
         if self.report_pause == 0 && (needs_snapshot || self.has_forgotten) {
@@ -65,6 +65,12 @@ impl Replica {
             self.effects.events.push(event);
         }
         true
+    }
+
+    /// Whether a held voter stores an append. A leader that has committed nothing in its term may have no snapshot
+    /// yet, or one that is too old, and may need this voter to change that.
+    fn must_establish(&self, append: &Message) -> bool {
+        self.membership.is_voter(self.id()) && self.log().term_at(append.commit) != Some(append.term)
     }
 
     /// Whether an entry is neither in the log nor compacted. Term 0 stands for an unknown term.

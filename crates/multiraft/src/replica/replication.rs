@@ -32,9 +32,11 @@ impl Replica {
 
     /// Sends every follower the messages it is due. `supplied` holds entries that were read from the WAL.
     pub(super) fn replicate(&mut self, shared: &Shared, supplied: &[Entry]) {
+        let needs_held_voters = self.needs_held_voters();
         let Some(mut leadership) = self.leadership.take() else { return };
         for follower in &mut leadership.followers {
-            if follower.flags & (flag::HELD | flag::FORGOT) == 0 {
+            let is_needed = needs_held_voters && self.membership.is_voter(follower.id);
+            if follower.flags & flag::FORGOT == 0 && (follower.flags & flag::HELD == 0 || is_needed) {
                 self.rewind_to_log_start(follower);
                 match self.send_entries(shared, follower, supplied) {
                     Pause::Follower => self.probe(shared, follower),
@@ -62,6 +64,13 @@ impl Replica {
             }
         }
         self.leadership = Some(leadership);
+    }
+
+    /// Whether voters wait for a snapshot while this leader has committed nothing in its term. It may not know how far
+    /// the log is committed, so its snapshot can be missing or too old until they have stored its first entry.
+    fn needs_held_voters(&self) -> bool {
+        self.followers().iter().any(|follower| follower.flags & flag::HELD != 0)
+            && self.log().term_at(self.commit()) != Some(self.raft.term)
     }
 
     /// Asks the owner for entries, once the network has reserved room for them. Returns `first` if it did.
@@ -204,8 +213,8 @@ impl Replica {
         } else {
             follower.round = follower.round.max(message.round);
             follower.needs_probe |= std::mem::take(&mut follower.is_stalled);
-            // A held voter appends nothing, so a new leader may be unable to commit by itself, and its snapshot
-            // would be too old. Every leader has all entries that earlier ones committed.
+            // A held voter may be behind the log, or of a release that appends nothing while held. A new leader's
+            // snapshot would then stay too old. Every leader has all entries that earlier ones committed.
             if is_held && self.log().term_at(message.commit).is_some_and(|term| term < self.raft.term) {
                 self.raft.raft_log.commit_to(message.commit);
             }

@@ -136,15 +136,43 @@ fn transfers_avoid_ineligible_replicas_and_time_out() {
 }
 
 #[test]
-fn a_held_replica_votes_but_stores_nothing() {
+fn a_held_replica_votes_but_stores_only_the_first_entry_of_a_term() {
     let mut net = cluster(3, 1);
     net.advance_until(Net::is_idle);
     net.crash(A);
     net.node(B).hold(GROUP);
-    net.advance_until(|net| net.node(C).progress(GROUP).iter().any(|progress| progress.needs_snapshot));
+    net.advance_until(|net| {
+        net.running(B, GROUP).download = None;
+        net.has_leaders()
+    });
+    assert!(net.propose(C, GROUP, "later"));
+    for _ in 0..3 * STEPS_PER_TICK {
+        net.running(B, GROUP).download = None;
+        net.advance();
+    }
     let status = net.node(B).status(GROUP).unwrap();
-    assert_eq!((status.vote, status.last), (Some(PeerId(3)), 1));
-    net.advance_until(Net::has_leaders);
+    assert_eq!((status.vote, status.last, status.applied), (Some(PeerId(3)), 2, 1));
+}
+
+#[test]
+fn held_voters_get_their_snapshots_from_a_leader_that_has_applied_nothing() {
+    for voters in [2, 3] {
+        let mut net = Net::new(3, voters, 1, 1);
+        [B, C].into_iter().for_each(|id| net.node(id).hold(GROUP));
+        net.advance_until(Net::has_converged);
+        commit(&mut net, 1);
+    }
+}
+
+#[test]
+fn a_hibernating_learner_notices_that_its_leader_has_stepped_down() {
+    let mut net = cluster(2, 1);
+    net.retarget(GROUP, &[A, B], &[C]);
+    net.advance_until(|net| net.has_converged() && net.is_idle());
+    net.crash(B);
+    net.advance_until(|net| net.node(C).status(GROUP).unwrap().leader.is_none());
+    net.start_all();
+    net.advance_until(Net::has_converged);
 }
 
 #[test]

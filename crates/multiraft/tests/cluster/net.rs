@@ -24,7 +24,7 @@ pub(crate) struct Running {
     pub(crate) role_changes: u32,
     /// Tokens of open barriers, each with the index that any replica had applied by then.
     reads: VecDeque<(u64, u64)>,
-    download: Option<SnapshotMeta>,
+    pub(crate) download: Option<SnapshotMeta>,
 }
 
 #[derive(Default)]
