@@ -17,7 +17,7 @@ const SLEW: u32 = 20;
 pub(crate) const SKEW_MAX: u64 = 1_000_000_000;
 
 /// Follows the system clock while that agrees with the cluster's time, and otherwise the cluster's time. After a
-/// backward step it keeps running, slightly slow, until the two meet.
+/// backward step it keeps running, slightly slow, until the two meet or the lead is discarded.
 #[derive(Debug)]
 pub(crate) struct SteadyClock(Mutex<State>);
 
@@ -56,8 +56,8 @@ impl SteadyClock {
         self.0.lock().offset = offset;
     }
 
-    /// Steps back at once if the clock is far ahead. This is for a time that no other server ever agreed with,
-    /// which slowing down would keep wrong for twenty times the error.
+    /// Steps back at once if the clock is far ahead. In a cluster, a lead would last for twenty times the error and
+    /// end with each server's restart, so the servers would expire messages by different times.
     pub(crate) fn discard_lead(&self, system: Now) {
         let mut state = self.0.lock();
         let target = offset_of(Now { wall: state.target(system), ..system });
@@ -65,6 +65,13 @@ impl SteadyClock {
             state.last.wall = Timestamp(target).saturating_add(state.last.monotonic);
         }
     }
+}
+
+/// The time that a steady clock would show at `now`, if it has discarded a lead since it showed `before`.
+pub(crate) fn discarded_time(before: Now, now: Now) -> Option<Timestamp> {
+    let elapsed = now.monotonic.saturating_sub(before.monotonic);
+    let earliest = before.wall.saturating_add(elapsed - elapsed / SLEW);
+    (now.wall < earliest).then_some(earliest)
 }
 
 pub(crate) fn nanos(duration: Duration) -> i64 {

@@ -82,6 +82,8 @@ pub(crate) struct Shared {
     pub(crate) meta_index: AtomicU64,
     /// False while a restarted server gives its peers a chance to show that its store is outdated.
     pub(crate) is_serving: AtomicBool,
+    /// No stream may serve yet, because a wrong clock could expire its messages.
+    pub(crate) is_time_doubtful: AtomicBool,
     pub(crate) is_leaving: AtomicBool,
     /// The API machine has requests that wait for a leader or for the catalogue.
     pub(crate) is_api_waiting: AtomicBool,
@@ -117,6 +119,7 @@ impl Shared {
             started: now.wall,
             meta_index: 0.into(),
             is_serving: false.into(),
+            is_time_doubtful: false.into(),
             is_leaving: false.into(),
             is_api_waiting: false.into(),
             request_memory: Quota::default(),

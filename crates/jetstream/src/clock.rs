@@ -23,8 +23,13 @@ pub(crate) struct Clock {
 impl Clock {
     /// A clock that shows at least `logged` at the server time `now`.
     pub(crate) fn continuing(logged: Timestamp, now: Timestamp) -> Self {
-        let ahead = now < logged && logged <= now.saturating_add(SKEW_MAX);
-        Self { meets_at: ahead.then(|| Timestamp(now.0.saturating_add((logged.0 - now.0) * SLEW))) }
+        if logged <= now.saturating_add(SKEW_MAX) { Self::showing(logged, now) } else { Self::default() }
+    }
+
+    /// A clock that shows at least `time` at the server time `now`, however far ahead that is.
+    pub(crate) fn showing(time: Timestamp, now: Timestamp) -> Self {
+        let catch_up = time.0.saturating_sub(now.0).saturating_mul(SLEW);
+        Self { meets_at: (now < time).then(|| Timestamp(now.0.saturating_add(catch_up))) }
     }
 
     #[inline]

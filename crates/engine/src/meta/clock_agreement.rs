@@ -61,13 +61,13 @@ impl Poll {
         Some(Bounds { earliest, latest: clocks[others].latest.max(earliest) })
     }
 
-    /// The best guess without a majority. Of two clocks it takes the earlier one, which deletes nothing, unless
+    /// The best guess without a majority. It takes the earliest clock, which deletes nothing, unless
     /// that is known to be wrong. `started` is the offset of this server's clock before any step.
     fn guess(&self, started: i64) -> i64 {
         let is_plausible = |clock: &Bounds| clock.latest >= self.floor;
         let own = [started, self.own].map(Bounds::exactly).into_iter().find(is_plausible);
         let peers = self.peers.iter().map(|peer| peer.system).filter(is_plausible);
-        let chosen = lower_median(peers.chain(own).collect());
+        let chosen = peers.chain(own).min_by_key(|clock| clock.latest);
         // A slow heartbeat is no evidence against this server's clock.
         let excludes =
             |clock: &Bounds| started.clamp(clock.earliest, clock.latest).abs_diff(started) > SKEW_MAX;

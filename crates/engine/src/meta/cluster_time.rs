@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use store::Timestamp;
@@ -13,6 +14,7 @@ use super::peers::Peer;
 use crate::clock::{SKEW_MAX, nanos, offset_of};
 use crate::frame::ClockReport;
 use crate::host::Now;
+use crate::input::ShardInput;
 use crate::shared::Shared;
 
 /// A recent agreed time. It exposes a clock that is behind at the next start.
@@ -21,6 +23,8 @@ const FILE: Kind<'static> = Kind { magic: *b"MYELNCLK", version: 1, name: "clock
 const SAVE_AFTER: Duration = Duration::from_secs(60);
 /// A system clock that is further than this after the time in the file may be wrong.
 const DOWNTIME_MAX: Duration = Duration::from_secs(60 * 60);
+/// After a start, streams wait this long for other servers to confirm or correct such a clock.
+const CONFIRMATION_WAIT: Duration = Duration::from_secs(60);
 
 pub(super) struct ClusterTime {
     agreement: Agreement,
@@ -28,6 +32,8 @@ pub(super) struct ClusterTime {
     saved: Option<Timestamp>,
     /// Nanoseconds that the system clock is ahead of the cluster's time.
     skew: i64,
+    /// The monotonic time of the start.
+    started: Duration,
 }
 
 impl ClusterTime {
@@ -37,7 +43,7 @@ impl ClusterTime {
             || shared.storage.read_state(&FILE).inspect_err(|error| tracing::warn!("JetStream: {error}"));
         let bytes = shared.config.clustered.then(read).and_then(Result::ok).flatten();
         let saved = bytes.and_then(|bytes| Some(Timestamp(i64::from_le_bytes(bytes.try_into().ok()?))));
-        Self { agreement: Agreement::Alone, saved, skew: 0 }
+        Self { agreement: Agreement::Alone, saved, skew: 0, started: shared.host.now().monotonic }
     }
 
     /// The clock part of a heartbeat. `system` is a reading of the system clocks.
@@ -51,10 +57,13 @@ impl ClusterTime {
         Some(Timestamp(offset).saturating_add(system.monotonic))
     }
 
-    /// Whether no majority has confirmed the time `now`, and it is far from the last one that was confirmed.
-    pub(super) fn is_doubtful(&self, now: Timestamp) -> bool {
-        let is_far = |saved: Timestamp| now < saved || now.saturating_since(saved) > DOWNTIME_MAX;
-        matches!(self.agreement, Agreement::Provisional { .. }) && self.saved.is_some_and(is_far)
+    /// Whether streams have to wait, because no majority has confirmed the time, and it is far from the last one
+    /// that was confirmed.
+    fn is_doubtful(&self, now: Now) -> bool {
+        let is_far = |saved: Timestamp| now.wall < saved || now.wall.saturating_since(saved) > DOWNTIME_MAX;
+        matches!(self.agreement, Agreement::Provisional { .. })
+            && self.saved.is_some_and(is_far)
+            && now.monotonic < self.started + CONFIRMATION_WAIT
     }
 
     /// In whole milliseconds, which hides the time between the readings of the two clocks.
@@ -80,10 +89,12 @@ impl ClusterTime {
         let (before, had_warning) = (self.agreement, self.warning().is_some());
         self.agreement = before.next(&Poll { own, peers, servers, floor });
         shared.clock.set_offset(self.agreement.offset());
-        if matches!(before, Agreement::Provisional { .. } | Agreement::Alone)
-            && self.agreement != Agreement::Alone
-        {
+        if self.agreement != Agreement::Alone {
             shared.clock.discard_lead(system);
+        }
+        let is_doubtful = self.is_doubtful(shared.now());
+        if shared.is_time_doubtful.swap(is_doubtful, SeqCst) != is_doubtful {
+            shared.post_to_shards(|| ShardInput::ServingChanged);
         }
         self.skew = self.agreement.offset().map_or(0, |offset| own.saturating_sub(offset));
         match (had_warning, self.warning()) {

@@ -14,8 +14,6 @@ use crate::input::{PeerEvent, ShardInput};
 
 /// Ticks after a start for which R1 streams wait for a current catalogue. They then serve without one.
 const GRACE_TICKS: u64 = 30;
-/// The same if the clock may be wrong. After an outage, this server may only be the first to start.
-const CLOCK_GRACE_TICKS: u64 = 600;
 
 fn describe(hello: &Hello) -> ServerView {
     ServerView {
@@ -75,8 +73,7 @@ impl Meta {
         let may_serve = !self.identity.has_peers
             || view.size == 1
             || self.is_current() && view.is_registered
-            || self.ticks
-                >= if self.time.is_doubtful(self.now.wall) { CLOCK_GRACE_TICKS } else { GRACE_TICKS };
+            || self.ticks >= GRACE_TICKS;
         let was_serving = self.shared.is_serving.load(SeqCst);
         // A replaced or copied store must not acknowledge messages that its cluster will never see.
         let is_serving = (was_serving || may_serve) && self.peers.refusal.is_none();

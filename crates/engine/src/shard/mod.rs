@@ -39,7 +39,7 @@ use multiraft::{GroupId, NodeId};
 use store::disk::Failure;
 
 use crate::advisory;
-use crate::clock::TICK;
+use crate::clock::{TICK, discarded_time};
 use crate::cluster::GroupStatus;
 use crate::directory::AccountEntry;
 use crate::frame::Flow;
@@ -208,6 +208,19 @@ impl Shard {
         self.replicas.for_each(needs_wal, |replica, cx| replica.fail(cx, failure));
     }
 
+    /// If the clock has stepped back, the leaders continue from their own time, so that their timers keep running.
+    fn read_clock(&mut self) {
+        let now = self.replicas.cx.shared.now();
+        if let Some(time) = discarded_time(std::mem::replace(&mut self.replicas.cx.now, now), now) {
+            self.replicas.for_each(
+                |replica| replica.stream.is_leading(),
+                |replica, cx| {
+                    replica.drive(cx, |stream, _, _| stream.handle_clock_step(time, now.wall));
+                },
+            );
+        }
+    }
+
     fn run_timers(&mut self) {
         let replicas = &mut self.replicas;
         let now = replicas.cx.now;
@@ -274,7 +287,7 @@ impl Machine for Shard {
     fn turn(&mut self) {
         let mut inputs = std::mem::take(&mut self.inputs);
         self.replicas.cx.mailbox.take(&mut inputs, self.holds_clients_back());
-        self.replicas.cx.now = self.replicas.cx.shared.now();
+        self.read_clock();
         self.is_small_turn = inputs.len() <= SMALL_TURN_INPUTS;
         let was_running = self.replicas.cx.phase == Phase::Running;
         for input in inputs.drain(..).filter(|input| was_running || is_needed_to_stop(input)) {

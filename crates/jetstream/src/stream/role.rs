@@ -1,6 +1,7 @@
 //! Role changes of a replica. None of them changes committed state.
 
 use bytes::Bytes;
+use store::Timestamp;
 
 use super::Stream;
 use super::leader::Leader;
@@ -37,6 +38,12 @@ impl Stream {
         self.settle(outside);
         let (initial_version, source_ids) = (self.initial_version, self.source_ids);
         self.leader = Some(Leader::start(&mut self.context(outside, effects), initial_version, source_ids));
+    }
+
+    /// Keeps the leader's time running after the server's clock has stepped back from `before` to `now`.
+    pub fn handle_clock_step(&mut self, before: Timestamp, now: Timestamp) {
+        let clock = &mut self.state.facts.clock;
+        *clock = Clock::showing(clock.stream_time(before), now);
     }
 
     /// Takes the waiting pull requests and activity times for the next leader. The driver calls [`Self::follow`]

@@ -165,6 +165,50 @@ mod clocks {
     }
 
     #[test]
+    fn all_servers_have_the_same_time_after_a_correction_and_a_restart() {
+        let mut bed = Testbed::new(3);
+        let step_all = |bed: &mut Testbed, step| {
+            (0..3).for_each(|server| bed.world().step_clock(server, step));
+            bed.run_for(3 * SECOND);
+        };
+        step_all(&mut bed, 2 * DAY);
+        bed.create_stream("RUNNING", 3, json!({"max_age": 10 * SECOND}));
+        store(&mut bed, 0, "RUNNING", "old", 1);
+        step_all(&mut bed, -2 * DAY);
+        assert_eq!(bed.api(0, ACCOUNT, "STREAM.INFO.RUNNING", "")["state"]["messages"], 1);
+        bed.run_for(9 * SECOND);
+        assert_eq!(bed.api(0, ACCOUNT, "STREAM.INFO.RUNNING", "")["state"]["messages"], 0);
+
+        bed.stop(1);
+        bed.start(1);
+        await_health(&mut bed);
+        bed.create_stream("S", 3, json!({"max_age": DAY}));
+        bed.move_leader("S", 1);
+        store(&mut bed, 1, "S", "old", 1);
+        assert_true_time(&mut bed);
+    }
+
+    #[test]
+    fn two_wrong_clocks_of_five_delete_nothing_if_their_servers_start_first() {
+        // Two servers are a majority of the stream, and three are one of the meta group too.
+        for early in [2, 3] {
+            let mut bed = Testbed::new(5);
+            bed.create_stream("S", 3, json!({"max_age": DAY}));
+            store(&mut bed, 0, "S", "old", 1);
+            let holders = Vec::from_iter(bed.replicas("S").into_keys());
+            let order =
+                Vec::from_iter(holders.iter().copied().chain((0..5).filter(|own| !holders.contains(own))));
+            (0..5).for_each(|server| bed.kill(server));
+            order[..2].iter().for_each(|server| bed.world().step_clock(*server, 2 * DAY));
+            order[..early].iter().for_each(|server| bed.start(*server));
+            bed.run_for(20 * SECOND);
+            order[early..].iter().for_each(|server| bed.start(*server));
+            await_health(&mut bed);
+            assert_holds(&mut bed, "S", &holders, &[("old", 1)]);
+        }
+    }
+
+    #[test]
     fn a_step_of_all_clocks_is_followed() {
         for servers in [1, 3] {
             let mut bed = Testbed::new(servers);

@@ -110,7 +110,8 @@ impl Replica {
         let is_enabled = self.account.is_enabled();
         // An election already proves that a replicated stream is not outdated.
         let may_be_outdated = !self.is_replicated() && !cx.shared.is_serving.load(SeqCst);
-        if !is_enabled || may_be_outdated || cx.shared.cluster.load().is_fenced {
+        let is_held = cx.shared.cluster.load().is_fenced || cx.shared.is_time_doubtful.load(SeqCst);
+        if !is_enabled || may_be_outdated || is_held {
             let code =
                 if is_enabled { ErrorCode::CLUSTER_NOT_LEADER } else { ErrorCode::NOT_ENABLED_FOR_ACCOUNT };
             self.stop_serving(cx, &code.into());
