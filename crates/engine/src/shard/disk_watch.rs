@@ -11,14 +11,14 @@ use crate::disk_state::DiskState;
 use crate::frame::FLOW_CONTROL_VERSION;
 
 /// Maintenance rounds with slow syncs before leaders move, so that a short stall moves none.
-const SLOW_ROUNDS: u32 = 5;
+const SLOW_ROUNDS: u64 = 5;
 const HANDOVERS_PER_ROUND: usize = 256;
 
 #[derive(Default)]
 pub(super) struct DiskWatch {
     /// The count of syncs at the last round.
     syncs: u64,
-    slow_rounds: u32,
+    slow_rounds: u64,
 }
 
 impl DiskWatch {
@@ -27,8 +27,9 @@ impl DiskWatch {
         let syncs = replicas.cx.shared.wal.syncs.load(Relaxed);
         // Without new syncs, nothing shows that the disk is still slow.
         let is_measured = std::mem::replace(&mut self.syncs, syncs) != syncs;
-        self.slow_rounds =
-            if disk.is_slow() { self.slow_rounds.saturating_add(is_measured.into()) } else { 0 };
+        // A very slow sync spans several rounds.
+        let rounds = if is_measured { (disk.sync_micros / 1_000_000).max(1) } else { 0 };
+        self.slow_rounds = if disk.is_slow() { self.slow_rounds.saturating_add(rounds) } else { 0 };
         if !(disk.is_full || is_measured && self.slow_rounds >= SLOW_ROUNDS) {
             return;
         }

@@ -45,6 +45,13 @@ fn a_leader_leaves_a_slow_disk_and_is_not_chosen_again() {
 }
 
 #[test]
+fn a_leader_leaves_a_very_slow_disk_after_three_syncs() {
+    let mut bed = cluster();
+    bed.world().hardware[0].disk = DiskSpeed::syncing_in(8_000 * MILLISECOND);
+    assert!(load(&mut bed, 28).is_some_and(|latency| latency < 50 * MILLISECOND));
+}
+
+#[test]
 fn a_leader_stays_through_a_short_stall_and_if_no_quorum_is_faster() {
     for (servers, seconds) in [(&[0][..], 3), (&[0, 1], 20), (&[0, 1, 2], 20)] {
         let mut bed = cluster();
