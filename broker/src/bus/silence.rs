@@ -3,6 +3,9 @@
 //! A machine that loses power leaves its connections open until the regular PINGs run out, which takes minutes. A
 //! server that is sent messages and sends nothing back is therefore probed. Any byte on any of its routes counts as
 //! an answer, and time is counted in checks, so neither a slow link nor a pause of this server makes a peer silent.
+//!
+//! A single connection can stall too, for example when a NAT gateway forgets it. Heartbeats take another connection
+//! than replication does, so no election would end that. The replication connection is therefore watched on its own.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -11,8 +14,9 @@ use std::time::Duration;
 use hashbrown::{HashMap, HashSet};
 use parking_lot::RwLock;
 use protocol::client::encode;
+use protocol::error::CloseReason;
 
-use super::{Bus, Link};
+use super::{Bus, Link, Slot};
 use crate::base::Life;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -21,6 +25,8 @@ const QUIET_CHECKS: u32 = 2;
 /// The time to answer a probe, in addition to [`ROUND_TRIPS`] of the route's.
 const ANSWER_TIME: Duration = Duration::from_secs(1);
 const ROUND_TRIPS: u32 = 4;
+/// Checks in which a peer sends on its other routes while its replication connection is silent, before that is closed.
+const STALL_CHECKS: u32 = 12;
 
 /// The routes of silent servers, by connection ID.
 #[derive(Debug, Default)]
@@ -39,7 +45,7 @@ impl SilentRoutes {
 
 /// Watches the routes for the life of the server.
 pub async fn watch_routes(bus: Arc<Bus>) {
-    let mut watches = HashMap::<String, Watch>::new();
+    let mut watches = HashMap::<String, (Watch, StallWatch)>::new();
     while bus.options().cluster.is_some() && bus.life() < Life::Stopping {
         tokio::time::sleep(CHECK_INTERVAL).await;
         let (mut earlier, mut silent) = (std::mem::take(&mut watches), HashSet::new());
@@ -53,9 +59,19 @@ pub async fn watch_routes(bus: Arc<Bus>) {
                 && peers
                     .iter()
                     .any(|peer| peer.server_id == *id && peer.jetstream && peer.frame_version.is_some());
-            let watch = watches.entry_ref(id.as_str()).or_insert(earlier.remove(id).unwrap_or_default());
+            let (watch, stall_watch) =
+                watches.entry_ref(id.as_str()).or_insert(earlier.remove(id).unwrap_or_default());
             let rtt = routes.iter().filter_map(|route| route.rtt()).min().unwrap_or_default();
-            match watch.check(Traffic::of(routes), has_heartbeats, rtt) {
+            let traffic = Traffic::of(routes);
+            if let Some(route) = routes.iter().find(|route| route.agreement.slot == Slot::Replication) {
+                let is_peer_heard = traffic.reads != watch.heard.reads;
+                match stall_watch.check(route.id, route.reads(), is_peer_heard, rtt) {
+                    Verdict::Answering => {}
+                    Verdict::Probe => probe(route),
+                    Verdict::Silent => close_stalled(route),
+                }
+            }
+            match watch.check(traffic, has_heartbeats, rtt) {
                 Verdict::Answering => {}
                 Verdict::Probe => routes.iter().for_each(|route| probe(route)),
                 Verdict::Silent => silent.extend(routes.iter().map(|route| route.id)),
@@ -69,6 +85,14 @@ pub async fn watch_routes(bus: Arc<Bus>) {
 fn probe(route: &Link) {
     route.out.append(encode::PING);
     route.out.flush();
+}
+
+fn close_stalled(route: &Link) {
+    let peer = &route.agreement.peer_name;
+    tracing::warn!(
+        "The replication connection to server {peer:?} has stalled while its other routes work; reconnecting"
+    );
+    route.out.abort(CloseReason::StaleConnection);
 }
 
 /// The counters of all routes to one server.
@@ -125,6 +149,29 @@ impl Watch {
     }
 }
 
+/// The state of one peer's replication connection. Flow control keeps its queues short, so an answer is never far behind.
+#[derive(Debug, Default)]
+struct StallWatch {
+    connection: u64,
+    watch: Watch,
+    stalled_checks: u32,
+}
+
+impl StallWatch {
+    fn check(&mut self, connection: u64, reads: u64, is_peer_heard: bool, rtt: Duration) -> Verdict {
+        if connection != self.connection {
+            *self = Self { connection, ..Self::default() };
+        }
+        let verdict = self.watch.check(Traffic { reads, messages_sent: 0 }, true, rtt);
+        if verdict != Verdict::Silent {
+            self.stalled_checks = 0;
+            return verdict;
+        }
+        self.stalled_checks += u32::from(is_peer_heard);
+        if self.stalled_checks >= STALL_CHECKS { Verdict::Silent } else { Verdict::Answering }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -132,6 +179,16 @@ mod tests {
     /// The number of checks until the verdict, if it is reached.
     fn checks_until(watch: &mut Watch, traffic: Traffic, rtt_millis: u64, verdict: Verdict) -> Option<u32> {
         (1..100).find(|_| watch.check(traffic, false, Duration::from_millis(rtt_millis)) == verdict)
+    }
+
+    #[test]
+    fn a_connection_is_stalled_only_while_its_server_is_heard_on_others() {
+        let closing_check = |reads: fn(u64) -> u64, is_peer_heard| {
+            let mut watch = StallWatch::default();
+            (1..100).find(|at| watch.check(1, reads(*at), is_peer_heard, Duration::ZERO) == Verdict::Silent)
+        };
+        assert_eq!(closing_check(|_| 0, true), Some(17));
+        assert_eq!([closing_check(|_| 0, false), closing_check(|at| at / 12, true)], [None; 2]);
     }
 
     #[test]
