@@ -119,6 +119,8 @@ pub(crate) enum StreamInput {
     Destroy {
         is_deleted: bool,
     },
+    /// Close the local replica and move its data to a store of its own. Repeated until `MetaInput::SetAside`.
+    SetAside(Arc<Asset>),
     JobDone(Box<JobResult>),
     Frame(Node, Box<StreamFrame>, Bytes),
 }
@@ -239,6 +241,8 @@ pub(crate) enum MetaInput {
     Wal(WalEvent),
     RoutesChanged,
     WitnessesSaved,
+    /// The group has neither files nor a log any more, so another stream may use its number.
+    SetAside(u64),
     HandOver,
     Stop,
 }

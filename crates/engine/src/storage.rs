@@ -7,18 +7,21 @@ use std::sync::Arc;
 use api::jetstream::stream::Storage as StorageType;
 use jetstream::stream::facts::Identity;
 use jetstream::stream::{OpenError, Stream};
+use store::Timestamp;
 use store::crypt::Keyring;
 use store::disk::{self, Disk};
 use store::state_file::{self, Kind};
 use store::stream::{Above, Cache, Damage, FileOptions, FileStore, MemoryStore, Recovered, StreamStore};
 
-use crate::catalogue::Asset;
+use crate::catalogue::{Asset, Catalogue};
 use crate::settings::Config;
 
 /// The catalogue snapshot. Its content has its own version.
 pub(crate) const CATALOGUE: Kind<'static> = Kind { magic: *b"MYELNCAT", version: 1, name: "catalogue" };
 /// Holds one directory per stream, named by its group.
 pub(crate) const STREAMS: &str = "streams";
+/// Holds one `store_dir` for each stream that was set aside.
+const SET_ASIDE: &str = "set-aside";
 
 /// What the WAL knows about a stream that is being opened.
 #[derive(Debug, Clone, Copy)]
@@ -121,7 +124,7 @@ impl Storage {
             name: asset.config.name.as_str().into(),
             group: asset.group,
             domain: self.domain.clone(),
-            created: store::Timestamp(asset.created),
+            created: Timestamp(asset.created),
         }
     }
 
@@ -141,6 +144,33 @@ impl Storage {
     pub(crate) fn wipe_stream(&self, group: u64) -> disk::Result<()> {
         self.disk.remove_dir_all(&self.stream_dir(group))?;
         self.disk.sync_dir(&self.dir.join(STREAMS))
+    }
+
+    /// Moves a stream's files into a new store, which a standalone server can open. Returns its `store_dir`, or
+    /// `None` if the stream has no files.
+    pub(crate) fn set_aside(
+        &self,
+        asset: &Asset,
+        now: Timestamp,
+    ) -> Result<Option<PathBuf>, state_file::Error> {
+        let (from, name) = (self.stream_dir(asset.group), format!("{:016x}", asset.group));
+        match self.disk.list(&from) {
+            Err(error) if error.is_not_found() => return Ok(None),
+            listed => listed?,
+        };
+        let store_dir = self.dir.join(SET_ASIDE).join(format!("{name}-{}", now.0));
+        let store = store_dir.join("jetstream");
+        let streams = store.join(STREAMS);
+        self.disk.create_dir_all(&streams)?;
+        let catalogue = Catalogue::of_one(asset).encode(None);
+        let path = store.join(CATALOGUE.name);
+        state_file::write(&*self.disk, &path, &CATALOGUE, &catalogue, self.keyring.as_deref())?;
+        let mut parents = store.ancestors().take_while(|dir| dir.starts_with(&self.dir));
+        parents.try_for_each(|dir| self.disk.sync_dir(dir))?;
+        self.disk.rename(&from, &streams.join(name))?;
+        self.disk.sync_dir(&streams)?;
+        self.disk.sync_dir(&self.dir.join(STREAMS))?;
+        Ok(Some(store_dir))
     }
 
     /// Replaces a state file atomically.

@@ -56,6 +56,8 @@ pub(crate) struct Receipt {
     pub(crate) tickets: Vec<(GroupId, Ticket)>,
     /// Groups and catch-up sessions that wait for their descriptor.
     pub(crate) sessions: Vec<(u64, u64)>,
+    /// Groups whose files were set aside, and whose log the batch removes.
+    pub(crate) set_aside: Vec<u64>,
     /// Payload bytes of the batch.
     pub(crate) bytes: u64,
 }

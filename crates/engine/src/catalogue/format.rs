@@ -33,6 +33,14 @@ pub(crate) struct Asset {
     pub(crate) assignment: Arc<Assignment>,
 }
 
+impl Asset {
+    /// Two histories of a cluster may have given the same group number to different streams.
+    pub(crate) fn is_same_stream(&self, other: &Self) -> bool {
+        (self.created, &self.account, &self.config.name)
+            == (other.created, &other.account, &other.config.name)
+    }
+}
+
 /// The assignment that all streams of a standalone server share.
 pub(crate) fn standalone() -> Arc<Assignment> {
     static SHARED: LazyLock<Arc<Assignment>> = LazyLock::new(Arc::default);

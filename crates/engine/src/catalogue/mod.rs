@@ -16,7 +16,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use api::jetstream::limits::Totals;
-use api::jetstream::stream::Storage;
+use api::jetstream::stream::{Storage, StreamConfig};
 use bytes::Bytes;
 
 use account::Account;
@@ -68,6 +68,21 @@ pub(crate) struct Catalogue {
 }
 
 impl Catalogue {
+    /// The catalogue of a standalone server that has only this stream.
+    pub(crate) fn of_one(asset: &Asset) -> Self {
+        let config =
+            Arc::new(StreamConfig { num_replicas: 1, placement: None, ..StreamConfig::clone(&asset.config) });
+        let (config_version, assignment) = (asset.config_version + 1, standalone());
+        let mut catalogue = Self::default();
+        catalogue.apply(Command::Create(Arc::new(Asset {
+            config,
+            config_version,
+            assignment,
+            ..asset.clone()
+        })));
+        catalogue
+    }
+
     pub(crate) fn get(&self, account: &str, name: &str) -> Option<&Arc<Asset>> {
         self.accounts.get(account)?.get(name)
     }

@@ -153,6 +153,7 @@ impl Meta {
             MetaInput::Wal(event) => self.handle_wal_event(event),
             MetaInput::RoutesChanged => self.refresh_routes(),
             MetaInput::WitnessesSaved => self.peers.is_saving = false,
+            MetaInput::SetAside(group) => self.finish_set_aside(group),
             MetaInput::HandOver => self.has_news = true,
             MetaInput::Stop => self.is_finished = true,
         }

@@ -279,6 +279,7 @@ impl Meta {
         if state.replica != self.descriptor.replica
             || !is_follower
             || !is_newer
+            || !self.set_aside_lost_streams(&catalogue)
             || !self.write_catalogue(bytes)
         {
             return;

@@ -13,7 +13,7 @@ use jetstream::limits::REPLICAS_MAX;
 
 use super::Meta;
 use crate::accounts;
-use crate::catalogue::Asset;
+use crate::catalogue::{Asset, Catalogue};
 use crate::directory::{AccountEntry, ConsumerEntry, StreamEntry};
 use crate::frame::StreamUsage;
 use crate::health::Progress;
@@ -26,6 +26,8 @@ pub(super) struct KnownStream {
     entry: Arc<StreamEntry>,
     /// A shard has its data.
     is_hosted: bool,
+    /// That shard was asked to set the data aside, and has had no assignment since.
+    is_leaving: bool,
     /// Its bytes and consumers as its leader reported them, if it is not hosted here.
     remote_usage: (u64, i64),
 }
@@ -136,23 +138,46 @@ impl Meta {
         }
         let remote_usage = known.map(|known| known.remote_usage).unwrap_or_default();
         self.is_usage_stale |= remote_usage != (0, 0);
-        self.streams.insert(group, KnownStream { account, entry, is_hosted, remote_usage });
+        self.streams
+            .insert(group, KnownStream { account, entry, is_hosted, is_leaving: false, remote_usage });
     }
 
-    /// Deletes a stream of a lost history whose group number the catalogue has given to another stream.
+    /// Sets aside the file streams that exist only in a lost history. Returns true once none is left. Until then
+    /// `next` must not be saved: after a restart it would delete their data, or take it for that of other streams.
+    pub(super) fn set_aside_lost_streams(&mut self, next: &Catalogue) -> bool {
+        let amnesia = &self.identity.amnesia;
+        let is_forked =
+            amnesia.is_forked && amnesia.all && self.identity.has_pending_amnesia(&self.catalogue);
+        let mut is_done = true;
+        for (group, known) in self.streams.iter_mut().filter(|(_, known)| known.is_hosted) {
+            let old = known.entry.asset.load_full();
+            // After a fork, a missing stream may look deleted only because another one had its number.
+            let is_lost = next.group(*group).map_or(is_forked, |new| !new.is_same_stream(&old));
+            if is_lost && old.config.storage == Storage::File {
+                (known.is_leaving, is_done) = (true, false);
+                self.shared.post(*group, StreamInput::SetAside(old));
+            }
+        }
+        is_done
+    }
+
+    pub(super) fn finish_set_aside(&mut self, group: u64) {
+        if let Some(known) = self.streams.get_mut(&group).filter(|known| known.is_leaving) {
+            known.is_hosted = false;
+        }
+    }
+
+    /// Forgets a stream of a lost history whose group number the catalogue has given to another stream.
     fn discard_displaced(&mut self, group: u64) {
         let (Some(known), Some(asset)) = (self.streams.get(&group), self.catalogue.group(group)) else {
             return;
         };
         let old = known.entry.asset.load_full();
-        if (old.created, &old.account, &old.config.name)
-            == (asset.created, &asset.account, &asset.config.name)
-        {
+        if old.is_same_stream(asset) {
             return;
         }
         tracing::error!(
-            "JetStream stream '{} > {}' is not in the cluster's catalogue, and is deleted: stream '{} > {}' has \
-             taken its place",
+            "JetStream stream '{} > {}' is not in the cluster's catalogue: stream '{} > {}' has taken its place",
             old.account,
             old.config.name,
             asset.account,

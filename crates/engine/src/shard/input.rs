@@ -20,6 +20,7 @@ pub(super) fn handle(replicas: &mut Replicas, tasks: &mut Tasks, group: GroupId,
         StreamInput::Reopen(log) => lifecycle::reopen(replicas, group, *log),
         StreamInput::Assign(assign) => lifecycle::assign(replicas, assign),
         StreamInput::Destroy { is_deleted } => lifecycle::destroy(replicas, group, is_deleted),
+        StreamInput::SetAside(asset) => lifecycle::set_aside(replicas, &asset),
         StreamInput::JobDone(result) => lifecycle::job_done(replicas, group, *result),
         StreamInput::Frame(from, frame, data) => handle_frame(replicas, group, from, *frame, data),
         input => {

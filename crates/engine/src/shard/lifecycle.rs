@@ -13,6 +13,7 @@ use super::reopens::Obstacles;
 use super::replica::{Replica, Stage, Unopened};
 use super::replicas::Replicas;
 use super::{catch_up, space};
+use crate::catalogue::Asset;
 use crate::input::{Assign, JobResult};
 use crate::raft_log::GroupLog;
 use crate::wal_batch::Record;
@@ -78,6 +79,34 @@ pub(super) fn destroy(replicas: &mut Replicas, group: GroupId, is_deleted: bool)
             replicas.dying.insert(group, None);
         }
     }
+}
+
+/// Moves the data of a stream to a store of its own. Does nothing while its files are in use or lack a part of its
+/// log; the meta machine asks again.
+pub(super) fn set_aside(replicas: &mut Replicas, asset: &Asset) {
+    let group = GroupId(asset.group);
+    let is_complete = replicas.with(group, Replica::checkpoint_whole_log).unwrap_or(true)
+        && replicas.cx.reopens.asset(group).is_none()
+        && !replicas.dying.contains_key(&group);
+    if !is_complete {
+        return;
+    }
+    close(replicas, group, ErrorCode::STREAM_NOT_FOUND);
+    let (cx, account, name) = (&mut replicas.cx, &asset.account, &asset.config.name);
+    match cx.shared.storage.set_aside(asset, cx.now.wall) {
+        Ok(Some(dir)) => tracing::error!(
+            "JetStream stream '{account} > {name}' is not in the cluster's catalogue, and was set aside. To read \
+             it, start a standalone server with store_dir {}",
+            dir.display()
+        ),
+        Ok(None) => {}
+        Err(error) => {
+            return tracing::error!("JetStream stream '{account} > {name}' cannot be set aside: {error}");
+        }
+    }
+    cx.shared.health.forget(account, name);
+    cx.wal.push_synced(group, Record::Removed);
+    cx.wal.batch.receipt.set_aside.push(group.0);
 }
 
 /// Drops a replica and answers its open requests with `error`. Its log and files stay.

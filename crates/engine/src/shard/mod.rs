@@ -45,7 +45,7 @@ use crate::directory::AccountEntry;
 use crate::frame::Flow;
 use crate::health::{Fault, Report};
 use crate::host::{Machine, Now, Wait, Waker};
-use crate::input::{PeerEvent, ShardInput, ShardView, StreamInput, WalEvent};
+use crate::input::{MetaInput, PeerEvent, ShardInput, ShardView, StreamInput, WalEvent};
 use crate::shared::Shared;
 use crate::wal_batch::Receipt;
 use context::{Context, Phase};
@@ -192,6 +192,7 @@ impl Shard {
         for (group, ticket) in receipt.tickets {
             cx.raft.persisted(group, ticket);
         }
+        receipt.set_aside.into_iter().for_each(|group| cx.shared.meta.push(MetaInput::SetAside(group)));
         for (group, session) in receipt.sessions {
             self.replicas.with(GroupId(group), |replica, cx| catch_up::fetch(replica, cx, session));
         }

@@ -1,6 +1,7 @@
 //! Tests that play one situation step by step on a [`testbed::Testbed`], in simulated time.
 
 mod handover;
+mod lost_history;
 mod meta;
 mod resources;
 mod shard;

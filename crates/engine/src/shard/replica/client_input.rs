@@ -71,6 +71,7 @@ impl Replica {
             | StreamInput::Assign(_)
             | StreamInput::Reopen(_)
             | StreamInput::Destroy { .. }
+            | StreamInput::SetAside(_)
             | StreamInput::JobDone(_)
             | StreamInput::Frame(..) => unreachable!("the shard handles this input itself"),
         }

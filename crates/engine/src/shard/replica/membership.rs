@@ -169,6 +169,17 @@ impl Replica {
         self.join_group(cx, start, Stage::Starting);
     }
 
+    /// Leaves the group for good, and brings the files up to the end of the log. Returns false if that has to wait.
+    pub(in crate::shard) fn checkpoint_whole_log(&mut self, cx: &mut Context) -> bool {
+        if self.failure().is_some() {
+            return true;
+        }
+        self.retire(cx);
+        let is_partial = self.condition.needs_wipe() || self.stream.is_installing();
+        !self.is_checkpointing()
+            && (is_partial || self.apply_salvage(cx, self.salvaged_end(), |_, _, _| Ok(())))
+    }
+
     /// Whether a rescue can continue from its store. A partly installed file stream is better than nothing.
     fn has_usable_store(&self) -> bool {
         let has_messages = self.is_durable() && self.stream.state().messages > 0;
