@@ -205,8 +205,10 @@ impl ApiHandler {
         }
         let itinerary =
             Itinerary { path: String::from_utf8_lossy(path).into_owned(), ..Itinerary::default() };
-        let request = ApiRequest::new(Arc::clone(&self.account), itinerary, Inbound::copy(message));
-        self.shared.submit(ApiRequest { connection: client, ..request });
+        let now = self.shared.host.now().monotonic;
+        let mut request = ApiRequest::new(Arc::clone(&self.account), itinerary, Inbound::copy(message), now);
+        request.connection = client;
+        self.shared.submit(request);
         Some(())
     }
 

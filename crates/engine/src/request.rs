@@ -62,6 +62,9 @@ pub(crate) struct Itinerary {
     /// The server that took the request from its client, once it has been forwarded.
     #[serde(default)]
     pub(crate) origin: Option<Node>,
+    /// Milliseconds that the request has spent on other servers.
+    #[serde(default)]
+    pub(crate) age_millis: u64,
     /// The requesting client, if it is connected to another server.
     pub(crate) client: Option<Box<ClientInfo>>,
 }
@@ -73,13 +76,45 @@ pub(crate) struct ApiRequest {
     pub(crate) message: Inbound,
     /// The requesting client, if it is connected to this server.
     pub(crate) connection: Option<u64>,
+    /// Monotonic time at which it reached this server.
+    received: Duration,
     /// Monotonic time at which it began to wait for a leader on this server.
     pub(crate) waiting_since: Option<Duration>,
     pub(crate) permit: Option<[Permit; 3]>,
 }
 
 impl ApiRequest {
-    pub(crate) fn new(account: Arc<AccountEntry>, itinerary: Itinerary, message: Inbound) -> Self {
-        Self { account, itinerary, message, connection: None, waiting_since: None, permit: None }
+    pub(crate) fn new(
+        account: Arc<AccountEntry>,
+        itinerary: Itinerary,
+        message: Inbound,
+        received: Duration,
+    ) -> Self {
+        Self { account, itinerary, message, connection: None, received, waiting_since: None, permit: None }
+    }
+
+    /// The time since a server took it from its client, without the time on links.
+    pub(crate) fn age(&self, now: Duration) -> Duration {
+        now.saturating_sub(self.received).saturating_add(Duration::from_millis(self.itinerary.age_millis))
+    }
+
+    /// Whether nothing has been changed for it yet.
+    pub(crate) fn is_unstarted(&self) -> bool {
+        matches!(
+            self.itinerary.stage,
+            Stage::New | Stage::Confirmed | Stage::HasConsumers(_) | Stage::ListItem { .. }
+        )
+    }
+
+    /// Whether its answer is its only effect.
+    pub(crate) fn is_read(&self) -> bool {
+        let mut tokens = self.itinerary.path.split('.');
+        matches!(self.itinerary.stage, Stage::ListItem { .. })
+            || matches!(
+                [(); 3].map(|()| tokens.next().unwrap_or_default()),
+                ["INFO", ..]
+                    | ["STREAM" | "CONSUMER", "INFO" | "NAMES" | "LIST", _]
+                    | ["STREAM", "MSG", "GET"]
+            )
     }
 }

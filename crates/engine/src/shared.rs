@@ -33,7 +33,7 @@ use crate::wal_batch::{Owner, WalStats};
 /// Counters for monitoring.
 #[derive(Debug, Default)]
 pub struct Counters {
-    /// API requests dropped because too many were waiting.
+    /// API requests dropped because too many were waiting, or because they had waited too long.
     pub dropped_requests: AtomicU64,
     /// Checkpoints written.
     pub checkpoints: AtomicU64,
@@ -349,7 +349,7 @@ impl Shared {
                     let [subject, reply, headers] =
                         lengths.map(|length| data.split_to(length.min(data.len())));
                     let message = Inbound { subject, reply: Some(reply), headers, payload: data };
-                    self.submit(ApiRequest::new(account, itinerary, message));
+                    self.submit(ApiRequest::new(account, itinerary, message, self.host.now().monotonic));
                 }
             },
         }

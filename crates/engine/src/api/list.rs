@@ -98,7 +98,12 @@ impl Lists {
         for name in &names {
             let stage = Stage::ListItem { name: name.clone(), node, list: self.last_id };
             let itinerary = Itinerary { stage: stage.clone(), ..Itinerary::default() };
-            let request = ApiRequest::new(Arc::clone(&ctx.request.account), itinerary, Inbound::default());
+            let request = ApiRequest::new(
+                Arc::clone(&ctx.request.account),
+                itinerary,
+                Inbound::default(),
+                now.monotonic,
+            );
             Ctx::new(Arc::clone(&ctx.shared), request).advance(stage);
         }
         let answer = response::StreamList { page, ..response::StreamList::default() };

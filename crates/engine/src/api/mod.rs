@@ -90,6 +90,11 @@ impl Api {
     }
 
     fn route(&mut self, mut request: ApiRequest) {
+        // A change is still carried out, because its client need not wait for the answer.
+        if route::is_overdue(&self.shared, &request, self.now.monotonic) && request.is_read() {
+            self.shared.counters.dropped_requests.fetch_add(1, Relaxed);
+            return;
+        }
         // Set before looking, so that no change is missed.
         self.shared.is_api_waiting.store(self.shared.config.clustered, SeqCst);
         match route::route(&self.shared, &mut request) {
@@ -108,10 +113,12 @@ impl Api {
         }
     }
 
-    /// Lets a request wait, or refuses it with `code` if it has waited long enough.
+    /// Lets a request wait, or refuses it with `code` if it has waited long enough, here or on its whole way.
     fn delay(&mut self, mut request: ApiRequest, code: ErrorCode) {
         let since = *request.waiting_since.get_or_insert(self.now.monotonic);
-        if self.now.monotonic < since + route::patience(&self.shared, &request, code) {
+        if self.now.monotonic < since + route::patience(&self.shared, &request, code)
+            && !route::is_overdue(&self.shared, &request, self.now.monotonic)
+        {
             if self.waiting.is_empty() {
                 self.retry_at = self.now.monotonic + RETRY_EVERY;
             }

@@ -258,8 +258,11 @@ impl Restore {
         let itinerary =
             Itinerary { path: format!("STREAM.CREATE.{name}"), stage: stage.clone(), ..Itinerary::default() };
         let message = Inbound { reply: self.reply.take(), ..Inbound::default() };
-        Ctx::new(Arc::clone(shared), ApiRequest::new(Arc::clone(&self.account), itinerary, message))
-            .advance(stage);
+        Ctx::new(
+            Arc::clone(shared),
+            ApiRequest::new(Arc::clone(&self.account), itinerary, message, shared.now().monotonic),
+        )
+        .advance(stage);
     }
 }
 

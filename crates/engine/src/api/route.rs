@@ -18,6 +18,8 @@ use crate::shared::Shared;
 
 /// A request that was forwarded this often is refused.
 const HOPS_MAX: u8 = 40;
+/// The longest default timeout of the clients' JetStream requests.
+const CLIENT_TIMEOUT: Duration = Duration::from_secs(10);
 const UNAVAILABLE: Route = Route::Wait(ErrorCode::CLUSTER_NOT_AVAIL);
 
 pub(super) enum Route {
@@ -41,6 +43,12 @@ pub(super) fn patience(shared: &Shared, request: &ApiRequest, code: ErrorCode) -
         Stage::Created { .. } | Stage::Updated { .. } => shared.stretch(Duration::from_secs(10)),
         _ => shared.stretch(Duration::from_millis(2500)),
     }
+}
+
+/// Whether the client has probably given up on a request that has had no effect yet.
+pub(super) fn is_overdue(shared: &Shared, request: &ApiRequest, now: Duration) -> bool {
+    let age = request.age(now);
+    age > CLIENT_TIMEOUT && request.is_unstarted() && age > shared.stretch(CLIENT_TIMEOUT)
 }
 
 pub(super) fn route(shared: &Shared, request: &mut ApiRequest) -> Route {
@@ -167,6 +175,8 @@ fn to_best_catalogue(view: &ClusterView) -> Route {
 pub(super) fn forward(shared: &Shared, outgoing: &mut Outgoing, request: &ApiRequest, to: Node) -> bool {
     let mut itinerary = request.itinerary.clone();
     itinerary.hops = itinerary.hops.saturating_add(1);
+    itinerary.age_millis =
+        u64::try_from(request.age(shared.host.now().monotonic).as_millis()).unwrap_or(u64::MAX);
     itinerary.origin.get_or_insert_with(|| shared.cluster.load().node);
     if let Some(connection) = request.connection {
         itinerary.client = Some(Box::new(shared.host.client(connection)));

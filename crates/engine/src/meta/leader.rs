@@ -13,6 +13,7 @@ use api::jetstream::advisory::{Action, DomainLeaderElected};
 
 use super::decide::{Decision, Planner};
 use super::presence::Presence;
+use super::queue::{Queued, StreamKey, stream_of};
 use super::{GROUP, Meta};
 use crate::advisory;
 use crate::catalogue::{Asset, Catalogue, Command, Node, ReplicaId};
@@ -24,12 +25,8 @@ use crate::input::{Change, Respond};
 
 /// Changes that wait for their commit together.
 const IN_FLIGHT_MAX: usize = 256;
-/// Changes that may wait for their turn.
-const QUEUE_MAX: usize = 10_000;
 /// Ticks for which an evacuated server gets no new replicas.
 const EVACUATED_TICKS: u64 = 600;
-
-pub(super) type Queued = (Box<Change>, Respond<Option<Arc<Asset>>>);
 
 #[derive(Default)]
 pub(super) struct Leader {
@@ -56,7 +53,7 @@ struct Answer {
     after: (usize, u64),
     has_proposed: bool,
     /// The account and stream that it concerns.
-    stream: Option<(Arc<str>, String)>,
+    stream: Option<StreamKey>,
     result: Result<Option<Arc<Asset>>, ApiError>,
     advisories: Vec<(Arc<Asset>, Action)>,
     _guard: Option<PendingGuard>,
@@ -67,11 +64,6 @@ impl Leader {
     pub(super) fn take_committed(&mut self) -> Option<Command> {
         self.proposed.pop_front().inspect(|_| self.committed += 1)
     }
-}
-
-fn stream_of(change: &Change) -> Option<(Arc<str>, String)> {
-    let Change::Stream { account, name, .. } = change else { return None };
-    Some((Arc::clone(&account.name), name.clone()))
 }
 
 impl Meta {
@@ -118,10 +110,9 @@ impl Meta {
     }
 
     pub(super) fn enqueue(&mut self, change: Box<Change>, respond: Respond<Option<Arc<Asset>>>) {
-        if self.queue.len() >= QUEUE_MAX {
-            return respond(&mut *self.outgoing, Err(ErrorCode::INSUFFICIENT_RESOURCES.into()));
+        if let Some((_, respond)) = self.queue.push((change, respond), self.now.monotonic) {
+            respond(&mut *self.outgoing, Err(ErrorCode::INSUFFICIENT_RESOURCES.into()));
         }
-        self.queue.push_back((change, respond));
     }
 
     pub(super) fn planner(&self) -> Option<Planner<'_>> {
@@ -136,19 +127,23 @@ impl Meta {
         })
     }
 
-    /// Decides queued changes until one has to wait for an earlier change to the same stream.
+    /// Takes the next change, unless it has to wait for room or for an earlier change to the same stream.
+    fn next_change(&mut self) -> Option<Queued> {
+        let answers = self.leader.as_ref().map(|leader| &leader.answers);
+        // A standalone server is about to elect itself.
+        let is_electing = || !self.shared.config.clustered && self.raft.status(GROUP).is_some();
+        if answers.map_or_else(is_electing, |answers| answers.len() >= IN_FLIGHT_MAX) {
+            return None;
+        }
+        self.queue.pop(self.now.monotonic, |change| {
+            let stream = stream_of(change);
+            stream.is_some() && answers.into_iter().flatten().any(|own| own.stream == stream)
+        })
+    }
+
     pub(super) fn decide_queued(&mut self) {
-        while let Some((next, _)) = self.queue.front() {
-            let stream = stream_of(next);
-            let is_blocked = match &self.leader {
-                Some(Leader { answers, .. }) => {
-                    answers.len() >= IN_FLIGHT_MAX
-                        || stream.is_some() && answers.iter().any(|own| own.stream == stream)
-                }
-                // A standalone server is about to elect itself.
-                None => !self.shared.config.clustered && self.raft.status(GROUP).is_some(),
-            };
-            let Some((change, respond)) = self.queue.pop_front_if(|_| !is_blocked) else { return };
+        while let Some((change, respond)) = self.next_change() {
+            let stream = stream_of(&change);
             if let Change::StepDown(wanted) = &*change {
                 let result = self.step_down(wanted.as_ref());
                 respond(&mut *self.outgoing, result.map(|()| None));
@@ -168,7 +163,7 @@ impl Meta {
     pub(super) fn execute(
         &mut self,
         decision: Result<Decision, ApiError>,
-        stream: Option<(Arc<str>, String)>,
+        stream: Option<StreamKey>,
         respond: Respond<Option<Arc<Asset>>>,
     ) {
         let result = decision.as_ref().map(|decision| decision.asset.clone()).map_err(Clone::clone);

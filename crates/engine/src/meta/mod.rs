@@ -13,6 +13,7 @@ mod leader;
 mod peers;
 mod placing;
 mod presence;
+mod queue;
 mod raft;
 mod reconcile;
 mod stepdown;
@@ -63,7 +64,7 @@ pub(crate) struct Meta {
     /// The tick before which no further snapshot is requested.
     next_fetch: u64,
     leader: Option<leader::Leader>,
-    queue: VecDeque<leader::Queued>,
+    queue: queue::ChangeQueue,
     streams: BTreeMap<u64, reconcile::KnownStream>,
     /// Data on disk that no shard has opened.
     orphans: BTreeMap<u64, GroupLog>,
@@ -102,7 +103,7 @@ impl Meta {
             commit_marks: [0; 2],
             next_fetch: 0,
             leader: None,
-            queue: VecDeque::new(),
+            queue: queue::ChangeQueue::default(),
             streams: BTreeMap::new(),
             orphans: recovered.streams,
             is_wal_intact: recovered.is_wal_intact,
