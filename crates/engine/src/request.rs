@@ -106,6 +106,12 @@ impl ApiRequest {
         )
     }
 
+    /// The stream that it asks about, if it is the liveness probe of a mirror or source.
+    pub(crate) fn probed_stream(&self) -> Option<&str> {
+        protocol::header::find(&self.message.headers, jetstream::source::PROBE_HEADER)?;
+        self.itinerary.path.strip_prefix("CONSUMER.")?.split('.').nth(1)
+    }
+
     /// Whether its answer is its only effect.
     pub(crate) fn is_read(&self) -> bool {
         let mut tokens = self.itinerary.path.split('.');

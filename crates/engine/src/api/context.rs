@@ -71,6 +71,7 @@ impl Ctx {
     /// Requests that the server makes itself are neither counted nor audited.
     fn is_counted(&self) -> bool {
         !matches!(self.request.itinerary.stage, Stage::ListItem { .. } | Stage::Restored { .. })
+            && self.request.probed_stream().is_none()
     }
 
     fn release(self) -> (Arc<Shared>, Box<ApiRequest>) {

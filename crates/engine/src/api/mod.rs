@@ -159,6 +159,8 @@ impl Api {
             ErrorCode::CLUSTER_REQUIRED
         } else if !ctx.request.account.is_enabled() {
             ErrorCode::NOT_ENABLED_FOR_ACCOUNT
+        } else if let Some(name) = ctx.request.probed_stream().map(str::to_owned) {
+            return stream::answer_probe(ctx, outgoing, &name);
         } else if !ctx.meets_level() {
             ErrorCode::REQUIRED_API_LEVEL
         } else {

@@ -190,6 +190,18 @@ fn alternates(ctx: &Ctx, stream: &StreamEntry) -> Vec<StreamAlternate> {
     all
 }
 
+/// Answers the probe of a mirror or source through the stream, behind the deliveries that it has sent.
+pub(super) fn answer_probe(ctx: Ctx, outgoing: &mut Outgoing, name: &str) {
+    match ctx.stream(name) {
+        Err(error) => refuse_path(ctx, outgoing, error),
+        Ok(stream) => {
+            ctx.ask_then(&stream, Request::ConsumerInfo { consumer: "".into() }, |ctx, outgoing, _| {
+                refuse_path(ctx, outgoing, ErrorCode::BAD_REQUEST.into());
+            })
+        }
+    }
+}
+
 pub(super) fn purge(ctx: Ctx, outgoing: &mut Outgoing, name: &str) {
     let body = ctx.lax_body::<Purge>().and_then(|body| jetstream::request::check_purge(&body).map(|()| body));
     let asked = body.and_then(|body| Ok((body, ctx.stream(name)?)));

@@ -81,7 +81,17 @@ pub(crate) struct Source {
     heard_at: Option<Timestamp>,
     /// Why the last request failed.
     error: Option<ApiError>,
-    serves_direct_gets: bool,
+    direct_gets: DirectGets,
+}
+
+/// Whether a mirror answers direct gets for its origin.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum DirectGets {
+    No,
+    /// The origin does not answer, so the lag is unknown.
+    UntilOriginAnswers,
+    /// The mirror has caught up. It keeps serving when it loses its consumer.
+    Yes,
 }
 
 impl Source {
@@ -109,7 +119,7 @@ impl Source {
             early_bytes: 0,
             heard_at: None,
             error: None,
-            serves_direct_gets: false,
+            direct_gets: DirectGets::No,
         }
     }
 
@@ -205,9 +215,7 @@ impl Source {
     /// Ends the source's work on this server.
     pub(crate) fn stop(&mut self, ctx: &mut Context<'_>) {
         self.disconnect(ctx);
-        if std::mem::take(&mut self.serves_direct_gets) {
-            ctx.effects.push(Effect::AnswerForOrigin(false));
-        }
+        self.set_direct_gets(ctx, DirectGets::No);
     }
 
     /// Stops for good and deletes the consumer, for which the origin may keep messages. `kept` lists the
@@ -321,6 +329,7 @@ impl Source {
 
     /// A response or heartbeat is overdue. Unless the link was down, it may still be on its way.
     fn handle_silence(&mut self, ctx: &mut Context<'_>, was_reachable: bool) {
+        self.handle_absent_origin(ctx);
         if was_reachable && origin::is_reachable(ctx, self.kind, &self.config) {
             self.probe.send(ctx, &mut self.inboxes, (self.kind, &self.config), Suspicion::Silence);
             self.timeout = self.retry.handle_probe(ctx.now());
@@ -396,7 +405,10 @@ impl Source {
             Level::Sourcing if is_too_new && self.config.consumer.is_none() => {
                 self.request(ctx, Level::Plain)
             }
-            _ => self.fail(ctx, error),
+            _ => {
+                self.handle_absent_origin(ctx);
+                self.fail(ctx, error);
+            }
         }
     }
 
@@ -473,10 +485,26 @@ impl Source {
 
     /// The origin has reported how many messages it has yet to deliver.
     fn handle_lag(&mut self, ctx: &mut Context<'_>, lag: u64) {
-        // The mirror keeps serving when it loses its consumer: reads matter most while the origin is down.
-        let serves = self.kind == Kind::Mirror && ctx.facts.config.mirror_direct && lag < CAUGHT_UP_LAG;
-        if serves && !std::mem::replace(&mut self.serves_direct_gets, true) {
-            ctx.effects.push(Effect::AnswerForOrigin(true));
+        if self.direct_gets != DirectGets::Yes {
+            self.set_direct_gets(ctx, if lag < CAUGHT_UP_LAG { DirectGets::Yes } else { DirectGets::No });
+        }
+    }
+
+    /// Reads matter most while the origin is down. A mirror that starts then serves the messages that it has,
+    /// unless it knows that it is far behind.
+    fn handle_absent_origin(&mut self, ctx: &mut Context<'_>) {
+        if self.direct_gets == DirectGets::No && ctx.last_sequence > 0 && self.cursor.lag < CAUGHT_UP_LAG {
+            self.set_direct_gets(ctx, DirectGets::UntilOriginAnswers);
+        }
+    }
+
+    fn set_direct_gets(&mut self, ctx: &mut Context<'_>, next: DirectGets) {
+        let serves = next != DirectGets::No;
+        if serves && !(self.kind == Kind::Mirror && ctx.facts.config.mirror_direct) {
+            return;
+        }
+        if serves != (std::mem::replace(&mut self.direct_gets, next) != DirectGets::No) {
+            ctx.effects.push(Effect::AnswerForOrigin(serves));
         }
     }
 }

@@ -26,5 +26,5 @@ pub use hash::{identity, short as short_hash};
 pub(crate) use machine::Source;
 pub use message::Sourced;
 pub(crate) use message::{Kind, Outcome, Taken};
-pub use origin::consumer_names;
 pub(crate) use origin::index_name;
+pub use origin::{PROBE_HEADER, consumer_names};

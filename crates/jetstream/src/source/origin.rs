@@ -20,6 +20,8 @@ const API_LEVEL: &[u8] = b"Nats-Required-Api-Level";
 const API_LEVEL_REFUSED: &[u8] = b"1000000";
 /// The header with the identity of the origin, in requests and responses.
 pub(crate) const IDENTITY: &[u8] = b"Nats-Stream-Identity";
+/// Marks a probe. Myelin answers such a request without executing, counting or auditing it.
+pub const PROBE_HEADER: &[u8] = b"Nats-Source-Probe";
 const HEARTBEAT: Nanos = Nanos(1_000_000_000);
 /// The origin deletes the consumer after this long without a subscriber.
 const INACTIVE_THRESHOLD: Nanos = Nanos(10_000_000_000);
@@ -134,6 +136,8 @@ pub(super) fn probe(facts: &StreamFacts, kind: Kind, source: &StreamSource, repl
     let name = consumer_name(facts, kind, source);
     let subject = request_subject(source, &name);
     let mut probe = Send { subject, reply: Some(reply), headers: Bytes::new(), payload: Bytes::new() };
+    let mut headers = Builder::new(64);
+    headers.line(PROBE_HEADER, b"1");
     match (&source.consumer, &source.external) {
         // Every server refuses a direct consumer without a deliver subject.
         (None, _) => {
@@ -146,11 +150,10 @@ pub(super) fn probe(facts: &StreamFacts, kind: Kind, source: &StreamSource, repl
         }
         // Every server that can reset a consumer also checks this header.
         (Some(_), Some(_)) => {
-            let mut built = Builder::new(64);
-            built.line(API_LEVEL, API_LEVEL_REFUSED);
-            probe.headers = built.finish().into();
+            headers.line(API_LEVEL, API_LEVEL_REFUSED);
         }
     }
+    probe.headers = headers.finish().into();
     probe
 }
 

@@ -4,6 +4,7 @@ mod api_queues;
 mod handover;
 mod lost_history;
 mod meta;
+mod mirrors;
 mod resources;
 mod shard;
 mod transport;

@@ -1,0 +1,50 @@
+//! Mirrors whose origin is down or silent.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use serde_json::json;
+
+use super::testbed::Testbed;
+use crate::cluster::server_name;
+use crate::message::ACCOUNT;
+use crate::time::SECOND;
+
+/// The stream `S` on server 0 with one message, and its mirror `M` on server 1.
+fn mirrored() -> Testbed {
+    let mut bed = Testbed::new(3);
+    let on = |server| json!({"tags": [server_name(server)]});
+    bed.create_stream("S", 1, json!({"allow_direct": true, "placement": on(0)}));
+    let ticket = bed.publish(0, "S", 3);
+    bed.wait(ticket);
+    let mirror = json!({"subjects": [], "mirror": {"name": "S"}, "mirror_direct": true, "placement": on(1)});
+    bed.create_stream("M", 1, mirror);
+    bed.run_for(2 * SECOND);
+    bed
+}
+
+#[test]
+fn a_mirror_that_restarts_while_its_origin_is_down_answers_direct_gets() {
+    let mut bed = mirrored();
+    [0, 1].into_iter().for_each(|server| bed.kill(server));
+    bed.start(1);
+    bed.run_for(8 * SECOND);
+    let ticket = bed.send_api(2, ACCOUNT, "DIRECT.GET.S.S.data", "");
+    bed.wait(ticket);
+    assert_eq!(bed.answers(ticket).first().map(|answer| &answer.message.body[..]), Some(&b"xxx"[..]));
+}
+
+#[test]
+fn the_probe_for_a_lost_consumer_is_no_api_error() {
+    let mut bed = mirrored();
+    // The mirror's consumer does not survive the restart.
+    bed.kill(0);
+    bed.start(0);
+    bed.run_for(SECOND);
+    let ticket = bed.publish(0, "S", 3);
+    assert_eq!(bed.wait(ticket)["seq"], 2);
+    let has_resumed =
+        |bed: &mut Testbed| bed.replicas("M")[&1].contents.as_ref().unwrap().messages.len() == 2;
+    assert!(bed.run_until(20 * SECOND, has_resumed));
+    let account = bed.engine(0).directory().account(ACCOUNT).unwrap();
+    assert_eq!([&account.api.total, &account.api.errors].map(|count| count.load(Relaxed)), [1, 0]);
+}
