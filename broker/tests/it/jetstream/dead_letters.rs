@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use testkit::jetstream::{CONFIG, JetStream, ack_subject, header};
 use testkit::{Builder, Message, Server, eventually};
 
+use super::snapshot;
 use crate::target;
 
 /// Rounds of messages, each ended by a kill.
@@ -429,5 +430,45 @@ async fn a_circle_that_two_close_at_once_is_refused() {
         let codes = both(&mut js, [(a, consumer("A", "c.x")), ("STREAM.CREATE.C", back)]).await;
         assert_eq!(codes, [None, Some(20_002)]);
         js.api("STREAM.DELETE.C", &Value::Null).await;
+    }
+}
+
+#[tokio::test]
+async fn a_restore_keeps_messages_that_only_their_pending_dead_letter_holds() {
+    let server =
+        Builder::new(&testkit::Target::myelin(env!("CARGO_BIN_EXE_myelin"))).config(CONFIG).start().await;
+    let mut js = JetStream::connect(&server).await;
+    let limits = [json!({"max_msgs": 1}), json!({"max_bytes": 60}), json!({"max_msgs_per_subject": 1})];
+    for mut config in limits {
+        (config["name"], config["subjects"]) = (json!("WORK"), json!(["work.>"]));
+        js.stream(config).await;
+        js.consumer("WORK", worker()).await;
+        for answers in [&["+TERM broken"][..], &["-NAK", "-NAK"]] {
+            js.publish("work.a", "given up").await;
+            for answer in answers {
+                let message = fetch_one(&mut js).await;
+                confirm(&mut js, &message, answer).await;
+            }
+        }
+        js.publish("work.a", "new").await;
+        until_letters(&mut js, 0, 2).await;
+        let before = snapshot::messages(&mut js, "WORK").await;
+        assert_eq!(before.len(), 3);
+        let backup = snapshot::take(&mut js, "WORK", json!({})).await;
+        js.ok("STREAM.DELETE.WORK", Value::Null).await;
+        assert_eq!(snapshot::put(&mut js, "WORK", &backup, 1024).await["error"], Value::Null);
+        assert_eq!(snapshot::messages(&mut js, "WORK").await, before);
+
+        js.ok("STREAM.DELETE.WORK", Value::Null).await;
+        with_graveyard(&mut js).await;
+        assert_eq!(snapshot::put(&mut js, "WORK", &backup, 1024).await["error"], Value::Null);
+        until_letters(&mut js, 2, 0).await;
+        let letters = js.fetch_wait("DEAD", "r", 2).await;
+        assert_eq!(headers(&letters[0])["Nats-Dead-Letter-Term-Reason"], "broken");
+        assert_eq!(headers(&letters[1])["Nats-Dead-Letter-Reason"], "max_deliver");
+        assert_eq!(snapshot::messages(&mut js, "WORK").await, before[2..]);
+        for stream in ["WORK", "DEAD"] {
+            js.ok(&format!("STREAM.DELETE.{stream}"), Value::Null).await;
+        }
     }
 }

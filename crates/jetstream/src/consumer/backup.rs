@@ -8,13 +8,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use api::jetstream::consumer::{AckPolicy, ConsumerConfig};
+use api::jetstream::stream::SEQUENCE_MAX;
 use store::Timestamp;
 
 use super::Consumer;
 use super::activity::Activity;
+use super::dead_letters::clean;
 use super::settings::Settings;
-use super::state::{Pending, Position, State};
-use crate::snapshot::document::{ConsumerDocument, ConsumerState, Pair, PendingMessage};
+use super::state::{Cause, DeadLetterLog, Pending, Position, State};
+use crate::snapshot::document::{
+    ConsumerDocument, ConsumerState, DeadLetters, Pair, PendingDeadLetter, PendingMessage,
+};
 
 /// A consumer's state in a backup is inconsistent.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -51,8 +55,9 @@ impl Consumer {
         let given_up = state.exhausted.iter().map(|(sequence, count)| (*sequence, *count));
         let again = counts.chain(given_up).filter(|(sequence, count)| *sequence <= last && *count > 1);
         let redelivered = again.map(|(sequence, count)| (sequence, u64::from(count) - 1)).collect();
-        let state =
-            ConsumerState { delivered: pair(state.delivered), ack_floor: pair(floor), pending, redelivered };
+        let dead_letters = state.dead_letters.as_ref().map(|log| log.document(last));
+        let (delivered, ack_floor) = (pair(state.delivered), pair(floor));
+        let state = ConsumerState { delivered, ack_floor, pending, redelivered, dead_letters };
         ConsumerDocument { config: Some((*self.config).clone()), state: Some(state) }
     }
 
@@ -63,7 +68,7 @@ impl Consumer {
         (first, last): (u64, u64),
         created: Timestamp,
     ) -> Result<Self, DocumentError> {
-        let ConsumerState { delivered, ack_floor, pending, redelivered } = document;
+        let ConsumerState { delivered, ack_floor, pending, redelivered, dead_letters } = document;
         if ack_floor.consumer_seq > delivered.consumer_seq || ack_floor.stream_seq > delivered.stream_seq {
             return Err(DocumentError::Floor);
         }
@@ -88,6 +93,9 @@ impl Consumer {
             (first..=position.stream).contains(*sequence) && !state.pending.contains_key(*sequence)
         });
         state.exhausted = given_up.map(|sequence| (*sequence, deliveries(sequence))).collect();
+        if let Some(dead_letters) = dead_letters {
+            state.restore_dead_letters(dead_letters);
+        }
         Ok(Self {
             name: config.effective_name().into(),
             created,
@@ -99,6 +107,32 @@ impl Consumer {
             activity: Activity::default(),
             leader: None,
         })
+    }
+}
+
+impl DeadLetterLog {
+    fn document(&self, last: u64) -> DeadLetters {
+        let pending = self.open.range(..=last).map(|(sequence, cause)| {
+            let terminated = match cause {
+                Cause::MaxDeliver => None,
+                Cause::Terminated(reason) => Some(reason.to_string()),
+            };
+            (*sequence, PendingDeadLetter { terminated })
+        });
+        DeadLetters { stored: self.stored, pending: pending.collect() }
+    }
+}
+
+impl State {
+    /// Gives up the listed messages that are pending.
+    fn restore_dead_letters(&mut self, document: &DeadLetters) {
+        // The counter must have room to grow.
+        self.dead_letters.get_or_insert_default().stored = document.stored.min(SEQUENCE_MAX);
+        for (sequence, PendingDeadLetter { terminated }) in &document.pending {
+            let cause =
+                terminated.as_ref().map_or(Cause::MaxDeliver, |reason| Cause::Terminated(clean(reason)));
+            self.give_up(*sequence, cause);
+        }
     }
 }
 
@@ -126,6 +160,7 @@ mod tests {
                 })
                 .into(),
             redelivered: [(15, 1), (13, 2), (3, 7)].into(),
+            dead_letters: None,
         };
         Consumer::from_document(config(), &document, (10, 30), Timestamp(5)).unwrap()
     }

@@ -107,7 +107,7 @@ struct PubAck {
 }
 
 /// Makes a client's reason fit for a header value.
-fn clean(reason: &str) -> Box<str> {
+pub(super) fn clean(reason: &str) -> Box<str> {
     let mut end = reason.len().min(REASON_BYTES_MAX);
     while !reason.is_char_boundary(end) {
         end -= 1;

@@ -30,6 +30,29 @@ pub struct ConsumerState {
     /// The number of redeliveries, by sequence.
     #[serde(skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "by_sequence")]
     pub redelivered: BTreeMap<u64, u64>,
+    /// A Myelin extension, which nats-server ignores.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub dead_letters: Option<DeadLetters>,
+}
+
+/// The state of a consumer's dead letters.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DeadLetters {
+    /// The number of confirmed dead letters.
+    pub stored: u64,
+    /// The pending messages that wait for their dead letter, by sequence.
+    #[serde(deserialize_with = "by_sequence")]
+    pub pending: BTreeMap<u64, PendingDeadLetter>,
+}
+
+/// Why a message was given up.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PendingDeadLetter {
+    /// The client's reason for a termination. `None` means that the message has reached `max_deliver`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub terminated: Option<String>,
 }
 
 /// A consumer's position.

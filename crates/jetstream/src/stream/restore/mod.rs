@@ -6,6 +6,7 @@
 
 mod legacy;
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use api::ApiError;
@@ -160,6 +161,8 @@ pub struct Restore {
     state: StreamState,
     /// Sequence of the last message read.
     last: u64,
+    /// The messages still to come that wait for a dead letter, with the ids of the consumers that hold them.
+    held: BTreeMap<u64, Vec<u64>>,
     /// Bytes reserved for the messages still to come.
     reserved: u64,
     /// The server's `max_payload`.
@@ -179,6 +182,7 @@ impl Restore {
             stage: Stage::State,
             state: StreamState::default(),
             last: 0,
+            held: BTreeMap::new(),
             reserved: 0,
             payload_max,
         }
@@ -345,6 +349,7 @@ impl Restore {
         let consumer = Consumer::from_document(config, state, range, outside.now())
             .map_err(|error: DocumentError| failed("failed to set the state of", &error))?;
         let id = self.stream.state.consumers.next_id();
+        consumer.open_letters().for_each(|sequence| self.held.entry(sequence).or_default().push(id));
         self.stream.state.consumers.insert_restored(id, consumer);
         self.stream.settle(outside);
         Ok(())
@@ -396,12 +401,17 @@ impl Restore {
         self.last = sequence;
         // A source continues after its last message in the archive, even if that has expired.
         stream.state.note_source(headers);
+        let holders = self.held.remove(&sequence).unwrap_or_default();
         if let Expiry::At(time) = expiry
             && time <= outside.now()
+            && holders.is_empty()
         {
             stream.state.store.skip_to(sequence, timestamp)?;
         } else {
             stream.state.store.append(Append { sequence, timestamp, subject, headers, payload, expiry })?;
+            for id in holders {
+                stream.state.dead_letters.hold(&*stream.state.store, &stream.state.rules, id, sequence)?;
+            }
             if known.schedule.is_some() && stream.state.facts.config.allow_msg_schedules {
                 stream.state.schedules.insert(subject, sequence, headers, timestamp);
             }

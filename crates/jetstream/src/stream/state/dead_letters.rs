@@ -139,7 +139,7 @@ impl DeadLetters {
     }
 
     /// Holds a message for a consumer, if the store has it.
-    pub(super) fn hold(
+    pub(crate) fn hold(
         &mut self,
         store: &dyn StreamStore,
         rules: &Rules,
