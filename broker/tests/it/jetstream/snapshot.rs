@@ -415,3 +415,25 @@ async fn a_copy_ends_where_the_stream_ended_when_it_began() {
     // nats-server may leave out a message that is deleted during the backup.
     assert!(held.len() == 20 || (held.len() == 19 && !target().is_myelin()), "{}", held.len());
 }
+
+#[tokio::test]
+async fn a_backup_has_memory_consumers_but_not_those_of_mirrors_and_sources() {
+    let server = jetstream::server(&target()).await;
+    let mut js = JetStream::connect(&server).await;
+    js.stream(json!({"name": "O"})).await;
+    js.publish("O", "x").await;
+    js.consumer("O", json!({"durable_name": "f", "ack_policy": "explicit"})).await;
+    js.consumer("O", json!({"durable_name": "m", "ack_policy": "explicit", "mem_storage": true})).await;
+    js.stream(json!({"name": "M", "mirror": {"name": "O"}})).await;
+    js.stream(json!({"name": "S", "sources": [{"name": "O"}]})).await;
+    for path in ["STREAM.INFO.M", "STREAM.INFO.S"] {
+        js.until(path, "the message is copied", |info| info["state"]["messages"] == 1).await;
+    }
+    let copy = take(&mut js, "O", json!({})).await;
+    for to in [target()].into_iter().chain(reference()) {
+        let other = jetstream::server(&to).await;
+        let mut js = JetStream::connect(&other).await;
+        assert_eq!(put(&mut js, "O", &copy, 1024).await["error"], Value::Null);
+        assert_eq!(js.ok("CONSUMER.NAMES.O", Value::Null).await["consumers"], json!(["f", "m"]));
+    }
+}

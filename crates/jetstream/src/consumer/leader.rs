@@ -229,7 +229,8 @@ impl Consumer {
         let is_logged = Settings::is_logged(&self.config, ctx);
         // A stream with several replicas is down to one while it replaces the others.
         let is_kept = ctx.facts.replicated || is_logged && ctx.facts.config.num_replicas > 1;
-        self.config.direct && !is_logged || self.is_volatile() && !is_kept
+        // A fresh consumer comes from a backup, not from before a restart.
+        self.config.direct && !is_logged || self.is_volatile() && !is_kept && !self.fresh
     }
 
     /// Tells a mirror or source to replace this consumer without waiting for missed heartbeats.

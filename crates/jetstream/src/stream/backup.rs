@@ -41,7 +41,9 @@ impl Image {
     pub fn new(stream: &mut Stream, with_consumers: bool) -> Result<Self, ExportError> {
         let snapshot = stream.pin_messages()?;
         let state = stream.state();
-        let consumers = stream.consumers().filter(|_| with_consumers).map(|consumer| {
+        // Mirrors and sources recreate their direct consumers, and nats-server cannot restore them.
+        let is_included = |consumer: &&Consumer| with_consumers && !consumer.config().direct;
+        let consumers = stream.consumers().filter(is_included).map(|consumer| {
             let mut bytes = Vec::new();
             consumer.encode_working_state(&mut bytes);
             (bytes, consumer.ack_floor())
