@@ -1,61 +1,183 @@
 //! Refuses a consumer whose creator may not publish to its dead-letter subject.
 //!
 //! The server publishes dead letters with its own rights. Only the server where a request enters knows the
-//! requester's permissions, so the check runs there, whichever server, cluster or domain holds the stream.
+//! requester's permissions, so the check runs there, whichever server, cluster or domain holds the stream. The
+//! consumers of a backup arrive later and compressed, so a restore request takes the permissions along instead.
 
+use std::sync::Arc;
+
+use api::ApiError;
 use api::error::jetstream::ErrorCode;
 use api::jetstream::decode::{self, Mode};
+use api::jetstream::publish_scope::PublishScope;
 use api::jetstream::request::CreateConsumerRequest;
-use api::jetstream::response::{ConsumerCreate, Response};
+use api::jetstream::response::{Body, ConsumerCreate, Response, StreamRestore};
+use api::jetstream::staging::{Imported, ImportedConsumer};
 use routing::imports::Import;
+use routing::permission::{PatternList, Rules};
 use routing::random::Random;
 use routing::session::client::is_reserved_subject;
+use serde::Deserialize;
 
 use super::dispatch::Dispatch;
 use super::{Account, Message, Origin, Sink, Subscription};
 
-/// Whether a message needs [`Dispatch::refuses_dead_letters`]. It is cheap enough for the publish path.
-#[inline]
-pub(super) fn may_create_consumer(subject: &[u8], message: &Message<'_>) -> bool {
-    message.reply.is_some() && subject.starts_with(b"$JS.") && is_consumer_create(subject)
+/// The requests that bring a consumer's configuration.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Endpoint {
+    Create,
+    Import,
+    Restore,
 }
 
-#[inline(never)]
-fn is_consumer_create(subject: &[u8]) -> bool {
-    let rest = &subject[b"$JS.".len()..];
-    let after_domain = rest.splitn(2, |byte| *byte == b'.').nth(1).unwrap_or_default();
-    [rest, after_domain].iter().any(|path| {
-        path.starts_with(b"API.CONSUMER.CREATE.") || path.starts_with(b"API.CONSUMER.DURABLE.CREATE.")
-    })
+impl Endpoint {
+    #[inline(never)]
+    fn of(subject: &[u8]) -> Option<Self> {
+        let paths: [(&[u8], Self); 4] = [
+            (b"API.CONSUMER.CREATE.", Self::Create),
+            (b"API.CONSUMER.DURABLE.CREATE.", Self::Create),
+            (b"API.STREAM.IMPORT.", Self::Import),
+            (b"API.STREAM.RESTORE.", Self::Restore),
+        ];
+        let rest = subject.strip_prefix(b"$JS.")?;
+        let after_domain = rest.splitn(2, |byte| *byte == b'.').nth(1).unwrap_or_default();
+        let found = paths.iter().find(|(path, _)| rest.starts_with(path) || after_domain.starts_with(path));
+        found.map(|(_, endpoint)| *endpoint)
+    }
+}
+
+/// The one kind of import that has a consumer. Decoding any other fails at its first key.
+#[derive(Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum ConsumerImport {
+    Consumer(ImportedConsumer),
+}
+
+/// The result of [`Dispatch::guard_dead_letters`].
+pub(super) enum Verdict {
+    Passed,
+    /// The request has been answered.
+    Refused,
+    /// The request continues with additional headers.
+    Scoped {
+        payload: Vec<u8>,
+        header_len: usize,
+    },
+}
+
+impl Verdict {
+    /// The message to deliver in place of the checked one.
+    pub(super) fn admit<'a>(&'a self, message: Message<'a>) -> Option<Message<'a>> {
+        match self {
+            Self::Passed => Some(message),
+            Self::Refused => None,
+            Self::Scoped { payload, header_len } => {
+                Some(Message { payload, header_len: *header_len, ..message })
+            }
+        }
+    }
+}
+
+/// Whether a message needs [`Dispatch::guard_dead_letters`]. It is cheap enough for the publish path.
+#[inline]
+pub(super) fn may_create_consumer(subject: &[u8], message: &Message<'_>) -> bool {
+    message.reply.is_some() && subject.starts_with(b"$JS.") && Endpoint::of(subject).is_some()
 }
 
 impl Dispatch<'_> {
-    /// Answers a request to create or update a consumer with an error, if its publisher may not publish to the
-    /// dead-letter subject. `exporter` is set when the request is about to cross a service import; this account
-    /// must then import the dead-letter subject from there too, under the same name.
+    /// Checks a request on its way to the API subject `to`. `exporter` is set when it is about to cross a service
+    /// import; this account must then import the dead-letter subject from there too, under the same name.
     #[cold]
-    pub(super) fn refuses_dead_letters(&mut self, exporter: Option<&Account>) -> bool {
-        let Message { reply, header_len, payload, .. } = self.message;
-        // The API reads the body with the same decoder, and refuses one that fails here.
-        let request = decode::decode::<CreateConsumerRequest>(&payload[header_len..], Mode::Lenient);
-        let (Some(reply), Ok(request)) = (reply, request) else { return false };
-        let subject = request.config.dead_letter_subject;
+    pub(super) fn guard_dead_letters(&mut self, to: &[u8], exporter: Option<&Account>) -> Verdict {
+        let body = &self.message.payload[self.message.header_len..];
+        // The API reads each body with the same decoder, and refuses one that fails here.
+        match Endpoint::of(to) {
+            Some(Endpoint::Create) => match decode::decode::<CreateConsumerRequest>(body, Mode::Lenient) {
+                Ok(request) => self.check::<ConsumerCreate>(&request.config.dead_letter_subject, exporter),
+                Err(_) => Verdict::Passed,
+            },
+            Some(Endpoint::Import) => match serde_json::from_slice(body) {
+                Ok(ConsumerImport::Consumer(consumer)) => {
+                    self.check::<Imported>(&consumer.config.dead_letter_subject, exporter)
+                }
+                Err(_) => Verdict::Passed,
+            },
+            Some(Endpoint::Restore) => self.add_scopes(exporter),
+            None => Verdict::Passed,
+        }
+    }
+
+    /// Answers the request with an error if its publisher may not publish to the subject.
+    fn check<T: Body>(&mut self, subject: &str, exporter: Option<&Account>) -> Verdict {
         let problem = if !subject::is_valid(subject.as_bytes()) {
-            return false;
+            return Verdict::Passed;
         } else if !self.may_publish(subject.as_bytes()) {
             "is not permitted: the requester may not publish to it"
         } else if exporter.is_some_and(|exporter| !self.imports_service(exporter, subject.as_bytes())) {
             "is not permitted: the requester's account must import it as a service from the stream's account"
         } else {
-            return false;
+            return Verdict::Passed;
         };
-        let error =
-            ErrorCode::CONSUMER_DEAD_LETTER_SUBJECT_INVALID.because(format_args!("{subject:?} {problem}"));
-        let Ok(answer) = api::json::to_vec(&Response::<ConsumerCreate>::failed(error)) else {
+        self.refuse::<T>(
+            ErrorCode::CONSUMER_DEAD_LETTER_SUBJECT_INVALID.because(format_args!("{subject:?} {problem}")),
+        )
+    }
+
+    fn refuse<T: Body>(&mut self, error: ApiError) -> Verdict {
+        let Ok(answer) = api::json::to_vec(&Response::<T>::failed(error)) else {
             unreachable!("plain data has a JSON form")
         };
-        self.publish_in(self.account, reply, &answer);
-        true
+        if let Some(reply) = self.message.reply {
+            self.publish_in(self.account, reply, &answer);
+        }
+        Verdict::Refused
+    }
+
+    /// Adds the limits that [`Self::check`] would apply to the request's headers.
+    fn add_scopes(&mut self, exporter: Option<&Account>) -> Verdict {
+        let imported = exporter.map(|exporter| self.imported_scope(exporter));
+        let scopes = Vec::from_iter(self.publisher_scope().into_iter().chain(imported));
+        if scopes.is_empty() {
+            return Verdict::Passed;
+        }
+        let (block, body) = self.message.payload.split_at(self.message.header_len);
+        let mut payload = scopes.iter().fold(block.to_vec(), |block, scope| scope.add_to(&block));
+        let payload_max = self.bus.options().limits.max_payload as usize;
+        // Other servers close a link that exceeds `max_payload`.
+        if payload.len() + body.len() > payload_max {
+            payload = PublishScope::default().add_to(block);
+        }
+        let header_len = payload.len();
+        payload.extend_from_slice(body);
+        if payload.len() > payload_max {
+            let error = ErrorCode::STREAM_RESTORE.because("the request is too large; raise max_payload");
+            return self.refuse::<StreamRestore>(error);
+        }
+        Verdict::Scoped { payload, header_len }
+    }
+
+    /// `None` if the publisher has no publish rules.
+    fn publisher_scope(&self) -> Option<PublishScope> {
+        match self.origin {
+            Origin::Client(client) => match client.binding() {
+                Some(binding) => scope_of(&binding.permissions.as_ref()?.publish),
+                None => Some(PublishScope::default()),
+            },
+            origin => scope_of(&origin.leaf()?.permissions()?.receive),
+        }
+    }
+
+    /// The subjects that this account imports as services from `exporter`, under the same name.
+    fn imported_scope(&self, exporter: &Account) -> PublishScope {
+        let mut imports = Vec::new();
+        self.account.interest.for_each(|subscription| {
+            imports.extend(matches!(subscription.sink, Sink::Import(_)).then(|| Arc::clone(subscription)));
+        });
+        // A mapping may redirect any of the subjects that a wildcard covers.
+        let is_whole = |pattern: &[u8]| !(exporter.has_mappings() && subject::has_wildcard(pattern));
+        imports.retain(|import| is_whole(&import.subject) && leads_to(import, exporter, &import.subject));
+        let allow = imports.iter().filter_map(|import| str::from_utf8(&import.subject).ok());
+        PublishScope { allow: allow.map(str::to_owned).collect(), deny: Vec::new() }
     }
 
     fn may_publish(&self, subject: &[u8]) -> bool {
@@ -69,14 +191,29 @@ impl Dispatch<'_> {
     }
 
     fn imports_service(&self, exporter: &Account, subject: &[u8]) -> bool {
-        let leads_there = |subscription: &Subscription| {
-            let Sink::Import(import) = &subscription.sink else { return false };
-            let Import::Service(service) = &**import else { return false };
-            service.exporter().is_some_and(|account| std::ptr::eq(&*account, exporter))
-                && service.target(exporter, subject, &mut Random::new(0)).as_deref() == Some(subject)
-        };
-        self.account.interest.plan(subject).1.services.iter().any(|subscription| leads_there(subscription))
+        let (_, plan) = self.account.interest.plan(subject);
+        plan.services.iter().any(|subscription| leads_to(subscription, exporter, subject))
     }
+}
+
+/// Whether the subscription is a service import that forwards `subject` unchanged to `exporter`.
+fn leads_to(subscription: &Subscription, exporter: &Account, subject: &[u8]) -> bool {
+    let Sink::Import(import) = &subscription.sink else { return false };
+    let Import::Service(service) = &**import else { return false };
+    service.exporter().is_some_and(|account| std::ptr::eq(&*account, exporter))
+        && service.target(exporter, subject, &mut Random::new(0)).as_deref() == Some(subject)
+}
+
+/// `None` if the rules allow everything.
+fn scope_of(rules: &Rules) -> Option<PublishScope> {
+    // A dead-letter subject is UTF-8, and never starts with `$JS.`.
+    let texts = |patterns: &PatternList| {
+        let texts = patterns.iter().filter_map(|pattern| str::from_utf8(&pattern.subject).ok());
+        Vec::from_iter(texts.filter(|text| !text.starts_with("$JS.")).map(str::to_owned))
+    };
+    let (allow, deny) = (rules.allow.as_ref().map(texts), texts(&rules.deny));
+    (allow.is_some() || !deny.is_empty())
+        .then(|| PublishScope { allow: allow.unwrap_or_else(|| vec![">".to_owned()]), deny })
 }
 
 #[cfg(test)]
@@ -86,15 +223,17 @@ mod tests {
     #[test]
     fn every_endpoint_that_sets_a_consumers_configuration_is_checked() {
         for (subject, expected) in [
-            ("$JS.API.CONSUMER.CREATE.S", true),
-            ("$JS.API.CONSUMER.CREATE.S.c.filter.x", true),
-            ("$JS.API.CONSUMER.DURABLE.CREATE.S.c", true),
-            ("$JS.hub.API.CONSUMER.CREATE.S.c", true),
-            ("$JS.API.API.CONSUMER.DURABLE.CREATE.S.c", true),
-            ("$JS.API.CONSUMER.MSG.NEXT.S.c", false),
-            ("$JS.", false),
+            ("$JS.API.CONSUMER.CREATE.S", Some(Endpoint::Create)),
+            ("$JS.API.CONSUMER.CREATE.S.c.filter.x", Some(Endpoint::Create)),
+            ("$JS.API.CONSUMER.DURABLE.CREATE.S.c", Some(Endpoint::Create)),
+            ("$JS.hub.API.CONSUMER.CREATE.S.c", Some(Endpoint::Create)),
+            ("$JS.API.API.CONSUMER.DURABLE.CREATE.S.c", Some(Endpoint::Create)),
+            ("$JS.API.STREAM.IMPORT.S", Some(Endpoint::Import)),
+            ("$JS.hub.API.STREAM.RESTORE.S", Some(Endpoint::Restore)),
+            ("$JS.API.CONSUMER.MSG.NEXT.S.c", None),
+            ("$JS.", None),
         ] {
-            assert_eq!(is_consumer_create(subject.as_bytes()), expected, "{subject}");
+            assert_eq!(Endpoint::of(subject.as_bytes()), expected, "{subject}");
         }
     }
 }

@@ -17,7 +17,7 @@ use subject::InvalidSubject;
 
 use super::accounts::deliver::Crossing;
 use super::congestion::{Congestion, Stall, is_congested, paces_consumer};
-use super::dead_letter_guard::may_create_consumer;
+use super::dead_letter_guard::{Verdict, may_create_consumer};
 use super::dispatch::{Dispatch, Finished, remove_finished};
 use super::message_trace::{self, Trace};
 use super::routed_replies::{INTERNAL, Prefix};
@@ -114,31 +114,43 @@ impl Publisher {
     /// receivers.
     #[inline]
     pub fn send_from_client(&mut self, account: &Arc<Account>, client: &Client, message: Message<'_>) -> u32 {
-        if may_create_consumer(message.subject, &message)
-            && self.refuses_dead_letters(account, message, Origin::Client(client))
-        {
-            return 1;
+        if may_create_consumer(message.subject, &message) {
+            return self.send_guarded(account, client, message);
         }
+        self.send_admitted(account, client, message)
+    }
+
+    #[inline(always)]
+    fn send_admitted(&mut self, account: &Arc<Account>, client: &Client, message: Message<'_>) -> u32 {
         if self.trace.is_some() {
             return self.dispatch_traced(account, message, client);
         }
         self.dispatch(account, message, message.subject, Origin::Client(client))
     }
 
-    /// See [`Dispatch::refuses_dead_letters`].
     #[cold]
     #[inline(never)]
-    fn refuses_dead_letters(
+    fn send_guarded(&mut self, account: &Arc<Account>, client: &Client, message: Message<'_>) -> u32 {
+        let verdict = self.guard_dead_letters(account, message, message.subject, Origin::Client(client));
+        verdict.admit(message).map_or(1, |message| self.send_admitted(account, client, message))
+    }
+
+    /// See [`Dispatch::guard_dead_letters`].
+    #[cold]
+    #[inline(never)]
+    fn guard_dead_letters(
         &mut self,
         account: &Arc<Account>,
         message: Message<'_>,
+        to: &[u8],
         origin: Origin<'_>,
-    ) -> bool {
-        let refusals =
-            self.with_dispatch(account, (message, None), message.subject, origin, |_, _, dispatch| {
-                u32::from(dispatch.refuses_dead_letters(None))
-            });
-        refusals > 0
+    ) -> Verdict {
+        let mut verdict = Verdict::Passed;
+        self.with_dispatch(account, (message, None), to, origin, |_, _, dispatch| {
+            verdict = dispatch.guard_dead_letters(to, None);
+            u32::from(matches!(verdict, Verdict::Refused))
+        });
+        verdict
     }
 
     /// Traces the next [`Self::send_from_client`]. The caller must then call [`Self::end_trace`].

@@ -71,18 +71,18 @@ struct Graph(Vec<Vertex>);
 /// Refuses a consumer whose dead letters would return to it.
 pub(crate) fn check_consumer(
     account: &Arc<AccountEntry>,
-    stream: &StreamEntry,
+    stream: &str,
     config: &ConsumerConfig,
 ) -> Result<Option<PendingGuard>, ApiError> {
     let Some(letters) = dead_letter_subject(config) else { return Ok(None) };
     let mut changes = account.pending.lock();
-    let arrives = |location: &Location| *location.0 == *stream.name && wants(config, location.1.as_deref());
+    let arrives = |location: &Location| *location.0 == *stream && wants(config, location.1.as_deref());
     let name = config.effective_name();
-    if Graph::of(account, &changes).follow(letters, Some((&stream.name, name)), arrives) {
+    if Graph::of(account, &changes).follow(letters, Some((stream, name)), arrives) {
         return Err(ErrorCode::CONSUMER_DEAD_LETTER_CYCLE.into());
     }
     let change = PendingChange::Consumer {
-        stream: stream.name.clone(),
+        stream: stream.into(),
         name: name.into(),
         config: Arc::new(config.clone()),
     };
@@ -99,6 +99,19 @@ pub(crate) fn check_stream(
         return Err(ErrorCode::CONSUMER_DEAD_LETTER_CYCLE.into());
     }
     Ok(PendingGuard::new(account, &mut changes, PendingChange::Stream(Arc::new(config.clone()))))
+}
+
+/// Refuses a restored stream that completes a cycle, by itself or through its consumers.
+pub(crate) fn check_restored(
+    account: &Arc<AccountEntry>,
+    stream: &StreamConfig,
+    consumers: &[Arc<ConsumerConfig>],
+) -> Result<Vec<PendingGuard>, ApiError> {
+    let mut guards = vec![check_stream(account, stream)?];
+    for consumer in consumers {
+        guards.extend(check_consumer(account, &stream.name, consumer)?);
+    }
+    Ok(guards)
 }
 
 fn creates_cycle(account: &AccountEntry, changes: &PendingChanges, config: &StreamConfig) -> bool {

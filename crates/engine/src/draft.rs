@@ -8,6 +8,8 @@ use std::sync::Arc;
 
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
+use api::jetstream::consumer::ConsumerConfig;
+use api::jetstream::publish_scope::PublishScope;
 use api::jetstream::stream::Storage as StorageType;
 use jetstream::limits::Limits;
 use jetstream::stream::restore::{Restore, RestoreError};
@@ -71,6 +73,7 @@ impl Draft {
         outside: Isolated,
         asset: Arc<Asset>,
         payload_max: usize,
+        scopes: Vec<PublishScope>,
     ) -> Result<Self, ApiError> {
         let mut draft = Self { asset, is_proposed: false, storage, outside, restore: None, checkpointed: 0 };
         if draft.is_durable() {
@@ -79,7 +82,7 @@ impl Draft {
         }
         let opened = draft.storage.open_stream(&draft.asset, OpenHints::empty(false));
         let (stream, _) = opened.map_err(|error| ErrorCode::STREAM_RESTORE.because(error))?;
-        draft.restore = Some(Restore::new(stream, payload_max));
+        draft.restore = Some(Restore::new(stream, payload_max).with_scopes(scopes));
         Ok(draft)
     }
 
@@ -112,6 +115,12 @@ impl Draft {
             checkpoint_now(restore.stream())?;
         }
         Ok(())
+    }
+
+    /// The configurations of the consumers restored so far. It does not wait for the disk.
+    pub(crate) fn consumer_configs(&mut self) -> Vec<Arc<ConsumerConfig>> {
+        let consumers = self.restore.iter_mut().flat_map(|restore| restore.stream().consumers());
+        consumers.map(|consumer| Arc::clone(consumer.config())).collect()
     }
 
     /// Takes the stream, now that the catalogue has it.

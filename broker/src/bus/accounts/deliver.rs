@@ -15,7 +15,7 @@ use routing::trace::{DESTINATION, headers};
 
 use super::request_info;
 use crate::base::clock;
-use crate::bus::dead_letter_guard::may_create_consumer;
+use crate::bus::dead_letter_guard::{Verdict, may_create_consumer};
 use crate::bus::dispatch::Dispatch;
 use crate::bus::latency::{self, Failure, Measurement};
 use crate::bus::message_trace::{self, Trace};
@@ -97,9 +97,9 @@ impl<'c, 'd> Crossing<'c, 'd> {
         let mut random = Random::new(rand::random());
         let (message, routed_by, bus) = (self.dispatch.message, self.dispatch.routed_by, self.dispatch.bus);
         let Some(subject) = service.target(&exporter, routed_by, &mut random) else { return false };
-        if may_create_consumer(&subject, &message) && self.dispatch.refuses_dead_letters(Some(&exporter)) {
-            return true;
-        }
+        let verdict = may_create_consumer(&subject, &message)
+            .then(|| self.dispatch.guard_dead_letters(&subject, Some(&exporter)));
+        let Some(message) = verdict.as_ref().unwrap_or(&Verdict::Passed).admit(message) else { return true };
         if let Some(trace) = &mut self.trace {
             trace.record_service_import(&exporter, routed_by, &subject);
         }

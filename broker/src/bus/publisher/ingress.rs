@@ -11,7 +11,7 @@ use routing::session::client::is_reserved_subject;
 use super::Publisher;
 use crate::bus::accounts::deliver::Crossing;
 use crate::bus::accounts::request_info;
-use crate::bus::dead_letter_guard::may_create_consumer;
+use crate::bus::dead_letter_guard::{Verdict, may_create_consumer};
 use crate::bus::dispatch::Dispatch;
 use crate::bus::message_trace::{self, Start, Trace};
 use crate::bus::routed_replies::{self, Prefix};
@@ -145,8 +145,9 @@ impl Publisher {
     ) -> Result<(), DeniedSubject> {
         let (account, from) = (&leaf.account, (Origin::Leafnode(link), Source::Leaf(&leaf.origin)));
         if arrival.subject_prefix.is_some() {
-            if !self.refuses_leaf_dead_letters(account, from.0, arrival) {
-                self.route_response(account, from.0, arrival);
+            let verdict = self.guard_leaf_dead_letters(account, from.0, arrival);
+            if let Some(message) = verdict.admit(arrival.message) {
+                self.route_response(account, from.0, Arrival { message, ..arrival });
             }
             return Ok(());
         }
@@ -171,9 +172,9 @@ impl Publisher {
             trace.record_mapping(subject);
         }
         let arrival = mapped.as_deref().map_or(arrival, |subject| arrival.mapped(subject));
-        if self.refuses_leaf_dead_letters(account, from.0, arrival) {
-            return Ok(());
-        }
+        let verdict = self.guard_leaf_dead_letters(account, from.0, arrival);
+        let Some(message) = verdict.admit(arrival.message) else { return Ok(()) };
+        let arrival = Arrival { message, ..arrival };
         match trace {
             Some(trace) => self.deliver_traced(account, from, arrival, trace),
             None => self.deliver(account, from, arrival),
@@ -181,14 +182,16 @@ impl Publisher {
         Ok(())
     }
 
-    fn refuses_leaf_dead_letters(
+    fn guard_leaf_dead_letters(
         &mut self,
         account: &Arc<Account>,
         origin: Origin<'_>,
         arrival: Arrival<'_>,
-    ) -> bool {
-        may_create_consumer(arrival.routed_by, &arrival.message)
-            && self.refuses_dead_letters(account, arrival.message, origin)
+    ) -> Verdict {
+        if !may_create_consumer(arrival.routed_by, &arrival.message) {
+            return Verdict::Passed;
+        }
+        self.guard_dead_letters(account, arrival.message, arrival.routed_by, origin)
     }
 
     /// Routes and gateways are trusted: the first server has checked permissions and applied mappings.

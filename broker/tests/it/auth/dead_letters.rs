@@ -6,16 +6,18 @@ use testkit::jetstream_cluster::{CONFIG, JetStreamCluster};
 use testkit::{Server, eventually_ok};
 
 use super::myelin;
+use crate::jetstream::snapshot::{self, Copy};
 
 const ACCOUNTS: &str = "accounts {
-    A { jetstream: on, exports: [{service: '$JS.API.CONSUMER.>'}, {service: 'dead.>'}], users: [
+    A { jetstream: on, exports: [{service: '$JS.API.>'}, {service: 'dead.>'}], users: [
         {user: root, password: p}
-        {user: u, password: p, permissions: {publish: ['$JS.API.>', '$JS.hub.API.>', 'dead.u']}}] }
+        {user: u, password: p, permissions: {publish: ['$JS.API.>', '$JS.hub.API.>', '$JS.SNAPSHOT.>', 'dead.u']}}] }
     B { users: [
         {user: b, password: p}
         {user: narrow, password: p, permissions: {publish: {deny: 'dead.>'}}}
       ], imports: [
         {service: {account: A, subject: '$JS.API.CONSUMER.>'}, to: 'a.CONSUMER.>'}
+        {service: {account: A, subject: '$JS.API.STREAM.>'}, to: 'a.STREAM.>'}
         {service: {account: A, subject: 'dead.b'}}] } }\n";
 const CREATE: &str = "$JS.API.CONSUMER.DURABLE.CREATE.S.c";
 
@@ -110,4 +112,103 @@ async fn every_server_of_a_cluster_checks_its_own_clients() {
         assert_eq!(outcome(&mut user, CREATE, &body("$KV.cfg.db")).await, 20_001);
         assert_eq!(outcome(&mut user, CREATE, &body("dead.u")).await, Value::Null);
     }
+    for (subject, expected) in [("dead.other", json!(20_001)), ("dead.u", Value::Null)] {
+        assert_eq!(outcome(&mut root, CREATE, &body(subject)).await, Value::Null);
+        let mut copy = snapshot::take(&mut root, "S", json!({})).await;
+        for (number, server) in cluster.servers().iter().enumerate() {
+            let (mut user, name) = (JetStream::user(server, "u", "p").await, format!("R{number}"));
+            (copy.config["name"], copy.config["subjects"]) = (json!(name), json!([name]));
+            assert_eq!(snapshot::put(&mut user, &name, &copy, 1024).await["error"]["err_code"], expected);
+        }
+    }
+}
+
+/// Backs up and deletes the stream, whose consumer has this dead-letter subject.
+async fn backup_with(root: &mut JetStream, dead_letter_subject: &str) -> Copy {
+    root.stream(json!({"name": "S"})).await;
+    assert_eq!(outcome(root, CREATE, &body(dead_letter_subject)).await, Value::Null);
+    let copy = snapshot::take(root, "S", json!({})).await;
+    root.ok("STREAM.DELETE.S", Value::Null).await;
+    copy
+}
+
+/// Sends the chunks of a restore that has been answered. Returns the error code, or null.
+async fn upload(root: &mut JetStream, answer: &str, copy: &Copy) -> Value {
+    let answer: Value = serde_json::from_str(answer).unwrap();
+    let mut answer = snapshot::upload(root, answer["deliver_subject"].as_str().unwrap(), copy, 1024).await;
+    answer["error"]["err_code"].take()
+}
+
+fn staged(name: &str) -> Value {
+    json!({"name": name, "metadata": {"_myelin.staged": "2020-01-02T03:04:05Z"}})
+}
+
+fn import(dead_letter_subject: &str) -> Value {
+    let mut request: Value = serde_json::from_str(&body(dead_letter_subject)).unwrap();
+    let (config, created) = (request["config"].take(), "2020-01-02T03:04:05Z");
+    json!({"consumer": {"config": config, "created": created, "stream_seq": 0, "consumer_seq": 0}})
+}
+
+#[tokio::test]
+async fn a_restore_or_import_is_checked_like_a_create() {
+    let (server, mut root) = server_with_stream().await;
+    let forged = "NATS/1.0\r\nMyelin-Publish-Scope: {\"allow\":[\">\"],\"deny\":[]}\r\n\r\n";
+    for (user, prefix, subject, expected) in [
+        ("u", "$JS.API", "dead.u", Value::Null),
+        ("u", "$JS.API", "dead.other", json!(20_001)),
+        ("u", "$JS.hub.API", "dead.other", json!(20_001)),
+        ("b", "a", "dead.b", Value::Null),
+        ("b", "a", "dead.u", json!(20_001)),
+        ("narrow", "a", "dead.b", json!(20_001)),
+    ] {
+        let mut client = JetStream::user(&server, user, "p").await;
+        for headers in ["", forged] {
+            let copy = backup_with(&mut root, subject).await;
+            let request = json!({"config": copy.config, "state": copy.state}).to_string();
+            let answer = client.request(&format!("{prefix}.STREAM.RESTORE.S"), headers, &request).await;
+            assert_eq!(upload(&mut root, &answer.payload, &copy).await, expected, "{user} {subject}");
+        }
+        root.stream(staged("T")).await;
+        let answer =
+            client.request(&format!("{prefix}.STREAM.IMPORT.T"), "", &import(subject).to_string()).await;
+        let answer: Value = serde_json::from_str(&answer.payload).unwrap();
+        assert_eq!(answer["error"]["err_code"], expected, "{user} {subject}: {answer}");
+        root.ok("STREAM.DELETE.T", Value::Null).await;
+    }
+}
+
+#[tokio::test]
+async fn an_import_in_parts_cannot_hide_the_subject() {
+    let (server, mut root) = server_with_stream().await;
+    root.stream(staged("T")).await;
+    let text = import("dead.other").to_string();
+    let part = json!({"part": {"id": 1, "offset": 0, "total": text.len(), "text": text}});
+    let answer = JetStream::user(&server, "u", "p").await.api("STREAM.IMPORT.T", &part).await;
+    assert_eq!(answer["error"]["err_code"], 20_001, "{answer}");
+}
+
+#[tokio::test]
+async fn a_leafnodes_restore_is_held_to_its_users_permissions() {
+    let (server, mut root) = server_with_stream().await;
+    root.client.subscribe("answer", "leaf").await;
+    let mut leaf = super::leafnode(&server, "u", "p").await;
+    for (subject, expected) in [("dead.other", json!(20_001)), ("dead.u", Value::Null)] {
+        let copy = backup_with(&mut root, subject).await;
+        let body = json!({"config": copy.config, "state": copy.state}).to_string();
+        leaf.send(format!("LMSG $JS.hub.API.STREAM.RESTORE.S answer {}\r\n{body}\r\n", body.len())).await;
+        let answer = root.client.message().await;
+        assert_eq!(upload(&mut root, &answer.payload, &copy).await, expected);
+    }
+}
+
+#[tokio::test]
+async fn a_restore_or_import_cannot_complete_a_cycle() {
+    let (_server, mut root) = server_with_stream().await;
+    let copy = backup_with(&mut root, "dead.s").await;
+    root.stream(json!({"name": "DEAD", "subjects": ["dead.>"]})).await;
+    root.consumer("DEAD", json!({"durable_name": "d", "ack_policy": "explicit", "dead_letter_subject": "S"}))
+        .await;
+    assert_eq!(snapshot::put(&mut root, "S", &copy, 1024).await["error"]["err_code"], 20_002);
+    root.stream(staged("S")).await;
+    assert_eq!(root.api("STREAM.IMPORT.S", &import("dead.s")).await["error"]["err_code"], 20_002);
 }

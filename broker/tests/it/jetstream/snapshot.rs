@@ -35,7 +35,7 @@ pub(crate) async fn begin(js: &mut JetStream, stream: &str, mut request: Value) 
 }
 
 /// Takes a copy to its end, acknowledging each chunk.
-pub(super) async fn take(js: &mut JetStream, stream: &str, request: Value) -> Copy {
+pub(crate) async fn take(js: &mut JetStream, stream: &str, request: Value) -> Copy {
     let (answer, inbox) = begin(js, stream, request).await;
     assert!(answer.get("error").is_none(), "{answer}");
     let (mut archive, mut chunks) = (Vec::new(), 0);
@@ -84,13 +84,18 @@ pub(super) async fn send(js: &mut JetStream, subject: &str, piece: &[u8]) -> Str
 /// Sends a copy in pieces and returns the last answer.
 pub(crate) async fn put(js: &mut JetStream, stream: &str, copy: &Copy, piece: usize) -> Value {
     let subject = offer(js, stream, copy).await;
+    upload(js, &subject, copy, piece).await
+}
+
+/// Sends the pieces of a restore that has begun, and returns the last answer.
+pub(crate) async fn upload(js: &mut JetStream, subject: &str, copy: &Copy, piece: usize) -> Value {
     for piece in copy.archive.chunks(piece) {
-        let answer = send(js, &subject, piece).await;
+        let answer = send(js, subject, piece).await;
         if !answer.is_empty() {
             return serde_json::from_str(&answer).unwrap();
         }
     }
-    serde_json::from_str(&send(js, &subject, b"").await).unwrap()
+    serde_json::from_str(&send(js, subject, b"").await).unwrap()
 }
 
 /// All messages of a stream.

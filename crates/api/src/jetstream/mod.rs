@@ -12,6 +12,7 @@ pub mod feature;
 pub mod limits;
 pub mod metadata;
 pub mod name;
+pub mod publish_scope;
 mod quote;
 pub mod request;
 pub mod response;

@@ -112,7 +112,8 @@ fn send_create(
         }
         let stream = ctx.stream(stream)?;
         identify(&mut ctx, &request, &stream)?;
-        let pending = dead_letter_cycles::check_consumer(&ctx.request.account, &stream, &request.config)?;
+        let pending =
+            dead_letter_cycles::check_consumer(&ctx.request.account, &stream.name, &request.config)?;
         Ok((request, stream, pending))
     });
     let (request, stream, pending) = match asked {

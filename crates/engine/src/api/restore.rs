@@ -10,6 +10,7 @@ use std::time::Duration;
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
 use api::jetstream::advisory::{RestoreComplete, RestoreCreate};
+use api::jetstream::publish_scope::PublishScope;
 use api::jetstream::request::{self, StreamRequest};
 use api::jetstream::response;
 use bytes::Bytes;
@@ -21,6 +22,7 @@ use super::transfers::{Slot, Transfer, Transfers};
 use crate::advisory;
 use crate::catalogue::{Asset, Node};
 use crate::clock::api_time;
+use crate::dead_letter_cycles;
 use crate::directory::AccountEntry;
 use crate::draft::{Draft, Isolated};
 use crate::handlers::Subscriptions;
@@ -133,6 +135,7 @@ impl Restore {
         let clock = Box::new(move || timekeeper.now().wall);
         let outside = Isolated { host: Arc::clone(&shared.host), clock, limits: account.limits.load_full() };
         let (storage, payload_max) = (Arc::clone(&shared.storage), shared.settings.load().payload_max);
+        let scopes = PublishScope::read_all(&ctx.request.message.headers);
         let restore = Self {
             advisory: RestoreComplete {
                 stream,
@@ -153,7 +156,9 @@ impl Restore {
             account,
             request,
         };
-        restore.spawn(move || Ok(Step::Ready(Box::new(Draft::open(storage, outside, asset, payload_max)?))));
+        restore.spawn(move || {
+            Ok(Step::Ready(Box::new(Draft::open(storage, outside, asset, payload_max, scopes)?)))
+        });
         restore
     }
 
@@ -212,7 +217,18 @@ impl Restore {
         });
     }
 
-    fn adopt(&self, draft: Box<Draft>) {
+    fn adopt(&self, mut draft: Box<Draft>) {
+        let consumers = draft.consumer_configs();
+        let guards = match dead_letter_cycles::check_restored(&self.account, &draft.asset.config, &consumers)
+        {
+            Ok(guards) => guards,
+            Err(error) => {
+                return self.spawn(move || {
+                    drop(draft);
+                    Err(error)
+                });
+            }
+        };
         let (account, name) = (Arc::clone(&self.account), self.advisory.stream.clone());
         let change = Change::Stream {
             account,
@@ -221,6 +237,7 @@ impl Restore {
         };
         let inbox = Arc::clone(&self.inbox);
         let respond = Box::new(move |_: &mut Outgoing, result: Result<_, ApiError>| {
+            drop(guards);
             inbox.complete(result.map(|_| Step::Committed).map_err(|error| {
                 match ErrorCode::CLUSTER_NOT_LEADER.is(&error) {
                     true => ErrorCode::STREAM_RESTORE.because("the meta leader has changed; restore again"),

@@ -8,7 +8,7 @@ use api::jetstream::advisory::Action;
 use api::jetstream::cluster::ClusterInfo;
 use api::jetstream::request::{MsgDelete, MsgGet, Purge, StreamInfoDetails};
 use api::jetstream::response::{self, Paged, SUBJECTS_LIMIT};
-use api::jetstream::staging::{Imported, is_staged};
+use api::jetstream::staging::{Import, Imported, is_staged};
 use api::jetstream::stream::{StreamAlternate, StreamConfig, StreamInfo};
 use jetstream::{Request, Response};
 
@@ -16,6 +16,7 @@ use super::context::{Ctx, plain_info};
 use super::refusal::refuse_path;
 use crate::advisory;
 use crate::catalogue::Node;
+use crate::dead_letter_cycles;
 use crate::directory::StreamEntry;
 use crate::host::Outgoing;
 use crate::input::{ShardInput, StreamChange};
@@ -215,13 +216,22 @@ pub(super) fn purge(ctx: Ctx, outgoing: &mut Outgoing, name: &str) {
 }
 
 pub(super) fn import(ctx: Ctx, outgoing: &mut Outgoing, name: &str) {
-    let body = serde_json::from_slice(&ctx.request.message.payload);
+    let body = serde_json::from_slice::<Box<Import>>(&ctx.request.message.payload);
     let body = body.map_err(|error| ErrorCode::INVALID_JSON.because(error));
-    match body.and_then(|import| Ok((import, ctx.stream(name)?))) {
+    let checked = body.and_then(|import| {
+        let stream = ctx.stream(name)?;
+        let Import::Consumer(consumer) = &*import else { return Ok((import, stream, None)) };
+        let pending = dead_letter_cycles::check_consumer(&ctx.request.account, name, &consumer.config)?;
+        Ok((import, stream, pending))
+    });
+    match checked {
         Err(error) => ctx.answer::<Imported>(outgoing, Err(error)),
-        Ok((import, stream)) => {
+        Ok((import, stream, pending)) => {
             let request = Request::Import { import, payload_max: ctx.shared.settings.load().payload_max };
-            ctx.ask(&stream, request, |answer| Imported { state: info_of(answer).unwrap_or_default().state });
+            ctx.ask(&stream, request, |answer| {
+                drop(pending);
+                Imported { state: info_of(answer).unwrap_or_default().state }
+            });
         }
     }
 }

@@ -42,6 +42,9 @@ fn check_dead_letter(config: &ConsumerConfig, stream: &StreamConfig) -> Result<(
     if subject.starts_with("$JS.") || subject.starts_with("$SYS.") {
         return refused("must not start with $JS. or $SYS.");
     }
+    if ["_GR_.", "$GR.", "$NRG."].iter().any(|start| subject.starts_with(start)) {
+        return refused("is reserved for servers");
+    }
     if config.ack_policy != AckPolicy::Explicit {
         return Err(ErrorCode::CONSUMER_DEAD_LETTER_REQUIRES_EXPLICIT_ACK.into());
     }

@@ -39,6 +39,7 @@ pub(super) fn handle(
     if proposer.pending.has_changes() {
         return Err(ErrorCode::CLUSTER_NOT_AVAIL.into());
     }
+    let is_joined = matches!(import, Import::Part { .. });
     let change = match parts.join(import, payload_max, ctx.state.config(), ctx.limits(), ctx.now())? {
         None => return Ok(false),
         Some(Import::Part { .. }) => return Err(refused("a part must not contain parts")),
@@ -52,6 +53,11 @@ pub(super) fn handle(
             check_adjust(&adjust, proposer.pending.last_sequence())?;
             proposer.pending.skip_to(adjust.last_seq);
             Import::Adjust(adjust)
+        }
+        // The server that checks the requester's permissions has seen only the pieces.
+        Some(Import::Consumer(consumer)) if is_joined && !consumer.config.dead_letter_subject.is_empty() => {
+            let problem = "cannot be checked in an import in parts; raise max_payload";
+            return Err(ErrorCode::CONSUMER_DEAD_LETTER_SUBJECT_INVALID.because(problem));
         }
         Some(Import::Consumer(consumer)) => Import::Consumer(validate_consumer(ctx, consumer)?),
         Some(removal @ Import::RemoveConsumer(_)) => removal,

@@ -14,6 +14,7 @@ use api::error::jetstream::ErrorCode;
 use api::jetstream::consumer::{Admission, ConsumerAction, ConsumerConfig};
 use api::jetstream::decode::{self, DecodeError, Mode};
 use api::jetstream::name;
+use api::jetstream::publish_scope::PublishScope;
 use api::jetstream::stream::{Retention, Storage, StreamConfig, StreamState};
 use store::Timestamp;
 use store::stream::{Append, Error as StoreError, Expiry};
@@ -167,6 +168,8 @@ pub struct Restore {
     reserved: u64,
     /// The server's `max_payload`.
     payload_max: usize,
+    /// A dead-letter subject must be within each of these.
+    scopes: Vec<PublishScope>,
 }
 
 impl Restore {
@@ -185,7 +188,14 @@ impl Restore {
             held: BTreeMap::new(),
             reserved: 0,
             payload_max,
+            scopes: Vec::new(),
         }
+    }
+
+    /// Refuses consumers with a dead-letter subject outside any of the requester's scopes.
+    #[must_use]
+    pub fn with_scopes(self, scopes: Vec<PublishScope>) -> Self {
+        Self { scopes, ..self }
     }
 
     /// Buffers a chunk of the archive. Bytes after its end are ignored.
@@ -331,6 +341,15 @@ impl Restore {
         }
         if !name::is_valid(name) || config.effective_name() != name {
             return Err(failed("failed to add", &"its name is invalid or does not match its entry"));
+        }
+        let subject = &config.dead_letter_subject;
+        if !subject.is_empty() && !self.scopes.iter().all(|scope| scope.permits(subject)) {
+            let problem = format!(
+                "{subject:?} of consumer {name:?} is not permitted: the requester may not publish to it"
+            );
+            return Err(RestoreError::Refused(
+                ErrorCode::CONSUMER_DEAD_LETTER_SUBJECT_INVALID.because(problem),
+            ));
         }
         let stream = without_consumer_rules(self.stream.config());
         if config.num_replicas > stream.num_replicas || stream.retention != Retention::Limits {
