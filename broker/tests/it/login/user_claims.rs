@@ -191,11 +191,18 @@ async fn only_pinned_accounts_and_the_system_account_connect() {
     let (operator, pinned, other) = (Operator::default(), Key::account(), Key::account());
     let accounts = [&pinned, &other].map(|account| operator.account(account, json!({})));
     let config = operator.memory_config(&[&accounts[0], &accounts[1]]);
-    let server = monitored(&format!("{config}resolver_pinned_accounts: [{}]", pinned.public())).await;
-    pinned.issue_user(json!({})).connect(&server).await;
+    let mut server = monitored(&format!("{config}resolver_pinned_accounts: [{}]", pinned.public())).await;
+    let mut client = pinned.issue_user(json!({})).connect(&server).await;
     operator.system_client(&server).await;
     user_refused(&server, &other.issue_user(json!({}))).await;
     assert_eq!(server.get_json("/varz").await["pinned_account_fails"], 1);
+
+    server.reload(&format!("{config}resolver_pinned_accounts: [{}]", other.public())).await.unwrap();
+    other.issue_user(json!({})).connect(&server).await;
+    user_refused(&server, &pinned.issue_user(json!({}))).await;
+    if crate::target().is_myelin() {
+        expect_end(&mut client, super::VIOLATION).await;
+    }
 }
 
 #[tokio::test]

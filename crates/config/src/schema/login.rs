@@ -9,7 +9,7 @@ pub(super) const KEYS: &[Key] = &[
     optional(Section::Top, "resolver", &["account_resolver", "accounts_resolver"], HOT, ["`MEMORY`, `URL(url)` or map", "", "Source of account JWTs. Changing its type or directory needs a restart."]),
     optional(Section::Top, "resolver_tls", &[], HOT, ["map", "", "TLS for a URL resolver."]),
     optional(Section::Top, "resolver_preload", &[], HOT, ["map", "", "Account JWTs by public key."]),
-    optional(Section::Top, "resolver_pinned_accounts", &[], RESTART, ["public account key or list", "all", "Accounts whose users may connect to this server."]),
+    optional(Section::Top, "resolver_pinned_accounts", &[], HOT, ["public account key or list", "all", "Accounts whose users may connect to this server."]),
     optional(Section::Top, "default_sentinel", &[], HOT, ["JWT", "", "Bearer user JWT of clients that present none."]),
     optional(Section::Top, "proxies", &[], HOT, ["map", "", "Proxies that vouch for their connections."]),
     optional(Section::Top, "oidc", &[], HOT, ["map or list", "", "Issuers of OIDC and ServiceAccount tokens. A Myelin extension."]),
