@@ -213,3 +213,16 @@ async fn a_slow_consumer_over_tls_is_closed_too() {
     .await;
     assert_eq!(reason, "Slow Consumer (Pending Bytes)");
 }
+
+#[tokio::test]
+async fn tls_first_may_be_given_in_quotes() {
+    let authority = Authority::new("ca");
+    for (value, is_first) in [("true", true), ("On", true), ("0s", true), ("false", false), ("off", false)] {
+        let server = server(&authority, &format!("handshake_first: \"{value}\""), "").await;
+        if is_first {
+            Client::over(certs::connect(server.client_addr(), &authority, None).await.unwrap()).greet().await;
+        } else {
+            served(&server, &authority, None).await;
+        }
+    }
+}

@@ -264,12 +264,14 @@ fn handshake_first(field: &Field<'_>, place: Use, report: &mut Report) -> Option
     let first = match &field.value.kind {
         Kind::Bool(true) => HandshakeFirst::On,
         Kind::Bool(false) => HandshakeFirst::Off,
-        Kind::String(text) if matches!(text.to_ascii_lowercase().as_str(), "auto" | "auto_fallback") => {
-            HandshakeFirst::Auto(HANDSHAKE_FIRST_FALLBACK_DEFAULT)
-        }
-        Kind::String(text) => match duration::parse(text) {
-            Ok((false, wait)) if !wait.is_zero() => HandshakeFirst::Auto(wait),
-            _ => {
+        Kind::String(text) => match (text.to_ascii_lowercase().as_str(), duration::parse(text)) {
+            ("true" | "on", _) => HandshakeFirst::On,
+            ("false" | "off", _) => HandshakeFirst::Off,
+            ("auto" | "auto_fallback", _) => HandshakeFirst::Auto(HANDSHAKE_FIRST_FALLBACK_DEFAULT),
+            (_, Ok((false, wait))) if !wait.is_zero() => HandshakeFirst::Auto(wait),
+            // A delay that is not positive means no fallback.
+            (_, Ok(_)) => HandshakeFirst::On,
+            (_, Err(_)) => {
                 report.error(
                     &field.value.position,
                     format!("field \"handshake_first\"'s value \"{text}\" is invalid"),
@@ -286,8 +288,8 @@ fn handshake_first(field: &Field<'_>, place: Use, report: &mut Report) -> Option
     };
     // Between servers the handshake is always first, so there is nothing to wait for.
     if place == Use::Cluster && matches!(first, HandshakeFirst::Auto(_)) {
-        report.error(&field.value.position, "handshake_first of a cluster is a boolean");
-        return None;
+        report.warn(&field.value.position, "the fallback of handshake_first has no effect between servers");
+        return Some(HandshakeFirst::On);
     }
     Some(first)
 }
