@@ -268,9 +268,6 @@ impl Active {
             return None;
         }
         let ExportKind::Service { response, threshold } = terms.kind else {
-            if subject::has_wildcard(&local_pattern) && !subject::has_wildcard(subject) {
-                return None;
-            }
             let stream = StreamImport::new((importer, exporter), subject, local, Sink::Import).ok()?;
             return Some(Self::Stream(Arc::new(stream.with_allow_trace(terms.import.allow_trace))));
         };

@@ -221,3 +221,16 @@ async fn a_reload_lets_subscriptions_that_are_there_follow_and_leave() {
     out.publish("pub.a.b", "x").await;
     inside.expect_silence().await;
 }
+
+#[tokio::test]
+async fn a_literal_subject_arrives_under_a_name_with_a_wildcard() {
+    let server = server(&ONE.replace("prefix: ext", "to: 'e.*'")).await;
+    let mut out = Client::user(&server, "o", "o").await;
+    let mut inside = Client::user(&server, "i", "i").await;
+    for subject in ["e.*", "e.x", "e.>"] {
+        inside.subscribe(subject, "1").await;
+        out.publish("news", "a").await;
+        inside.expect("MSG e.* 1 1\r\na\r\n").await;
+        inside.op("UNSUB 1").await;
+    }
+}

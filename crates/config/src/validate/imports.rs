@@ -131,18 +131,14 @@ fn check_stream(
     if !subject::is_valid(&local) {
         return Err(INVALID_SUBJECT.into());
     }
-    if subject::has_wildcard(import.subject.as_bytes()) {
-        if import.local != import.subject {
-            let destination = numbered(import.local.as_bytes());
-            Transform::reversible(import.subject.as_bytes(), &destination).map_err(|error| {
-                format!(
-                    "failed to create mapping transform for stream import subject from {:?} to {:?}: {error}",
-                    import.subject, import.local
-                )
-            })?;
-        }
-    } else if subject::has_wildcard(&local) {
-        return Err(INVALID_SUBJECT.into());
+    if subject::has_wildcard(import.subject.as_bytes()) && import.local != import.subject {
+        let destination = numbered(import.local.as_bytes());
+        Transform::reversible(import.subject.as_bytes(), &destination).map_err(|error| {
+            format!(
+                "failed to create mapping transform for stream import subject from {:?} to {:?}: {error}",
+                import.subject, import.local
+            )
+        })?;
     }
     let is_twice = imports_of(accepted, &account.name).any(|other| {
         other.kind == ImportKind::Stream

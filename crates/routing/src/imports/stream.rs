@@ -43,7 +43,8 @@ impl<S: Clone + PartialEq> StreamImport<S> {
             importer: Arc::downgrade(importer),
             exporter: Arc::downgrade(exporter),
             subject: subject.into(),
-            local: local_pattern(local),
+            // A literal subject has no tokens for placeholders to refer to.
+            local: if subject::has_wildcard(subject) { local_pattern(local) } else { local.into() },
             here,
             there,
             allow_trace: false,
@@ -98,6 +99,10 @@ impl<S: Clone + PartialEq> Shadow<S> {
     /// The subject under which a message with this literal subject arrives, if it does.
     pub fn local_subject(&self, literal: &[u8], original: &Subscription<S>) -> Option<Vec<u8>> {
         let subject = self.import.here.apply(literal)?;
+        // A fixed name may have wildcards. Its messages go to every subscription that overlaps it.
+        if matches!(self.import.here, Renaming::Fixed(_)) {
+            return Some(subject);
+        }
         // A wildcard that stands twice in the local name is more than the exporting account can be asked for.
         // One shadow stands for all of a leafnode's subscriptions, and the leafnode matches them itself.
         (original.leaf.is_some() || subject::matches(&subject, &original.subject)).then_some(subject)
