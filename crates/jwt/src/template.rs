@@ -132,9 +132,12 @@ impl Rule<'_> {
         let size = pieces().fold(0, |size: usize, piece| size.saturating_add(piece.len().max(1)));
         *bytes_left = bytes_left.checked_sub(size).ok_or(TemplateError::TooLarge)?;
         let text: String = pieces().collect();
-        // White space in a value would turn the rest of the subject into a queue group.
-        let is_valid = !chosen.iter().any(|value| value.contains(char::is_whitespace))
-            && text.splitn(2, ' ').all(|part| subject::is_valid(part.as_bytes()));
+        // White space in a value would turn the rest of the subject into a queue group, and a wildcard would cover
+        // the subjects of other users.
+        let is_plain =
+            |value: &&str| !value.contains(char::is_whitespace) && !subject::has_wildcard(value.as_bytes());
+        let is_valid =
+            chosen.iter().all(is_plain) && text.splitn(2, ' ').all(|part| subject::is_valid(part.as_bytes()));
         Ok(is_valid.then_some(text))
     }
 }
@@ -166,7 +169,8 @@ mod tests {
 
     #[test]
     fn a_rule_that_does_not_expand_never_widens_access() {
-        for (rule, name) in [("a.{{tag(x)}}", "ann"), ("a.{{name()}}", ""), ("a.{{name()}}.b", "x y")] {
+        let names = ["", "x y", "*", ">", "x.*", "*.x"].map(|name| ("a.{{name()}}", name));
+        for (rule, name) in names.into_iter().chain([("a.{{tag(x)}}", "ann")]) {
             let expanded = apply(&[rule], &[], name, &[]).unwrap();
             assert_eq!(expanded, Permission { allow: Vec::new(), deny: vec![">".to_owned()] });
             assert_eq!(apply(&[], &[rule], name, &[]), Err(TemplateError::Deny(rule.to_owned())));

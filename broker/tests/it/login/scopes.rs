@@ -58,3 +58,18 @@ async fn a_scope_sets_bearer_and_restrictions() {
         user_refused(&tenant.server, &user).await;
     }
 }
+
+#[tokio::test]
+async fn a_wildcard_in_a_name_or_tag_does_not_widen_a_template() {
+    let signer = Key::account();
+    let template = json!({"sub": {"allow": ["u.{{name()}}.>", "t.{{tag(team)}}"]}, "subs": -1, "payload": -1, "data": -1});
+    let scope = json!({"kind": "user_scope", "key": signer.public(), "template": template});
+    let tenant = Tenant::start(json!({"nats": {"signing_keys": [scope]}})).await;
+    let user = signer
+        .issue_scoped_user(&tenant.account, json!({"name": "*", "nats": {"tags": ["team:>", "team:a"]}}));
+    let mut client = user.connect(&tenant.server).await;
+    assert!(may_subscribe(&mut client, "t.a").await);
+    for subject in ["u.ann.>", "t.b"] {
+        assert_eq!(may_subscribe(&mut client, subject).await, !crate::target().is_myelin(), "{subject}");
+    }
+}
