@@ -61,7 +61,12 @@ pub enum Refusal {
         account: String,
         /// The cause, which events also report.
         reason: String,
+        /// The reason for closing the connection.
+        close: CloseReason,
     },
+    /// The account of a configured user has reached `max_connections`.
+    #[error("{}", error::ACCOUNT_CONNECTIONS_EXCEEDED)]
+    AccountFull,
     /// The user may not use this kind of connection.
     #[error("connection type not allowed")]
     ConnectionType,
@@ -90,8 +95,12 @@ impl Refusal {
     /// The `-ERR` text and the close reason. All wrong credentials look the same to the client.
     pub fn outcome(&self) -> (&'static str, CloseReason) {
         match self {
-            Self::Violation | Self::Token(_) | Self::Callout { .. } | Self::ConnectionType => {
+            Self::Violation | Self::Token(_) | Self::ConnectionType => {
                 (error::AUTHORIZATION_VIOLATION, CloseReason::AuthenticationFailure)
+            }
+            Self::Callout { close, .. } => (error::AUTHORIZATION_VIOLATION, *close),
+            Self::AccountFull => {
+                (error::ACCOUNT_CONNECTIONS_EXCEEDED, CloseReason::MaximumAccountConnectionsExceeded)
             }
             Self::ProxyNotTrusted => (error::AUTHORIZATION_VIOLATION, CloseReason::ProxyNotTrusted),
             Self::ProxyRequired => (error::AUTHORIZATION_VIOLATION, CloseReason::ProxyRequired),

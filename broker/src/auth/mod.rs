@@ -181,17 +181,25 @@ impl Authenticator {
             if !callout.is_enabled() || callout.auth_users.contains(&login.claims.subject) {
                 return Ok(login.grant);
             }
-            login.grant.clone().admit(attempt, proxy.cloned())?;
-            return self.call_out_to_account(&login, attempt).await;
+            return self.call_out_to_account(&login, attempt, proxy).await;
         }
         if let Some(token) = self.oidc_token(attempt) {
             return self.check_oidc(token).await;
         }
         let claim = self.users.find(attempt);
-        match self.callout_for(attempt, claim) {
-            Some(callout) => self.call_out(callout, attempt, claim).await,
-            None => claim.ok_or(Refusal::Violation)?.verify(attempt, Occasion::Login).await,
-        }
+        let verified = match (self.callout_for(attempt, claim), claim) {
+            (Some(callout), _) => return self.call_out(callout, attempt, claim, proxy).await,
+            (None, Some(claim)) => claim.verify(attempt, Occasion::Login).await,
+            (None, None) => Err(Refusal::Violation),
+        };
+        verified.map_err(|refusal| self.explain_unknown_issuer(attempt).unwrap_or(refusal))
+    }
+
+    /// The refusal of a client whose token or password is a JWT of an issuer that is not configured.
+    fn explain_unknown_issuer(&self, attempt: &Attempt) -> Option<Refusal> {
+        let mut secrets = attempt.credentials.token.iter().chain(&attempt.credentials.password);
+        let issuer = secrets.find_map(|token| self.oidc.unknown_issuer(token.expose()))?;
+        Some(Refusal::token(format_args!("the token's issuer {issuer:?} is not in the oidc list")))
     }
 
     /// The client's token or password, if it is a JWT of a configured OIDC issuer.

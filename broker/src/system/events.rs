@@ -75,7 +75,7 @@ pub fn auth_failed(service: &SystemService, snapshot: impl Fn() -> Snapshot, ref
     let accounts = &service.bus.accounts;
     let Some(system) = accounts.system() else { return };
     let event = |account: &str, reason: &str| disconnect_event(service, &snapshot(), account, reason);
-    if let Refusal::Callout { account, reason } = refusal
+    if let Refusal::Callout { account, reason, .. } = refusal
         && let Some(account) = accounts.get(account)
     {
         send(service, &account, "$SYS.ACCOUNT.CLIENT.AUTH.ERR", || event(account.name(), reason));

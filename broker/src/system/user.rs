@@ -35,9 +35,7 @@ pub(super) fn info(service: &SystemService, message: &Delivered) -> Option<Vec<u
 fn permissions(permissions: &Permissions) -> Value {
     let mut document = Map::new();
     for (name, side) in [("publish", &permissions.publish), ("subscribe", &permissions.subscribe)] {
-        if *side != Rules::default() {
-            document.insert(name.to_owned(), rules(side));
-        }
+        document.insert(name.to_owned(), rules(side));
     }
     if let Some(ResponseLimit { messages_max, expires }) = permissions.responses {
         let max = messages_max.map_or(-1, i64::from);
@@ -89,6 +87,6 @@ mod tests {
             "responses": {"max": 3, "ttl": 5_000_000_000_i64},
         });
         assert_eq!(permissions(&all), expected);
-        assert_eq!(permissions(&Permissions::default()), json!({}));
+        assert_eq!(permissions(&Permissions::default()), json!({"publish": {}, "subscribe": {}}));
     }
 }

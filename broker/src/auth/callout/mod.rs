@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use config::options::AuthCallout;
 use jwt::{AuthorizationResponseClaims, UserClaims};
+use protocol::error::CloseReason;
 
 use exchange::SUBJECT;
 use service::Service;
@@ -21,6 +22,7 @@ pub(super) use window::Windows;
 use super::attempt::{Attempt, Grant, Refusal, printable};
 use super::leafnode::is_leafnode;
 use super::operator::{Login, is_revoked};
+use super::password::Occasion;
 use super::user_jwt::{self, TrustedUser};
 use super::users::Claim;
 use super::{Authenticator, permissions};
@@ -48,7 +50,15 @@ impl Authenticator {
         callout: &AuthCallout,
         attempt: &Attempt,
         claim: Option<Claim<'_>>,
+        proxy: Option<&Arc<str>>,
     ) -> Result<Grant, Refusal> {
+        // The password is checked first, so that only the account's users learn that it is full.
+        if let Some(claim) = claim.filter(|claim| is_full(&claim.entry.grant.account))
+            && !is_leafnode(attempt.connection_type)
+            && claim.verify(attempt, Occasion::Login).await.is_ok()
+        {
+            return Err(Refusal::AccountFull);
+        }
         let account = self.shared.bus.accounts.get(&callout.account).ok_or(Refusal::Violation)?;
         let mut credentials = Presented { jwt: None, ..Presented::clone(&attempt.credentials) };
         // The service learns the user that a certificate or `no_auth_user` selected.
@@ -57,7 +67,7 @@ impl Authenticator {
         }
         let mut grant = self.ask(Service::Configured(callout), &account, attempt, &credentials).await?;
         grant.proxy_required |= claim.is_some_and(|claim| claim.entry.grant.proxy_required);
-        Ok(grant)
+        admit(grant, &account, attempt, proxy)
     }
 
     /// Asks the service of the account that a verified user JWT belongs to.
@@ -65,10 +75,14 @@ impl Authenticator {
         &self,
         login: &Login<'_>,
         attempt: &Attempt,
+        proxy: Option<&Arc<str>>,
     ) -> Result<Grant, Refusal> {
+        let account = &login.account.account;
+        admit(login.grant.clone(), account, attempt, proxy)?;
         let credentials =
             Presented { jwt: Some(login.token.clone()), ..Presented::clone(&attempt.credentials) };
-        self.ask(Service::Account(login), &login.account.account, attempt, &credentials).await
+        let grant = self.ask(Service::Account(login), account, attempt, &credentials).await?;
+        admit(grant, account, attempt, proxy)
     }
 
     async fn ask(
@@ -89,6 +103,7 @@ impl Authenticator {
         answer.await.map_err(|reason: String| Refusal::Callout {
             account: account.name().to_owned(),
             reason: printable(&reason),
+            close: CloseReason::AuthenticationFailure,
         })
     }
 
@@ -204,6 +219,24 @@ impl Authenticator {
         }
         grant
     }
+}
+
+fn is_full(account: &Account) -> bool {
+    account.limits().connections_max.is_some_and(|max| account.connections() >= max)
+}
+
+/// Applies the checks of all backends, so that a refusal is reported in the `account` of the service.
+fn admit(
+    grant: Grant,
+    account: &Account,
+    attempt: &Attempt,
+    proxy: Option<&Arc<str>>,
+) -> Result<Grant, Refusal> {
+    grant.admit(attempt, proxy.cloned()).map_err(|refusal| {
+        let mut reason = refusal.to_string();
+        reason.get_mut(..1).into_iter().for_each(str::make_ascii_uppercase);
+        Refusal::Callout { account: account.name().to_owned(), reason, close: refusal.outcome().1 }
+    })
 }
 
 fn describe(refusal: Refusal) -> String {

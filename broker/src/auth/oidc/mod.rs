@@ -64,6 +64,12 @@ impl Verifier {
                 .is_ok_and(|token| token.issuer().and_then(|name| self.issuer(name)).is_some())
     }
 
+    /// The issuer of a JWT that no entry of `oidc` names, if there are any entries.
+    pub fn unknown_issuer(&self, token: &str) -> Option<String> {
+        let token = Token::parse(token).ok().filter(|_| !self.issuers.is_empty())?;
+        token.issuer().filter(|name| self.issuer(name).is_none()).map(str::to_owned)
+    }
+
     /// Verifies a token. This waits, briefly, only if the token's key is not cached.
     pub async fn verify(&self, token: &str) -> Result<Identity, Error> {
         let token = Token::parse(token)?;

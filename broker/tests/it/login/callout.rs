@@ -275,3 +275,40 @@ async fn the_service_may_be_connected_to_another_server() {
     assert_eq!(user_info(&mut client).await["account"], "APP");
     service.fail(near, &ann(), |_| String::new()).await;
 }
+
+#[tokio::test]
+async fn a_missing_proxy_is_reported_in_the_account_of_the_service() {
+    let issuer = Key::account();
+    let text = config(&issuer, "10", "").replace("{user: app,", "{user: app, proxy_required: true,");
+    let server = monitored(&text).await;
+    let mut service = service(&server, &issuer, None).await;
+    let mut events = Client::user(&server, "auth", "secret").await;
+    events.subscribe("$SYS.ACCOUNT.CLIENT.AUTH.ERR", "1").await;
+    // The requirement comes from the response, or from the configured user.
+    for (fields, is_required) in [(ann(), true), (json!({"user": "app", "pass": "secret"}), false)] {
+        let claims = json!({"aud": "APP", "nats": {"proxy_required": is_required}});
+        service.fail_user(&server, &fields, &issuer, claims).await;
+        assert_eq!(next_json(&mut events).await["reason"], "Proxy connection required");
+    }
+}
+
+#[tokio::test]
+async fn the_service_is_not_asked_about_a_user_of_a_full_account() {
+    let issuer = Key::account();
+    let server =
+        monitored(&config(&issuer, "10", "").replace("APP {", "APP { limits {max_connections: 1},")).await;
+    let mut service = service(&server, &issuer, None).await;
+    let app = json!({"user": "app", "pass": "secret"});
+    let _first = service.admit(&server, &app, &issuer, json!({"aud": "APP"})).await;
+    expect_end(&mut attempt(&server, |_| app.clone()).await, "maximum account active connections exceeded")
+        .await;
+    service.client.expect_silence().await;
+    service.admit(&server, &json!({"user": "app", "pass": "other"}), &issuer, json!({"aud": "AUTH"})).await;
+}
+
+#[tokio::test]
+async fn user_info_has_both_directions_of_the_permissions() {
+    let server = monitored(&config(&Key::account(), "10", "")).await;
+    let info = user_info(&mut Client::user(&server, "auth", "secret").await).await;
+    assert_eq!(info["permissions"], json!({"publish": {"deny": [SUBJECT]}, "subscribe": {}}));
+}
