@@ -125,10 +125,13 @@ pub(in crate::bus) fn route(
         (is_sent, String::new(), if is_sent { UNSUPPORTED } else { CLOSED })
     };
     let (name, error) = (short(&link.agreement.peer_name), error.to_owned());
+    let foreign =
+        link.leafnode().map(|leaf| leaf.account.name()).filter(|name| *name != trace.account.name());
     trace.record(Step::Egress(Egress {
         kind: kind_of(link),
         cid: link.id,
         name,
+        account: foreign.unwrap_or_default().to_owned(),
         hop,
         error,
         ..Egress::default()

@@ -148,3 +148,22 @@ async fn lame_duck_mode_refuses_new_leafnodes_and_keeps_the_others() {
     late.read_to_end().await;
     assert_joined(&mut one, &mut other).await;
 }
+
+#[tokio::test]
+async fn a_trace_names_the_account_of_a_leafnode_behind_a_service_import() {
+    let top = super::ACCOUNTS
+        .replace("A { ", "A { exports: [{service: job, allow_trace: true}], ")
+        .replace("B { ", "B { imports: [{service: {account: A, subject: job}}], ");
+    let hub = hub(&target(), &top, "", "").await;
+    let mut leaf = super::raw_leaf(&hub, json!({"user": "a", "pass": "a"})).await;
+    leaf.send("LS+ job\r\nPING\r\n").await;
+    assert!(leaf.read_until_pong().await);
+    let mut sender = Client::user(&hub, "b", "b").await;
+    sender.subscribe("traces", "1").await;
+    sender
+        .publish_with_headers("job", &testkit::jetstream::headers(&[("Nats-Trace-Dest", "traces")]), "")
+        .await;
+    let trace: serde_json::Value = serde_json::from_str(&sender.message().await.payload).unwrap();
+    let egress = trace["events"].as_array().unwrap().iter().find(|event| event["type"] == "eg").unwrap();
+    assert_eq!(egress["acc"], "A", "{trace}");
+}
