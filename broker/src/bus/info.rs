@@ -155,9 +155,18 @@ impl Bus {
 
     /// Sends the current INFO to all clients that support asynchronous INFO.
     pub fn announce_info(&self) {
+        self.announce(false);
+    }
+
+    /// Tells clients to reconnect elsewhere. No later INFO repeats that, because clients report each one.
+    pub fn announce_lame_duck(&self) {
+        self.announce(true);
+    }
+
+    fn announce(&self, ldm: bool) {
         for client in self.clients.all() {
             if client.wants_info() {
-                client.out.append(&protocol::client::encode::info(&self.info_for(&client)));
+                client.out.append(&protocol::client::encode::info(&Info { ldm, ..self.info_for(&client) }));
                 client.out.flush();
             }
         }

@@ -28,7 +28,7 @@ async fn run(server: Arc<Server>) {
     server.with_jetstream(crate::jetstream::JetStream::hand_over).await;
     crate::system::events::lame_duck(&server.system);
     server.route_service.announce_lame_duck();
-    server.bus.update_info(|info| info.ldm = true);
+    server.bus.announce_lame_duck();
     if server.bus.clients.count() > 0 {
         let times = server.bus.options().lame_duck.clone();
         sleep(times.grace_period).await;

@@ -56,3 +56,19 @@ async fn termination_is_ignored_in_lame_duck_mode_but_interruption_is_not() {
     server.signal(Signal::INT);
     assert_eq!(server.await_exit().await.code(), Some(0));
 }
+
+#[tokio::test]
+async fn only_one_info_announces_lame_duck_mode() {
+    let member = || {
+        testkit::Member::new(&crate::target())
+            .top("lame_duck_grace_period: \"29s\"\nlame_duck_duration: \"30s\"")
+    };
+    let mut cluster = testkit::Cluster::start(vec![member(), member()]).await;
+    let mut client = Client::ready(&cluster[0]).await;
+    cluster[0].signal(Signal::USR2);
+    while client.info().get("ldm").is_none() {
+        client.next_info().await;
+    }
+    cluster[1].stop().await;
+    assert_eq!(client.next_info().await.get("ldm"), None);
+}
