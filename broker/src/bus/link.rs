@@ -188,6 +188,8 @@ pub struct Link {
     pub(super) hash: Hash,
     /// The longest line that the peer is assumed to accept. A longer one would close the connection.
     pub(super) line_max: AtomicUsize,
+    /// The backlog at which a change of interest closes the link. The initial interest has no such limit.
+    pub(super) interest_backlog_max: AtomicUsize,
     has_reported_long_line: AtomicBool,
     unflushed: OnceLock<(Arc<Unflushed>, Weak<Self>)>,
     /// A route's import (`publish`) and export (`subscribe`) permissions.
@@ -212,6 +214,7 @@ impl Link {
             is_detached: AtomicBool::new(false),
             hash: routed_replies::hash(&agreement.peer_id),
             line_max: AtomicUsize::new(usize::MAX),
+            interest_backlog_max: AtomicUsize::new(usize::MAX),
             has_reported_long_line: AtomicBool::new(false),
             unflushed: OnceLock::new(),
             peer,
@@ -314,7 +317,7 @@ impl Link {
         } else {
             encode::subscribe(&mut line, target, subject, queue.map(|queue| (queue, count)));
         }
-        self.out.append(&line);
+        self.out.append_interest(&line, self.interest_backlog_max.load(Relaxed));
         if let Some((unflushed, link)) = self.unflushed.get()
             && !self.announced.swap(true, Ordering::AcqRel)
         {

@@ -5,12 +5,14 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
-use routing::interest::{Announce, Audience, LeafOrigin, Line, Reach};
+use routing::interest::{Announce, Audience, LOOP_PREFIX, LeafOrigin, Line, Reach};
 use routing::leaf_permission::LeafPermissions;
 
 use super::link::InterestKey;
-use super::{Account, Bus, Direction, Kind, Link, Sink, Subscription};
+use super::{Account, Bus, Direction, Kind, Leafnode, Link, Sink, Subscription};
+use crate::base::memory_limit;
 
 /// Lines on routes and gateways may be this many times `max_control_line`, and those of leafnodes half as long.
 pub const CONTROL_LINE_FACTOR: usize = 16;
@@ -18,6 +20,11 @@ pub const CONTROL_LINE_FACTOR: usize = 16;
 const SUBSCRIPTIONS_MAX: usize = 10_000_000;
 /// The origin with which nats-server marks the interest of a leafnode that has no cluster name.
 const NO_CLUSTER: &[u8] = b"_";
+/// Bytes by which changes of interest may exceed `max_pending`. A client that leaves ends all its subscriptions at
+/// once, however fast the peer reads.
+const INTEREST_BURST_MAX: u64 = 64 << 20;
+/// The age up to which a leafnode connection is taken for the cause of a loop.
+const NEW_LINK_AGE_MAX: Duration = Duration::from_secs(30);
 
 /// The arguments of `RS+`, `RS-`, `LS+` or `LS-`.
 #[derive(Debug, Clone, Copy)]
@@ -33,7 +40,7 @@ pub struct Remote<'a> {
 /// The reason why a peer's interest was not added.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Rejected {
-    /// A leafnode announced the account's own loop detection subject.
+    /// The leafnode connection closes a loop.
     Loop,
     /// The link's permissions do not allow it.
     Denied,
@@ -54,7 +61,7 @@ impl Link {
         let Remote { subject, queue, .. } = *remote;
         let (is_allowed, max) = match &self.kind {
             Kind::Route => (self.may_export(subject), usize::MAX),
-            Kind::Leafnode(_) if account.is_loop_subject(subject) => return Err(Rejected::Loop),
+            Kind::Leafnode(leaf) if self.closes_loop(leaf, subject) => return Err(Rejected::Loop),
             Kind::Leafnode(leaf) => (
                 leaf.permits(|permissions| permissions.accepts_interest(subject, queue)),
                 leaf.subscriptions_max(),
@@ -82,6 +89,22 @@ impl Link {
         account.interest.insert(account.name(), &subscription).map_err(|_| Rejected::InvalidSubject)?;
         interest.insert(key, (Arc::clone(account), subscription));
         Ok(())
+    }
+
+    /// Whether the peer announces this server's loop detection subject, or a new peer one that an older leafnode has
+    /// announced. If the latter were passed on, it would return to its server over a healthy link and close that.
+    fn closes_loop(&self, leaf: &Leafnode, subject: &[u8]) -> bool {
+        if !subject.starts_with(LOOP_PREFIX) || subject::has_wildcard(subject) {
+            return false;
+        }
+        let is_older_path = |known: &Subscription| {
+            let is_older =
+                matches!(&known.sink, Sink::Link(link) if link.id < self.id && !link.out.is_closing());
+            is_older && known.leaf.as_ref().is_some_and(|origin| !origin.belongs_to(&leaf.origin))
+        };
+        let is_new = self.started.elapsed() < NEW_LINK_AGE_MAX;
+        leaf.account.is_loop_subject(subject)
+            || (is_new && !leaf.is_isolated() && leaf.account.interest.has_exact(subject, is_older_path))
     }
 
     /// Removes the peer's interest. The caller must flush its publisher.
@@ -147,6 +170,8 @@ impl Bus {
             }
             Kind::Gateway(_) => self.replies.add_gateway(link),
         }
+        let allowed = link.out.limits().pending_max.saturating_add(interest_burst_max());
+        link.interest_backlog_max.store(allowed.saturating_add(link.out.pending()), Relaxed);
         link.out.flush();
         link.set_ready();
         self.flush_interest();
@@ -186,4 +211,10 @@ impl Bus {
         leaf.account.interest.replay(link.id, update, || leaf.set_permissions(permissions));
         self.flush_interest();
     }
+}
+
+fn interest_burst_max() -> usize {
+    let bytes =
+        memory_limit::detect().map_or(INTEREST_BURST_MAX, |memory| INTEREST_BURST_MAX.min(memory / 16));
+    usize::try_from(bytes).unwrap_or(usize::MAX)
 }

@@ -71,9 +71,9 @@ struct State {
     writing: bool,
     reason: Option<CloseReason>,
     sent: Sent,
-    /// Bytes of peer frames in `queue` and in the current batch. They do not count against `pending_max`.
-    queued_frames: usize,
-    batch_frames: usize,
+    /// Bytes of peer frames and interest in `queue` and in the current batch. They do not count against `pending_max`.
+    queued_exempt: usize,
+    batch_exempt: usize,
     carries_frames: bool,
     over_budget: bool,
     /// The WebSocket layer has pongs to write.
@@ -212,6 +212,19 @@ impl Outbound {
         self.append_with(|state| state.queue.push(&self.lease, bytes))
     }
 
+    /// Appends a line of interest for a peer. The whole backlog may grow to `backlog_max` in place of `pending_max`.
+    pub fn append_interest(&self, line: &[u8], backlog_max: usize) {
+        let mut backlog = 0;
+        self.append_with(|state| {
+            state.queue.push(&self.lease, line);
+            state.queued_exempt += line.len();
+            backlog = self.in_flight.load(Ordering::Relaxed) + state.queue.len();
+        });
+        if backlog > backlog_max {
+            self.abort(CloseReason::SlowConsumerPendingBytes);
+        }
+    }
+
     #[inline]
     fn append_with(&self, write: impl FnOnce(&mut State)) -> Appended {
         let mut state = self.state.lock();
@@ -241,7 +254,7 @@ impl Outbound {
         for part in parts {
             state.queue.push(&self.lease, part);
         }
-        state.queued_frames += state.queue.len() - before;
+        state.queued_exempt += state.queue.len() - before;
         state.carries_frames = true;
         true
     }
@@ -366,11 +379,11 @@ impl Outbound {
         self.state.lock().sent
     }
 
-    /// The backlog without peer frames.
+    /// The backlog without peer frames and interest.
     #[inline]
     fn pending_messages(&self, state: &State) -> usize {
         (self.in_flight.load(Ordering::Relaxed) + state.queue.len())
-            .saturating_sub(state.queued_frames + state.batch_frames)
+            .saturating_sub(state.queued_exempt + state.batch_exempt)
     }
 
     fn begin_batch(&self, state: &mut State) -> ChunkQueue {
@@ -385,7 +398,7 @@ impl Outbound {
         {
             writer.queue_close();
         }
-        state.batch_frames = std::mem::take(&mut state.queued_frames);
+        state.batch_exempt = std::mem::take(&mut state.queued_exempt);
         self.in_flight.store(state.queue.len(), Ordering::Relaxed);
         state.queue.take()
     }
@@ -397,7 +410,7 @@ impl Outbound {
             return Some(self.begin_batch(&mut state));
         }
         state.writing = false;
-        state.batch_frames = 0;
+        state.batch_exempt = 0;
         if self.is_closing() {
             drop(state);
             self.stream.wire.shutdown();

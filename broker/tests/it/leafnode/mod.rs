@@ -1,10 +1,12 @@
 //! Leafnodes, with Myelin and nats-server as hub and as spoke.
 
 mod auth;
+mod backlog;
 mod cluster;
 mod domains;
 mod handshake;
 mod link;
+mod loops;
 mod monitoring;
 mod operator_mode;
 mod permissions;

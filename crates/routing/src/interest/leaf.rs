@@ -47,7 +47,8 @@ impl LeafOrigin {
     }
 
     /// Whether this is the interest of the given connection, or of its cluster.
-    pub(crate) fn belongs_to(&self, other: &Self) -> bool {
+    #[must_use]
+    pub fn belongs_to(&self, other: &Self) -> bool {
         if self.tag().is_empty() { self.link == other.link } else { self.tag() == other.tag() }
     }
 }
