@@ -258,8 +258,8 @@ impl Incoming {
             connect_info: true,
             remote_account: binding.account.name().to_owned(),
             acc_is_sys: binding.account.is_system(),
-            import: user.and_then(|user| permissions::to_wire(&user.subscribe)),
-            export: user.and_then(|user| permissions::to_wire(&user.publish)),
+            import: user.and_then(|user| permissions::to_wire(&user.subscribe, false)),
+            export: user.and_then(|user| permissions::to_wire(&user.publish, user.responses.is_some())),
             ..info::common(&self.service)
         })
     }

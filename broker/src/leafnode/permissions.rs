@@ -69,8 +69,13 @@ impl End<'_> {
     }
 }
 
-/// The form of rules in INFO. `None` if they allow everything.
-pub(super) fn to_wire(rules: &Rules) -> Option<SubjectPermission> {
+/// The form of rules in INFO. `None` if they allow everything. With `allows_responses`, the peer must be able to
+/// send to reply subjects, which no rule names.
+pub(super) fn to_wire(rules: &Rules, allows_responses: bool) -> Option<SubjectPermission> {
+    // In INFO, an empty allow list allows everything.
+    if rules.allow.as_ref().is_some_and(|allow| allow.is_empty()) && !allows_responses {
+        return Some(SubjectPermission { allow: Vec::new(), deny: vec![">".to_owned()] });
+    }
     let text = |pattern: &Pattern| {
         let words = [Some(&*pattern.subject), pattern.queue.as_deref()].into_iter().flatten();
         String::from_utf8_lossy(&words.collect::<Vec<_>>().join(&b' ')).into_owned()

@@ -126,3 +126,28 @@ async fn a_rate_limit_slows_a_leafnode_down_without_loss() {
     // The first 100 messages pass at once.
     assert!(started.elapsed().as_millis() >= 490);
 }
+
+#[tokio::test]
+async fn an_empty_allow_list_stops_one_direction_and_keeps_the_link() {
+    let myelin = testkit::Target::myelin(env!("CARGO_BIN_EXE_myelin"));
+    for (_, spoke_target) in pairs() {
+        for side in ["subscribe", "publish"] {
+            let users = format!(
+                "authorization {{ users: [{{user: a, password: a}}, {{user: l, password: l, permissions: {{{side}: {{allow: []}}}}}}] }}"
+            );
+            let hub = hub(&myelin, &users, "", "").await;
+            let spoke = spoke(&spoke_target, "", remote(&hub, "l:l@", "")).await;
+            let (mut from, mut to) = (Client::ready(&spoke).await, Client::user(&hub, "a", "a").await);
+            if side == "publish" {
+                std::mem::swap(&mut from, &mut to);
+            }
+            from.subscribe("back", "1").await;
+            for _ in 0..2 {
+                crate::cluster::settle(&mut from, &mut to).await;
+                to.publish("back", "").await;
+            }
+            from.expect_silence().await;
+            assert!(!hub.log().contains("Violation"), "{}", hub.log());
+        }
+    }
+}
