@@ -154,7 +154,7 @@ impl Incoming {
     fn greeting(&self, mode: Compression) -> Vec<u8> {
         let compression = if mode == Compression::NotSupported { "" } else { compression::mode_name(mode) };
         let (nonce, compression) = (self.nonce.to_string(), compression.to_owned());
-        encode::info(&Info { client_id: self.id, nonce, compression, ..info::common(&self.service) })
+        info::greeting(Info { client_id: self.id, nonce, compression, ..info::common(&self.service) })
     }
 
     /// Drives the state machine until it yields the JSON of CONNECT.

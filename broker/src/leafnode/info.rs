@@ -64,6 +64,15 @@ pub(super) fn common(service: &LeafService) -> Info {
     }
 }
 
+/// Encodes the first INFO. It has `leafnode_urls` even if no address is advertised, because nats-server before 2.15
+/// takes a listener without that field for a client port.
+pub(super) fn greeting(mut info: Info) -> Vec<u8> {
+    let urls = std::mem::take(&mut info.leafnode_urls);
+    let mut json = serde_json::json!(info);
+    json["leafnode_urls"] = urls.into();
+    format!("INFO {json} \r\n").into_bytes()
+}
+
 fn websocket_urls(bus: &Bus) -> Vec<String> {
     let mut urls = if bus.options().leafnodes.no_advertise { Vec::new() } else { bus.websocket_urls() };
     urls.sort_unstable();
