@@ -8,6 +8,7 @@ mod accept;
 mod checks;
 mod credentials;
 mod dialler;
+mod exposure;
 mod handshake;
 mod info;
 mod limits;
@@ -107,6 +108,7 @@ impl LeafService {
                 "Listening for leafnode connections on {}",
                 address::with_port(configured, local.port())
             );
+            exposure::warnings(&options).for_each(|warning| tracing::warn!("{warning}"));
             *self.accept_task.lock() = Some(tokio::spawn(accept::listen(Arc::clone(self), listener)));
             tokio::spawn(info::announce_urls(Arc::clone(self)));
         }
