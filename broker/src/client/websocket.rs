@@ -75,7 +75,7 @@ pub(super) fn acceptor(options: &WebSocket) -> Result<Option<Acceptor>, TlsError
 
 /// Performs the handshake within `handshake_timeout`. `None` if another service took the connection.
 pub(super) async fn handshake(
-    socket: Socket,
+    mut socket: Socket,
     (id, peer): (u64, SocketAddr),
     endpoints: &Endpoints,
     options: &WebSocket,
@@ -86,6 +86,9 @@ pub(super) async fn handshake(
             None => (socket.split(), None),
             Some(acceptor) if !acceptor.admit() => return Err(TlsError::Throttled.into()),
             Some(acceptor) => {
+                if socket.sniff(acceptor.timeout()).await.is_some_and(|byte| byte.is_ascii_uppercase()) {
+                    return Err(websocket::refuse_plain_http(socket).await.into());
+                }
                 let (stream, session) = acceptor.accept(socket).await?;
                 (split_tls(stream.into()), Some(session))
             }

@@ -107,6 +107,7 @@ async fn solicit(running: &Arc<Running>, cluster: &str, url: &RouteUrl) -> Resul
     };
     let mut wire = session::handshake(running, peer, halves, INFO_TIMEOUT);
     wire.authorized = true;
+    wire.limit_silence(session::ping_settings(&running.bus.options()));
     // Credentials are sent only to a server that claims to belong to the cluster.
     let info = session::receive_info(running, &mut wire, cluster).await?;
     wire.send(&[info::connect(running, url, session.is_some()), info::own(running)].concat());

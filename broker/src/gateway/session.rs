@@ -187,7 +187,8 @@ fn describe(
     }
 }
 
-fn ping_settings(options: &Options) -> (Duration, u32) {
+/// The interval between PINGs on a gateway, and how many may stay unanswered.
+pub(super) fn ping_settings(options: &Options) -> (Duration, u32) {
     (options.limits.ping_interval.min(PING_INTERVAL_MAX), options.limits.ping_max)
 }
 

@@ -22,6 +22,7 @@ use crate::bus::{Bus, CONTROL_LINE_FACTOR};
 use crate::transport::buffer::ReadBuffer;
 use crate::transport::chunks::Lease;
 use crate::transport::input::Input;
+use crate::transport::login_budget::{Charge, Exhausted};
 use crate::transport::outbound::{Limits, Outbound, WriteTimeout};
 use crate::transport::stream::WriteHalf;
 
@@ -70,6 +71,9 @@ pub struct Handshake {
     pub deadline: Instant,
     /// The peer has authenticated, or this server dialled it. Otherwise even PING is refused.
     pub authorized: bool,
+    /// The time without input after which the connection is stale.
+    silence_max: Option<Duration>,
+    charge: Charge,
 }
 
 impl Handshake {
@@ -93,7 +97,14 @@ impl Handshake {
             started,
             deadline: started + timeout,
             authorized: false,
+            silence_max: None,
+            charge: Charge::default(),
         }
+    }
+
+    /// Closes the connection after as long a silence as these PING settings allow on an established link.
+    pub fn limit_silence(&mut self, (interval, unanswered_max): (Duration, u32)) {
+        self.silence_max = Some(interval.saturating_mul(unanswered_max.saturating_add(1)));
     }
 
     /// The connection's name in the server log.
@@ -192,16 +203,37 @@ impl Handshake {
         }
     }
 
-    async fn fill(&mut self) -> Result<(), HandshakeError> {
+    async fn read(&mut self) -> Result<Result<(), CloseReason>, Exhausted> {
         let session::Input { read, buffer, .. } = &mut self.input;
-        // `timeout_at` alone would let a peer that never stops sending outlive the deadline.
-        if Instant::now() < self.deadline
-            && let Ok(filled) = timeout_at(self.deadline, read.fill(buffer, usize::MAX)).await
-        {
-            return filled.map_err(HandshakeError::Closed);
+        if self.authorized {
+            Ok(read.fill(buffer, usize::MAX).await)
+        } else {
+            read.fill_charged(buffer, &mut self.charge).await
         }
-        self.out.finish(&encode::err(error::AUTHENTICATION_TIMEOUT), CloseReason::AuthenticationTimeout);
-        Err(HandshakeError::Timeout)
+    }
+
+    async fn fill(&mut self) -> Result<(), HandshakeError> {
+        let now = Instant::now();
+        let stale = self.silence_max.and_then(|max| now.checked_add(max)).filter(|at| *at < self.deadline);
+        // `timeout_at` alone would let a peer that never stops sending outlive the deadline.
+        let filled = if now < self.deadline {
+            timeout_at(stale.unwrap_or(self.deadline), self.read()).await.ok()
+        } else {
+            None
+        };
+        match filled {
+            Some(Ok(filled)) => filled.map_err(HandshakeError::Closed),
+            Some(Err(exhausted)) => Err(self.reject_input(exhausted.to_string())),
+            None if stale.is_some() => {
+                self.out.finish(&encode::err(error::STALE_CONNECTION), CloseReason::StaleConnection);
+                Err(HandshakeError::Closed(CloseReason::StaleConnection))
+            }
+            None => {
+                self.out
+                    .finish(&encode::err(error::AUTHENTICATION_TIMEOUT), CloseReason::AuthenticationTimeout);
+                Err(HandshakeError::Timeout)
+            }
+        }
     }
 }
 

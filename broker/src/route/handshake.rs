@@ -343,6 +343,7 @@ pub(super) async fn solicit(
     };
     let mut handshake = Handshake::new(service, canonical(peer), halves);
     handshake.wire.authorized = true;
+    handshake.wire.limit_silence(session::ping_settings(&service.bus.options()));
     handshake.wire.send(&encode::connect(&connect(service, url)));
     let mut info = handshake.wire.receive_info().await?;
     handshake.check(&info)?;

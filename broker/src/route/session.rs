@@ -88,9 +88,7 @@ impl Route {
 
 impl Driver for Route {
     fn ping_settings(&self, options: &Options) -> (Duration, u32) {
-        let cluster = options.cluster.clone().unwrap_or_default();
-        let limits = &options.limits;
-        (cluster.effective_ping_interval(limits.ping_interval), cluster.ping_max.unwrap_or(limits.ping_max))
+        ping_settings(options)
     }
 
     #[inline]
@@ -157,4 +155,10 @@ fn account_name<'a>(link: &'a Link, named: Option<&'a [u8]>) -> Option<&'a [u8]>
 
 fn find_account(context: &mut Context, named: Option<&[u8]>) -> Option<Arc<Account>> {
     context.accounts.get(&context.bus, account_name(&context.link, named)?).cloned()
+}
+
+/// The interval between PINGs on a route, and how many may stay unanswered.
+pub(super) fn ping_settings(options: &Options) -> (Duration, u32) {
+    let (cluster, limits) = (options.cluster.clone().unwrap_or_default(), &options.limits);
+    (cluster.effective_ping_interval(limits.ping_interval), cluster.ping_max.unwrap_or(limits.ping_max))
 }

@@ -74,6 +74,11 @@ impl ReadBuffer {
         }
     }
 
+    /// The memory that the buffer occupies.
+    pub fn size(&self) -> usize {
+        self.bytes.len()
+    }
+
     /// Whether a large message has grown the buffer.
     #[inline]
     pub fn is_oversized(&self) -> bool {

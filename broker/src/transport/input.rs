@@ -11,6 +11,7 @@ use tokio::io::{AsyncRead, ReadBuf};
 use tokio::task::coop;
 
 use super::buffer::ReadBuffer;
+use super::login_budget::{Charge, Exhausted};
 use super::outbound::Outbound;
 use super::stream::ReadHalf;
 use super::{s2, websocket};
@@ -62,19 +63,42 @@ impl Input {
         buffer: &mut ReadBuffer,
         read_max: usize,
     ) -> impl Future<Output = Result<(), CloseReason>> {
+        poll_fn(move |cx| self.poll_fill(cx, buffer, read_max))
+    }
+
+    /// Like [`Self::fill`], for a peer that has not logged in. An incomplete S2 block is charged as it arrives.
+    pub fn fill_charged(
+        &mut self,
+        buffer: &mut ReadBuffer,
+        charge: &mut Charge,
+    ) -> impl Future<Output = Result<Result<(), CloseReason>, Exhausted>> {
         poll_fn(move |cx| {
-            let Self { wire, websocket, s2 } = self;
-            let mut lower = |cx: &mut Context<'_>, space: &mut [u8]| match s2 {
-                None => poll_wire(cx, wire, space),
-                Some(reader) => poll_s2(cx, wire, reader, space),
-            };
-            let space = limited(buffer, read_max);
-            match websocket {
-                None => lower(cx, space).map_ok(|count| buffer.read(count)),
-                Some(layer) => poll_websocket(cx, lower, layer, space)
-                    .map_ok(|(length, used)| buffer.read_decoded(length, used)),
-            }
+            let filled = self.poll_fill(cx, buffer, usize::MAX);
+            charge.raise_to(
+                buffer.size().saturating_add(self.s2.as_ref().map_or(0, |reader| reader.held_max())),
+            )?;
+            filled.map(Ok)
         })
+    }
+
+    #[inline]
+    fn poll_fill(
+        &mut self,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuffer,
+        read_max: usize,
+    ) -> Poll<Result<(), CloseReason>> {
+        let Self { wire, websocket, s2 } = self;
+        let mut lower = |cx: &mut Context<'_>, space: &mut [u8]| match s2 {
+            None => poll_wire(cx, wire, space),
+            Some(reader) => poll_s2(cx, wire, reader, space),
+        };
+        let space = limited(buffer, read_max);
+        match websocket {
+            None => lower(cx, space).map_ok(|count| buffer.read(count)),
+            Some(layer) => poll_websocket(cx, lower, layer, space)
+                .map_ok(|(length, used)| buffer.read_decoded(length, used)),
+        }
     }
 }
 

@@ -8,6 +8,7 @@ pub mod flush;
 mod held;
 pub mod http_client;
 pub mod input;
+pub mod login_budget;
 pub mod ocsp;
 pub mod outbound;
 mod output;

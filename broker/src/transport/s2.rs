@@ -62,6 +62,8 @@ pub(super) struct Reader {
     block: Vec<u8>,
     /// Start of the unread part of `block`.
     position: usize,
+    /// Compressed bytes so far.
+    received: usize,
 }
 
 impl Reader {
@@ -69,7 +71,7 @@ impl Reader {
     pub(super) fn new(start: &[u8]) -> Self {
         let mut unpacker = Unpacker::default();
         unpacker.push(start);
-        Self { unpacker, block: Vec::new(), position: 0 }
+        Self { unpacker, block: Vec::new(), position: 0, received: start.len() }
     }
 
     pub(super) fn set_block_max(&mut self, bytes: Option<usize>) {
@@ -81,7 +83,17 @@ impl Reader {
         &mut self,
         read: impl FnOnce(&mut [u8]) -> Poll<Result<usize, E>>,
     ) -> Poll<Result<(), E>> {
-        COMPRESSED.with_borrow_mut(|space| read(space).map_ok(|count| self.unpacker.push(&space[..count])))
+        COMPRESSED.with_borrow_mut(|space| {
+            read(space).map_ok(|count| {
+                self.received = self.received.saturating_add(count);
+                self.unpacker.push(&space[..count]);
+            })
+        })
+    }
+
+    /// An upper bound of the buffered bytes, which is close while the stream is short.
+    pub(super) fn held_max(&self) -> usize {
+        self.received.saturating_add(self.block.capacity())
     }
 
     /// Decompresses into `space`. Returns zero if more input is needed.

@@ -20,6 +20,8 @@ use tokio_rustls::TlsStream;
 pub use records::WRITE_BYTES_MAX as TLS_WRITE_BYTES_MAX;
 use records::{Decryptor, Encryptor};
 
+use super::login_budget::Charge;
+
 /// A TCP connection that TLS can be layered upon while it can still be shut down from outside.
 #[derive(Debug)]
 pub struct Socket {
@@ -27,13 +29,15 @@ pub struct Socket {
     write: Arc<OwnedWriteHalf>,
     /// Bytes read ahead of a layer that is not there yet (protocol detection).
     ahead: Vec<u8>,
+    /// While set, all bytes that are read count against the login budget.
+    pub(super) charge: Option<Charge>,
 }
 
 impl Socket {
     /// Takes a connected socket.
     pub fn new(stream: TcpStream) -> Self {
         let (read, write) = stream.into_split();
-        Self { read, write: Arc::new(write), ahead: Vec::new() }
+        Self { read, write: Arc::new(write), ahead: Vec::new(), charge: None }
     }
 
     /// Shuts the connection down from outside.
@@ -93,7 +97,12 @@ impl AsyncRead for Socket {
             self.ahead = self.ahead.split_off(count);
             return Poll::Ready(Ok(()));
         }
-        Pin::new(&mut self.read).poll_read(cx, buf)
+        let before = buf.filled().len();
+        ready!(Pin::new(&mut self.read).poll_read(cx, buf))?;
+        if let Some(charge) = &mut self.charge {
+            charge.add(buf.filled().len() - before).inspect_err(|_| buf.set_filled(before))?;
+        }
+        Poll::Ready(Ok(()))
     }
 }
 

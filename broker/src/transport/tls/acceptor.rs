@@ -20,6 +20,7 @@ use super::resumption::SessionCache;
 use super::session::Session;
 use super::{HANDSHAKE_RECORD, PeerCheck, TlsError, check_pins, material};
 use crate::base::clock;
+use crate::transport::login_budget::Charge;
 use crate::transport::stream::Socket;
 
 /// Server side of TLS on one listener.
@@ -148,7 +149,9 @@ impl Acceptor {
             return Err(TlsError::NotTls);
         }
         socket.unread(&first);
-        let stream = self.tls.accept(socket).await?;
+        socket.charge = Some(Charge::default());
+        let mut stream = self.tls.accept(socket).await?;
+        stream.get_mut().0.charge = None;
         let session = Session::new(stream.get_ref().1, self.trust.as_ref(), Usage::Client)?;
         // rustls does not verify the certificate of a resumed session again.
         if session.is_expired(clock::unix_seconds()) {

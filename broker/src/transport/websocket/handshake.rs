@@ -3,10 +3,12 @@
 use std::io;
 
 use protocol::websocket::upgrade::{Rejection, Request};
-use tokio::io::AsyncReadExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::transport::buffer::ReadBuffer;
-use crate::transport::stream::{ReadHalf, WriteHalf};
+use crate::transport::login_budget::Charge;
+use crate::transport::stream::{ReadHalf, Socket, WriteHalf};
+use crate::transport::tls::TlsError;
 
 /// An upgrade failed.
 #[derive(Debug, thiserror::Error)]
@@ -25,13 +27,14 @@ pub async fn accept<T>(
     write: &WriteHalf,
     decide: impl Fn(&Request<'_>) -> Result<(Vec<u8>, T), Rejection>,
 ) -> Result<T, UpgradeError> {
-    let mut buffer = ReadBuffer::default();
+    let (mut buffer, mut charge) = (ReadBuffer::default(), Charge::default());
     loop {
         let before = buffer.filled().len();
         match read.read(buffer.space()).await? {
             0 => return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into()),
             count => buffer.read(count),
         }
+        charge.raise_to(buffer.size()).map_err(io::Error::from)?;
         if !Request::is_worth_parsing(buffer.filled(), before) {
             continue;
         }
@@ -50,4 +53,17 @@ pub async fn accept<T>(
             }
         }
     }
+}
+
+/// Answers an HTTP request that a TLS listener has received without TLS. The caller limits the time.
+pub async fn refuse_plain_http(mut socket: Socket) -> TlsError {
+    const RESPONSE: &[u8] = b"HTTP/1.0 400 Bad Request\r\n\r\nThis port requires TLS: use a wss:// URL.\n";
+    const REQUEST_BYTES_MAX: u64 = 32 * 1024;
+    let answer = async {
+        Socket::write_all(&socket, RESPONSE).await?;
+        socket.shutdown().await?;
+        // Closing with unread input would reset the connection, and the client could lose the response.
+        tokio::io::copy(&mut socket.take(REQUEST_BYTES_MAX), &mut tokio::io::sink()).await
+    };
+    answer.await.map_or_else(TlsError::from, |_| TlsError::NotTls)
 }

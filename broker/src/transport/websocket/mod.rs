@@ -7,7 +7,7 @@ mod handshake;
 mod reader;
 mod writer;
 
-pub use handshake::{UpgradeError, accept};
+pub use handshake::{UpgradeError, accept, refuse_plain_http};
 pub(super) use reader::Reader;
 pub(super) use writer::Writer;
 

@@ -5,6 +5,7 @@ mod backlog;
 mod cluster;
 mod domains;
 mod handshake;
+mod limits;
 mod link;
 mod loops;
 mod monitoring;

@@ -76,3 +76,10 @@ async fn a_reload_replaces_the_certificate_and_keeps_connections() {
     assert!(client(&server, &new, None, "").await.is_some());
     connected.flush().await;
 }
+
+#[tokio::test]
+async fn plain_http_gets_status_400() {
+    let server = server(&Authority::new("ca"), "", "").await;
+    let stream = tokio::net::TcpStream::connect(server.websocket_addr()).await.unwrap();
+    assert_eq!(WebSocket::over(Box::new(stream), &request("")).await.status(), Some(400));
+}

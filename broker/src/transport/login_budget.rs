@@ -1,0 +1,67 @@
+//! One budget for the memory that connections hold before they have logged in: TLS handshakes, WebSocket upgrade
+//! requests, and the handshakes of routes, gateways and leafnodes.
+//!
+//! The first bytes of each connection are free, so ordinary logins succeed while the budget is used up.
+
+use std::io;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+use crate::base::memory_limit;
+
+/// Bytes per connection that are not counted.
+const FREE_BYTES: usize = 8 * 1024;
+/// The budget is one part in this many of the memory limit, and at most `BUDGET_MAX`.
+const MEMORY_PART: u64 = 16;
+const BUDGET_MAX: u64 = 64 << 20;
+
+/// The budget belongs to the process, like the memory limit.
+static USED: AtomicUsize = AtomicUsize::new(0);
+
+/// The budget has no room.
+#[derive(Debug, thiserror::Error)]
+#[error("connections that have not logged in hold more than {} bytes", budget())]
+pub struct Exhausted;
+
+impl From<Exhausted> for io::Error {
+    fn from(error: Exhausted) -> Self {
+        Self::new(io::ErrorKind::OutOfMemory, error)
+    }
+}
+
+/// One connection's part of the budget. Dropping it returns that part.
+#[derive(Debug, Default)]
+pub struct Charge {
+    held: usize,
+}
+
+impl Charge {
+    /// Records that the connection holds `bytes` more. After an error, it must be closed.
+    pub fn add(&mut self, bytes: usize) -> Result<(), Exhausted> {
+        self.raise_to(self.held.saturating_add(bytes))
+    }
+
+    /// Records that the connection holds `bytes` in all. After an error, it must be closed.
+    pub fn raise_to(&mut self, bytes: usize) -> Result<(), Exhausted> {
+        let more = counted(bytes).saturating_sub(counted(self.held));
+        if more > 0 {
+            let take = |used: usize| used.checked_add(more).filter(|used| *used as u64 <= budget());
+            USED.fetch_update(Relaxed, Relaxed, take).map_err(|_| Exhausted)?;
+        }
+        self.held = self.held.max(bytes);
+        Ok(())
+    }
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        USED.fetch_sub(counted(self.held), Relaxed);
+    }
+}
+
+fn counted(bytes: usize) -> usize {
+    bytes.saturating_sub(FREE_BYTES)
+}
+
+fn budget() -> u64 {
+    memory_limit::detect().map_or(BUDGET_MAX, |memory| BUDGET_MAX.min(memory / MEMORY_PART))
+}
