@@ -10,27 +10,15 @@ use jwt::{TimeRange, UserAccess};
 
 use super::attempt::Refusal;
 use crate::base::time_zone;
+use crate::transport::address::network_contains;
 
 /// Checks `src`.
 pub(super) fn check_source(access: &UserAccess, address: IpAddr) -> Result<(), Refusal> {
     let address = address.to_canonical();
-    if access.src.is_empty() || access.src.iter().any(|network| contains(network, address)) {
+    if access.src.is_empty() || access.src.iter().any(|network| network_contains(network, address)) {
         return Ok(());
     }
     Err(Refusal::token(format_args!("address {address} is outside the src networks of the user JWT")))
-}
-
-fn contains(network: &str, address: IpAddr) -> bool {
-    let (difference, prefix) = match (jwt::parse_cidr(network), address) {
-        (Some((IpAddr::V4(base), prefix)), IpAddr::V4(address)) => {
-            ((base.to_bits() ^ address.to_bits()).leading_zeros(), prefix)
-        }
-        (Some((IpAddr::V6(base), prefix)), IpAddr::V6(address)) => {
-            ((base.to_bits() ^ address.to_bits()).leading_zeros(), prefix)
-        }
-        _ => return false,
-    };
-    difference >= u32::from(prefix)
 }
 
 /// Checks `times`, and returns the Unix time at which the current period ends, if the user has periods.

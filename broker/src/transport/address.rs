@@ -111,6 +111,20 @@ pub fn interface_addresses(v4_only: bool) -> Vec<IpAddr> {
     interfaces.iter().map(|interface| interface.ip()).filter(reachable).collect()
 }
 
+/// Whether the address is in a network of the form `address/prefix`. False for any other text.
+pub fn network_contains(network: &str, address: IpAddr) -> bool {
+    let (difference, prefix) = match (jwt::parse_cidr(network), address) {
+        (Some((IpAddr::V4(base), prefix)), IpAddr::V4(address)) => {
+            ((base.to_bits() ^ address.to_bits()).leading_zeros(), prefix)
+        }
+        (Some((IpAddr::V6(base), prefix)), IpAddr::V6(address)) => {
+            ((base.to_bits() ^ address.to_bits()).leading_zeros(), prefix)
+        }
+        _ => return false,
+    };
+    difference >= u32::from(prefix)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -34,6 +34,7 @@ mod compare;
 mod core_protocol;
 mod domains;
 mod gateway;
+mod http_proxy;
 mod jetstream;
 mod keda;
 mod latency;

@@ -106,7 +106,7 @@ impl Endpoint {
     fn new(source: &KeySource) -> Result<Self, LoadError> {
         let tls = source.ca_file.clone().map(|file| Tls { ca_file: Some(file), ..Tls::default() });
         let bearer = source.token_file.as_deref().map(|path| read("token_file", path)).transpose()?;
-        Ok(Self { client: HttpClient::new(tls.as_ref(), LIMITS)?, bearer })
+        Ok(Self { client: HttpClient::new(tls.as_ref(), LIMITS)?.with_environment_proxies(), bearer })
     }
 
     async fn get(&self, url: &str) -> Result<Bytes, LoadError> {

@@ -3,33 +3,42 @@
 //! Each request uses its own connection, and one deadline covers everything from name resolution to the last
 //! byte of the body. Redirects never leave HTTPS, and credentials are sent only to the origin of the first URL.
 
+mod proxies;
 mod target;
 
-use std::io;
+use std::error::Error;
+use std::io::{self, Read};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use config::options::Tls;
+use config::options::{Tls, authority};
+use flate2::read::MultiGzDecoder;
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
-use hyper::header::{AUTHORIZATION, CONNECTION, CONTENT_TYPE, HOST, HeaderValue, LOCATION, USER_AGENT};
+use hyper::header::{
+    AUTHORIZATION, CONNECTION, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, HOST, HeaderMap, HeaderValue,
+    LOCATION, PROXY_AUTHORIZATION, TRANSFER_ENCODING, USER_AGENT,
+};
 use hyper::{Method, Request};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::sync::OnceCell;
 
+use self::proxies::Proxies;
 use self::target::Target;
 pub use self::target::redact;
 use super::stream::Socket;
 use super::tls::{Connector, TlsError};
+use super::tunnel::{self, ExchangeError};
 
 const REDIRECTS_MAX: usize = 5;
 
 /// Size of the read buffer, and so the limit of a response's headers.
 const HEADER_BYTES_MAX: usize = 64 * 1024;
+const HEADERS_MAX: usize = 1024;
 
 /// Bounds of one request, including its redirects.
 #[derive(Debug, Clone, Copy)]
@@ -52,6 +61,18 @@ pub enum HttpError {
     /// Name resolution or the TCP connection failed.
     #[error("cannot connect: {0}")]
     Connect(io::Error),
+    /// This environment variable is not usable.
+    #[error("invalid {0}: expected http://host[:port] or https://host[:port]")]
+    ProxyUrl(&'static str),
+    /// The proxy is unreachable, or refuses a tunnel.
+    #[error("proxy {0}: {1}; list the host in NO_PROXY to connect directly")]
+    Proxy(String, Box<Self>),
+    /// The `CONNECT` request failed.
+    #[error(transparent)]
+    Tunnel(#[from] ExchangeError),
+    /// The compressed body is damaged.
+    #[error("invalid gzip body: {0}")]
+    Gzip(io::Error),
     /// The TLS handshake failed.
     #[error(transparent)]
     Tls(#[from] TlsError),
@@ -100,18 +121,25 @@ type Content<'a> = (&'a str, Bytes);
 pub struct HttpClient {
     connector: Arc<OnceCell<Connector>>,
     limits: Limits,
+    proxies: Proxies,
 }
 
 impl HttpClient {
     /// Creates a client with the CAs and client certificate of `tls`, or else with the system's CAs.
     pub fn new(tls: Option<&Tls>, limits: Limits) -> Result<Self, TlsError> {
         let connector = tls.map(|tls| connector(tls.clone(), limits)).transpose()?;
-        Ok(Self { connector: Arc::new(OnceCell::new_with(connector)), limits })
+        Ok(Self { connector: Arc::new(OnceCell::new_with(connector)), limits, proxies: Proxies::default() })
     }
 
     /// Creates a client that loads the system's CAs at its first HTTPS request.
     pub fn with_system_roots(limits: Limits) -> Self {
-        Self { connector: Arc::default(), limits }
+        Self { connector: Arc::default(), limits, proxies: Proxies::default() }
+    }
+
+    /// Sends requests through the proxies that the environment names.
+    #[must_use]
+    pub fn with_environment_proxies(self) -> Self {
+        Self { proxies: Proxies::new(|name| std::env::var(name).ok()), ..self }
     }
 
     /// Sends a GET request, with a bearer token if one is given.
@@ -151,7 +179,7 @@ impl HttpClient {
                 return Ok(response);
             };
             let next = target.join(location.to_str().map_err(|_| HttpError::Url)?)?;
-            if target.is_https && !next.is_https {
+            if target.is_https() && !next.is_https() {
                 return Err(HttpError::Downgrade);
             }
             if !next.has_origin_of(&target) {
@@ -165,22 +193,70 @@ impl HttpClient {
         Err(HttpError::Redirects)
     }
 
-    async fn exchange(&self, target: &Target, request: Request<Full<Bytes>>) -> Result<Response, HttpError> {
-        let limits = self.limits;
-        let tcp =
-            TcpStream::connect((target.host.as_str(), target.port)).await.map_err(HttpError::Connect)?;
-        tcp.set_nodelay(true).map_err(HttpError::Connect)?;
-        if !target.is_https {
-            return round_trip(tcp, request, limits).await;
+    async fn exchange(
+        &self,
+        target: &Target,
+        mut request: Request<Full<Bytes>>,
+    ) -> Result<Response, HttpError> {
+        let socket = match self.proxies.choose(target)? {
+            None => dial(target).await?,
+            Some(proxy) => {
+                if !target.is_https() {
+                    address_to_proxy(&mut request, target, &proxy)?;
+                }
+                let socket = self.open_proxy(&proxy, target).await;
+                socket.map_err(|error| HttpError::Proxy(proxy.authority().to_owned(), Box::new(error)))?
+            }
+        };
+        if !target.is_https() {
+            return round_trip(socket, request, self.limits).await;
         }
+        let (stream, _) = self.connector().await?.connect(target.host(), socket).await?;
+        round_trip(stream, request, self.limits).await
+    }
+
+    /// Connects to a proxy. For HTTPS, also opens a tunnel through it.
+    async fn open_proxy(&self, proxy: &Target, target: &Target) -> Result<Socket, HttpError> {
+        let mut socket = dial(proxy).await?;
+        if proxy.is_https() {
+            let (stream, _) = self.connector().await?.connect(proxy.host(), socket).await?;
+            socket = tunnel::relay(stream).map_err(HttpError::Connect)?;
+        }
+        if target.is_https() {
+            let credentials = proxy.credentials();
+            let credentials = credentials.as_ref().map(|(user, password)| (&**user, &**password));
+            tunnel::open(&mut socket, &authority(target.host(), target.port()), credentials).await?;
+        }
+        Ok(socket)
+    }
+
+    async fn connector(&self) -> Result<&Connector, TlsError> {
+        let limits = self.limits;
         let load = || async move {
             let loading = tokio::task::spawn_blocking(move || connector(Tls::default(), limits));
             loading.await.map_err(|error| TlsError::Io(error.into()))?
         };
-        let connector = self.connector.get_or_try_init(load).await?;
-        let (stream, _) = connector.connect(&target.host, Socket::new(tcp)).await?;
-        round_trip(stream, request, limits).await
+        self.connector.get_or_try_init(load).await
     }
+}
+
+async fn dial(target: &Target) -> Result<Socket, HttpError> {
+    let tcp = TcpStream::connect((target.host(), target.port())).await.map_err(HttpError::Connect)?;
+    tcp.set_nodelay(true).map_err(HttpError::Connect)?;
+    Ok(Socket::new(tcp))
+}
+
+/// A proxy forwards a plain request that names the whole URL.
+fn address_to_proxy(
+    request: &mut Request<Full<Bytes>>,
+    target: &Target,
+    proxy: &Target,
+) -> Result<(), HttpError> {
+    *request.uri_mut() = target.absolute().parse().map_err(|_| HttpError::Url)?;
+    if let Some(value) = proxy.basic_auth() {
+        request.headers_mut().insert(PROXY_AUTHORIZATION, value.parse().map_err(|_| HttpError::Header)?);
+    }
+    Ok(())
 }
 
 fn connector(tls: Tls, limits: Limits) -> Result<Connector, TlsError> {
@@ -193,8 +269,8 @@ fn request(
     content: Option<Content<'_>>,
 ) -> Result<Request<Full<Bytes>>, HttpError> {
     let mut request = Request::builder()
-        .uri(&target.path)
-        .header(HOST, &target.authority)
+        .uri(target.path())
+        .header(HOST, target.authority())
         .header(USER_AGENT, concat!("myelin/", env!("CARGO_PKG_VERSION")))
         .header(CONNECTION, "close");
     if let Some(authorization) = authorization {
@@ -216,13 +292,18 @@ async fn round_trip(
     // Some OCSP responders match header names case-sensitively.
     let (mut sender, connection) = hyper::client::conn::http1::Builder::new()
         .title_case_headers(true)
+        .allow_obsolete_multiline_headers_in_responses(true)
+        .max_headers(HEADERS_MAX)
         .max_buf_size(HEADER_BYTES_MAX)
         .handshake(TokioIo::new(stream))
         .await?;
     let mut response = pin!(async move {
         let (mut head, body) = sender.send_request(request).await?.into_parts();
-        let body =
-            if head.status.is_success() { read(body, limits.body_bytes_max).await? } else { Bytes::new() };
+        let body = if head.status.is_success() {
+            read(&head.headers, body, limits.body_bytes_max).await?
+        } else {
+            Bytes::new()
+        };
         Ok(Response { status: head.status.as_u16(), body, location: head.headers.remove(LOCATION) })
     });
     tokio::select! {
@@ -233,16 +314,34 @@ async fn round_trip(
     response.await
 }
 
-async fn read(mut body: Incoming, bytes_max: usize) -> Result<Bytes, HttpError> {
+/// Reads a body, and decompresses it. `bytes_max` applies before and after that.
+async fn read(headers: &HeaderMap, mut body: Incoming, bytes_max: usize) -> Result<Bytes, HttpError> {
+    let ends_at_close = !headers.contains_key(CONTENT_LENGTH) && !headers.contains_key(TRANSFER_ENCODING);
     let mut bytes = Vec::new();
     while let Some(frame) = body.frame().await {
+        // Many servers close without TLS's `close_notify`. No truncated JWT, key set or OCSP response is valid.
+        if ends_at_close && frame.as_ref().is_err_and(is_end_of_stream) {
+            break;
+        }
         let Ok(data) = frame?.into_data() else { continue };
         if bytes.len() + data.len() > bytes_max {
             return Err(HttpError::TooLarge(bytes_max));
         }
         bytes.extend_from_slice(&data);
     }
+    if headers.get(CONTENT_ENCODING).is_some_and(|name| name.as_bytes().eq_ignore_ascii_case(b"gzip")) {
+        let compressed = std::mem::take(&mut bytes);
+        let mut decoder = MultiGzDecoder::new(compressed.as_slice()).take(bytes_max as u64 + 1);
+        if decoder.read_to_end(&mut bytes).map_err(HttpError::Gzip)? > bytes_max {
+            return Err(HttpError::TooLarge(bytes_max));
+        }
+    }
     Ok(bytes.into())
+}
+
+fn is_end_of_stream(error: &hyper::Error) -> bool {
+    let cause = error.source().and_then(|cause| cause.downcast_ref::<io::Error>());
+    cause.is_some_and(|cause| cause.kind() == io::ErrorKind::UnexpectedEof)
 }
 
 #[cfg(test)]

@@ -142,12 +142,12 @@ async fn https_verifies_both_sides_and_is_never_downgraded() {
 
 #[test]
 fn urls_are_parsed_strictly_and_logged_without_secrets() {
-    for url in ["", "/path", "ftp://host/", "http://", "http://host:99999/", "http://host/a b"] {
+    for url in ["", "/path", "ftp://host/", "http://", "http://host:99999/", "http://a b/"] {
         assert!(Target::parse(url).is_err(), "{url}");
     }
     let target = Target::parse("https://[::1]?a=b").unwrap();
-    assert_eq!((target.host.as_str(), target.port, target.path.as_str()), ("::1", 443, "/?a=b"));
-    assert_eq!(target.join("//other:8/x").unwrap().authority, "other:8");
+    assert_eq!((target.host(), target.port(), target.path()), ("::1", 443, "/?a=b"));
+    assert_eq!(target.join("//other:8/x").unwrap().authority(), "other:8");
     assert_eq!(redact("https://user:secret@host:8/path?token=secret"), "https://host:8/path");
     assert!(matches!(request(&target, Some("Bearer a\r\nX: y"), None), Err(HttpError::Header)));
 }

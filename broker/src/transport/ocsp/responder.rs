@@ -60,7 +60,8 @@ type Flight = OnceCell<Result<Bytes, Arc<FetchError>>>;
 
 impl Responders {
     pub(super) fn new(urls: &[String], method: Method, timeout: Duration) -> Self {
-        let client = HttpClient::with_system_roots(Limits { timeout, body_bytes_max: RESPONSE_BYTES_MAX });
+        let client = HttpClient::with_system_roots(Limits { timeout, body_bytes_max: RESPONSE_BYTES_MAX })
+            .with_environment_proxies();
         Self { client, method, urls: urls.to_vec(), flights: Mutex::default() }
     }
 

@@ -138,3 +138,18 @@ async fn a_revoked_intermediate_rejects_the_client_with_events() {
         assert_eq!(found, expected);
     }
 }
+
+#[tokio::test]
+async fn a_responder_is_reached_through_the_http_proxy_unless_it_is_on_loopback() {
+    let authority = authority(&["local"]).await;
+    authority.issue("revoked", &["authorityInfoAccess=OCSP;URI:http://responder.invalid\n"]);
+    authority.state().revoked.push("revoked");
+    let proxy = crate::http_proxy::HttpProxy::start(&authority.url).await;
+    let config = checking_config(&authority, "allow_when_ca_unreachable: true", NO_CACHE);
+    let server =
+        testkit::Builder::new(&crate::target()).config(config).env("HTTP_PROXY", &proxy.url).start().await;
+    assert!(Peer::new(&authority, "local").is_served(&server).await);
+    assert!(proxy.requests().is_empty());
+    assert!(!Peer::new(&authority, "revoked").is_served(&server).await);
+    assert!(proxy.requests()[0].starts_with("GET http://responder.invalid/"), "{:?}", proxy.requests());
+}

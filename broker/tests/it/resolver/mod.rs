@@ -3,6 +3,7 @@
 mod claims;
 mod cluster;
 mod full;
+mod http;
 mod imports;
 mod jetstream;
 mod nsc;

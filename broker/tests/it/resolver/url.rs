@@ -78,7 +78,7 @@ impl Drop for AccountServer {
     }
 }
 
-fn acceptor(identity: &Identity) -> TlsAcceptor {
+pub(super) fn acceptor(identity: &Identity) -> TlsAcceptor {
     let key = PrivateKeyDer::from_pem_slice(identity.key_pem().as_bytes()).unwrap();
     let chain = vec![CertificateDer::from(identity.der().to_vec())];
     Arc::new(rustls::ServerConfig::builder().with_no_client_auth().with_single_cert(chain, key).unwrap())

@@ -237,6 +237,9 @@ impl Builder {
             command.args(["-m", &port]);
         }
         command.args(self.args.iter().map(|arg| fill(arg, dir, ports)));
+        for name in ["HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY"] {
+            command.env_remove(name).env_remove(name.to_ascii_lowercase());
+        }
         command.envs(self.envs.iter().map(|(name, value)| (name, value)));
         command
     }
