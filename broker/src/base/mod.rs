@@ -10,6 +10,7 @@ pub mod logging;
 pub mod memory_limit;
 mod stats;
 mod syslog;
+pub mod text_file;
 pub mod time_zone;
 
 pub use identity::{COMPATIBLE_VERSION, Identity, VERSION};

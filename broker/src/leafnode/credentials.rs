@@ -6,13 +6,15 @@ use config::options::{LeafRemote, LeafUrl};
 use nkeys::KeyPair;
 use protocol::info::LeafConnect;
 
+use crate::base::text_file;
+
 /// A CONNECT with only the credentials. The creds file is read for each attempt, so it can be replaced without a
 /// reload. A user name or token in the URL is sent as well, for auth callout.
 pub(super) async fn present(remote: &LeafRemote, url: &LeafUrl, nonce: &str) -> Result<LeafConnect, String> {
     let mut connect = LeafConnect::default();
     if let Some(path) = &remote.credentials {
         let owned = path.clone();
-        let text = tokio::task::spawn_blocking(|| std::fs::read_to_string(owned)).await;
+        let text = tokio::task::spawn_blocking(|| text_file::read(owned)).await;
         let text = text.map_err(std::io::Error::other).flatten();
         let text = text.map_err(|error| format!("cannot read the credentials file {path:?}: {error}"))?;
         // A file that holds only a seed must not be sent in place of the JWT.

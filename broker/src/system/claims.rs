@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use super::requests::encode;
 use super::{SystemService, server_info};
 use crate::auth::resolver::{Inbox, PACK_QUEUE, PACK_SUBJECT, Received, Resolver, TokenError, UpdateError};
+use crate::base::text_file;
 use crate::bus::Account;
 
 const UPDATE: &str = "$SYS.REQ.CLAIMS.UPDATE";
@@ -63,7 +64,7 @@ impl SystemService {
 
 impl ClaimsApi {
     async fn handle(&self, request: &Received) {
-        let body = || String::from_utf8_lossy(&request.body).into_owned();
+        let body = || text_file::decode(&request.body);
         // The account is the token before `CLAIMS`.
         let account = request.subject.rsplit('.').nth(2).unwrap_or_default();
         let response = match (request.subject.as_str(), &request.reply) {

@@ -4,13 +4,13 @@ use nkeys::KeyPair;
 
 /// The JWT in a file: its first block, or else the whole text without surrounding white space.
 pub fn jwt(text: &str) -> &str {
-    blocks(text).next().unwrap_or_else(|| text.trim())
+    blocks(text).next().unwrap_or_else(|| trim(text))
 }
 
 /// The first valid operator, account or user seed in a file.
 pub fn key_pair(text: &str) -> Option<KeyPair> {
     let is_seed = |line: &&str| ["SO", "SA", "SU"].iter().any(|prefix| line.starts_with(prefix));
-    text.lines().map(str::trim).filter(is_seed).find_map(|seed| KeyPair::from_seed(seed).ok())
+    text.lines().map(trim).filter(is_seed).find_map(|seed| KeyPair::from_seed(seed).ok())
 }
 
 /// The text of a `.jwt` file. `kind` is the token's type, such as `account`.
@@ -24,12 +24,17 @@ pub fn format(user_jwt: &str, seed: &str) -> String {
     format!("{jwt}\nKeep this file secret: the seed below logs in as the user.\n\n{seed}")
 }
 
+/// Removes white space and byte order marks.
+fn trim(text: &str) -> &str {
+    text.trim_matches(|character: char| character.is_whitespace() || character == '\u{feff}')
+}
+
 fn block(label: &str, value: &str) -> String {
     format!("-----BEGIN {label}-----\n{value}\n------END {label}------\n")
 }
 
 fn blocks(text: &str) -> impl Iterator<Item = &str> {
-    let lines = || text.lines().map(str::trim);
+    let lines = || text.lines().map(trim);
     let is_rule = |line: &str| line.len() >= 6 && line.starts_with("---") && line.ends_with("---");
     let is_word = |byte: u8| byte.is_ascii_alphanumeric() || b"_-.=".contains(&byte);
     lines().zip(lines().skip(1)).zip(lines().skip(2)).filter_map(move |((before, value), after)| {

@@ -5,11 +5,11 @@
 use std::io::{self, Read};
 use std::time::Duration;
 
-use bytes::Bytes;
 use config::options::{OidcIssuer, Tls};
 use pki::oidc::{KeySet, KeySetError};
 use serde::Deserialize;
 
+use crate::base::text_file;
 use crate::transport::http_client::{HttpClient, HttpError, Limits, redact};
 use crate::transport::tls::TlsError;
 
@@ -73,7 +73,7 @@ impl KeySource {
             Some(url) => url.clone(),
             None => self.discover(&endpoint).await?,
         };
-        Ok(KeySet::parse(&endpoint.get(&url).await?)?)
+        Ok(KeySet::parse(endpoint.get(&url).await?.as_bytes())?)
     }
 
     /// OpenID Connect Discovery 1.0, section 4. The result may have another origin than the issuer: Kubernetes
@@ -85,7 +85,7 @@ impl KeySource {
             jwks_uri: String,
         }
         let url = format!("{}/.well-known/openid-configuration", self.issuer.trim_end_matches('/'));
-        let document: Document = serde_json::from_slice(&endpoint.get(&url).await?)?;
+        let document: Document = serde_json::from_str(&endpoint.get(&url).await?)?;
         if document.issuer != self.issuer {
             return Err(LoadError::OtherIssuer(document.issuer.chars().take(256).collect()));
         }
@@ -109,20 +109,21 @@ impl Endpoint {
         Ok(Self { client: HttpClient::new(tls.as_ref(), LIMITS)?.with_environment_proxies(), bearer })
     }
 
-    async fn get(&self, url: &str) -> Result<Bytes, LoadError> {
+    async fn get(&self, url: &str) -> Result<String, LoadError> {
         let response = self.client.get(url, self.bearer.as_deref().map(str::trim)).await;
         response
             .and_then(|response| response.ok())
+            .map(|body| text_file::decode(&body))
             .map_err(|source| LoadError::Http { url: redact(url), source })
     }
 }
 
 fn read(option: &'static str, path: &str) -> Result<String, LoadError> {
-    let mut text = String::new();
+    let mut bytes = Vec::new();
     let length = std::fs::File::open(path)
-        .and_then(|file| file.take(DOCUMENT_BYTES_MAX as u64 + 1).read_to_string(&mut text));
+        .and_then(|file| file.take(DOCUMENT_BYTES_MAX as u64 + 1).read_to_end(&mut bytes));
     let source = match length {
-        Ok(length) if length <= DOCUMENT_BYTES_MAX => return Ok(text),
+        Ok(length) if length <= DOCUMENT_BYTES_MAX => return Ok(text_file::decode(&bytes)),
         Ok(_) => io::Error::other(format!("the file is larger than {DOCUMENT_BYTES_MAX} bytes")),
         Err(error) => error,
     };

@@ -16,6 +16,7 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::prelude::FromDer;
 
 use super::{StapleSource, TlsError};
+use crate::base::text_file;
 
 const CERTIFICATE: &str = "certificate";
 const KEY: &str = "private key";
@@ -146,7 +147,11 @@ fn load(files: &Certificate) -> Result<CertifiedKey, TlsError> {
 }
 
 fn read(what: &'static str, file: &str) -> Result<Vec<u8>, TlsError> {
-    std::fs::read(file).map_err(|source| TlsError::Read { what, file: file.to_owned(), source })
+    text_file::read(file).map(String::into_bytes).map_err(|source| TlsError::Read {
+        what,
+        file: file.to_owned(),
+        source,
+    })
 }
 
 fn read_chain(what: &'static str, file: &str) -> Result<Vec<CertificateDer<'static>>, TlsError> {

@@ -1,6 +1,7 @@
 //! The program: flags, files that it writes, signals, exit codes and log lines.
 
 mod config;
+pub(crate) mod encodings;
 mod files;
 mod flags;
 mod log;
