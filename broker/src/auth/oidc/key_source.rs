@@ -30,6 +30,10 @@ pub(super) enum LoadError {
     Discovery(#[from] serde_json::Error),
     #[error("the discovery document is for issuer {0:?}: set issuer to that value, or set jwks_url")]
     OtherIssuer(String),
+    #[error(
+        "the discovery document is shared by all tenants: set issuer to {0:?}, with the ID of your tenant in place of {{tenantid}}"
+    )]
+    MultiTenant(String),
     #[error("the discovery document's jwks_uri {0:?} does not use https: set jwks_url")]
     Downgrade(String),
     #[error(transparent)]
@@ -87,7 +91,14 @@ impl KeySource {
         let url = format!("{}/.well-known/openid-configuration", self.issuer.trim_end_matches('/'));
         let document: Document = serde_json::from_str(&endpoint.get(&url).await?)?;
         if document.issuer != self.issuer {
-            return Err(LoadError::OtherIssuer(document.issuer.chars().take(256).collect()));
+            let named: String = document.issuer.chars().take(256).collect();
+            // The `common` and `organizations` endpoints of Microsoft Entra ID.
+            let is_template = named.contains("{tenantid}");
+            return Err(if is_template {
+                LoadError::MultiTenant(named)
+            } else {
+                LoadError::OtherIssuer(named)
+            });
         }
         if self.issuer.starts_with("https://") && !document.jwks_uri.starts_with("https://") {
             return Err(LoadError::Downgrade(redact(&document.jwks_uri)));

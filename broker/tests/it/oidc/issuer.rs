@@ -12,7 +12,7 @@ use rustls::ServerConfig;
 use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::pem::PemObject;
 use serde_json::{Value, json};
-use testkit::certs::Authority;
+use testkit::certs::{Authority, Identity};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
@@ -72,8 +72,13 @@ pub(super) struct Issuer {
 impl Issuer {
     /// Publishes the key, over HTTPS if an authority is given.
     pub(super) async fn start(key: &Key, authority: Option<&Authority>) -> Self {
+        Self::start_as(key, authority.map(|authority| authority.server("issuer"))).await
+    }
+
+    /// Publishes the key, over HTTPS if a certificate is given.
+    pub(super) async fn start_as(key: &Key, identity: Option<Identity>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let tls = authority.map(acceptor);
+        let tls = identity.as_ref().map(acceptor);
         let url =
             format!("{}://{}", if tls.is_some() { "https" } else { "http" }, listener.local_addr().unwrap());
         let discovery = json!({"issuer": url, "jwks_uri": format!("{url}/keys")});
@@ -98,8 +103,7 @@ impl Issuer {
     }
 }
 
-fn acceptor(authority: &Authority) -> TlsAcceptor {
-    let identity = authority.server("issuer");
+fn acceptor(identity: &Identity) -> TlsAcceptor {
     let key = PrivateKeyDer::from_pem_slice(identity.key_pem().as_bytes()).unwrap();
     let builder = ServerConfig::builder().with_no_client_auth();
     Arc::new(builder.with_single_cert(vec![identity.der().to_vec().into()], key).unwrap()).into()

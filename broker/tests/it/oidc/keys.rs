@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use serde_json::json;
-use testkit::certs::Authority;
+use testkit::certs::{Authority, Names};
 
 use super::issuer::{Issuer, Key};
 use super::{await_login, await_refusal, builder, config, login, started};
@@ -99,4 +99,52 @@ async fn a_reload_reads_the_key_file_again() {
     server.reload_as_is().await.unwrap();
     await_login(&server, &new.token("cluster", &json!({}))).await;
     assert!(login(&server, &old.token("cluster", &json!({}))).await.is_none());
+}
+
+#[tokio::test]
+async fn key_and_token_files_are_read_in_any_encoding() {
+    let key = Key::new("a");
+    let issuer = Issuer::start(&key, None).await;
+    issuer.state().bearer = Some("secret".into());
+    for (option, text) in [("jwks_file", key.jwks()), ("token_file", "secret\n".to_owned())] {
+        for bytes in crate::cli::encodings::encodings(&text) {
+            let file = tempfile::NamedTempFile::new().unwrap();
+            std::fs::write(&file, bytes).unwrap();
+            let server =
+                started(builder(&config(&issuer.url, &format!("{option}: \"{}\"", file.path().display()))))
+                    .await;
+            await_login(&server, &key.token(&issuer.url, &json!({}))).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn plain_http_a_shared_discovery_document_and_an_unknown_issuer_are_explained() {
+    let key = Key::new("a");
+    let issuer = Issuer::start(&key, None).await;
+    issuer.state().discovery["issuer"] = format!("{}/{{tenantid}}/v2.0", issuer.url).into();
+    let server =
+        builder(&config(&issuer.url, "token_file: \"%DIR%/token\"")).file("token", "t").start().await;
+    assert!(login(&server, &key.token("other", &json!({}))).await.is_none());
+    for text in [
+        "its keys are fetched over plain HTTP",
+        "token_file is sent unencrypted",
+        "with the ID of your tenant in place of {tenantid}",
+        "the token's issuer \"other\" is not in the oidc list",
+    ] {
+        server.await_log(text).await;
+    }
+}
+
+#[tokio::test]
+async fn keys_are_fetched_through_a_tunnel_of_the_https_proxy() {
+    let (key, authority, url) = (Key::new("a"), Authority::new("ca"), "https://issuer.invalid");
+    let identity = authority.issue(&Names { common: "issuer", dns: &["issuer.invalid"], ..Names::default() });
+    let issuer = Issuer::start_as(&key, Some(identity)).await;
+    issuer.state().discovery = json!({"issuer": url, "jwks_uri": format!("{url}/keys")});
+    let proxy = crate::http_proxy::HttpProxy::start(&issuer.url).await;
+    let server = builder(&config(url, "ca_file: \"%DIR%/ca.pem\"")).file("ca.pem", authority.pem());
+    let server = started(server.env("HTTPS_PROXY", &proxy.url)).await;
+    await_login(&server, &key.token(url, &json!({}))).await;
+    assert!(proxy.requests()[0].starts_with("CONNECT issuer.invalid:443 "), "{:?}", proxy.requests());
 }

@@ -47,10 +47,33 @@ fn issuer(map: &Map, position: &Position, report: &mut Report) -> OidcIssuer {
     } else if issuer.jwks_file.is_none() && !url.starts_with("https://") && !url.starts_with("http://") {
         format!("oidc issuer {name:?}: {url:?} is not a URL; set jwks_url to an https URL, or set jwks_file")
     } else {
+        warnings(&issuer).for_each(|warning| report.warn(position, warning));
         return issuer;
     };
     report.error(position, problem);
     issuer
+}
+
+/// Settings that are valid, but unsafe or useless.
+fn warnings(issuer: &OidcIssuer) -> impl Iterator<Item = String> {
+    let name = &issuer.issuer;
+    let is_plain =
+        issuer.jwks_file.is_none() && issuer.jwks_url.as_ref().unwrap_or(name).starts_with("http://");
+    let problems = [
+        (
+            is_plain,
+            "its keys are fetched over plain HTTP, so an attacker on the network can forge logins; use https, or jwks_file",
+        ),
+        (is_plain && issuer.token_file.is_some(), "token_file is sent unencrypted; use https"),
+        (
+            name.contains("{tenantid}"),
+            "no token has this iss claim; replace {tenantid} with the ID of your tenant",
+        ),
+    ];
+    problems
+        .into_iter()
+        .filter(|(applies, _)| *applies)
+        .map(move |(_, problem)| format!("oidc issuer {name:?}: {problem}"))
 }
 
 /// Decodes `oidc` of a user.
