@@ -1,11 +1,13 @@
 //! Updates and deletions of accounts: by request, from peers, and from the configuration.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use config::options::{Options, Resolver as Kind};
 use hashbrown::HashMap;
 use jwt::{AccountClaims, GenericClaims};
 
+use super::capacity::keep_limits_that_fit;
 use super::directory::{Capacity, Directory};
 use super::installer::Queued;
 use super::key::AccountKey;
@@ -66,6 +68,10 @@ pub(super) enum Writer {
 pub(super) struct Recent(HashMap<AccountKey, (Instant, Option<i64>)>);
 
 impl Recent {
+    pub(super) fn pushed(&mut self, key: AccountKey, issued_at: i64) {
+        self.0.insert(key, (clock::now(), Some(issued_at)));
+    }
+
     pub(super) fn expire(&mut self) {
         self.0.retain(|_, (time, _)| time.elapsed() < PROPAGATION);
         self.0.shrink_to(16);
@@ -121,12 +127,22 @@ impl Resolver {
         };
         let directory = self.directory.as_ref().filter(is_kept);
         if let Some(directory) = directory {
-            directory.write(key, (token, verified.claims.expires), capacity(&options), true)?;
-            recent.0.insert(key, (clock::now(), Some(verified.claims.issued_at)));
+            directory.write(
+                key,
+                (token, verified.claims.expires),
+                clock::unix_nanos(),
+                capacity(&options),
+                true,
+            )?;
+            recent.pushed(key, verified.claims.issued_at);
         } else {
             recent.0.remove(&key);
         }
-        Ok((key, directory.is_some(), self.queue_change(key, Some(verified.into_spec(&options)))))
+        let mut spec = verified.into_spec(&options);
+        if let Some((old, new)) = self.loaded(name).zip(Arc::get_mut(&mut spec)) {
+            keep_limits_that_fit(&options, key, &old.spec, new);
+        }
+        Ok((key, directory.is_some(), self.queue_change(key, Some(spec))))
     }
 
     /// Stores a JWT unless the stored one is at least as new. Blocks.
@@ -150,6 +166,7 @@ impl Resolver {
         if writer == Writer::Peer && recent.0.get(&key).is_some_and(is_outdated) {
             return Ok(None);
         }
+        let Some(written) = self.merge_time(directory, &new, writer)? else { return Ok(None) };
         // A stored JWT that is unreadable or not trusted is replaced. If a cache has evicted the file,
         // the loaded JWT is compared instead.
         let stored =
@@ -165,7 +182,13 @@ impl Resolver {
             return Ok(None);
         }
         // A preloaded JWT that a power failure damages is written again at the next start.
-        directory.write(key, (token, new.claims.expires), capacity(&options), writer != Writer::Preload)?;
+        directory.write(
+            key,
+            (token, new.claims.expires),
+            written,
+            capacity(&options),
+            writer != Writer::Preload,
+        )?;
         Ok(Some(self.queue_change(key, Some(new.into_spec(&options)))))
     }
 
@@ -174,12 +197,16 @@ impl Resolver {
         let (queued, mut errors) = self
             .run_blocking(move |resolver| {
                 let options = resolver.bus.options();
-                let keys = deletion(&options, jwt::creds::jwt(&text))?;
-                let keep_copy =
-                    matches!(&options.trust.resolver, Some(Kind::Full(full)) if !full.hard_delete);
+                let request = jwt::creds::jwt(&text);
+                let keys = deletion(&options, request, clock::unix_seconds())?;
                 let (mut queued, mut errors) = (Vec::new(), Vec::new());
+                let mut recent = resolver.writes.lock();
+                // The accounts are deleted even without the record, as on a full disk.
+                if let Err(error) = resolver.record_deletion(&keys, request, clock::unix_nanos()) {
+                    tracing::error!("{error}; a server that is down may restore the deleted accounts");
+                }
                 for key in keys {
-                    match resolver.remove(key, keep_copy) {
+                    match resolver.remove(key, &mut recent) {
                         Ok(change) => queued.push(change),
                         Err(error) => errors.push(error),
                     }
@@ -194,8 +221,9 @@ impl Resolver {
         errors.next().map_or(Ok(deleted), |first| Err(DeleteError::Incomplete { deleted, failed, first }))
     }
 
-    fn remove(&self, key: AccountKey, keep_copy: bool) -> Result<Queued, DirectoryError> {
-        let mut recent = self.writes.lock();
+    pub(super) fn remove(&self, key: AccountKey, recent: &mut Recent) -> Result<Queued, DirectoryError> {
+        let keep_copy =
+            matches!(&self.bus.options().trust.resolver, Some(Kind::Full(full)) if !full.hard_delete);
         if let Some(directory) = &self.directory {
             directory.remove(key, keep_copy)?;
         }
@@ -265,7 +293,7 @@ fn preloads(options: &Options) -> impl Iterator<Item = (AccountKey, &String)> {
     options.trust.preload.iter().filter_map(|(name, token)| Some((AccountKey::parse(name)?, token)))
 }
 
-fn capacity(options: &Options) -> Capacity {
+pub(super) fn capacity(options: &Options) -> Capacity {
     match &options.trust.resolver {
         Some(Kind::Cache(cache)) => Capacity::Evict(cache.limit),
         Some(Kind::Full(full)) => Capacity::Refuse(full.limit.unwrap_or(u64::MAX)),
@@ -273,8 +301,8 @@ fn capacity(options: &Options) -> Capacity {
     }
 }
 
-/// Checks a request to delete accounts, and returns their keys.
-fn deletion(options: &Options, token: &str) -> Result<Vec<AccountKey>, DeleteError> {
+/// Checks a request to delete accounts that was made at `time`, in Unix seconds. Returns their keys.
+pub(super) fn deletion(options: &Options, token: &str, time: i64) -> Result<Vec<AccountKey>, DeleteError> {
     let claims = GenericClaims::decode(token)
         .map_err(|error| DeleteError::Refused { issuer: String::new(), reason: error.to_string() })?;
     let key = |entry: &serde_json::Value| AccountKey::parse(entry.as_str()?);
@@ -287,7 +315,7 @@ fn deletion(options: &Options, token: &str) -> Result<Vec<AccountKey>, DeleteErr
         }
         _ if !claims.is_self_signed() => "not self signed",
         _ if !options.trust.trusted_keys.contains(&claims.issuer) => "not trusted",
-        _ if claims.is_expired(clock::unix_seconds()) => "request has expired",
+        _ if claims.is_expired(time) => "request has expired",
         None => "malformed request",
         Some(keys) if keys.iter().any(is_system) => "not allowed to delete system account",
         Some(keys) => return Ok(keys),

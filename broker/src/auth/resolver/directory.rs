@@ -8,16 +8,18 @@ use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 
 use super::key::AccountKey;
-use crate::base::clock;
+use crate::base::{clock, text_file};
 
-/// Maximum size of a file: a token, and room for decoration.
-const FILE_BYTES_MAX: u64 = jwt::TOKEN_BYTES_MAX as u64 + 1024;
+/// Maximum size of a file: a token in UTF-16, and room for decoration.
+const FILE_BYTES_MAX: u64 = 2 * jwt::TOKEN_BYTES_MAX as u64 + 2048;
+/// The subdirectory with one file per deleted account. nats-server ignores these, because they do not end in `.jwt`.
+const DELETIONS: &str = "deletions";
 
 /// The SHA-256 hash of a token, or the XOR of several.
 pub(super) type Hash = [u8; 32];
@@ -54,7 +56,7 @@ struct Indexed {
     hash: Hash,
     /// The token's `exp`.
     expires: i64,
-    /// Unix nanoseconds.
+    /// The file's modification time, in Unix nanoseconds.
     written: i64,
     used: i64,
 }
@@ -112,8 +114,7 @@ impl Directory {
 
     fn index_file(&self, key: AccountKey) -> io::Result<Indexed> {
         let token = read_token(&self.file(key))?;
-        let age = fs::metadata(self.file(key))?.modified()?.duration_since(std::time::UNIX_EPOCH);
-        let written = age.ok().and_then(|age| i64::try_from(age.as_nanos()).ok()).unwrap_or(0);
+        let written = modified(&self.file(key))?;
         Ok(Indexed::new(&token, jwt::unverified_expiry(&token).map_err(io::Error::other)?, written))
     }
 
@@ -123,6 +124,11 @@ impl Directory {
 
     pub(super) fn contains(&self, key: AccountKey) -> bool {
         self.index.lock().contains_key(&key)
+    }
+
+    /// The time that the account's file was written with.
+    pub(super) fn written(&self, key: AccountKey) -> Option<i64> {
+        self.index.lock().get(&key).map(|indexed| indexed.written)
     }
 
     /// Whether exactly this token is stored.
@@ -143,11 +149,13 @@ impl Directory {
         }
     }
 
-    /// Stores a token whose `exp` is `expires`. If `is_durable`, it survives a power failure.
+    /// Stores a token whose `exp` is `expires`, with `written` as the time of the file, and forgets an earlier
+    /// deletion. If `is_durable`, it survives a power failure.
     pub(super) fn write(
         &self,
         key: AccountKey,
         (token, expires): (&str, i64),
+        written: i64,
         capacity: Capacity,
         is_durable: bool,
     ) -> Result<(), DirectoryError> {
@@ -155,23 +163,55 @@ impl Directory {
             self.remove(victim, false)?;
         }
         let (temporary, path) = (self.path.join(format!("{key}.tmp")), self.file(key));
-        let write = || {
-            let mut file =
-                OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
-            file.write_all(token.as_bytes())?;
-            if is_durable {
-                file.sync_all()?;
-            }
-            fs::rename(&temporary, &path)
-        };
-        // The first error is the one to report.
-        write().inspect_err(|_| drop(fs::remove_file(&temporary))).map_err(failed("write", &path))?;
+        replace(&path, &temporary, (token, written), is_durable)?;
         // The index changes last, so that a push that failed can be repeated.
         if is_durable {
             sync(&self.path)?;
         }
-        self.index.lock().insert(key, Indexed::new(token, expires, clock::unix_nanos()));
-        Ok(())
+        self.index.lock().insert(key, Indexed::new(token, expires, written));
+        remove_if_present(&self.deletion_file(key))
+    }
+
+    fn deletion_file(&self, key: AccountKey) -> PathBuf {
+        self.path.join(DELETIONS).join(key.as_str())
+    }
+
+    /// Durably records the signed request that deletes these accounts, and its time in Unix nanoseconds.
+    pub(super) fn record_deletion(
+        &self,
+        keys: &[AccountKey],
+        request: &str,
+        time: i64,
+    ) -> Result<(), DirectoryError> {
+        let Some((first, others)) = keys.split_first() else { return Ok(()) };
+        let directory = self.path.join(DELETIONS);
+        DirBuilder::new()
+            .recursive(true)
+            .mode(0o750)
+            .create(&directory)
+            .map_err(failed("create", &directory))?;
+        let (original, temporary) = (self.deletion_file(*first), directory.join("tmp"));
+        replace(&original, &temporary, (request, time), true)?;
+        // A request lists all its accounts, so copies would take quadratic space.
+        for path in others.iter().filter(|key| *key != first).map(|key| self.deletion_file(*key)) {
+            remove_if_present(&path)?;
+            if fs::hard_link(&original, &path).is_err() {
+                replace(&path, &temporary, (request, time), true)?;
+            }
+        }
+        sync(&directory).and_then(|()| sync(&self.path))
+    }
+
+    /// The request that deleted an account, and its time. A stored JWT overrides it.
+    pub(super) fn deletion(&self, key: AccountKey) -> Result<Option<(String, i64)>, DirectoryError> {
+        let path = self.deletion_file(key);
+        if self.contains(key) {
+            return Ok(None);
+        }
+        match read_token(&path).and_then(|request| Ok((request, modified(&path)?))) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            result => result.map(Some).map_err(failed("read", &path)),
+        }
     }
 
     /// The account to remove before `key` can be stored.
@@ -232,9 +272,47 @@ impl Directory {
 }
 
 fn read_token(path: &Path) -> io::Result<String> {
-    let mut text = String::new();
-    File::open(path)?.take(FILE_BYTES_MAX).read_to_string(&mut text)?;
-    Ok(jwt::creds::jwt(&text).to_owned())
+    let mut bytes = Vec::new();
+    File::open(path)?.take(FILE_BYTES_MAX).read_to_end(&mut bytes)?;
+    Ok(jwt::creds::jwt(&text_file::decode(&bytes)).to_owned())
+}
+
+/// A file's modification time, in Unix nanoseconds.
+fn modified(path: &Path) -> io::Result<i64> {
+    let age = fs::metadata(path)?.modified()?.duration_since(UNIX_EPOCH);
+    Ok(age.ok().and_then(|age| i64::try_from(age.as_nanos()).ok()).unwrap_or(0))
+}
+
+/// Replaces a file by renaming `temporary`. `time` becomes its modification time.
+fn replace(
+    path: &Path,
+    temporary: &Path,
+    (text, time): (&str, i64),
+    is_durable: bool,
+) -> Result<(), DirectoryError> {
+    let write = || {
+        let mut file =
+            OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(temporary)?;
+        file.write_all(text.as_bytes())?;
+        // Some network file systems refuse this. The time of the write is then a late approximation.
+        if let Err(error) = file.set_modified(UNIX_EPOCH + Duration::from_nanos(time.try_into().unwrap_or(0)))
+        {
+            tracing::debug!("Cannot set the time of {}: {error}", path.display());
+        }
+        if is_durable {
+            file.sync_all()?;
+        }
+        fs::rename(temporary, path)
+    };
+    // The first error is the one to report.
+    write().inspect_err(|_| drop(fs::remove_file(temporary))).map_err(failed("write", path))
+}
+
+fn remove_if_present(path: &Path) -> Result<(), DirectoryError> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        result => result.map_err(failed("remove", path)),
+    }
 }
 
 fn sync(directory: &Path) -> Result<(), DirectoryError> {

@@ -10,9 +10,9 @@ use super::installer::Job;
 use super::key::AccountKey;
 use super::verify::Verified;
 use super::{Inbox, LookupError, Resolver};
-use crate::base::clock;
+use crate::base::{clock, text_file};
 use crate::bus::accounts::AccountSpec;
-use crate::transport::http_client::{HttpClient, redact};
+use crate::transport::http_client::{HttpClient, HttpError, redact};
 
 /// Open fetches above which a login cannot start a request to an account server or to peers.
 const FLIGHTS_MAX: usize = 4096;
@@ -80,12 +80,24 @@ impl Resolver {
         Ok(Verified::decode(&options, key, text)?.into_spec(&options))
     }
 
+    /// Requests the base URL of a URL resolver, so that a wrong address is reported before the first login.
+    pub(super) async fn probe_account_server(&self) {
+        let options = self.bus.options();
+        let (Some(http), Some(Kind::Url(base))) = (self.http.load_full(), &options.trust.resolver) else {
+            return;
+        };
+        if let Err(error) = http.get(base.expose(), None).await.and_then(|response| response.ok()) {
+            tracing::warn!("Cannot fetch the resolver's base URL {}: {error}", redact(base.expose()));
+        }
+    }
+
     async fn get(&self, http: &HttpClient, key: AccountKey) -> Result<String, LookupError> {
         let options = self.bus.options();
         let Some(Kind::Url(base)) = &options.trust.resolver else { return Err(LookupError::NotFound) };
         let url = format!("{}{key}", base.expose());
         match http.get(&url, None).await.and_then(|response| response.ok()) {
-            Ok(body) => Ok(String::from_utf8_lossy(&body).into_owned()),
+            Ok(body) => Ok(text_file::decode(&body)),
+            Err(HttpError::Status(404)) => Err(LookupError::NotServed(redact(&url))),
             Err(error) => Err(LookupError::Source(format!("cannot fetch {}: {error}", redact(&url)))),
         }
     }

@@ -4,8 +4,10 @@
 //! current claims. Fetches run concurrently. Their results, updates and deletions pass through one installer
 //! thread in order, so a slow fetch cannot undo a later update.
 
+mod capacity;
 mod changes;
 mod connections;
+mod deletions;
 mod directory;
 mod fetch;
 mod flights;
@@ -17,11 +19,12 @@ mod verify;
 
 use std::collections::HashSet;
 use std::pin::Pin;
-use std::sync::{Arc, Weak, mpsc};
+use std::sync::{Arc, OnceLock, Weak, mpsc};
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use config::options::{Options, RESOLVER_TIMEOUT_DEFAULT, Resolver as Kind};
+use jwt::AccountClaims;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
@@ -41,7 +44,7 @@ use super::account_source::{AccountSource, Observer, Resolved};
 use crate::base::clock;
 use crate::base::gate::Gate;
 use crate::bus::accounts::{AccountLoader, Entry};
-use crate::bus::{Bus, PeerInfo};
+use crate::bus::{Account, Bus, PeerInfo};
 use crate::transport::http_client::{HttpClient, Limits};
 use crate::transport::tls::TlsError;
 
@@ -80,6 +83,9 @@ enum LookupError {
     Busy,
     #[error(transparent)]
     Token(#[from] TokenError),
+    /// The account server has no such account.
+    #[error("cannot fetch {0}: HTTP status 404")]
+    NotServed(String),
     /// The account server or the disk failed.
     #[error("{0}")]
     Source(String),
@@ -106,6 +112,8 @@ pub struct Resolver {
     remote: Gate,
     blocking: Semaphore,
     observers: Mutex<Vec<Observer>>,
+    /// Stands in for the system account until its JWT is loaded.
+    provisional: OnceLock<Resolved>,
 }
 
 impl Resolver {
@@ -134,17 +142,37 @@ impl Resolver {
             remote: Gate::new(REMOTE_MAX),
             blocking: Semaphore::new(BLOCKING_MAX),
             observers: Mutex::default(),
+            provisional: OnceLock::new(),
         });
         installer::spawn(Arc::clone(&resolver), queue)?;
         resolver.run_blocking(Self::open_directory).await?;
         bus.accounts.set_loader(Arc::clone(&resolver) as _);
+        resolver.probe_account_server().await;
         if let Some(system) = bus.accounts.system() {
-            resolver.request(system.name());
-            resolver.settle().await;
+            resolver.load_system_account(&system).await;
             connections::start(&resolver, &system);
             sync::start(&resolver, system);
         }
         Ok(Some(resolver))
+    }
+
+    /// Loads the system account. If the resolver has no JWT for it, users that the account's own key signed can log
+    /// in, since the first JWTs are pushed through it. An outage or a damaged file must not lift revocations, so no
+    /// other failure has that effect.
+    async fn load_system_account(&self, system: &Arc<Account>) {
+        let flight = AccountKey::parse(system.name()).and_then(|key| self.load(key, Cause::Needed).ok());
+        let Some(flight) = flight else { return };
+        if matches!(flight.finished().await, Some(LookupError::NotFound | LookupError::NotServed(_)))
+            && !self.is_memory()
+        {
+            tracing::info!(
+                "Using bootstrapping system account until the JWT of {} is available",
+                system.name()
+            );
+            let claims = Arc::new(AccountClaims::new(system.name()));
+            self.provisional.get_or_init(|| Resolved { account: Arc::clone(system), claims });
+        }
+        self.settle().await;
     }
 
     /// Loads the certificates of a URL resolver.
@@ -283,7 +311,10 @@ impl AccountSource for Resolver {
     }
 
     fn current(&self, key: &str) -> Option<Resolved> {
-        resolved(&self.loaded(key).filter(|entry| entry.spec.is_valid(clock::unix_seconds()))?)
+        match self.loaded(key) {
+            Some(entry) => resolved(&entry).filter(|_| entry.spec.is_valid(clock::unix_seconds())),
+            None => self.provisional.get().filter(|system| system.account.name() == key).cloned(),
+        }
     }
 
     fn add_observer(&self, observer: Observer) {

@@ -15,7 +15,7 @@ use super::changes::Writer;
 use super::directory::Directory;
 use super::flights::Cause;
 use super::key::AccountKey;
-use super::{Inbox, Resolver, UpdateError};
+use super::{Inbox, Resolver, UpdateError, deletions};
 use crate::base::Life;
 use crate::bus::{Account, Link, Message, Sink};
 
@@ -42,7 +42,8 @@ pub(super) fn start(resolver: &Arc<Resolver>, system: Arc<Account>) {
     }
     let reply = resolver.reply_subject();
     let inbox = Inbox::new(&resolver.bus, &system, &[&reply], None, MERGE_BYTES_MAX);
-    tokio::spawn(merge_replies(Arc::clone(resolver), inbox));
+    tokio::spawn(merge_replies(Arc::clone(resolver), Arc::clone(&system), inbox));
+    deletions::start(resolver, &system);
     tokio::spawn(run(Arc::clone(resolver), system, reply));
 }
 
@@ -100,7 +101,7 @@ fn request_pack(link: &Link, system: &Account, reply: &str, directory: &Director
     link.out.flush();
 }
 
-async fn merge_replies(resolver: Arc<Resolver>, mut inbox: Inbox) {
+async fn merge_replies(resolver: Arc<Resolver>, system: Arc<Account>, mut inbox: Inbox) {
     while let Some(message) = inbox.next().await {
         let text = String::from_utf8_lossy(&message.body).into_owned();
         for line in text.lines() {
@@ -112,7 +113,7 @@ async fn merge_replies(resolver: Arc<Resolver>, mut inbox: Inbox) {
             let token = token.to_owned();
             match resolver.run_blocking(move |resolver| resolver.merge(key, &token, Writer::Peer)).await {
                 Ok(Some(change)) => drop(change.wait().await),
-                Ok(None) => {}
+                Ok(None) => resolver.report_deletion(&system, key).await,
                 // nats-server also stores JWTs that it does not trust, and sends them at every interval.
                 Err(UpdateError::Token(error)) => {
                     tracing::debug!("Ignoring account {key} of a peer: {error}")
@@ -170,7 +171,7 @@ impl Resolver {
 }
 
 /// Waits until the receivers of `reply` have a short backlog. False if there are none, or they do not read.
-async fn wait_for_room(system: &Account, reply: &[u8]) -> bool {
+pub(super) async fn wait_for_room(system: &Account, reply: &[u8]) -> bool {
     let deadline = Instant::now() + STALL_MAX;
     while Instant::now() < deadline {
         let (_, plan) = system.interest.plan(reply);

@@ -16,7 +16,10 @@ async fn error(issuer: &Issuer, server: &Server, subject: &str, body: &str) -> S
 }
 
 fn files(server: &Server) -> usize {
-    std::fs::read_dir(server.dir().join("jwt")).unwrap().count()
+    std::fs::read_dir(server.dir().join("jwt"))
+        .unwrap()
+        .filter(|entry| entry.as_ref().unwrap().path().is_file())
+        .count()
 }
 
 #[tokio::test]

@@ -1,7 +1,10 @@
 //! Account JWTs: their claims, the resolvers and the `$SYS.REQ.CLAIMS` API.
 
+mod bootstrap;
+mod capacity;
 mod claims;
 mod cluster;
+mod deletions;
 mod full;
 mod http;
 mod imports;

@@ -57,6 +57,10 @@ impl AccountServer {
         self.bodies.lock().unwrap().insert(key.public(), body);
     }
 
+    pub(super) fn requested(&self) -> Vec<String> {
+        self.requests.lock().unwrap().clone()
+    }
+
     fn requests(&self, key: &Key) -> usize {
         self.requests.lock().unwrap().iter().filter(|name| **name == key.public()).count()
     }
