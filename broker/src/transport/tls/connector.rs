@@ -76,6 +76,11 @@ impl Connector {
         self.timeout
     }
 
+    /// The trust and the certificates, for a library that makes its own connections.
+    pub fn client_config(&self) -> ClientConfig {
+        ClientConfig::clone(self.tls.config())
+    }
+
     /// Performs the handshake within the configured timeout, verifying the certificate against `host`.
     pub async fn connect(
         &self,
