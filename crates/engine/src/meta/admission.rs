@@ -1,9 +1,14 @@
 //! The meta leader admits servers, and keeps the catalogue's record of them current.
 
-use super::Meta;
-use super::peers::Peer;
+use super::context::Context;
+use super::epochs::renew_memory_streams;
+use super::leader::Leader;
+use super::peers::{Peer, Peers};
+use super::raft::MetaGroup;
+use super::super_cluster::Links;
 use crate::catalogue::{Amnesia, Command, FORK_VERSION, Node, Server, ServerState, Servers};
-use crate::frame::{Admission, Hello};
+use crate::frame::{Admission, Hello, SUPER_CLUSTER_VERSION};
+use crate::identity::Identity;
 
 /// A removed server that keeps running rejoins after this many nanoseconds.
 const READMIT_AFTER: i64 = 300_000_000_000;
@@ -12,17 +17,40 @@ const SERVERS_MAX: usize = 200;
 /// Ticks for which an ended process may look online beside its successor.
 const OVERLAP_TICKS: u64 = 50;
 
-impl Meta {
+/// The node of a server, and the node that it replaces.
+type Seat = (Node, Option<Node>);
+
+/// The facts that decide whether a peer may be a member.
+pub(super) struct Admissions<'a> {
+    identity: &'a Identity,
+    peers: &'a Peers,
+    links: Links<'a>,
+    /// A member that would ignore what the catalogue says about clusters and leafnodes.
+    outdated: Option<&'a Server>,
+}
+
+impl<'a> Admissions<'a> {
+    pub(super) fn new(
+        cx: &Context,
+        identity: &'a Identity,
+        meta: &'a MetaGroup,
+        leader: &'a Leader,
+        peers: &'a Peers,
+    ) -> Self {
+        let links = Links::new(peers, identity, &meta.catalogue, cx.ticks);
+        Self { identity, peers, links, outdated: leader.server_below(cx, meta, SUPER_CLUSTER_VERSION) }
+    }
+
     /// Whether a peer belongs to this cluster or may join it.
     fn is_applicant(&self, peer: &Peer) -> bool {
         let (hello, own) = (&peer.hello, self.identity.cluster);
         let may_join =
             hello.cluster == 0 && !hello.is_populated && hello.pinned_cluster.is_none_or(|id| id == own);
-        peer.is_verified() && (hello.cluster == own || may_join && self.may_adopt(peer))
+        peer.is_verified() && (hello.cluster == own || may_join && self.links.may_adopt(peer))
     }
 
-    /// The node of a server and the node that it replaces, or why it cannot be a member.
-    fn seat(&self, servers: &Servers, peer: &Peer) -> Result<(Node, Option<Node>), String> {
+    /// The seat of a peer, or why it cannot be a member.
+    fn seat(&self, servers: &Servers, peer: &Peer) -> Result<Seat, String> {
         let profile = &peer.hello.profile;
         let name = &profile.name;
         let is_older_twin = |other: &Peer| {
@@ -51,7 +79,7 @@ impl Meta {
         let is_hub_namesake =
             |server: &Server| !server.profile.is_extension && server.profile.cluster == profile.cluster;
         let is_new_leaf = known.is_none() && profile.is_extension && peer.remote_cluster.is_some();
-        let outdated = self.outdated_server().filter(|_| known.is_none() && peer.remote_cluster.is_some());
+        let outdated = self.outdated.filter(|_| known.is_none() && peer.remote_cluster.is_some());
         let replaced = known.filter(|server| server.state == ServerState::Replaced);
         // A store that has run beside its replacement does not take over when that restarts.
         let has_overlapped = |server: &Server| {
@@ -92,10 +120,11 @@ impl Meta {
         }
     }
 
-    /// What the meta leader tells a peer about its membership. Only committed records count.
-    pub(super) fn admission(&self, peer: &Peer) -> Option<Result<Admission, String>> {
-        self.leader.as_ref().filter(|_| self.is_applicant(peer))?;
-        let servers = &self.catalogue.servers;
+    /// What the meta leader tells a peer about its membership. `servers` are the committed records.
+    pub(super) fn answer(&self, servers: &Servers, peer: &Peer) -> Option<Result<Admission, String>> {
+        if !self.is_applicant(peer) {
+            return None;
+        }
         let record = |(node, _)| servers.get(node).filter(|server| server.state != ServerState::Replaced);
         let server = self.seat(servers, peer).map(record).transpose()?;
         Some(server.map(|server| Admission {
@@ -103,75 +132,77 @@ impl Meta {
             incarnation: server.profile.incarnation,
         }))
     }
+}
 
-    pub(super) fn admit_servers(&mut self) {
-        if self.leader.is_none() {
-            return;
-        }
-        self.register(&self.hello(), self.identity.node, None);
-        for id in self.peers.all.keys().cloned().collect::<Vec<_>>() {
-            let (Some(leader), peer) = (&self.leader, &self.peers.all[&id]) else { return };
-            if peer.is_online()
-                && self.is_applicant(peer)
-                && let Ok((node, replaces)) = self.seat(&leader.overlay.servers, peer)
-                // A process that has just ended still looks online, and must not replace its successor.
-                && (replaces.is_none() || peer.greeted_at == self.now.monotonic)
-            {
-                self.register(&peer.hello.clone(), node, replaces);
-            }
+/// Brings the records of this server, whose heartbeat is `own`, and of its peers up to date.
+pub(super) fn admit_servers(
+    leader: &mut Leader,
+    cx: &Context,
+    meta: &mut MetaGroup,
+    identity: &Identity,
+    peers: &Peers,
+    own: &Hello,
+) {
+    register(leader, cx, meta, own, (identity.node, None));
+    for peer in peers.all.values().filter(|peer| peer.is_online()) {
+        let admissions = Admissions::new(cx, identity, meta, leader, peers);
+        if admissions.is_applicant(peer)
+            && let Ok(seat @ (_, replaces)) = admissions.seat(&leader.overlay().servers, peer)
+            // A process that has just ended still looks online, and must not replace its successor.
+            && (replaces.is_none() || peer.greeted_at == cx.now.monotonic)
+        {
+            register(leader, cx, meta, &peer.hello, seat);
         }
     }
+}
 
-    fn register(&mut self, hello: &Hello, node: Node, replaces: Option<Node>) {
-        let Some(leader) = &self.leader else { return };
-        let known = leader.overlay.servers.get(node);
-        if known.is_some_and(|server| server.state == ServerState::Replaced) {
-            return self.take_back(hello, node, replaces);
-        }
-        let command = match known.filter(|server| server.profile == hello.profile) {
-            None => {
-                if known.is_some_and(|server| server.profile.boot != hello.profile.boot) {
-                    self.renew_memory_streams(node);
-                }
-                if replaces.is_some() {
-                    tracing::warn!(
-                        "JetStream: server {:?} has returned with an empty store",
-                        hello.profile.name
-                    );
-                }
-                self.registration(hello, node, replaces)
-            }
-            Some(server) if hello.retired_meta_replica == Some(server.meta_replica) => {
-                Command::ReplaceMetaReplica { node }
-            }
-            Some(server) => match server.state {
-                ServerState::Removed(at) if self.now.wall.0.saturating_sub(at) > READMIT_AFTER => {
-                    Command::ReadmitServer { node }
-                }
-                _ => return,
-            },
-        };
-        self.propose(command);
+fn register(leader: &mut Leader, cx: &Context, meta: &mut MetaGroup, hello: &Hello, (node, replaces): Seat) {
+    let known = leader.overlay().servers.get(node);
+    if known.is_some_and(|server| server.state == ServerState::Replaced) {
+        return take_back(leader, cx, meta, hello, (node, replaces));
     }
-
-    /// Gives a replaced store the replicas of its replacement, under new ids. Its unreplicated streams then start
-    /// a new epoch from its own copies. The record becomes active last, so an interrupted attempt is repeated.
-    fn take_back(&mut self, hello: &Hello, node: Node, replaces: Option<Node>) {
-        tracing::warn!("JetStream: server {:?} has returned with an earlier store", hello.profile.name);
-        let registration = self.registration(hello, node, replaces);
-        for command in [registration, Command::ReplaceMetaReplica { node }, Command::ReadmitServer { node }] {
-            self.propose(command);
+    let command = match known.filter(|server| server.profile == hello.profile) {
+        None => {
+            if known.is_some_and(|server| server.profile.boot != hello.profile.boot) {
+                renew_memory_streams(leader, meta, node);
+            }
+            if replaces.is_some() {
+                tracing::warn!("JetStream: server {:?} has returned with an empty store", hello.profile.name);
+            }
+            registration(hello, node, replaces, leader.server_below(cx, meta, FORK_VERSION).is_none())
         }
+        Some(server) if hello.retired_meta_replica == Some(server.meta_replica) => {
+            Command::ReplaceMetaReplica { node }
+        }
+        Some(server) => match server.state {
+            ServerState::Removed(at) if cx.now.wall.0.saturating_sub(at) > READMIT_AFTER => {
+                Command::ReadmitServer { node }
+            }
+            _ => return,
+        },
+    };
+    leader.propose(meta, command);
+}
+
+/// Gives a replaced store the replicas of its replacement, under new ids. Its unreplicated streams then start
+/// a new epoch from its own copies. The record becomes active last, so an interrupted attempt is repeated.
+fn take_back(leader: &mut Leader, cx: &Context, meta: &mut MetaGroup, hello: &Hello, (node, replaces): Seat) {
+    tracing::warn!("JetStream: server {:?} has returned with an earlier store", hello.profile.name);
+    let registration =
+        registration(hello, node, replaces, leader.server_below(cx, meta, FORK_VERSION).is_none());
+    for command in [registration, Command::ReplaceMetaReplica { node }, Command::ReadmitServer { node }] {
+        leader.propose(meta, command);
     }
+}
 
-    pub(super) fn registration(&self, hello: &Hello, node: Node, replaces: Option<Node>) -> Command {
-        let is_forked = hello.amnesia.is_forked && self.server_below(FORK_VERSION).is_none();
-        Command::Register {
-            node,
-            profile: Box::new(hello.profile.clone()),
-            amnesia: Amnesia { is_forked, ..hello.amnesia.clone() },
-            replaces,
-            lineage: hello.lineage.clone(),
-        }
+/// `knows_forks` says whether all members can apply a forked amnesia.
+pub(super) fn registration(hello: &Hello, node: Node, replaces: Option<Node>, knows_forks: bool) -> Command {
+    let is_forked = hello.amnesia.is_forked && knows_forks;
+    Command::Register {
+        node,
+        profile: Box::new(hello.profile.clone()),
+        amnesia: Amnesia { is_forked, ..hello.amnesia.clone() },
+        replaces,
+        lineage: hello.lineage.clone(),
     }
 }

@@ -8,9 +8,11 @@ use std::time::Duration;
 use store::Timestamp;
 use store::state_file::Kind;
 
-use super::Meta;
 use super::clock_agreement::{Agreement, Bounds, Poll, Reading};
-use super::peers::Peer;
+use super::context::Context;
+use super::member::Member;
+use super::peers::{Peer, Peers};
+use super::super_cluster::Links;
 use crate::clock::{SKEW_MAX, nanos, offset_of};
 use crate::frame::ClockReport;
 use crate::host::Now;
@@ -82,6 +84,26 @@ impl ClusterTime {
         })
     }
 
+    /// Moves the agreed time as the peers' latest readings require.
+    pub(super) fn compare_clocks(&mut self, cx: &mut Context, member: &Member, peers: &Peers) {
+        let links = Links::new(peers, &member.identity, &member.group.catalogue, cx.ticks);
+        // Leafnodes cannot outvote their hub.
+        let (is_extension, own) = (links.is_extension, member.identity.cluster);
+        let counts = |peer: &&Peer| {
+            (is_extension || !peer.hello.profile.is_extension)
+                && (own == 0 || [0, own].contains(&peer.hello.cluster))
+                && peer.hello.profile.name != cx.shared.config.server_name
+        };
+        // A server counts once, even while its previous process still looks connected.
+        let heard = peers.heard().filter(counts);
+        let by_name: BTreeMap<_, _> = heard.map(|peer| (&peer.hello.profile.name, peer)).collect();
+        let servers = &member.group.catalogue.servers;
+        let members = if is_extension { servers.active().count() } else { servers.electorate().len() };
+        let readings = by_name.values().filter_map(|peer| reading_of(peer)).collect();
+        self.update(&cx.shared, readings, members.max(by_name.len() + 1));
+        cx.now.wall = cx.shared.now().wall;
+    }
+
     fn update(&mut self, shared: &Arc<Shared>, peers: Vec<Reading>, servers: usize) {
         let system = shared.host.now();
         let own = offset_of(system);
@@ -123,39 +145,17 @@ impl ClusterTime {
     }
 }
 
-impl Peer {
-    /// A time that the peer's monotonic clock has certainly reached when this server's shows `now`.
-    pub(super) fn monotonic_at(&self, now: Duration) -> Option<i64> {
-        Some(self.hello.clock?.monotonic.saturating_add(nanos(now.saturating_sub(self.greeted_at))))
-    }
-
-    /// The peer read its clocks between the time in its echo and the arrival of its heartbeat.
-    fn reading(&self) -> Option<Reading> {
-        let (clock, sent) = (self.hello.clock?, self.hello.echo.as_ref()?.monotonic?);
-        let bounds = |time: i64| {
-            let earliest = time.saturating_sub(nanos(self.greeted_at));
-            Bounds { earliest, latest: time.saturating_sub(sent).max(earliest) }
-        };
-        Some(Reading { system: bounds(clock.system), agreed: clock.agreed.map(bounds) })
-    }
+/// A time that the peer's monotonic clock has certainly reached when this server's shows `now`.
+pub(super) fn monotonic_of(peer: &Peer, now: Duration) -> Option<i64> {
+    Some(peer.hello.clock?.monotonic.saturating_add(nanos(now.saturating_sub(peer.greeted_at))))
 }
 
-impl Meta {
-    pub(super) fn compare_clocks(&mut self) {
-        // Leafnodes cannot outvote their hub.
-        let (is_extension, own) = (self.is_extension(), self.identity.cluster);
-        let counts = |peer: &&Peer| {
-            (is_extension || !peer.hello.profile.is_extension)
-                && (own == 0 || [0, own].contains(&peer.hello.cluster))
-                && peer.hello.profile.name != self.shared.config.server_name
-        };
-        // A server counts once, even while its previous process still looks connected.
-        let heard = self.peers.heard().filter(counts);
-        let by_name: BTreeMap<_, _> = heard.map(|peer| (&peer.hello.profile.name, peer)).collect();
-        let servers = &self.catalogue.servers;
-        let members = if is_extension { servers.active().count() } else { servers.electorate().len() };
-        let readings = by_name.values().filter_map(|peer| peer.reading()).collect();
-        self.time.update(&self.shared, readings, members.max(by_name.len() + 1));
-        self.now.wall = self.shared.now().wall;
-    }
+/// The peer read its clocks between the time in its echo and the arrival of its heartbeat.
+fn reading_of(peer: &Peer) -> Option<Reading> {
+    let (clock, sent) = (peer.hello.clock?, peer.hello.echo.as_ref()?.monotonic?);
+    let bounds = |time: i64| {
+        let earliest = time.saturating_sub(nanos(peer.greeted_at));
+        Bounds { earliest, latest: time.saturating_sub(sent).max(earliest) }
+    };
+    Some(Reading { system: bounds(clock.system), agreed: clock.agreed.map(bounds) })
 }

@@ -9,9 +9,10 @@ use api::jetstream::stream::Storage;
 use store::Timestamp;
 use store::stream::Damage;
 
-use super::Meta;
+use super::context::Context;
 use super::decide::assign;
 use super::leader::Leader;
+use super::raft::MetaGroup;
 use crate::advisory;
 use crate::catalogue::{Asset, Assignment, Node, ReplicaId, Rescue, ServerState};
 use crate::frame::Survivor;
@@ -41,7 +42,7 @@ impl<'a> Census<'a> {
     fn take(leader: &'a Leader, asset: &Asset, now: Timestamp) -> Option<Self> {
         let mut census = Self::default();
         for id in asset.assignment.replicas.iter().copied() {
-            let state = leader.overlay.servers.get(id.node()).map(|server| server.state);
+            let state = leader.overlay().servers.get(id.node()).map(|server| server.state);
             match (state, leader.presence.offline_for(id.node())) {
                 (Some(ServerState::Active), Some(time)) => census.offline.push((id, time)),
                 (Some(ServerState::Removed(at)), Some(time)) => {
@@ -51,12 +52,7 @@ impl<'a> Census<'a> {
                         .push(time >= if was_dead { DEAD_SERVER_WAIT } else { LEAVING_SERVER_WAIT });
                 }
                 (Some(ServerState::Replaced) | None, _) => {}
-                (_, None) => {
-                    let report = leader.stranded.get(&(asset.group, id));
-                    let (.., survivor) =
-                        report.filter(|(_, version, _)| *version == asset.assignment.version)?;
-                    census.reports.push((id, survivor));
-                }
+                (_, None) => census.reports.push((id, leader.stranded.get(asset, id)?)),
             }
         }
         Some(census)
@@ -97,65 +93,61 @@ impl<'a> Census<'a> {
     }
 }
 
-impl Meta {
-    /// Starts a new epoch if every replica that is waited for has reported, and the rules allow it.
-    pub(super) fn refound(&mut self, asset: &Asset) -> Option<Assignment> {
-        let census = Census::take(self.leader.as_ref()?, asset, self.now.wall);
-        let census = census.filter(|census| census.may_skip_offline(asset))?;
-        let is_forked = asset.assignment.is_forked;
-        let (id, survivor) = if is_forked {
-            // The terms of two histories cannot be compared.
-            let length = |survivor: &Survivor| survivor.log.map(|(epoch, term, index)| (epoch, index, term));
-            census.reports.iter().copied().max_by_key(|(_, survivor)| length(survivor))?
-        } else {
-            choose_survivor(&census.reports, census.allowed(asset))?
-        };
-        let mut next = asset.assignment.refound(id.node());
-        let server = self.shared.cluster.load().server_name(id.node()).to_owned();
-        let (outcome, is_new_history) = match survivor.log {
-            None => ("restarts empty".to_owned(), true),
-            Some((epoch, ..)) if epoch < asset.assignment.epoch => (
-                format!(
-                    "continues from an older copy on server {server:?}; messages stored since then are lost"
-                ),
-                true,
-            ),
-            // A memory replica without its id has restarted, and has only the messages from after that.
-            Some(_) => (
-                format!("continues from the copy on server {server:?}"),
-                asset.config.storage == Storage::Memory && !survivor.is_intact && !is_forked,
-            ),
-        };
-        if is_new_history {
-            next.emptied = self.now.wall.0;
-        }
-        let cause = if is_forked {
-            "an old copy of a store may have split its history, of which the shorter part is lost; it"
-        } else {
-            "it has permanently lost its quorum, and"
-        };
-        let damage = Damage::somewhere(format!("{cause} {outcome}"));
-        let report = Report::new(&asset.account, &asset.config.name, Fault::Damaged(damage));
-        tracing::warn!("{report}");
-        advisory::fault(&self.shared, &mut *self.outgoing, report);
-        Some(next)
+/// Starts a new epoch if every replica that is waited for has reported, and the rules allow it.
+pub(super) fn refound(leader: &Leader, cx: &mut Context, asset: &Asset) -> Option<Assignment> {
+    let census = Census::take(leader, asset, cx.now.wall);
+    let census = census.filter(|census| census.may_skip_offline(asset))?;
+    let is_forked = asset.assignment.is_forked;
+    let (id, survivor) = if is_forked {
+        // The terms of two histories cannot be compared.
+        let length = |survivor: &Survivor| survivor.log.map(|(epoch, term, index)| (epoch, index, term));
+        census.reports.iter().copied().max_by_key(|(_, survivor)| length(survivor))?
+    } else {
+        choose_survivor(&census.reports, census.allowed(asset))?
+    };
+    let mut next = asset.assignment.refound(id.node());
+    let server = cx.shared.cluster.load().server_name(id.node()).to_owned();
+    let (outcome, is_new_history) = match survivor.log {
+        None => ("restarts empty".to_owned(), true),
+        Some((epoch, ..)) if epoch < asset.assignment.epoch => (
+            format!("continues from an older copy on server {server:?}; messages stored since then are lost"),
+            true,
+        ),
+        // A memory replica without its id has restarted, and has only the messages from after that.
+        Some(_) => (
+            format!("continues from the copy on server {server:?}"),
+            asset.config.storage == Storage::Memory && !survivor.is_intact && !is_forked,
+        ),
+    };
+    if is_new_history {
+        next.emptied = cx.now.wall.0;
     }
+    let cause = if is_forked {
+        "an old copy of a store may have split its history, of which the shorter part is lost; it"
+    } else {
+        "it has permanently lost its quorum, and"
+    };
+    let damage = Damage::somewhere(format!("{cause} {outcome}"));
+    let report = Report::new(&asset.account, &asset.config.name, Fault::Damaged(damage));
+    tracing::warn!("{report}");
+    advisory::fault(&cx.shared, &mut *cx.outgoing, report);
+    Some(next)
+}
 
-    /// Gives the unreplicated memory streams of a restarted server a new epoch, if they ever had other replicas.
-    /// One of those may have missed its removal, and would offer its messages as the basis of a snapshot.
-    pub(super) fn renew_memory_streams(&mut self, node: Node) {
-        let is_affected = |asset: &&std::sync::Arc<Asset>| {
-            let assignment = &asset.assignment;
-            asset.config.storage == Storage::Memory
-                && assignment.is_sole()
-                && assignment.version > 0
-                && assignment.replica_on(node).is_some()
-        };
-        let assets = self.leader.iter().flat_map(|leader| leader.overlay.all()).filter(is_affected);
-        let commands = assets.map(|asset| assign(asset, asset.assignment.refound(node).settle()));
-        for command in commands.collect::<Vec<_>>() {
-            self.propose(command);
-        }
+/// Gives the unreplicated memory streams of a restarted server a new epoch, if they ever had other replicas.
+/// One of those may have missed its removal, and would offer its messages as the basis of a snapshot.
+pub(super) fn renew_memory_streams(leader: &mut Leader, meta: &mut MetaGroup, node: Node) {
+    let is_affected = |asset: &&std::sync::Arc<Asset>| {
+        let assignment = &asset.assignment;
+        asset.config.storage == Storage::Memory
+            && assignment.is_sole()
+            && assignment.version > 0
+            && assignment.replica_on(node).is_some()
+    };
+    let assets = leader.overlay().all().filter(is_affected);
+    let commands = assets.map(|asset| assign(asset, asset.assignment.refound(node).settle()));
+    for command in commands.collect::<Vec<_>>() {
+        leader.propose(meta, command);
     }
 }
 

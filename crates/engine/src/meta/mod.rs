@@ -1,15 +1,28 @@
 //! The meta machine: this server's replica of the catalogue, and its relations with the other servers.
 //!
-//! It has its own thread and its own Raft node, so that busy streams cannot delay heartbeats.
+//! It has its own thread and its own Raft node, so that busy streams cannot delay heartbeats. This module only
+//! passes input to the parts, in the right order:
+//!
+//! | Part | Owns |
+//! |---|---|
+//! | [`Member`] | The identity, the meta replica with its catalogue, the local streams, and a leader's state |
+//! | [`Peers`], [`WitnessFile`], [`Liveness`] | The other servers' heartbeats, WAL positions and reported state |
+//! | [`ClusterTime`], [`Watchdog`] | The agreed time, and the progress of this server's WAL and shards |
+//! | [`ChangeQueue`] | The changes that wait for a decision |
 
 mod admission;
 mod clock_agreement;
 mod cluster_time;
+mod context;
 mod decide;
 mod epochs;
 mod formation;
 mod healing;
+mod heartbeat;
 mod leader;
+mod liveness;
+mod member;
+mod own_identity;
 mod peers;
 mod placing;
 mod presence;
@@ -18,210 +31,405 @@ mod raft;
 mod reconcile;
 mod stepdown;
 mod store_check;
+mod stranded;
 mod super_cluster;
 mod view;
 mod voters;
+mod watchdog;
+mod witnesses;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use multiraft::{GroupId, NodeConfig, NodeId, Position};
+use api::error::jetstream::ErrorCode;
+use bytes::Bytes;
+use multiraft::{Entry, NodeId, Output, Position, Role};
 
-use crate::catalogue::{Catalogue, META_GROUP};
+use crate::catalogue::META_GROUP;
 use crate::clock::TICK;
-use crate::frame::MetaFrame;
-use crate::host::{Machine, Now, Outgoing, Wait, Waker};
-use crate::identity::Identity;
-use crate::input::MetaInput;
-use crate::raft_log::{Descriptor, GroupLog};
-use crate::raft_network::RaftNetwork;
-use crate::recovery::{MetaLog, Recovered};
+use crate::frame::{Hello, MetaFrame};
+use crate::host::{Lane, Machine, Wait, Waker};
+use crate::input::{Change, MetaInput, PeerEvent, WalEvent};
+use crate::raft_log::Persist;
+use crate::recovery::Recovered;
 use crate::shared::Shared;
-use crate::wal_batch::Batch;
-
-const GROUP: GroupId = GroupId(META_GROUP);
+use crate::wal_batch::Record;
+use cluster_time::ClusterTime;
+use context::Context;
+use formation::{Formation, Step};
+use leader::Leader;
+use liveness::Liveness;
+use member::Member;
+use peers::Peers;
+use queue::{ChangeQueue, Queued};
+use reconcile::Streams;
+use view::ViewBuilder;
+use watchdog::Watchdog;
+use witnesses::WitnessFile;
 
 pub(crate) struct Meta {
-    shared: Arc<Shared>,
-    outgoing: Box<Outgoing>,
-    raft: multiraft::Node,
-    identity: Identity,
-    /// Whether `identity` is on disk with this run in it.
-    is_recorded: bool,
-    /// The committed state.
-    catalogue: Catalogue,
-    descriptor: Descriptor,
-    /// The recovered log, until the server knows whether it founds a cluster or joins one.
-    unstarted: Option<MetaLog>,
-    batch: Batch,
-    /// What Raft has handed out. Recovery may have applied more.
-    applied: Position,
-    /// The index of the catalogue file.
-    saved: u64,
-    /// The commit index at the last two full seconds, older first.
-    commit_marks: [u64; 2],
-    /// The tick before which no further snapshot is requested.
-    next_fetch: u64,
-    leader: Option<leader::Leader>,
-    queue: queue::ChangeQueue,
-    streams: BTreeMap<u64, reconcile::KnownStream>,
-    /// Data on disk that no shard has opened.
-    orphans: BTreeMap<u64, GroupLog>,
-    is_wal_intact: bool,
-    /// Damage may have left the catalogue older than the one that this server has acted on.
-    is_catalogue_suspect: bool,
-    is_usage_stale: bool,
-    peers: peers::Peers,
-    time: cluster_time::ClusterTime,
-    /// Peers and the cluster view need an update before the turn ends.
-    has_news: bool,
-    now: Now,
-    ticks: u64,
+    cx: Context,
+    member: Member,
+    peers: Peers,
+    witnesses: WitnessFile,
+    liveness: Liveness,
+    time: ClusterTime,
+    watchdog: Watchdog,
+    queue: ChangeQueue,
+    /// The number of the last heartbeat.
+    heartbeats: u64,
     next_tick: Duration,
     is_finished: bool,
 }
 
 impl Meta {
     pub(crate) fn new(shared: Arc<Shared>, recovered: Recovered) -> Self {
-        let mut config = NodeConfig::new(shared.host.random());
-        config.limits.inflight_bytes_max = u64::MAX;
-        config.handover_ticks = stepdown::HANDOVER_TICKS;
-        let is_catalogue_suspect = recovered.identity.has_peers
-            && (recovered.identity.is_meta_retired || recovered.meta.start.is_none());
+        let is_clustered = shared.config.clustered;
         let mut meta = Self {
-            outgoing: shared.host.publisher(),
-            raft: multiraft::Node::new(config).with_network(RaftNetwork(Arc::clone(&shared))),
-            identity: recovered.identity,
-            is_recorded: recovered.is_recorded,
-            catalogue: recovered.catalogue,
-            descriptor: Descriptor::default(),
-            unstarted: Some(recovered.meta),
-            batch: Batch::default(),
-            applied: Position::default(),
-            saved: 0,
-            commit_marks: [0; 2],
-            next_fetch: 0,
-            leader: None,
-            queue: queue::ChangeQueue::default(),
-            streams: BTreeMap::new(),
-            orphans: recovered.streams,
-            is_wal_intact: recovered.is_wal_intact,
-            is_catalogue_suspect,
-            is_usage_stale: false,
-            peers: peers::Peers::new(&shared),
-            time: cluster_time::ClusterTime::load(&shared),
-            has_news: true,
-            now: shared.now(),
-            ticks: 0,
+            member: Member::new(&shared, recovered),
+            witnesses: WitnessFile::load(&shared),
+            peers: Peers::new(&shared),
+            liveness: Liveness::default(),
+            time: ClusterTime::load(&shared),
+            watchdog: Watchdog::new(&shared),
+            queue: ChangeQueue::default(),
+            heartbeats: 0,
             next_tick: Duration::ZERO,
             is_finished: false,
-            shared,
+            cx: Context {
+                outgoing: shared.host.publisher(),
+                now: shared.now(),
+                ticks: 0,
+                has_news: true,
+                shared,
+            },
         };
-        if !meta.shared.config.clustered || meta.identity.cluster != 0 {
-            meta.resume();
+        if !is_clustered || meta.member.identity.cluster != 0 {
+            meta.member.group.resume(&mut meta.cx, &meta.member.identity);
         }
-        if meta.shared.config.clustered {
-            meta.compare_clocks();
+        if is_clustered {
+            meta.time.compare_clocks(&mut meta.cx, &meta.member, &meta.peers);
         }
         meta.publish_view();
-        meta.open_streams();
+        meta.member.with_streams(&meta.cx, Streams::open);
         meta.turn();
         meta
     }
 
     fn handle(&mut self, input: MetaInput) {
         match input {
-            MetaInput::Change(change, respond) => self.enqueue(change, respond),
+            MetaInput::Change(change, respond) => {
+                if let Some((_, respond)) = self.queue.push((change, respond), self.cx.now.monotonic) {
+                    respond(&mut *self.cx.outgoing, Err(ErrorCode::INSUFFICIENT_RESOURCES.into()));
+                }
+            }
             MetaInput::Rescue(respond) => {
-                let result = self.rescue();
-                respond(&mut *self.outgoing, result);
+                self.drain_raft();
+                let own = self.hello();
+                let result = self.member.rescue(&mut self.cx, &own);
+                respond(&mut *self.cx.outgoing, result);
             }
             MetaInput::Hello { server_id, position, hello } => {
                 self.receive_hello(server_id, position, *hello)
             }
-            MetaInput::Frame(MetaFrame::Fetch(replica), _) => self.send_snapshot(replica),
-            MetaInput::Frame(MetaFrame::Snapshot, data) => self.install_snapshot(&data),
-            MetaInput::Frame(MetaFrame::Reports(reports), _) => {
-                reports.into_iter().for_each(|report| self.handle_report(report));
-            }
-            MetaInput::Frame(MetaFrame::Usage(usage), _) => self.receive_usage(usage),
+            MetaInput::Frame(frame, data) => self.receive_frame(frame, &data),
             MetaInput::Raft(from, batch) => {
-                if let Err(error) = self.raft.step(NodeId(from), batch) {
+                if let Err(error) = self.member.group.raft.step(NodeId(from), batch) {
                     tracing::debug!("JetStream ignored a Raft batch from node {from}: {error}");
                 }
             }
             MetaInput::Wal(event) => self.handle_wal_event(event),
             MetaInput::RoutesChanged => self.refresh_routes(),
-            MetaInput::WitnessesSaved => self.peers.is_saving = false,
-            MetaInput::SetAside(group) => self.finish_set_aside(group),
-            MetaInput::HandOver => self.has_news = true,
+            MetaInput::WitnessesSaved => self.witnesses.finish_save(),
+            MetaInput::SetAside(group) => self.member.streams.finish_set_aside(group),
+            MetaInput::HandOver => self.cx.has_news = true,
             MetaInput::Stop => self.is_finished = true,
         }
     }
 
-    fn tick(&mut self) {
-        // Missed ticks are not made up for: a paused server must not take its peers for silent.
-        self.next_tick = self.now.monotonic + TICK;
-        self.ticks += 1;
-        self.raft.tick();
-        self.tick_peers();
-        self.sum_remote_usage();
-        self.advance_promotion();
-        if self.ticks.is_multiple_of(10) {
-            let commit = self.raft.status(GROUP).map_or(0, |status| status.leader_commit.max(status.commit));
-            self.commit_marks = [self.commit_marks[1], commit];
-            self.save_witnesses();
-            self.check_leader();
-            self.replace_dead_voters();
-            self.heal();
+    fn receive_frame(&mut self, frame: MetaFrame, data: &Bytes) {
+        match frame {
+            // The request was repeated while the snapshot was on its way.
+            MetaFrame::Fetch(replica) if self.cx.shared.is_sending_transfer(replica.node(), META_GROUP) => {}
+            MetaFrame::Fetch(replica) => {
+                self.drain_raft();
+                self.member.group.send_snapshot(&mut self.cx, replica);
+            }
+            MetaFrame::Snapshot => {
+                self.drain_raft();
+                if self.member.install_snapshot(&mut self.cx, data) {
+                    self.publish_view();
+                    self.member.with_streams(&self.cx, Streams::reconcile_all);
+                }
+            }
+            MetaFrame::Reports(reports) => {
+                let Member { leader: Some(leader), group, .. } = &mut self.member else { return };
+                reports
+                    .into_iter()
+                    .for_each(|report| healing::handle_report(leader, &mut self.cx, group, report));
+            }
+            MetaFrame::Usage(usage) => self.member.streams.receive_usage(usage),
         }
     }
 
-    /// Whether this replica has applied an entry of the current leader, and is not far behind it.
-    fn is_current(&self) -> bool {
-        self.raft.status(GROUP).is_some_and(|status| {
-            status.leader.is_some()
-                && self.applied.term == status.term
-                && self.applied.index >= self.commit_marks[0]
-        })
+    fn receive_hello(&mut self, server_id: Arc<str>, position: u64, mut hello: Hello) {
+        let Self { cx, member, peers, witnesses, .. } = self;
+        let Some(mut peer) = peers.take_sender(&server_id, &hello, cx.ticks) else { return };
+        let before = peer.summary();
+        hello.echo.take_if(|echo| echo.store != member.identity.store);
+        if let Some(echo) = &hello.echo {
+            peer.is_self_verified =
+                peer.is_self_verified || store_check::verify_store(cx, member, witnesses, &peer, &hello);
+            peer.is_peer_verified |= echo.is_verified;
+        }
+        cx.has_news |= member.leader.is_some() && hello.cluster == 0;
+        peer.greet(cx, hello, position);
+        let echo = peer.hello.echo.as_ref().filter(|_| peer.is_verified());
+        if let Some(admission) = echo.and_then(|echo| echo.admission.as_ref()) {
+            // A deposed leader may still send a refusal, which no later heartbeat would withdraw.
+            peers.refusal = admission.as_ref().err().filter(|_| member.leader.is_none()).cloned();
+            admission.iter().for_each(|admission| member.join(cx, &peer.hello, *admission));
+        }
+        cx.has_news |= before != peer.summary();
+        peers.all.insert(server_id, peer);
+    }
+
+    fn handle_wal_event(&mut self, event: WalEvent) {
+        match event {
+            WalEvent::Persisted(receipt) => self.member.group.persisted(receipt),
+            WalEvent::Entries { first, entries, .. } => self.member.group.supply_entries(first, entries),
+            WalEvent::Reclaim { .. } => {
+                self.drain_raft();
+                if !self.member.group.save_catalogue(&self.cx.shared) {
+                    self.member.group.push_record(Record::Relocate);
+                }
+            }
+            WalEvent::Failed(_) => self.member.stop_raft(&mut self.cx),
+        }
+    }
+
+    fn refresh_routes(&mut self) {
+        self.witnesses.collect(&self.peers);
+        self.peers.refresh_routes(&mut self.cx);
+    }
+
+    fn tick(&mut self) {
+        // Missed ticks are not made up for: a paused server must not take its peers for silent.
+        self.next_tick = self.cx.now.monotonic + TICK;
+        self.cx.ticks += 1;
+        self.member.group.raft.tick();
+        self.peers.tick(&mut self.cx);
+        self.watchdog.tick(&self.cx.shared);
+        if self.cx.ticks.is_multiple_of(heartbeat::HEARTBEAT_TICKS) {
+            self.refresh_routes();
+        }
+        self.member.streams.sum_remote_usage(&self.cx.shared);
+        if let Member { leader: Some(leader), group, identity, .. } = &mut self.member {
+            stepdown::advance_promotion(leader, &self.cx, group, identity.meta_replica);
+        }
+        if self.cx.ticks.is_multiple_of(10) {
+            self.member.group.mark_commit();
+            self.witnesses.save(&self.cx.shared, &self.peers, &self.member.group);
+            self.check_leader();
+            if let Member { leader: Some(leader), group, identity, .. } = &mut self.member {
+                voters::replace_dead_voters(leader, &self.cx, group, identity.node);
+                healing::heal(leader, &mut self.cx, group);
+            }
+        }
+    }
+
+    /// Wakes a hibernating replica whose leader no longer claims to lead. A leader that loses its quorum asks only
+    /// the voters for their votes, so a learner would follow it for ever.
+    fn check_leader(&mut self) {
+        let Member { identity, group, .. } = &mut self.member;
+        let leader = group.status().and_then(|status| status.leader).map(|peer| peer.node().0);
+        let Some(node) = leader.filter(|node| *node != identity.node) else { return };
+        let members = self.peers.members(identity, &group.catalogue);
+        if !members.get(&node).is_some_and(|peer| peer.is_online() && peer.hello.leads_meta) {
+            PeerEvent::StoppedLeader.apply(&mut group.raft, node);
+        }
+    }
+
+    fn hello(&self) -> Hello {
+        heartbeat::own_hello(&self.cx, &self.member, &self.peers, &self.watchdog)
+    }
+
+    /// Acts on a change of the peers or of this server, and tells the peers.
+    fn handle_news(&mut self) {
+        self.time.compare_clocks(&mut self.cx, &self.member, &self.peers);
+        self.form_cluster();
+        self.publish_view();
+        if let Some(own) = self.member.leader.is_some().then(|| self.hello())
+            && let Member { leader: Some(leader), group, identity, .. } = &mut self.member
+        {
+            admission::admit_servers(leader, &self.cx, group, identity, &self.peers, &own);
+            stepdown::hand_over(leader, &self.cx, group);
+        }
+        self.witnesses.collect(&self.peers);
+        self.heartbeats += 1;
+        let own = Hello { sequence: self.heartbeats, ..self.hello() };
+        heartbeat::send(&mut self.cx, &self.member, &self.peers, &self.witnesses, &self.time, own);
+        self.member.with_streams(&self.cx, Streams::sweep_orphans);
+    }
+
+    fn form_cluster(&mut self) {
+        match Formation::new(&self.cx, &self.member, &self.peers).next_step() {
+            Some(Step::Found) => self.member.found(&mut self.cx),
+            Some(Step::Abandon) if self.member.abandon(&mut self.cx) => self.peers.all.clear(),
+            Some(Step::NotePeers) => {
+                self.member.identity.change(&self.cx.shared, |identity| identity.has_peers = true);
+            }
+            Some(Step::Abandon) | None => {}
+        }
+    }
+
+    fn publish_view(&mut self) {
+        let (own, is_stalled) = (self.hello(), self.watchdog.is_wal_stalled());
+        let Self { cx, member, peers, time, .. } = self;
+        let (view, states) = ViewBuilder { cx, member, peers, time, own, is_stalled }.build();
+        if let Some(leader) = &mut member.leader {
+            leader.presence.observe(&view, cx.now.monotonic);
+        }
+        let before = view::publish(cx, &Arc::new(view));
+        for (node, state) in states {
+            peers.last_heard.extend(state.map(|_| (node, cx.ticks)));
+            self.liveness.report(&cx.shared, &mut member.group, node, state);
+        }
+        view::update_serving(cx, member, peers, &before);
+    }
+
+    /// Takes the next change, unless it has to wait for room or for an earlier change to the same stream.
+    fn next_change(&mut self) -> Option<Queued> {
+        let leader = self.member.leader.as_ref();
+        // A standalone server is about to elect itself.
+        let is_electing = || !self.cx.shared.config.clustered && self.member.group.status().is_some();
+        if leader.map_or_else(is_electing, Leader::is_full) {
+            return None;
+        }
+        self.queue.pop(self.cx.now.monotonic, |change| leader.is_some_and(|leader| leader.blocks(change)))
+    }
+
+    fn decide_queued(&mut self) {
+        while let Some((change, respond)) = self.next_change() {
+            let (cx, Member { leader, group, streams, .. }) = (&mut self.cx, &mut self.member);
+            match (leader, *change) {
+                (None, _) if cx.shared.config.clustered => {
+                    respond(&mut *cx.outgoing, Err(ErrorCode::CLUSTER_NOT_LEADER.into()));
+                }
+                (None, _) => respond(&mut *cx.outgoing, Err(ErrorCode::INSUFFICIENT_RESOURCES.into())),
+                (Some(leader), Change::StepDown(wanted)) => {
+                    let result = stepdown::step_down(leader, cx, group, wanted.as_ref());
+                    respond(&mut *cx.outgoing, result.map(|()| None));
+                }
+                (Some(leader), change) => {
+                    streams.sum_remote_usage(&cx.shared);
+                    let stream = queue::stream_of(&change);
+                    let decision = leader.planner(cx).decide(change);
+                    if let Some(draft) = leader.execute(cx, group, decision, stream, respond) {
+                        streams.add_draft(draft);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Handles all of Raft's output. Returns false if there was none.
+    fn drain_raft(&mut self) -> bool {
+        let mut has_worked = false;
+        while let Some(output) = self.member.group.raft.poll() {
+            has_worked = true;
+            let (cx, member) = (&mut self.cx, &mut self.member);
+            match output {
+                Output::Persist { ticket, entries, hard_state, reset, membership, .. } => {
+                    member.group.persist(Persist { hard_state, reset, entries, membership }, ticket);
+                }
+                Output::Send { node, bytes } => {
+                    cx.shared.send_raft(&mut *cx.outgoing, node.0, Lane::Control, &bytes)
+                }
+                Output::Committed { entries, through, term, .. } => {
+                    self.apply(&entries, Position { index: through, term })
+                }
+                Output::Role { role, .. } => self.change_role(role),
+                Output::Membership { .. } => cx.has_news = true,
+                Output::ReadReady { token, .. } => {
+                    member.leader.iter_mut().for_each(|leader| leader.barrier_passed(cx, token))
+                }
+                Output::NeedEntries { first, last, bytes_max, .. } => {
+                    member.group.push_record(Record::Read(first..last + 1, bytes_max as usize));
+                }
+                Output::NeedSnapshot { from, .. } => member.group.fetch_snapshot(cx, from.node().0),
+                Output::Forgot { peer, .. } if peer == member.group.replica().peer() => member.retire(cx),
+                Output::Forgot { .. } => {}
+            }
+        }
+        self.member.group.save_catalogue_if_due(&self.cx.shared);
+        has_worked
+    }
+
+    fn change_role(&mut self, role: Role) {
+        self.member.demote(&mut self.cx);
+        self.member.group.role_changed();
+        self.cx.has_news = true;
+        if role != Role::Leader {
+            return;
+        }
+        // Only a leader withdraws a refusal, and the one that refused this server is gone.
+        self.peers.refusal = None;
+        self.member.leader = Some(Leader::new(&self.member.group));
+        if self.cx.shared.config.clustered {
+            tracing::info!("JetStream: this server is now the meta leader");
+            self.publish_view();
+            leader::announce(&mut self.cx);
+        }
+    }
+
+    fn apply(&mut self, entries: &[Entry], through: Position) {
+        let Member { group, leader, .. } = &mut self.member;
+        let servers = group.catalogue.servers.version;
+        let changed = match group.apply(&mut self.cx, entries, through, || leader.as_mut()?.take_committed())
+        {
+            Ok(changed) => changed,
+            Err(error) => return self.member.fail(&mut self.cx, &error),
+        };
+        if servers != group.catalogue.servers.version {
+            group.servers_changed(&mut self.cx);
+            self.publish_view();
+        }
+        self.member.with_streams(&self.cx, |streams, desired| streams.reconcile(desired, changed));
+        self.member.leader.iter_mut().for_each(|leader| leader.answer_ready(&mut self.cx));
     }
 }
 
 impl Machine for Meta {
     fn turn(&mut self) {
         let mut inputs = VecDeque::new();
-        self.shared.meta.take(&mut inputs, false);
-        self.now = self.shared.now();
+        self.cx.shared.meta.take(&mut inputs, false);
+        self.cx.now = self.cx.shared.now();
         for input in inputs {
             self.handle(input);
         }
-        if self.shared.config.clustered && self.next_tick <= self.now.monotonic {
+        let is_clustered = self.cx.shared.config.clustered;
+        if is_clustered && self.next_tick <= self.cx.now.monotonic {
             self.tick();
         }
         loop {
-            if std::mem::take(&mut self.has_news) && self.shared.config.clustered {
-                self.compare_clocks();
-                self.form_cluster();
-                self.publish_view();
-                self.admit_servers();
-                self.hand_over();
-                self.send_hellos();
-                self.sweep_orphans();
+            if std::mem::take(&mut self.cx.has_news) && is_clustered {
+                self.handle_news();
             }
             self.decide_queued();
             if self.drain_raft() {
                 continue;
             }
-            self.outgoing.flush();
-            if !self.write_wal() {
+            self.cx.outgoing.flush();
+            if !self.member.group.write_wal(&self.cx.shared) {
                 break;
             }
         }
         if self.is_finished {
-            self.save_catalogue();
-            self.save_witnesses();
-            self.write_wal();
+            self.member.group.save_catalogue(&self.cx.shared);
+            self.witnesses.save(&self.cx.shared, &self.peers, &self.member.group);
+            self.member.group.write_wal(&self.cx.shared);
         }
     }
 
@@ -229,10 +437,10 @@ impl Machine for Meta {
         if self.is_finished {
             return Wait::Finished;
         }
-        self.shared.meta.wait(self.shared.config.clustered.then_some(self.next_tick), false)
+        self.cx.shared.meta.wait(self.cx.shared.config.clustered.then_some(self.next_tick), false)
     }
 
     fn set_waker(&self, waker: Waker) {
-        self.shared.meta.set_waker(waker);
+        self.cx.shared.meta.set_waker(waker);
     }
 }

@@ -6,66 +6,62 @@ use api::ApiError;
 use api::error::jetstream::ErrorCode;
 use api::jetstream::stream::Placement;
 
-use super::{GROUP, Meta};
-use crate::catalogue::{Command, META_GROUP, Node};
-use crate::cluster::GroupView;
+use super::context::Context;
+use super::leader::Leader;
+use super::raft::{GROUP, MetaGroup};
+use crate::catalogue::{Command, Node, ReplicaId};
+use crate::frame::SUPER_CLUSTER_VERSION;
 
 /// Ticks that a learner has to become a voter.
 const PROMOTION_TICKS: u64 = 100;
-/// Ticks that a leader who is no longer a voter has to choose its successor, before Raft does.
-pub(super) const HANDOVER_TICKS: u32 = 3;
 
-impl Meta {
-    pub(super) fn step_down(&mut self, wanted: Option<&Placement>) -> Result<(), ApiError> {
-        self.leader.as_mut().ok_or(ErrorCode::CLUSTER_NOT_LEADER)?.promotion = None;
-        let group = GroupView::new(&self.raft, META_GROUP, self.commit_marks[0]);
-        let is_started = match self.shared.cluster.load().successor(&group, "", wanted) {
-            Ok(to) => self.raft.transfer(GROUP, Some(to.peer())),
-            Err(error) => {
-                let node = wanted.and_then(|wanted| self.promotable(wanted)).ok_or(error)?;
-                self.leader
-                    .iter_mut()
-                    .for_each(|own| own.promotion = Some((node, self.ticks + PROMOTION_TICKS)));
-                self.propose(Command::PromoteServer { node })
-            }
-        };
-        if is_started { Ok(()) } else { Err(ErrorCode::CLUSTER_NOT_LEADER.into()) }
-    }
-
-    /// An online learner that satisfies the placement and is allowed to vote.
-    fn promotable(&self, wanted: &Placement) -> Option<Node> {
-        let view = self.shared.cluster.load();
-        let is_suitable = |node: &Node| {
-            let server = view.servers.get(node).filter(|_| !view.meta_voters.contains(node));
-            server.is_some_and(|own| own.is_online && !own.is_leaving && own.is_wanted(Some(wanted)))
-        };
-        let mut nodes = self.catalogue.servers.electorate().into_iter().map(|server| server.node);
-        nodes.find(is_suitable).filter(|_| self.outdated_server().is_none())
-    }
-
-    pub(super) fn advance_promotion(&mut self) {
-        // If the new voter replaces this leader, the change of members completes only after the handover.
-        let own = self.identity.meta_replica.peer();
-        let is_ready = self.raft.is_settled(GROUP)
-            || self.raft.membership(GROUP).is_some_and(|members| !members.voters.contains(&own));
-        let Some(leader) = &mut self.leader else { return };
-        leader.promotion.take_if(|(_, until)| *until <= self.ticks);
-        let voters = &self.shared.cluster.load().meta_voters;
-        let promoted = leader.promotion.take_if(|(node, _)| is_ready && voters.contains(node));
-        if let Some(server) = promoted.and_then(|(node, _)| self.catalogue.servers.get(node)) {
-            self.raft.transfer(GROUP, Some(server.meta_replica.peer()));
+pub(super) fn step_down(
+    leader: &mut Leader,
+    cx: &Context,
+    meta: &mut MetaGroup,
+    wanted: Option<&Placement>,
+) -> Result<(), ApiError> {
+    leader.promotion = None;
+    let is_started = match cx.shared.cluster.load().successor(&meta.view(), "", wanted) {
+        Ok(to) => meta.raft.transfer(GROUP, Some(to.peer())),
+        Err(error) => {
+            let node = wanted.and_then(|wanted| promotable(leader, cx, meta, wanted)).ok_or(error)?;
+            leader.promotion = Some((node, cx.ticks + PROMOTION_TICKS));
+            leader.propose(meta, Command::PromoteServer { node })
         }
-    }
+    };
+    if is_started { Ok(()) } else { Err(ErrorCode::CLUSTER_NOT_LEADER.into()) }
+}
 
-    /// Passes the leadership on while the server is shutting down.
-    pub(super) fn hand_over(&mut self) {
-        let is_free =
-            self.leader.is_some() && self.raft.status(GROUP).is_some_and(|status| !status.is_transferring);
-        if is_free
-            && self.shared.is_leaving.load(SeqCst)
-            && let Err(error) = self.step_down(None)
-        {
-            tracing::debug!("JetStream cannot transfer the meta leadership: {error}");
-        }
+/// An online learner that satisfies the placement and is allowed to vote.
+fn promotable(leader: &Leader, cx: &Context, meta: &MetaGroup, wanted: &Placement) -> Option<Node> {
+    let view = cx.shared.cluster.load();
+    let is_suitable = |node: &Node| {
+        let server = view.servers.get(node).filter(|_| !view.meta_voters.contains(node));
+        server.is_some_and(|own| own.is_online && !own.is_leaving && own.is_wanted(Some(wanted)))
+    };
+    let mut nodes = meta.catalogue.servers.electorate().into_iter().map(|server| server.node);
+    nodes.find(is_suitable).filter(|_| leader.server_below(cx, meta, SUPER_CLUSTER_VERSION).is_none())
+}
+
+pub(super) fn advance_promotion(leader: &mut Leader, cx: &Context, meta: &mut MetaGroup, own: ReplicaId) {
+    // If the new voter replaces this leader, the change of members completes only after the handover.
+    let is_ready = meta.raft.is_settled(GROUP)
+        || meta.raft.membership(GROUP).is_some_and(|members| !members.voters.contains(&own.peer()));
+    leader.promotion.take_if(|(_, until)| *until <= cx.ticks);
+    let voters = &cx.shared.cluster.load().meta_voters;
+    let promoted = leader.promotion.take_if(|(node, _)| is_ready && voters.contains(node));
+    if let Some(server) = promoted.and_then(|(node, _)| meta.catalogue.servers.get(node)) {
+        meta.raft.transfer(GROUP, Some(server.meta_replica.peer()));
+    }
+}
+
+/// Passes the leadership on while the server is shutting down.
+pub(super) fn hand_over(leader: &mut Leader, cx: &Context, meta: &mut MetaGroup) {
+    if meta.status().is_some_and(|status| !status.is_transferring)
+        && cx.shared.is_leaving.load(SeqCst)
+        && let Err(error) = step_down(leader, cx, meta, None)
+    {
+        tracing::debug!("JetStream cannot transfer the meta leadership: {error}");
     }
 }

@@ -6,8 +6,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use super::context::Context;
+use super::leader::Leader;
 use super::presence::Presence;
-use super::{GROUP, Meta};
+use super::raft::{GROUP, MetaGroup};
 use crate::catalogue::{Command, META_VOTERS_MAX, Node, RANKING_VERSION, Ranking, ReplicaId, Servers};
 
 /// A voter that is offline for this long is replaced.
@@ -15,31 +17,25 @@ const REPLACE_AFTER: Duration = Duration::from_secs(5);
 /// A server that was passed over has to be online for this long before it displaces a live voter.
 const PROBATION: Duration = Duration::from_secs(30);
 
-impl Meta {
-    pub(super) fn replace_dead_voters(&mut self) {
-        let (Some(leader), Some(members)) = (&self.leader, self.raft.membership(GROUP)) else { return };
-        let servers = &leader.overlay.servers;
-        let mut incumbents: Vec<Node> = members.voters.iter().map(|peer| peer.node().0).collect();
-        // The leader is the last to give up its vote.
-        incumbents.sort_by_key(|node| (*node != self.identity.node, *node));
-        let ranking = Ranking { absent: absent(servers, &leader.presence, &incumbents), incumbents };
-        let nodes = |voters: Vec<ReplicaId>| BTreeSet::from_iter(voters.into_iter().map(ReplicaId::node));
-        let (old, new) = (nodes(servers.meta_target().0), nodes(servers.meta_voters(&ranking)));
-        let has_absences = !ranking.absent.is_empty() || !servers.ranking.absent.is_empty();
-        if old == new || !has_absences || self.server_below(RANKING_VERSION).is_some() {
-            return;
-        }
-        let names = |of: &BTreeSet<Node>, without| {
-            let servers = of.difference(without).filter_map(|node| servers.get(*node));
-            Vec::from_iter(servers.map(|server| server.profile.name.as_str())).join(", ")
-        };
-        tracing::info!(
-            "JetStream moves meta group votes from {} to {}",
-            names(&old, &new),
-            names(&new, &old)
-        );
-        self.propose(Command::RankServers(ranking));
+pub(super) fn replace_dead_voters(leader: &mut Leader, cx: &Context, meta: &mut MetaGroup, own: Node) {
+    let Some(members) = meta.raft.membership(GROUP) else { return };
+    let servers = &leader.overlay().servers;
+    let mut incumbents: Vec<Node> = members.voters.iter().map(|peer| peer.node().0).collect();
+    // The leader is the last to give up its vote.
+    incumbents.sort_by_key(|node| (*node != own, *node));
+    let ranking = Ranking { absent: absent(servers, &leader.presence, &incumbents), incumbents };
+    let nodes = |voters: Vec<ReplicaId>| BTreeSet::from_iter(voters.into_iter().map(ReplicaId::node));
+    let (old, new) = (nodes(servers.meta_target().0), nodes(servers.meta_voters(&ranking)));
+    let has_absences = !ranking.absent.is_empty() || !servers.ranking.absent.is_empty();
+    if old == new || !has_absences || leader.server_below(cx, meta, RANKING_VERSION).is_some() {
+        return;
     }
+    let names = |of: &BTreeSet<Node>, without| {
+        let servers = of.difference(without).filter_map(|node| servers.get(*node));
+        Vec::from_iter(servers.map(|server| server.profile.name.as_str())).join(", ")
+    };
+    tracing::info!("JetStream moves meta group votes from {} to {}", names(&old, &new), names(&new, &old));
+    leader.propose(meta, Command::RankServers(ranking));
 }
 
 /// The servers that should vote only if there are too few others.
