@@ -30,6 +30,10 @@ impl Network for RaftNetwork {
         self.0.links.frame_bytes_max(node.0).map(|bytes| bytes as u64)
     }
 
+    fn is_full(&self, node: NodeId) -> bool {
+        self.0.cluster.load().servers.get(&node.0).is_some_and(|server| server.disk.is_full)
+    }
+
     fn slow_peers(&self) -> Vec<SlowPeer> {
         let view = self.0.cluster.load();
         let peers = view.servers.keys().map(|node| {

@@ -16,6 +16,11 @@ pub trait Network {
         None
     }
 
+    /// Whether the server's disk is full, so that its new replicas cannot catch up.
+    fn is_full(&self, _node: NodeId) -> bool {
+        false
+    }
+
     /// The servers that need longer timeouts than [`crate::NodeConfig`] gives. Called once per tick.
     fn slow_peers(&self) -> Vec<SlowPeer>;
 }

@@ -139,6 +139,13 @@ impl Context {
         followers.map(|progress| progress.matched).chain(self.exports.pinned(group)).min().unwrap_or(u64::MAX)
     }
 
+    /// Whether the volume has room for more entries of this size.
+    pub(super) fn has_room_for(&self, bytes: usize) -> bool {
+        let (stats, in_flight) = (&self.shared.wal, self.wal.unsynced_bytes() + self.wal.batch.receipt.bytes);
+        let bytes_max = stats.bytes_max.load(Relaxed);
+        bytes_max == 0 || stats.bytes.load(Relaxed) + in_flight + bytes as u64 <= bytes_max
+    }
+
     /// Whether file streams have to wait for syncs or checkpoints before they take more messages.
     #[inline]
     pub(super) fn is_disk_behind(&self) -> bool {

@@ -50,6 +50,9 @@ impl SpaceWatch {
         let is_full = !reserve.refill(margin);
         let free = shared.config.disk.free_space(&shared.config.dir).ok().flatten().unwrap_or(u64::MAX);
         let is_low = is_full || free < 2 * margin + shared.usage.used.get(Storage::File) / LOW_PART;
+        // Each message is written to the WAL and to a block.
+        let room = free.saturating_add(reserve.spendable_bytes()) / 2;
+        shared.wal.bytes_max.store(written.saturating_add(room).max(1), Relaxed);
         self.is_tight = free < margin + margin / 2;
         shared.usage.is_disk_full.store(is_full, Relaxed);
         shared.usage.is_disk_low.store(is_low, Relaxed);

@@ -74,13 +74,22 @@ impl Replica {
         })
     }
 
-    /// New voters have to be caught up. A group that only grows does not wait for servers that are down: it
+    /// New voters have to be caught up. A group that only grows does not wait for those that cannot: it
     /// would keep committing on fewer disks than it could.
     fn may_enter(&self, shared: &Shared, joint: &Membership) -> bool {
         let is_ready = |peer| peer == self.id() || self.is_caught_up(shared, peer);
         let promoted = || joint.voters.iter().copied().filter(|peer| !joint.outgoing.contains(peer));
         let grows = joint.outgoing.iter().all(|peer| joint.voters.contains(peer)) && promoted().any(is_ready);
-        promoted().all(|peer| is_ready(peer) || grows && shared.is_down(peer)) && joint.has_quorum(is_ready)
+        promoted().all(|peer| is_ready(peer) || grows && self.cannot_catch_up(shared, peer))
+            && joint.has_quorum(is_ready)
+    }
+
+    /// Its server is down or full, or its replica has failed.
+    fn cannot_catch_up(&self, shared: &Shared, peer: PeerId) -> bool {
+        let silent_ticks = self.follower(peer).map_or(0, |follower| follower.silent_ticks);
+        shared.is_down(peer)
+            || shared.network.is_full(peer.node())
+            || silent_ticks / 4 >= shared.response_ticks(peer)
     }
 
     fn is_responsive(&self, shared: &Shared, peer: PeerId) -> bool {

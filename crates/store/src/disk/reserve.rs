@@ -2,8 +2,9 @@
 //!
 //! The reserve is a preallocated file. When an operation fails for lack of space, the file shrinks and the
 //! operation is repeated. Syncs are never repeated. The last quarter is kept for the WAL, which logs every
-//! deletion. Checkpoints may use half of that quarter, because blocks are freed only after a checkpoint. On a
-//! file system that cannot preallocate, the reserve has no effect.
+//! deletion. Checkpoints may use half of that quarter, because blocks are freed only after a checkpoint. The
+//! very end is released only during a start, which has to create a WAL segment. On a file system that cannot
+//! preallocate, the reserve has no effect.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -15,6 +16,8 @@ use super::{Disk, File, Open, Result};
 const CHECKPOINT: &str = "checkpoint";
 /// The reserve is released in this many steps.
 const STEPS: u64 = 32;
+/// The last step is released in pieces of this size, so that it lasts for many starts.
+const START_BYTES: u64 = 8 << 10;
 
 /// A [`Disk`] with reserved space. Clones share the reserve.
 #[derive(Debug, Clone)]
@@ -30,6 +33,8 @@ struct Reserve {
     /// The current size of the file.
     bytes: Mutex<u64>,
     is_in_use: AtomicBool,
+    /// There has been no refill yet.
+    is_starting: AtomicBool,
 }
 
 impl ReserveDisk {
@@ -42,7 +47,16 @@ impl ReserveDisk {
         let bytes = Mutex::new(file.len()?);
         // A copy of the store may have made the file sparse, so the first refill always allocates.
         let is_in_use = AtomicBool::new(true);
-        Ok(Self(Arc::new(Reserve { disk, file, path, wal_dir, bytes_max, bytes, is_in_use })))
+        Ok(Self(Arc::new(Reserve {
+            disk,
+            file,
+            path,
+            wal_dir,
+            bytes_max,
+            bytes,
+            is_in_use,
+            is_starting: true.into(),
+        })))
     }
 
     /// Whether the reserve needs a [`Self::refill`].
@@ -50,9 +64,15 @@ impl ReserveDisk {
         self.0.is_in_use.load(Relaxed)
     }
 
+    /// The part of the reserve that may be spent on messages. The rest is for deleting them.
+    pub fn spendable_bytes(&self) -> u64 {
+        self.0.bytes.lock().unwrap_or_else(PoisonError::into_inner).saturating_sub(self.0.bytes_max / 8)
+    }
+
     /// Restores the reserve if that leaves `free_min` bytes free. Returns false if the volume is too full.
     pub fn refill(&self, free_min: u64) -> bool {
         let Reserve { disk, file, path, bytes_max, .. } = &*self.0;
+        self.0.is_starting.store(false, Relaxed);
         let mut bytes = self.0.bytes.lock().unwrap_or_else(PoisonError::into_inner);
         let needed = free_min + bytes_max.saturating_sub(*bytes);
         if matches!(disk.free_space(path), Ok(Some(free)) if free < needed) {
@@ -94,7 +114,12 @@ impl Reserve {
     fn release(&self, floor: u64) -> bool {
         let mut bytes = self.bytes.lock().unwrap_or_else(PoisonError::into_inner);
         self.is_in_use.store(true, Relaxed);
-        let rest = bytes.saturating_sub(self.bytes_max.div_ceil(STEPS)).max(floor);
+        let step = self.bytes_max.div_ceil(STEPS);
+        let rest = if *bytes <= step && self.is_starting.load(Relaxed) {
+            bytes.saturating_sub(START_BYTES).max(floor)
+        } else {
+            bytes.saturating_sub(step).max(floor).max(step)
+        };
         if rest >= *bytes || self.file.set_len(rest).is_err() {
             return false;
         }
@@ -195,12 +220,31 @@ mod tests {
         let [block, wal] = ["/block", "/wal"].map(|path| disk.open(Path::new(path), Open::Create).unwrap());
         block.write_at(&[1; 900], 0).unwrap();
         assert!(block.write_at(&[1], 900).unwrap_err().is_full());
-        wal.write_at(&[1; 100], 0).unwrap();
-        assert!(wal.write_at(&[1], 100).unwrap_err().is_full());
+        wal.write_at(&[1; 87], 0).unwrap();
+        assert!(wal.write_at(&[1], 87).unwrap_err().is_full());
         assert!(disk.is_in_use() && !disk.refill(0));
         block.set_len(0).unwrap();
         assert!(disk.refill(500));
-        assert_eq!(volume.used(), 500);
+        assert_eq!(volume.used(), 487);
+    }
+
+    #[test]
+    fn the_wal_has_room_at_each_of_many_starts() {
+        let volume = FaultDisk::new(1);
+        volume.set_capacity(Some(4 << 20));
+        for start in 0..16 {
+            let disk = ReserveDisk::new(Arc::new(volume.clone()), "/reserve".into(), "/wal".into(), 4 << 20)
+                .unwrap();
+            if start == 0 {
+                assert!(disk.refill(0));
+            }
+            let wal =
+                disk.open(Path::new("/wal"), if start == 0 { Open::Create } else { Open::Write }).unwrap();
+            let append = || wal.write_at(&[1; 4096], wal.len().unwrap());
+            append().unwrap();
+            assert!(!disk.refill(0));
+            while append().is_ok() {}
+        }
     }
 
     #[test]

@@ -18,6 +18,8 @@ use crate::wal_batch::Record;
 
 /// A new stream's log begins with Raft's empty entry and the configuration.
 const INITIAL_ENTRIES: u64 = 2;
+/// A follower logs entries of this total size even on a full volume. They may be a purge or a membership change.
+const SMALL_APPEND_BYTES: usize = 512;
 
 impl Replica {
     /// Proposes the stream's pending commands as one entry.
@@ -71,6 +73,13 @@ impl Replica {
         if cx.wal.failure().is_some() {
             return;
         }
+        let bytes = persist.entries.iter().map(|entry| entry.payload.len()).sum();
+        // A leader refuses messages in time, but a follower cannot. A full WAL would stop all streams for good,
+        // because deleting messages takes a write too.
+        if bytes > SMALL_APPEND_BYTES && self.stage() == Stage::Following && !cx.has_room_for(bytes) {
+            let reason = "the volume has no room for the leader's entries".into();
+            return self.fail(cx, &Failure { reason, is_full: true, is_shortage: true, is_io: false });
+        }
         let has_peers = self.is_replicated() || !self.asset.assignment.is_sole();
         if self.replication == Replication::New
             && (has_peers || persist.entries.iter().any(|entry| entry.index > INITIAL_ENTRIES))
@@ -80,7 +89,7 @@ impl Replica {
         if let Some(position) = persist.reset {
             self.checkpoints.set_released(position.index);
         }
-        self.checkpoints.add_dirty(persist.entries.iter().map(|entry| entry.payload.len()).sum());
+        self.checkpoints.add_dirty(bytes);
         let (wal, checkpoint) = (&mut cx.wal, self.stream.newest_checkpoint());
         let before = wal.batch.records.len();
         persist.write(&mut wal.batch, self.group.0, &mut self.descriptor, checkpoint);

@@ -4,8 +4,8 @@ use serde_json::json;
 
 use crate::cluster::DiskSpeed;
 use crate::message::ACCOUNT;
-use crate::scripted::testbed::{KIB, Testbed};
-use crate::time::MILLISECOND;
+use crate::scripted::testbed::{KIB, MIB, Testbed};
+use crate::time::{MILLISECOND, SECOND};
 
 const SLOW: u64 = 800 * MILLISECOND;
 
@@ -77,6 +77,49 @@ fn a_leader_leaves_a_full_disk_only_if_a_quorum_has_room() {
     load(&mut bed, 2);
     bed.leave_free(0, 1024 * KIB);
     assert_eq!((load(&mut bed, 4), bed.leader("S")), (None, Some(0)));
+}
+
+#[test]
+fn a_follower_that_outgrows_its_volume_keeps_its_wal_writable_and_returns_after_a_purge() {
+    let mut bed = cluster();
+    bed.create_stream("OTHER", 3, json!({"storage": "memory"}));
+    bed.leave_free(1, 12 * MIB);
+    // The follower gets its entries in bursts.
+    bed.world().hardware[1].disk = DiskSpeed::syncing_in(50 * MILLISECOND);
+    for _ in 0..10 {
+        let tickets = Vec::from_iter((0..8).map(|_| bed.publish(0, "S", 900 * KIB)));
+        assert!(bed.wait(tickets[7])["seq"].is_u64());
+    }
+    bed.run_for(3 * SECOND);
+    assert_eq!(*bed.engine(1).wal_stats().stall.lock(), None);
+    bed.move_leader("OTHER", 1);
+    bed.kill(1);
+    bed.start(1);
+    assert_eq!(bed.api(0, ACCOUNT, "STREAM.PURGE.S", "")["purged"], 80);
+    let is_equal = |bed: &mut Testbed| {
+        let replicas = bed.replicas("S");
+        replicas.len() == 3
+            && replicas.values().all(|own| own.contents.as_ref().is_some_and(|own| own.messages.is_empty()))
+    };
+    assert!(bed.run_until(60 * SECOND, is_equal));
+    assert!(bed.run_until(10 * SECOND, |bed| bed.engine(1).health().faults().is_empty()));
+}
+
+#[test]
+fn a_stream_grows_to_the_server_with_room_without_waiting_for_a_full_one() {
+    let mut bed = Testbed::new(3);
+    let mut config = bed.create_stream("S", 1, json!({"placement": {"tags": ["n0"]}}));
+    let tickets = Vec::from_iter((0..24).map(|_| bed.publish(0, "S", 900 * KIB)));
+    assert!(bed.wait(tickets[23])["seq"].is_u64());
+    bed.leave_free(1, 0);
+    (config["num_replicas"], config["placement"]) = (json!(3), json!(null));
+    bed.send_api(0, ACCOUNT, "STREAM.UPDATE.S", &config);
+    let votes = |bed: &mut Testbed| {
+        let info = bed.api(0, ACCOUNT, "STREAM.INFO.S", "");
+        let mut peers = info["cluster"]["replicas"].as_array().into_iter().flatten();
+        peers.any(|peer| peer["name"] == "n2" && peer["current"] == true && peer["pending"] != true)
+    };
+    assert!(bed.run_until(20 * SECOND, votes));
 }
 
 #[test]
