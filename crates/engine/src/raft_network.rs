@@ -42,12 +42,16 @@ impl Network for RaftNetwork {
                 node: NodeId(*node),
                 election_ticks: ticks(self.0.election_timeout(*node)),
                 response_ticks: if is_busy { ticks(BUSY_PATIENCE) } else { 0 },
+                round_trip_ticks: self.0.links.get(*node).map_or(0, |link| ticks(link.round_trip())),
                 sync_ticks: ticks(self.0.election_sync_time(*node)),
             }
         });
         let default = ticks(ELECTION_TIMEOUT_DEFAULT);
         peers
-            .filter(|peer| peer.election_ticks > default || peer.response_ticks + peer.sync_ticks > 0)
+            .filter(|peer| {
+                peer.election_ticks > default
+                    || peer.response_ticks + peer.round_trip_ticks + peer.sync_ticks > 0
+            })
             .collect()
     }
 }

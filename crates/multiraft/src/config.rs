@@ -105,6 +105,12 @@ impl Shared {
         self.election_ticks(peer).saturating_add(self.slow_peer(peer).map_or(0, |slow| slow.sync_ticks))
     }
 
+    /// The time that `peer` needs for the two rounds of an election, if that is more than a few ticks.
+    pub(crate) fn ballot_ticks(&self, peer: PeerId) -> u32 {
+        self.slow_peer(peer)
+            .map_or(0, |slow| slow.round_trip_ticks.saturating_mul(5).saturating_add(2 * slow.sync_ticks) / 2)
+    }
+
     /// Ticks without a response after which a follower no longer counts towards its leader's quorum.
     pub(crate) fn response_ticks(&self, peer: PeerId) -> u32 {
         let reported = self.slow_peer(peer).map_or(0, |slow| slow.response_ticks);

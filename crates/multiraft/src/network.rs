@@ -34,6 +34,8 @@ pub struct SlowPeer {
     pub election_ticks: u32,
     /// Ticks without a response for which a leader still counts a follower on this server towards its quorum.
     pub response_ticks: u32,
+    /// The round trip, which spaces the quick elections after a leader's failure.
+    pub round_trip_ticks: u32,
     /// Added to elections and transfers, which wait for this server's disk.
     pub sync_ticks: u32,
 }

@@ -340,7 +340,13 @@ struct Scripted {
 
 impl Scripted {
     fn slow(election_ticks: u32, response_ticks: u32) -> Self {
-        let slow_peer = SlowPeer { node: PEER.node(), election_ticks, response_ticks, sync_ticks: 0 };
+        let slow_peer = SlowPeer {
+            node: PEER.node(),
+            election_ticks,
+            response_ticks,
+            round_trip_ticks: 0,
+            sync_ticks: 0,
+        };
         Self { appends: Rc::new(u32::MAX.into()), slow_peer: Rc::new(Some(slow_peer).into()) }
     }
 }

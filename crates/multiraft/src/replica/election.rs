@@ -31,9 +31,22 @@ impl Replica {
             |peer: &PeerId| Some(*peer) != leader && !shared.is_down(*peer) && order(*peer) < order(id);
         let rank = self.membership.all_voters().filter(is_earlier).count() as u32;
         // The ticks of two servers are not aligned, so the first voter gets a lead of two.
-        let ticks = delay_ticks + if rank == 0 { 1 } else { rank + 2 };
+        let ticks = delay_ticks + if rank == 0 { 1 } else { rank + 2 + rank * self.ballot_ticks(shared) };
         self.become_follower(self.raft.term, None);
         self.early_election = Some(EarlyElection { ticks, retries: EARLY_RETRIES, is_transfer: false });
+    }
+
+    /// The time that distance and slow disks add to an election. A new attempt would discard the votes under way.
+    fn ballot_ticks(&self, shared: &Shared) -> u32 {
+        let mut ticks = Vec::from_iter(
+            self.membership
+                .all_voters()
+                .filter(|peer| !shared.is_down(*peer))
+                .map(|peer| shared.ballot_ticks(peer)),
+        );
+        ticks.sort_unstable();
+        // Only the fastest majority has to answer.
+        ticks.get(self.membership.all_voters().count() / 2).copied().unwrap_or(0)
     }
 
     /// Asks the leader for a heartbeat, or all members if no leader is known. Learners get no pre-votes, so only this
@@ -119,7 +132,7 @@ impl Replica {
         }
     }
 
-    pub(super) fn campaign_if_due(&mut self) {
+    pub(super) fn campaign_if_due(&mut self, shared: &Shared) {
         let is_due = self.early_election.is_some_and(|early| early.ticks == 0);
         if self.leadership.is_some() || !(is_due || self.membership.is_sole_voter(self.id())) {
             return;
@@ -137,7 +150,7 @@ impl Replica {
         self.timeout_seed = mix(self.timeout_seed);
         self.raft.election_elapsed = 0;
         if let Some(early) = early.filter(|early| early.retries > 0) {
-            let ticks = 2 + (self.timeout_seed % 3) as u32;
+            let ticks = 2 + (self.timeout_seed % 3) as u32 + self.ballot_ticks(shared);
             self.early_election = Some(EarlyElection { ticks, retries: early.retries - 1, ..early });
         }
         let is_transfer = early.is_some_and(|early| early.is_transfer);

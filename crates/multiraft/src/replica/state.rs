@@ -306,7 +306,7 @@ impl Replica {
 
     /// Takes the decisions that are made once per turn.
     pub(crate) fn advance(&mut self, shared: &Shared, target: Option<&Membership>) {
-        self.campaign_if_due();
+        self.campaign_if_due(shared);
         self.reconfigure(shared, target);
         self.advance_reads();
         self.replicate(shared, &[]);

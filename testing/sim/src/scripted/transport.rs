@@ -97,6 +97,25 @@ fn many_streams_on_an_overloaded_link_commit_at_its_pace() {
 }
 
 #[test]
+fn failover_takes_a_few_round_trips_however_long_they_are() {
+    for round_trip in [300, 600, 1800].map(|millis| millis * MILLISECOND) {
+        let mut bed = Testbed::new(3);
+        let names = create_streams(&mut bed, &[0; 10]);
+        bed.world().set_links(LinkSpeed { latency: round_trip / 2, ..LinkSpeed::megabits(100) });
+        for _ in 0..40 {
+            names.iter().for_each(|name| _ = bed.publish(0, name, 10));
+            bed.run_for(300 * MILLISECOND);
+        }
+        bed.kill(0);
+        let killed_at = bed.now();
+        let have_leaders = |bed: &mut Testbed| names.iter().all(|name| bed.leader(name).is_some());
+        assert!(bed.run_until(60 * SECOND, have_leaders));
+        let elapsed = bed.now() - killed_at;
+        assert!(elapsed < SECOND + 7 * round_trip, "{elapsed} ns at a round trip of {round_trip} ns");
+    }
+}
+
+#[test]
 fn a_leader_is_elected_and_stays_when_a_round_trip_exceeds_the_election_timeout() {
     let mut bed = Testbed::new(3);
     create_streams(&mut bed, &[0]);
