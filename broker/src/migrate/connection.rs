@@ -12,6 +12,7 @@ use api::jetstream::staging::{Import, Imported};
 use api::jetstream::stream::{StoredMessage, StreamState};
 use async_nats::{Client, ConnectOptions, Event, ServerAddr};
 use bytes::Bytes;
+use config::options::{Certificate, Tls};
 use percent_encoding::percent_decode_str;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -21,6 +22,8 @@ use tokio::sync::Semaphore;
 use super::error::{Error, print, unless};
 use super::options::Endpoint;
 use super::snapshot::Snapshot;
+use crate::base::text_file;
+use crate::transport::tls;
 
 /// Each further attempt waits twice as long, so that large answers get through a slow link.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -210,7 +213,7 @@ impl Connection {
 
 /// Errors name files, never their content.
 fn connect_options(endpoint: &Endpoint, addresses: &[ServerAddr]) -> Result<ConnectOptions, String> {
-    let read = |path: &Path| std::fs::read_to_string(path).map_err(|e| format!("{}: {e}", path.display()));
+    let read = |path: &Path| text_file::read(path).map_err(|e| format!("{}: {e}", path.display()));
     let decode = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
     // Credentials go only to the servers that the user named.
     let mut options = ConnectOptions::new().name("myelin migrate").ignore_discovered_servers();
@@ -229,17 +232,17 @@ fn connect_options(endpoint: &Endpoint, addresses: &[ServerAddr]) -> Result<Conn
         let seed = seed.ok_or_else(|| format!("{} does not hold a user's NKey seed", path.display()))?;
         options = options.nkey(seed.to_owned());
     }
-    if let Some(path) = &endpoint.ca {
-        read(path)?;
-        options = options.add_root_certificates(path.clone()).require_tls(true);
-    }
-    match (&endpoint.cert, &endpoint.key) {
-        (Some(cert), Some(key)) => {
-            read(cert).and_then(|_| read(key))?;
-            options = options.add_client_certificate(cert.clone(), key.clone()).require_tls(true);
-        }
-        (None, None) => {}
+    let name = |path: &Path| path.to_string_lossy().into_owned();
+    let certificates = match (&endpoint.cert, &endpoint.key) {
+        (Some(cert), Some(key)) => vec![Certificate { cert_file: name(cert), key_file: name(key) }],
+        (None, None) => Vec::new(),
         _ => return Err(format!("--{0}-cert and --{0}-key must be given together", endpoint.flag)),
+    };
+    if endpoint.ca.is_some() || !certificates.is_empty() {
+        // The server's own loader accepts more encodings of these files than that of `async-nats`.
+        let settings = Tls { ca_file: endpoint.ca.as_deref().map(name), certificates, ..Tls::default() };
+        let connector = tls::Connector::new(&settings, &[]).map_err(|error| error.to_string())?;
+        options = options.tls_client_config(connector.client_config()).require_tls(true);
     }
     if endpoint.tls_first {
         options = options.tls_first();

@@ -67,6 +67,11 @@ async fn user_jwts_nkeys_and_client_certificates_work() {
         ("--to-key", path(&new, "own-key.pem")),
         ("--to-ca", path(&new, "ca.pem")),
     ];
+    // Each file gets another of the encodings that Windows programs use.
+    for (index, (_, file)) in files.iter().enumerate() {
+        let text = std::fs::read_to_string(file).unwrap();
+        std::fs::write(file, &crate::cli::encodings::encodings(&text)[index % 4]).unwrap();
+    }
     let mut arguments = vec!["--cutover", "--to-tls-first"];
     arguments.extend(files.iter().flat_map(|(flag, file)| [*flag, file]));
     let to = format!("tls://localhost:{}", new.client_addr().port());
