@@ -134,6 +134,9 @@ pub(crate) struct Survivor {
     pub(crate) voters: Vec<Vec<ReplicaId>>,
     /// Log index of that membership.
     pub(crate) membership_index: u64,
+    /// The replicas whose servers are online for its own.
+    #[serde(default)]
+    pub(crate) reachable: Vec<ReplicaId>,
 }
 
 /// Sent by a stream's leader to the servers that have no replica.

@@ -62,6 +62,10 @@ impl<'a> Census<'a> {
     fn may_skip_offline(&self, asset: &Asset) -> bool {
         let Some(shortest) = self.offline.iter().map(|(_, time)| *time).min() else { return true };
         let is_offline = |id: &&ReplicaId| self.offline.iter().any(|(own, _)| own == *id);
+        // A server that another replica still hears is only cut off from the meta leader, and keeps its messages.
+        if self.reports.iter().flat_map(|(_, survivor)| &survivor.reachable).any(|id| is_offline(&id)) {
+            return false;
+        }
         // A majority that is only cut off from the meta leader still serves.
         let lacks_majority =
             |voters: &Vec<ReplicaId>| 2 * voters.iter().filter(is_offline).count() < voters.len();
@@ -194,7 +198,7 @@ mod tests {
             log: Some((0, 1, *index)),
             is_intact: true,
             voters: vec![(1..=voters).map(ReplicaId).collect()],
-            membership_index: 0,
+            ..Survivor::default()
         };
         let (survivors, wiped): (Vec<_>, _) = (intact.iter().map(voter).collect(), Survivor::default());
         let reports: Vec<_> = (1..).map(ReplicaId).zip(&survivors).chain([(ReplicaId(99), &wiped)]).collect();

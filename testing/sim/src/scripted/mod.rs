@@ -3,6 +3,7 @@
 mod api_queues;
 mod handover;
 mod lost_history;
+mod memory;
 mod meta;
 mod mirrors;
 mod resources;

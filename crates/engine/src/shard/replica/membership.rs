@@ -272,7 +272,9 @@ impl Replica {
         let has_data = self.has_usable_store() && (index > 0 || is_partial);
         let members = &self.descriptor.membership;
         let voters = [&members.voters, &members.outgoing].into_iter().filter(|ids| !ids.is_empty());
+        let (view, replicas) = (cx.shared.cluster.load(), &self.asset.assignment.replicas);
         Survivor {
+            reachable: replicas.iter().copied().filter(|id| view.is_online(id.node())).collect(),
             log: has_data.then_some((self.descriptor.epoch, term, index)),
             is_intact: status.is_some(),
             voters: voters.map(|ids| ids.iter().map(|peer| ReplicaId(peer.0)).collect()).collect(),
