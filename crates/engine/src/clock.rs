@@ -67,11 +67,13 @@ impl SteadyClock {
     }
 }
 
-/// The time that a steady clock would show at `now`, if it has discarded a lead since it showed `before`.
-pub(crate) fn discarded_time(before: Now, now: Now) -> Option<Timestamp> {
+/// The time that a steady clock would show at `now` without a step, if it has stepped since it showed `before`.
+pub(crate) fn time_without_step(before: Now, now: Now) -> Option<Timestamp> {
     let elapsed = now.monotonic.saturating_sub(before.monotonic);
     let earliest = before.wall.saturating_add(elapsed - elapsed / SLEW);
-    (now.wall < earliest).then_some(earliest)
+    let latest = before.wall.saturating_add(elapsed);
+    // The two system clocks are not read at the same moment.
+    (now.wall < earliest || now.wall > latest.saturating_add(TICK)).then(|| now.wall.clamp(earliest, latest))
 }
 
 pub(crate) fn nanos(duration: Duration) -> i64 {

@@ -39,7 +39,7 @@ use multiraft::{GroupId, NodeId};
 use store::disk::Failure;
 
 use crate::advisory;
-use crate::clock::{TICK, discarded_time};
+use crate::clock::{TICK, time_without_step};
 use crate::cluster::GroupStatus;
 use crate::directory::AccountEntry;
 use crate::frame::Flow;
@@ -209,10 +209,11 @@ impl Shard {
         self.replicas.for_each(needs_wal, |replica, cx| replica.fail(cx, failure));
     }
 
-    /// If the clock has stepped back, the leaders continue from their own time, so that their timers keep running.
+    /// If the clock has stepped, the leaders continue from their own time unless that is now in the past. Their timers
+    /// then keep running after a step back, and do not jump when that step is corrected.
     fn read_clock(&mut self) {
         let now = self.replicas.cx.shared.now();
-        if let Some(time) = discarded_time(std::mem::replace(&mut self.replicas.cx.now, now), now) {
+        if let Some(time) = time_without_step(std::mem::replace(&mut self.replicas.cx.now, now), now) {
             self.replicas.for_each(
                 |replica| replica.stream.is_leading(),
                 |replica, cx| {

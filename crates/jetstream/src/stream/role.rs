@@ -40,7 +40,8 @@ impl Stream {
         self.leader = Some(Leader::start(&mut self.context(outside, effects), initial_version, source_ids));
     }
 
-    /// Keeps the leader's time running after the server's clock has stepped back from `before` to `now`.
+    /// Keeps the leader's time running after the server's clock has stepped from `before` to `now`. A step forward
+    /// uses up the stream's lead before it moves the stream's time.
     pub fn handle_clock_step(&mut self, before: Timestamp, now: Timestamp) {
         let clock = &mut self.state.facts.clock;
         *clock = Clock::showing(clock.stream_time(before), now);

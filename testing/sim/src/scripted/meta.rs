@@ -189,6 +189,16 @@ mod clocks {
     }
 
     #[test]
+    fn the_correction_of_a_step_back_does_not_move_a_stream_into_the_future() {
+        let mut bed = with_message();
+        for step in [-2 * DAY, 2 * DAY] {
+            (0..3).for_each(|server| bed.world().step_clock(server, step));
+            bed.run_for(3 * SECOND);
+        }
+        assert_true_time(&mut bed);
+    }
+
+    #[test]
     fn two_wrong_clocks_of_five_delete_nothing_if_their_servers_start_first() {
         // Two servers are a majority of the stream, and three are one of the meta group too.
         for early in [2, 3] {
