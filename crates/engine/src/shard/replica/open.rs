@@ -8,16 +8,16 @@ use jetstream::stream::OpenError;
 use jetstream::{Response, Stream};
 use multiraft::Position;
 use store::disk::Failure;
-use store::stream::{CHECKPOINT, Damage};
+use store::stream::{CHECKPOINT, Damage, Error as StoreError};
 
 use super::condition::StoreCondition;
 use super::{Replica, Replication, Stage};
-use crate::catalogue::{Assignment, ReplicaId};
+use crate::catalogue::{Asset, Assignment, ReplicaId};
 use crate::health::Fault;
 use crate::input::Assign;
 use crate::raft_log::{Descriptor, GroupLog};
 use crate::shard::context::Context;
-use crate::storage::OpenHints;
+use crate::storage::{OpenHints, Storage};
 
 /// What opening found out, for [`Replica::start`].
 pub(in crate::shard) struct Findings {
@@ -59,6 +59,7 @@ impl Replica {
         let old_files = (!is_member).then(|| cx.shared.storage.stream_files(asset.group));
         let opened = match assign.draft.take().and_then(|draft| draft.adopt()) {
             Some(stream) => Ok((stream, Vec::new())),
+            None if is_alone => open_only_copy(&cx.shared.storage, &asset, hints, &assign.log),
             None => cx.shared.storage.open_stream(&asset, hints),
         };
         let (mut stream, damage, condition) = match opened {
@@ -129,7 +130,10 @@ impl Replica {
         let is_purged = cx.reopens.has_purge(self.group);
         if tail.hole.is_some() || is_purged {
             // The log continues after everything that it ever held, because the WAL refuses a reused index.
-            let end = std::cmp::max_by_key(log.end(), tail.base, |position| position.index);
+            let last = std::cmp::max_by_key(log.end(), tail.base, |position| position.index);
+            // The purge takes an index of its own, so that each index names one state.
+            let end =
+                Position { index: last.index + u64::from(is_purged), term: last.term.max(is_purged.into()) };
             (self.salvage, tail.base) = (std::mem::take(&mut tail.entries), end);
             if let Some(first) = tail.hole {
                 let damage = Damage::somewhere(format!("WAL entries from index {first} are missing"));
@@ -221,6 +225,24 @@ impl Replica {
         self.interest.clear(&mut *cx.outgoing, &self.account.name);
         self.requests.refuse_taken(&mut *cx.outgoing, &error.into());
     }
+}
+
+/// Opens a stream without peers. If its checkpoint is lost and the log holds its whole history, its blocks are deleted:
+/// replayed onto them, a purge or a limit would remove messages that were stored after it.
+fn open_only_copy(
+    storage: &Storage,
+    asset: &Asset,
+    hints: OpenHints,
+    log: &GroupLog,
+) -> Result<(Stream, Vec<Damage>), OpenError> {
+    let (stream, damage) = storage.open_stream(asset, hints)?;
+    let has_only_blocks = stream.applied() == 0 && damage.iter().any(|own| own.file == CHECKPOINT);
+    if !has_only_blocks || !log.is_whole() || log.entries.is_empty() {
+        return Ok((stream, damage));
+    }
+    drop(stream);
+    storage.wipe_stream(asset.group).map_err(StoreError::from)?;
+    Ok((storage.open_stream(asset, OpenHints::empty(false))?.0, damage))
 }
 
 /// The descriptor of a replica that has none in the WAL. Any but a founder has yet to join.

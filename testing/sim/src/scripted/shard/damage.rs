@@ -1,0 +1,92 @@
+//! Damaged stream files.
+
+use std::path::PathBuf;
+use std::sync::atomic::Ordering::Relaxed;
+
+use serde_json::json;
+use store::disk::fault::{ENOSPC, Effect, Operation, Rule};
+
+use crate::cluster::LinkSpeed;
+use crate::message::ACCOUNT;
+use crate::scripted::testbed::{KIB, MIB, Testbed};
+use crate::time::SECOND;
+
+fn store(bed: &mut Testbed, count: usize, bytes: usize) {
+    for _ in 0..count {
+        let ticket = bed.publish(0, "S", bytes);
+        assert!(bed.wait(ticket)["seq"].is_u64());
+    }
+}
+
+/// The sorted files of a server whose names end like this.
+fn files(bed: &Testbed, server: usize, suffix: &str) -> Vec<PathBuf> {
+    let mut files = bed.cluster.servers[server].disk.files();
+    files.retain(|file| file.to_string_lossy().ends_with(suffix));
+    files.sort();
+    files
+}
+
+/// The damage is so far from both ends of the stream that no digest check reads it in the meantime.
+#[test]
+fn a_replica_that_the_scrub_skipped_is_repaired_after_its_snapshot() {
+    let mut bed = Testbed::new(3);
+    bed.create_stream("S", 3, json!({}));
+    bed.move_leader("S", 0);
+    store(&mut bed, 256, 64 * KIB);
+    bed.stop(2);
+    assert!(bed.cluster.servers[2].disk.flip_bit(&files(&bed, 2, ".blk")[2], 8 * 3 * MIB as u64));
+    store(&mut bed, 96, 64 * KIB);
+    bed.world().set_links(LinkSpeed::megabits(8));
+    bed.start(2);
+    let counts = |bed: &Testbed| {
+        let counters = bed.engine(2).counters();
+        (counters.snapshots.load(Relaxed), counters.repairs.load(Relaxed))
+    };
+    assert!(bed.run_until(15 * SECOND, |bed| counts(bed) == (1, 0)), "{:?}", counts(&bed));
+    assert!(bed.run_until(10 * SECOND, |bed| counts(bed) == (1, 1)), "{:?}", counts(&bed));
+    let replicas = bed.replicas("S");
+    assert!(replicas[&2].contents.is_some() && replicas[&2].contents == replicas[&0].contents);
+}
+
+/// The power fails before the WAL records the stream's first checkpoint, which is then destroyed.
+#[test]
+fn a_replayed_purge_spares_later_messages_after_the_loss_of_a_checkpoint() {
+    let mut bed = Testbed::new(1);
+    bed.create_stream("S", 1, json!({}));
+    store(&mut bed, 3, 10);
+    assert_eq!(bed.api(0, ACCOUNT, "STREAM.PURGE.S", "")["purged"], 3);
+    store(&mut bed, 2, 10);
+    let before = bed.cluster.servers[0].disk.fork(1);
+    bed.stop(0);
+    let disk = &bed.cluster.servers[0].disk;
+    for segment in files(&bed, 0, ".wal") {
+        assert!(disk.alter(&segment, |bytes| *bytes = before.read(&segment).unwrap()));
+    }
+    assert!(disk.alter(&files(&bed, 0, "/checkpoint")[0], |bytes| bytes.fill(0xee)));
+    bed.start(0);
+    let contents = bed.replicas("S").remove(&0).and_then(|image| image.contents).unwrap();
+    assert_eq!(Vec::from_iter(contents.messages.into_keys()), [4, 5]);
+    assert_eq!(bed.engine(0).health().faults().len(), 1);
+}
+
+/// The stream's checkpoint fails for lack of space, so the purge runs while the stream is reopened.
+#[test]
+fn a_purge_on_a_full_disk_takes_a_log_index() {
+    let mut bed = Testbed::with(1, 1, |config, _| config.checkpoint_bytes = KIB as u64);
+    bed.create_stream("S", 1, json!({}));
+    bed.cluster.servers[0]
+        .disk
+        .inject(Rule::new(Operation::Sync, Effect::Fail(ENOSPC)).at("/streams/").once());
+    store(&mut bed, 1, 2 * KIB);
+    assert!(bed.run_until(SECOND / 2, |bed| !bed.engine(0).health().faults().is_empty()));
+    let before = bed.replicas("S")[&0].applied;
+    assert_eq!(bed.api(0, ACCOUNT, "STREAM.PURGE.S", "")["purged"], 1);
+    bed.run_for(SECOND);
+    // The new term's empty entry follows the purge, also after a restart.
+    assert_eq!(bed.replicas("S")[&0].applied, before + 2);
+    bed.cluster.servers[0].cut_power();
+    bed.start(0);
+    store(&mut bed, 1, 10);
+    let contents = bed.replicas("S").remove(&0).and_then(|image| image.contents).unwrap();
+    assert_eq!(Vec::from_iter(contents.messages.into_keys()), [2]);
+}
