@@ -117,7 +117,7 @@ impl WalWriter {
         if self.retry_due.is_some() || self.shared.wal.failure.get().is_some() {
             return self.retry_due;
         }
-        let ask_due = self.asked.filter(|_| self.wal.is_renewing()).map(|(_, at)| at + ASK_AGAIN);
+        let ask_due = self.asked.filter(|_| self.needs_oldest_segment()).map(|(_, at)| at + ASK_AGAIN);
         [self.sync_due.or(self.mark_due), self.renewal_due, ask_due, self.space.deadline()]
             .into_iter()
             .flatten()
@@ -313,6 +313,10 @@ impl WalWriter {
         Ok(())
     }
 
+    fn needs_oldest_segment(&self) -> bool {
+        self.wal.segments() > SEGMENTS_MAX || self.wal.is_renewing()
+    }
+
     /// Recycles segments. If the WAL is large or being renewed, asks groups to release the oldest one.
     fn reclaim(&mut self) -> Result<(), wal::Error> {
         let now = self.now();
@@ -324,7 +328,7 @@ impl WalWriter {
         self.shared.wal.held.store(self.wal.bytes(), Relaxed);
         let is_overfull = self.wal.bytes_in_use() > OVERFULL_SEGMENTS * self.shared.config.wal.segment_bytes;
         self.shared.wal.is_overfull.store(is_overfull || self.space.is_tight, Relaxed);
-        if self.wal.segments() <= SEGMENTS_MAX && !self.wal.is_renewing() {
+        if !self.needs_oldest_segment() {
             return Ok(());
         }
         let extent = (self.wal.oldest_segment(), self.wal.segments());

@@ -137,6 +137,23 @@ fn a_memory_stream_never_waits_for_a_sync_of_its_neighbour() {
     }
 }
 
+/// Each start begins a segment, and the WAL's first request for the oldest one comes before the stream is open.
+#[test]
+fn an_idle_wal_shrinks_after_a_series_of_restarts() {
+    let mut bed = Testbed::new(1);
+    bed.create_stream("S", 1, json!({}));
+    let ticket = bed.publish(0, "S", 10);
+    bed.wait(ticket);
+    for _ in 0..12 {
+        bed.kill(0);
+        bed.cluster.servers[0].start().unwrap();
+    }
+    bed.run_for(3000 * MILLISECOND);
+    let mut segments = bed.cluster.servers[0].disk.files();
+    segments.retain(|file| file.to_string_lossy().contains("/log/0"));
+    assert!((1..=4).contains(&segments.len()), "{segments:?}");
+}
+
 #[test]
 fn reads_wait_for_at_most_the_first_slow_sync() {
     let mut bed = Testbed::new(1);
