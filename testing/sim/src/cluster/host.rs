@@ -53,11 +53,21 @@ impl Host for SimHost {
     }
 
     fn routes(&self) -> Routes {
-        self.world.lock().routes(self.server)
+        let world = self.world.lock();
+        let mut routes = world.routes(self.server);
+        if world.planted.is(Plant::BusyRoutesClosed) {
+            let is_busy = |to| world.network.queued(self.server, to, Connection::Replication) > 0;
+            routes.peers.retain(|peer| !world.reach(self.server, &peer.server_id).is_some_and(is_busy));
+        }
+        routes
     }
 
     fn write_wal(&self, batch: Batch) {
-        self.world.lock().queue_batch(self.server, batch);
+        let mut world = self.world.lock();
+        world.queue_batch(self.server, batch);
+        if world.planted.is(Plant::ShardsAwaitSyncs) {
+            world.charge_sync(self.server);
+        }
     }
 
     /// The broker always writes in place when it can. Here a disk without latency mostly declines, so that the
@@ -170,6 +180,12 @@ impl Publisher for SimHost {
             Lane::Account(_) => Connection::Account,
             Lane::Control => Connection::Control,
             Lane::Bulk if world.planted.is(Plant::BulkLaneDropped) => return true,
+            Lane::Append
+                if world.planted.is(Plant::AppendsAwaitAllServers)
+                    && !(0..world.endpoints.len()).all(|other| world.is_connected(self.server, other)) =>
+            {
+                return true;
+            }
             Lane::Append | Lane::Bulk => Connection::Replication,
         };
         let has_room = |to: &usize| world.network.accepts_frame(self.server, *to, connection);
@@ -185,7 +201,10 @@ impl Publisher for SimHost {
             tracing::trace!("frame to n{to}: {}", text(body));
         }
         world.charge_operation(self.server, frame.len());
-        world.emit(self.server, Output::Frame { to: server_id.into(), connection, bytes: frame.into() });
+        let is_repeated = connection == Connection::Replication && world.planted.is(Plant::FramesRepeated);
+        for bytes in std::iter::repeat_n(Bytes::from(frame), 1 + usize::from(is_repeated)) {
+            world.emit(self.server, Output::Frame { to: server_id.into(), connection, bytes });
+        }
         true
     }
 

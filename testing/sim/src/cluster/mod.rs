@@ -25,7 +25,7 @@ pub(crate) use hardware::{CpuCost, DiskSpeed};
 pub(crate) use image::{Contents, Image};
 pub(crate) use link::LinkSpeed;
 pub(crate) use network::Outage;
-pub(crate) use server::{SEGMENT_BYTES, Server};
+pub(crate) use server::Server;
 pub(crate) use sites::LEAF;
 pub(crate) use world::{Conditions, World, server_name};
 
@@ -50,6 +50,13 @@ impl Cluster {
 
     pub(crate) fn clock(&self) -> Clock {
         self.world.lock().clock
+    }
+
+    /// The time until all work in progress has ended. It keeps the cost that it had when it began.
+    pub(crate) fn busy_for(&self) -> u64 {
+        let world = self.world.lock();
+        let processes = self.servers.iter().filter_map(|server| server.process.as_ref());
+        processes.map(|process| process.busy_until(&world).saturating_sub(world.clock.now)).max().unwrap_or(0)
     }
 
     /// Runs until `deadline`. Returns true if it stopped early because the clients have received a message.

@@ -96,6 +96,15 @@ impl Process {
         }
     }
 
+    /// When its threads and background jobs end the work that they have begun.
+    pub(super) fn busy_until(&self, world: &World) -> u64 {
+        let endpoint = &world.endpoints[self.host.server];
+        let jobs = endpoint.events.iter().filter(|(_, event)| matches!(event, Event::Job(..)));
+        let threads = self.threads.iter().map(|thread| thread.busy_until);
+        let disk = world.hardware[self.host.server].synced_at(endpoint.wal.busy_until);
+        jobs.map(|((time, _), _)| *time).chain(threads).fold(disk, u64::max)
+    }
+
     pub(super) fn next_due(&mut self, world: &mut World) -> (u64, Task) {
         let endpoint = &world.endpoints[self.host.server];
         let mut next = (endpoint.events.first_key_value().map_or(NEVER, |((time, _), _)| *time), Task::Event);

@@ -25,7 +25,7 @@ use crate::plant::Plant;
 use crate::time::DAY;
 
 /// Small, so that a short run recycles segments.
-pub(crate) const SEGMENT_BYTES: u64 = wal::SEGMENT_BYTES_MIN;
+const SEGMENT_BYTES: u64 = wal::SEGMENT_BYTES_MIN;
 
 /// Changes the configuration of each start.
 pub(crate) type Configure = Arc<dyn Fn(&mut Config, &mut Settings)>;

@@ -4,6 +4,7 @@ use serde_json::json;
 
 use super::probes::{Probes, Target};
 use crate::message::{ACCOUNT, Message};
+use crate::plant::Plant;
 use crate::random::Random;
 use crate::rule::{Checked, ensure};
 use crate::testbed::Testbed;
@@ -15,9 +16,9 @@ const LIFETIME: u64 = 120 * SECOND;
 const AHEAD_MAX: u64 = 2 * SECOND;
 const MESSAGES: u64 = 20;
 
-pub(super) fn wrong_clock(random: &mut Random) -> Checked {
+pub(super) fn wrong_clock(random: &mut Random, plant: Option<Plant>) -> Checked {
     let servers = random.choose([3, 3, 5]);
-    let (mut bed, wrong) = (Testbed::seeded(servers, random), random.choose([0, 0, 0, 1]));
+    let (mut bed, wrong) = (Testbed::seeded(servers, random).planted(plant), random.choose([0, 0, 0, 1]));
     let targets = [("AGE", json!({"max_age": LIFETIME})), ("TTL", json!({"allow_msg_ttl": true}))]
         .map(|(name, fields)| Target { via: 2, ..bed.create_led(name, servers, fields, 0) });
     bed.fill(&targets[0], MESSAGES as usize, 100)?;

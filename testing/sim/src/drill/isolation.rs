@@ -6,6 +6,7 @@ use serde_json::json;
 use super::probes::Probes;
 use crate::cluster::{CpuCost, DiskSpeed, LinkSpeed};
 use crate::message::{ACCOUNT, Message};
+use crate::plant::Plant;
 use crate::random::Random;
 use crate::rule::{Checked, violation};
 use crate::testbed::{KIB, MIB, Testbed};
@@ -19,8 +20,8 @@ fn check_delay(bed: &mut Testbed, probes: &Probes, delay_max: u64, cause: &str) 
 }
 
 /// The neighbour gets a burst that fills the links for eight seconds.
-pub(super) fn busy_neighbour(random: &mut Random) -> Checked {
-    let (mut bed, bytes) = (Testbed::seeded(3, random), random.choose([4, 32, 128]) * KIB);
+pub(super) fn busy_neighbour(random: &mut Random, plant: Option<Plant>) -> Checked {
+    let (mut bed, bytes) = (Testbed::seeded(3, random).planted(plant), random.choose([4, 32, 128]) * KIB);
     let [quiet, busy] = ["QUIET", "BUSY"].map(|name| bed.create_led(name, 3, json!({}), 0));
     bed.world().set_links(LinkSpeed { latency: random.below(20 * MILLISECOND), ..LinkSpeed::megabits(8) });
     for _ in 0..8 * MIB / bytes {
@@ -31,11 +32,12 @@ pub(super) fn busy_neighbour(random: &mut Random) -> Checked {
 }
 
 /// The neighbour gets a request that reads all its messages. They exceed the cache, so each read has a cost.
-pub(super) fn long_request(random: &mut Random) -> Checked {
+pub(super) fn long_request(random: &mut Random, plant: Option<Plant>) -> Checked {
     const MESSAGES: usize = 40_000;
     let servers = random.choose([1, 3]);
     let mut bed =
-        Testbed::with(servers, random.next_u64(), |_, settings| settings.working_memory = 8 * MIB as u64);
+        Testbed::with(servers, random.next_u64(), |_, settings| settings.working_memory = 8 * MIB as u64)
+            .planted(plant);
     let quiet = bed.create_led("QUIET", servers, json!({}), 0);
     let large = bed.create_led("LARGE", servers, json!({}), 0);
     bed.fill(&large, MESSAGES, 200)?;
@@ -67,9 +69,9 @@ pub(super) fn long_request(random: &mut Random) -> Checked {
 }
 
 /// All disks are slow, and the neighbour syncs all the time. A memory stream needs no disk.
-pub(super) fn syncing_neighbour(random: &mut Random) -> Checked {
+pub(super) fn syncing_neighbour(random: &mut Random, plant: Option<Plant>) -> Checked {
     let servers = random.choose([1, 3]);
-    let mut bed = Testbed::seeded(servers, random);
+    let mut bed = Testbed::seeded(servers, random).planted(plant);
     let quiet = [bed.create_led("QUIET", servers, json!({"storage": "memory"}), 0)];
     let file = bed.create_led("FILE", servers, json!({}), 0);
     let sync_latency = random.choose([500, 900]) * MILLISECOND;

@@ -5,6 +5,7 @@ use serde_json::json;
 use super::probes::{Probes, Target, placed_on};
 use crate::cluster::{DiskSpeed, LinkSpeed, Outage};
 use crate::message::{ACCOUNT, Message};
+use crate::plant::Plant;
 use crate::random::Random;
 use crate::rule::{Checked, ensure, violation};
 use crate::testbed::{KIB, MIB, Testbed};
@@ -22,9 +23,13 @@ fn check_pace(bed: &mut Testbed, targets: &[Target]) -> Checked {
 }
 
 /// Impairs the first servers, of which one leads a stream and follows another.
-fn impair_minority(random: &mut Random, impair: impl Fn(&mut Testbed, usize, &mut Random)) -> Checked {
+fn impair_minority(
+    random: &mut Random,
+    plant: Option<Plant>,
+    impair: impl Fn(&mut Testbed, usize, &mut Random),
+) -> Checked {
     let servers = random.choose([3, 3, 5]);
-    let (mut bed, healthy) = (Testbed::seeded(servers, random), servers - 1);
+    let (mut bed, healthy) = (Testbed::seeded(servers, random).planted(plant), servers - 1);
     let targets = [("LED", 0), ("FOLLOWED", healthy)]
         .map(|(name, leader)| Target { via: healthy, ..bed.create_led(name, servers, json!({}), leader) });
     // The streams are busy or idle when the trouble begins.
@@ -34,8 +39,8 @@ fn impair_minority(random: &mut Random, impair: impl Fn(&mut Testbed, usize, &mu
     check_pace(&mut bed, &targets)
 }
 
-pub(super) fn lost_minority(random: &mut Random) -> Checked {
-    impair_minority(random, |bed, server, random| {
+pub(super) fn lost_minority(random: &mut Random, plant: Option<Plant>) -> Checked {
+    impair_minority(random, plant, |bed, server, random| {
         let others = (0..bed.cluster.servers.len()).filter(|other| *other != server);
         match random.below(6) {
             0 => bed.kill(server),
@@ -54,22 +59,22 @@ pub(super) fn lost_minority(random: &mut Random) -> Checked {
     })
 }
 
-pub(super) fn slow_disk(random: &mut Random) -> Checked {
-    impair_minority(random, |bed, server, random| {
+pub(super) fn slow_disk(random: &mut Random, plant: Option<Plant>) -> Checked {
+    impair_minority(random, plant, |bed, server, random| {
         bed.world().hardware[server].disk =
             DiskSpeed::syncing_in(random.choose([400, 800, 2500]) * MILLISECOND);
     })
 }
 
-pub(super) fn full_disk(random: &mut Random) -> Checked {
-    impair_minority(random, |bed, server, random| {
+pub(super) fn full_disk(random: &mut Random, plant: Option<Plant>) -> Checked {
+    impair_minority(random, plant, |bed, server, random| {
         bed.leave_free(server, random.choose([0, 64 * KIB, 4 * MIB]))
     })
 }
 
 /// Three of seven servers fail, one after the other. The other four still create streams.
-pub(super) fn successive_losses(random: &mut Random) -> Checked {
-    let (mut bed, mut alive) = (Testbed::seeded(7, random), Vec::from_iter(0..7));
+pub(super) fn successive_losses(random: &mut Random, plant: Option<Plant>) -> Checked {
+    let (mut bed, mut alive) = (Testbed::seeded(7, random).planted(plant), Vec::from_iter(0..7));
     for _ in 0..3 {
         let voters = alive.iter().copied().filter(|server| bed.engine(*server).cluster().is_meta_voter);
         let victim = random.pick(voters).ok_or_else(|| violation!(NoProgress, "no meta voter is left"))?;
@@ -83,8 +88,8 @@ pub(super) fn successive_losses(random: &mut Random) -> Checked {
 }
 
 /// One replica of a memory stream is down, and a second one restarts. The third still has every message.
-pub(super) fn memory_restart(random: &mut Random) -> Checked {
-    let (mut bed, count) = (Testbed::seeded(3, random), 1 + random.index(50));
+pub(super) fn memory_restart(random: &mut Random, plant: Option<Plant>) -> Checked {
+    let (mut bed, count) = (Testbed::seeded(3, random).planted(plant), 1 + random.index(50));
     let target = Target { via: 2, ..bed.create_led("S", 3, json!({"storage": "memory"}), random.index(3)) };
     bed.fill(&target, count, 100)?;
     bed.kill(0);
@@ -102,8 +107,8 @@ pub(super) fn memory_restart(random: &mut Random) -> Checked {
 }
 
 /// The only server of a stream is lost. Its mirror answers direct gets instead.
-pub(super) fn lost_origin(random: &mut Random) -> Checked {
-    let mut bed = Testbed::seeded(3, random);
+pub(super) fn lost_origin(random: &mut Random, plant: Option<Plant>) -> Checked {
+    let mut bed = Testbed::seeded(3, random).planted(plant);
     let (mut origin, mut mirror) = (placed_on(0), placed_on(1));
     origin["allow_direct"] = json!(true);
     (mirror["mirror"], mirror["mirror_direct"]) = (json!({"name": "S"}), json!(true));

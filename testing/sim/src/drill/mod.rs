@@ -10,6 +10,7 @@ mod probes;
 mod stores;
 mod transfers;
 
+use crate::plant::Plant;
 use crate::random::Random;
 use crate::rule::{Checked, Violation, catch_panic};
 
@@ -18,7 +19,7 @@ use crate::rule::{Checked, Violation, catch_panic};
 pub struct Drill {
     /// Its name on the command line.
     pub name: &'static str,
-    play: fn(&mut Random) -> Checked,
+    play: fn(&mut Random, Option<Plant>) -> Checked,
 }
 
 impl Drill {
@@ -51,6 +52,12 @@ impl Drill {
     /// Runs the drill, and returns the first violation.
     #[must_use]
     pub fn run(self, seed: u64) -> Option<Violation> {
-        catch_panic(|| (self.play)(&mut Random::new(seed))).err()
+        self.run_with(seed, None)
+    }
+
+    /// Like [`Self::run`], with a bug that is planted once the cluster has formed.
+    #[must_use]
+    pub fn run_with(self, seed: u64, plant: Option<Plant>) -> Option<Violation> {
+        catch_panic(|| (self.play)(&mut Random::new(seed), plant)).err()
     }
 }

@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::cluster::server_name;
+use crate::plant::{Plant, Planted};
 use crate::random::Random;
 use crate::rule::{Checked, ensure};
 use crate::testbed::{Testbed, Ticket};
@@ -73,6 +74,11 @@ impl Testbed {
     /// A cluster whose delays follow from `random`.
     pub(super) fn seeded(servers: usize, random: &mut Random) -> Self {
         Self::with(servers, random.next_u64(), |_, _| {})
+    }
+
+    pub(super) fn planted(self, plant: Option<Plant>) -> Self {
+        self.world().planted = Planted::new(plant);
+        self
     }
 
     /// Creates a stream that `leader` leads.

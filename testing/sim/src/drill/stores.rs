@@ -5,6 +5,7 @@ use serde_json::json;
 use super::probes::{Target, placed_on};
 use crate::cluster::Image;
 use crate::message::ACCOUNT;
+use crate::plant::Plant;
 use crate::random::Random;
 use crate::rule::{Checked, ensure};
 use crate::testbed::Testbed;
@@ -14,8 +15,8 @@ const RECOVERY_TIME: u64 = 30 * SECOND;
 
 /// Server 0 is set back to an old copy while server 1, the only witness of its later writes, is down. Those writes may
 /// be lost, and the stream may wait for a rescue, but its replicas end up equal.
-pub(super) fn rollback(random: &mut Random) -> Checked {
-    let mut bed = Testbed::seeded(3, random);
+pub(super) fn rollback(random: &mut Random, plant: Option<Plant>) -> Checked {
+    let mut bed = Testbed::seeded(3, random).planted(plant);
     let target = Target { via: 1, ..bed.create_led("S", 3, json!({}), 1) };
     bed.fill(&target, 10, 10)?;
     bed.run_for(SECOND);
@@ -55,8 +56,8 @@ pub(super) fn rollback(random: &mut Random) -> Checked {
 }
 
 /// A server starts once with an empty directory, and then with its volume again. Its unreplicated stream is back.
-pub(super) fn missing_volume(random: &mut Random) -> Checked {
-    let (mut bed, count) = (Testbed::seeded(3, random), 1 + random.index(50));
+pub(super) fn missing_volume(random: &mut Random, plant: Option<Plant>) -> Checked {
+    let (mut bed, count) = (Testbed::seeded(3, random).planted(plant), 1 + random.index(50));
     bed.create_stream("ALONE", 1, placed_on(0));
     bed.create_stream("SHARED", 3, json!({}));
     let targets = ["ALONE", "SHARED"].map(|name| Target::new(name, 1));

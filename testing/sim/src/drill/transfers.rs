@@ -6,6 +6,7 @@ use serde_json::json;
 use super::probes::{Probes, Target, placed_on};
 use crate::cluster::{Image, LinkSpeed};
 use crate::message::ACCOUNT;
+use crate::plant::Plant;
 use crate::random::Random;
 use crate::rule::{Checked, ensure, violation};
 use crate::testbed::{KIB, MIB, Testbed};
@@ -110,8 +111,8 @@ fn await_copies(
 }
 
 /// All messages are published at once.
-pub(super) fn burst(random: &mut Random) -> Checked {
-    let (load, mut bed) = (Load::new(random), cluster(random));
+pub(super) fn burst(random: &mut Random, plant: Option<Plant>) -> Checked {
+    let (load, mut bed) = (Load::new(random), cluster(random).planted(plant));
     let leaders = random.choose([1, 3]);
     let targets = Vec::from_iter(
         (0..load.streams).map(|number| bed.create_led(&format!("S{number}"), 3, json!({}), number % leaders)),
@@ -127,8 +128,8 @@ pub(super) fn burst(random: &mut Random) -> Checked {
 }
 
 /// A server returns, empty or after missing all messages. The other two go on acknowledging meanwhile.
-pub(super) fn catch_up(random: &mut Random) -> Checked {
-    let (load, mut bed) = (Load::new(random), cluster(random));
+pub(super) fn catch_up(random: &mut Random, plant: Option<Plant>) -> Checked {
+    let (load, mut bed) = (Load::new(random), cluster(random).planted(plant));
     let targets = Vec::from_iter(
         (0..load.streams).map(|number| bed.create_led(&format!("S{number}"), 3, json!({}), 0)),
     );
@@ -147,8 +148,8 @@ pub(super) fn catch_up(random: &mut Random) -> Checked {
 }
 
 /// Streams of one server grow to three replicas.
-pub(super) fn scale_up(random: &mut Random) -> Checked {
-    let (load, mut bed) = (Load::new(random), cluster(random));
+pub(super) fn scale_up(random: &mut Random, plant: Option<Plant>) -> Checked {
+    let (load, mut bed) = (Load::new(random), cluster(random).planted(plant));
     let targets = Vec::from_iter((0..load.streams).map(|number| Target::new(&format!("S{number}"), 0)));
     let mut configs = Vec::new();
     for target in &targets {
@@ -164,8 +165,8 @@ pub(super) fn scale_up(random: &mut Random) -> Checked {
 }
 
 /// One server mirrors or sources the streams of another.
-pub(super) fn mirrors(random: &mut Random) -> Checked {
-    let (load, mut bed) = (Load::new(random), cluster(random));
+pub(super) fn mirrors(random: &mut Random, plant: Option<Plant>) -> Checked {
+    let (load, mut bed) = (Load::new(random), cluster(random).planted(plant));
     for number in 0..load.streams {
         let origin = Target::new(&format!("S{number}"), 0);
         bed.create_stream(&origin.stream, 1, placed_on(0));

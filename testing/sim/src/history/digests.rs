@@ -16,6 +16,7 @@ struct Sample {
     server: usize,
     /// The replica's term, which is at least that of the entry.
     term: u64,
+    is_bare: bool,
 }
 
 /// The first digest seen at each log index of each group.
@@ -24,13 +25,14 @@ pub(crate) struct Digests(BTreeMap<(u64, u64), Sample>);
 
 impl Digests {
     pub(crate) fn check(&mut self, image: &Image) -> Checked {
-        let Image { server, group, applied, .. } = *image;
+        let Image { server, group, applied, is_bare, .. } = *image;
         let (Some(digest), Some(raft)) = (image.digest, image.status.raft) else { return Ok(()) };
         if applied <= INITIAL_ENTRIES {
             return Ok(());
         }
         let name = &image.config.name;
-        let first = *self.0.entry((group, applied)).or_insert(Sample { digest, server, term: raft.term });
+        let first =
+            *self.0.entry((group, applied)).or_insert(Sample { digest, server, term: raft.term, is_bare });
         ensure!(
             first.digest == digest,
             Diverged,
@@ -42,7 +44,8 @@ impl Digests {
         if let Some(before) = self
             .0
             .get(&(group, applied - 1))
-            .filter(|before| raft.role == Role::Leader && before.term < raft.term && !image.is_bare)
+            .filter(|before| raft.role == Role::Leader && before.term < raft.term)
+            .filter(|before| !before.is_bare && !is_bare)
         {
             ensure!(
                 before.digest == digest,

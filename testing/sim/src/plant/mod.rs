@@ -48,6 +48,14 @@ pub enum Plant {
     LimitsIgnored,
     /// The host's wall clock is a day ahead, on all servers.
     ClocksAhead,
+    /// The host reports a route as closed while replication data is queued on it.
+    BusyRoutesClosed,
+    /// The host sends each append, snapshot chunk and repair twice.
+    FramesRepeated,
+    /// The host sends no appends while any server is unreachable.
+    AppendsAwaitAllServers,
+    /// The host makes a shard wait for the sync of each batch that it gives to the WAL thread.
+    ShardsAwaitSyncs,
     /// The host replaces the first text by the second in all message bodies.
     BodyAltered(&'static str, &'static str),
 }

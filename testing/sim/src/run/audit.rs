@@ -8,7 +8,7 @@ use std::sync::mpsc::channel;
 use api::jetstream::stream::StreamConfig;
 
 use super::state::{Round, Run};
-use crate::cluster::{Contents, Image, LEAF, SEGMENT_BYTES, Server};
+use crate::cluster::{Contents, Image, LEAF, Server};
 use crate::history::{Existence, StreamHistory};
 use crate::message::ACCOUNT;
 use crate::rule::{Checked, ensure, violation};
@@ -20,7 +20,9 @@ const RECOVERY_TIME: u64 = 40 * SECOND;
 const POLL_INTERVAL: u64 = 250 * MILLISECOND;
 /// Enough for a request in a healthy cluster.
 const ANSWER_TIME: u64 = 20 * MILLISECOND;
-const SEGMENTS_MAX: u64 = 8;
+/// Four in use and four spare ones.
+const SEGMENTS_MAX: usize = 8;
+const RECLAIM_TIME: u64 = 3 * SECOND;
 
 /// A stream of the catalogue, and its replicas with the leader first.
 pub(super) struct Replicas {
@@ -51,7 +53,7 @@ impl Replicas {
     }
 }
 
-type Survey = BTreeMap<String, Replicas>;
+pub(super) type Survey = BTreeMap<String, Replicas>;
 
 impl Run {
     pub(super) fn recover_and_audit(&mut self) -> Checked {
@@ -61,13 +63,14 @@ impl Run {
             self.wipe(server)?;
         }
         self.await_convergence()?;
-        // Delayed requests take effect or expire.
-        self.advance(SECOND)?;
+        // Delayed requests take effect or expire, once the syncs that began on a slow disk have ended.
+        self.advance(self.cluster.busy_for() + SECOND)?;
         if self.size() == 1
             && let Some(request) = self.clients.unanswered(self.last_excused)
         {
             return Err(violation!(Stuck, "no answer to {request}"));
         }
+        self.await_small_wals()?;
         self.check_losses()?;
         self.check_progress()?;
         let before = self.await_convergence()?;
@@ -186,7 +189,7 @@ impl Run {
         survey.get(BUCKET)?.contents().zip(survey.get(COPY)?.contents()).filter(|_| !copy.is_orphaned)
     }
 
-    fn survey(&mut self) -> Checked<Survey> {
+    pub(super) fn survey(&mut self) -> Checked<Survey> {
         let (sender, receiver) = channel();
         self.request_images(true, &sender);
         self.advance(MILLISECOND)?;
@@ -226,8 +229,18 @@ impl Run {
 
     /// Every stream accepts a message, unless it is full. A leader may be handing over just now.
     pub(super) fn check_progress(&mut self) -> Checked {
-        let mut waiting = self.writable_streams();
-        for attempt in 0..8 {
+        let refusing = self.probe_until_accepted(self.writable_streams(), 8)?;
+        ensure!(refusing.is_empty(), Stuck, "{refusing:?} accept no messages");
+        Ok(())
+    }
+
+    /// Probes the streams, and waits twice as long after each attempt. Returns those that have accepted no probe.
+    pub(super) fn probe_until_accepted(
+        &mut self,
+        mut waiting: Vec<String>,
+        attempts: u32,
+    ) -> Checked<Vec<String>> {
+        for attempt in 0..attempts {
             let probes = Vec::from_iter(waiting.drain(..).map(|name| (self.clients.probe(&name), name)));
             self.advance(ANSWER_TIME << attempt)?;
             for (operation, name) in probes {
@@ -242,10 +255,10 @@ impl Run {
                 }
             }
             if waiting.is_empty() {
-                return Ok(());
+                break;
             }
         }
-        Err(violation!(Stuck, "{waiting:?} accept no messages"))
+        Ok(waiting)
     }
 
     fn audit_streams(&mut self, survey: &Survey) -> Checked {
@@ -314,11 +327,23 @@ impl Run {
         Ok(())
     }
 
+    /// Each start begins a segment, so a WAL may need some time to shrink after a series of restarts.
+    fn await_small_wals(&mut self) -> Checked {
+        let deadline = self.cluster.clock().now + RECLAIM_TIME;
+        let oversized = |server: &Server| {
+            let mut files = server.disk.files();
+            files.retain(|file| file.extension().is_some_and(|extension| extension == "wal"));
+            (files.len() > SEGMENTS_MAX).then_some((server.index, files.len()))
+        };
+        while let Some((server, segments)) = self.cluster.servers.iter().find_map(oversized) {
+            ensure!(self.cluster.clock().now < deadline, LogGrows, "n{server} holds {segments} WAL segments");
+            self.advance(POLL_INTERVAL)?;
+        }
+        Ok(())
+    }
+
     fn audit_servers(&mut self) -> Checked {
         for engine in self.cluster.servers.iter().filter_map(Server::engine) {
-            let (name, segments) =
-                (&engine.config().server_name, engine.wal_stats().held.load(Relaxed) / SEGMENT_BYTES);
-            ensure!(segments <= SEGMENTS_MAX, LogGrows, "{name} holds {segments} WAL segments");
             let counters = engine.counters();
             for (what, counter) in [
                 ("snapshots installed", &counters.snapshots),

@@ -6,6 +6,7 @@ mod data_loss;
 mod faults;
 mod rescue;
 mod resources;
+mod single_faults;
 mod state;
 #[cfg(test)]
 mod super_cluster_tests;

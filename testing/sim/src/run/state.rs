@@ -89,6 +89,8 @@ impl Run {
             match self.random.below(12) {
                 0 | 1 => self.restore_a_stream()?,
                 2 if servers > 1 && self.clients.sites.is_empty() => self.rescue_from_a_minority()?,
+                3 if servers > 1 => self.keep_leaders_on_slow_links()?,
+                4 if servers > 1 => self.serve_without_one_server()?,
                 _ => {}
             }
         }

@@ -47,7 +47,16 @@ fn the_engine_keeps_its_promises() {
 fn long_the_engine_keeps_its_promises() {
     assert_pass(
         12..500,
-        &["repairs", "rollbacks", "outdated catalogues", "shed batches", "rescues", "account limits"],
+        &[
+            "repairs",
+            "rollbacks",
+            "outdated catalogues",
+            "shed batches",
+            "rescues",
+            "account limits",
+            "leaders kept on slow links",
+            "streams served by a majority",
+        ],
     );
 }
 

@@ -1,9 +1,10 @@
 //! Each rule catches a bug that is planted in the host or the disk.
 
-use sim::{Plant, Rule, Scenario};
+use sim::{Drill, Plant, Rule, Scenario};
 
 /// Each bug breaks its rule in one seed of twenty or more, so no change to the engine's timing can hide it.
 const SEEDS_MAX: u64 = 500;
+const DRILL_SEEDS_MAX: u64 = 40;
 
 /// Some seed breaks the rule with the bug, and passes without it.
 fn assert_found(servers: usize, plant: Plant, rule: Rule) {
@@ -13,6 +14,16 @@ fn assert_found(servers: usize, plant: Plant, rule: Rule) {
         panic!("{plant:?} does not break {rule:?} within {SEEDS_MAX} seeds");
     };
     assert_eq!(broken_rule(seed, None), None, "seed {seed} fails without the bug");
+}
+
+/// The same for a drill, in which most seeds meet the bug.
+fn assert_found_by_drill(name: &str, plant: Plant, rule: Rule) {
+    let drill = Drill::named(name).unwrap_or_else(|| panic!("there is no drill {name}"));
+    let is_broken = |seed: &u64| drill.run_with(*seed, Some(plant)).is_some_and(|own| own.rule == rule);
+    let Some(seed) = (0..DRILL_SEEDS_MAX).find(is_broken) else {
+        panic!("{plant:?} does not break {rule:?} within {DRILL_SEEDS_MAX} seeds of {name}");
+    };
+    assert_eq!(drill.run(seed), None, "seed {seed} fails without the bug");
 }
 
 #[test]
@@ -158,4 +169,26 @@ fn timestamps_in_the_future_are_noticed() {
 #[test]
 fn a_panic_is_noticed() {
     assert_found(1, Plant::JobsPanic, Rule::Panic);
+}
+
+#[test]
+fn closing_busy_routes_causes_elections() {
+    assert_found_by_drill("burst", Plant::BusyRoutesClosed, Rule::NeedlessElection);
+    assert_found(3, Plant::BusyRoutesClosed, Rule::NeedlessElection);
+}
+
+#[test]
+fn repeated_frames_waste_a_transfer() {
+    assert_found_by_drill("catch-up", Plant::FramesRepeated, Rule::WastedTransfer);
+}
+
+#[test]
+fn waiting_for_all_servers_stops_a_majority() {
+    assert_found_by_drill("lost-minority", Plant::AppendsAwaitAllServers, Rule::NoProgress);
+    assert_found(3, Plant::AppendsAwaitAllServers, Rule::NoProgress);
+}
+
+#[test]
+fn a_shard_that_waits_for_syncs_delays_a_memory_stream() {
+    assert_found_by_drill("syncing-neighbour", Plant::ShardsAwaitSyncs, Rule::Interference);
 }
