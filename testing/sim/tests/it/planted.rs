@@ -174,6 +174,11 @@ fn a_panic_is_noticed() {
 #[test]
 fn closing_busy_routes_causes_elections() {
     assert_found_by_drill("burst", Plant::BusyRoutesClosed, Rule::NeedlessElection);
+}
+
+#[test]
+#[ignore = "long"]
+fn long_closing_busy_routes_causes_elections_in_a_seeded_run() {
     assert_found(3, Plant::BusyRoutesClosed, Rule::NeedlessElection);
 }
 
