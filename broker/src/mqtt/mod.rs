@@ -21,6 +21,8 @@ mod store;
 
 use std::sync::Arc;
 
+use config::options::{Credentials, Options};
+
 use crate::client::ClientService;
 
 /// Serves the MQTT connections that `clients` accepts, if MQTT is configured. Call it before that starts.
@@ -28,13 +30,33 @@ pub fn install(clients: &Arc<ClientService>) {
     if clients.bus().options().mqtt.is_none() {
         return;
     }
+    if let Some(gap) = websocket_gap(&clients.bus().options()) {
+        tracing::warn!(
+            "MQTT clients can connect to /mqtt on the WebSocket port without {gap}, because the mqtt block \
+             decides how they log in; set the same there"
+        );
+    }
     let accounts = Arc::new(accounts::Accounts::new(clients.bus()));
     clients.serve_mqtt(Box::new(move |clients, client, input| {
         tokio::spawn(connection::serve(clients, Arc::clone(&accounts), client, input));
     }));
 }
 
+/// The restriction of the `websocket` block that does not apply to MQTT clients on its port.
+fn websocket_gap(options: &Options) -> Option<&'static str> {
+    let (websocket, mqtt) = (options.websocket.as_ref()?, settings(options));
+    if mqtt.credentials != Credentials::Open {
+        None
+    } else if websocket.credentials != Credentials::Open {
+        Some("websocket.authorization")
+    } else {
+        let anonymous = mqtt.no_auth_user.as_ref().or(options.no_auth_user.as_ref());
+        let differs = |own: &String| anonymous.is_some_and(|anonymous| anonymous != own);
+        websocket.no_auth_user.as_ref().is_some_and(differs).then_some("the limits of websocket.no_auth_user")
+    }
+}
+
 /// The `mqtt` block of options that have one.
-fn settings(options: &config::options::Options) -> &config::options::Mqtt {
+fn settings(options: &Options) -> &config::options::Mqtt {
     options.mqtt.as_ref().unwrap_or_else(|| unreachable!("a reload cannot remove the listener"))
 }

@@ -313,3 +313,21 @@ async fn monitoring_and_events_name_the_client() {
         (&json!("mqtt"), &json!("sensor"))
     );
 }
+
+#[tokio::test]
+async fn a_websocket_port_whose_login_does_not_cover_mqtt_is_reported() {
+    let users =
+        "authorization { users: [{user: all, password: p}, {user: web, password: p}] }, no_auth_user: all";
+    for (mqtt, websocket, top, gap) in [
+        ("", "authorization { token: t }", "", Some("websocket.authorization")),
+        ("authorization { token: m }", "authorization { token: t }", "", None),
+        ("", "no_auth_user: web", users, Some("the limits of websocket.no_auth_user")),
+        ("no_auth_user: web", "no_auth_user: web", users, None),
+    ] {
+        let block = format!("websocket {{ listen: \"127.0.0.1:-1\", no_tls: true, {websocket} }}");
+        let log = myelin(mqtt, &format!("{block}\n{top}")).await.log();
+        let reported =
+            log.split_once("on the WebSocket port without ").and_then(|(_, rest)| rest.split(',').next());
+        assert_eq!(reported, gap, "{mqtt}; {websocket}");
+    }
+}
