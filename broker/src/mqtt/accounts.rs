@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 use super::memory::Memory;
 use super::registry::Registry;
 use super::store::Store;
+use super::sweeper::Sweeper;
 use crate::bus::{Account, Bus};
 
 /// The storage and the connected sessions of one account.
@@ -15,6 +16,7 @@ use crate::bus::{Account, Bus};
 pub(super) struct AccountState {
     pub(super) store: Store,
     pub(super) registry: Arc<Registry>,
+    pub(super) sweeper: Sweeper,
     /// Shared by all accounts.
     pub(super) memory: Arc<Memory>,
 }
@@ -37,7 +39,12 @@ impl Accounts {
         let state = accounts.entry(Arc::as_ptr(account).addr()).or_insert_with(|| {
             let store = Store::new(bus, account);
             let registry = Registry::start(bus, account, store.domain());
-            Arc::new(AccountState { store, registry, memory: Arc::clone(&self.memory) })
+            Arc::new(AccountState {
+                store,
+                registry,
+                sweeper: Sweeper::default(),
+                memory: Arc::clone(&self.memory),
+            })
         });
         Arc::clone(state)
     }

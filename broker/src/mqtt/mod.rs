@@ -13,11 +13,14 @@ mod memory;
 mod message;
 mod outbox;
 mod pipeline;
+mod reader;
 mod record;
 mod registry;
 mod requests;
+mod scan;
 mod session;
 mod store;
+mod sweeper;
 
 use std::sync::Arc;
 

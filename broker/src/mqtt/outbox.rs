@@ -9,14 +9,18 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use hashbrown::HashMap;
 use protocol::mqtt::encode::Flags;
 use protocol::mqtt::{Ack, Qos};
 
 use super::message::Owned;
-use super::record::Exchange;
+use super::record::{Exchange, Unacknowledged};
 use super::store::ack_subject;
+
+/// The most QoS 1 identifiers that a record keeps. Later messages get new ones.
+const UNACKNOWLEDGED_MAX: usize = 4096;
 
 /// A message of a consumer.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -87,6 +91,8 @@ struct InFlight {
     number: u64,
     /// `None` once the consumer has nothing more to do with it.
     origin: Option<Origin>,
+    /// When its PUBREL was last sent.
+    released_at: Option<Instant>,
 }
 
 /// The messages that are queued for the client or in flight.
@@ -102,6 +108,8 @@ pub(super) struct Outbox {
     last_id: u16,
     actions: Vec<Action>,
     must_save: bool,
+    /// No PUBREL is due again before this time.
+    repeat_at: Option<Instant>,
 }
 
 impl Outbox {
@@ -126,6 +134,45 @@ impl Outbox {
             }
         }
         outbox
+    }
+
+    /// Reserves the identifiers under which an earlier connection has sent QoS 1 messages, as MQTT 3.1.1 requires in
+    /// section 4.4.
+    pub(super) fn park(&mut self, unacknowledged: Unacknowledged, is_pending: impl Fn(&Source) -> bool) {
+        for (consumer, messages) in unacknowledged {
+            let consumer: Arc<str> = consumer.into();
+            for (id, sequence) in messages {
+                let source = Source { consumer: Arc::clone(&consumer), sequence };
+                if id != 0
+                    && !self.in_flight.contains_key(&id)
+                    && !self.contains(&source)
+                    && is_pending(&source)
+                {
+                    let ack = ack_subject(&consumer, sequence).into_bytes().into();
+                    self.insert(id, Qos::AtLeastOnce, Stage::Parked, Some((source, ack)));
+                }
+            }
+        }
+    }
+
+    /// The sequences of a consumer's messages that an earlier connection has sent.
+    pub(super) fn parked(&self, consumer: &str) -> impl Iterator<Item = u64> {
+        let parked = self.in_flight.values().filter(|sent| sent.stage == Stage::Parked);
+        let sources = parked.filter_map(|sent| Some(&sent.origin.as_ref()?.0));
+        sources.filter(move |source| *source.consumer == *consumer).map(|source| source.sequence)
+    }
+
+    /// The QoS 1 messages in flight, to store when the connection ends.
+    pub(super) fn unacknowledged(&self) -> Unacknowledged {
+        let mut all: Vec<_> =
+            self.in_flight.iter().filter(|(_, sent)| sent.qos == Qos::AtLeastOnce).collect();
+        all.sort_unstable_by_key(|(_, sent)| sent.number);
+        let mut stored = Unacknowledged::new();
+        let sources = all.into_iter().filter_map(|(id, sent)| Some((*id, &sent.origin.as_ref()?.0)));
+        for (id, source) in sources.take(UNACKNOWLEDGED_MAX) {
+            stored.entry(source.consumer.to_string()).or_default().push((id, source.sequence));
+        }
+        stored
     }
 
     /// Continues after this identifier. A client may remember those of an earlier connection that the record
@@ -169,9 +216,14 @@ impl Outbox {
         }
     }
 
+    /// The number of exchanges that may start.
+    pub(super) fn room(&self, window: usize) -> usize {
+        window.saturating_sub(self.open).min(usize::from(u16::MAX) - self.in_flight.len())
+    }
+
     /// Whether another exchange may start.
     pub(super) fn has_room(&self, window: usize) -> bool {
-        self.open < window && self.in_flight.len() < usize::from(u16::MAX)
+        self.room(window) > 0
     }
 
     /// Starts queued exchanges while there is room, up to about `bytes_max`.
@@ -209,7 +261,7 @@ impl Outbox {
         }
         (self.last_id, self.started) = (id, self.started + 1);
         self.open += usize::from(stage.is_open());
-        self.in_flight.insert(id, InFlight { qos, stage, number: self.started, origin });
+        self.in_flight.insert(id, InFlight { qos, stage, number: self.started, origin, released_at: None });
     }
 
     /// Handles PUBACK, PUBREC or PUBCOMP.
@@ -243,6 +295,34 @@ impl Outbox {
         }
     }
 
+    /// Records that PUBREL was sent, so that it is repeated after `ack_wait`.
+    pub(super) fn note_release(&mut self, id: u16, now: Instant, ack_wait: Duration) {
+        if let Some(sent) = self.in_flight.get_mut(&id).filter(|sent| sent.stage == Stage::Released) {
+            sent.released_at = Some(now);
+            self.repeat_at.get_or_insert(now + ack_wait);
+        }
+    }
+
+    /// When to call [`Self::repeat_releases`].
+    pub(super) const fn repeat_at(&self) -> Option<Instant> {
+        self.repeat_at
+    }
+
+    /// Repeats the PUBREL packets that have waited `ack_wait` for PUBCOMP, if `may_repeat`.
+    pub(super) fn repeat_releases(&mut self, now: Instant, ack_wait: Duration, may_repeat: bool) {
+        if self.repeat_at.is_none_or(|at| now < at) {
+            return;
+        }
+        let released = self.in_flight.iter().filter(|(_, sent)| sent.stage == Stage::Released);
+        let released =
+            released.filter_map(|(id, sent)| Some((sent.number, *id, sent.released_at? + ack_wait)));
+        let (mut due, later): (Vec<_>, Vec<_>) = released.partition(|(_, _, at)| may_repeat && *at <= now);
+        due.sort_unstable();
+        self.actions.extend(due.into_iter().map(|(_, id, _)| Action::Release(id)));
+        // A search visits every exchange, so packets that are due at about the same time share one.
+        self.repeat_at = later.into_iter().map(|(_, _, at)| at.max(now + ack_wait / 8)).min();
+    }
+
     /// The consumer will not deliver this message again.
     pub(super) fn confirmed(&mut self, source: &Source) {
         let Some(&Some(id)) = self.ids.get(source) else { return };
@@ -250,7 +330,7 @@ impl Outbox {
         let Some(sent) = self.in_flight.get_mut(&id) else { return };
         sent.origin = None;
         match sent.stage {
-            Stage::Parked => self.acknowledge(Ack::Received, id),
+            Stage::Parked if sent.qos == Qos::ExactlyOnce => self.acknowledge(Ack::Received, id),
             stage => self.set_stage(id, stage),
         }
     }

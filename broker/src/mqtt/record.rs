@@ -1,4 +1,4 @@
-//! The stored record of a session: nats-server's JSON document, with two fields that it ignores.
+//! The stored record of a session: nats-server's JSON document, with three fields that it ignores.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,6 +6,7 @@ use std::time::Duration;
 use config::options::Mqtt;
 use protocol::mqtt::{Qos, topic};
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 use super::message::{MESSAGES, is_reserved};
 
@@ -41,7 +42,13 @@ pub(super) struct Record {
     /// Outgoing QoS 2 exchanges, oldest first. Filled only while the record is read or written.
     #[serde(rename = "myelin_exchanges", skip_serializing_if = "Vec::is_empty")]
     pub(super) exchanges: Vec<Exchange>,
+    /// Written only by a connection that ends, and removed by the next one.
+    #[serde(rename = "myelin_unacknowledged", skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) unacknowledged: Unacknowledged,
 }
+
+/// The packet identifier and the stream sequence of the QoS 1 messages in flight, by the name of their consumer.
+pub(super) type Unacknowledged = BTreeMap<String, Vec<(u16, u64)>>;
 
 /// An outgoing QoS 2 exchange: the packet identifier, whether PUBREC has arrived, and the consumer and stream
 /// sequence of a message that is not yet acknowledged there.
@@ -87,7 +94,11 @@ impl Record {
     /// Reads a record and drops its invalid entries. Any client with access to the stream can write one, and
     /// its names become parts of subjects.
     pub(super) fn decode(json: &[u8]) -> Result<Self, serde_json::Error> {
-        let mut record: Self = serde_json::from_slice(json)?;
+        let mut record: Self = serde_json::from_slice(json).or_else(|_| {
+            let mut document = serde_json::from_slice(json)?;
+            remove_nulls(&mut document);
+            serde_json::from_value(document)
+        })?;
         let prefix = format!("{}_", jetstream::source::short_hash(&record.id));
         let is_token = |name: &str| subject::is_literal(name.as_bytes()) && !name.contains('.');
         record.subs.retain(|subject, qos| {
@@ -104,10 +115,36 @@ impl Record {
             record.cons.extend(consumer.map(|consumer| (sid, consumer)));
         }
         record.pubrel.take_if(|consumer| !is_token(&consumer.durable_name));
+        let is_own = |name: &str| record.cons.values().any(|consumer| consumer.durable_name == name);
         for Exchange(_, _, source) in &mut record.exchanges {
-            source.take_if(|(name, _)| !record.cons.values().any(|consumer| consumer.durable_name == *name));
+            source.take_if(|(name, _)| !is_own(name));
         }
+        record.unacknowledged.retain(|name, _| is_own(name));
         Ok(record)
+    }
+
+    /// The record of a clean session serves only to delete its consumers, so it leaves out the other filters.
+    pub(super) fn encode(&self) -> Vec<u8> {
+        let json = if self.clean {
+            let subs = self.subs.iter().filter(|(_, qos)| self.stores(Some(**qos)).is_some());
+            serde_json::to_vec(&Self {
+                origin: self.origin.clone(),
+                id: self.id.clone(),
+                clean: true,
+                subs: subs.map(|(subject, qos)| (subject.clone(), *qos)).collect(),
+                cons: self.cons.clone(),
+                owner: self.owner.clone(),
+                ..Self::default()
+            })
+        } else {
+            serde_json::to_vec(self)
+        };
+        json.unwrap_or_else(|_| unreachable!("all keys are strings"))
+    }
+
+    /// The QoS of a filter, if the encoded record has filters with that QoS.
+    pub(super) fn stores(&self, qos: Option<u8>) -> Option<u8> {
+        qos.filter(|qos| !self.clean || *qos > 0)
     }
 
     /// The QoS granted to the subscription with this SID, if it exists.
@@ -118,6 +155,20 @@ impl Record {
         };
         Qos::new(*level?)
     }
+}
+
+/// nats-server reads a member that is `null` as absent.
+fn remove_nulls(document: &mut Value) {
+    if let Value::Object(members) = document {
+        members.retain(|_, value| !value.is_null());
+        members.values_mut().for_each(remove_nulls);
+    }
+}
+
+/// The bytes of a filter in the encoded record, at most.
+pub(super) fn encoded_size(subject: &str) -> usize {
+    let escaped = subject.bytes().filter(|byte| matches!(byte, ..b' ' | b'"' | b'\\')).count();
+    subject.len() + escaped * "u0000".len() + r#""":0,"#.len()
 }
 
 /// The SID and the subject of each subscription that a filter needs.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
+use futures::{StreamExt, TryStreamExt};
 use hashbrown::HashMap;
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
@@ -111,6 +112,20 @@ impl Requests {
     /// `js_api_timeout`.
     pub(super) fn timeout(&self) -> Duration {
         super::settings(&self.bus.options()).js_api_timeout
+    }
+
+    /// The number of concurrent calls that one connection may start. It shrinks to one as the account gets busy, so
+    /// that waiting for a slot does not use up `js_api_timeout`.
+    pub(super) fn concurrency(&self) -> usize {
+        (CALLS_MAX.saturating_sub(self.calls.running()) / 4).max(1)
+    }
+
+    /// Runs calls concurrently, and returns their results in order.
+    pub(super) async fn join<T, E>(
+        &self,
+        calls: Vec<impl Future<Output = Result<T, E>>>,
+    ) -> Result<Vec<T>, E> {
+        futures::stream::iter(calls).buffered(self.concurrency()).try_collect().await
     }
 
     /// Sends a message that needs no reply.

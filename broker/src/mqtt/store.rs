@@ -44,6 +44,37 @@ pub(super) struct Position {
     pub(super) stream_seq: u64,
 }
 
+/// The parts of stream info that MQTT reads.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Summary {
+    pub(super) state: Contents,
+    sources: Option<Vec<IgnoredAny>>,
+}
+
+impl Summary {
+    pub(super) fn has_sources(&self) -> bool {
+        self.sources.as_ref().is_some_and(|sources| !sources.is_empty())
+    }
+}
+
+/// The state in stream info.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Contents {
+    pub(super) messages: u64,
+    pub(super) last_seq: u64,
+}
+
+/// Selects one message by a filter.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Query<'a> {
+    /// The newest match.
+    Last(&'a str),
+    /// The first match from this sequence on.
+    Next(&'a str, u64),
+}
+
 /// The JetStream of one account.
 #[derive(Debug)]
 pub(super) struct Store {
@@ -87,28 +118,29 @@ impl Store {
         format!("$MQTT.sess.{}{separator}{hash}", self.domain)
     }
 
-    /// Creates the streams that are missing. Existing ones keep their configuration.
-    pub(super) async fn prepare(&self) -> Result<(), StoreError> {
+    /// Creates the streams that are missing. Existing ones keep their configuration. Returns true if this call has
+    /// found that the stream of retained messages has sources.
+    pub(super) async fn prepare(&self) -> Result<bool, StoreError> {
         if self.is_ready.load(Relaxed) {
-            return Ok(());
+            return Ok(false);
         }
         // Each waiting client would otherwise add its own timeout to those behind it.
         let turn = tokio::time::timeout(self.requests.timeout(), self.preparing.lock()).await;
         let _turn =
             turn.map_err(|_| StoreError::Unavailable(format!("\"{}STREAM.INFO\"", self.api_prefix)))?;
         if self.is_ready.load(Relaxed) {
-            return Ok(());
+            return Ok(false);
         }
         let latest = json!({"max_msgs_per_subject": 1});
         let first = json!({"max_msgs_per_subject": 1, "discard": "new", "discard_new_per_subject": true});
-        tokio::try_join!(
+        let (_, _, retained, _) = tokio::try_join!(
             self.ensure_stream(SESSIONS, self.session_subject(""), latest.clone()),
             self.ensure_stream(MESSAGES, message::MESSAGES.to_owned(), json!({"retention": "interest"})),
             self.ensure_stream(RETAINED, message::RETAINED.to_owned(), latest),
             self.ensure_stream(UNRELEASED, message::UNRELEASED.to_owned(), first),
         )?;
         self.is_ready.store(true, Relaxed);
-        Ok(())
+        Ok(retained.has_sources())
     }
 
     /// Makes the next connection look for missing streams.
@@ -116,10 +148,14 @@ impl Store {
         self.is_ready.store(false, Relaxed);
     }
 
-    async fn ensure_stream(&self, name: &str, prefix: String, mut config: Value) -> Result<(), StoreError> {
-        let info = self.api(format_args!("STREAM.INFO.{name}"), &Value::Null);
-        if optional::<IgnoredAny>(info.await, &[ErrorCode::STREAM_NOT_FOUND])?.is_some() {
-            return Ok(());
+    async fn ensure_stream(
+        &self,
+        name: &str,
+        prefix: String,
+        mut config: Value,
+    ) -> Result<Summary, StoreError> {
+        if let Some(summary) = optional(self.summary(name).await, &[ErrorCode::STREAM_NOT_FOUND])? {
+            return Ok(summary);
         }
         let replicas = self.replicas();
         config["name"] = name.into();
@@ -130,7 +166,7 @@ impl Store {
         if optional::<IgnoredAny>(created.await, &[ErrorCode::STREAM_NAME_EXIST])?.is_some() {
             tracing::info!("Created the MQTT stream {name:?} with {replicas} replicas");
         }
-        Ok(())
+        Ok(Summary::default())
     }
 
     /// `stream_replicas`, or the cluster's JetStream servers. A configured route that is down counts as one, so
@@ -169,35 +205,24 @@ impl Store {
         }
     }
 
-    /// The newest message that matches `filter`.
-    pub(super) async fn last(&self, stream: &str, filter: &str) -> Result<Option<StoredMessage>, StoreError> {
-        self.get(stream, json!({"last_by_subj": filter})).await
+    pub(super) async fn summary(&self, stream: &str) -> Result<Summary, StoreError> {
+        let info = self.api(format_args!("STREAM.INFO.{stream}"), &Value::Null);
+        info.await
     }
 
-    /// The first message from `sequence` on that matches `filter`.
-    pub(super) async fn next(
+    pub(super) async fn get(
         &self,
         stream: &str,
-        filter: &str,
-        sequence: u64,
+        query: Query<'_>,
     ) -> Result<Option<StoredMessage>, StoreError> {
-        self.get(stream, json!({"next_by_subj": filter, "seq": sequence})).await
-    }
-
-    /// Like [`Self::next`] on nats-server's stream of PUBREL packets, which need not exist.
-    pub(super) async fn next_release(
-        &self,
-        subject: &str,
-        sequence: u64,
-    ) -> Result<Option<StoredMessage>, StoreError> {
-        Ok(optional(self.next(RELEASES, subject, sequence).await, &[ErrorCode::STREAM_NOT_FOUND])?.flatten())
-    }
-
-    async fn get(&self, stream: &str, query: Value) -> Result<Option<StoredMessage>, StoreError> {
         #[derive(Deserialize)]
         struct Found {
             message: StoredMessage,
         }
+        let query = match query {
+            Query::Last(filter) => json!({"last_by_subj": filter}),
+            Query::Next(filter, sequence) => json!({"next_by_subj": filter, "seq": sequence}),
+        };
         let found = self.api(format_args!("STREAM.MSG.GET.{stream}"), &query);
         Ok(optional::<Found>(found.await, &[ErrorCode::NO_MESSAGE_FOUND])?.map(|found| found.message))
     }
@@ -218,7 +243,7 @@ impl Store {
     pub(super) async fn purge_unreleased(&self, client_id: &str) -> Result<(), StoreError> {
         let filter = format!("{}{client_id}.*", message::UNRELEASED);
         // Reading first spares most sessions a synced write.
-        if self.last(UNRELEASED, &filter).await?.is_some() {
+        if self.get(UNRELEASED, Query::Last(&filter)).await?.is_some() {
             let purge = self.api(format_args!("STREAM.PURGE.{UNRELEASED}"), &json!({"filter": filter}));
             let IgnoredAny = purge.await?;
         }

@@ -1,4 +1,4 @@
-//! Messages to the client that come from JetStream: QoS 1 and 2, and retained messages.
+//! Messages to the client that come from JetStream: QoS 1 and 2, and in turn with them retained messages.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
@@ -11,16 +11,12 @@ use super::{Session, shared};
 use crate::base::{Tally, clock};
 use crate::bus::{MqttClient, trace};
 use crate::mqtt::close::Close;
-use crate::mqtt::message::{self, Owned};
+use crate::mqtt::message::Owned;
 use crate::mqtt::outbox::{Action, Outgoing, Source};
-use crate::mqtt::record::subject_of;
 use crate::mqtt::requests::{PLAIN, Pending};
-use crate::mqtt::store;
 
 /// Bytes that one turn sends before it looks at the client's backlog again.
 const TURN_BYTES: usize = 256 * 1024;
-/// Retained messages that one turn reads before the connection handles input again.
-const TURN_READS: usize = 128;
 /// The interval at which a slow client's backlog is checked.
 const BACKLOG_POLL: Duration = Duration::from_millis(5);
 
@@ -29,15 +25,6 @@ const BACKLOG_POLL: Duration = Duration::from_millis(5);
 pub(super) struct Confirmations {
     open: HashMap<Source, (Owned, Option<Pending>)>,
     pub(super) repeat_at: Option<Instant>,
-}
-
-/// A subscription's progress through the retained messages.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Replay {
-    /// The sequence to continue from.
-    next: u64,
-    /// The last sequence to read. The subscription has received later messages directly.
-    last: u64,
 }
 
 impl Session {
@@ -51,6 +38,9 @@ impl Session {
         }
         if may_send && self.replays.is_empty() {
             self.outbox.promote(self.settings.window, TURN_BYTES);
+        }
+        if self.outbox.repeat_at().is_some() {
+            self.outbox.repeat_releases(clock::now(), self.settings.ack_wait, may_send);
         }
         let (actions, must_save) = self.outbox.take_actions();
         if must_save && !self.record.clean {
@@ -111,53 +101,10 @@ impl Session {
     }
 
     /// Whether a stored message may go to a subscription.
-    fn may_receive(&self, sid: &str, subject: &[u8]) -> bool {
+    pub(super) fn may_receive(&self, sid: &str, subject: &[u8]) -> bool {
         !topic::is_hidden(sid.as_bytes(), subject)
             && Topic::new(subject).is_some()
             && self.binding.permissions.as_ref().is_none_or(|rules| rules.can_subscribe(subject, None))
-    }
-
-    /// Records the range of retained messages to replay to a subscription. It precedes SUBACK, so that a message published
-    /// afterwards is not sent as a retained one too.
-    pub(super) async fn plan_replay(&mut self, sid: String) -> Result<(), Close> {
-        let filter = retained_filter(&sid);
-        if let Some(newest) = self.account.store.last(store::RETAINED, &filter).await? {
-            let next = if subject::has_wildcard(filter.as_bytes()) { 1 } else { newest.seq };
-            self.replays.insert(sid, Replay { next, last: newest.seq });
-        }
-        Ok(())
-    }
-
-    /// Reads retained messages until the turn or the window is full. Newer messages are held meanwhile.
-    async fn replay(&mut self) -> Result<(), Close> {
-        self.flush();
-        let mut bytes = 0;
-        for _ in 0..TURN_READS {
-            if bytes >= TURN_BYTES || !self.outbox.has_room(self.settings.window) {
-                break;
-            }
-            let Some((sid, replay)) = self.replays.pop_first() else { break };
-            shared(&self.client).hold(sid.as_bytes());
-            let stored =
-                self.account.store.next(store::RETAINED, &retained_filter(&sid), replay.next).await?;
-            let Some(stored) = stored.filter(|stored| stored.seq <= replay.last) else { continue };
-            if let (Some((qos, message)), Some(granted)) =
-                (message::decode_retained(&stored), self.record.qos(&sid))
-                && self.may_receive(&sid, message.subject())
-            {
-                bytes += message.size();
-                self.outbox.start(Outgoing {
-                    message,
-                    qos: qos.min(granted),
-                    is_duplicate: false,
-                    origin: None,
-                });
-            }
-            if stored.seq < replay.last {
-                self.replays.insert(sid, Replay { next: stored.seq + 1, ..replay });
-            }
-        }
-        Ok(())
     }
 
     /// Sends the packets and acknowledgements of the outbox. The caller must flush.
@@ -180,7 +127,10 @@ impl Session {
                     self.publisher.mark_dirty(&self.client.out);
                     tally.sent.add(payload.len());
                 }
-                Action::Release(id) => self.send(&encode::ack(Ack::Release, id)),
+                Action::Release(id) => {
+                    self.send(&encode::ack(Ack::Release, id));
+                    self.outbox.note_release(id, clock::now(), self.settings.ack_wait);
+                }
                 Action::Acknowledge(ack) => {
                     self.account.store.requests.notify(&mut self.publisher, &ack, b"")
                 }
@@ -205,8 +155,4 @@ impl Session {
         self.confirmations.open.insert(source, (request, pending));
         self.confirmations.repeat_at.get_or_insert_with(|| clock::now() + self.settings.timeout / 2);
     }
-}
-
-fn retained_filter(sid: &str) -> String {
-    format!("{}{}", message::RETAINED, subject_of(sid))
 }

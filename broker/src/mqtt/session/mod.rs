@@ -1,7 +1,10 @@
 //! The session of an authenticated MQTT client. It is owned by the connection's task.
 
 mod deliver;
+mod lookahead;
 mod publish;
+mod resume;
+mod retained;
 mod state;
 mod subscribe;
 
@@ -19,7 +22,8 @@ use routing::account::Mappings;
 use routing::session::client::PublishGuard;
 use tokio::sync::Notify;
 
-use self::deliver::{Confirmations, Replay};
+use self::deliver::Confirmations;
+use self::publish::Prefetched;
 use super::accounts::AccountState;
 use super::close::{Close, quoted};
 use super::mailbox::Mailbox;
@@ -27,6 +31,7 @@ use super::outbox::Outbox;
 use super::pipeline::{Pipeline, Reply};
 use super::record::Record;
 use super::registry::Seat;
+use super::scan::Cursor;
 use crate::base::{Volume, clock};
 use crate::bus::rate_limit::Throttle;
 use crate::bus::{self, Binding, Client, Congestion, MqttClient, Publisher, Subscription, client_snapshot};
@@ -84,14 +89,17 @@ pub(super) struct Session {
     pipeline: Pipeline,
     /// The identifiers of a clean session's incoming QoS 2 messages that wait for PUBREL.
     unreleased: HashSet<u16>,
+    /// The stored messages of the PUBREL packets in the read buffer.
+    prefetched: Option<Box<Prefetched>>,
 
     mailbox: Arc<Mailbox>,
     /// The subscriptions on the consumers' deliver subjects, by SID.
     inboxes: HashMap<String, Arc<Subscription>>,
     outbox: Outbox,
     confirmations: Confirmations,
-    /// The subscriptions that are still due retained messages, by SID.
-    replays: BTreeMap<String, Replay>,
+    /// The subscriptions that are still due retained messages, by SID. They have received the messages after
+    /// their cursor's range directly.
+    replays: BTreeMap<String, Cursor>,
     /// When to look whether a slow client has room again.
     backlog_poll: Option<Instant>,
 }
@@ -104,6 +112,7 @@ struct Settings {
     rejects_qos_2: bool,
     /// `max_ack_pending`.
     window: usize,
+    ack_wait: Duration,
     /// `js_api_timeout`.
     timeout: Duration,
 }
@@ -148,6 +157,7 @@ impl Session {
             received: Volume::default(),
             pipeline: Pipeline::new(account.memory.share()),
             unreleased: HashSet::new(),
+            prefetched: None,
             mailbox: Arc::new(Mailbox::new(&account.memory)),
             inboxes: HashMap::new(),
             outbox: Outbox::default(),
@@ -189,6 +199,7 @@ impl Session {
             subject_max: options.limits.max_control_line as usize,
             rejects_qos_2: mqtt.reject_qos2_publish,
             window: mqtt.max_ack_pending.into(),
+            ack_wait: mqtt.ack_wait,
             timeout: mqtt.js_api_timeout,
         };
     }
@@ -210,8 +221,7 @@ impl Session {
         self.refresh_binding();
         self.paused_until = None;
         while !self.pipeline.is_full() && !self.is_paused() {
-            let limits = Limits { is_connected: true, payload_max: self.settings.payload_max };
-            let (packet, consumed) = match parse(buffer.filled(), limits)? {
+            let (packet, mut consumed) = match parse(buffer.filled(), self.limits())? {
                 Step::Op { op, consumed } => (op, consumed),
                 Step::NeedMore { hint } => {
                     // A large message is counted before it gets its buffer.
@@ -230,12 +240,16 @@ impl Session {
             {
                 continue;
             }
-            trace(&self.client, &packet);
+            if !matches!(packet, Packet::Subscribe(..) | Packet::Unsubscribe(..)) {
+                trace(&self.client, &packet);
+            }
             match packet {
+                Packet::Subscribe(..) => consumed = Box::pin(self.subscribe(buffer.filled())).await?,
+                Packet::Unsubscribe(..) => consumed = Box::pin(self.unsubscribe(buffer.filled())).await?,
                 Packet::Publish(publish) if !self.must_wait(&publish) => self.publish(&publish)?,
                 Packet::Ack(ack, id) if ack != Ack::Release => self.outbox.acknowledge(ack, id),
                 Packet::Ping => self.reply_in_order(Reply::Ping),
-                packet => Box::pin(self.handle_with_storage(packet)).await?,
+                packet => Box::pin(self.handle_with_storage(packet, buffer.filled())).await?,
             }
             buffer.consume(consumed);
         }
@@ -244,23 +258,25 @@ impl Session {
         Ok(Parsed::Blocked)
     }
 
-    /// Handles the packets that may have to wait for JetStream before the next one is read.
-    async fn handle_with_storage(&mut self, packet: Packet<'_>) -> Result<(), Close> {
+    const fn limits(&self) -> Limits {
+        Limits { is_connected: true, payload_max: self.settings.payload_max }
+    }
+
+    /// Handles a packet that may have to wait for JetStream before the next one is read. `input` starts with it.
+    async fn handle_with_storage(&mut self, packet: Packet<'_>, input: &[u8]) -> Result<(), Close> {
         self.flush();
         match packet {
             Packet::Publish(publish) => {
                 self.drain_pipeline().await?;
                 self.publish(&publish)?;
             }
-            Packet::Ack(_, id) => self.release(id).await?,
-            Packet::Subscribe(id, filters) => self.subscribe(id, &filters).await?,
-            Packet::Unsubscribe(id, filters) => self.unsubscribe(id, &filters).await?,
+            Packet::Ack(_, id) => self.release(id, input).await?,
             Packet::Disconnect => {
                 self.will = None;
                 return Err(CloseReason::ClientClosed.into());
             }
-            Packet::Connect(_) | Packet::Ping => {
-                unreachable!("the parser refuses CONNECT, and PINGREQ never waits")
+            Packet::Connect(_) | Packet::Ping | Packet::Subscribe(..) | Packet::Unsubscribe(..) => {
+                unreachable!("the parser refuses CONNECT, and the caller handles the others")
             }
         }
         Ok(())
@@ -316,6 +332,7 @@ impl Session {
             self.pipeline.deadline(self.settings.timeout),
             self.paused_until,
             self.confirmations.repeat_at,
+            self.outbox.repeat_at(),
             self.backlog_poll,
         ];
         deadlines.into_iter().flatten().min()
@@ -335,6 +352,7 @@ impl Session {
         self.pipeline.shrink();
         self.outbox.shrink();
         self.unreleased.shrink_to_fit();
+        self.prefetched = None;
     }
 
     /// Closes the connection, finishes its stored work and publishes its will.
@@ -362,6 +380,9 @@ impl Session {
         }
         if self.sequence > 0 && !is_replaced {
             let outcome = self.leave().await;
+            self.log_failure("Cannot update the session", outcome);
+        } else if self.is_accepted && !self.record.clean {
+            let outcome = self.hand_over().await;
             self.log_failure("Cannot update the session", outcome);
         }
         self.flush();

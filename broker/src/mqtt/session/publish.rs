@@ -5,18 +5,29 @@
 //! on another server neither loses nor duplicates the message. A clean session cannot be resumed, so it forwards
 //! the message at once and remembers only the identifier.
 
+use std::collections::VecDeque;
+
+use api::jetstream::stream::StoredMessage;
 use protocol::error::CloseReason;
 use protocol::mqtt::sparkplug::{self, Kind};
 use protocol::mqtt::{Ack, Publish, Qos, encode, topic};
 use routing::account::Mapped;
 
-use super::Session;
+use super::{Session, lookahead};
 use crate::base::clock;
 use crate::bus::{Message, MqttClient};
 use crate::mqtt::close::{Close, quoted};
 use crate::mqtt::message::{Owned, Publication, UNRELEASED, is_reserved};
 use crate::mqtt::pipeline::{Entry, Purpose, Reply, Sender, Step};
-use crate::mqtt::store;
+use crate::mqtt::reader::Reader;
+use crate::mqtt::store::{self, Query};
+
+/// The messages that were read ahead for PUBREL packets, in the order of the packets.
+#[derive(Debug)]
+pub(super) struct Prefetched {
+    messages: VecDeque<(u16, Option<StoredMessage>)>,
+    reader: Reader,
+}
 
 impl Session {
     /// Whether a PUBLISH must wait for the end of an earlier exchange with its identifier.
@@ -149,19 +160,15 @@ impl Session {
         }
     }
 
-    /// PUBREL.
-    pub(super) async fn release(&mut self, id: u16) -> Result<(), Close> {
+    /// The PUBREL at the start of `input`.
+    pub(super) async fn release(&mut self, id: u16, input: &[u8]) -> Result<(), Close> {
         let mut entry = Entry::new(Some(Reply::Ack(Ack::Complete, id)));
         if self.record.clean {
             self.unreleased.remove(&id);
             self.push(entry);
             return Ok(());
         }
-        if self.pipeline.has_exchange(id) {
-            self.drain_pipeline().await?;
-        }
-        if let Some(stored) = self.account.store.last(store::UNRELEASED, &self.unreleased_subject(id)).await?
-        {
+        if let Some(stored) = self.unreleased_message(id, input).await? {
             entry.released = Some(stored.seq);
             // Sequences alone would repeat after the stream was recreated or restored.
             let message_id = format!("q2-{}-{}", stored.seq, stored.time);
@@ -176,6 +183,31 @@ impl Session {
         self.push(entry);
         // A long run of PUBREL packets must not hold up the first PUBCOMP.
         self.advance_pipeline()
+    }
+
+    /// Reads the message of a PUBREL, together with those of the PUBREL packets that follow it in `input`.
+    async fn unreleased_message(&mut self, id: u16, input: &[u8]) -> Result<Option<StoredMessage>, Close> {
+        let mut prefetched = self.prefetched.take().unwrap_or_else(|| {
+            let reader = Reader::new(&self.account, store::UNRELEASED);
+            Box::new(Prefetched { messages: VecDeque::new(), reader })
+        });
+        let Prefetched { messages, reader } = &mut *prefetched;
+        if messages.front().is_none_or(|(own, _)| *own != id) {
+            if self.pipeline.has_exchange(id) {
+                self.drain_pipeline().await?;
+            }
+            let ids = lookahead::releases(input, self.limits()).take(reader.concurrency());
+            let ids: Vec<_> = ids.take_while(|id| !self.pipeline.has_exchange(*id)).collect();
+            let subjects: Vec<_> = ids.iter().map(|id| self.unreleased_subject(*id)).collect();
+            let queries: Vec<_> = subjects.iter().map(|subject| Query::Last(subject)).collect();
+            *messages = ids.into_iter().zip(reader.get(&queries).await?).collect();
+        }
+        let (_, stored) = messages.pop_front().unwrap_or_else(|| unreachable!("the first query is answered"));
+        if messages.is_empty() {
+            reader.release();
+        }
+        self.prefetched = Some(prefetched);
+        Ok(stored)
     }
 
     fn unreleased_subject(&self, id: u16) -> String {

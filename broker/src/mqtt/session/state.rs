@@ -3,7 +3,7 @@
 //! Every write of the record names the sequence that it replaces. A connection that has lost its session to
 //! another server therefore cannot change it, even if it missed the announcement of the takeover.
 
-use futures::future::try_join_all;
+use api::error::jetstream::ErrorCode;
 use hashbrown::HashMap;
 use protocol::error::CloseReason;
 use protocol::header;
@@ -15,14 +15,15 @@ use super::{Session, collision, shared};
 use crate::base::clock;
 use crate::mqtt::close::Close;
 use crate::mqtt::outbox::{Action, Outbox, Source};
-use crate::mqtt::record::{Consumer, Exchange, Record, sids};
-use crate::mqtt::settings;
-use crate::mqtt::store::{self, Progress};
+use crate::mqtt::reader::Reader;
+use crate::mqtt::record::{Exchange, Record, Unacknowledged, sids};
+use crate::mqtt::requests::StoreError;
+use crate::mqtt::scan::Cursor;
+use crate::mqtt::store::{self, Progress, Query};
+use crate::mqtt::{settings, sweeper};
 
 /// Attempts to write a record that other connections keep changing.
 const ATTEMPTS_MAX: usize = 16;
-/// The widest range of sequences whose messages are requested again without looking them up.
-const BLIND_RANGE_MAX: u64 = 4096;
 
 impl Session {
     /// Claims the session, resumes it if it is persistent, and sends CONNACK.
@@ -30,22 +31,27 @@ impl Session {
         if self.client.out.is_closing() {
             return Err(CloseReason::ClientClosed.into());
         }
-        self.account.store.prepare().await?;
-        let is_present = self.claim().await?;
+        if self.account.store.prepare().await? {
+            sweeper::start(&self.account);
+        }
+        let resumed = self.claim().await?;
+        let is_present = resumed.is_some();
         self.seat.set_claimed(self.sequence);
         let progress = self.inspect_consumers().await?;
         let is_pending = |source: &Source| {
             progress.get(&*source.consumer).is_some_and(|own| source.sequence > own.ack_floor.stream_seq)
         };
         self.outbox = Outbox::recover(std::mem::take(&mut self.record.exchanges), is_pending);
+        self.outbox.park(resumed.unwrap_or_default(), is_pending);
         if is_present && self.outbox.is_idle() {
             self.outbox.skip_to(rand::random());
         }
         shared(&self.client).accept(&self.client.out, is_present);
         self.is_accepted = true;
         let (mut active, mut refusals) = (Vec::new(), Refusals::default());
-        for (subject, qos) in self.record.subs.clone() {
-            match self.listen(&subject, qos > 0) {
+        for subject in self.record.subs.clone().into_keys() {
+            let has_consumers = sids(&subject).all(|(sid, _)| self.record.cons.contains_key(&sid));
+            match self.listen(&subject, has_consumers) {
                 Ok(()) => active.extend(sids(&subject).map(|(sid, _)| sid)),
                 // The consumer stays, so that a mistake in the permissions loses no messages.
                 Err(error) => refusals.add(&subject, error),
@@ -54,30 +60,27 @@ impl Session {
         self.log_refusals("resume", refusals);
         self.flush();
         self.client.out.flush();
+        self.request_unacknowledged(&active, &progress).await?;
         for sid in active {
-            let Some(consumer) = self.record.cons.get(&sid).cloned() else { continue };
-            if let Some(progress) = progress.get(&consumer.durable_name) {
-                self.request_unacknowledged(&consumer, progress).await?;
-            }
             self.attach_consumer(&sid);
         }
         self.last_input = clock::now();
         Ok(())
     }
 
-    /// Writes the record as this connection's. Returns whether an earlier session continues.
-    async fn claim(&mut self) -> Result<bool, Close> {
-        let mut is_present = false;
+    /// Writes the record as this connection's. If an earlier session continues, returns its QoS 1 identifiers.
+    async fn claim(&mut self) -> Result<Option<Unacknowledged>, Close> {
+        let mut unacknowledged = None;
         for _ in 0..ATTEMPTS_MAX {
-            let (previous, mut stored) = self.load().await?.map_or((0, None), |(at, own)| (at, Some(own)));
+            let (previous, mut stored) = self.load().await?;
             // An attempt whose reply was lost has done its work, but is repeated for the announcement.
             if stored.as_ref().is_none_or(|stored| stored.owner != self.record.owner) {
-                let resumed = stored.take_if(|stored| !stored.clean && !self.record.clean);
-                is_present = resumed.is_some();
+                let mut resumed = stored.take_if(|stored| !stored.clean && !self.record.clean);
+                unacknowledged = resumed.as_mut().map(|own| std::mem::take(&mut own.unacknowledged));
                 match &stored {
                     Some(ended) => self.discard(ended).await?,
                     // nats-server leaves such messages behind when a session ends.
-                    None if !is_present && !self.record.clean => {
+                    None if resumed.is_none() && !self.record.clean => {
                         self.account.store.purge_unreleased(&self.record.id).await?;
                     }
                     None => {}
@@ -89,21 +92,37 @@ impl Session {
                 if let Some(consumer) = releases {
                     self.account.store.delete_consumer(store::RELEASES, &consumer.durable_name).await?;
                 }
-                return Ok(is_present);
+                return Ok(unacknowledged);
             }
             self.record.pubrel = releases;
         }
         Err(Close::refuse(Refusal::Unavailable, "another connection keeps changing the session"))
     }
 
-    async fn load(&self) -> Result<Option<(u64, Record)>, Close> {
-        let subject = self.account.store.session_subject(&self.seat.hash);
-        let Some(stored) = self.account.store.last(store::SESSIONS, &subject).await? else { return Ok(None) };
-        let record = Record::decode(&stored.data).map_err(|error| {
-            let error = format_args!("message {} of $MQTT_sess is invalid; delete it: {error}", stored.seq);
-            Close::refuse(Refusal::Unavailable, error)
-        })?;
-        if record.id == self.record.id { Ok(Some((stored.seq, record))) } else { Err(collision()) }
+    /// The stored record and its sequence, which is zero for none. A clean session replaces an invalid record.
+    async fn load(&self) -> Result<(u64, Option<Record>), Close> {
+        let (store, hash) = (&self.account.store, &self.seat.hash);
+        let Some(stored) = store.get(store::SESSIONS, Query::Last(&store.session_subject(hash))).await?
+        else {
+            return Ok((0, None));
+        };
+        let sequence = stored.seq;
+        match Record::decode(&stored.data) {
+            Ok(record) if record.id == self.record.id => Ok((sequence, Some(record))),
+            Ok(_) => Err(collision()),
+            Err(error) if self.record.clean => {
+                self.log_error(format_args!(
+                    "Replacing the invalid message {sequence} of $MQTT_sess: {error}"
+                ));
+                Ok((sequence, None))
+            }
+            Err(error) => Err(Close::refuse(
+                Refusal::Unavailable,
+                format_args!(
+                    "message {sequence} of $MQTT_sess is invalid; delete it or connect with a clean session: {error}"
+                ),
+            )),
+        }
     }
 
     /// Continues with the subscriptions and exchanges of a stored record, including nats-server's open PUBRELs.
@@ -124,14 +143,24 @@ impl Session {
 
     /// The PUBRELs that nats-server has stored for this session.
     async fn open_releases(&self) -> Result<Vec<Exchange>, Close> {
-        let (subject, mut next) = (format!("$MQTT.out.pubrel.{}", self.seat.hash), 1);
-        let mut exchanges = Vec::new();
-        for _ in 0..u16::MAX {
-            let Some(stored) = self.account.store.next_release(&subject, next).await? else { break };
-            let id = header::find(&stored.hdrs, b"Nmqtt-PubRel")
-                .and_then(|id| str::from_utf8(id).ok()?.parse().ok());
-            exchanges.extend(id.map(|id| Exchange(id, true, None)));
-            next = stored.seq + 1;
+        let filter = format!("$MQTT.out.pubrel.{}", self.seat.hash);
+        let last = match self.account.store.get(store::RELEASES, Query::Last(&filter)).await {
+            Err(error) if error.is(&[ErrorCode::STREAM_NOT_FOUND]) => 0,
+            newest => newest?.map_or(0, |newest| newest.seq),
+        };
+        let mut cursors = [Cursor { filter, first: 1, last, is_single: false }];
+        let (mut reader, mut exchanges) = (Reader::new(&self.account, store::RELEASES), Vec::new());
+        let mut room = usize::from(u16::MAX);
+        while room > 0 {
+            let page = reader.page(&cursors, room).await?;
+            room -= page.messages.len();
+            for (_, stored) in page.messages {
+                let id = header::find(&stored.hdrs, b"Nmqtt-PubRel")
+                    .and_then(|id| str::from_utf8(id).ok()?.parse().ok());
+                exchanges.extend(id.map(|id| Exchange(id, true, None)));
+            }
+            let Some(next) = page.next else { break };
+            cursors[0].first = next.sequence;
         }
         Ok(exchanges)
     }
@@ -146,7 +175,7 @@ impl Session {
         for (stream, consumer) in consumers {
             deletions.push(store.delete_consumer(stream, &consumer.durable_name));
         }
-        try_join_all(deletions).await?;
+        store.requests.join(deletions).await?;
         if !record.clean || !self.record.clean {
             store.purge_unreleased(&record.id).await?;
         }
@@ -155,43 +184,17 @@ impl Session {
 
     /// The positions of the session's consumers, by name. Missing consumers are created again.
     async fn inspect_consumers(&self) -> Result<HashMap<String, Progress>, Close> {
-        let (store, mut known) = (&self.account.store, HashMap::new());
+        let (store, mut calls) = (&self.account.store, Vec::new());
         for consumer in self.record.cons.values() {
-            match store.progress(&consumer.durable_name).await? {
-                Some(progress) => _ = known.insert(consumer.durable_name.clone(), progress),
-                None => store.create_consumer(consumer).await?,
-            }
+            calls.push(async move {
+                let progress = store.progress(&consumer.durable_name).await?;
+                if progress.is_none() {
+                    store.create_consumer(consumer).await?;
+                }
+                Ok::<_, StoreError>(progress.map(|progress| (consumer.durable_name.clone(), progress)))
+            });
         }
-        Ok(known)
-    }
-
-    /// Makes a consumer repeat the unacknowledged messages first, instead of after `ack_wait`.
-    async fn request_unacknowledged(
-        &mut self,
-        consumer: &Consumer,
-        progress: &Progress,
-    ) -> Result<(), Close> {
-        if progress.num_ack_pending == 0 {
-            return Ok(());
-        }
-        let (mut next, last) =
-            (progress.ack_floor.stream_seq.saturating_add(1), progress.delivered.stream_seq);
-        let store = &self.account.store;
-        for _ in 0..progress.num_ack_pending + BLIND_RANGE_MAX {
-            if last.saturating_sub(next) > BLIND_RANGE_MAX {
-                let found = store.next(store::MESSAGES, &consumer.filter_subject, next).await?;
-                next = found.map_or(u64::MAX, |stored| stored.seq);
-            }
-            if next > last {
-                break;
-            }
-            // The consumer ignores this for a message that is not pending.
-            let subject = store::ack_subject(&consumer.durable_name, next);
-            store.requests.notify(&mut self.publisher, subject.as_bytes(), b"-NAK");
-            self.publisher.flush();
-            next += 1;
-        }
-        Ok(())
+        Ok(store.requests.join(calls).await?.into_iter().flatten().collect())
     }
 
     /// Stores the subscriptions and the QoS 2 exchanges.
@@ -205,7 +208,7 @@ impl Session {
             }
             // The conflict may be with an attempt whose reply was lost.
             match self.load().await? {
-                Some((sequence, stored)) if stored.owner == self.record.owner => previous = sequence,
+                (sequence, Some(stored)) if stored.owner == self.record.owner => previous = sequence,
                 _ => break,
             }
         }
@@ -214,7 +217,7 @@ impl Session {
 
     /// Returns false if the stored record is no longer the one at `previous`.
     async fn write(&mut self, previous: u64, is_claim: bool) -> Result<bool, Close> {
-        let json = serde_json::to_vec(&self.record).unwrap_or_else(|_| unreachable!("all keys are strings"));
+        let json = self.record.encode();
         let saved = self.account.store.save_session(&self.seat.hash, &json, previous, is_claim).await?;
         let Some(sequence) = saved else { return Ok(false) };
         (self.sequence, self.has_stored_exchanges) = (sequence, !self.record.exchanges.is_empty());
@@ -232,11 +235,23 @@ impl Session {
             return Ok(());
         }
         let (mut actions, must_save) = self.outbox.take_actions();
-        if must_save || self.has_stored_exchanges {
+        self.record.unacknowledged = self.outbox.unacknowledged();
+        if must_save || self.has_stored_exchanges || !self.record.unacknowledged.is_empty() {
             self.save().await?;
         }
         actions.retain(|action| !matches!(action, Action::Publish(..)));
         self.perform(actions);
+        Ok(())
+    }
+
+    /// Stores the QoS 1 identifiers for the connection that takes the session over. On this server, that one waits
+    /// for the write. Another server has replaced the record already, so the write changes nothing.
+    pub(super) async fn hand_over(&mut self) -> Result<(), Close> {
+        self.record.unacknowledged = self.outbox.unacknowledged();
+        if !self.record.unacknowledged.is_empty() {
+            self.record.exchanges = self.outbox.exchanges();
+            self.write(self.sequence, false).await?;
+        }
         Ok(())
     }
 }

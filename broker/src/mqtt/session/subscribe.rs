@@ -9,21 +9,22 @@ use std::sync::Arc;
 use protocol::mqtt::{Qos, encode, topic};
 use routing::session::client::{SubscribeError, Subscribed};
 
-use super::{Session, shared};
+use super::{Session, lookahead, shared, trace};
 use crate::bus::{Sink, Subscription};
 use crate::mqtt::close::{Close, quoted};
 use crate::mqtt::mailbox::Inbox;
 use crate::mqtt::message::is_reserved;
-use crate::mqtt::record::{Consumer, sids, subject_of};
+use crate::mqtt::record::{Consumer, encoded_size, sids, subject_of};
 use crate::mqtt::requests::StoreError;
 use crate::mqtt::{settings, store};
 
-/// The size of the filters of one session, which are all in its record.
-const FILTER_BYTES_MAX: usize = 256 * 1024;
+/// The room for filters in a record when half of `max_payload` is less. The other half is for its consumers and
+/// exchanges, and for the base64 encoding in which it is read: a leafnode carries no larger message.
+const FILTER_BYTES_MIN: usize = 256 * 1024;
 /// The sum of `max_ack_pending` over a session's consumers: there are no more packet identifiers.
 const ACK_PENDING_MAX: u64 = u16::MAX as u64;
 
-/// The effects of one packet that need JetStream.
+/// The effects of packets that need JetStream.
 #[derive(Debug, Default)]
 struct Changes {
     filter_bytes: usize,
@@ -35,7 +36,7 @@ struct Changes {
     deleted: Vec<String>,
 }
 
-/// The refused filters of one packet. They share a line in the log, which a client could flood otherwise.
+/// The refused filters of consecutive packets. They share a line in the log, which a client could flood otherwise.
 #[derive(Debug, Default)]
 pub(super) struct Refusals {
     first: Option<String>,
@@ -72,17 +73,20 @@ impl Session {
         }
     }
 
-    pub(super) async fn subscribe(&mut self, id: u16, filters: &[(String, Qos)]) -> Result<(), Close> {
+    /// Handles the SUBSCRIBE packets at the start of `input` together, and returns their size.
+    pub(super) async fn subscribe(&mut self, input: &[u8]) -> Result<usize, Close> {
+        let run = lookahead::subscribes(input, self.limits(), |packet| trace(&self.client, packet));
         // The client's own retained messages are stored first.
         self.drain_pipeline().await?;
+        let stored = self.record.subs.iter().filter(|(_, qos)| self.record.stores(Some(**qos)).is_some());
         let mut changes = Changes {
-            filter_bytes: self.record.subs.keys().map(String::len).sum(),
+            filter_bytes: stored.map(|(subject, _)| encoded_size(subject)).sum(),
             ack_pending: self.record.cons.values().map(|consumer| u64::from(consumer.max_ack_pending)).sum(),
             ..Changes::default()
         };
         let mut refusals = Refusals::default();
-        let mut accepted = Vec::with_capacity(filters.len());
-        for (filter, qos) in filters {
+        let mut accepted = Vec::new();
+        for (filter, qos) in run.packets.iter().flat_map(|(_, filters)| filters) {
             let added = self.add_filter(filter, *qos, &mut changes);
             accepted.push(added.map_err(|error| refusals.add(filter, error)).ok());
             tokio::task::coop::consume_budget().await;
@@ -102,14 +106,17 @@ impl Session {
         }
         // The subscriber's interest must be on its way to peers before it can tell anyone to publish.
         self.publisher.flush();
-        for sid in subscribed {
-            self.plan_replay(sid).await?;
+        self.plan_replays(subscribed).await?;
+        let mut granted = granted.as_slice();
+        for (id, filters) in &run.packets {
+            let (own, later) = granted.split_at(filters.len());
+            self.send(&encode::subscribed(*id, own));
+            granted = later;
         }
-        self.send(&encode::subscribed(id, &granted));
         self.deliver().await?;
         shared(&self.client).release(&self.client.out);
         self.publisher.mark_dirty(&self.client.out);
-        Ok(())
+        Ok(run.bytes)
     }
 
     /// Subscribes on the bus and updates the record in memory. Returns the subject and the granted QoS.
@@ -118,8 +125,11 @@ impl Session {
         let mqtt = settings(&options);
         let qos = if mqtt.downgrade_qos2_subscribe { qos.min(Qos::AtLeastOnce) } else { qos };
         let subject = topic::filter_to_subject(filter).map_err(|error| error.to_string())?;
-        let is_new = !self.record.subs.contains_key(&subject);
-        let filter_bytes = changes.filter_bytes + if is_new { subject.len() } else { 0 };
+        let previous = self.record.subs.get(&subject).copied();
+        let (was_stored, is_stored) = (self.record.stores(previous), self.record.stores(Some(qos as u8)));
+        let is_added = was_stored.is_none() && is_stored.is_some();
+        let filter_bytes = changes.filter_bytes + if is_added { encoded_size(&subject) } else { 0 };
+        let filter_bytes_max = FILTER_BYTES_MIN.max(options.limits.max_payload as usize / 2);
         let missing =
             sids(&subject).filter(|(sid, _)| qos != Qos::AtMostOnce && !self.record.cons.contains_key(sid));
         let ack_pending = changes.ack_pending + missing.count() as u64 * u64::from(mqtt.max_ack_pending);
@@ -127,8 +137,10 @@ impl Session {
             return Err("topics under $MQTT and $JS are reserved".to_owned());
         } else if subject.len() > self.settings.subject_max {
             return Err(format!("its subject exceeds the max_control_line of {}", self.settings.subject_max));
-        } else if filter_bytes > FILTER_BYTES_MAX {
-            return Err(format!("the session's filters would exceed {FILTER_BYTES_MAX} bytes"));
+        } else if is_added && filter_bytes > filter_bytes_max {
+            return Err(format!(
+                "the session's stored filters would exceed {filter_bytes_max} bytes; raise max_payload"
+            ));
         } else if ack_pending > ACK_PENDING_MAX.max(changes.ack_pending) {
             return Err(format!(
                 "the session's max_ack_pending would add up to more than {ACK_PENDING_MAX}; lower it"
@@ -138,9 +150,10 @@ impl Session {
         for (sid, _) in sids(&subject) {
             shared(&client).hold(sid.as_bytes());
         }
-        self.listen(&subject, is_new && has_consumer)?;
+        self.listen(&subject, previous.is_none() && has_consumer)?;
         (changes.filter_bytes, changes.ack_pending) = (filter_bytes, ack_pending);
-        changes.must_save |= self.record.subs.insert(subject.clone(), qos as u8) != Some(qos as u8);
+        self.record.subs.insert(subject.clone(), qos as u8);
+        changes.must_save |= was_stored != is_stored;
         for (sid, own) in sids(&subject) {
             if !has_consumer {
                 self.remove_consumer(&sid, changes);
@@ -222,7 +235,8 @@ impl Session {
     }
 
     fn remove_filter(&mut self, subject: &str, changes: &mut Changes) {
-        changes.must_save |= self.record.subs.remove(subject).is_some();
+        let removed = self.record.subs.remove(subject);
+        changes.must_save |= self.record.stores(removed).is_some();
         for (sid, _) in sids(subject) {
             self.client.subscriptions.lock().remove(&self.binding.account, sid.as_bytes(), None);
             self.remove_consumer(&sid, changes);
@@ -231,9 +245,9 @@ impl Session {
     }
 
     async fn store_changes(&mut self, changes: &mut Changes) -> Result<(), Close> {
-        for name in changes.deleted.drain(..) {
-            self.account.store.delete_consumer(store::MESSAGES, &name).await?;
-        }
+        let (store, deleted) = (&self.account.store, std::mem::take(&mut changes.deleted));
+        let deletions = deleted.iter().map(|name| store.delete_consumer(store::MESSAGES, name)).collect();
+        store.requests.join(deletions).await?;
         if std::mem::take(&mut changes.must_save) { self.save().await } else { Ok(()) }
     }
 
@@ -243,29 +257,44 @@ impl Session {
         changes: &mut Changes,
         refusals: &mut Refusals,
     ) -> Result<(), Close> {
+        let (store, mut creations) = (&self.account.store, Vec::new());
         for (subject, sid) in std::mem::take(&mut changes.created) {
             let Some(consumer) = self.record.cons.get(&sid) else { continue };
-            match self.account.store.create_consumer(consumer).await {
-                Err(error @ StoreError::Refused { .. }) if !error.is_transient() => {
-                    refusals.add(&subject, error);
-                    self.remove_filter(&subject, changes);
+            creations.push(async move {
+                match store.create_consumer(consumer).await {
+                    Err(error @ StoreError::Refused { .. }) if !error.is_transient() => {
+                        Ok(Some((subject, error)))
+                    }
+                    outcome => outcome.map(|()| None),
                 }
-                outcome => outcome?,
+            });
+        }
+        for (subject, error) in store.requests.join(creations).await?.into_iter().flatten() {
+            if self.record.subs.contains_key(&subject) {
+                refusals.add(&subject, error);
+                self.remove_filter(&subject, changes);
             }
         }
         self.store_changes(changes).await
     }
 
-    pub(super) async fn unsubscribe(&mut self, id: u16, filters: &[String]) -> Result<(), Close> {
-        let mut changes = Changes::default();
+    /// Handles the UNSUBSCRIBE packets at the start of `input` together, and returns their size.
+    pub(super) async fn unsubscribe(&mut self, input: &[u8]) -> Result<usize, Close> {
+        self.flush();
+        let run = lookahead::unsubscribes(input, self.limits(), |packet| trace(&self.client, packet));
+        let (filters, mut changes) =
+            (run.packets.iter().flat_map(|(_, filters)| filters), Changes::default());
         // A filter without a subject was never subscribed to.
-        for subject in filters.iter().filter_map(|filter| topic::filter_to_subject(filter).ok()) {
+        let subjects: Vec<_> = filters.filter_map(|filter| topic::filter_to_subject(filter).ok()).collect();
+        for subject in subjects {
             self.remove_filter(&subject, &mut changes);
             tokio::task::coop::consume_budget().await;
         }
         self.publisher.flush();
         self.store_changes(&mut changes).await?;
-        self.send(&encode::unsubscribed(id));
-        Ok(())
+        for (id, _) in &run.packets {
+            self.send(&encode::unsubscribed(*id));
+        }
+        Ok(run.bytes)
     }
 }

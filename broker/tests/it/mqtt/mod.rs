@@ -9,6 +9,7 @@ mod messages;
 mod programs;
 mod qos;
 mod retained;
+mod round_trips;
 mod sessions;
 
 use serde_json::Value;

@@ -87,6 +87,21 @@ async fn an_unacknowledged_message_is_repeated_after_ack_wait() {
 }
 
 #[tokio::test]
+async fn a_release_is_repeated_until_it_is_completed() {
+    let server = server("ack_wait: 100ms", "").await;
+    let mut subscriber = Connect::clean("s").to(&server).await;
+    subscriber.subscribe("a", 2).await;
+    Connect::clean("p").to(&server).await.publish(QOS_2, "a", "x").await;
+    let id = subscriber.expect(QOS_2, "a", "x").await;
+    subscriber.ack(PUBREC, id).await;
+    // PUBLISH may have been repeated meanwhile.
+    while subscriber.next().await.unwrap().0 != PUBREL {}
+    for _ in 0..3 {
+        subscriber.expect_ack(PUBREL, id).await;
+    }
+}
+
+#[tokio::test]
 async fn the_window_limits_messages_in_flight_and_a_downgrade_frees_it() {
     let server = server("max_ack_pending: 2", "").await;
     let (mut publisher, mut subscriber) =

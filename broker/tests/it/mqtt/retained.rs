@@ -47,6 +47,33 @@ async fn a_message_that_follows_a_retained_one_does_not_overtake_it() {
     }
 }
 
+#[tokio::test]
+async fn a_marker_that_a_source_has_copied_is_deleted() {
+    let server = server("", "").await;
+    let mut client = Connect::clean("c").to(&server).await;
+    let origin = r#"{"name": "ORIGIN", "subjects": ["origin.>"]}"#;
+    assert_eq!(api(&server, "STREAM.CREATE.ORIGIN", origin).await.get("error"), None);
+    let mut stream = api(&server, "STREAM.INFO.$MQTT_rmsgs", "").await["config"].take();
+    let transform = serde_json::json!({"src": "origin.>", "dest": "$MQTT.rmsgs.>"});
+    stream["sources"] = serde_json::json!([{"name": "ORIGIN", "subject_transforms": [transform]}]);
+    assert_eq!(api(&server, "STREAM.UPDATE.$MQTT_rmsgs", &stream.to_string()).await.get("error"), None);
+    let mut wire = Wire::login(server.client_addr(), None).await.unwrap();
+    let origin = ::jetstream::source::short_hash("m");
+    let mut copy = async |topic: &str, flags: &str, payload: &str| {
+        let headers = format!(
+            "NATS/1.0\r\nNmqtt-RTopic:{topic}\r\nNmqtt-RFlags:{flags}\r\nNmqtt-ROrigin:{origin}\r\n\r\n"
+        );
+        wire.ask(&format!("origin.{topic}"), "r", &headers, payload).await.unwrap();
+    };
+    copy("a", "1", "x").await;
+    copy("b", "1", "x").await;
+    await_retained(&server, "b".to_owned()).await;
+    copy("a", "-1", "").await;
+    await_state(&server, "$MQTT_rmsgs", "messages", 1).await;
+    client.subscribe("+", 0).await;
+    client.expect(RETAIN, "b", "x").await;
+}
+
 async fn many_survive_a_restart(count: u16) {
     let mut server = server("max_ack_pending: 50", "").await;
     let mut publisher = Connect::clean("p").to(&server).await;

@@ -85,6 +85,48 @@ async fn unacknowledged_messages_are_repeated_after_a_reconnect() {
 }
 
 #[tokio::test]
+async fn a_qos_1_message_keeps_its_identifier_after_a_reconnect_or_takeover() {
+    let server = server(ack_wait(), "").await;
+    let (mut client, mut publisher) =
+        (Connect::persistent("c").to(&server).await, Connect::clean("p").to(&server).await);
+    client.subscribe("a", 1).await;
+    publisher.publish(QOS_1, "a", "1").await;
+    publisher.publish(QOS_1, "a", "2").await;
+    client.consume(QOS_1, "a", "1").await;
+    let id = client.expect(QOS_1, "a", "2").await;
+    client.disconnect().await;
+    let mut client = Connect::persistent("c").to(&server).await;
+    assert_eq!(client.expect(QOS_1 | DUP, "a", "2").await, id);
+    let mut successor = Connect::persistent("c").to(&server).await;
+    assert_eq!(successor.expect(QOS_1 | DUP, "a", "2").await, id);
+    successor.ack(PUBACK, id).await;
+    await_state(&server, "$MQTT_msgs", "messages", 0).await;
+}
+
+#[tokio::test]
+async fn a_malformed_record_does_not_lock_its_identifier_out() {
+    let server = server("", "").await;
+    Connect::clean("first").to(&server).await;
+    let mut wire = Wire::login(server.client_addr(), None).await.unwrap();
+    let mut store = async |id: &str, record: Value| {
+        let subject = format!("$MQTT.sess.{}", ::jetstream::source::short_hash(id));
+        wire.ask(&subject, "r", "", &record.to_string()).await.unwrap();
+    };
+    store("a", json!({"id": "a", "cons": {"x": null}})).await;
+    assert!(!Connect::clean("a").to(&server).await.session_present);
+    if target().is_myelin() {
+        store("b", json!({"id": "b", "subs": {"x": 1}, "cons": {"x": null}, "pubrel": null})).await;
+        let mut resumed = Connect::persistent("b").to(&server).await;
+        Connect::clean("p").to(&server).await.publish(QOS_1, "x", "1").await;
+        resumed.expect(0, "x", "1").await;
+        store("c", json!({"id": "c", "subs": 5})).await;
+        assert_eq!(Connect::persistent("c").code(&server).await, Some(3));
+        Connect::clean("c").to(&server).await.disconnect().await;
+        assert!(!Connect::persistent("c").to(&server).await.session_present);
+    }
+}
+
+#[tokio::test]
 async fn qos_2_exchanges_continue_after_a_reconnect() {
     let server = server(ack_wait(), "").await;
     let (mut client, mut publisher) =

@@ -1,0 +1,81 @@
+//! Sends the retained messages to new subscriptions.
+
+use std::collections::BTreeSet;
+
+use protocol::header;
+
+use super::{Session, shared};
+use crate::mqtt::close::Close;
+use crate::mqtt::outbox::Outgoing;
+use crate::mqtt::reader::Reader;
+use crate::mqtt::record::subject_of;
+use crate::mqtt::scan::Cursor;
+use crate::mqtt::store::{self, Query};
+use crate::mqtt::{message, sweeper};
+
+/// The most subscriptions and the most messages that one turn reads before the connection handles input again.
+const TURN_READS: usize = 512;
+
+impl Session {
+    /// Records the range of retained messages to replay to each subscription. It precedes SUBACK, so that a message
+    /// published afterwards is not sent as a retained one too.
+    pub(super) async fn plan_replays(&mut self, sids: BTreeSet<String>) -> Result<(), Close> {
+        let filter = |sid: &str| format!("{}{}", message::RETAINED, subject_of(sid));
+        let store = &self.account.store;
+        let last = match sids.first() {
+            None => None,
+            Some(sid) if sids.len() == 1 => {
+                store.get(store::RETAINED, Query::Last(&filter(sid))).await?.map(|newest| newest.seq)
+            }
+            Some(_) => {
+                let state = store.summary(store::RETAINED).await?.state;
+                (state.messages > 0).then_some(state.last_seq)
+            }
+        };
+        let Some(last) = last else { return Ok(()) };
+        for sid in sids {
+            let filter = filter(&sid);
+            let is_single = !subject::has_wildcard(filter.as_bytes());
+            self.replays.insert(sid, Cursor { filter, first: 1, last, is_single });
+        }
+        Ok(())
+    }
+
+    /// Reads retained messages until the turn or the window is full. Newer messages are held meanwhile. Nothing that
+    /// was read is kept for a later turn, because it could then follow the message that has replaced it.
+    pub(super) async fn replay(&mut self) -> Result<(), Close> {
+        let room = self.outbox.room(self.settings.window).min(TURN_READS);
+        if room == 0 {
+            return Ok(());
+        }
+        self.flush();
+        let (sids, cursors): (Vec<_>, Vec<_>) =
+            std::iter::from_fn(|| self.replays.pop_first()).take(TURN_READS).unzip();
+        for sid in &sids {
+            shared(&self.client).hold(sid.as_bytes());
+        }
+        let page = Reader::new(&self.account, store::RETAINED).page(&cursors, room).await?;
+        for (index, stored) in &page.messages {
+            if header::find(&stored.hdrs, b"Nats-Stream-Source").is_some() {
+                sweeper::start(&self.account);
+            }
+            let sid = &sids[*index];
+            if let (Some((qos, message)), Some(granted)) =
+                (message::decode_retained(stored), self.record.qos(sid))
+                && self.may_receive(sid, message.subject())
+            {
+                self.outbox.start(Outgoing {
+                    message,
+                    qos: qos.min(granted),
+                    is_duplicate: false,
+                    origin: None,
+                });
+            }
+        }
+        let Some(next) = page.next else { return Ok(()) };
+        let mut unfinished: Vec<_> = sids.into_iter().zip(cursors).skip(next.cursor).collect();
+        unfinished[0].1.first = next.sequence;
+        self.replays.extend(unfinished);
+        Ok(())
+    }
+}
