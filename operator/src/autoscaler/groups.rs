@@ -263,7 +263,8 @@ async fn members(
     let answers = try_join_all(targets.iter().map(|target| system::connections(target, account))).await?;
     let mut groups: HashMap<Group, Counts> = HashMap::new();
     for (server, connections) in answers {
-        for connection in connections {
+        // A leafnode stands for any number of members, and its backlog is that of the link.
+        for connection in connections.into_iter().filter(|connection| connection.kind != "Leafnode") {
             let mut counted = HashSet::new();
             for sub in &connection.subscriptions_list_detail {
                 let group = Group::of(sub);

@@ -168,7 +168,7 @@ async fn streams<T>(
     let jsz = answer.data.document().ok_or_else(|| Error::Protocol("JSZ without data".to_owned()))?;
     let accounts = jsz.account_details.iter();
     Ok(accounts
-        .flat_map(|account| account.streams.iter().map(|stream| convert(&account.name, stream)))
+        .flat_map(|account| account.streams.iter().map(|stream| convert(&account.id, stream)))
         .collect())
 }
 
