@@ -47,17 +47,17 @@ pub(super) fn meta(engine: &Engine) -> Option<MetaClusterInfo> {
         cluster_id: if view.id == 0 { String::new() } else { format!("{:016x}", view.id) },
         leader: leader.unwrap_or_default().to_owned(),
         peer: leader.map(peer_id).unwrap_or_default(),
-        replicas: if view.meta_leader == Some(view.node) {
-            view.meta.cluster.replicas.clone()
-        } else {
-            Vec::new()
-        },
+        replicas: view.meta.cluster.replicas.clone(),
         cluster_size: signed(view.size as u64),
         quorum_needed: signed(view.quorum as u64),
         non_voter: !view.is_meta_voter,
         pending,
         pending_requests: pending,
-        snapshot: Some(MetaSnapshotStats { pending_entries, ..MetaSnapshotStats::default() }),
+        snapshot: Some(MetaSnapshotStats {
+            pending_entries,
+            pending_size: view.meta.log_bytes,
+            ..MetaSnapshotStats::default()
+        }),
         ..MetaClusterInfo::default()
     })
 }

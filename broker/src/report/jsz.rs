@@ -62,7 +62,7 @@ pub fn jsz(reporter: &Reporter, options: &JszOptions) -> Result<Jsz, PageError> 
         None => &[],
     };
     for entry in listed {
-        page.account_details.push(account(engine, entry, &options)?);
+        page.account_details.push(account(reporter, engine, entry, &options)?);
     }
     Ok(page)
 }
@@ -79,17 +79,19 @@ pub fn of_account(
     }
     let entry = engine.directory().account(name);
     let entry = entry.ok_or_else(|| PageError::AccountWithoutJetStream(name.to_owned()))?;
-    account(engine, &entry, options)
+    account(reporter, engine, &entry, options)
 }
 
 fn account(
+    reporter: &Reporter,
     engine: &Engine,
     entry: &AccountEntry,
     options: &JszOptions,
 ) -> Result<JetStreamAccount, PageError> {
     let streams = if options.streams { gather::streams(engine, entry, options)? } else { Vec::new() };
-    let name = entry.name.to_string();
-    Ok(JetStreamAccount { id: name.clone(), name, stats: account_stats(entry), streams })
+    let id = entry.name.to_string();
+    let name = reporter.bus.accounts.get(&id).map_or_else(|| id.clone(), |account| account.name_tag());
+    Ok(JetStreamAccount { id, name, stats: account_stats(entry), streams })
 }
 
 /// An account's usage. As in nats-server, the `reserved` fields hold its limits.

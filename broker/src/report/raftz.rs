@@ -23,6 +23,7 @@ pub fn raftz(reporter: &Reporter, options: &RaftzOptions) -> Result<Raftz, PageE
     let account = if options.account.is_empty() { system } else { &options.account };
     let mut document = Raftz::new();
     let mut add = |name: &str, group| {
+        let group = RaftzGroup { system_account: true, traffic_account: system.to_owned(), ..group };
         if options.group.is_empty() || options.group == name {
             document.entry(account.to_owned()).or_default().insert(name.to_owned(), group);
         }
@@ -85,6 +86,7 @@ fn describe(view: &ClusterView, own_name: &str, group: &GroupStatus) -> RaftzGro
         pindex: raft.last,
         wal: StreamState {
             messages: (raft.last + 1).saturating_sub(raft.first),
+            bytes: group.log_bytes,
             first_seq: raft.first,
             last_seq: raft.last,
             ..StreamState::default()

@@ -31,6 +31,17 @@ pub(crate) fn consumer_replicas(consumer: &ConsumerConfig, stream: &StreamConfig
     usize::try_from(replicas).unwrap_or(1).max(1)
 }
 
+/// The name of a stream's group, in the form of nats-server's.
+pub fn stream_group_name(group: u64, replicas: usize, is_durable: bool) -> String {
+    format!("S-R{replicas}{}-{group:08x}", if is_durable { 'F' } else { 'M' })
+}
+
+/// The name of a consumer's part of its stream's group. Tools expect each consumer to have its own.
+pub fn consumer_group_name(group: u64, consumer: &str, replicas: usize, is_durable: bool) -> String {
+    let hash = jetstream::source::short_hash(&format!("{group} {consumer}"));
+    format!("C-R{replicas}{}-{hash}", if is_durable { 'F' } else { 'M' })
+}
+
 /// One process of a peer. Threads that receive its frames update this.
 #[derive(Debug)]
 pub(crate) struct Contact {
@@ -134,6 +145,8 @@ pub struct GroupStatus {
     pub stream: String,
     /// Raft's state. `None` while the replica takes no part in its group.
     pub raft: Option<Status>,
+    /// Bytes that were logged since the last checkpoint or snapshot.
+    pub log_bytes: u64,
     /// Group name, leader and the other replicas. Only a leader knows their progress.
     pub cluster: ClusterInfo,
     /// Why the replica is not a current member, in nats-server's words.

@@ -53,7 +53,7 @@ mod validate;
 mod wal_batch;
 mod wal_writer;
 
-pub use cluster::{ClusterView, GroupStatus, ServerView, peer_id};
+pub use cluster::{ClusterView, GroupStatus, ServerView, consumer_group_name, peer_id, stream_group_name};
 pub use directory::{AccountEntry, ApiCounters, ConsumerEntry, Directory, StreamEntry};
 pub use handle::{Engine, MachineBuilder, Opened};
 pub use health::{Fault, Health, Progress, Report};

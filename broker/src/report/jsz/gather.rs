@@ -6,9 +6,9 @@ use std::sync::mpsc::channel;
 use api::jetstream::cluster::ClusterInfo;
 use api::jetstream::consumer::ConsumerInfo;
 use api::jetstream::request::StreamInfoDetails;
-use api::jetstream::stream::StreamInfo;
+use api::jetstream::stream::{Storage, StreamInfo};
 use api::monitor::{JszOptions, RaftGroupDetail, StreamDetail};
-use engine::{AccountEntry, Engine, StreamEntry};
+use engine::{AccountEntry, Engine, StreamEntry, consumer_group_name, stream_group_name};
 use jetstream::{Request, Response};
 
 use crate::report::PageError;
@@ -69,18 +69,44 @@ fn ask(
             _ => {}
         }
     }
-    let complete = details.into_iter().zip(consumers).filter_map(|(detail, consumers)| {
-        let [consumers, direct_consumers] = sort(consumers, options.config);
-        let group = |consumer: &ConsumerInfo| {
-            Some(RaftGroupDetail {
-                name: consumer.name.clone(),
-                raft_group: consumer.cluster.as_ref()?.raft_group.clone(),
-            })
-        };
-        let consumer_raft_groups = consumers.iter().filter(|_| options.raft).filter_map(group).collect();
-        Some(StreamDetail { consumers, consumer_raft_groups, direct_consumers, ..detail? })
-    });
+    let complete =
+        details.into_iter().zip(consumers).zip(streams).filter_map(|((detail, mut consumers), stream)| {
+            let mut detail = detail?;
+            consumers.retain_mut(|consumer| as_replica(&engine.config().server_name, consumer));
+            if options.raft && engine.config().clustered {
+                name_groups(&mut detail, stream, &consumers);
+            }
+            [detail.consumers, detail.direct_consumers] = sort(consumers, options.config);
+            Some(detail)
+        });
     Ok(complete.collect())
+}
+
+/// Tools add up the consumers of all servers. As on nats-server, only the leader therefore reports the backlog, and
+/// lists a consumer with one replica. Returns whether to list it.
+fn as_replica(server: &str, consumer: &mut ConsumerInfo) -> bool {
+    let Some(cluster) = consumer.cluster.as_ref().filter(|cluster| cluster.leader != server) else {
+        return true;
+    };
+    consumer.num_pending = 0;
+    !cluster.raft_group.is_empty() || cluster.leader.is_empty()
+}
+
+/// Tools tell replicas apart by the name of their group, so streams and consumers with one replica get one too.
+fn name_groups(detail: &mut StreamDetail, stream: &StreamEntry, consumers: &[ConsumerInfo]) {
+    let is_durable = stream.config().storage == Storage::File;
+    let named = |cluster: &Option<ClusterInfo>| {
+        cluster.as_ref().map(|cluster| cluster.raft_group.clone()).filter(|name| !name.is_empty())
+    };
+    detail.raft_group =
+        named(&detail.cluster).unwrap_or_else(|| stream_group_name(stream.group, 1, is_durable));
+    for consumer in consumers {
+        let Some(config) = consumer.config.as_ref().filter(|config| !config.direct) else { continue };
+        let single =
+            || consumer_group_name(stream.group, &consumer.name, 1, is_durable && !config.mem_storage);
+        let raft_group = named(&consumer.cluster).unwrap_or_else(single);
+        detail.consumer_raft_groups.push(RaftGroupDetail { name: consumer.name.clone(), raft_group });
+    }
 }
 
 fn detail(server: &str, info: StreamInfo, options: &JszOptions) -> StreamDetail {
@@ -88,7 +114,6 @@ fn detail(server: &str, info: StreamInfo, options: &JszOptions) -> StreamDetail 
         info.cluster.unwrap_or_else(|| ClusterInfo { leader: server.to_owned(), ..ClusterInfo::default() });
     StreamDetail {
         created: info.created,
-        raft_group: if options.raft { cluster.raft_group.clone() } else { String::new() },
         cluster: Some(cluster),
         state: info.state,
         mirror: info.mirror,

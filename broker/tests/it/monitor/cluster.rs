@@ -43,7 +43,7 @@ async fn jsz_varz_and_statsz_describe_the_meta_group_and_the_local_replicas() {
                 json!(["c1", format!("n{leader}"), 3])
             );
         }
-        assert_eq!(jsz["meta_cluster"]["replicas"].as_array().map(Vec::len), (at == leader).then_some(2));
+        assert_eq!(jsz["meta_cluster"]["replicas"].as_array().map(Vec::len), Some(2));
         let stream = jsz["account_details"][0]["stream_detail"]
             .as_array()
             .unwrap()

@@ -54,7 +54,7 @@ async fn the_meta_leader_moves_to_the_named_cluster_and_lists_all_servers() {
         let meta = recovers("the meta leader has moved", async || {
             for server in &network[cluster] {
                 let meta = server.get_json("/jsz").await["meta_cluster"].take();
-                if meta["replicas"].is_array() {
+                if meta["leader"] == server.get_json("/varz").await["server_name"] {
                     return Ok(meta);
                 }
             }

@@ -48,7 +48,12 @@ pub struct RaftzGroup {
     pub pterm: u64,
     /// Index of the last log entry.
     pub pindex: u64,
-    /// Index range of the Raft log.
+    /// Whether the group's traffic belongs to the system account.
+    pub system_account: bool,
+    /// The name of that account.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub traffic_account: String,
+    /// Index range and size of the Raft log.
     pub wal: StreamState,
     /// The other replicas by peer ID.
     pub peers: BTreeMap<String, RaftzPeer>,

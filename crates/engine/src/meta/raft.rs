@@ -46,6 +46,8 @@ pub(super) struct MetaGroup {
     applied: Position,
     /// The index of the catalogue file.
     saved: u64,
+    /// The size of the entries that were applied after that.
+    pub(super) unsaved_bytes: u64,
     /// The commit index at the last two full seconds, older first.
     commit_marks: [u64; 2],
     /// The tick before which no further snapshot is requested.
@@ -72,6 +74,7 @@ impl MetaGroup {
             batch: Batch::default(),
             applied: Position::default(),
             saved: 0,
+            unsaved_bytes: 0,
             commit_marks: [0; 2],
             next_fetch: 0,
         }
@@ -241,6 +244,7 @@ impl MetaGroup {
             let command = own().map_or_else(|| Command::decode(&entry.payload), Ok)?;
             changed.extend(self.catalogue.apply(command));
             self.catalogue.applied = entry.index;
+            self.unsaved_bytes += entry.payload.len() as u64;
         }
         cx.has_news |= !self.is_current();
         (self.applied, self.catalogue.applied) = (through, recovered.max(through.index));
@@ -320,6 +324,7 @@ impl MetaGroup {
         let is_written =
             self.snapshot(self.descriptor.replica).is_some_and(|bytes| write_catalogue(shared, &bytes));
         if is_written {
+            self.unsaved_bytes = 0;
             self.raft.compact(GROUP, self.applied.index);
             self.batch.push(META_GROUP, Record::Released(self.applied, 0));
         }
@@ -361,7 +366,7 @@ impl MetaGroup {
         (self.catalogue, self.is_catalogue_suspect) = (catalogue, false);
         let is_restored = self.raft.restore(GROUP, meta);
         if is_restored {
-            (self.applied, self.saved) = (position, position.index);
+            (self.applied, self.saved, self.unsaved_bytes) = (position, position.index, 0);
             self.servers_changed(cx);
         }
         is_restored

@@ -151,7 +151,8 @@ impl ViewBuilder<'_> {
         for replica in cluster.replicas.iter_mut().filter(|replica| !replica.pending) {
             replica.non_voter = !view.meta_voters.iter().any(|node| view.server_name(*node) == replica.name);
         }
-        view.meta = GroupStatus { raft: group.status, cluster, problem, ..GroupStatus::default() };
+        let log_bytes = self.member.group.unsaved_bytes;
+        view.meta = GroupStatus { raft: group.status, log_bytes, cluster, problem, ..GroupStatus::default() };
         view
     }
 }

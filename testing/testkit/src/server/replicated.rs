@@ -65,8 +65,9 @@ impl Server {
                 let meta = &server.get_json("/jsz").await["meta_cluster"];
                 // Each pair of servers has a pool of routes and one for the system account.
                 let routes = peers * (varz["cluster"]["pool_size"].as_u64().unwrap_or(0) + 1);
-                let is_current =
-                    meta["replicas"].as_array().into_iter().flatten().all(|peer| peer["current"] == true);
+                // Only the leader knows the progress of the others.
+                let is_current = meta["leader"] != varz["server_name"]
+                    || meta["replicas"].as_array().into_iter().flatten().all(|peer| peer["current"] == true);
                 if health.status != 200
                     || meta["cluster_size"] != peers + 1
                     || !is_current

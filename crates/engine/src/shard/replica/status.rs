@@ -17,7 +17,9 @@ use super::{Replica, Stage};
 use crate::advisory;
 use crate::catalogue::Assignment;
 use crate::clock::api_time;
-use crate::cluster::{ClusterView, GroupStatus, GroupView, consumer_replicas, peer_id};
+use crate::cluster::{
+    ClusterView, GroupStatus, GroupView, consumer_group_name, consumer_replicas, peer_id, stream_group_name,
+};
 use crate::host::Outgoing;
 use crate::shard::context::Context;
 use crate::shared::Shared;
@@ -32,6 +34,7 @@ impl Replica {
             account: Arc::clone(&self.account.name),
             stream: self.entry.name.to_string(),
             raft: cx.raft.status(self.group),
+            log_bytes: self.checkpoints.dirty_bytes(),
             cluster: self.cluster_info(cx),
             problem: self.problem(cx),
         }
@@ -44,8 +47,8 @@ impl Replica {
             let leader = cx.shared.config.server_name.clone();
             return ClusterInfo { name: view.name.clone(), leader, ..ClusterInfo::default() };
         }
-        let storage = if self.is_durable() { 'F' } else { 'M' };
-        let name = format!("S-R{}{storage}-{:08x}", asset.config.num_replicas, asset.group);
+        let replicas = usize::try_from(asset.config.num_replicas).unwrap_or(1);
+        let name = stream_group_name(asset.group, replicas, self.is_durable());
         let mut info = view.describe(name, &self.group_view(cx), &assignment.replicas, &assignment.target);
         for name in self.differing_replicas().iter().map(|id| view.server_name(id.node())) {
             info.replicas.iter_mut().filter(|peer| peer.name == name).for_each(|peer| peer.current = false);
@@ -165,8 +168,9 @@ fn consumer_cluster(replica: &Replica, stream: &ClusterInfo, config: &ConsumerCo
         }
         cluster.replicas.truncate(count - 1);
     }
-    let storage = if replica.is_durable() && !config.mem_storage { 'F' } else { 'M' };
-    ClusterInfo { raft_group: format!("C-R{count}{storage}-{:08x}", replica.asset.group), ..cluster }
+    let name = if config.name.is_empty() { &config.durable_name } else { &config.name };
+    let is_durable = replica.is_durable() && !config.mem_storage;
+    ClusterInfo { raft_group: consumer_group_name(replica.asset.group, name, count, is_durable), ..cluster }
 }
 
 /// As on nats-server, an R1 consumer has no election to announce.
