@@ -9,7 +9,7 @@ use engine::{Engine, Fault, Progress, Report};
 use store::disk::Failure;
 
 use super::cluster;
-use crate::base::Life;
+use crate::base::{Life, clock};
 use crate::report::Reporter;
 
 /// Whether the check waits for the shards, and so needs a blocking thread.
@@ -40,7 +40,18 @@ pub fn healthz(reporter: &Reporter, options: &HealthzOptions) -> HealthStatus {
     if options.js_enabled_only || options.js_enabled {
         return HealthStatus::ok();
     }
+    if !options.js_meta_only && is_expired(reporter, &options.account) {
+        let fault = JetStreamFault::AccountExpired { account: &options.account };
+        return HealthStatus::of_jetstream(&[fault], options.details);
+    }
     streams(engine, options)
+}
+
+fn is_expired(reporter: &Reporter, account: &str) -> bool {
+    let entry = reporter.bus.accounts.entry(account);
+    entry.is_some_and(|own| {
+        own.spec.jwt.as_ref().is_some_and(|jwt| jwt.claims.is_expired(clock::unix_seconds()))
+    })
 }
 
 /// Checks the request and the lifecycle state. `None` if both are fine.

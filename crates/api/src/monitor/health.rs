@@ -109,6 +109,9 @@ pub enum JetStreamFault<'a> {
     /// The account asked for has no JetStream.
     #[error("JetStream account {account:?} not found")]
     AccountMissing { account: &'a str },
+    /// The JWT of the account asked for has expired.
+    #[error("JetStream account '{account}' is expired")]
+    AccountExpired { account: &'a str },
     /// The stream asked for is not there.
     #[error("JetStream stream {stream:?} not found on account {account:?}")]
     StreamMissing { account: &'a str, stream: &'a str },
@@ -159,7 +162,9 @@ impl JetStreamFault<'_> {
     /// The fault in detail.
     pub fn error(&self) -> HealthError {
         let (kind, names) = match *self {
-            Self::AccountMissing { account } => (HealthErrorKind::Account, [account, "", ""]),
+            Self::AccountMissing { account } | Self::AccountExpired { account } => {
+                (HealthErrorKind::Account, [account, "", ""])
+            }
             Self::StreamMissing { account, stream }
             | Self::StreamLost { account, stream }
             | Self::StreamUnwritable { account, stream, .. }
