@@ -10,7 +10,6 @@ use api::monitor::{
     SublistStats,
 };
 use routing::account::Traffic;
-use subject::Stats;
 
 use super::{PageError, count, now, signed, time};
 use crate::base::clock;
@@ -43,7 +42,6 @@ pub fn accountz(reporter: &Reporter, options: &AccountzOptions) -> Result<Accoun
 pub fn detail(reporter: &Reporter, name: &str) -> Result<AccountDetail, PageError> {
     let Entry { account, spec } =
         reporter.bus.accounts.entry(name).ok_or_else(|| PageError::UnknownAccount(name.to_owned()))?;
-    let stats = account.interest.stats();
     let errors = reporter.bus.accounts.import_errors(name);
     let mut detail = AccountDetail {
         account_name: name.to_owned(),
@@ -53,12 +51,12 @@ pub fn detail(reporter: &Reporter, name: &str) -> Result<AccountDetail, PageErro
         jetstream_enabled: has_jetstream(reporter, name),
         leafnode_connections: i64::from(account.leafnodes()),
         client_connections: i64::from(account.connections()),
-        subscriptions: count(stats.len),
+        subscriptions: count(account.interest.len()),
         mappings: links::mappings(&spec.mappings),
         exports: links::exports(&spec),
         imports: links::imports(&spec.imports, |index| errors.contains_key(&index)),
         name_tag: account.name_tag(),
-        sublist_stats: Some(sublist_stats(stats)),
+        sublist_stats: Some(sublist_stats(&account)),
         ..AccountDetail::default()
     };
     if let Some(jwt) = &spec.jwt {
@@ -157,11 +155,13 @@ fn traffic(traffic: &Traffic) -> (DataStats, DataStats) {
 }
 
 /// Subscription trie statistics. Cache fields are zero because plans are cached per connection.
-pub(super) fn sublist_stats(stats: Stats) -> SublistStats {
+pub(super) fn sublist_stats(account: &Account) -> SublistStats {
+    let stats = account.interest.stats();
     SublistStats {
         num_subscriptions: count(stats.len),
         num_inserts: stats.inserts,
         num_removes: stats.removes,
+        num_matches: account.interest.lookups(),
         ..SublistStats::default()
     }
 }

@@ -40,14 +40,15 @@ pub fn subsz(reporter: &Reporter, options: &SubszOptions) -> Result<Subsz, PageE
     Ok(document)
 }
 
-/// Counts the local subscriptions that match and describes those on the page.
+/// Counts the local subscriptions and service imports that match, and describes those on the page.
 fn list(accounts: &[Arc<Account>], test: &[u8], page: Range<usize>) -> (usize, Vec<SubDetail>) {
     let mut total = 0;
     let mut found = Vec::new();
     for account in accounts {
+        account.interest.complete();
         account.interest.for_each(|subscription| {
             let matches = test.is_empty() || subject::matches(test, &subscription.subject);
-            if subscription.side != Side::Local || !matches {
+            if !matches!(subscription.side, Side::Local | Side::Service) || !matches {
                 return;
             }
             if page.contains(&total) {
@@ -66,15 +67,15 @@ fn list(accounts: &[Arc<Account>], test: &[u8], page: Range<usize>) -> (usize, V
 }
 
 fn total_stats(accounts: &[Arc<Account>]) -> SublistStats {
-    accounts.iter().map(|account| sublist_stats(account.interest.stats())).fold(
-        SublistStats::default(),
-        |sum, stats| SublistStats {
+    accounts.iter().map(|account| sublist_stats(account)).fold(SublistStats::default(), |sum, stats| {
+        SublistStats {
             num_subscriptions: sum.num_subscriptions.saturating_add(stats.num_subscriptions),
             num_inserts: sum.num_inserts.saturating_add(stats.num_inserts),
             num_removes: sum.num_removes.saturating_add(stats.num_removes),
+            num_matches: sum.num_matches.saturating_add(stats.num_matches),
             ..sum
-        },
-    )
+        }
+    })
 }
 
 /// Number of subscriptions in all accounts, including remote ones.

@@ -247,6 +247,8 @@ struct Inner<S> {
     observers: Vec<Arc<dyn InterestObserver>>,
     deferred: Option<Deferred<S>>,
     has_deferred: bool,
+    /// The number of plans that were made.
+    lookups: AtomicU64,
 }
 
 impl<S> std::fmt::Debug for Interest<S> {
@@ -264,6 +266,7 @@ impl<S> Default for Interest<S> {
             observers: Vec::new(),
             deferred: None,
             has_deferred: false,
+            lookups: AtomicU64::new(0),
         };
         // Generation 0 is left to mean "no plan made yet".
         Self {
@@ -504,6 +507,7 @@ impl<S: Clone + PartialEq> Interest<S> {
     pub fn plan_into(&self, literal: &[u8], plan: &mut Plan<S>) -> u64 {
         plan.clear();
         let inner = self.read_for(literal);
+        inner.lookups.fetch_add(1, Ordering::Relaxed);
         // Read under the lock: a change after it is a new generation.
         let generation = self.generation();
         inner.subscriptions.matching(literal, &mut PlanBuilder::new(plan, literal));
@@ -542,6 +546,16 @@ impl<S: Clone + PartialEq> Interest<S> {
         let stats = inner.subscriptions.stats();
         let deferred = inner.deferred.as_ref().map_or(0, |deferred| deferred.count);
         Stats { len: stats.len + deferred, inserts: stats.inserts + deferred as u64, ..stats }
+    }
+
+    /// The number of subjects that were matched against the trie, because no connection had cached their plan.
+    pub fn lookups(&self) -> u64 {
+        self.inner.read().lookups.load(Ordering::Relaxed)
+    }
+
+    /// Creates the deferred subscriptions, so that [`Self::for_each`] visits them.
+    pub fn complete(&self) {
+        drop(self.create_deferred());
     }
 
     /// Visits every subscription, in the trie's order. The lock is held meanwhile: copy out, act later.
