@@ -41,7 +41,7 @@ pub fn gatewayz(reporter: &Reporter, options: &GatewayzOptions) -> Gatewayz {
         let remote = RemoteGatewayz {
             configured: connection.link.configured,
             connection: describe(&connection, page.now),
-            accounts: if lists_accounts { accounts(&connection, options) } else { Vec::new() },
+            accounts: if lists_accounts { accounts(reporter, &connection, options) } else { Vec::new() },
         };
         if connection.link.solicited {
             page.outbound_gateways.insert(connection.cluster.clone(), remote);
@@ -81,7 +81,7 @@ fn describe(connection: &Connection, now: Time) -> ConnInfo {
     }
 }
 
-fn accounts(connection: &Connection, options: &GatewayzOptions) -> Vec<AccountGatewayz> {
+fn accounts(reporter: &Reporter, connection: &Connection, options: &GatewayzOptions) -> Vec<AccountGatewayz> {
     let is_wanted = |name: &str| options.account_name.is_empty() || options.account_name == name;
     let entry = |name: &str, mode, declined: usize| AccountGatewayz {
         name: name.to_owned(),
@@ -94,6 +94,14 @@ fn accounts(connection: &Connection, options: &GatewayzOptions) -> Vec<AccountGa
     let named = modes.accounts().filter(|(name, ..)| is_wanted(name));
     let mut accounts: BTreeMap<_, _> =
         named.map(|(name, mode, declined)| (name.to_owned(), entry(name, mode, declined))).collect();
+    // An account without subscriptions is never named on the connection, unless the peer is optimistic.
+    for account in reporter.bus.accounts.all().iter().filter(|_| !connection.is_optimistic) {
+        if is_wanted(account.name()) {
+            accounts
+                .entry(account.name().to_owned())
+                .or_insert_with_key(|name| entry(name, Mode::InterestOnly, 0));
+        }
+    }
     for key in connection.link.interest.lock().keys() {
         let name = text(&key.account);
         let mode = modes.mode(&name);
