@@ -1,9 +1,10 @@
 //! The registry of open client connections.
 
 use std::collections::HashMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 
 use super::client::Client;
 use crate::base::{Life, Lifecycle};
@@ -19,22 +20,48 @@ pub enum NotAdmitted {
 
 /// Open client connections by ID.
 #[derive(Debug, Default)]
-pub struct Clients(RwLock<HashMap<u64, Arc<Client>>>);
+pub struct Clients {
+    open: RwLock<HashMap<u64, Arc<Client>>>,
+    handshakes: Mutex<HashMap<u64, Accepted>>,
+}
+
+/// The ID of a connection, the address of its peer, and the time at which it was accepted in Unix nanoseconds.
+type Accepted = (u64, SocketAddr, i64);
 
 impl Clients {
+    /// Lists a connection in [`Self::handshakes`] until the guard is dropped or its client is admitted.
+    pub fn begin_handshake(&self, accepted: Accepted) -> impl Drop {
+        struct Guard<'a>(&'a Clients, u64);
+        impl Drop for Guard<'_> {
+            fn drop(&mut self) {
+                self.0.handshakes.lock().remove(&self.1);
+            }
+        }
+        self.handshakes.lock().insert(accepted.0, accepted);
+        Guard(self, accepted.0)
+    }
+
+    /// The connections that have no client yet, in no particular order.
+    pub fn handshakes(&self) -> Vec<Accepted> {
+        let mut all: Vec<_> = self.handshakes.lock().values().copied().collect();
+        let open = self.open.read();
+        all.retain(|(id, ..)| !open.contains_key(id));
+        all
+    }
+
     /// All clients, in no particular order.
     pub fn all(&self) -> Vec<Arc<Client>> {
-        self.0.read().values().cloned().collect()
+        self.open.read().values().cloned().collect()
     }
 
     /// Number of clients.
     pub fn count(&self) -> usize {
-        self.0.read().len()
+        self.open.read().len()
     }
 
     /// Looks up a client.
     pub fn get(&self, id: u64) -> Option<Arc<Client>> {
-        self.0.read().get(&id).cloned()
+        self.open.read().get(&id).cloned()
     }
 
     /// Registers a client, unless there are `max` already or the server is shutting down.
@@ -44,7 +71,7 @@ impl Clients {
         max: usize,
         life: &Lifecycle,
     ) -> Result<Arc<Client>, NotAdmitted> {
-        let mut clients = self.0.write();
+        let mut clients = self.open.write();
         // Checked under the lock, so that shutdown sees every client that is ever admitted.
         if life.get() > Life::Running {
             return Err(NotAdmitted::Leaving(client));
@@ -58,7 +85,7 @@ impl Clients {
 
     /// Removes a client. Returns whether it was registered.
     pub fn remove(&self, id: u64) -> bool {
-        self.0.write().remove(&id).is_some()
+        self.open.write().remove(&id).is_some()
     }
 }
 

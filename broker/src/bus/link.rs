@@ -21,7 +21,7 @@ use super::routed_replies::{self, Hash, Prefix};
 use crate::base::clock;
 use crate::bus::{Account, Message, Received, Subscription};
 use crate::transport::flush::DirtySet;
-use crate::transport::outbound::{Appended, Outbound};
+use crate::transport::outbound::{Appended, Outbound, Sent};
 
 /// Room in a line for its sizes and separators.
 const LINE_SYNTAX_BYTES: usize = 32;
@@ -180,6 +180,8 @@ pub struct Link {
     pub out: Arc<Outbound>,
     /// Inbound counters.
     pub received: Received,
+    /// Outbound frames, which `out` does not count.
+    frames_sent: Received,
     /// The peer's subscriptions.
     pub interest: Mutex<RemoteInterest>,
     /// Set under the lock of `interest`, which then stays empty.
@@ -226,6 +228,7 @@ impl Link {
             compression: Mutex::new(Compression::Off),
             out,
             received: Received::default(),
+            frames_sent: Received::default(),
             interest: Mutex::default(),
             permissions: RwLock::default(),
             paused: RwLock::default(),
@@ -430,7 +433,28 @@ impl Link {
         let size = parts.iter().map(|part| part.len()).sum();
         let pending_max = self.out.limits().pending_max;
         let backlog_max = if lane == Lane::Control { pending_max } else { pending_max / 2 };
-        size <= FRAME_BYTES_MAX && self.out.append_frame(backlog_max, |line| encode::frame(line, size), parts)
+        let is_sent = size <= FRAME_BYTES_MAX
+            && self.out.append_frame(backlog_max, |line| encode::frame(line, size), parts);
+        if is_sent {
+            self.frames_sent.messages.fetch_add(1, Relaxed);
+            self.frames_sent.bytes.fetch_add(size as u64, Relaxed);
+        }
+        is_sent
+    }
+
+    /// The outbound messages and frames.
+    pub fn sent(&self) -> Sent {
+        let (own, frames) = (self.out.sent(), &self.frames_sent);
+        Sent {
+            messages: own.messages + frames.messages.load(Relaxed),
+            bytes: own.bytes + frames.bytes.load(Relaxed),
+        }
+    }
+
+    /// Counts an inbound frame as a message.
+    pub fn count_frame(&self, size: usize) {
+        self.received.messages.fetch_add(1, Relaxed);
+        self.received.bytes.fetch_add(size as u64, Relaxed);
     }
 
     /// Form of a line about `account`.

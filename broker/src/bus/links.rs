@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 use config::options::{Options, RoutePool};
 use parking_lot::{Mutex, RwLock};
 use protocol::error::CloseReason;
-use protocol::info::Info;
+use protocol::info::{Info, SubjectPermission};
 use tokio::sync::watch;
 
 use super::frames::{FrameHandler, Lane, PeerInfo};
@@ -214,6 +214,20 @@ impl Links {
         let mut links = self.all();
         links.retain(|link| link.agreement.slot != Slot::Replication);
         links
+    }
+
+    /// The connections that carry only replication.
+    pub fn replication(&self) -> Vec<Arc<Link>> {
+        self.peers.read().values().filter_map(|peer| peer.slots.get(&Slot::Replication).cloned()).collect()
+    }
+
+    /// The import and export permissions that a peer has announced.
+    pub fn permissions(&self, peer_id: &str) -> [Option<SubjectPermission>; 2] {
+        let peers = self.peers.read();
+        peers
+            .get(peer_id)
+            .map(|peer| [peer.info.import.clone(), peer.info.export.clone()])
+            .unwrap_or_default()
     }
 
     /// One connection of every peer but `except`.

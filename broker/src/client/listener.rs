@@ -71,6 +71,9 @@ async fn greet(
     let _ = stream.set_nodelay(true);
     let (id, accepted) = (service.bus.next_id(), clock::unix_nanos());
     tracing::debug!("{peer} - cid:{id} - Client connection created");
+    // A WebSocket connection may turn out to be a leafnode.
+    let _listed =
+        (port != Port::WebSocket).then(|| service.bus.clients.begin_handshake((id, peer, accepted)));
     let mut handshake =
         Handshake { service, options: service.bus.options(), id, peer, nonce: Nonce::random() };
     let report = |handshake: &Handshake<'_>, failure: Failure| {

@@ -6,7 +6,7 @@ use crate::base::{COMPATIBLE_VERSION, VERSION};
 use crate::report::Reporter;
 
 /// Endpoints and their descriptions.
-const LINKS: [(&str, &str); 12] = [
+const LINKS: [(&str, &str); 14] = [
     ("varz", "server identity, configuration and totals"),
     ("connz", "client connections, open and closed"),
     ("routez", "connections to other servers of the cluster"),
@@ -19,6 +19,8 @@ const LINKS: [(&str, &str); 12] = [
     ("leafz", "leafnodes"),
     ("raftz", "Raft groups of a JetStream cluster"),
     ("jsz", "JetStream: accounts, streams, consumers"),
+    ("ipqueuesz", "queues of JetStream"),
+    ("stacksz", "threads"),
 ];
 
 /// Renders the index. `base` is the path prefix, without a trailing slash.

@@ -2,15 +2,16 @@
 
 use api::json::{to_vec, to_vec_pretty};
 use api::monitor::{
-    AccountzOptions, AccstatzOptions, ConnzOptions, GatewayzOptions, HealthzOptions, JszOptions,
-    LeafzOptions, RaftzOptions, RoutezOptions, SubszOptions,
+    AccountzOptions, AccstatzOptions, ConnzOptions, GatewayzOptions, HealthzOptions, IpqueueszOptions,
+    JszOptions, LeafzOptions, RaftzOptions, RoutezOptions, SubszOptions,
 };
 use api::query::Query;
 use serde::Serialize;
 
 use super::index;
 use crate::report::{
-    PageError, Reporter, accounts, connz, gatewayz, health, jsz, leafz, metrics, raftz, routez, subsz, varz,
+    PageError, Reporter, accounts, connz, gatewayz, health, jsz, leafz, metrics, raftz, routez, runtime,
+    subsz, varz,
 };
 
 /// Type of documents.
@@ -32,7 +33,7 @@ pub(super) struct Page {
 type Handler = fn(&Reporter, &Query<'_>) -> Result<Page, PageError>;
 
 /// Endpoints by path.
-const PAGES: [(&str, Handler); 14] = [
+const PAGES: [(&str, Handler); 17] = [
     ("/", |reporter, _| {
         Ok(Page::ok(
             HTML,
@@ -59,6 +60,11 @@ const PAGES: [(&str, Handler); 14] = [
     ("/leafz", |reporter, query| document(&leafz::leafz(reporter, &LeafzOptions::from_query(query)?))),
     ("/jsz", |reporter, query| document(&jsz::jsz(reporter, &JszOptions::from_query(query)?)?)),
     ("/raftz", |reporter, query| document(&raftz::raftz(reporter, &RaftzOptions::from_query(query))?)),
+    ("/ipqueuesz", |reporter, query| {
+        document(&runtime::ipqueuesz(reporter, &IpqueueszOptions::from_query(query)?))
+    }),
+    ("/debug/vars", |_, _| document(&runtime::expvarz())),
+    ("/stacksz", |_, _| Ok(Page::ok(TEXT, runtime::stacksz().into_bytes()))),
     ("/metrics", |reporter, query| {
         let detail = metrics::Detail::from_query(query)?;
         Ok(Page::ok(

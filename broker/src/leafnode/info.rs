@@ -24,7 +24,7 @@ pub(super) fn advertised(options: &Leafnodes, configured: &Address, bound: Socke
 
 /// The cluster name that leafnode peers see. As in nats-server, a standalone server with remotes uses its
 /// configured server name.
-pub(super) fn cluster_name(bus: &Bus) -> String {
+pub fn cluster_name(bus: &Bus) -> String {
     let options = bus.options();
     let own = || options.server_name.clone().filter(|_| !options.leafnodes.remotes.is_empty());
     bus.cluster_name().or_else(|| options.cluster_name().map(str::to_owned)).or_else(own).unwrap_or_default()

@@ -31,6 +31,7 @@ use protocol::error::CloseReason;
 use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
 
+pub use self::info::cluster_name;
 pub use self::settings::{Prepared, RemoteSettings};
 use crate::auth::{AccountSource, AccountUpdates, Authenticator, Refusal};
 use crate::bus::client_snapshot::Snapshot;

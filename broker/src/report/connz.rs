@@ -1,4 +1,4 @@
-//! `/connz`: clients, open and closed, filtered, ordered and paged.
+//! `/connz`: clients and leafnodes, open and closed, filtered, ordered and paged.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -7,16 +7,37 @@ use api::Time;
 use api::monitor::{ConnInfo, ConnSort, ConnState, Connz, ConnzOptions, SubDetail};
 use subject::overlaps;
 
-use super::{PageError, now, signed};
+use super::{PageError, now, signed, time};
 use crate::bus::client_snapshot::{Snapshot, describe_subscription};
-use crate::bus::{Client, Subscription};
+use crate::bus::{Client, Link, Subscription};
 use crate::report::Reporter;
 
-/// A client that the request is about: its facts and, while it is open, itself.
+/// A connection that the request is about.
 #[derive(Debug)]
 struct Row {
     facts: Arc<Snapshot>,
-    client: Option<Arc<Client>>,
+    /// `None` if it is closed or in its handshake.
+    open: Option<Open>,
+}
+
+#[derive(Debug)]
+enum Open {
+    Client(Arc<Client>),
+    Leafnode(Arc<Link>),
+}
+
+impl Open {
+    fn subscriptions(&self) -> Vec<Arc<Subscription>> {
+        match self {
+            Self::Client(client) => client.subscriptions.lock().iter().cloned().collect(),
+            Self::Leafnode(link) => link.interest.lock().values().map(|(_, own)| Arc::clone(own)).collect(),
+        }
+    }
+
+    /// Whether a subscription overlaps the filter. An empty filter selects every connection.
+    fn is_selected(&self, filter: &str) -> bool {
+        filter.is_empty() || self.subscriptions().iter().any(|own| overlaps(filter.as_bytes(), &own.subject))
+    }
 }
 
 /// `/connz`.
@@ -46,20 +67,28 @@ fn rows(reporter: &Reporter, options: &ConnzOptions) -> Vec<Row> {
             0 => reporter.bus.clients.all(),
             cid => reporter.bus.clients.get(cid).into_iter().collect(),
         };
-        let wanted = clients.into_iter().filter(|client| has_subscription(client, &options.filter_subject));
-        rows.extend(
-            wanted.map(|client| Row { facts: Arc::new(Snapshot::open(&client)), client: Some(client) }),
-        );
+        let mut add = |open: Open, facts: &dyn Fn() -> Snapshot| {
+            if open.is_selected(&options.filter_subject) {
+                rows.push(Row { facts: Arc::new(facts()), open: Some(open) });
+            }
+        };
+        for client in clients {
+            add(Open::Client(Arc::clone(&client)), &|| Snapshot::open(&client));
+        }
+        for leaf in reporter.bus.leafnodes.all() {
+            add(Open::Leafnode(Arc::clone(&leaf.link)), &|| leaf.snapshot());
+        }
     }
-    // As in nats-server, an account's connections include its leafnodes.
-    if options.state != ConnState::Closed && !options.acc.is_empty() && options.filter_subject.is_empty() {
-        let leaves =
-            reporter.bus.leafnodes.all().into_iter().filter(|leaf| leaf.account.name() == options.acc);
-        rows.extend(leaves.map(|leaf| Row { facts: Arc::new(leaf.snapshot()), client: None }));
+    if options.state != ConnState::Closed && options.filter_subject.is_empty() {
+        for (cid, peer, accepted) in reporter.bus.clients.handshakes() {
+            let start = time(accepted);
+            let facts = Snapshot { cid, peer, start, last_activity: start, ..Snapshot::default() };
+            rows.push(Row { facts: Arc::new(facts), open: None });
+        }
     }
     // Of a closed client hardly any subscriptions are kept, so a question about them is about open ones.
     if options.state != ConnState::Open && options.filter_subject.is_empty() {
-        rows.extend(reporter.bus.closed.all().into_iter().map(|facts| Row { facts, client: None }));
+        rows.extend(reporter.bus.closed.all().into_iter().map(|facts| Row { facts, open: None }));
     }
     rows.retain(|row| matches(&row.facts, options));
     rows
@@ -71,12 +100,6 @@ fn matches(facts: &Snapshot, options: &ConnzOptions) -> bool {
         && fits(&options.user, &facts.user)
         && fits(&options.acc, &facts.account)
         && fits(&options.mqtt_client, facts.mqtt_id.as_deref().unwrap_or_default())
-}
-
-fn has_subscription(client: &Client, filter: &str) -> bool {
-    let filter = filter.as_bytes();
-    filter.is_empty()
-        || client.subscriptions.lock().iter().any(|subscription| overlaps(filter, &subscription.subject))
 }
 
 /// Sort key.
@@ -123,7 +146,7 @@ fn describe(row: &Row, options: &ConnzOptions, now: Time) -> ConnInfo {
     if !options.subscriptions && !options.subscriptions_detail {
         return info;
     }
-    let Some(client) = row.client.as_ref() else {
+    let Some(open) = &row.open else {
         if options.subscriptions_detail {
             info.subscriptions_list_detail = row.facts.lost.to_vec();
         } else {
@@ -131,11 +154,11 @@ fn describe(row: &Row, options: &ConnzOptions, now: Time) -> ConnInfo {
         }
         return info;
     };
-    let mut subscriptions: Vec<Arc<Subscription>> = client.subscriptions.lock().iter().cloned().collect();
+    let mut subscriptions = open.subscriptions();
     subscriptions.sort_unstable_by(|a, b| a.subject.cmp(&b.subject));
     if options.subscriptions_detail {
         let detail = |subscription: &Arc<Subscription>| SubDetail {
-            cid: client.id,
+            cid: row.facts.cid,
             ..describe_subscription(subscription)
         };
         info.subscriptions_list_detail = subscriptions.iter().map(detail).collect();
@@ -187,7 +210,7 @@ mod tests {
             reason: "Client Closed",
             ..Snapshot::default()
         };
-        [loud, gone, quiet].into_iter().map(|facts| Row { facts: Arc::new(facts), client: None }).collect()
+        [loud, gone, quiet].into_iter().map(|facts| Row { facts: Arc::new(facts), open: None }).collect()
     }
 
     fn ordered(sort: ConnSort) -> Vec<u64> {

@@ -89,26 +89,30 @@ pub(crate) fn page(reporter: &Reporter, detail: Detail, prefix: &str) -> Result<
     Ok(text.finish())
 }
 
-/// Sums over all client connections.
+/// Sums over the connections of clients and leafnodes.
 fn connections(text: &mut Exposition, reporter: &Reporter) {
-    let clients = reporter.bus.clients.all();
+    let (clients, leaves) = (reporter.bus.clients.all(), reporter.bus.leafnodes.all());
+    let of_clients = clients.iter().map(|own| (&own.out, &own.received, own.subscriptions.lock().len()));
+    let of_leaves =
+        leaves.iter().map(|leaf| (&leaf.link.out, &leaf.link.received, leaf.link.interest.lock().len()));
     let mut sums = [0u64; 6];
-    for client in &clients {
-        let sent = client.out.sent();
+    for (out, received, subscriptions) in of_clients.chain(of_leaves) {
+        let sent = out.sent();
         let values = [
-            client.out.pending() as u64,
-            client.subscriptions.lock().len() as u64,
-            client.received.bytes.load(Relaxed),
+            out.pending() as u64,
+            subscriptions as u64,
+            received.bytes.load(Relaxed),
             sent.bytes,
-            client.received.messages.load(Relaxed),
+            received.messages.load(Relaxed),
             sent.messages,
         ];
         for (sum, value) in sums.iter_mut().zip(values) {
             *sum = sum.saturating_add(value);
         }
     }
+    let count = clients.len() + leaves.len() + reporter.bus.clients.handshakes().len();
     for name in ["num_connections", "total"] {
-        text.gauge(&format!("gnatsd_connz_{name}"), name, clients.len() as f64);
+        text.gauge(&format!("gnatsd_connz_{name}"), name, count as f64);
     }
     text.gauge("gnatsd_connz_offset", "offset", 0.0);
     text.gauge("gnatsd_connz_limit", "limit", api::monitor::LIMIT_DEFAULT as f64);
@@ -204,7 +208,7 @@ struct Peer {
 fn peers(text: &mut Exposition, reporter: &Reporter) {
     let mut peers: BTreeMap<String, Peer> = BTreeMap::new();
     for route in reporter.bus.links.all() {
-        let sent = route.out.sent();
+        let sent = route.sent();
         let peer = peers.entry(route.agreement.peer_id.clone()).or_default();
         peer.name.clone_from(&route.agreement.peer_name);
         peer.connections += 1;

@@ -11,6 +11,7 @@ pub mod metrics;
 mod process;
 pub mod raftz;
 pub mod routez;
+pub mod runtime;
 pub mod statsz;
 pub mod subsz;
 pub mod varz;

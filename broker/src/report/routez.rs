@@ -1,5 +1,6 @@
 //! `/routez`: the connections to other servers of the cluster.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use api::Time;
@@ -16,9 +17,18 @@ use crate::transport::compression::mode_name;
 pub fn routez(reporter: &Reporter, options: &RoutezOptions) -> Routez {
     let configured = reporter.bus.options();
     let permissions = configured.cluster.as_ref().and_then(|cluster| cluster.permissions.as_ref());
-    let mut routes = reporter.bus.links.routes();
-    routes.sort_unstable_by_key(|route| route.id);
-    let now = now();
+    let (links, now) = (&reporter.bus.links, now());
+    let list = |mut routes: Vec<Arc<Link>>| -> Vec<RouteInfo> {
+        routes.sort_unstable_by_key(|route| route.id);
+        let with_permissions = |route: &Arc<Link>| {
+            let [import, export] = links
+                .permissions(&route.agreement.peer_id)
+                .map(|announced| announced.map(|own| SubjectPermission { allow: own.allow, deny: own.deny }));
+            RouteInfo { import, export, ..describe(route, *options, now) }
+        };
+        routes.iter().map(with_permissions).collect()
+    };
+    let routes = list(links.routes());
     Routez {
         server_id: reporter.bus.identity.id.clone(),
         server_name: reporter.bus.identity.name.clone(),
@@ -26,14 +36,15 @@ pub fn routez(reporter: &Reporter, options: &RoutezOptions) -> Routez {
         import: permissions.and_then(|permissions| permission(&permissions.import)),
         export: permissions.and_then(|permissions| permission(&permissions.export)),
         num_routes: signed(routes.len() as u64),
-        routes: routes.iter().map(|route| describe(route, *options, now)).collect(),
+        routes,
+        replication: list(links.replication()),
     }
 }
 
 fn describe(route: &Link, options: RoutezOptions, now: Time) -> RouteInfo {
     let start = time(route.started_unix);
     let last = time(route.last_active_unix());
-    let sent = route.out.sent();
+    let sent = route.sent();
     let mut info = RouteInfo {
         rid: route.id,
         remote_id: route.agreement.peer_id.clone(),

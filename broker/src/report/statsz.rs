@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use api::event::{DataStats, RouteStat, ServerStats};
 
-use super::varz::{active_accounts, slow_consumers, stale_connections, total};
+use super::varz::{active_accounts, connections, slow_consumers, stale_connections, total};
 use super::{gatewayz, jsz, process, signed, subsz, time};
 use crate::bus::Link;
 use crate::report::Reporter;
@@ -25,7 +25,7 @@ pub fn statsz(reporter: &Reporter) -> ServerStats {
         mem: signed(figures.memory),
         cores,
         cpu: figures.cpu,
-        connections: signed(reporter.bus.clients.count() as u64),
+        connections: connections(reporter),
         total_connections: stats.total_connections.load(Relaxed),
         active_accounts: active_accounts(reporter),
         subscriptions: subsz::total(reporter),
@@ -50,7 +50,7 @@ pub fn statsz(reporter: &Reporter) -> ServerStats {
 }
 
 fn route_stat(route: &Link) -> RouteStat {
-    let sent = route.out.sent();
+    let sent = route.sent();
     let received = &route.received;
     RouteStat {
         rid: route.id,

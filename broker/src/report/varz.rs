@@ -1,11 +1,12 @@
 //! `/varz`: identity, options in effect and counters of the whole server.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use api::Time;
 use api::duration::uptime_text;
-use api::monitor::{ClusterVarz, GatewayVarz, KindCounts, MqttVarz, Varz, WebSocketVarz};
+use api::monitor::{ClusterVarz, GatewayVarz, KindCounts, MqttVarz, ProxiesVarz, Proxy, Varz, WebSocketVarz};
 use config::options::{Address, Cluster, Options, RoutePool, Tls, WriteTimeout};
 
 use super::{count, jsz, leafz, now, process, signed, subsz, time};
@@ -54,7 +55,7 @@ pub fn varz(reporter: &Reporter) -> Varz {
         cores,
         gomaxprocs: cores,
         cpu: figures.cpu,
-        connections: signed(reporter.bus.clients.count() as u64),
+        connections: connections(reporter),
         routes: signed(reporter.bus.links.routes().len() as u64),
         remotes: signed(reporter.bus.links.peer_count() as u64),
         subscriptions: subsz::total(reporter),
@@ -62,7 +63,7 @@ pub fn varz(reporter: &Reporter) -> Varz {
         config_load_time: time(loaded),
         config_digest: digest.unwrap_or_default(),
         tags: tags(&options),
-        feature_flags: [("js_ack_fc_v2".to_owned(), options.js_ack_fc_v2)].into(),
+        feature_flags: feature_flags(&options),
         metadata: options.server_metadata.clone(),
         system_account: reporter
             .bus
@@ -74,8 +75,30 @@ pub fn varz(reporter: &Reporter) -> Varz {
         ..Varz::default()
     };
     show_options(&mut varz, &options, reporter);
+    show_trust(&mut varz, &options);
     show_counters(&mut varz, &reporter.bus.stats);
     varz
+}
+
+/// Open client connections, including those that are in their handshake.
+pub(super) fn connections(reporter: &Reporter) -> i64 {
+    let clients = &reporter.bus.clients;
+    signed((clients.count() + clients.handshakes().len()) as u64)
+}
+
+/// The feature flags that have an effect.
+pub(crate) fn feature_flags(options: &Options) -> BTreeMap<String, bool> {
+    [("js_ack_fc_v2".to_owned(), options.js_ack_fc_v2)].into()
+}
+
+fn show_trust(varz: &mut Varz, options: &Options) {
+    varz.trusted_operators_jwt =
+        options.trust.operators.iter().map(|operator| operator.jwt.clone()).collect();
+    let claims =
+        varz.trusted_operators_jwt.iter().filter_map(|token| jwt::OperatorClaims::decode(token).ok());
+    varz.trusted_operators_claim = claims.map(|claims| claims.to_json()).collect();
+    let trusted: Vec<_> = options.trusted_proxies.iter().map(|key| Proxy { key: key.clone() }).collect();
+    varz.proxies = (!trusted.is_empty()).then_some(ProxiesVarz { trusted });
 }
 
 /// Advertised client URLs. Empty without peers.

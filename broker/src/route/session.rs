@@ -126,6 +126,7 @@ impl Driver for Route {
     }
 
     fn frame(&mut self, context: &mut Context, frame: Bytes) {
+        context.link.count_frame(frame.len());
         if let Some(handler) = context.bus.links.frame_handler() {
             handler.frame(&context.link.agreement.peer_id, frame);
         }

@@ -106,21 +106,20 @@ impl LeafObserver for SystemService {
 /// The `server` field of an outgoing event or response.
 fn server_info(service: &SystemService) -> ServerInfo {
     let options = service.bus.options();
-    let cluster = service.bus.cluster_name();
     let jetstream = service.reporter.jetstream.get();
     ServerInfo {
         name: service.bus.identity.name.clone(),
         host: options.listen.address.host.clone(),
         id: service.bus.identity.id.clone(),
-        cluster: cluster.unwrap_or_default(),
+        cluster: crate::leafnode::cluster_name(&service.bus),
         domain: jetstream.and_then(|_| options.jetstream.domain.clone()).unwrap_or_default(),
         version: COMPATIBLE_VERSION.to_owned(),
         jetstream: jetstream.is_some(),
         flags: if jetstream.is_some() { capability::JETSTREAM } else { 0 },
         tags: varz::tags(&options),
         metadata: options.server_metadata.clone(),
+        feature_flags: varz::feature_flags(&options),
         seq: service.sequence.fetch_add(1, Relaxed) + 1,
         time: now(),
-        ..ServerInfo::default()
     }
 }

@@ -6,8 +6,8 @@ use api::ApiError;
 use api::event::{ServerApiResponse, ServerId, StatszMessage, decode_request};
 use api::json::to_vec;
 use api::monitor::{
-    AccountzOptions, ConnzOptions, DemandzOptions, Empty, GatewayzOptions, HealthzOptions, JszOptions,
-    LeafzOptions, RaftzOptions, RoutezOptions, SubszOptions,
+    AccountzOptions, ConnzOptions, DemandzOptions, Empty, GatewayzOptions, HealthzOptions, IpqueueszOptions,
+    JszOptions, LeafzOptions, RaftzOptions, RoutezOptions, SubszOptions,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -16,7 +16,7 @@ use super::account_requests::{self, AccountHandler};
 use super::queue::{Delivered, Queue};
 use super::{actions, demand, events, server_info, subscribers, user};
 use crate::report::{
-    PageError, accounts, connz, gatewayz, health, jsz, leafz, raftz, routez, statsz, subsz, varz,
+    PageError, accounts, connz, gatewayz, health, jsz, leafz, raftz, routez, runtime, statsz, subsz, varz,
 };
 use crate::system::SystemService;
 
@@ -31,7 +31,7 @@ const COUNT_EVERYWHERE: &str = "$SYS.DEBUG.SUBSCRIBERS";
 type Handler = fn(&SystemService, &[u8]) -> Option<Vec<u8>>;
 
 /// Requests to one server by its id, or to all by `PING`.
-const PAGES: [(&str, Handler); 14] = [
+const PAGES: [(&str, Handler); 16] = [
     ("IDZ", identity),
     ("STATSZ", statistics),
     ("VARZ", |service, body| page(service, body, |_: &Empty| Ok(varz::varz(&service.reporter)))),
@@ -66,7 +66,11 @@ const PAGES: [(&str, Handler); 14] = [
             result => result,
         })
     }),
-    ("PROFILEZ", |service, body| refuse(service, body, "profiling is not supported")),
+    ("IPQUEUESZ", |service, body| {
+        page(service, body, |options: &IpqueueszOptions| Ok(runtime::ipqueuesz(&service.reporter, options)))
+    }),
+    ("EXPVARZ", |service, body| page(service, body, |_: &Empty| Ok(runtime::expvarz()))),
+    ("PROFILEZ", |service, body| page(service, body, |_: &Empty| Ok(runtime::profilez()))),
 ];
 
 /// Requests to one server that make it do something.
@@ -211,16 +215,6 @@ where
         Err(error) => {
             encode(&ServerApiResponse::<Empty>::failed(info, ApiError::internal(error.to_string())))
         }
-    }
-}
-
-/// The answer to what this server does not do.
-fn refuse(service: &SystemService, body: &[u8], text: &str) -> Option<Vec<u8>> {
-    let info = server_info(service);
-    match decode_request::<Empty>(body) {
-        Ok((filter, _)) if !filter.selects(&info) => None,
-        Ok(_) => encode(&ServerApiResponse::<Empty>::failed(info, ApiError::internal(text))),
-        Err(error) => encode(&ServerApiResponse::<Empty>::unreadable(info, &error)),
     }
 }
 

@@ -12,3 +12,4 @@ mod link_metrics;
 mod metrics;
 mod secrets;
 mod subsz;
+mod tool_fields;

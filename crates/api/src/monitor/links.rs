@@ -28,6 +28,9 @@ pub struct Routez {
     /// The routes.
     #[serde(deserialize_with = "null_is_zero")]
     pub routes: Vec<RouteInfo>,
+    /// Myelin's connections for replication. They are not counted as routes.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub replication: Vec<RouteInfo>,
 }
 
 /// One connection to another server.

@@ -14,6 +14,7 @@ pub mod links;
 mod ocsp;
 mod page;
 pub mod raftz;
+mod runtime;
 pub mod subsz;
 pub mod varz;
 
@@ -36,5 +37,6 @@ pub use links::{RouteInfo, Routez, RoutezOptions, SubjectPermission};
 pub use ocsp::OcspCacheVarz;
 pub use page::{LIMIT_DEFAULT, OptionsError, Page};
 pub use raftz::{Raftz, RaftzGroup, RaftzOptions, RaftzPeer};
+pub use runtime::{Expvarz, Ipqueuesz, IpqueueszOptions, Profilez, QueueStatus};
 pub use subsz::{SublistStats, Subsz, SubszOptions};
-pub use varz::{ClusterVarz, DiskIoWaitStats, Empty, KindCounts, MqttVarz, Varz, WebSocketVarz};
+pub use varz::{ClusterVarz, DiskIoWaitStats, Empty, KindCounts, MqttVarz, ProxiesVarz, Varz, WebSocketVarz};

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::connz::Proxy;
 use super::jsz::JetStreamVarz;
 use super::ocsp::OcspCacheVarz;
 use crate::duration::nanos;
@@ -107,6 +108,10 @@ pub struct Varz {
     #[serde(skip_serializing_if = "is_zero")]
     pub feature_flags: BTreeMap<String, bool>,
     #[serde(skip_serializing_if = "is_zero")]
+    pub trusted_operators_jwt: Vec<String>,
+    #[serde(skip_serializing_if = "is_zero")]
+    pub trusted_operators_claim: Vec<serde_json::Value>,
+    #[serde(skip_serializing_if = "is_zero")]
     pub system_account: String,
     #[serde(skip_serializing_if = "is_zero")]
     pub pinned_account_fails: u64,
@@ -117,6 +122,16 @@ pub struct Varz {
     pub disk_io_wait_stats: DiskIoWaitStats,
     #[serde(skip_serializing_if = "is_zero")]
     pub tls_cert_not_after: Time,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub proxies: Option<ProxiesVarz>,
+}
+
+/// The `proxies` part of [`Varz`].
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ProxiesVarz {
+    /// The proxies through which users may connect.
+    pub trusted: Vec<Proxy>,
 }
 
 /// The cluster part of [`Varz`].
