@@ -28,6 +28,7 @@ mod link_kind;
 mod links;
 pub mod message_trace;
 mod mqtt_client;
+pub mod mqtt_memory;
 mod publisher;
 pub mod rate_limit;
 mod routed_replies;

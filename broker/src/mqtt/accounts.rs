@@ -5,10 +5,10 @@ use std::sync::Arc;
 use hashbrown::HashMap;
 use parking_lot::Mutex;
 
-use super::memory::Memory;
 use super::registry::Registry;
 use super::store::Store;
 use super::sweeper::Sweeper;
+use crate::bus::mqtt_memory::Memory;
 use crate::bus::{Account, Bus};
 
 /// The storage and the connected sessions of one account.

@@ -7,9 +7,9 @@ use parking_lot::Mutex;
 use protocol::mqtt::Qos;
 use tokio::sync::Notify;
 
-use super::memory::{Memory, Share};
 use super::message::{MESSAGES, Owned};
 use super::outbox::{Outgoing, Source};
+use crate::bus::mqtt_memory::{Memory, Share};
 use crate::bus::{Client, Delivery, Handler, MqttClient};
 
 /// Unsent bytes from which a session's consumers pause.

@@ -9,7 +9,6 @@ mod close;
 mod connect;
 mod connection;
 mod mailbox;
-mod memory;
 mod message;
 mod outbox;
 mod pipeline;

@@ -14,12 +14,12 @@ use protocol::mqtt::Ack;
 use tokio::sync::Notify;
 
 use super::close::quoted;
-use super::memory::Share;
 use super::message::Owned;
 use super::requests::{self, PLAIN, Pending, RETRY_PAUSE, StoreError};
 use super::store::{self, Store};
 use crate::base::clock;
 use crate::bus::Publisher;
+use crate::bus::mqtt_memory::Share;
 
 /// Packets in the pipeline at which the connection stops reading.
 const ENTRIES_MAX: usize = 1024;

@@ -7,10 +7,10 @@ use futures::TryStreamExt;
 use futures::stream::FuturesOrdered;
 
 use super::accounts::AccountState;
-use super::memory::Share;
 use super::requests::StoreError;
 use super::scan::{Cursor, Page, Position, Scan};
 use super::store::Query;
+use crate::bus::mqtt_memory::Share;
 
 /// Bytes after which a reader returns. One message may exceed them.
 const BYTES_MAX: usize = 1 << 20;

@@ -1,5 +1,5 @@
 //! The memory that all MQTT connections hold outside their socket buffers: messages that wait for JetStream, and
-//! deliveries that wait for their client. Its limits follow from `max_pending_total`.
+//! deliveries that wait for their client or for SUBACK. Its limits follow from `max_pending_total`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -8,36 +8,38 @@ use crate::transport::chunks::ChunkPool;
 
 /// The total of a server.
 #[derive(Debug)]
-pub(super) struct Memory {
+pub struct Memory {
     used: AtomicUsize,
     outbound: Arc<ChunkPool>,
 }
 
 impl Memory {
-    pub(super) fn new(outbound: &Arc<ChunkPool>) -> Arc<Self> {
+    /// An empty total, whose limits follow the budget of `outbound`.
+    pub fn new(outbound: &Arc<ChunkPool>) -> Arc<Self> {
         Arc::new(Self { used: AtomicUsize::new(0), outbound: Arc::clone(outbound) })
     }
 
     /// An empty share.
-    pub(super) fn share(self: &Arc<Self>) -> Share {
+    pub fn share(self: &Arc<Self>) -> Share {
         Share { memory: Arc::clone(self), bytes: AtomicUsize::new(0) }
     }
 }
 
 /// A part of the total. Dropping it returns its bytes.
 #[derive(Debug)]
-pub(super) struct Share {
+pub struct Share {
     memory: Arc<Memory>,
     bytes: AtomicUsize,
 }
 
 impl Share {
-    pub(super) fn get(&self) -> usize {
+    /// The size.
+    pub fn get(&self) -> usize {
         self.bytes.load(Relaxed)
     }
 
     /// Changes the size. Calls on one share must not overlap.
-    pub(super) fn set(&self, bytes: usize) {
+    pub fn set(&self, bytes: usize) {
         let before = self.get();
         if bytes != before {
             self.bytes.store(bytes, Relaxed);
@@ -46,12 +48,12 @@ impl Share {
     }
 
     /// Whether a connection that holds any memory should take no more.
-    pub(super) fn is_scarce(&self) -> bool {
+    pub fn is_scarce(&self) -> bool {
         self.memory.used.load(Relaxed) > self.memory.outbound.budget() / 4
     }
 
     /// Whether a connection with a backlog must drop new deliveries, which JetStream redelivers.
-    pub(super) fn is_exhausted(&self) -> bool {
+    pub fn is_exhausted(&self) -> bool {
         self.memory.used.load(Relaxed) > self.memory.outbound.budget() / 2
     }
 }
