@@ -1,8 +1,8 @@
 //! The part of an MQTT connection that publishers use: they write QoS 0 deliveries straight into its buffer.
 
 use std::borrow::Cow;
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use hashbrown::HashSet;
 use parking_lot::Mutex;
@@ -16,11 +16,14 @@ use protocol::peer::ack_reply;
 
 use super::Message;
 use super::accounts::request_info;
+use super::mqtt_memory::{Memory, Share};
 use crate::base::clock;
 use crate::transport::outbound::{Appended, Outbound};
 
 /// Bytes of held messages from which publishers are slowed down.
 const HELD_STALL_BYTES: usize = 1 << 20;
+/// Bytes of held messages up to which a connection stays open although others have used up the memory.
+const HELD_BYTES_FREE: usize = 16 << 10;
 
 /// The shared state of an MQTT connection.
 #[derive(Debug, Default)]
@@ -44,7 +47,8 @@ struct State {
     /// SIDs of the subscriptions whose messages must wait for SUBACK or retained messages.
     holding: HashSet<Box<[u8]>>,
     held: Vec<Held>,
-    held_bytes: usize,
+    /// Their size. Present while subscriptions are held.
+    held_bytes: Option<Share>,
 }
 
 impl MqttClient {
@@ -117,22 +121,24 @@ impl MqttClient {
     #[cold]
     fn try_hold(&self, out: &Outbound, sid: &[u8], subject: &[u8], payload: &[u8]) -> Option<Appended> {
         let mut state = self.state.lock();
-        if !state.holding.contains(sid) {
-            return None;
-        }
-        state.held_bytes += size_of::<Held>() + subject.len() + payload.len();
-        if state.held_bytes > out.limits().pending_max {
-            state.held = Vec::new();
+        let State { holding, held, held_bytes, .. } = &mut *state;
+        let bytes = held_bytes.as_ref().filter(|_| holding.contains(sid))?;
+        let is_over_budget = bytes.is_exhausted() && bytes.get() > HELD_BYTES_FREE;
+        bytes.set(bytes.get() + size_of::<Held>() + subject.len() + payload.len());
+        if bytes.get() > out.limits().pending_max || is_over_budget {
+            *held = Vec::new();
+            bytes.set(0);
             out.abort(CloseReason::SlowConsumerPendingBytes);
             return Some(Appended::Overflow);
         }
-        state.held.push((subject.into(), payload.into()));
-        Some(if state.held_bytes > HELD_STALL_BYTES { Appended::Stall } else { Appended::Ok })
+        held.push((subject.into(), payload.into()));
+        Some(if bytes.get() > HELD_STALL_BYTES || bytes.is_scarce() { Appended::Stall } else { Appended::Ok })
     }
 
     /// Keeps a subscription's messages back until [`Self::release`].
-    pub fn hold(&self, sid: &[u8]) {
+    pub fn hold(&self, sid: &[u8], memory: &Arc<Memory>) {
         let mut state = self.state.lock();
+        state.held_bytes.get_or_insert_with(|| memory.share());
         state.holding.insert(sid.into());
         self.is_holding.store(true, Ordering::Release);
     }
@@ -143,7 +149,7 @@ impl MqttClient {
         for (subject, payload) in std::mem::take(&mut state.held) {
             Self::append(out, &subject, Flags::PLAIN, &payload);
         }
-        (state.holding, state.held_bytes) = (HashSet::new(), 0);
+        (state.holding, state.held_bytes) = (HashSet::new(), None);
         self.is_holding.store(false, Ordering::Release);
     }
 

@@ -52,7 +52,7 @@ impl Session {
         let (sids, cursors): (Vec<_>, Vec<_>) =
             std::iter::from_fn(|| self.replays.pop_first()).take(TURN_READS).unzip();
         for sid in &sids {
-            shared(&self.client).hold(sid.as_bytes());
+            shared(&self.client).hold(sid.as_bytes(), &self.account.memory);
         }
         let page = Reader::new(&self.account, store::RETAINED).page(&cursors, room).await?;
         for (index, stored) in &page.messages {

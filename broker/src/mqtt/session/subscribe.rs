@@ -148,7 +148,7 @@ impl Session {
         }
         let (client, has_consumer) = (Arc::clone(&self.client), qos != Qos::AtMostOnce);
         for (sid, _) in sids(&subject) {
-            shared(&client).hold(sid.as_bytes());
+            shared(&client).hold(sid.as_bytes(), &self.account.memory);
         }
         self.listen(&subject, previous.is_none() && has_consumer)?;
         (changes.filter_bytes, changes.ack_pending) = (filter_bytes, ack_pending);

@@ -1,10 +1,10 @@
 //! MQTT on a server whose JetStream is behind a leafnode or a gateway.
 
 use testkit::jetstream_cluster::CONFIG;
-use testkit::{Network, Server, Site, Target};
+use testkit::{Client, Network, Server, Site, Target};
 
 use super::block;
-use super::client::{Connect, QOS_1, QOS_2, RETAIN};
+use super::client::{Connect, QOS_1, QOS_2, RETAIN, field, packet};
 use crate::{reference, target};
 
 /// Sends messages from `far` to a session on `near`, which `far` then takes over.
@@ -51,4 +51,31 @@ async fn sessions_span_a_super_cluster() {
     let site = |name| Site::new(name, [&target(), &target()]).top(&top).gateway("");
     let network = Network::start(vec![site("east"), site("west")]).await;
     share_sessions(&network["east"][0], &network["west"][0]).await;
+}
+
+#[tokio::test]
+async fn messages_that_wait_for_suback_count_in_the_total_of_all_connections() {
+    let myelin = Target::myelin(env!("CARGO_BIN_EXE_myelin"));
+    let edge = format!("max_pending_total: 4MB\n{}", block("js_domain: hub"));
+    let network = Network::start(vec![
+        Site::new("hub", [&myelin]).top("jetstream { store_dir: \"%DIR%/js\", domain: hub }").hub(""),
+        Site::new("edge", [&myelin]).top(&edge).leaf_of("hub", "", ""),
+    ])
+    .await;
+    let edge = &network["edge"][0];
+    let mut client = Connect::clean("c").eventually_to(edge).await;
+    network.cut("hub", true);
+    client.send(packet(0x82, &[vec![0, 1], field("a"), vec![0]].concat())).await;
+    edge.await_json("/connz?mqtt_client=c", "it subscribes", |connz| {
+        connz["connections"][0]["subscriptions"] == 1
+    })
+    .await;
+    let mut publisher = Client::ready(edge).await;
+    for _ in 0..6 {
+        publisher.publish("a", &"x".repeat(500_000)).await;
+    }
+    publisher.flush().await;
+    network.heal();
+    client.expect_closed().await;
+    edge.await_log("Slow Consumer").await;
 }
