@@ -31,6 +31,8 @@ type ServiceImport = routing::imports::ServiceImport<Sink>;
 const HOPS_MAX: usize = 16;
 /// Replies of pull consumers have to stay as they are: they name the message that is acknowledged.
 const ACK_PREFIX: &[u8] = b"$JS.ACK.";
+/// Reply subjects of flow control and of backup chunks, which the server sends to a subject that a client chose.
+const SERVER_REPLIES: [&[u8]; 2] = [b"$JS.FC.", b"$JS.SNAPSHOT.ACK."];
 /// Time for which peers can return their traces from an exporting account.
 const TRACE_THRESHOLD: Duration = Duration::from_secs(10);
 
@@ -40,6 +42,8 @@ struct Hop<'a> {
     export: u64,
     /// Whether the first import of the chain shares client details.
     share: bool,
+    /// Whether the message first had one of the [`SERVER_REPLIES`].
+    is_from_server: bool,
     /// Client info passed to the previous service.
     info: Option<&'a ClientInfo>,
     previous: Option<&'a Self>,
@@ -97,6 +101,11 @@ impl<'c, 'd> Crossing<'c, 'd> {
         let mut random = Random::new(rand::random());
         let (message, routed_by, bus) = (self.dispatch.message, self.dispatch.routed_by, self.dispatch.bus);
         let Some(subject) = service.target(&exporter, routed_by, &mut random) else { return false };
+        // The API ignores such a message because of its reply subject, which the import replaces.
+        let is_from_server = self.via.is_some_and(|hop| hop.is_from_server) || has_server_reply(&message);
+        if is_from_server && subject.starts_with(b"$JS.") {
+            return false;
+        }
         let verdict = may_create_consumer(&subject, &message)
             .then(|| self.dispatch.guard_dead_letters(&subject, Some(&exporter)));
         let Some(message) = verdict.as_ref().unwrap_or(&Verdict::Passed).admit(message) else { return true };
@@ -133,7 +142,8 @@ impl<'c, 'd> Crossing<'c, 'd> {
         let (payload, header_len) = request_info::set(&message, &info);
         let forwarded =
             Message { reply: opened.as_deref().or(reply), header_len, payload: &payload, ..message };
-        let hop = Hop { export: service.export, share, info: Some(&info), previous: self.via };
+        let hop =
+            Hop { export: service.export, share, is_from_server, info: Some(&info), previous: self.via };
         let mut there = within(self.dispatch, &exporter, &subject, forwarded);
         let is_delivered = match self.trace.as_deref_mut() {
             Some(trace) if service.allow_trace => {
@@ -216,7 +226,13 @@ impl<'c, 'd> Crossing<'c, 'd> {
             requestor.responses.open_again(&requestor, (&account.responses, &answer), reply, now)
         });
         let forwarded = Message { reply: opened.as_deref().or(message.reply), ..message };
-        let hop = Hop { export: answer.export, share: false, info: None, previous: self.via };
+        let hop = Hop {
+            export: answer.export,
+            share: false,
+            is_from_server: false,
+            info: None,
+            previous: self.via,
+        };
         let mut there = within(self.dispatch, &requestor, &answer.reply, forwarded);
         let is_delivered = there.send_as_response(INTERNAL)
             || deliver_untraced(&mut there, (&plan, Source::Local), &hop, self.trace.is_some());
@@ -319,6 +335,10 @@ pub(in crate::bus) fn import_for_leaf(
     queues: &[&[u8]],
 ) -> bool {
     Crossing::first(dispatch, None).follow_to_leaf(import, queues)
+}
+
+fn has_server_reply(message: &Message<'_>) -> bool {
+    message.reply.is_some_and(|reply| SERVER_REPLIES.iter().any(|start| reply.starts_with(start)))
 }
 
 /// The source that a request has in the exporting account.
