@@ -27,6 +27,7 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+mod account_paths;
 mod auth;
 mod cli;
 mod cluster;

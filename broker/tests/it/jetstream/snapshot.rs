@@ -70,7 +70,7 @@ pub(super) async fn offer(js: &mut JetStream, stream: &str, copy: &Copy) -> Stri
 }
 
 /// Sends a piece and returns the answer to it.
-pub(super) async fn send(js: &mut JetStream, subject: &str, piece: &[u8]) -> String {
+pub(crate) async fn send(js: &mut JetStream, subject: &str, piece: &[u8]) -> String {
     let inbox = js.new_inbox();
     let mut bytes = format!("PUB {subject} {inbox} {}\r\n", piece.len()).into_bytes();
     bytes.extend_from_slice(piece);

@@ -1,7 +1,7 @@
 //! MQTT 3.1.1.
 
 mod access;
-mod client;
+pub(crate) mod client;
 mod cluster;
 mod connect;
 mod links;
