@@ -51,7 +51,7 @@ pub(super) struct Scan<'a> {
     cursors: &'a [Cursor],
     /// Sequences that are known to hold no match have no part.
     parts: BTreeMap<Position, Part>,
-    /// The distance between probes.
+    /// The distance between probes. Each range gets one until a match is known, since most have few.
     stride: u64,
 }
 
@@ -60,7 +60,7 @@ impl<'a> Scan<'a> {
         let parts = cursors.iter().enumerate().filter(|(_, own)| own.first <= own.last);
         let parts = parts
             .map(|(cursor, own)| (Position { cursor, sequence: own.first }, Part::Unread { last: own.last }));
-        Self { cursors, parts: parts.collect(), stride: 1 }
+        Self { cursors, parts: parts.collect(), stride: u64::MAX }
     }
 
     /// The number of messages before the first unread sequence.
@@ -170,7 +170,8 @@ mod tests {
 
     #[test]
     fn consecutive_messages_need_one_request_each() {
-        assert_eq!(read(&(1..=3000).collect(), 2048), (32, 2048));
+        // The last round trip of a page reads one message more, unless the range ends there.
+        assert_eq!(read(&(1..=3000).collect(), 2048), (36, 2048 + 3));
     }
 
     #[test]
