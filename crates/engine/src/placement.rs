@@ -33,35 +33,42 @@ pub(crate) struct Rules<'a> {
 
 /// Why a server was passed over, in the order of nats-server's error text.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Reason<'a> {
+enum Reason {
     Offline,
     ExcludeTag,
     Storage,
     NotUnique,
     TooManyAssets,
-    MissingTag(&'a str),
-    ExcludedTag(&'a str),
+    MissingTag(String),
+    ExcludedTag(String),
 }
 
 /// Why a stream cannot be placed.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Unplaced {
     /// Only the number of online servers is at fault, so servers that are still joining would help.
     pub(crate) lacks_servers: bool,
-    error: ApiError,
+    reasons: BTreeSet<Reason>,
+}
+
+impl Unplaced {
+    /// Adds the reasons of another cluster.
+    pub(crate) fn merge(&mut self, other: Self) {
+        self.reasons.extend(other.reasons);
+    }
 }
 
 impl From<Unplaced> for ApiError {
     fn from(unplaced: Unplaced) -> Self {
-        unplaced.error
+        no_peers(&unplaced.reasons)
     }
 }
 
-fn tag_mismatch<'a>(placement: Option<&'a Placement>, tags: &[String]) -> Option<Reason<'a>> {
+fn tag_mismatch(placement: Option<&Placement>, tags: &[String]) -> Option<Reason> {
     let has = |wanted: &str| tags.iter().any(|tag| tag.eq_ignore_ascii_case(wanted));
     placement?.tags.iter().find_map(|tag| match tag.strip_prefix('!') {
-        Some(excluded) => has(excluded).then_some(Reason::ExcludedTag(excluded)),
-        None => (!has(tag)).then_some(Reason::MissingTag(tag)),
+        Some(excluded) => has(excluded).then(|| Reason::ExcludedTag(excluded.to_owned())),
+        None => (!has(tag)).then(|| Reason::MissingTag(tag.clone())),
     })
 }
 
@@ -88,7 +95,7 @@ pub(crate) fn select(
     let wanted = usize::try_from(config.num_replicas).unwrap_or(1).max(1);
     let placement = config.placement.as_ref();
     if placement.is_some_and(|wanted| !wanted.cluster.is_empty() && wanted.cluster != rules.cluster_name) {
-        return Err(Unplaced { lacks_servers: false, error: no_peers(&BTreeSet::new()) });
+        return Err(Unplaced { lacks_servers: false, reasons: BTreeSet::new() });
     }
     // Placement tags that name a zone override the rule that zones differ.
     let unique =
@@ -131,12 +138,12 @@ pub(crate) fn select(
     }
     if chosen.len() < wanted {
         let lacks_servers = reasons.iter().all(|reason| *reason == Reason::Offline);
-        return Err(Unplaced { lacks_servers, error: no_peers(&reasons) });
+        return Err(Unplaced { lacks_servers, reasons });
     }
     Ok(chosen)
 }
 
-fn no_peers(reasons: &BTreeSet<Reason<'_>>) -> ApiError {
+fn no_peers(reasons: &BTreeSet<Reason>) -> ApiError {
     let mut text = String::from("no suitable peers for placement");
     let (mut missing, mut excluded) = (Vec::new(), Vec::new());
     for reason in reasons {
@@ -146,8 +153,8 @@ fn no_peers(reasons: &BTreeSet<Reason<'_>>) -> ApiError {
             Reason::Storage => text.push_str(", insufficient storage"),
             Reason::NotUnique => text.push_str(", server tag not unique"),
             Reason::TooManyAssets => text.push_str(", miscellaneous issue"),
-            Reason::MissingTag(tag) => missing.push(*tag),
-            Reason::ExcludedTag(tag) => excluded.push(*tag),
+            Reason::MissingTag(tag) => missing.push(tag.as_str()),
+            Reason::ExcludedTag(tag) => excluded.push(tag.as_str()),
         }
     }
     for (label, tags) in [("not matched", missing), ("excluded", excluded)] {
@@ -182,8 +189,9 @@ mod tests {
         let placement = Some(Placement { tags: words(tags), ..Placement::default() });
         let config =
             StreamConfig { num_replicas: replicas, max_bytes: 10, placement, ..StreamConfig::default() };
-        select(&config, Vec::new(), candidates.collect(), &Rules { unique_tag, ..Rules::default() })
-            .map_err(|unplaced| unplaced.error.description.replace("no suitable peers for placement", ""))
+        select(&config, Vec::new(), candidates.collect(), &Rules { unique_tag, ..Rules::default() }).map_err(
+            |unplaced| ApiError::from(unplaced).description.replace("no suitable peers for placement", ""),
+        )
     }
 
     #[test]

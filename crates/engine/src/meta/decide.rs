@@ -16,7 +16,7 @@ use crate::dead_letter_cycles::{self, PendingGuard};
 use crate::directory::AccountEntry;
 use crate::draft::Draft;
 use crate::input::{Change, StreamChange};
-use crate::placement;
+use crate::placement::{self, Unplaced};
 use crate::shared::Shared;
 use crate::validate;
 
@@ -306,7 +306,10 @@ impl Planner<'_> {
         self.avoided.push(node);
         // Tags that no server of the stream's cluster has take the whole stream to another one.
         let command = self.move_off(asset, &config, node).or_else(|error| {
-            let nodes = self.select_elsewhere(&config, self.home(asset)).filter(|_| has_new_tags);
+            let nodes = self
+                .select_elsewhere(&config, self.home(asset), Unplaced::default())
+                .ok()
+                .filter(|_| has_new_tags);
             nodes.map(|nodes| assign(asset, self.retarget(asset, &nodes))).ok_or(error)
         });
         Ok(Decision::of(asset, command?))

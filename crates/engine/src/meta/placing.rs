@@ -76,10 +76,15 @@ impl Planner<'_> {
     }
 
     /// Servers in the oldest other cluster that can hold the stream, unless its placement names a cluster.
-    /// Leafnodes take part only if the placement asks for a tag.
-    pub(super) fn select_elsewhere(&self, config: &StreamConfig, home: &str) -> Option<Vec<Node>> {
+    /// Leafnodes take part only if the placement asks for a tag. The error adds each cluster's reasons to `unplaced`.
+    pub(super) fn select_elsewhere(
+        &self,
+        config: &StreamConfig,
+        home: &str,
+        mut unplaced: Unplaced,
+    ) -> Result<Vec<Node>, Unplaced> {
         if named_cluster(config).is_some() {
-            return None;
+            return Err(unplaced);
         }
         let has_tags = config.placement.iter().flat_map(|own| &own.tags).any(|tag| !tag.starts_with('!'));
         let servers = &self.catalogue.servers;
@@ -88,18 +93,22 @@ impl Planner<'_> {
             let cluster = self.cluster_of(server.node);
             if !tried.contains(&cluster) {
                 tried.push(cluster);
-                if let Ok(nodes) = self.select(config, Vec::new(), cluster) {
-                    return Some(nodes);
+                match self.select(config, Vec::new(), cluster) {
+                    Ok(nodes) => return Ok(nodes),
+                    Err(other) => unplaced.merge(other),
                 }
             }
         }
-        None
+        Err(unplaced)
     }
 
     /// The servers for a stream whose cluster has lost its last server.
     pub(super) fn select_refuge(&self, asset: &Asset) -> Option<Vec<Node>> {
         let home = self.home(asset);
-        self.servers_in(home).next().is_none().then(|| self.select_elsewhere(&asset.config, home))?
+        self.servers_in(home)
+            .next()
+            .is_none()
+            .then(|| self.select_elsewhere(&asset.config, home, Unplaced::default()).ok())?
     }
 
     /// New servers for the streams that have replicas outside their cluster, as after the rescue of a move.
@@ -131,7 +140,7 @@ impl Planner<'_> {
         let home = self.cluster_of(origin);
         let mut nodes = match self.select(config, Vec::new(), home) {
             Err(unplaced) if may_wait && unplaced.lacks_servers => return Err(unplaced),
-            selected => selected.or_else(|unplaced| self.select_elsewhere(config, home).ok_or(unplaced))?,
+            selected => selected.or_else(|unplaced| self.select_elsewhere(config, home, unplaced))?,
         };
         nodes.sort_by_key(|node| (!self.view.is_online(*node), self.catalogue.load(*node).founded));
         Ok(nodes)
@@ -185,8 +194,10 @@ impl Planner<'_> {
         kept.sort_by_key(|node| (!self.view.is_online(*node), Some(*node) != leader));
         kept.truncate(usize::try_from(config.num_replicas).unwrap_or(1).max(1));
         let home = self.home(asset);
-        let elsewhere = || is_move.then(|| self.select_elsewhere(config, home))?;
-        let nodes = self.select(config, kept, home).or_else(|unplaced| elsewhere().ok_or(unplaced))?;
+        let nodes = match self.select(config, kept, home) {
+            Err(unplaced) if is_move => self.select_elsewhere(config, home, unplaced)?,
+            selected => selected?,
+        };
         Ok(Some(self.retarget(asset, &nodes)))
     }
 }

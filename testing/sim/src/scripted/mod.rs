@@ -1,5 +1,6 @@
 //! Tests that play one situation step by step on a [`testbed::Testbed`], in simulated time.
 
+mod administration;
 mod api_queues;
 mod handover;
 mod lost_history;
