@@ -97,6 +97,21 @@ impl ServerView {
     }
 }
 
+/// How the next leader is chosen among equally able voters.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Succession<'a> {
+    /// The one with the fewest leaderships.
+    Balanced,
+    /// A stepdown request, with its placement. The servers take turns, so that repeating it reaches each of them.
+    Requested(Option<&'a Placement>),
+}
+
+impl<'a> Succession<'a> {
+    pub(crate) fn wanted(self) -> Option<&'a Placement> {
+        if let Self::Requested(wanted) = self { wanted } else { None }
+    }
+}
+
 /// A snapshot of the cluster's state.
 #[derive(Debug, Clone, Default)]
 pub struct ClusterView {
@@ -265,15 +280,15 @@ impl ClusterView {
         replicas
     }
 
-    /// Chooses the next leader of a group that this server leads: the current voter with the fewest
-    /// leaderships that satisfies `wanted`. Servers with a full or slow disk come later, and those whose leafnode
-    /// remote for `account` is down come last.
+    /// Chooses the next leader of a group that this server leads, among the current voters. Servers with a full or
+    /// slow disk come later, and those whose leafnode remote for `account` is down come last.
     pub(crate) fn successor(
         &self,
         group: &GroupView<'_>,
         account: &str,
-        wanted: Option<&Placement>,
+        succession: Succession<'_>,
     ) -> Result<ReplicaId, ApiError> {
+        let wanted = succession.wanted();
         let refuse = |text: String| ErrorCode::CLUSTER_NO_PEERS.because(text);
         let preferred = wanted.map(|wanted| wanted.preferred.as_str()).filter(|name| !name.is_empty());
         if let Some(name) = preferred {
@@ -294,7 +309,10 @@ impl ClusterView {
                     server.is_unlinked(account),
                     !group.is_current(progress),
                     server.disk.rank(),
-                    server.leaders,
+                    match succession {
+                        Succession::Balanced => server.leaders,
+                        Succession::Requested(_) => id.node().wrapping_sub(self.node).into(),
+                    },
                     id,
                 )
             })

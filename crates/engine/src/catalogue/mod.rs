@@ -119,6 +119,11 @@ impl Catalogue {
         self.next_group.max(FIRST_STREAM_GROUP)
     }
 
+    /// How many group numbers have been used or skipped.
+    pub(crate) fn groups_created(&self) -> u64 {
+        self.next_group() - FIRST_STREAM_GROUP
+    }
+
     /// Whether it holds streams, or knows of data whose stream it has lost.
     pub(crate) fn is_populated(&self) -> bool {
         !self.groups.is_empty() || !self.lost.is_empty()

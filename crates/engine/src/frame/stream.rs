@@ -20,6 +20,8 @@ pub(crate) enum StreamFrame {
     Check(DigestFrame),
     /// Needs protocol version 3.
     Handover(HandoverFrame),
+    /// A stepdown request has chosen the receiver as the leader of `term`. Needs protocol version 3.
+    Placed { term: u64 },
 }
 
 /// The frames that move waiting pull requests to the leader of `term`.

@@ -48,6 +48,7 @@ use multiraft::{Entry, NodeId, Output, Position, Role};
 
 use crate::catalogue::META_GROUP;
 use crate::clock::TICK;
+use crate::cluster::Succession;
 use crate::frame::{Hello, MetaFrame};
 use crate::host::{Lane, Machine, Wait, Waker};
 use crate::input::{Change, MetaInput, PeerEvent, WalEvent};
@@ -319,7 +320,8 @@ impl Meta {
                 }
                 (None, _) => respond(&mut *cx.outgoing, Err(ErrorCode::INSUFFICIENT_RESOURCES.into())),
                 (Some(leader), Change::StepDown(wanted)) => {
-                    let result = stepdown::step_down(leader, cx, group, wanted.as_ref());
+                    let result =
+                        stepdown::step_down(leader, cx, group, Succession::Requested(wanted.as_ref()));
                     respond(&mut *cx.outgoing, result.map(|()| None));
                 }
                 (Some(leader), change) => {

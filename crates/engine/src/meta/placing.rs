@@ -65,7 +65,10 @@ impl Planner<'_> {
                 load,
             }
         });
-        let candidates = candidates.collect();
+        let mut candidates: Vec<_> = candidates.collect();
+        // Equally suitable servers take turns, also when each stream is deleted before the next is created.
+        let turn = self.catalogue.groups_created().checked_rem(candidates.len() as u64).unwrap_or(0);
+        candidates.rotate_left(turn as usize);
         let settings = self.shared.settings.load();
         let rules = Rules {
             cluster_name: cluster,

@@ -10,6 +10,7 @@ use super::context::Context;
 use super::leader::Leader;
 use super::raft::{GROUP, MetaGroup};
 use crate::catalogue::{Command, Node, ReplicaId};
+use crate::cluster::Succession;
 use crate::frame::SUPER_CLUSTER_VERSION;
 
 /// Ticks that a learner has to become a voter.
@@ -19,13 +20,14 @@ pub(super) fn step_down(
     leader: &mut Leader,
     cx: &Context,
     meta: &mut MetaGroup,
-    wanted: Option<&Placement>,
+    succession: Succession<'_>,
 ) -> Result<(), ApiError> {
     leader.promotion = None;
-    let is_started = match cx.shared.cluster.load().successor(&meta.view(), "", wanted) {
+    let is_started = match cx.shared.cluster.load().successor(&meta.view(), "", succession) {
         Ok(to) => meta.raft.transfer(GROUP, Some(to.peer())),
         Err(error) => {
-            let node = wanted.and_then(|wanted| promotable(leader, cx, meta, wanted)).ok_or(error)?;
+            let node =
+                succession.wanted().and_then(|wanted| promotable(leader, cx, meta, wanted)).ok_or(error)?;
             leader.promotion = Some((node, cx.ticks + PROMOTION_TICKS));
             leader.propose(meta, Command::PromoteServer { node })
         }
@@ -60,7 +62,7 @@ pub(super) fn advance_promotion(leader: &mut Leader, cx: &Context, meta: &mut Me
 pub(super) fn hand_over(leader: &mut Leader, cx: &Context, meta: &mut MetaGroup) {
     if meta.status().is_some_and(|status| !status.is_transferring)
         && cx.shared.is_leaving.load(SeqCst)
-        && let Err(error) = step_down(leader, cx, meta, None)
+        && let Err(error) = step_down(leader, cx, meta, Succession::Balanced)
     {
         tracing::debug!("JetStream cannot transfer the meta leadership: {error}");
     }

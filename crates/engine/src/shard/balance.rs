@@ -9,7 +9,7 @@ use super::context::Context;
 use super::replica::{Replica, Stage};
 use super::replicas::Replicas;
 use crate::catalogue::ReplicaId;
-use crate::cluster::{ClusterView, GroupView};
+use crate::cluster::{ClusterView, GroupView, Succession};
 
 /// Handovers per round for balancing.
 const BALANCE_MAX: u64 = 32;
@@ -32,12 +32,13 @@ impl Balancer {
             return;
         }
         let count = self.unresolved.get(&replica.group).copied().unwrap_or(0);
-        if count < UNRESOLVED_HANDOVERS_MAX && replica.step_down(cx, None).is_ok() {
+        if count < UNRESOLVED_HANDOVERS_MAX && replica.step_down(cx, Succession::Balanced).is_ok() {
             self.unresolved.insert(replica.group, count + 1);
         }
     }
 
-    /// Moves idle streams to servers that lead fewer. A busy stream stays: its clients would notice.
+    /// Moves idle streams to servers that lead fewer. A busy stream stays, because its clients would notice, and so
+    /// does one whose leader was chosen by a request.
     pub(super) fn balance(&mut self, replicas: &mut Replicas) {
         let mut view = ClusterView::clone(&replicas.cx.shared.cluster.load());
         let before = replicas.cx.shared.counters.leaders.load(Relaxed);
@@ -51,9 +52,16 @@ impl Balancer {
         for group in replicas.select(|replica| is_movable(replica) && !self.balanced.contains(&replica.group))
         {
             replicas.with(group, |replica, cx| {
-                let status = cx.raft.status(group).filter(|status| status.hibernates)?;
+                let status = cx
+                    .raft
+                    .status(group)
+                    .filter(|status| status.hibernates && status.term != replica.placed_term)?;
                 let account = &replica.account.name;
-                let to = view.successor(&GroupView::new(&cx.raft, group.0, status.commit), account, None);
+                let to = view.successor(
+                    &GroupView::new(&cx.raft, group.0, status.commit),
+                    account,
+                    Succession::Balanced,
+                );
                 let to = to.ok().filter(|to| !view.is_unlinked(to.node(), account))?;
                 let server = view
                     .servers
@@ -86,7 +94,7 @@ pub(super) fn hand_over_unlinked(replicas: &mut Replicas) {
     };
     replicas.for_each(is_unlinked, |replica, cx| {
         let is_linked = |to: &ReplicaId| !view.is_unlinked(to.node(), &replica.account.name);
-        if let Some(to) = replica.successor(cx, None).ok().filter(is_linked) {
+        if let Some(to) = replica.successor(cx, Succession::Balanced).ok().filter(is_linked) {
             replica.begin_handover(cx, to);
         }
     });

@@ -7,6 +7,7 @@ use multiraft::PeerId;
 use super::context::Context;
 use super::replica::{Replica, Stage};
 use super::replicas::Replicas;
+use crate::cluster::Succession;
 use crate::disk_state::DiskState;
 use crate::frame::FLOW_CONTROL_VERSION;
 
@@ -59,6 +60,7 @@ fn hand_over(replica: &mut Replica, cx: &mut Context, own: DiskState) -> bool {
             && server.is_some_and(|server| own.is_much_worse_than(server.disk))
     };
     let has_quorum = cx.raft.membership(replica.group).is_some_and(|members| members.has_quorum(is_better));
-    let successor = replica.successor(cx, None).ok().filter(|to| has_quorum && is_better(to.peer()));
+    let successor =
+        replica.successor(cx, Succession::Balanced).ok().filter(|to| has_quorum && is_better(to.peer()));
     successor.inspect(|to| replica.begin_handover(cx, *to)).is_some()
 }

@@ -70,6 +70,9 @@ fn handle_frame(replicas: &mut Replicas, group: GroupId, from: Node, frame: Stre
         StreamFrame::Handover(frame) => {
             replicas.with(group, |replica, cx| replica.handle_handover_frame(cx, from, frame, data));
         }
+        StreamFrame::Placed { term } => {
+            replicas.with(group, |replica, _| replica.placed_term = term);
+        }
         StreamFrame::Check(frame) => {
             replicas.with(group, |replica, cx| replica.handle_digest_frame(cx, from, frame));
         }

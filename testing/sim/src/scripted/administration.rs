@@ -1,5 +1,7 @@
 //! Requests that move leaders, replicas and servers.
 
+use std::collections::BTreeSet;
+
 use serde_json::{Value, json};
 
 use super::testbed::Testbed;
@@ -30,4 +32,47 @@ fn a_placement_error_has_the_reasons_of_all_clusters() {
             "no suitable peers for placement, server tag not unique, tags not matched ['cloud:a']"
         );
     }
+}
+
+#[test]
+fn repeated_stepdowns_reach_every_replica() {
+    let mut bed = Testbed::new(3);
+    bed.create_stream("S", 3, json!({}));
+    let (mut leaders, mut meta_leaders) = (BTreeSet::new(), BTreeSet::new());
+    for _ in 0..3 {
+        assert_eq!(bed.api(0, ACCOUNT, "STREAM.LEADER.STEPDOWN.S", "")["success"], true);
+        assert_eq!(bed.api(0, SYSTEM_ACCOUNT, "META.LEADER.STEPDOWN", "")["success"], true);
+        bed.run_for(2 * SECOND);
+        leaders.extend(bed.leader("S"));
+        meta_leaders.extend(bed.meta_leader(0));
+    }
+    assert_eq!((leaders.len(), meta_leaders.len()), (3, 3));
+}
+
+#[test]
+fn a_recreated_stream_gets_each_server_as_its_leader() {
+    let mut bed = Testbed::new(3);
+    let mut leaders = BTreeSet::new();
+    for _ in 0..3 {
+        bed.create_stream("S", 2, json!({}));
+        leaders.extend(bed.leader("S"));
+        assert_eq!(bed.api(0, ACCOUNT, "STREAM.DELETE.S", "")["success"], true);
+    }
+    assert_eq!(leaders.len(), 3);
+}
+
+#[test]
+fn balancing_leaves_leaders_that_were_placed_on_request() {
+    let mut bed = Testbed::new(3);
+    let streams = ["A", "B", "C", "D", "E", "F"];
+    for stream in streams {
+        bed.create_stream(stream, 3, json!({}));
+        bed.run_for(SECOND / 2);
+    }
+    for stream in streams {
+        let body = json!({"placement": {"preferred": server_name(0)}});
+        bed.api(0, ACCOUNT, &format!("STREAM.LEADER.STEPDOWN.{stream}"), body);
+    }
+    bed.run_for(30 * SECOND);
+    assert_eq!(streams.map(|stream| bed.leader(stream)), [Some(0); 6]);
 }

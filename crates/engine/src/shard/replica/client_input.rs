@@ -10,6 +10,7 @@ use jetstream::{Outside, Request, Stream};
 
 use super::requests::NO_REPLY;
 use super::{Replica, Stage};
+use crate::cluster::Succession;
 use crate::input::{Respond, StreamInput};
 use crate::message::{Inbound, Outbound};
 use crate::shard::context::Context;
@@ -63,7 +64,7 @@ impl Replica {
             StreamInput::Request(request, respond) => self.request(cx, request, respond),
             StreamInput::Glance(request, respond) => self.glance(cx, *request, respond),
             StreamInput::StepDown(wanted, respond) => {
-                let result = self.step_down(cx, wanted.as_deref());
+                let result = self.step_down(cx, Succession::Requested(wanted.as_deref()));
                 respond(&mut *cx.outgoing, result);
             }
             StreamInput::Reconfigure => self.reconfigure(cx),

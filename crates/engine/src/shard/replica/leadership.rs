@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
-use api::jetstream::stream::Placement;
 use jetstream::{Request, Stream};
 
 use super::read_barriers::{ReadBarriers, is_output};
@@ -13,6 +12,9 @@ use super::requests::NO_REPLY;
 use super::role::Leader;
 use super::{Replica, Stage};
 use crate::catalogue::ReplicaId;
+use crate::cluster::Succession;
+use crate::frame::{Body, FLOW_CONTROL_VERSION, StreamFrame};
+use crate::host::Lane;
 use crate::shard::context::Context;
 
 /// After unsubscribing, a leader serves this much longer: messages may be on their way from other servers.
@@ -187,32 +189,44 @@ impl Replica {
     pub(in crate::shard) fn successor(
         &self,
         cx: &Context,
-        wanted: Option<&Placement>,
+        succession: Succession<'_>,
     ) -> Result<ReplicaId, ApiError> {
         let mut group = self.group_view(cx);
         group.progress.retain(|progress| !self.differing_replicas().contains(&ReplicaId(progress.peer.0)));
-        cx.shared.cluster.load().successor(&group, &self.account.name, wanted)
+        cx.shared.cluster.load().successor(&group, &self.account.name, succession)
     }
 
     /// Starts a handover. For an R1 stream it succeeds without effect.
     pub(in crate::shard) fn step_down(
         &mut self,
         cx: &mut Context,
-        wanted: Option<&Placement>,
+        succession: Succession<'_>,
     ) -> Result<(), ApiError> {
         if self.stage() != Stage::Leading {
             return Err(ErrorCode::CLUSTER_NOT_LEADER.into());
         }
-        if self.is_replicated() {
-            let to = self.successor(cx, wanted)?;
-            self.begin_handover(cx, to);
+        if !self.is_replicated() {
+            return Ok(());
         }
+        let term = cx.raft.status(self.group).map_or(0, |status| status.term);
+        // This request is refused, but it too says where the leader should be.
+        if succession.wanted().is_some_and(|wanted| wanted.preferred == cx.shared.config.server_name) {
+            self.placed_term = term;
+        }
+        let to = self.successor(cx, succession)?;
+        if matches!(succession, Succession::Requested(_))
+            && cx.shared.cluster.load().supports(to.node(), FLOW_CONTROL_VERSION)
+        {
+            let frame = Body::Stream(self.group.0, StreamFrame::Placed { term: term + 1 });
+            cx.shared.send(&mut *cx.outgoing, to.node(), Lane::Control, frame, b"");
+        }
+        self.begin_handover(cx, to);
         Ok(())
     }
 
     /// Hands over if there is a successor, and otherwise keeps leading.
     pub(in crate::shard) fn try_step_down(&mut self, cx: &mut Context) {
-        if let Err(error) = self.step_down(cx, None) {
+        if let Err(error) = self.step_down(cx, Succession::Balanced) {
             tracing::trace!("{self} keeps its role: {error}");
         }
     }

@@ -65,6 +65,8 @@ pub(super) struct Replica {
     pub(super) entry: Arc<StreamEntry>,
     pub(super) asset: Arc<Asset>,
     pub(super) descriptor: Descriptor,
+    /// The term for which a request has chosen it as the leader. Balancing leaves it alone then.
+    pub(super) placed_term: u64,
     role: Role,
     condition: StoreCondition,
     replication: Replication,
@@ -143,6 +145,7 @@ impl Replica {
             entry: Arc::clone(&assign.entry),
             asset: Arc::clone(&assign.asset),
             descriptor,
+            placed_term: 0,
             role: Role::INITIAL,
             condition: StoreCondition::Intact,
             replication: Replication::Quorum,
