@@ -81,6 +81,8 @@ pub(crate) struct ApiRequest {
     /// Monotonic time at which it began to wait for a leader on this server.
     pub(crate) waiting_since: Option<Duration>,
     pub(crate) permit: Option<[Permit; 3]>,
+    /// Lets the holder of a weak reference see whether the request is still on this server.
+    pub(crate) claim: Option<Arc<()>>,
 }
 
 impl ApiRequest {
@@ -90,7 +92,16 @@ impl ApiRequest {
         message: Inbound,
         received: Duration,
     ) -> Self {
-        Self { account, itinerary, message, connection: None, received, waiting_since: None, permit: None }
+        Self {
+            account,
+            itinerary,
+            message,
+            connection: None,
+            received,
+            waiting_since: None,
+            permit: None,
+            claim: None,
+        }
     }
 
     /// The time since a server took it from its client, without the time on links.

@@ -9,6 +9,7 @@ mod consumer;
 mod context;
 mod list;
 mod refusal;
+mod removal;
 mod restore;
 mod route;
 mod stream;
@@ -44,6 +45,7 @@ pub(crate) struct Api {
     waiting: Vec<ApiRequest>,
     retry_at: Duration,
     lists: list::Lists,
+    removal: removal::Removal,
     transfers: transfers::Transfers,
     tasks: Vec<(Duration, Box<dyn Task>)>,
     /// Dropped requests that an advisory has reported.
@@ -59,6 +61,7 @@ impl Api {
             waiting: Vec::new(),
             retry_at: Duration::ZERO,
             lists: list::Lists::default(),
+            removal: removal::Removal::default(),
             transfers: transfers::Transfers::default(),
             tasks: Vec::new(),
             reported_drops: 0,
@@ -70,16 +73,25 @@ impl Api {
 
     fn handle(&mut self, input: ApiInput) {
         match input {
-            ApiInput::Request(request) if request.itinerary.hops <= PROMPT_HOPS => self.route(*request),
-            ApiInput::Request(request) | ApiInput::Retry(request) => {
-                self.delay(*request, ErrorCode::CLUSTER_NOT_AVAIL)
-            }
+            ApiInput::Request(request) => self.receive(*request),
+            ApiInput::Retry(request) => self.delay(*request, ErrorCode::CLUSTER_NOT_AVAIL),
             ApiInput::ListItem { list, name, info } => {
                 self.lists.receive(&mut *self.outgoing, list, name, info)
             }
             ApiInput::Task(task) => self.tasks.push((Duration::ZERO, task)),
             ApiInput::Wake => self.retry_waiting(),
             ApiInput::Stop => self.is_finished = true,
+        }
+    }
+
+    fn receive(&mut self, mut request: ApiRequest) {
+        if !self.removal.admit(&mut request, self.now.monotonic) {
+            let error = ErrorCode::CLUSTER_SERVER_MEMBER_CHANGE_INFLIGHT.into();
+            refusal::refuse_path(Ctx::new(Arc::clone(&self.shared), request), &mut *self.outgoing, error);
+        } else if request.itinerary.hops <= PROMPT_HOPS {
+            self.route(request);
+        } else {
+            self.delay(request, ErrorCode::CLUSTER_NOT_AVAIL);
         }
     }
 

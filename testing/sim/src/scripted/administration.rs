@@ -76,3 +76,16 @@ fn balancing_leaves_leaders_that_were_placed_on_request() {
     bed.run_for(30 * SECOND);
     assert_eq!(streams.map(|stream| bed.leader(stream)), [Some(0); 6]);
 }
+
+#[test]
+fn a_removal_is_refused_at_once_while_an_earlier_one_waits_for_a_quorum() {
+    let mut bed = Testbed::new(5);
+    let leader = bed.meta_leader(0).unwrap();
+    let lost = [1, 2, 3].map(|offset| (leader + offset) % 5);
+    lost.into_iter().for_each(|server| bed.kill(server));
+    bed.send_api(leader, SYSTEM_ACCOUNT, "SERVER.REMOVE", peer(lost[0]));
+    bed.run_for(SECOND);
+    let second = bed.send_api(leader, SYSTEM_ACCOUNT, "SERVER.REMOVE", peer(lost[1]));
+    assert_eq!(bed.wait(second)["error"]["err_code"], 10202);
+    assert!(bed.answers(second)[0].latency < SECOND / 10);
+}
