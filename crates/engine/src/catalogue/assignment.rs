@@ -47,7 +47,7 @@ pub(crate) enum Rescue {
     No,
     /// Continue from the best survivor if a majority is gone for good.
     IfMajorityLost,
-    /// Continue from the best survivor unless the stream has an intact leader.
+    /// Continue from the best survivor unless a majority of the voters is undamaged.
     Forced,
 }
 

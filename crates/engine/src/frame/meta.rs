@@ -130,6 +130,9 @@ pub(crate) struct Survivor {
     pub(crate) log: Option<(u32, u64, u64)>,
     /// It still has every entry that it has acknowledged under its current id.
     pub(crate) is_intact: bool,
+    /// It is intact and knows of no damage, so it could lead. False from releases that do not say.
+    #[serde(default)]
+    pub(crate) is_sound: bool,
     /// Its voter sets: two during a membership change, none if it has not joined.
     pub(crate) voters: Vec<Vec<ReplicaId>>,
     /// Log index of that membership.

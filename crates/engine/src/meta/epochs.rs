@@ -168,20 +168,21 @@ fn choose_survivor<'a>(
     allowed: Rescue,
 ) -> Option<(ReplicaId, &'a Survivor)> {
     let voter_sets = voter_sets(reports);
-    let count = |voters: &[ReplicaId], only_intact: bool| {
-        reports
-            .iter()
-            .filter(|(id, survivor)| voters.contains(id) && (survivor.is_intact || !only_intact))
-            .count()
+    let has_share = |counts: fn(&Survivor) -> bool, is_enough: fn(usize, usize) -> bool| {
+        let count = |voters: &[ReplicaId]| {
+            reports.iter().filter(|(id, own)| voters.contains(id) && counts(own)).count()
+        };
+        !voter_sets.is_empty() && voter_sets.iter().all(|voters| is_enough(count(voters), voters.len()))
     };
-    let has_members = !voter_sets.is_empty();
-    let can_elect = has_members && voter_sets.iter().all(|voters| 2 * count(voters, false) > voters.len());
+    let is_majority = |count, voters| 2 * count > voters;
+    let can_elect = has_share(|_| true, is_majority);
     // Half of the voters are no majority, but they share a member with every majority.
-    let is_lossless = has_members && voter_sets.iter().all(|voters| 2 * count(voters, true) >= voters.len());
+    let is_lossless = has_share(|own| own.is_intact, |count, voters| 2 * count >= voters);
     let may_refound = match allowed {
         Rescue::No => !can_elect && is_lossless,
         Rescue::IfMajorityLost => !can_elect,
-        Rescue::Forced => true,
+        // The reports may date from an election that has ended since.
+        Rescue::Forced => !has_share(|own| own.is_sound, is_majority),
     };
     let candidates =
         reports.iter().filter(|(_, survivor)| may_refound && (survivor.is_intact || !is_lossless));
@@ -197,6 +198,7 @@ mod tests {
         let voter = |index: &u64| Survivor {
             log: Some((0, 1, *index)),
             is_intact: true,
+            is_sound: true,
             voters: vec![(1..=voters).map(ReplicaId).collect()],
             ..Survivor::default()
         };
@@ -208,7 +210,7 @@ mod tests {
     #[test]
     fn a_group_that_can_elect_is_left_alone() {
         assert_eq!(choose(3, &[5, 7], Rescue::IfMajorityLost), None);
-        assert_eq!(choose(3, &[5, 7], Rescue::Forced), Some(2));
+        assert_eq!(choose(3, &[5, 7], Rescue::Forced), None);
     }
 
     #[test]

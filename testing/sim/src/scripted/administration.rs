@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use super::testbed::Testbed;
-use crate::cluster::server_name;
+use crate::cluster::{Outage, server_name};
 use crate::message::{ACCOUNT, SYSTEM_ACCOUNT};
 use crate::time::SECOND;
 
@@ -88,4 +88,32 @@ fn a_removal_is_refused_at_once_while_an_earlier_one_waits_for_a_quorum() {
     let second = bed.send_api(leader, SYSTEM_ACCOUNT, "SERVER.REMOVE", peer(lost[1]));
     assert_eq!(bed.wait(second)["error"]["err_code"], 10202);
     assert!(bed.answers(second)[0].latency < SECOND / 10);
+}
+
+#[test]
+fn a_rescue_starts_no_epoch_while_a_quorum_can_elect() {
+    let mut bed = Testbed::new(5);
+    bed.create_stream("S", 3, json!({}));
+    let servers = holders(&mut bed, "S");
+    let via = (0..5).find(|server| !servers.contains(server)).unwrap();
+    bed.api(
+        via,
+        SYSTEM_ACCOUNT,
+        "META.LEADER.STEPDOWN",
+        json!({"placement": {"preferred": server_name(via)}}),
+    );
+    bed.run_for(SECOND);
+    // The replicas reach the meta leader, but for a while not each other.
+    for own in &servers {
+        servers
+            .iter()
+            .filter(|other| *other != own)
+            .for_each(|other| bed.world().break_link(*own, *other, Outage::Closed));
+    }
+    bed.run_for(5 * SECOND);
+    assert_eq!(bed.api(via, ACCOUNT, "STREAM.RESCUE.S", "")["success"], true);
+    bed.run_for(5 * SECOND);
+    assert_eq!(bed.leader("S"), None);
+    bed.world().repair_links();
+    assert!(bed.run_until(20 * SECOND, |bed| bed.leader("S").is_some()));
 }

@@ -277,6 +277,7 @@ impl Replica {
             reachable: replicas.iter().copied().filter(|id| view.is_online(id.node())).collect(),
             log: has_data.then_some((self.descriptor.epoch, term, index)),
             is_intact: status.is_some(),
+            is_sound: status.is_some() && self.repair_attempts == 0,
             voters: voters.map(|ids| ids.iter().map(|peer| ReplicaId(peer.0)).collect()).collect(),
             membership_index: members.index,
         }
