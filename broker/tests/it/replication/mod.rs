@@ -1,5 +1,6 @@
 //! Replicated JetStream on clusters of real processes.
 
+mod account_api;
 mod api;
 mod faults;
 mod features;

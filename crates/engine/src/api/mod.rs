@@ -23,7 +23,7 @@ use std::time::Duration;
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
 use api::jetstream::advisory::ApiLimitReached;
-use api::jetstream::response::MetaServerRemove;
+use api::jetstream::response::{ConsumerList, LIST_LIMIT, MetaServerRemove, Paged};
 
 use crate::advisory;
 use crate::host::{Machine, Now, Outgoing, Wait, Waker};
@@ -206,6 +206,11 @@ impl Api {
                 consumer::create_durable(ctx, outgoing, stream, name)
             }
             ["CONSUMER", "NAMES", stream] => consumer::names(ctx, outgoing, stream),
+            // Unlike a single nats-server, its cluster has an empty list for an unknown stream.
+            ["CONSUMER", "LIST", stream] if self.shared.config.clustered && ctx.stream(stream).is_err() => {
+                let page = Paged { total: 0, offset: 0, limit: LIST_LIMIT };
+                ctx.answer(outgoing, Ok(ConsumerList { page, ..ConsumerList::default() }));
+            }
             ["CONSUMER", "LIST", stream] => consumer::list(ctx, outgoing, stream),
             ["CONSUMER", "INFO", stream, name] => consumer::info(ctx, outgoing, stream, name),
             ["CONSUMER", "DELETE", stream, name] => consumer::delete(ctx, outgoing, stream, name),

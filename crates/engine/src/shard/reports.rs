@@ -40,7 +40,7 @@ pub(super) fn send_usage(replicas: &mut Replicas) {
             frames.entry(*node).or_default().push(StreamUsage {
                 group: group.0,
                 bytes: replica.stream.account_bytes(),
-                consumers: configs().count() as i64,
+                consumers: configs().filter(|config| !config.direct).count() as i64,
                 dead_letter_writers: configs()
                     .filter(|own| dead_letter_subject(own).is_some())
                     .cloned()

@@ -29,7 +29,10 @@ impl Usage {
             _ => *self = Self::Charged(Share::new(limits, storage, replicas)),
         }
         let Self::Charged(share) = self else { return };
-        share.set(state.store.state().bytes, state.consumers.len() as i64);
+        // A cluster of nats-server does not count the direct consumers of mirrors and sources.
+        let consumers =
+            if limits.server.clustered { state.consumers.visible_count() } else { state.consumers.len() };
+        share.set(state.store.state().bytes, consumers as i64);
         share.set_id_bytes(state.dedupe.bytes());
         let overhead = state.store.overhead();
         let id_bytes = if storage == Storage::File { state.dedupe.disk_bytes() } else { 0 };

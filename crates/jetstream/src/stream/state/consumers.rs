@@ -487,7 +487,8 @@ impl Consumers {
     pub(crate) fn delete_all(&mut self, ctx: &mut Context<'_>) {
         for slot in self.slots.values_mut() {
             slot.consumer.shut(ctx);
-            if self.is_leading {
+            // In a cluster the stream's advisory stands for its consumers, as on nats-server.
+            if self.is_leading && !ctx.outside.limits().server.clustered {
                 slot.consumer.advise_action(ctx, Action::Delete);
             }
         }
