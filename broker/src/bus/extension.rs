@@ -54,6 +54,12 @@ pub fn is_wanted(options: &Options) -> bool {
         && options.jetstream.extension_hint != Some(ExtensionHint::NoExtend)
 }
 
+/// The local accounts that remotes bind to a hub whose domain this server may extend.
+pub fn hub_accounts(options: &Options) -> Vec<String> {
+    let remotes = options.leafnodes.remotes.iter().filter(|remote| !remote.disabled && is_wanted(options));
+    remotes.map(|remote| remote.account.clone()).collect()
+}
+
 /// Whether the gateway that sent `info` may lead to another JetStream, which would answer the same requests.
 ///
 /// Domains count even where JetStream is disabled, because other servers of those clusters may have it.

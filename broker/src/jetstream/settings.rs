@@ -8,8 +8,8 @@ use engine::{AccountSettings, Engine, Settings};
 use jetstream::limits::{BatchLimits, ServerLimits};
 
 use super::capacity::Capacity;
-use crate::bus::Bus;
 use crate::bus::accounts::{AccountObserver, AccountSpec, Changes};
+use crate::bus::{Bus, extension};
 
 /// Options of the block that a server without a cluster has no use for, and that are set all the same.
 pub(super) fn without_effect(options: &Options) -> Vec<&'static str> {
@@ -30,6 +30,7 @@ pub(super) fn from_options(bus: &Bus, options: &Options, capacity: Capacity) -> 
         limits: of_server(options, capacity),
         accounts: configured.map(|entry| of_account(entry.account.name(), &entry.spec)).collect(),
         resolves_accounts: options.trust.is_enabled(),
+        hub_accounts: extension::hub_accounts(options),
         strict: jetstream.strict,
         payload_max: options.limits.max_payload as usize,
         working_memory: capacity.working_memory(jetstream),

@@ -108,6 +108,9 @@ pub struct Settings {
     /// Whether further accounts arrive through [`crate::Engine::change_accounts`]. Requests of an unknown
     /// account then wait for it.
     pub resolves_accounts: bool,
+    /// Accounts that a leafnode remote binds to a hub whose domain this server may extend. If they have no
+    /// JetStream here, the hub's account answers their requests.
+    pub hub_accounts: Vec<String>,
     /// Whether unknown fields in requests are errors.
     pub strict: bool,
     /// `max_payload`, which also limits restored messages.
@@ -134,6 +137,7 @@ impl Default for Settings {
             limits: ServerLimits::default(),
             accounts: Vec::new(),
             resolves_accounts: false,
+            hub_accounts: Vec::new(),
             strict: true,
             payload_max: 1 << 20,
             working_memory: 256 << 20,

@@ -57,6 +57,24 @@ async fn a_stream_moves_to_a_single_leafnode_behind_a_gateway() {
 }
 
 #[tokio::test]
+async fn a_leafnode_account_without_jetstream_leaves_the_answers_to_the_hub() {
+    let top = super::top("extension_hint: will_extend")
+        .replace("APP { jetstream: enabled,", "APP { jetstream: enabled }\nLOCAL {");
+    let edge = testkit::Site::new("edge", [&super::myelin()])
+        .top(&top)
+        .leaf_of("hub", "sys:sys@", "account: SYS")
+        .leaf_of("hub", "app:app@", "account: LOCAL");
+    let network = Network::start(vec![site("hub", 1, "").clustered().hub(""), edge]).await;
+    await_one_meta_group(&network).await;
+    request(&network["edge"][0], "app", "$JS.API.INFO", Value::Null).await;
+    for server in network.servers() {
+        for _ in 0..20 {
+            try_request(server, "app", "$JS.API.STREAM.NAMES", &Value::Null).await.unwrap();
+        }
+    }
+}
+
+#[tokio::test]
 async fn stream_leaders_leave_a_server_whose_remote_is_down() {
     let edge = site("edge", 2, "domain: edge");
     let edge = edge.leaf_of("hub", "app:app@", "account: APP, jetstream_cluster_migrate: true");
