@@ -18,6 +18,8 @@ pub(crate) struct Candidate<'a> {
     pub(crate) node: Node,
     pub(crate) tags: &'a [String],
     pub(crate) is_online: bool,
+    /// The stream is stored in files, and the server's volume is full.
+    pub(crate) lacks_disk: bool,
     /// Bytes of the stream's storage type that are neither reserved nor used.
     pub(crate) available: u64,
     pub(crate) load: Load,
@@ -84,8 +86,8 @@ pub(crate) fn zone<'a>(tags: &'a [String], prefix: &str) -> Option<&'a str> {
     tags.iter().map(String::as_str).find(has_prefix)
 }
 
-/// Extends `chosen` to the stream's replica count. Offline servers are a last resort, and a majority of the
-/// result is online.
+/// Extends `chosen` to the stream's replica count. Full and offline servers are a last resort, and a majority
+/// of the result is online.
 pub(crate) fn select(
     config: &StreamConfig,
     mut chosen: Vec<Node>,
@@ -106,7 +108,8 @@ pub(crate) fn select(
     candidates.sort_by_key(|server| {
         let replicated = if wanted > 1 { server.load.replicated } else { 0 };
         // Free space counts by its magnitude, so that similar servers take turns.
-        (!server.is_online, replicated, Reverse(server.available.checked_ilog2()), server.load.streams)
+        let space = Reverse(server.available.checked_ilog2());
+        (!server.is_online, server.lacks_disk, replicated, space, server.load.streams)
     });
     let mut reasons = BTreeSet::new();
     for server in candidates {
@@ -184,7 +187,7 @@ mod tests {
         let candidates = (1..).zip(&servers).map(|(node, tags)| {
             let has = |word: &str| tags.iter().any(|tag| tag == word);
             let available = if has("full") { 9 } else { 10 };
-            Candidate { node, tags, is_online: !has("down"), available, load: Load::default() }
+            Candidate { node, tags, is_online: !has("down"), available, ..Candidate::default() }
         });
         let placement = Some(Placement { tags: words(tags), ..Placement::default() });
         let config =

@@ -30,6 +30,11 @@ impl Planner<'_> {
         self.cluster_of(node.unwrap_or(self.view.node))
     }
 
+    fn lacks_disk(&self, config: &StreamConfig, node: Node) -> bool {
+        config.storage == Storage::File
+            && self.view.servers.get(&node).is_some_and(|server| server.disk.is_full)
+    }
+
     fn servers_in(&self, cluster: &str) -> impl Iterator<Item = &Server> {
         self.catalogue.servers.active().filter(move |server| self.cluster_of(server.node) == cluster)
     }
@@ -58,6 +63,7 @@ impl Planner<'_> {
                 node,
                 tags: &server.profile.tags,
                 is_online: live.is_some_and(|live| live.is_online && !live.is_leaving),
+                lacks_disk: self.lacks_disk(config, node),
                 available: server
                     .profile
                     .bytes_max(config.storage)
@@ -145,7 +151,9 @@ impl Planner<'_> {
             Err(unplaced) if may_wait && unplaced.lacks_servers => return Err(unplaced),
             selected => selected.or_else(|unplaced| self.select_elsewhere(config, home, unplaced))?,
         };
-        nodes.sort_by_key(|node| (!self.view.is_online(*node), self.catalogue.load(*node).founded));
+        nodes.sort_by_key(|node| {
+            (!self.view.is_online(*node), self.lacks_disk(config, *node), self.catalogue.load(*node).founded)
+        });
         Ok(nodes)
     }
 

@@ -2,6 +2,7 @@
 
 mod administration;
 mod api_queues;
+mod bad_disks;
 mod handover;
 mod lost_history;
 mod memory;
