@@ -14,6 +14,7 @@ use multiraft::{Membership, Progress, Status};
 
 use crate::catalogue::{Assignment, Node, ReplicaId};
 use crate::disk_state::DiskState;
+use crate::frame::FLOW_CONTROL_VERSION;
 use crate::placement;
 
 /// The id by which the API knows a server: a hash of its name.
@@ -210,6 +211,13 @@ impl ClusterView {
     /// Whether the server is heard, and understands the frames of a peer protocol version.
     pub(crate) fn supports(&self, node: Node, version: u8) -> bool {
         self.servers.get(&node).is_some_and(|server| server.version >= version)
+    }
+
+    /// Whether another online server would lead much better than this one, whose disk is `own`.
+    pub(crate) fn has_much_better_disk(&self, node: Node, own: DiskState) -> bool {
+        let server = self.servers.get(&node).filter(|server| server.is_online && node != self.node);
+        self.supports(node, FLOW_CONTROL_VERSION)
+            && server.is_some_and(|server| own.is_much_worse_than(server.disk))
     }
 
     pub(crate) fn server_name(&self, node: Node) -> &str {

@@ -16,6 +16,8 @@ const BRIEF_MICROS: u64 = 5_000;
 const SLOW_MICROS: u64 = 100_000;
 /// A slow disk counts as much slower than one that is this many times faster.
 const SLOW_FACTOR: u64 = 8;
+/// Seconds with slow syncs before leaders move, so that a short stall moves none.
+const SLOW_ROUNDS: u64 = 5;
 
 /// The durations of the last WAL syncs.
 #[derive(Debug, Default)]
@@ -74,6 +76,26 @@ impl DiskState {
     pub(crate) fn is_much_worse_than(self, other: Self) -> bool {
         let is_much_slower = self.is_slow() && self.sync_micros / SLOW_FACTOR >= other.sync_micros;
         !other.is_full && (self.is_full || is_much_slower)
+    }
+}
+
+/// Tells a disk that is full or stays slow from a short stall.
+#[derive(Debug, Default)]
+pub(crate) struct DiskTrouble {
+    /// The count of syncs at the last round.
+    syncs: u64,
+    slow_rounds: u64,
+}
+
+impl DiskTrouble {
+    /// Whether leaders should leave the disk. Called once a second, with the count of all syncs so far.
+    pub(crate) fn lasts(&mut self, disk: DiskState, syncs: u64) -> bool {
+        // Without new syncs, nothing shows that the disk is still slow.
+        let is_measured = std::mem::replace(&mut self.syncs, syncs) != syncs;
+        // A very slow sync spans several rounds.
+        let rounds = if is_measured { (disk.sync_micros / 1_000_000).max(1) } else { 0 };
+        self.slow_rounds = if disk.is_slow() { self.slow_rounds.saturating_add(rounds) } else { 0 };
+        disk.is_full || is_measured && self.slow_rounds >= SLOW_ROUNDS
     }
 }
 

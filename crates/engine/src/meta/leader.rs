@@ -21,6 +21,7 @@ use crate::advisory;
 use crate::catalogue::{Asset, Catalogue, Command, Node, Server};
 use crate::cluster::peer_id;
 use crate::dead_letter_cycles::PendingGuard;
+use crate::disk_state::DiskTrouble;
 use crate::draft::Draft;
 use crate::input::{Change, Respond};
 
@@ -40,6 +41,7 @@ pub(super) struct Leader {
     barriers: (u64, u64),
     pub(super) stranded: Stranded,
     pub(super) presence: Presence,
+    pub(super) disk_trouble: DiskTrouble,
     /// The tick until which each evacuated server is avoided.
     evacuated: BTreeMap<Node, u64>,
     /// A stepdown that waits for its successor to become a voter, and the tick at which it is given up.

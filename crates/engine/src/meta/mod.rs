@@ -236,6 +236,7 @@ impl Meta {
             if let Member { leader: Some(leader), group, identity, .. } = &mut self.member {
                 voters::replace_dead_voters(leader, &self.cx, group, identity.node);
                 healing::heal(leader, &mut self.cx, group);
+                stepdown::leave_bad_disk(leader, &self.cx, group);
             }
         }
     }

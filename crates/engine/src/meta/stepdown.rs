@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
 use api::jetstream::stream::Placement;
+use multiraft::PeerId;
 
 use super::context::Context;
 use super::leader::Leader;
@@ -65,5 +66,25 @@ pub(super) fn hand_over(leader: &mut Leader, cx: &Context, meta: &mut MetaGroup)
         && let Err(error) = step_down(leader, cx, meta, Succession::Balanced)
     {
         tracing::debug!("JetStream cannot transfer the meta leadership: {error}");
+    }
+}
+
+/// Passes the leadership on if this server's disk is full or stays slow, and a quorum has much better ones.
+pub(super) fn leave_bad_disk(leader: &mut Leader, cx: &Context, meta: &mut MetaGroup) {
+    let (disk, view) = (cx.shared.disk_state(), cx.shared.cluster.load());
+    if !leader.disk_trouble.lasts(disk, cx.shared.wal.syncs.load(SeqCst)) {
+        return;
+    }
+    let is_better = |peer: PeerId| view.has_much_better_disk(peer.node().0, disk);
+    if meta.status().is_some_and(|status| !status.is_transferring)
+        && meta.raft.membership(GROUP).is_some_and(|members| members.has_quorum(is_better))
+        && let Ok(to) = view.successor(&meta.view(), "", Succession::Balanced)
+        && is_better(to.peer())
+        && meta.raft.transfer(GROUP, Some(to.peer()))
+    {
+        let reason = if disk.is_full { "full" } else { "much slower than those of its peers" };
+        tracing::warn!(
+            "JetStream is handing over the meta leadership, because this server's disk is {reason}"
+        );
     }
 }

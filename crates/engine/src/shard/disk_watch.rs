@@ -8,30 +8,19 @@ use super::context::Context;
 use super::replica::{Replica, Stage};
 use super::replicas::Replicas;
 use crate::cluster::Succession;
-use crate::disk_state::DiskState;
-use crate::frame::FLOW_CONTROL_VERSION;
+use crate::disk_state::{DiskState, DiskTrouble};
 
-/// Maintenance rounds with slow syncs before leaders move, so that a short stall moves none.
-const SLOW_ROUNDS: u64 = 5;
 const HANDOVERS_PER_ROUND: usize = 256;
 
 #[derive(Default)]
 pub(super) struct DiskWatch {
-    /// The count of syncs at the last round.
-    syncs: u64,
-    slow_rounds: u64,
+    trouble: DiskTrouble,
 }
 
 impl DiskWatch {
     pub(super) fn run(&mut self, replicas: &mut Replicas) {
         let disk = replicas.cx.shared.disk_state();
-        let syncs = replicas.cx.shared.wal.syncs.load(Relaxed);
-        // Without new syncs, nothing shows that the disk is still slow.
-        let is_measured = std::mem::replace(&mut self.syncs, syncs) != syncs;
-        // A very slow sync spans several rounds.
-        let rounds = if is_measured { (disk.sync_micros / 1_000_000).max(1) } else { 0 };
-        self.slow_rounds = if disk.is_slow() { self.slow_rounds.saturating_add(rounds) } else { 0 };
-        if !(disk.is_full || is_measured && self.slow_rounds >= SLOW_ROUNDS) {
+        if !self.trouble.lasts(disk, replicas.cx.shared.wal.syncs.load(Relaxed)) {
             return;
         }
         let mut count = 0;
@@ -53,12 +42,7 @@ impl DiskWatch {
 /// Starts a handover if a quorum has much better disks. With fewer, every commit would still need a bad one.
 fn hand_over(replica: &mut Replica, cx: &mut Context, own: DiskState) -> bool {
     let view = cx.shared.cluster.load();
-    let is_better = |peer: PeerId| {
-        let node = peer.node().0;
-        let server = view.servers.get(&node).filter(|server| server.is_online && node != view.node);
-        view.supports(node, FLOW_CONTROL_VERSION)
-            && server.is_some_and(|server| own.is_much_worse_than(server.disk))
-    };
+    let is_better = |peer: PeerId| view.has_much_better_disk(peer.node().0, own);
     let has_quorum = cx.raft.membership(replica.group).is_some_and(|members| members.has_quorum(is_better));
     let successor =
         replica.successor(cx, Succession::Balanced).ok().filter(|to| has_quorum && is_better(to.peer()));

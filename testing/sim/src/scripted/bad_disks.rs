@@ -3,6 +3,8 @@
 use serde_json::json;
 
 use super::testbed::{KIB, Testbed};
+use crate::cluster::{DiskSpeed, server_name};
+use crate::message::ACCOUNT;
 use crate::time::SECOND;
 
 /// Four servers, and the meta leader among them, whose disk has just become full.
@@ -22,4 +24,27 @@ fn file_streams_are_placed_on_servers_with_room() {
         bed.create_stream(name, replicas, json!({}));
         assert!(!bed.replicas(name).contains_key(&full), "{name}");
     }
+}
+
+#[test]
+fn the_meta_leader_leaves_a_full_disk() {
+    let (bed, full) = with_full_meta_leader();
+    assert!(bed.meta_leader(full).is_some_and(|leader| leader != full));
+}
+
+#[test]
+fn the_meta_leader_leaves_a_slow_disk() {
+    let mut bed = Testbed::new(3);
+    let slow = bed.meta_leader(0).unwrap();
+    let via = (slow + 1) % 3;
+    bed.world().hardware[slow].disk = DiskSpeed::syncing_in(3 * SECOND);
+    let mut create = |number| {
+        let config = json!({"name": format!("S{number}"), "placement": {"tags": [server_name(via)]}});
+        let ticket = bed.send_api(via, ACCOUNT, &format!("STREAM.CREATE.S{number}"), config);
+        bed.run_for(SECOND);
+        bed.answers(ticket).first().is_some_and(|answer| answer.json()["did_create"] == true)
+    };
+    let are_prompt = Vec::from_iter((0..30).map(&mut create));
+    assert_eq!(are_prompt[25..], [true; 5]);
+    assert_ne!(bed.meta_leader(via), Some(slow));
 }
