@@ -42,12 +42,14 @@ pub(super) fn meta(engine: &Engine) -> Option<MetaClusterInfo> {
     let leader = view.meta_leader.and_then(|node| view.servers.get(&node)).map(|server| server.name.as_str());
     let pending = signed(engine.queued_requests() as u64);
     let pending_entries = view.meta.raft.map_or(0, |raft| (raft.last + 1).saturating_sub(raft.first));
+    let others = view.meta.cluster.replicas.clone();
     Some(MetaClusterInfo {
         name: view.name.clone(),
         cluster_id: if view.id == 0 { String::new() } else { format!("{:016x}", view.id) },
         leader: leader.unwrap_or_default().to_owned(),
         peer: leader.map(peer_id).unwrap_or_default(),
-        replicas: view.meta.cluster.replicas.clone(),
+        // Tools count the leader and the replicas to find the members.
+        replicas: if leader.is_some() { others } else { view.with_self(others) },
         cluster_size: signed(view.size as u64),
         quorum_needed: signed(view.quorum as u64),
         non_voter: !view.is_meta_voter,

@@ -276,7 +276,7 @@ impl ClusterView {
     }
 
     /// Adds this server to the other replicas of a group. Advisories list all members.
-    pub(crate) fn with_self(&self, mut replicas: Vec<PeerInfo>) -> Vec<PeerInfo> {
+    pub fn with_self(&self, mut replicas: Vec<PeerInfo>) -> Vec<PeerInfo> {
         let name = self.server_name(self.node);
         replicas.push(PeerInfo {
             name: name.to_owned(),

@@ -61,14 +61,14 @@ async fn the_sum_over_servers_counts_each_backlog_once_and_every_group_has_its_o
 }
 
 #[tokio::test]
-async fn the_last_server_of_a_cluster_lists_its_lost_peers() {
+async fn the_last_server_of_a_cluster_lists_all_members() {
     let mut cluster = JetStreamCluster::start(&target(), 3).await;
     cluster.await_healthy().await;
     cluster[1].kill().await;
     cluster[2].kill().await;
     let is_alone = |jsz: &Value| jsz["meta_cluster"].get("leader").is_none();
     let jsz = cluster[0].await_json("/jsz", "there is no leader", is_alone).await;
-    assert_eq!(list(&jsz["meta_cluster"], "replicas").count(), 2, "{jsz}");
+    assert_eq!(list(&jsz["meta_cluster"], "replicas").count(), 3, "{jsz}");
 }
 
 #[tokio::test]
@@ -198,7 +198,9 @@ async fn the_pages_about_the_runtime_answer() {
     assert_eq!(server.get("/stacksz").await.status, 200);
     assert!(server.get_json("/debug/vars").await["memstats"].is_object());
     assert!(ask(&server, "EXPVARZ", "").await["data"]["memstats"].is_object());
-    let api = json!({"Routed JS API Requests": {"pending": 0}});
+    // nats-server has this queue only in a cluster.
+    let api =
+        if target().is_myelin() { json!({"Routed JS API Requests": {"pending": 0}}) } else { json!({}) };
     assert_eq!(server.get_json("/ipqueuesz?all=1&queues=API%20Requests").await, api);
     assert_eq!(ask(&server, "IPQUEUESZ", r#"{"all": true, "filter": "API Requests"}"#).await["data"], api);
     assert_eq!(ask(&server, "IPQUEUESZ", r#"{"filter": "API Requests"}"#).await["data"], json!({}));
