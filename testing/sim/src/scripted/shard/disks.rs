@@ -137,21 +137,27 @@ fn a_memory_stream_never_waits_for_a_sync_of_its_neighbour() {
     }
 }
 
-/// Each start begins a segment, and the WAL's first request for the oldest one comes before the stream is open.
+/// Each start begins a segment. The WAL's request for the oldest one arrives before the stream has replayed its log.
 #[test]
 fn an_idle_wal_shrinks_after_a_series_of_restarts() {
     let mut bed = Testbed::new(1);
     bed.create_stream("S", 1, json!({}));
     let ticket = bed.publish(0, "S", 10);
     bed.wait(ticket);
-    for _ in 0..12 {
+    let segments = |bed: &Testbed| {
+        let files = bed.cluster.servers[0].disk.files();
+        files.iter().filter(|file| file.to_string_lossy().contains("/log/0")).count()
+    };
+    for _ in 0..8 {
         bed.kill(0);
         bed.cluster.servers[0].start().unwrap();
+        let until = bed.now() + 200 * MILLISECOND;
+        bed.cluster.servers[0].process.as_mut().unwrap().shards_blocked_until = until;
+        bed.run_for(100 * MILLISECOND);
     }
+    assert!(segments(&bed) > 4, "{} segments at first", segments(&bed));
     bed.run_for(3000 * MILLISECOND);
-    let mut segments = bed.cluster.servers[0].disk.files();
-    segments.retain(|file| file.to_string_lossy().contains("/log/0"));
-    assert!((1..=4).contains(&segments.len()), "{segments:?}");
+    assert!(segments(&bed) <= 4, "{} segments remain", segments(&bed));
 }
 
 #[test]
