@@ -119,13 +119,18 @@ pub(super) fn exceeded_limits(new: &[(StreamConfig, u64)], account: &AccountStat
     for (config, bytes) in new {
         let tier = if account.tiers.is_empty() { String::new() } else { tier_name(config.num_replicas) };
         let need = needs.entry(tier).or_default();
-        need[usize::from(config.storage == Storage::File)] += bytes * config.num_replicas.unsigned_abs();
+        let copies = if account.tiers.is_empty() { config.num_replicas.unsigned_abs() } else { 1 };
+        need[usize::from(config.storage == Storage::File)] += bytes * copies;
         need[2] += 1;
     }
     let mut lines = Vec::new();
     for (name, need) in needs {
         let (limits, used) = match account.tiers.get(&name) {
-            Some(tier) => (tier.limits, [tier.memory, tier.storage, tier.streams.unsigned_abs()]),
+            Some(tier) => {
+                // A tier reports the bytes of all replicas, and limits those of one.
+                let replicas = name[1..].parse().unwrap_or(1);
+                (tier.limits, [tier.memory / replicas, tier.storage / replicas, tier.streams.unsigned_abs()])
+            }
             None if name.is_empty() => {
                 (account.limits, [account.memory, account.storage, account.streams.unsigned_abs()])
             }
@@ -329,6 +334,18 @@ mod tests {
         assert_eq!(position(&consumer, &info), 5);
         consumer.config = Some(ConsumerConfig { opt_start_seq: 20, ..ConsumerConfig::default() });
         assert_eq!(position(&consumer, &info), 19);
+    }
+
+    #[test]
+    fn a_tier_limits_one_replica() {
+        let mut account = AccountStats::default();
+        let tier = account.tiers.entry(tier_name(3)).or_default();
+        (tier.storage, tier.limits) = (30, Limits { max_storage: 100, ..Limits::UNLIMITED });
+        let exceeded = |bytes| {
+            exceeded_limits(&[(StreamConfig { num_replicas: 3, ..StreamConfig::default() }, bytes)], &account)
+        };
+        assert!(exceeded(90).is_empty());
+        assert_eq!(exceeded(91), ["the target's account needs a max_storage of 101, but has 100"]);
     }
 
     #[test]

@@ -402,10 +402,11 @@ impl Limits {
     pub fn account_exceeded(&self, storage: Storage, replicas: usize, size: u64) -> bool {
         let Some(tier) = self.account.tier(replicas) else { return true };
         let Ok(max) = u64::try_from(tier.bytes_max(storage)) else { return false };
-        let used = if self.account.is_tiered() {
-            self.account_usage.tier(replicas).bytes(storage)
+        // Usage counts every replica, but the limit of a tier is for one of them.
+        let (used, max) = if self.account.is_tiered() {
+            (self.account_usage.tier(replicas).bytes(storage), max.saturating_mul(replicas as u64))
         } else {
-            self.account_usage.used(storage)
+            (self.account_usage.used(storage), max)
         };
         used.saturating_add(size.saturating_mul(replicas as u64)) > max
     }

@@ -156,6 +156,40 @@ async fn tiers_limit_and_report_streams_by_their_replicas() {
 }
 
 #[tokio::test]
+async fn a_tier_limits_one_replica_and_must_admit_a_stream_that_scales_up() {
+    let (issuer, key) = (Issuer::new(), Key::account());
+    let tiers = json!({"R1": {"disk_storage": -1}, "R2": {"mem_storage": -1}, "R3": {"disk_storage": 10_000, "streams": 1}});
+    let token = issuer.account(&key, json!({"limits": {"tiered_limits": tiers}}));
+    let config = |_| format!("{CONFIG}{}", issuer.config("MEMORY", &[&token]));
+    let cluster = JetStreamCluster::start_with(&target(), 3, config).await;
+    let mut client = requester(&cluster[0], &key).await;
+    client.stream(json!({"name": "R", "num_replicas": 3})).await;
+    for _ in 0..9 {
+        client.publish("R", &"x".repeat(1000)).await;
+    }
+    assert_eq!(client.publish_with("R", &[], &"x".repeat(9000)).await["error"]["err_code"], 10002);
+    client.stream(json!({"name": "S"})).await;
+    for (replicas, code) in [(2, 10047), (3, 10027)] {
+        let answer = client.api("STREAM.UPDATE.S", &json!({"name": "S", "num_replicas": replicas})).await;
+        assert_eq!(answer["error"]["err_code"], code, "{answer}");
+    }
+    assert_eq!(client.publish("S", "x").await, 1);
+}
+
+#[tokio::test]
+async fn a_publish_names_the_missing_tier() {
+    let (issuer, key) = (Issuer::new(), Key::account());
+    let server = start(&issuer).await;
+    let with_tier =
+        |name: &str| issuer.account(&key, json!({"limits": {"tiered_limits": {name: {"disk_storage": -1}}}}));
+    issuer.push(&server, &with_tier("R1")).await;
+    let mut client = requester(&server, &key).await;
+    client.stream(json!({"name": "S"})).await;
+    issuer.push(&server, &with_tier("R3")).await;
+    assert_eq!(client.publish_with("S", &[], "x").await["error"]["err_code"], 10120);
+}
+
+#[tokio::test]
 async fn a_cluster_recovers_the_streams_of_resolved_accounts() {
     let (issuer, key) = (Issuer::new(), Key::account());
     let accounts = AccountServer::start(&issuer, None).await;

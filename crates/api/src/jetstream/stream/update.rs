@@ -1,6 +1,6 @@
 //! What of a stream may change.
 
-use super::validate::{Context, check, check_overlap, invalid};
+use super::validate::{Context, check, check_overlap, check_stream_count, invalid};
 use super::{Discard, Retention, StreamConfig};
 use crate::ApiError;
 use crate::duration::Nanos;
@@ -52,6 +52,9 @@ pub fn validate_update(
         seal(&mut config);
     }
     check_update_room(old, &config, server, account)?;
+    if config.num_replicas > old.num_replicas {
+        check_scale_up(&config, account)?;
+    }
     Ok(config)
 }
 
@@ -123,6 +126,20 @@ fn check_update_room(
     let kept = selected.reservation(new.num_replicas, new.max_bytes.saturating_sub(added));
     let reserved = account.reserved(selected, new).saturating_add(kept);
     check_room(new, added, reserved, selected, server)
+}
+
+/// A stream with more replicas may be in another tier, which must admit it like a new stream.
+fn check_scale_up(config: &StreamConfig, account: &AccountView<'_>) -> Result<(), ApiError> {
+    check_stream_count(config, account)?;
+    let selected = account.limits.select(config.num_replicas)?;
+    // Placement checks the space of the added servers.
+    check_room(
+        config,
+        config.max_bytes,
+        account.reserved(selected, config),
+        selected,
+        &ServerLimits::default(),
+    )
 }
 
 /// Consumers must keep within new limits for them.

@@ -141,7 +141,7 @@ pub fn with_defaults(config: &StreamConfig, server: &ServerLimits) -> StreamConf
 }
 
 /// The account may have another stream.
-fn check_stream_count(config: &StreamConfig, account: &AccountView<'_>) -> Result<(), ApiError> {
+pub(super) fn check_stream_count(config: &StreamConfig, account: &AccountView<'_>) -> Result<(), ApiError> {
     let selected = account.limits.select(config.num_replicas)?;
     let streams_max = selected.limits.max_streams;
     if streams_max > 0 && account.stream_count(selected, &config.name) >= streams_max {

@@ -55,7 +55,10 @@ pub(in crate::stream::leader) fn check_resources(view: &View<'_>, size: u64) -> 
         return Err(ErrorCode::INSUFFICIENT_RESOURCES.into());
     }
     if view.limits.account_exceeded(storage, view.state.replicas(), size) {
-        return Err(ErrorCode::ACCOUNT_RESOURCES_EXCEEDED.into());
+        let has_tier = view.limits.account.tier(view.state.replicas()).is_some();
+        return Err(
+            if has_tier { ErrorCode::ACCOUNT_RESOURCES_EXCEEDED } else { ErrorCode::NO_LIMITS }.into()
+        );
     }
     Ok(())
 }
