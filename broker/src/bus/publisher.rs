@@ -15,7 +15,7 @@ use routing::deliver::{self, Plan, PlanCache};
 use routing::random::Random;
 use subject::InvalidSubject;
 
-use super::accounts::deliver::Crossing;
+use super::accounts::deliver::{Crossing, Import, requester_of};
 use super::congestion::{Congestion, Stall, is_congested, paces_consumer};
 use super::dead_letter_guard::{Verdict, may_create_consumer};
 use super::dispatch::{Dispatch, Finished, remove_finished};
@@ -285,12 +285,21 @@ impl Publisher {
     /// Whether any subscription, local or remote, matches a literal subject, or a request has just named it as its
     /// routed reply.
     pub fn has_interest(&mut self, account: &Arc<Account>, subject: &[u8]) -> bool {
+        match requester_of(account, subject) {
+            Some((account, reply)) => self.has_direct_interest(&account, &reply),
+            None => self.has_direct_interest(account, subject),
+        }
+    }
+
+    fn has_direct_interest(&mut self, account: &Arc<Account>, subject: &[u8]) -> bool {
         if self.is_routed_reply(account, subject) {
             return true;
         }
         let plan = self.plan(account, subject);
         let counts = |subscription: &Arc<Subscription>| match &subscription.sink {
             Sink::Handler(handler) => handler.counts_as_interest(),
+            // It covers all response subjects of this server, and this one has ended.
+            Sink::Import(import) => !matches!(**import, Import::Responses),
             _ => true,
         };
         let group_counts = |group: &deliver::Group<Sink>| {

@@ -36,6 +36,18 @@ const SERVER_REPLIES: [&[u8]; 2] = [b"$JS.FC.", b"$JS.SNAPSHOT.ACK."];
 /// Time for which peers can return their traces from an exporting account.
 const TRACE_THRESHOLD: Duration = Duration::from_secs(10);
 
+/// The account and reply subject where a response ends, if `subject` stands for a request that this server imported.
+#[inline]
+pub(in crate::bus) fn requester_of(account: &Account, subject: &[u8]) -> Option<(Arc<Account>, Box<[u8]>)> {
+    let previous = |account: &Account, subject: &[u8]| {
+        let answer = subject.starts_with(b"_R_.").then(|| account.responses.peek(subject))??;
+        Some((answer.requestor.upgrade()?, answer.reply))
+    };
+    let chain =
+        std::iter::successors(previous(account, subject), |(account, reply)| previous(account, reply));
+    chain.take(HOPS_MAX).last()
+}
+
 /// A way from account to account that a message has gone, the last step first.
 struct Hop<'a> {
     /// Identity of the export.

@@ -37,3 +37,35 @@ async fn a_batch_is_measured_as_it_was_published() {
     assert_eq!(answer["error"]["err_code"], expected, "{answer}");
     assert_eq!(importer.publish_with("s", &batch, "xy").await["error"]["err_code"], 10054);
 }
+
+#[tokio::test]
+async fn an_imported_pull_ends_with_its_requesters_subscription() {
+    let (next, user) =
+        ("$JS.API.CONSUMER.MSG.NEXT", |name| format!("users: [{{ user: {name}, password: p }}]"));
+    let export = format!("exports: [{{ service: '{next}.>', response: stream }}]");
+    let import = |from| format!("imports: [{{ service: {{ account: {from}, subject: '{next}.>' }} }}]");
+    let config = format!(
+        "{CONFIG}accounts {{ A {{ jetstream: enabled, {}, {export} }}\nB {{ {}, {}, {export} }}\nC {{ {}, {} }} }}",
+        user("a"),
+        user("b"),
+        import("A"),
+        user("c"),
+        import("B"),
+    );
+    let server = Server::start(&target(), &config).await;
+    let mut owner = JetStream::user(&server, "a", "p").await;
+    owner.stream(json!({"name": "S"})).await;
+    owner.consumer("S", json!({"durable_name": "c", "ack_policy": "none"})).await;
+    for name in ["b", "c"] {
+        let mut importer = JetStream::user(&server, name, "p").await;
+        importer.client.subscribe("pulled", "pulled").await;
+        importer.send(&format!("{next}.S.c"), "pulled", "", "10").await;
+        owner.until("CONSUMER.INFO.S.c", "the pull waits", |info| info["num_waiting"] == 1).await;
+        owner.publish("S", "first").await;
+        assert_eq!(importer.client.message().await.payload, "first");
+        importer.client.op("UNSUB pulled").await;
+        importer.client.flush().await;
+        owner.publish("S", "second").await;
+        assert_eq!(owner.fetch("S", "c", 1).await.len(), 1, "{name}");
+    }
+}
