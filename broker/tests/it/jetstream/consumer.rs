@@ -1,5 +1,11 @@
 //! Consumers: creation, updates, deletion and information, with every rule of their configuration.
 
+use serde_json::{Value, json};
+use testkit::jetstream::JetStream;
+use testkit::jetstream_cluster::{CONFIG, JetStreamCluster};
+
+use crate::target;
+
 transcripts! { "consumer":
     create,
     create_forms,
@@ -32,4 +38,25 @@ transcripts! { "consumer":
     durable_without_its_name,
     path_separators,
     order_of_checks,
+}
+
+#[tokio::test]
+async fn a_cluster_repeats_a_create_and_keeps_consumer_replicas_in_line_with_the_stream() {
+    let cluster = JetStreamCluster::start_with(&target(), 3, |_| CONFIG.to_owned()).await;
+    let mut js = JetStream::connect(&cluster[0]).await;
+    js.stream(json!({"name": "S", "num_replicas": 2})).await;
+    let request =
+        json!({"stream_name": "S", "action": "create", "config": {"name": "e", "ack_policy": "explicit"}});
+    for _ in 0..2 {
+        js.ok("CONSUMER.CREATE.S.e", request.clone()).await;
+    }
+    js.consumer("S", json!({"durable_name": "c", "ack_policy": "explicit", "num_replicas": 1})).await;
+    for replicas in [2, 1] {
+        js.ok("STREAM.UPDATE.S", json!({"name": "S", "num_replicas": replicas, "retention": "interest"}))
+            .await;
+        js.until("CONSUMER.INFO.S.c", "it follows the stream", |info| {
+            info["config"]["num_replicas"] == replicas
+        })
+        .await;
+    }
 }

@@ -200,6 +200,10 @@ pub fn admit(
     if let Some(present) = stream.consumers.consumer(name) {
         if action == ConsumerAction::Create {
             metadata::copy_level(&mut config.metadata, &present.metadata);
+            // A single nats-server compares without this default, and so refuses a repeated request.
+            if stream.server.clustered && config.durable_name.is_empty() {
+                fill_inactive_threshold(&mut config);
+            }
             if config != *present {
                 return Err(ErrorCode::CONSUMER_ALREADY_EXISTS.into());
             }

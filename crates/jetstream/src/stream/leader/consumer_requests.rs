@@ -8,7 +8,7 @@ use api::jetstream::consumer::{
     Admission, ConsumerAction, ConsumerConfig, StreamView, admit, upgrade_sourcing,
 };
 use api::jetstream::limits::{AccountLimits, ServerLimits, tier_name};
-use api::jetstream::stream::StreamConfig;
+use api::jetstream::stream::{Retention, StreamConfig};
 use api::jetstream::{account, metadata};
 
 use super::pending::PendingCommand;
@@ -78,6 +78,21 @@ fn update(
     ctx.call_consumer(id, |consumer, _| consumer.announce(&config));
     proposer.propose_consumer_change(ctx, &command, Some(token));
     Ok(None)
+}
+
+/// Updates the consumers whose `num_replicas` the stream's configuration no longer allows.
+pub(super) fn align_replicas(ctx: &mut Context<'_>, proposer: &mut Proposer) {
+    let (replicas, retention) = (ctx.state.replicas() as i64, ctx.state.config().retention);
+    let allowed = if retention == Retention::Limits { 1 } else { replicas }..=replicas;
+    let updates = ctx.state.consumers.iter_with_ids().filter_map(|(id, consumer)| {
+        let config = Some(consumer.config())
+            .filter(|own| own.num_replicas > 0 && !allowed.contains(&own.num_replicas))?;
+        Some((id, encode(&ConsumerConfig { num_replicas: replicas, ..(**config).clone() }).ok()?))
+    });
+    for (id, config) in Vec::from_iter(updates) {
+        let command = Command::UpdateConsumer { id, time: ctx.now(), config: &config };
+        proposer.propose_consumer_change(ctx, &command, None);
+    }
 }
 
 /// `CONSUMER.DELETE`.

@@ -8,6 +8,7 @@ use api::jetstream::stream::{Retention, Storage};
 use bytes::Bytes;
 
 use super::Leader;
+use super::consumer_requests::align_replicas;
 use super::pending::{PendingCommand, PendingMessage};
 use super::proposer::Answer;
 use super::pub_ack::Ack;
@@ -110,11 +111,16 @@ impl Leader {
             Outcome::ConsumerDeleted | Outcome::ConsumerReset { .. } => self.remove_released(ctx),
             Outcome::Imported => self.proposer.reload_last_id(&ctx.state),
             Outcome::Updated => {
+                self.must_align_consumers = true;
                 self.expirer.wake();
                 self.import_parts.clear();
                 self.sources.configure(ctx, &self.proposer);
             }
             _ => {}
+        }
+        if self.must_align_consumers && !self.proposer.pending.has_consumer_changes() {
+            self.must_align_consumers = false;
+            align_replicas(ctx, &mut self.proposer);
         }
         match pending {
             PendingCommand::Removal(Some(token)) | PendingCommand::ConsumerChange(Some(token)) => {
