@@ -60,3 +60,25 @@ async fn a_cluster_repeats_a_create_and_keeps_consumer_replicas_in_line_with_the
         .await;
     }
 }
+
+#[tokio::test]
+async fn positions_pass_the_messages_that_a_filter_skips_or_a_purge_removes() {
+    let server = testkit::jetstream::server(&target()).await;
+    let mut js = JetStream::connect(&server).await;
+    js.stream(json!({"name": "S", "subjects": ["a", "b", "c"]})).await;
+    for subject in ["c", "a", "b", "a", "b"] {
+        js.publish(subject, "x").await;
+    }
+    for name in ["a", "c"] {
+        js.consumer("S", json!({"durable_name": name, "ack_policy": "explicit", "filter_subject": name}))
+            .await;
+    }
+    assert_eq!(js.fetch("S", "c", 2).await.len(), 1);
+    js.ok("STREAM.PURGE.S", json!({"filter": "a"})).await;
+    for (name, expected) in [("a", [5, 5]), ("c", [5, 0])] {
+        let info = js.ok(&format!("CONSUMER.INFO.S.{name}"), Value::Null).await;
+        assert_eq!([&info["delivered"]["stream_seq"], &info["ack_floor"]["stream_seq"]], expected, "{info}");
+    }
+    js.publish("a", "new").await;
+    assert_eq!(js.fetch("S", "a", 2).await.len(), 1);
+}

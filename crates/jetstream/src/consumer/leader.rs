@@ -60,6 +60,8 @@ pub(super) struct Leader {
     pub(super) backlog: Backlog,
     /// The reported ack floor.
     pub(super) floor: Position,
+    /// Consumer info reports an ack floor of at least this, because a purge has removed the messages before.
+    pub(super) purged_floor: u64,
     pub(super) queue: RedeliveryQueue,
     pub(super) deadlines: Deadlines,
     pub(super) batch: Batch,
@@ -154,6 +156,7 @@ impl Consumer {
             next: self.state.delivered.stream.saturating_add(1),
             backlog: Backlog::default(),
             floor: self.state.floor(),
+            purged_floor: 0,
             queue: RedeliveryQueue::default(),
             deadlines: Deadlines::default(),
             batch: Batch::default(),
@@ -348,6 +351,6 @@ mod tests {
     fn an_idle_leader_is_small() {
         let config = size_of::<api::jetstream::consumer::ConsumerConfig>();
         let sizes = [size_of::<Consumer>(), size_of::<Leader>(), config];
-        assert!(sizes.iter().sum::<usize>() <= 1_608, "{sizes:?}");
+        assert!(sizes.iter().sum::<usize>() <= 1_616, "{sizes:?}");
     }
 }

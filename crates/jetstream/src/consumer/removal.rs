@@ -102,6 +102,23 @@ impl Consumer {
         self.recount();
     }
 
+    /// Moves the search and the reported positions past a purge of `pattern`. `first_left` is the first message that
+    /// still matches it, or the stream's next sequence.
+    pub(crate) fn skip_purged(&mut self, ctx: &Context<'_>, pattern: &[u8], first_left: u64) {
+        let filters = self.config.filters();
+        let all = |test: fn(&[u8], &[u8]) -> bool| filters.iter().all(|own| test(own.as_bytes(), pattern));
+        let start = match filters.is_empty() {
+            false if all(subject::is_subset) => first_left,
+            false if all(|own, pattern| !subject::overlaps(own, pattern)) => return,
+            _ => ctx.store.state().first_sequence,
+        };
+        let Some(leader) = &mut self.leader else { return };
+        leader.next = leader.next.max(start);
+        let floor = if self.state.is_holding() { start } else { leader.next };
+        leader.purged_floor = leader.purged_floor.max(floor.saturating_sub(1));
+        self.recount();
+    }
+
     /// Handles a change of the stream's retention policy.
     pub(crate) fn handle_retention(&mut self, ctx: &mut Context<'_>) {
         let Some(leader) = &mut self.leader else { return };

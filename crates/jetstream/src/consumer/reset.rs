@@ -23,7 +23,7 @@ impl Consumer {
         let Some(leader) = &mut self.leader else { return };
         leader.committed = self.state.clone();
         leader.next = self.state.delivered.stream.saturating_add(1);
-        leader.floor = self.state.floor();
+        (leader.floor, leader.purged_floor) = (self.state.floor(), 0);
         leader.queue.clear();
         leader.batch.forget_operations();
         leader.release_all(ctx);

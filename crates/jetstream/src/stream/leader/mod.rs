@@ -73,6 +73,8 @@ pub(super) struct Leader {
     unfinished: Option<(PendingCommand, Outcome)>,
     /// The messages that a consumer held for dead letters, while its deletion or reset is applied.
     released: Vec<u64>,
+    /// The filter of the purge that is being applied.
+    purged: Vec<u8>,
     /// The stream was updated, and its consumers have not been checked against that.
     must_align_consumers: bool,
     /// `first_seq` was configured when the term began.
@@ -94,6 +96,7 @@ impl Leader {
             import_parts: ImportParts::default(),
             unfinished: None,
             released: Vec::new(),
+            purged: Vec::new(),
             must_align_consumers: false,
             has_first_seq: ctx.state.config().first_seq > 0,
         });

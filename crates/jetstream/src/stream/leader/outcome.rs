@@ -6,6 +6,7 @@ use api::error::jetstream::ErrorCode;
 use api::jetstream::response::ConsumerPause;
 use api::jetstream::stream::{Retention, Storage};
 use bytes::Bytes;
+use store::stream::Filter;
 
 use super::Leader;
 use super::consumer_requests::align_replicas;
@@ -35,6 +36,7 @@ impl Leader {
             {
                 self.released = state.dead_letters.held_by(id);
             }
+            Command::Purge { filter, .. } => self.purged = filter.to_vec(),
             _ => {}
         }
         0
@@ -109,6 +111,7 @@ impl Leader {
         match outcome {
             Outcome::Expired => self.expirer.command_applied(),
             Outcome::ConsumerDeleted | Outcome::ConsumerReset { .. } => self.remove_released(ctx),
+            Outcome::Purged { .. } => skip_purged(ctx, &std::mem::take(&mut self.purged)),
             Outcome::Imported => self.proposer.reload_last_id(&ctx.state),
             Outcome::Updated => {
                 self.must_align_consumers = true;
@@ -175,6 +178,19 @@ impl Leader {
     pub(crate) fn messages_repaired(&mut self) {
         self.expirer.wake();
     }
+}
+
+/// Moves consumers past the messages that a purge with a filter has removed.
+fn skip_purged(ctx: &mut Context<'_>, pattern: &[u8]) {
+    if pattern.is_empty() || ctx.state.consumers.is_empty() {
+        return;
+    }
+    // A consumer's own search meets and reports an unreadable message.
+    let Ok(left) = ctx.state.store.next(&Filter::one(pattern), 0) else { return };
+    let end = ctx.state.store.state().last_sequence + 1;
+    let first_left = left.map_or(end, |message| message.sequence);
+    let (consumers, mut ctx) = ctx.consumers();
+    consumers.for_each(&mut ctx, |consumer, ctx| consumer.skip_purged(ctx, pattern, first_left));
 }
 
 /// The error of nats-server for deleting a missing message. It differs between the storage types.

@@ -500,7 +500,7 @@ impl Consumers {
         self.for_each(ctx, Consumer::take_leave);
     }
 
-    fn for_each(&mut self, ctx: &mut Context<'_>, f: impl Fn(&mut Consumer, &mut Context<'_>)) {
+    pub(crate) fn for_each(&mut self, ctx: &mut Context<'_>, f: impl Fn(&mut Consumer, &mut Context<'_>)) {
         let ids: Vec<u64> = self.slots.keys().copied().collect();
         for id in ids {
             self.call(ctx, id, &f);
