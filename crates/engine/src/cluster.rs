@@ -126,6 +126,8 @@ pub struct ClusterView {
     pub servers: BTreeMap<u32, ServerView>,
     /// Number of servers that are not removed.
     pub size: usize,
+    /// The lowest peer protocol version that the catalogue records for any of them, online or not.
+    pub(crate) oldest_version: u8,
     /// Number of votes that the meta group needs.
     pub quorum: usize,
     /// The meta leader's key in `servers`.

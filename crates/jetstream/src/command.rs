@@ -40,6 +40,7 @@ const FLAG_ROLLUP_SUBJECT: u8 = 2;
 const FLAG_ROLLUP_ALL: u8 = 4;
 const FLAG_SCHEDULE: u8 = 8;
 const FLAG_SCHEDULER: u8 = 16;
+const FLAG_CANCELS_SCHEDULE: u8 = 32;
 
 /// The older messages that a `Nats-Rollup` header removes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -64,6 +65,8 @@ pub struct Traits {
     pub schedule: bool,
     /// It was produced by a schedule, or stops one.
     pub scheduler: bool,
+    /// It cancels the schedule of its subject, if there is one. Earlier releases ignore this flag.
+    pub cancels_schedule: bool,
 }
 
 /// A message to be stored.
@@ -383,6 +386,7 @@ impl Traits {
             | flag(self.id, FLAG_ID)
             | flag(self.schedule, FLAG_SCHEDULE)
             | flag(self.scheduler, FLAG_SCHEDULER)
+            | flag(self.cancels_schedule, FLAG_CANCELS_SCHEDULE)
     }
 
     fn from_bits(bits: u8) -> Self {
@@ -396,6 +400,7 @@ impl Traits {
             rollup,
             schedule: bits & FLAG_SCHEDULE != 0,
             scheduler: bits & FLAG_SCHEDULER != 0,
+            cancels_schedule: bits & FLAG_CANCELS_SCHEDULE != 0,
         }
     }
 }
@@ -527,7 +532,13 @@ mod tests {
             sequence: 7,
             timestamp: Timestamp(-5),
             expiry: Expiry::At(Timestamp(99)),
-            traits: Traits { id: true, rollup: Rollup::All, schedule: false, scheduler: true },
+            traits: Traits {
+                id: true,
+                rollup: Rollup::All,
+                schedule: false,
+                scheduler: true,
+                cancels_schedule: true,
+            },
             subject: b"a.b",
             headers: b"NATS/1.0\r\nA: b\r\n\r\n",
             payload: b"body",

@@ -17,6 +17,10 @@ pub trait Outside {
     fn is_congested(&self, _subject: &[u8]) -> bool {
         false
     }
+    /// Whether every server that may hold a replica understands the commands of this release.
+    fn are_peers_current(&self) -> bool {
+        true
+    }
     /// The next number of a seeded generator: for names, ids and jitter.
     fn random(&mut self) -> u64;
     /// The active limits of server and account.

@@ -442,3 +442,25 @@ async fn a_backup_has_memory_consumers_but_not_those_of_mirrors_and_sources() {
         assert_eq!(js.ok("CONSUMER.NAMES.O", Value::Null).await["consumers"], json!(["f", "m"]));
     }
 }
+
+#[tokio::test]
+async fn a_cancelled_schedule_fires_neither_before_nor_after_a_restore() {
+    let server = jetstream::server(&target()).await;
+    let mut js = JetStream::connect(&server).await;
+    js.stream(json!({"name": "S", "subjects": ["plan.*", "out.*"], "allow_msg_schedules": true})).await;
+    for name in ["cancelled", "kept"] {
+        let headers = [("Nats-Schedule", "@every 1s"), ("Nats-Schedule-Target", &format!("out.{name}"))];
+        assert_eq!(js.publish_with(&format!("plan.{name}"), &headers, "").await["error"], Value::Null);
+    }
+    let mut start = js.publish("plan.cancelled", "").await;
+    for _ in ["original", "restored"] {
+        let has_fired = |info: &Value| info["state"]["last_seq"].as_u64() >= Some(start + 2);
+        js.until("STREAM.INFO.S", "the other schedule has fired", has_fired).await;
+        let fired = messages(&mut js, "S").await.into_iter().filter(|message| message.0 > start);
+        fired.for_each(|message| assert_eq!(message.1, "out.kept"));
+        let copy = take(&mut js, "S", json!({})).await;
+        js.ok("STREAM.DELETE.S", Value::Null).await;
+        assert_eq!(put(&mut js, "S", &copy, 1024).await["error"], Value::Null);
+        start = copy.state["last_seq"].as_u64().unwrap();
+    }
+}

@@ -99,11 +99,13 @@ impl ViewBuilder<'_> {
         let is_following = group.status.is_some() && !self.is_stalled;
         let voters = self.member.group.catalogue.servers.meta_target().0;
         let voting = group.membership.map(|members| members.voters.len()).filter(|count| *count > 0);
+        let versions = self.member.group.catalogue.servers.active().map(|server| server.profile.versions.1);
         let mut view = ClusterView {
             id: self.member.identity.cluster,
             name: self.peers.routes.cluster_name.clone(),
             node: self.member.identity.node,
             size: self.member.group.catalogue.servers.active().count(),
+            oldest_version: versions.min().unwrap_or(0),
             quorum: voting.unwrap_or(voters.len()) / 2 + 1,
             meta_leader: if is_following { group.leader() } else { claimed },
             meta: GroupStatus::default(),

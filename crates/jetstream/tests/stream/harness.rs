@@ -25,6 +25,7 @@ pub(crate) struct World {
     pub(crate) now: i64,
     pub(crate) interest: BTreeSet<Vec<u8>>,
     pub(crate) is_congested: bool,
+    pub(crate) has_old_peer: bool,
     pub(crate) random: u64,
     pub(crate) limits: Limits,
 }
@@ -32,7 +33,14 @@ pub(crate) struct World {
 impl World {
     pub(crate) fn new() -> Self {
         let interest = BTreeSet::from([b"p".to_vec()]);
-        Self { now: START, interest, is_congested: false, random: 1, limits: Limits::default() }
+        Self {
+            now: START,
+            interest,
+            is_congested: false,
+            has_old_peer: false,
+            random: 1,
+            limits: Limits::default(),
+        }
     }
 }
 
@@ -51,6 +59,10 @@ impl Outside for World {
 
     fn is_congested(&self, _subject: &[u8]) -> bool {
         self.is_congested
+    }
+
+    fn are_peers_current(&self) -> bool {
+        !self.has_old_peer
     }
 
     fn random(&mut self) -> u64 {

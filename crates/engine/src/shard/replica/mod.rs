@@ -44,9 +44,11 @@ use store::Timestamp;
 use super::context::Context;
 use crate::catalogue::Asset;
 use crate::directory::{AccountEntry, ConsumerEntry, StreamEntry};
+use crate::frame::FLOW_CONTROL_VERSION;
 use crate::host::Outgoing;
 use crate::input::Assign;
 use crate::raft_log::Descriptor;
+use crate::shared::Shared;
 use checkpointer::Checkpointer;
 use condition::StoreCondition;
 use digest::PendingCheck;
@@ -108,6 +110,7 @@ struct Surroundings<'a> {
     outgoing: RefCell<&'a mut Outgoing>,
     account: &'a str,
     limits: &'a Limits,
+    shared: &'a Shared,
 }
 
 impl Outside for Surroundings<'_> {
@@ -125,6 +128,10 @@ impl Outside for Surroundings<'_> {
 
     fn is_congested(&self, subject: &[u8]) -> bool {
         self.outgoing.borrow_mut().is_congested(self.account, subject)
+    }
+
+    fn are_peers_current(&self) -> bool {
+        !self.shared.config.clustered || self.shared.cluster.load().oldest_version >= FLOW_CONTROL_VERSION
     }
 
     fn random(&mut self) -> u64 {
@@ -175,8 +182,13 @@ impl Replica {
     ) -> T {
         let limits = self.account.limits.load();
         let outgoing = RefCell::new(&mut *cx.outgoing);
-        let mut outside =
-            Surroundings { now: cx.now.wall, outgoing, account: &self.account.name, limits: &limits };
+        let mut outside = Surroundings {
+            now: cx.now.wall,
+            outgoing,
+            account: &self.account.name,
+            limits: &limits,
+            shared: &cx.shared,
+        };
         work(&mut self.stream, &mut outside, &mut self.effects)
     }
 

@@ -14,7 +14,7 @@ use store::stream::Expiry;
 
 use super::consumer_requests::admit_consumer;
 use super::import_parts::ImportParts;
-use super::proposer::Proposer;
+use super::proposer::{Proposer, cancels_schedule};
 use super::validate::{self, HEADER_BYTES_MAX, View};
 use crate::clock::timestamp;
 use crate::command::{Command, Store, Traits, is_storable_subject};
@@ -44,7 +44,8 @@ pub(super) fn handle(
         None => return Ok(false),
         Some(Import::Part { .. }) => return Err(refused("a part must not contain parts")),
         Some(Import::Append { after, messages }) => {
-            for command in validate_messages(&proposer.view(ctx), after, &messages, payload_max)? {
+            for mut command in validate_messages(&proposer.view(ctx), after, &messages, payload_max)? {
+                command.traits.cancels_schedule = cancels_schedule(ctx, &command);
                 proposer.propose_copy(ctx, &command, Bytes::copy_from_slice(command.subject));
             }
             Import::Adjust(Adjust::default())

@@ -142,7 +142,8 @@ impl Proposer {
         mut ack: Ack,
     ) -> u64 {
         let sequence = self.pending.last_sequence() + 1;
-        let store = accepted.command(sequence, &message);
+        let mut store = accepted.command(sequence, &message);
+        store.traits.cancels_schedule = cancels_schedule(ctx, &store);
         self.last_id.clear();
         if accepted.traits.id {
             self.last_id.extend(headers::find(store.headers, headers::MESSAGE_ID).unwrap_or_default());
@@ -266,6 +267,15 @@ pub(super) fn ack_subject(state: &ReplicatedState, reply: Option<Bytes>) -> Opti
 #[inline]
 pub(super) fn acks_early(state: &ReplicatedState) -> bool {
     state.config().persist_mode == PersistMode::Async && !state.facts.replicated
+}
+
+/// Whether the message must cancel a schedule on its subject. Only other schedules and their products do not.
+#[inline]
+pub(super) fn cancels_schedule(ctx: &Context<'_>, store: &Store<'_>) -> bool {
+    ctx.state.config().allow_msg_schedules
+        && !store.traits.schedule
+        && headers::find(store.headers, headers::SCHEDULER).is_none()
+        && ctx.env.outside.are_peers_current()
 }
 
 #[inline]

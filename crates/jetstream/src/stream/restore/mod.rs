@@ -420,6 +420,9 @@ impl Restore {
         self.last = sequence;
         // A source continues after its last message in the archive, even if that has expired.
         stream.state.note_source(headers);
+        if known.schedule.is_none() && known.scheduler.is_none() {
+            stream.state.schedules.cancel(subject);
+        }
         let holders = self.held.remove(&sequence).unwrap_or_default();
         if let Expiry::At(time) = expiry
             && time <= outside.now()

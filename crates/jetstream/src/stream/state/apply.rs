@@ -146,6 +146,8 @@ impl ReplicatedState {
         }
         if traits.schedule && is_kept {
             self.schedules.insert(subject, sequence, headers, timestamp);
+        } else if traits.cancels_schedule {
+            self.schedules.cancel(subject);
         }
         match traits.scheduler.then(|| Advance::parse(headers)).flatten() {
             Some(Advance::To(schedule, due)) => self.schedules.reschedule(schedule, due),

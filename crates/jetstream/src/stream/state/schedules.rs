@@ -1,7 +1,8 @@
 //! The message schedules of a stream and their due times (ADR-51).
 //!
-//! A subject has at most one schedule: its newest message with a `Nats-Schedule` header. The leader fires it by
-//! proposing a message, whose `Nats-Schedule-Next` header moves or ends the schedule when it is applied.
+//! A subject has at most one schedule: its newest message with a `Nats-Schedule` header, until a plain message cancels
+//! it. The leader fires it by proposing a message, whose `Nats-Schedule-Next` header moves or ends the schedule when
+//! it is applied.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -87,9 +88,14 @@ impl Schedules {
     /// Removes the schedule of a message that has left the store, if it had one.
     #[inline]
     pub(super) fn remove(&mut self, subject: &[u8], sequence: u64) {
-        if self.get(subject).is_some_and(|firing| firing.sequence == sequence)
-            && let Some(old) = self.by_subject.remove(subject)
-        {
+        if self.get(subject).is_some_and(|firing| firing.sequence == sequence) {
+            self.cancel(subject);
+        }
+    }
+
+    /// Removes the schedule of a subject, if it has one. Its message stays.
+    pub(crate) fn cancel(&mut self, subject: &[u8]) {
+        if let Some(old) = self.by_subject.remove(subject) {
             self.by_time.remove(&old);
             self.is_dirty = true;
         }

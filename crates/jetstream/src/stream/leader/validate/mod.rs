@@ -194,6 +194,7 @@ fn accept(view: &View<'_>, request: &PublishRequest<'_>, options: Options) -> Re
         rollup,
         schedule: is_schedule,
         scheduler: known.scheduler.is_some(),
+        cancels_schedule: false,
     };
     let mut accepted = Accepted { timestamp: view.now, traits, id, ..Accepted::default() };
     if let Some(increment) = increment {
