@@ -95,3 +95,35 @@ fn a_plain_message_cancels_a_schedule_for_good_unless_a_peer_would_not_follow() 
         }
     }
 }
+
+#[test]
+fn allowing_ttls_expires_the_messages_that_a_source_stored_before() {
+    let mut bench = Bench::with(r#""sources":[{"name":"O"}]"#);
+    let mut entry = BytesMut::new();
+    for sequence in 1..=3000 {
+        let headers = block(&[["Nats-TTL: 1s", "Nats-TTL: 10s", "Other: x"][sequence as usize % 3]]);
+        let (timestamp, expiry, traits) = (Timestamp(START), Expiry::MaxAge, Traits::default());
+        Command::Store(Store {
+            sequence,
+            timestamp,
+            expiry,
+            traits,
+            subject: b"s.a",
+            headers: &headers,
+            payload: b"",
+        })
+        .encode(&mut entry);
+    }
+    bench.log.push((bench.stream.applied() + 1, entry.freeze()));
+    bench.restart();
+    bench.pass(2_000_000_000);
+    assert_eq!(bench.stream.state().messages, 3000);
+    let config = Box::new(StreamConfig { allow_msg_ttl: true, ..bench.config.clone() });
+    bench.request(Request::UpdateStream { config, version: 0 });
+    bench.pass(0);
+    assert_eq!(bench.stream.state().messages, 2000);
+    bench.checkpoint();
+    bench.restart();
+    bench.pass(9_000_000_000);
+    assert_eq!(bench.stream.state().messages, 1000);
+}

@@ -84,12 +84,18 @@ impl Expirer {
             return;
         }
         *self = Self::Pending;
-        let marker_ttl = state.rules.marker_ttl.filter(|_| !state.config().sealed);
-        let markers = marker_ttl.map(|ttl| (ttl, emptied_subjects(state, &proposer.pending, &due)));
-        proposer.propose_expiry(ctx, &due);
-        if let Some((ttl, subjects)) = markers {
-            subjects.into_iter().for_each(|subject| propose_marker(ctx, proposer, subject, ttl));
-        }
+        propose_expiry(ctx, proposer, &due);
+    }
+}
+
+/// Proposes the removal of expired messages, and markers for the subjects that this empties.
+pub(super) fn propose_expiry(ctx: &mut Context<'_>, proposer: &mut Proposer, due: &[u64]) {
+    let state = &*ctx.state;
+    let marker_ttl = state.rules.marker_ttl.filter(|_| !state.config().sealed);
+    let markers = marker_ttl.map(|ttl| (ttl, emptied_subjects(state, &proposer.pending, due)));
+    proposer.propose_expiry(ctx, due);
+    if let Some((ttl, subjects)) = markers {
+        subjects.into_iter().for_each(|subject| propose_marker(ctx, proposer, subject, ttl));
     }
 }
 

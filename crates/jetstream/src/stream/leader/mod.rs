@@ -11,6 +11,7 @@ mod counter;
 mod expiry;
 mod import;
 mod import_parts;
+mod late_ttls;
 mod message;
 mod outcome;
 mod pending;
@@ -35,6 +36,7 @@ use batch::{AtomicBatches, FastBatches};
 pub(super) use consumer_requests::admit_consumer;
 use expiry::Expirer;
 use import_parts::ImportParts;
+use late_ttls::LateTtls;
 pub use message::Publish;
 use pending::{PendingCommand, PendingCommands};
 use proposer::{Proposer, ack_subject};
@@ -66,6 +68,7 @@ pub(super) struct Leader {
     atomic_batches: AtomicBatches,
     fast_batches: FastBatches,
     expirer: Expirer,
+    late_ttls: LateTtls,
     scheduler: Scheduler,
     sources: Sources,
     import_parts: ImportParts,
@@ -91,6 +94,7 @@ impl Leader {
             atomic_batches: AtomicBatches::default(),
             fast_batches: FastBatches::default(),
             expirer: Expirer::default(),
+            late_ttls: LateTtls::default(),
             scheduler: Scheduler::default(),
             sources: Sources::new(source_ids),
             import_parts: ImportParts::default(),
@@ -182,6 +186,7 @@ impl Leader {
         }
         let deadlines = [
             self.expirer.poll_timeout(state),
+            self.late_ttls.poll_timeout(state),
             self.scheduler.poll_timeout(state, &self.proposer),
             self.atomic_batches.poll_timeout(),
             self.fast_batches.poll_timeout(),
@@ -198,6 +203,7 @@ impl Leader {
             return Ok(());
         }
         self.expirer.handle_timeout(ctx, &mut self.proposer);
+        self.late_ttls.handle_timeout(ctx, &mut self.proposer);
         self.scheduler.handle_timeout(ctx, &mut self.proposer)?;
         self.atomic_batches.handle_timeout(ctx);
         self.fast_batches.handle_timeout(ctx.now());

@@ -116,6 +116,9 @@ impl Leader {
             Outcome::Updated => {
                 self.must_align_consumers = true;
                 self.expirer.wake();
+                if !ctx.state.rules.is_staged {
+                    self.late_ttls.handle_timeout(ctx, &mut self.proposer);
+                }
                 self.import_parts.clear();
                 self.sources.configure(ctx, &self.proposer);
             }

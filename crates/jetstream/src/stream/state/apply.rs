@@ -189,7 +189,12 @@ impl ReplicatedState {
 
     /// Activates a configuration and removes the messages that it does not allow.
     pub(crate) fn reconfigure(&mut self, env: &mut Env<'_>, config: StreamConfig) -> Result<(), StoreError> {
-        let retention_before = self.config().retention;
+        let before = self.config();
+        let (retention_before, has_origins) =
+            (before.retention, before.mirror.is_some() || !before.sources.is_empty());
+        if has_origins && config.allow_msg_ttl && !before.allow_msg_ttl {
+            self.unindexed_ttls = self.store.state().last_sequence;
+        }
         if *self.config() != config {
             self.facts.config = Arc::new(config);
         }

@@ -22,6 +22,7 @@ const METADATA: &str = "facts";
 const LATEST: &str = "latest";
 const SCHEDULES: &str = "schedules";
 const SOURCES: &str = "sources";
+const UNINDEXED_TTLS: &str = "ttls";
 /// Followed by the last sequence of a run of message ids.
 const IDS_PREFIX: &str = "ids/";
 /// Marks a checkpoint of the first release, which reads message ids from the messages.
@@ -169,6 +170,9 @@ impl ReplicatedState {
         if let Some(item) = items.get(SCHEDULES) {
             self.schedules = Schedules::decode(item.clone()).ok_or_else(|| truncated(SCHEDULES))?;
         }
+        if let Some(item) = items.get(UNINDEXED_TTLS) {
+            self.unindexed_ttls = item.clone().try_get_u64_le().map_err(|_| truncated(UNINDEXED_TTLS))?;
+        }
         if items.get(SOURCES).is_some_and(|item| !self.positions.restore(item.clone())) {
             return Err(truncated(SOURCES));
         }
@@ -240,6 +244,7 @@ impl ReplicatedState {
             changes.extend(self.encode_config().map(|config| (CONFIG.into(), Some(config))));
             changes.push((METADATA.into(), Some(self.encode_metadata())));
             changes.push((IDS_IN_MESSAGES.into(), None));
+            changes.extend(self.unindexed_ttls_item().map(|(name, item)| (name, Some(item))));
         }
         if self.checkpoints.unsaved >= Unsaved::Entries {
             changes.push((LATEST.into(), Some(self.latest.encode())));
@@ -271,12 +276,18 @@ impl ReplicatedState {
         ]);
         items.extend(self.encode_config().map(|config| (CONFIG.into(), config)));
         items.extend(self.positions.encode().map(|positions| (SOURCES.into(), positions)));
+        items.extend(self.unindexed_ttls_item());
         let ids = self.dedupe.run(0, self.store.state().last_sequence);
         items.extend(ids.map(|(last, run)| (ids_item(last), run)));
         for (id, consumer) in self.consumers.iter_with_ids() {
             items.insert(consumer_item(consumer.name()), encode_consumer(id, consumer));
         }
         items
+    }
+
+    fn unindexed_ttls_item(&self) -> Option<(Box<str>, Bytes)> {
+        (self.unindexed_ttls > 0)
+            .then(|| (UNINDEXED_TTLS.into(), self.unindexed_ttls.to_le_bytes().to_vec().into()))
     }
 
     pub(super) fn encode_config(&self) -> Option<Bytes> {

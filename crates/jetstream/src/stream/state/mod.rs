@@ -65,6 +65,9 @@ pub(super) struct ReplicatedState {
     /// The newest stored message of each source.
     pub(super) positions: Positions,
     pub(super) latest: Latest,
+    /// Messages up to this sequence may have a TTL that the store does not know. Earlier releases do not record it,
+    /// so only the leader reads it and no digest covers it.
+    pub(super) unindexed_ttls: u64,
     /// Catalogue version of the configuration; zero if no command had one.
     pub(super) config_version: u64,
     /// Log index of the newest entry that is completely applied.
@@ -91,6 +94,7 @@ impl ReplicatedState {
             dead_letters: DeadLetters::default(),
             positions: Positions::default(),
             latest: Latest::default(),
+            unindexed_ttls: 0,
             config_version: 0,
             applied: 0,
             history: History::New,
