@@ -206,47 +206,6 @@ impl Consumer {
         leader.ready = true;
     }
 
-    /// Acknowledges all messages up to this one.
-    pub(super) fn ack_up_to(&mut self, ctx: &mut Context<'_>, sequence: u64) {
-        let sequence = sequence.min(self.state.delivered.stream);
-        let now = ctx.now();
-        let mut changed = false;
-        while let Some((first, _)) = self.state.pending.first_key_value()
-            && *first <= sequence
-        {
-            let first = *first;
-            changed = true;
-            self.release_subject(ctx, first);
-            self.state.finish(first);
-            if let Some(leader) = &mut self.leader {
-                leader.queue.remove(first);
-            }
-        }
-        let exhausted: Vec<u64> = self.state.exhausted.range(..=sequence).map(|(first, _)| *first).collect();
-        for first in exhausted {
-            changed = true;
-            self.state.exhausted.remove(&first);
-        }
-        if let Some(leader) = &mut self.leader
-            && (changed || sequence > leader.floor.stream)
-        {
-            // The floor also passes messages that were removed from the stream.
-            leader.finished(&self.state, sequence);
-            if !self.state.pending.is_empty() {
-                // Later messages that the filter skips join the floor with the next ack.
-                leader.floor.stream = leader.floor.stream.min(sequence);
-            }
-        }
-        if !changed {
-            return;
-        }
-        if let Some(leader) = &mut self.leader {
-            self.activity.acked_at = Some(now);
-            leader.record(Operation::AckedUpTo { sequence }, now);
-            leader.ready = true;
-        }
-    }
-
     /// Handles `-NAK`.
     fn nak(&mut self, ctx: &mut Context<'_>, delivery: Delivery, delay: Option<i64>, now: Timestamp) {
         let sequence = delivery.stream;

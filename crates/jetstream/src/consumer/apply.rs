@@ -25,6 +25,7 @@ impl Consumer {
         let current = operations.generation == state.generation;
         let applied = Applied { time: operations.at, ..Applied::default() };
         let mut transition = Transition { state, store: ctx.store, unacknowledged, applied };
+        let mut acked_up_to = None;
         while let Some(operation) = operations.next() {
             let operation = operation?;
             let cause = operations.cause.take();
@@ -34,10 +35,16 @@ impl Consumer {
             if is_follower {
                 self.activity.observe(operation, cause.as_ref(), operations.at, !unacknowledged);
             }
+            if let Operation::AckedUpTo { sequence } = operation {
+                acked_up_to = acked_up_to.max(Some(sequence));
+            }
             transition.apply(operation, operations.at, cause);
         }
         let applied = transition.applied;
         self.dirty = true;
+        if let Some(sequence) = acked_up_to {
+            self.complete_deferred_ack(ctx, sequence);
+        }
         if live {
             for sequence in &applied.given_up {
                 self.queue_dead_letter(ctx, *sequence);
@@ -47,6 +54,16 @@ impl Consumer {
             }
         }
         Ok(applied)
+    }
+
+    /// Acknowledges the messages up to this one in the committed state.
+    pub(super) fn commit_acks(&mut self, ctx: &Context<'_>, last: u64) -> Applied {
+        let state = self.leader.as_mut().map_or(&mut self.state, |leader| &mut leader.committed);
+        let mut transition =
+            Transition { state, store: ctx.store, unacknowledged: false, applied: Applied::default() };
+        transition.ack_up_to(last);
+        self.dirty = true;
+        transition.applied
     }
 
     /// Whether the stream must keep the message for this consumer, according to the committed state.

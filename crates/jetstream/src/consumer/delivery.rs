@@ -190,6 +190,9 @@ impl Consumer {
 
     /// The message to deliver next.
     fn candidate(&mut self, ctx: &mut Context<'_>) -> Result<Candidate, Idle> {
+        if self.has_deferred_ack() {
+            return Err(Idle::Later);
+        }
         if let Some(candidate) = self.queued(ctx) {
             return Ok(candidate);
         }

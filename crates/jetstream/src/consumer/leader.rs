@@ -62,6 +62,8 @@ pub(super) struct Leader {
     pub(super) floor: Position,
     /// Consumer info reports an ack floor of at least this, because a purge has removed the messages before.
     pub(super) purged_floor: u64,
+    /// The messages up to this sequence are acknowledged, but still in the working state. Zero if there are none.
+    pub(super) deferred_ack: u64,
     pub(super) queue: RedeliveryQueue,
     pub(super) deadlines: Deadlines,
     pub(super) batch: Batch,
@@ -157,6 +159,7 @@ impl Consumer {
             backlog: Backlog::default(),
             floor: self.state.floor(),
             purged_floor: 0,
+            deferred_ack: 0,
             queue: RedeliveryQueue::default(),
             deadlines: Deadlines::default(),
             batch: Batch::default(),
@@ -351,6 +354,6 @@ mod tests {
     fn an_idle_leader_is_small() {
         let config = size_of::<api::jetstream::consumer::ConsumerConfig>();
         let sizes = [size_of::<Consumer>(), size_of::<Leader>(), config];
-        assert!(sizes.iter().sum::<usize>() <= 1_616, "{sizes:?}");
+        assert!(sizes.iter().sum::<usize>() <= 1_624, "{sizes:?}");
     }
 }

@@ -5,6 +5,7 @@
 //! become one command per turn (`take_command`). Stepping down discards the copy.
 
 mod ack;
+mod ack_all;
 mod activity;
 mod advisory;
 mod apply;

@@ -54,7 +54,7 @@ impl Consumer {
     pub(super) fn give_up(&mut self, ctx: &mut Context<'_>, sequence: u64) {
         let now = ctx.now();
         let Some(pending) = self.state.pending.get(&sequence).copied() else { return };
-        if self.state.is_given_up(sequence) {
+        if self.state.is_given_up(sequence) || self.is_ack_deferred(sequence) {
             return;
         }
         self.advise_max_deliveries(ctx, sequence, u64::from(pending.count));

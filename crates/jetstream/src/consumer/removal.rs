@@ -53,7 +53,7 @@ impl Consumer {
         leader.subject_limit.finished(&self.settings, &removed.subject);
         leader.ready = true;
         leader.finished(&self.state, sequence);
-        if reason == RemoveReason::Acked {
+        if reason == RemoveReason::Acked || self.is_ack_deferred(sequence) {
             return;
         }
         self.activity.acked_at = Some(ctx.now());

@@ -24,6 +24,7 @@ impl Consumer {
         leader.committed = self.state.clone();
         leader.next = self.state.delivered.stream.saturating_add(1);
         (leader.floor, leader.purged_floor) = (self.state.floor(), 0);
+        leader.deferred_ack = 0;
         leader.queue.clear();
         leader.batch.forget_operations();
         leader.release_all(ctx);

@@ -170,6 +170,17 @@ impl State {
         Some(pending)
     }
 
+    /// The highest sequence up to `last` that an ack-all reaches with `count` pending and `count` exhausted messages.
+    pub(super) fn ack_step_end(&self, last: u64, count: u64) -> u64 {
+        let count = usize::try_from(count).unwrap_or(usize::MAX);
+        if self.pending.len().max(self.exhausted.len()) <= count {
+            return last;
+        }
+        let pending = self.pending.range(..=last).nth(count).map(|(sequence, _)| sequence);
+        let exhausted = self.exhausted.range(..=last).nth(count).map(|(sequence, _)| sequence);
+        pending.into_iter().chain(exhausted).min().map_or(last, |beyond| beyond.saturating_sub(1))
+    }
+
     /// Moves a pending message to the exhausted ones.
     pub(super) fn exhaust(&mut self, sequence: u64) -> Option<Pending> {
         let pending = self.finish(sequence)?;

@@ -163,6 +163,32 @@ fn count_steps(bench: &mut Bench) -> usize {
     steps
 }
 
+#[test]
+fn a_large_ack_takes_small_steps_and_is_reported_as_one() {
+    for members in [LIMITS, INTEREST] {
+        let (mut bench, ack) = filled(members);
+        bench.ack(&ack, Some(&Bytes::from_static(b"confirmed")), b"");
+        assert_eq!(bench.stream.consumer("c").unwrap().ack_floor().stream, 0);
+        bench.request(Request::ConsumerInfo { consumer: "c".into() });
+        bench.pull("5");
+        assert!(count_steps(&mut bench) >= 250 / (STEP as usize + 2));
+        let mut seen = Vec::new();
+        for effect in bench.settle() {
+            match effect {
+                Effect::Send(send) => seen.push(String::from_utf8_lossy(&send.subject).into_owned()),
+                Effect::Reply(_, Ok(Response::Consumer(info))) => {
+                    seen.push(format!("{} {}", info.ack_floor.stream_seq, info.num_ack_pending));
+                }
+                _ => {}
+            }
+        }
+        assert_eq!(seen, ["confirmed", "250 0"]);
+        assert_eq!(bench.stream.consumer("c").unwrap().delivered().stream, 255);
+        bench.world.limits.server.step_removals_max = u64::MAX;
+        assert_eq!(bench.replayed().content_digest().unwrap(), bench.stream.content_digest().unwrap());
+    }
+}
+
 /// 3,000 messages, of which a few came from the sources `A`, `B` and `C`.
 fn with_sourced_messages() -> Bench {
     let mut bench = Bench::with(LIMITS);

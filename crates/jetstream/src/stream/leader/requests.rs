@@ -13,6 +13,7 @@ use super::pending::PendingCommand;
 use super::validate::{View, staged_error};
 use super::{Leader, consumer_requests as consumers, import};
 use crate::command::Command;
+use crate::consumer::Consumer;
 use crate::effect::Effect;
 use crate::request::{Request, Token, check_purge};
 use crate::stream::context::Context;
@@ -62,8 +63,8 @@ impl Leader {
             // The log orders these.
             Request::UpdateStream { .. } | Request::Purge(_) | Request::DeleteMessage { .. } => false,
             Request::DirectGet { request, .. } if is_unaffected(&self.proposer.view(ctx), request) => false,
-            // Under these policies, acks remove messages.
-            _ if ctx.state.config().retention != Retention::Limits => {
+            // Under the other policies, acks remove messages.
+            _ if ctx.state.config().retention != Retention::Limits || awaits_ack(ctx, request) => {
                 self.proposer.propose_consumer_states(ctx);
                 !self.proposer.pending.is_empty()
             }
@@ -245,6 +246,15 @@ pub fn check_purgeable(config: &StreamConfig) -> Result<(), ApiError> {
         return Err(ErrorCode::STREAM_PURGE_FAILED.because("stream purge not permitted"));
     }
     Ok(())
+}
+
+/// Whether the request asks about a consumer whose state shows a large ack only once that is applied.
+fn awaits_ack(ctx: &Context<'_>, request: &Request) -> bool {
+    let (Request::ConsumerInfo { consumer } | Request::ResetConsumer { consumer, .. }) = request else {
+        return false;
+    };
+    let consumers = &ctx.state.consumers;
+    consumers.find(consumer).and_then(|id| consumers.get(id)).is_some_and(Consumer::has_deferred_ack)
 }
 
 /// Whether a direct get asks for one message that no pending command can change. Reads of a key-value bucket

@@ -7,6 +7,7 @@ use api::jetstream::stream::Retention;
 use store::Timestamp;
 use store::stream::Error as StoreError;
 
+use super::steps::Progress;
 use super::{ApplyError, Env, Outcome, ReplicatedState, Unsaved};
 use crate::consumer::{Consumer, Start, Update};
 
@@ -100,6 +101,12 @@ impl ReplicatedState {
         id: u64,
         command: &[u8],
     ) -> Result<Outcome, ApplyError> {
+        let allowance = self.steps.allowance;
+        if let Some(last) = self.consumers.get(id).and_then(|consumer| consumer.large_ack(command, allowance))
+        {
+            self.advance_in_steps(env, id, command.to_vec(), last)?;
+            return Ok(Outcome::ConsumerAdvanced);
+        }
         let (consumers, mut ctx) = self.consumers_mut(env);
         if let Some(applied) = consumers.apply(&mut ctx, id, command) {
             let applied = applied.map_err(|error| ApplyError::Consumer { id, reason: error.to_string() })?;
@@ -107,5 +114,30 @@ impl ReplicatedState {
             self.remove_acked(env, id, applied)?;
         }
         Ok(Outcome::ConsumerAdvanced)
+    }
+
+    /// Applies a valid command that acknowledges many messages, up to `last`.
+    fn advance_in_steps(
+        &mut self,
+        env: &mut Env<'_>,
+        id: u64,
+        command: Vec<u8>,
+        last: u64,
+    ) -> Result<(), StoreError> {
+        self.in_steps(env, move |state, env| {
+            let count = state.steps.allowance;
+            let (consumers, mut ctx) = state.consumers_mut(env);
+            let step =
+                consumers.call(&mut ctx, id, |consumer, ctx| consumer.apply_ack_step(ctx, last, count));
+            let Some((applied, is_done)) = step else { return Ok(Progress::Done) };
+            state.remove_acked(env, id, applied)?;
+            Ok(if is_done { Progress::Done } else { Progress::Paused })
+        })?;
+        self.then(env, move |state, env| {
+            let (consumers, mut ctx) = state.consumers_mut(env);
+            let Some(Ok(applied)) = consumers.apply(&mut ctx, id, &command) else { return Ok(()) };
+            state.latest.note_time(applied.time);
+            state.remove_acked(env, id, applied)
+        })
     }
 }
