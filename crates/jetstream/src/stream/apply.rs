@@ -16,8 +16,13 @@ use crate::command::{Command, commands, offset_after};
 use crate::effect::{Effect, Effects};
 use crate::outside::Outside;
 
-/// Bytes of committed entries that may queue behind a paused command. Beyond that it is finished at once.
+/// Bytes of committed entries that may queue behind a paused command. Each further entry takes a step itself.
 const QUEUED_BYTES_MAX: usize = 64 << 20;
+/// Such a step has one removal for this many bytes of the entry. That rate doubles with each further multiple of the
+/// limit, so the queue grows with the logarithm of the command's work, and a turn's work follows its input.
+const OVERFLOW_BYTES_PER_REMOVAL: u64 = 8;
+/// A step applies this many bytes of queued entries for each removal of its allowance.
+const APPLIED_BYTES_PER_REMOVAL: u64 = 512;
 /// Subjects that the store prefetches at a time.
 const PREFETCH: usize = 32;
 
@@ -66,8 +71,10 @@ impl Stream {
         let limits = &outside.limits().server;
         if self.is_applying() {
             self.entries.push_back(index, entry.clone());
-            if self.entries.bytes > QUEUED_BYTES_MAX.min(limits.queue_bytes_max) {
-                self.finish_apply(outside, effects);
+            let times_full = self.entries.bytes / limits.queue_bytes_max.clamp(1, QUEUED_BYTES_MAX);
+            if let Some(doublings) = times_full.checked_sub(1) {
+                let removals = (entry.len() as u64).div_ceil(OVERFLOW_BYTES_PER_REMOVAL);
+                self.take_step(outside, effects, removals.saturating_mul(1 << doublings.min(63)));
             }
         } else if self.failure().is_none() {
             self.state.begin_step(limits.step_removals_max);
@@ -75,18 +82,23 @@ impl Stream {
         }
     }
 
-    /// Whether an entry is partly applied. Such a stream cannot be checkpointed, exported or compared.
+    /// Whether an entry is partly applied or queued. Such a stream cannot be checkpointed, exported or compared, and
+    /// the driver should hold its messages back.
     #[inline]
     pub fn is_applying(&self) -> bool {
         !self.entries.entries.is_empty()
     }
 
-    /// Takes the next step of a partly applied entry, and applies the entries behind it once it is done.
+    /// Takes the next step of a partly applied entry, or of the entries behind it.
     pub fn continue_apply(&mut self, outside: &mut dyn Outside, effects: &mut Effects) {
-        if !self.is_applying() {
-            return;
+        if self.is_applying() {
+            let allowance = outside.limits().server.step_removals_max;
+            self.take_step(outside, effects, allowance.max(1));
         }
-        self.state.begin_step(outside.limits().server.step_removals_max.max(1));
+    }
+
+    fn take_step(&mut self, outside: &mut dyn Outside, effects: &mut Effects, allowance: u64) {
+        self.state.begin_step(allowance);
         let failed_lookups = self.state.store.integrity().failed_lookups;
         if let Err(error) = self.state.resume(&mut Env { outside, effects }) {
             return self.fail(effects, &error);
@@ -99,9 +111,12 @@ impl Stream {
             leader.command_resumed(&mut ctx);
             leader.execute_ready_requests(&mut ctx, &mut self.direct_gets);
         }
-        while !self.state.is_paused()
+        let mut bytes_left = allowance.saturating_mul(APPLIED_BYTES_PER_REMOVAL);
+        while bytes_left > 0
+            && !self.state.is_paused()
             && let Some((index, entry)) = self.entries.pop_front()
         {
+            bytes_left = bytes_left.saturating_sub(entry.len() as u64);
             self.apply_entry(outside, effects, index, &entry);
         }
         self.cover(self.entries.covered);

@@ -30,7 +30,6 @@ pub struct Incoming<'a> {
 impl Stream {
     /// Handles a client's publish. A follower drops it.
     pub fn handle_publish(&mut self, outside: &mut dyn Outside, effects: &mut Effects, publish: Publish) {
-        self.relieve_backlog(outside, effects);
         if let Some((leader, mut ctx)) = self.as_leader(outside, effects) {
             leader.handle_publish(&mut ctx, publish);
         }
@@ -79,7 +78,6 @@ impl Stream {
                 _ => effects.push(Effect::Reply(token, Err(error))),
             };
         }
-        self.relieve_backlog(outside, effects);
         let Some(leader) = &mut self.leader else { return self.read(outside, effects, token, request) };
         let mut ctx = Context::new(&mut self.state, &self.health, outside, effects);
         leader.handle_request(&mut ctx, &mut self.direct_gets, token, request);
@@ -167,15 +165,5 @@ impl Stream {
 
     fn failure_error(&self) -> Option<ApiError> {
         self.failure().map(|failure| ErrorCode::STREAM_GENERAL.because(&failure.reason))
-    }
-
-    /// Finishes a paused command if so much input waits for it that more would be refused.
-    #[inline]
-    fn relieve_backlog(&mut self, outside: &mut dyn Outside, effects: &mut Effects) {
-        if self.is_applying()
-            && self.leader.as_ref().is_some_and(|leader| leader.is_backlog_full(outside.limits()))
-        {
-            self.finish_apply(outside, effects);
-        }
     }
 }

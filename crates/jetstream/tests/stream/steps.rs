@@ -130,7 +130,7 @@ fn a_leader_that_steps_down_between_steps_finishes_without_an_answer() {
 }
 
 #[test]
-fn a_flood_of_publishes_ends_the_pauses_instead_of_being_refused() {
+fn waiting_publishes_do_not_lengthen_a_step() {
     let (mut bench, _) = filled(LIMITS);
     bench.world.limits.server.queue_bytes_max = 3000;
     purge(&mut bench, "{}");
@@ -138,9 +138,26 @@ fn a_flood_of_publishes_ends_the_pauses_instead_of_being_refused() {
     for _ in 0..5 {
         bench.publish("s.a", Bytes::new(), vec![0; 1000].into(), Some("r"));
     }
-    assert!(!bench.stream.is_applying());
-    assert_eq!(answers_with(&bench.settle(), r#""error""#), 0);
-    assert_eq!(bench.stream.state().messages, 5);
+    assert!(bench.stream.state().messages >= 300 - 2 * STEP);
+    assert_eq!(answers_with(&bench.settle(), r#""error""#), 2);
+    assert_eq!(bench.stream.state().messages, 3);
+}
+
+#[test]
+fn entries_beyond_a_full_queue_take_steps_in_proportion_to_their_size() {
+    let (mut bench, _) = filled(LIMITS);
+    bench.world.limits.server.queue_bytes_max = 1000;
+    purge(&mut bench, "{}");
+    bench.held.push(bench.effects.proposal.split().freeze());
+    for _ in 0..50 {
+        bench.publish("s.a", Bytes::new(), Bytes::new(), None);
+        bench.held.push(bench.effects.proposal.split().freeze());
+    }
+    bench.commit();
+    assert!(bench.stream.is_applying() && bench.stream.state().messages < 250);
+    bench.settle();
+    assert!(bench.largest_step <= 2 * STEP, "{}", bench.largest_step);
+    assert_eq!(bench.stream.state().messages, 50);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Holds back the messages of one stream while its disk or its followers are behind.
+//! Holds back the messages of one stream while its disk or its followers are behind, or it applies a long command.
 //!
 //! Requests queue behind waiting messages, so that they see them. Pulls, acks and direct gets never wait.
 
@@ -43,7 +43,7 @@ impl Replica {
     fn takes_message(&self, cx: &Context) -> bool {
         let pending = self.effects.proposal.len() as u64;
         let has_share = !self.is_replicated() || cx.admission.may_propose(self.uncommitted_bytes(), pending);
-        has_share && !(self.is_durable() && cx.is_disk_behind())
+        has_share && !(self.is_durable() && cx.is_disk_behind()) && !self.stream.is_applying()
     }
 
     #[inline]

@@ -161,10 +161,6 @@ impl Leader {
         !self.backlog.is_empty() || state.is_paused()
     }
 
-    pub(super) fn is_backlog_full(&self, limits: &Limits) -> bool {
-        self.backlog.is_full(limits)
-    }
-
     /// The stream's info, with the parts that only the leader knows.
     pub(super) fn stream_info(&self, state: &ReplicatedState, health: &Health, now: Timestamp) -> StreamInfo {
         let mut info = info::stream_info(state, health, now);
