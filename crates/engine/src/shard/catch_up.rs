@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use jetstream::stream::transfer::Installed;
 use multiraft::GroupId;
 
 use super::context::Context;
@@ -124,8 +125,14 @@ fn install_chunks(replica: &mut Replica, cx: &mut Context) -> bool {
             break;
         }
         let Some(chunk) = session.received.remove(&session.next) else { break };
-        let Some(is_complete) = replica.install(cx, chunk) else { break };
+        let Some(installed) = replica.install(cx, &chunk) else { break };
         let Some(session) = cx.catch_ups.sessions.get_mut(&group) else { break };
+        if installed == Installed::Step {
+            session.received.insert(session.next, chunk);
+            cx.agenda.applying.insert(group);
+            break;
+        }
+        let is_complete = installed == Installed::Snapshot;
         (session.next, session.idle_ticks, session.is_complete) = (session.next + 1, 0, is_complete);
         let (leader, ack) =
             (session.leader, StreamFrame::ChunkAck { session: session.id, next: session.next });
@@ -156,7 +163,9 @@ fn finish_session(replicas: &mut Replicas, group: GroupId) {
 pub(super) fn tick(replicas: &mut Replicas) {
     let mut sessions = std::mem::take(&mut replicas.cx.catch_ups.sessions);
     sessions.retain(|group, session| {
-        if replicas.get(*group).is_some_and(Replica::is_checkpointing) {
+        if replicas.get(*group).is_some_and(Replica::is_checkpointing)
+            || replicas.cx.agenda.applying.contains(group)
+        {
             wait_for_disk(&mut replicas.cx, *group, session);
         } else if session.is_requested
             && !session.is_complete

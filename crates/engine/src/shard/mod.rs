@@ -298,6 +298,9 @@ impl Machine for Shard {
         self.inputs = inputs;
         for group in std::mem::take(&mut self.replicas.cx.agenda.applying) {
             self.replicas.with(group, Replica::continue_applying);
+            if self.replicas.cx.phase == Phase::Running {
+                catch_up::advance(&mut self.replicas, group);
+            }
         }
         if self.replicas.cx.phase == Phase::Running {
             input::resume_backlogs(&mut self.replicas);

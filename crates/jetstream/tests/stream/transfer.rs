@@ -8,13 +8,16 @@ use api::jetstream::stream::{Retention, Storage, StreamConfig};
 use bytes::Bytes;
 use jetstream::effect::{Effect, Effects};
 use jetstream::facts::StreamFacts;
-use jetstream::stream::transfer::{ExportError, InstallError};
+use jetstream::stream::transfer::{ExportError, InstallError, Installed};
 use jetstream::{Request, Stream};
 use store::disk::fault::{FaultDisk, Loss};
 use store::stream::{Cache, Error as StoreError, FileOptions, FileStore, MemoryStore, Recovered};
 
 use crate::harness::{Bench, World};
 use crate::model::{Random, config, facts, step};
+
+/// Messages that one step of an install may remove.
+const STEP: u64 = 3;
 
 /// A follower on its own disk.
 struct Replica {
@@ -48,7 +51,15 @@ impl Replica {
     }
 
     fn install(&mut self, chunk: &Bytes) -> Result<bool, InstallError> {
-        self.stream.install(&mut self.world, &mut self.effects, chunk.clone())
+        self.world.limits.server.step_removals_max = STEP;
+        loop {
+            let before = self.stream.state().messages;
+            let installed = self.stream.install(&mut self.world, &mut self.effects, chunk)?;
+            assert!(before <= self.stream.state().messages + STEP, "a step removed too many messages");
+            if installed != Installed::Step {
+                return Ok(installed == Installed::Snapshot);
+            }
+        }
     }
 
     /// Returns the number of bytes transferred.
@@ -296,4 +307,17 @@ fn a_loss_without_an_index_needs_a_rebuild_until_it_is_written_off() {
     replica.checkpoint();
     replica.crash();
     assert_eq!((replica.stream.needs_rebuild(), replica.stream.state().messages), (false, 99));
+}
+
+#[test]
+fn gaps_at_the_start_in_the_middle_and_at_the_end_are_removed_in_steps() {
+    for erase in [false, true] {
+        let mut bench = populated();
+        let mut replica = Replica::copy_of(&mut bench.stream);
+        (1..=100)
+            .filter(|sequence| sequence % 30 != 0)
+            .for_each(|sequence| delete(&mut bench, sequence, erase));
+        replica.catch_up(&mut bench.stream);
+        assert_eq!(replica.stream.content_digest().unwrap(), bench.stream.content_digest().unwrap());
+    }
 }

@@ -2,9 +2,8 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use bytes::Bytes;
 use jetstream::Stream;
-use jetstream::stream::transfer::InstallError;
+use jetstream::stream::transfer::{InstallError, Installed};
 use multiraft::{Membership, Position, SnapshotMeta};
 use store::disk::Failure;
 
@@ -95,13 +94,15 @@ impl Replica {
         true
     }
 
-    /// Installs one chunk, and returns whether it was the last. An error ends the session and returns `None`.
-    pub(in crate::shard) fn install(&mut self, cx: &mut Context, chunk: Bytes) -> Option<bool> {
-        self.checkpoints.add_dirty(chunk.len());
+    /// Installs one chunk, or a step of it. An error ends the session and returns `None`.
+    pub(in crate::shard) fn install(&mut self, cx: &mut Context, chunk: &[u8]) -> Option<Installed> {
         let result = self.call(cx, |stream, outside, effects| stream.install(outside, effects, chunk));
-        let is_complete = result.inspect_err(|error| self.install_failed(cx, error)).ok()?;
+        let installed = result.inspect_err(|error| self.install_failed(cx, error)).ok()?;
+        if installed != Installed::Step {
+            self.checkpoints.add_dirty(chunk.len());
+        }
         self.salvage = Vec::new();
-        Some(is_complete)
+        Some(installed)
     }
 
     fn install_failed(&mut self, cx: &mut Context, error: &InstallError) {

@@ -21,6 +21,17 @@ const ITEMS_BYTES_MAX: usize = u32::MAX as usize;
 /// Subjects that the store prefetches at a time.
 const PREFETCH: usize = 32;
 
+/// How far [`Stream::install`] got.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Installed {
+    /// One step of the chunk's removals. The same chunk must be passed again.
+    Step,
+    /// The whole chunk.
+    Chunk,
+    /// The last chunk.
+    Snapshot,
+}
+
 /// A transfer in progress.
 #[derive(Debug)]
 pub(super) struct Receiving {
@@ -29,6 +40,12 @@ pub(super) struct Receiving {
     previous: u64,
     /// End of the last live range.
     reconciled: u64,
+    /// Bytes of the current chunk whose ranges are reconciled.
+    offset: usize,
+    /// Where the removal of the current gap continues.
+    gap_cursor: Option<u64>,
+    /// Removals left in this step.
+    allowance: u64,
     /// Number of live messages so far that this replica should already hold.
     expected: u64,
     items: BTreeMap<Box<str>, Vec<u8>>,
@@ -55,16 +72,16 @@ impl Stream {
         self.transfer.is_installing
     }
 
-    /// Installs the next chunk of a snapshot and returns whether it was the last. A first chunk abandons
-    /// any transfer in progress but keeps its messages.
+    /// Installs the next chunk of a snapshot, or a step of it. A first chunk abandons any transfer in progress
+    /// but keeps its messages.
     pub fn install(
         &mut self,
         outside: &mut dyn Outside,
         effects: &mut Effects,
-        chunk: Bytes,
-    ) -> Result<bool, InstallError> {
+        chunk: &[u8],
+    ) -> Result<Installed, InstallError> {
         assert!(!self.is_leading(), "a leader cannot install a snapshot");
-        let chunk = Chunk::parse(self.state.facts.identity.group, &chunk)?;
+        let chunk = Chunk::parse(self.state.facts.identity.group, chunk)?;
         if self.needs_rebuild() {
             return Err(InstallError::Diverged("it has lost data".to_owned()));
         }
@@ -76,7 +93,7 @@ impl Stream {
             self.fail(effects, error);
         }
         self.settle(outside);
-        installed.map(|()| chunk.kind == Kind::End)
+        installed
     }
 
     fn install_chunk(
@@ -84,7 +101,7 @@ impl Stream {
         outside: &mut dyn Outside,
         effects: &mut Effects,
         chunk: &Chunk<'_>,
-    ) -> Result<(), InstallError> {
+    ) -> Result<Installed, InstallError> {
         let mut receiving = if chunk.kind == Kind::Header {
             self.begin_install(Header::parse(chunk.body)?)?
         } else {
@@ -92,18 +109,25 @@ impl Stream {
             current.ok_or(InstallError::OutOfOrder)?
         };
         self.state.checkpoints.mark(Unsaved::Entries);
-        match chunk.kind {
-            Kind::Header => {}
-            Kind::Ranges if chunk.body.is_empty() => self.end_ranges(effects, &receiving)?,
+        receiving.allowance = outside.limits().server.step_removals_max.max(1);
+        let installed = match chunk.kind {
+            Kind::Header => Installed::Chunk,
+            Kind::Ranges if chunk.body.is_empty() => self.end_ranges(effects, &mut receiving)?,
             Kind::Ranges => self.install_ranges(&mut receiving, chunk.body)?,
-            Kind::Messages => self.install_messages(&receiving.header, chunk.body)?,
-            Kind::Items => receiving.add_items(chunk.body)?,
-            Kind::End => return self.complete_install(outside, effects, *receiving),
+            Kind::Messages => {
+                self.install_messages(&receiving.header, chunk.body).map(|()| Installed::Chunk)?
+            }
+            Kind::Items => receiving.add_items(chunk.body).map(|()| Installed::Chunk)?,
+            Kind::End => {
+                return self.complete_install(outside, effects, *receiving).map(|()| Installed::Snapshot);
+            }
             Kind::Basis | Kind::Repair => return Err(Malformed::Content.into()),
+        };
+        if installed == Installed::Chunk {
+            (receiving.previous, receiving.offset) = (chunk.checksum, 0);
         }
-        receiving.previous = chunk.checksum;
         self.transfer.receiving = Some(receiving);
-        Ok(())
+        Ok(installed)
     }
 
     fn begin_install(&mut self, header: Header) -> Result<Box<Receiving>, InstallError> {
@@ -127,41 +151,70 @@ impl Stream {
             self.state.store.set_last(0, None)?;
         }
         let items = BTreeMap::new();
-        Ok(Box::new(Receiving { header, previous: 0, reconciled: 0, expected: 0, items, items_bytes: 0 }))
+        Ok(Box::new(Receiving {
+            header,
+            previous: 0,
+            reconciled: 0,
+            offset: 0,
+            gap_cursor: None,
+            allowance: 0,
+            expected: 0,
+            items,
+            items_bytes: 0,
+        }))
     }
 
-    fn install_ranges(&mut self, receiving: &mut Receiving, mut body: &[u8]) -> Result<(), InstallError> {
+    fn install_ranges(&mut self, receiving: &mut Receiving, body: &[u8]) -> Result<Installed, InstallError> {
         let held = self.state.store.state().last_sequence;
-        while !body.is_empty() {
-            let (first, last) = (wire::get_sequence(&mut body)?, wire::get_sequence(&mut body)?);
+        let mut rest = body.get(receiving.offset..).ok_or(Malformed::Content)?;
+        while !rest.is_empty() {
+            let (first, last) = (wire::get_sequence(&mut rest)?, wire::get_sequence(&mut rest)?);
             if first <= receiving.reconciled || last < first {
                 return Err(Malformed::Content.into());
             }
-            self.remove_gap(receiving, held.min(first - 1))?;
+            if !self.remove_gap(receiving, held.min(first - 1))? {
+                return Ok(Installed::Step);
+            }
             receiving.expected += (held.min(last) + 1).saturating_sub(first);
-            receiving.reconciled = last;
+            (receiving.reconciled, receiving.offset) = (last, body.len() - rest.len());
         }
-        Ok(())
+        Ok(Installed::Chunk)
     }
 
-    /// Removes the messages between the last live range and `up_to`.
-    fn remove_gap(&mut self, receiving: &Receiving, mut up_to: u64) -> Result<(), StoreError> {
-        let erase = receiving.header.erasures != self.transfer.erasures;
+    /// Removes the messages between the last live range and `up_to`. Returns false if it needs another step.
+    fn remove_gap(&mut self, receiving: &mut Receiving, up_to: u64) -> Result<bool, StoreError> {
+        let (store, erase) = (&mut self.state.store, receiving.header.erasures != self.transfer.erasures);
         if receiving.reconciled == 0 && !erase {
-            return self.state.store.purge(up_to, &mut |_| {});
+            let max = usize::try_from(receiving.allowance).unwrap_or(usize::MAX);
+            let found = store.search(&Filter::All, receiving.gap_cursor.unwrap_or(0)..=up_to, max)?;
+            store.purge(found.next.map_or(up_to, |next| up_to.min(next.saturating_sub(1))), &mut |_| {})?;
+            receiving.allowance = receiving.allowance.saturating_sub(found.sequences.len() as u64);
+            receiving.gap_cursor = found.next;
+            return Ok(found.next.is_none());
         }
+        let mut up_to = receiving.gap_cursor.take().unwrap_or(up_to);
         while up_to > receiving.reconciled
-            && let Some(sequence) = self.state.store.last(&Filter::All, up_to)?
+            && let Some(sequence) = store.last(&Filter::All, up_to)?
             && sequence > receiving.reconciled
         {
-            self.state.store.remove(sequence, erase)?;
-            up_to = sequence - 1;
+            if receiving.allowance == 0 {
+                receiving.gap_cursor = Some(sequence);
+                return Ok(false);
+            }
+            store.remove(sequence, erase)?;
+            (up_to, receiving.allowance) = (sequence - 1, receiving.allowance - 1);
         }
-        Ok(())
+        Ok(true)
     }
 
-    fn end_ranges(&mut self, effects: &mut Effects, receiving: &Receiving) -> Result<(), InstallError> {
-        self.remove_gap(receiving, self.state.store.state().last_sequence)?;
+    fn end_ranges(
+        &mut self,
+        effects: &mut Effects,
+        receiving: &mut Receiving,
+    ) -> Result<Installed, InstallError> {
+        if !self.remove_gap(receiving, self.state.store.state().last_sequence)? {
+            return Ok(Installed::Step);
+        }
         let (held, expected) = (self.state.store.state().messages, receiving.expected);
         if held != expected {
             return Err(InstallError::Diverged(format!("it has {held} of {expected} earlier messages")));
@@ -174,7 +227,7 @@ impl Stream {
             // Free the space of the removed messages for the new ones.
             effects.push(Effect::Checkpoint);
         }
-        Ok(())
+        Ok(Installed::Chunk)
     }
 
     fn install_messages(&mut self, header: &Header, body: &[u8]) -> Result<(), InstallError> {

@@ -14,6 +14,7 @@ use bytes::{Buf, BufMut, Bytes};
 use store::stream::{Error as StoreError, Items};
 
 pub use export::Export;
+pub use install::Installed;
 pub use wire::Malformed;
 
 #[cfg(doc)]
