@@ -10,14 +10,14 @@ use api::jetstream::account::AccountStats;
 use api::jetstream::response::{MsgGet, StreamNames};
 use api::jetstream::staging::{Import, Imported};
 use api::jetstream::stream::{StoredMessage, StreamState};
-use async_nats::{Client, ConnectOptions, Event, ServerAddr};
+use async_nats::{Client, ConnectOptions, Event, ServerAddr, ServerError};
 use bytes::Bytes;
 use config::options::{Certificate, Tls};
 use percent_encoding::percent_decode_str;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, broadcast};
 
 use super::error::{Error, print, unless};
 use super::options::Endpoint;
@@ -36,6 +36,8 @@ const READ_BYTES_MAX: u32 = 16 << 20;
 const READ_BYTES_MIN: u32 = 128 << 10;
 /// Room for the fields around the text of a part.
 const PART_FIELDS_BYTES: usize = 128;
+/// Permission errors that a waiting request may be behind with.
+const VIOLATIONS_MAX: usize = 1024;
 
 pub(super) struct Connection {
     client: Client,
@@ -43,6 +45,8 @@ pub(super) struct Connection {
     side: &'static str,
     prefix: String,
     reads: Semaphore,
+    /// The server's permission errors. It sends them in place of an answer.
+    violations: broadcast::Sender<String>,
 }
 
 #[derive(Deserialize)]
@@ -60,15 +64,23 @@ impl Connection {
             return Err(failed("WebSocket URLs are not supported; use nats:// or tls://".to_owned()));
         }
         let options = connect_options(endpoint, &addresses).map_err(failed)?;
-        let options = options.event_callback(move |event| async move {
-            if let Event::ServerError(_) | Event::Disconnected = event {
-                print(&format!("{side}: {event}"));
+        let violations = broadcast::Sender::new(VIOLATIONS_MAX);
+        let reported = violations.clone();
+        let options = options.event_callback(move |event| {
+            match &event {
+                Event::ServerError(ServerError::Other(text)) if text.starts_with("Permissions Violation") => {
+                    // The request may have ended already.
+                    let _ = reported.send(text.clone());
+                }
+                Event::ServerError(_) | Event::Disconnected => print(&format!("{side}: {event}")),
+                _ => {}
             }
+            async {}
         });
         let client = Box::pin(options.connect(addresses)).await;
         let client = client.map_err(|error| failed(format!("cannot connect: {error}")))?;
         let prefix = endpoint.domain.as_ref().map_or_else(|| "$JS".to_owned(), |name| format!("$JS.{name}"));
-        Ok(Self { client, side, prefix, reads: Semaphore::new(READ_BYTES_MAX as usize) })
+        Ok(Self { client, side, prefix, reads: Semaphore::new(READ_BYTES_MAX as usize), violations })
     }
 
     pub(super) fn is_myelin(&self) -> bool {
@@ -88,11 +100,16 @@ impl Connection {
     async fn send<T: DeserializeOwned>(&self, path: &str, body: Bytes) -> Result<T, Error> {
         let side = self.side;
         let failed = |reason: &dyn std::fmt::Display| Error::Failed(format!("{side}: {path}: {reason}"));
-        let mut attempts = 0;
+        let (subject, mut attempts) = (format!("{}.API.{path}", self.prefix), 0);
         loop {
             attempts += 1;
-            let request = self.client.request(format!("{}.API.{path}", self.prefix), body.clone());
-            let error = match tokio::time::timeout(REQUEST_TIMEOUT * (1 << (attempts - 1)), request).await {
+            let denial = await_denial(self.violations.subscribe(), &subject);
+            let request = self.client.request(subject.clone(), body.clone());
+            let result = tokio::select! {
+                result = tokio::time::timeout(REQUEST_TIMEOUT * (1 << (attempts - 1)), request) => result,
+                text = denial => return Err(Error::Permanent(format!("{side}: {text}; grant that to its user"))),
+            };
+            let error = match result {
                 Err(_) => failed(&"no answer in time; check the servers and the user's permissions"),
                 Ok(Err(error)) => failed(&error),
                 Ok(Ok(answer)) => {
@@ -158,7 +175,11 @@ impl Connection {
             let page: Value =
                 self.request(&format!("CONSUMER.LIST.{name}"), &json!({"offset": offset})).await?;
             let has_entries = |list: &&Value| !list.is_null() && **list != json!([]) && **list != json!({});
-            if let Some(names) = [&page["missing"], &page["offline"]].into_iter().find(has_entries) {
+            // nats-server lists the consumers that need a newer version of it as offline.
+            if let Some(reasons) = Some(&page["offline"]).filter(has_entries) {
+                return Err(Error::Permanent(format!("{}: consumers are offline: {reasons}", self.side)));
+            }
+            if let Some(names) = Some(&page["missing"]).filter(has_entries) {
                 return Err(Error::Failed(format!("{}: consumers {names} do not answer", self.side)));
             }
             let listed = page["consumers"].as_array().map_or(&[][..], Vec::as_slice);
@@ -169,7 +190,9 @@ impl Connection {
             }
         }
         let snapshot = Snapshot::parse(info, consumers.into_values());
-        snapshot.map(Some).map_err(|error| Error::Failed(format!("{}: unreadable info: {error}", self.side)))
+        snapshot
+            .map(Some)
+            .map_err(|error| Error::Permanent(format!("{}: unreadable info: {error}", self.side)))
     }
 
     /// The first message at or after a sequence. `size` is what such a message is expected to have.
@@ -207,6 +230,21 @@ impl Connection {
                 return Ok(answer.state);
             }
             offset = end;
+        }
+    }
+}
+
+/// Waits for the server to deny a request to this subject, or the subscription for its answer.
+async fn await_denial(mut violations: broadcast::Receiver<String>, subject: &str) -> String {
+    // A server removes the prefix of its own domain.
+    let path = subject.split_once(".API.").map_or(subject, |(_, path)| path);
+    loop {
+        match violations.recv().await {
+            Ok(text) if text.contains("for Subscription") || text.contains(&format!(".API.{path}\"")) => {
+                return text;
+            }
+            Ok(_) | Err(broadcast::error::RecvError::Lagged(_)) => {}
+            Err(broadcast::error::RecvError::Closed) => std::future::pending().await,
         }
     }
 }

@@ -92,7 +92,7 @@ impl Pair<'_> {
     ) -> Result<StreamState, Error> {
         // JSON cannot carry such a subject, so the source has replaced its bytes.
         if let Some(message) = messages.iter().find(|message| message.subject.contains('\u{fffd}')) {
-            return Err(Error::Failed(format!(
+            return Err(Error::Permanent(format!(
                 "the subject of message {} is not valid UTF-8; delete it, or exclude the stream and move it \
                  by backup and restore",
                 message.seq
@@ -182,7 +182,7 @@ impl Pair<'_> {
         }
         for (name, consumer) in wanted.iter().filter(|(name, _)| !is_current(name)) {
             let imported = self.target.import(self.name, &Import::Consumer(Box::new(consumer.clone()))).await;
-            imported.map_err(|error| Error::Failed(format!("consumer {name:?}: {error}")))?;
+            imported.map_err(|error| error.of(&format!("consumer {name:?}")))?;
         }
         Ok(())
     }

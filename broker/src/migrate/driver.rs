@@ -50,6 +50,8 @@ struct Outcome {
 struct Round<T> {
     done: BTreeMap<String, T>,
     errors: Vec<String>,
+    /// One of the errors would occur in the next round too.
+    is_hopeless: bool,
 }
 
 struct Migration<'a> {
@@ -108,11 +110,14 @@ async fn for_each<T>(
     let task = &task;
     let tasks = names.into_iter().map(|name| Box::pin(async move { (task(&name).await, name) }));
     let results: Vec<_> = futures::stream::iter(tasks).buffer_unordered(STREAMS_AT_ONCE).collect().await;
-    let mut round = Round { done: BTreeMap::new(), errors: Vec::new() };
+    let mut round = Round { done: BTreeMap::new(), errors: Vec::new(), is_hopeless: false };
     for (result, name) in results {
         match result {
             Ok(value) => round.done.extend(value.map(|value| (name, value))),
-            Err(error) => round.errors.push(format!("{name}: {error}")),
+            Err(error) => {
+                round.is_hopeless |= error.is_permanent();
+                round.errors.push(format!("{name}: {error}"));
+            }
         }
     }
     round.errors.sort();
@@ -178,7 +183,7 @@ impl Migration<'_> {
         let selection = &self.options.selection;
         let names = selected(&self.source, selection).await?;
         if names.is_empty() {
-            return Err(Error::Failed(NO_STREAMS.to_owned()));
+            return Err(Error::Permanent(NO_STREAMS.to_owned()));
         }
         let others = self.target.stream_names().await?.into_iter().filter(|name| !names.contains(name));
         let others = Vec::from_iter(others);
@@ -230,7 +235,13 @@ impl Migration<'_> {
     async fn round(&self, depth: Depth) -> Round<Outcome> {
         let names = match self.prune().await {
             Ok(names) => names,
-            Err(error) => return Round { done: BTreeMap::new(), errors: vec![error.to_string()] },
+            Err(error) => {
+                return Round {
+                    done: BTreeMap::new(),
+                    errors: vec![error.to_string()],
+                    is_hopeless: error.is_permanent(),
+                };
+            }
         };
         for_each(names, async |name| self.update(name, depth).await).await
     }
@@ -243,7 +254,7 @@ impl Migration<'_> {
         };
         let names = selected(&self.source, &self.options.selection).await?;
         if names.is_empty() {
-            return Err(Error::Failed(NO_STREAMS.to_owned()));
+            return Err(Error::Permanent(NO_STREAMS.to_owned()));
         }
         for name in copies.difference(&names) {
             let copy = self.target.stream_info(name, &Value::Null).await?;
@@ -266,14 +277,14 @@ impl Migration<'_> {
                 reset.extend(plan::is_reset(&source.info.state, &copy.info.state).then(|| name.clone()))
             }
         }
-        if reset.contains(name) { Err(Error::Failed(plan::WAS_RESET.to_owned())) } else { Ok(()) }
+        if reset.contains(name) { Err(Error::Permanent(plan::WAS_RESET.to_owned())) } else { Ok(()) }
     }
 
     /// One round for one stream.
     async fn update(&self, name: &str, depth: Depth) -> Result<Option<Outcome>, Error> {
         let Some((mut source, copy)) = self.observe(name).await? else { return Ok(None) };
         self.check_reset(&source, copy.as_ref())?;
-        let step = plan::step(&source, copy.as_ref(), self.options.prune).map_err(Error::Failed)?;
+        let step = plan::step(&source, copy.as_ref(), self.options.prune).map_err(Error::Permanent)?;
         // A fence means that a cutover is under way, and a following process must not disturb it.
         if step == Step::Done || depth == Depth::Follow && source.is_fenced {
             return Ok(Some(Outcome {
@@ -398,13 +409,13 @@ impl Migration<'_> {
         print_done("Cutover complete. Point the clients at the target.")
     }
 
-    /// Repeats a round until it has no errors, for the timeout after the first error.
+    /// Repeats a round until it has no errors or a permanent one, for the timeout after the first error.
     async fn retry<T>(&self, title: &str, round: impl AsyncFn() -> Round<T>) -> Result<Round<T>, Error> {
         let mut deadline = None;
         loop {
             let mut round = round().await;
             let deadline = *deadline.get_or_insert_with(|| Instant::now() + self.options.timeout);
-            if round.errors.is_empty() || Instant::now() >= deadline {
+            if round.errors.is_empty() || round.is_hopeless || Instant::now() >= deadline {
                 return report(title, std::mem::take(&mut round.errors)).map(|()| round);
             }
             tokio::time::sleep(FOLLOW_PAUSE[0]).await;
@@ -419,6 +430,9 @@ impl Migration<'_> {
         let deadline = Instant::now() + self.options.timeout;
         loop {
             let round = self.round(Depth::Exact).await;
+            if round.is_hopeless {
+                return report("cannot copy the fenced source", round.errors).map(|()| round.done);
+            }
             let staged = round.done.iter().filter(|(_, outcome)| !outcome.is_active);
             let seen = staged.map(|(name, outcome)| {
                 (name.clone(), outcome.source.is_fenced.then(|| verify::activity(&outcome.source)))

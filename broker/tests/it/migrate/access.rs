@@ -41,6 +41,30 @@ async fn following_needs_only_read_permissions_and_hides_passwords() {
 }
 
 #[tokio::test]
+async fn permanent_errors_are_reported_without_waiting_for_the_timeout() {
+    let users = "authorization { users: [{user: app, password: p}
+        {user: partial, password: p, permissions: {publish: {deny: '$JS.API.CONSUMER.>'}}}
+        {user: deaf, password: p, permissions: {subscribe: {deny: '>'}}}] }";
+    let old = Server::start(&old_target(), &format!("{CONFIG}{users}")).await;
+    let limited = "jetstream { store_dir: '%DIR%/js', limits { max_ack_pending: 5 } }";
+    let new = Server::start(&myelin(), limited).await;
+    let mut js = JetStream::user(&old, "app", "p").await;
+    seed(&mut js).await;
+    js.consumer("A", json!({"durable_name": "c", "ack_policy": "explicit", "max_ack_pending": 6})).await;
+    for (user, expected) in [
+        ("partial", "Permissions Violation for Publish to \"$JS.API.CONSUMER.LIST.A\""),
+        ("deaf", "Permissions Violation for Subscription"),
+        ("app", "max ack pending exceeds system limit of 5"),
+    ] {
+        let from = format!("nats://{user}:p@{}", old.client_addr());
+        assert_has(
+            &Run::start(&from, &url(&new), &["--cutover", "--timeout", "3600"]).expect(1).await,
+            expected,
+        );
+    }
+}
+
+#[tokio::test]
 async fn user_jwts_nkeys_and_client_certificates_work() {
     let (operator, account) = (Operator::new(json!({})), Key::account());
     let claims =
