@@ -218,7 +218,7 @@ impl Migration<'_> {
             };
             let (messages, bytes, consumers) = (state.messages, state.bytes, source.consumers.len());
             print(&format!("{name}: {verb} ({messages} messages, {bytes} bytes, {consumers} consumers)"));
-            named(name, &plan::warnings(source, selection))
+            named(name, &plan::warnings(source, selection, &self.domain))
                 .for_each(|line| print(&format!("warning: {line}")));
             if source.is_fenced && step != Ok(Step::Done) {
                 print(&format!(

@@ -37,11 +37,6 @@ pub(super) enum Step {
 /// The copy must be read before the source, or a second migration process could make it appear to be ahead.
 pub(super) fn step(source: &Snapshot, copy: Option<&Snapshot>, may_prune: bool) -> Result<Step, String> {
     let name = &source.info.config.name;
-    if name.starts_with("$MQTT_") {
-        return Err("MQTT state is not copied; add --exclude '$MQTT_*', then let MQTT clients subscribe \
-                    and publish retained messages again"
-            .to_owned());
-    }
     if let Some(unknown) = source.unknown.first() {
         return Err(format!("{unknown}; remove that setting, or add --exclude {name}"));
     }
@@ -152,7 +147,7 @@ pub(super) fn exceeded_limits(new: &[(StreamConfig, u64)], account: &AccountStat
 }
 
 /// What the user should know about a stream before the cutover.
-pub(super) fn warnings(source: &Snapshot, selection: &Selection) -> Vec<String> {
+pub(super) fn warnings(source: &Snapshot, selection: &Selection, target_domain: &str) -> Vec<String> {
     let config = &source.info.config;
     let origins = config.mirror.iter().chain(&config.sources);
     let foreign = origins.filter(|origin| origin.external.is_some() || !selection.includes(&origin.name));
@@ -160,6 +155,12 @@ pub(super) fn warnings(source: &Snapshot, selection: &Selection) -> Vec<String> 
                   before the cutover";
     let mut lines =
         Vec::from_iter(foreign.map(|origin| format!("it reads from {:?}, {advice}", origin.name)));
+    if config.name == "$MQTT_sess" && source.info.domain != target_domain {
+        let domain = &source.info.domain;
+        lines.push(format!(
+            "MQTT sessions resume only if the target has the source's JetStream domain, {domain:?}"
+        ));
+    }
     if config.allow_msg_schedules {
         lines.push("a schedule that fires during the cutover may fire on both sides".to_owned());
     }

@@ -10,7 +10,7 @@ async fn obstacles_are_reported_before_anything_changes() {
     let limited =
         "accounts { A { jetstream: {max_file: 100}, users: [{user: a, password: a}] } }\nno_auth_user: a";
     let mut sides = Sides::with(CONFIG, &format!("{CONFIG}{limited}")).await;
-    for name in ["$MQTT_msgs", "TAKEN", "OVERLAP", "LARGE"] {
+    for name in ["TAKEN", "OVERLAP", "LARGE"] {
         sides.old.stream(json!({"name": name})).await;
     }
     fill(&mut sides.old, "LARGE", 5).await;
@@ -18,13 +18,12 @@ async fn obstacles_are_reported_before_anything_changes() {
     sides.new.stream(json!({"name": "OTHER", "subjects": ["OVERLAP"]})).await;
     for mode in [&["--dry-run"][..], &[], &["--cutover"]] {
         let output = sides.migrate(mode).expect(1).await;
-        assert_has(&output, "$MQTT_msgs: MQTT state is not copied; add --exclude '$MQTT_*'");
         assert_has(&output, "TAKEN: the target has another stream of this name");
         assert_has(&output, "OVERLAP: its subjects overlap those of stream \"OTHER\"");
         assert_has(&output, "needs a max_storage of 210, but has 100");
     }
     sides.old.ok("STREAM.PURGE.LARGE", json!({"keep": 1})).await;
-    let arguments = ["--dry-run", "--exclude", "$MQTT_*", "--exclude", "TAKEN", "--exclude", "OVERLAP"];
+    let arguments = ["--dry-run", "--exclude", "TAK*", "--exclude", "OVERLAP"];
     assert_has(&sides.migrate(&arguments).expect(0).await, "LARGE: copy (1 messages, 42 bytes, 0 consumers)");
     assert_eq!(sides.new.ok("STREAM.NAMES", Value::Null).await["streams"], json!(["OTHER", "TAKEN"]));
 }

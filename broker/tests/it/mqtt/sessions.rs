@@ -283,7 +283,25 @@ async fn sessions_continue_from_a_backup_of_nats_server() {
             assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         }
     }
-    let mut client = Connect::persistent("c").to(&new).await;
+    finish_exchanges(&new, id).await;
+}
+
+#[tokio::test]
+async fn sessions_continue_after_a_live_migration() {
+    let Some(reference) = reference().filter(|_| target().is_myelin()) else { return };
+    let old = Builder::new(&reference).config(config("", "")).start().await;
+    let id = begin_exchanges(&old).await;
+    let new = myelin(ack_wait(), "").await;
+    let [from, to] = [&old, &new].map(|server| format!("nats://{}", server.client_addr()));
+    let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_myelin"));
+    let output = command.args(["migrate", "--cutover", "--from", &from, "--to", &to]).output().await.unwrap();
+    assert!(output.status.success(), "{output:?}");
+    finish_exchanges(&new, id).await;
+}
+
+/// Completes what [`begin_exchanges`] has left on another server.
+async fn finish_exchanges(new: &Server, id: u16) {
+    let mut client = Connect::persistent("c").to(new).await;
     assert!(client.session_present);
     // nats-server repeats the PUBREL only after `ack_wait`.
     if target().is_myelin() {
@@ -291,7 +309,7 @@ async fn sessions_continue_from_a_backup_of_nats_server() {
         client.ack(PUBCOMP, id).await;
     }
     client.consume(QOS_1, "a", "queued").await;
-    let mut publisher = Connect::persistent("p").to(&new).await;
+    let mut publisher = Connect::persistent("p").to(new).await;
     publisher.ack(PUBREL, 9).await;
     publisher.expect_ack(PUBCOMP, 9).await;
     client.consume(QOS_2, "a/c", "unreleased").await;
