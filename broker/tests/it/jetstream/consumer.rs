@@ -73,7 +73,9 @@ async fn positions_pass_the_messages_that_a_filter_skips_or_a_purge_removes() {
         js.consumer("S", json!({"durable_name": name, "ack_policy": "explicit", "filter_subject": name}))
             .await;
     }
-    assert_eq!(js.fetch("S", "c", 2).await.len(), 1);
+    assert_eq!(js.fetch("S", "c", 1).await.len(), 1);
+    let expired = js.request("$JS.API.CONSUMER.MSG.NEXT.S.c", "", r#"{"batch":1,"expires":50000000}"#).await;
+    assert!(expired.headers.contains("408"), "{expired:?}");
     js.ok("STREAM.PURGE.S", json!({"filter": "a"})).await;
     for (name, expected) in [("a", [5, 5]), ("c", [5, 0])] {
         let info = js.ok(&format!("CONSUMER.INFO.S.{name}"), Value::Null).await;

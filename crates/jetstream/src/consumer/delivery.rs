@@ -100,6 +100,10 @@ impl Consumer {
             if idle == Idle::Congested {
                 leader.pace.not_before = Some(now.saturating_add(CONGESTION_PAUSE));
             }
+            // nats-server ends a `no_wait` request with its last message, and does not search further.
+            if idle == Idle::Empty && (leader.push.is_some() || !leader.pulls.is_empty()) {
+                leader.skipped = leader.next.saturating_sub(1);
+            }
             leader.go_idle();
         }
         false

@@ -51,8 +51,7 @@ impl Consumer {
         info.delivered = describe(self.state.delivered, self.activity.delivered_at);
         info.ack_floor = describe(self.ack_floor(), self.activity.acked_at);
         if let Some(leader) = &self.leader {
-            // As on nats-server, they include the messages that the search has passed.
-            info.delivered.stream_seq = info.delivered.stream_seq.max(leader.next.saturating_sub(1));
+            info.delivered.stream_seq = info.delivered.stream_seq.max(leader.skipped);
             info.ack_floor.stream_seq = info.ack_floor.stream_seq.max(leader.purged_floor);
         }
         info.num_waiting = self.leader.as_mut().map_or(0, |leader| leader.pulls.sweep(ctx, now) as i64);

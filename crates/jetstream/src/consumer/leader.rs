@@ -60,6 +60,8 @@ pub(super) struct Leader {
     pub(super) backlog: Backlog,
     /// The reported ack floor.
     pub(super) floor: Position,
+    /// Consumer info reports at least this as delivered, because a waiting client's search or a purge has passed it.
+    pub(super) skipped: u64,
     /// Consumer info reports an ack floor of at least this, because a purge has removed the messages before.
     pub(super) purged_floor: u64,
     /// The messages up to this sequence are acknowledged, but still in the working state. Zero if there are none.
@@ -158,6 +160,7 @@ impl Consumer {
             next: self.state.delivered.stream.saturating_add(1),
             backlog: Backlog::default(),
             floor: self.state.floor(),
+            skipped: 0,
             purged_floor: 0,
             deferred_ack: 0,
             queue: RedeliveryQueue::default(),
@@ -354,6 +357,6 @@ mod tests {
     fn an_idle_leader_is_small() {
         let config = size_of::<api::jetstream::consumer::ConsumerConfig>();
         let sizes = [size_of::<Consumer>(), size_of::<Leader>(), config];
-        assert!(sizes.iter().sum::<usize>() <= 1_624, "{sizes:?}");
+        assert!(sizes.iter().sum::<usize>() <= 1_632, "{sizes:?}");
     }
 }

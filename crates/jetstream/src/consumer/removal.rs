@@ -114,8 +114,9 @@ impl Consumer {
         };
         let Some(leader) = &mut self.leader else { return };
         leader.next = leader.next.max(start);
-        let floor = if self.state.is_holding() { start } else { leader.next };
-        leader.purged_floor = leader.purged_floor.max(floor.saturating_sub(1));
+        leader.skipped = leader.skipped.max(start.saturating_sub(1));
+        let floor = if self.state.is_holding() { start.saturating_sub(1) } else { leader.skipped };
+        leader.purged_floor = leader.purged_floor.max(floor);
         self.recount();
     }
 

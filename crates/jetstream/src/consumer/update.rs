@@ -82,7 +82,8 @@ impl Consumer {
         if before.filters() != self.config.filters() {
             // Messages that the old filter skipped after the last delivery may match now. A new leader would find
             // them too.
-            (leader.next, leader.purged_floor) = (self.state.delivered.stream.saturating_add(1), 0);
+            leader.next = self.state.delivered.stream.saturating_add(1);
+            (leader.skipped, leader.purged_floor) = (0, 0);
         }
         let is_redirected = before.deliver_subject != self.config.deliver_subject;
         if is_redirected {
