@@ -100,8 +100,12 @@ impl Consumer {
             if idle == Idle::Congested {
                 leader.pace.not_before = Some(now.saturating_add(CONGESTION_PAUSE));
             }
-            // nats-server ends a `no_wait` request with its last message, and does not search further.
-            if idle == Idle::Empty && (leader.push.is_some() || !leader.pulls.is_empty()) {
+            // nats-server does not search beyond the last message of a `no_wait` request, and after the first
+            // delivery it reports skipped messages only for a replicated consumer.
+            if idle == Idle::Empty
+                && (leader.push.is_some() || !leader.pulls.is_empty())
+                && (self.state.delivered.consumer == 0 || self.config.replicas(&ctx.facts.config) > 1)
+            {
                 leader.skipped = leader.next.saturating_sub(1);
             }
             leader.go_idle();

@@ -179,7 +179,8 @@ pub(super) fn consumer_positions(replica: &mut Bench) -> Vec<[u64; 4]> {
         .map(|info| {
             [
                 info.delivered.consumer_seq,
-                info.delivered.stream_seq,
+                // The leader also reports the messages that it has skipped.
+                replica.stream.consumer(&info.name).unwrap().delivered().stream,
                 info.num_ack_pending.unsigned_abs(),
                 info.num_pending,
             ]
