@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 
 use jetstream::limits::{AccountLimits, Limits, ServerLimits};
+use multiraft::GroupId;
 
 use crate::directory::AccountEntry;
 use crate::handlers::{ApiHandler, Subscriptions, api_prefixes};
@@ -52,7 +53,7 @@ pub(crate) fn entry(shared: &Arc<Shared>, name: &str) -> Arc<AccountEntry> {
     let (weak, account) = (Arc::downgrade(shared), Arc::clone(&entry));
     let observer = move |subject: &[u8]| {
         let watched = account.watched.lock();
-        let notify = |(subject, groups): (&bytes::Bytes, &Vec<u64>)| {
+        let notify = |(subject, groups): (&bytes::Bytes, &Vec<GroupId>)| {
             let Some(shared) = weak.upgrade() else { return };
             groups.iter().for_each(|group| shared.post(*group, StreamInput::Interest(subject.clone())));
         };

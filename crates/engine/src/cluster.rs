@@ -10,6 +10,7 @@ use api::error::jetstream::ErrorCode;
 use api::jetstream::cluster::{ClusterInfo, PeerInfo};
 use api::jetstream::consumer::ConsumerConfig;
 use api::jetstream::stream::{Placement, Retention, StreamConfig};
+use multiraft::GroupId;
 use multiraft::{Membership, Progress, Status};
 
 use crate::catalogue::{Assignment, Node, ReplicaId};
@@ -33,12 +34,12 @@ pub(crate) fn consumer_replicas(consumer: &ConsumerConfig, stream: &StreamConfig
 }
 
 /// The name of a stream's group, in the form of nats-server's.
-pub fn stream_group_name(group: u64, replicas: usize, is_durable: bool) -> String {
-    format!("S-R{replicas}{}-{group:08x}", if is_durable { 'F' } else { 'M' })
+pub fn stream_group_name(group: GroupId, replicas: usize, is_durable: bool) -> String {
+    format!("S-R{replicas}{}-{:08x}", if is_durable { 'F' } else { 'M' }, group.0)
 }
 
 /// The name of a consumer's part of its stream's group. Tools expect each consumer to have its own.
-pub fn consumer_group_name(group: u64, consumer: &str, replicas: usize, is_durable: bool) -> String {
+pub fn consumer_group_name(group: GroupId, consumer: &str, replicas: usize, is_durable: bool) -> String {
     let hash = jetstream::source::short_hash(&format!("{group} {consumer}"));
     format!("C-R{replicas}{}-{hash}", if is_durable { 'F' } else { 'M' })
 }
@@ -182,8 +183,8 @@ pub(crate) struct GroupView<'a> {
 }
 
 impl<'a> GroupView<'a> {
-    pub(crate) fn new(raft: &'a multiraft::Node, group: u64, recent_commit: u64) -> Self {
-        let id = multiraft::GroupId(group);
+    pub(crate) fn new(raft: &'a multiraft::Node, group: GroupId, recent_commit: u64) -> Self {
+        let id = group;
         Self {
             status: raft.status(id),
             membership: raft.membership(id),

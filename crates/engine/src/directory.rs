@@ -17,6 +17,7 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use hashbrown::HashMap;
 use jetstream::limits::{AccountLimits, AccountUsage, Limits, TierLimits};
+use multiraft::GroupId;
 use parking_lot::{Mutex, RwLock};
 
 use crate::catalogue::{Asset, Node};
@@ -37,7 +38,7 @@ pub struct StreamEntry {
     /// Its name.
     pub name: Box<str>,
     /// Its Raft group.
-    pub group: u64,
+    pub group: GroupId,
     /// Its consumers. Without a local replica, only those that send dead letters.
     pub consumers: RwLock<HashMap<Box<str>, ConsumerEntry>>,
     pub(crate) asset: ArcSwap<Asset>,
@@ -150,11 +151,11 @@ pub struct AccountEntry {
     pub(crate) is_unresolved: AtomicBool,
     pub(crate) requests: AccountRequests,
     /// Deliver subjects of push consumers, each with the groups to notify when interest changes.
-    pub(crate) watched: Mutex<BTreeMap<Bytes, Vec<u64>>>,
+    pub(crate) watched: Mutex<BTreeMap<Bytes, Vec<GroupId>>>,
     pub(crate) pending: Mutex<PendingChanges>,
     dead_letter_writers: Arc<AtomicUsize>,
     /// The streams that were created as mirrors, by group.
-    mirrors: RwLock<BTreeMap<u64, Arc<StreamEntry>>>,
+    mirrors: RwLock<BTreeMap<GroupId, Arc<StreamEntry>>>,
     enabled: AtomicBool,
 }
 

@@ -14,6 +14,7 @@ use api::jetstream::stream::Storage as StorageType;
 use jetstream::limits::Limits;
 use jetstream::stream::restore::{Restore, RestoreError};
 use jetstream::{Outside, Stream};
+use multiraft::GroupId;
 use store::Timestamp;
 use store::disk::{self, Open};
 
@@ -156,11 +157,11 @@ pub(crate) fn checkpoint_now(stream: &mut Stream) -> Result<(), store::stream::E
     stream.checkpoint_done(job())
 }
 
-fn marker(storage: &Storage, group: u64) -> PathBuf {
-    storage.dir.join(MARKERS).join(format!("{group:016x}"))
+fn marker(storage: &Storage, group: GroupId) -> PathBuf {
+    storage.dir.join(MARKERS).join(format!("{group}"))
 }
 
-fn mark(storage: &Storage, group: u64) -> disk::Result<()> {
+fn mark(storage: &Storage, group: GroupId) -> disk::Result<()> {
     let dir = storage.dir.join(MARKERS);
     storage.disk.create_dir_all(&dir)?;
     storage.disk.sync_dir(&storage.dir)?;
@@ -168,16 +169,16 @@ fn mark(storage: &Storage, group: u64) -> disk::Result<()> {
     storage.disk.sync_dir(&dir)
 }
 
-fn unmark(storage: &Storage, group: u64) -> disk::Result<()> {
+fn unmark(storage: &Storage, group: GroupId) -> disk::Result<()> {
     storage.disk.remove_file(&marker(storage, group))?;
     storage.disk.sync_dir(&storage.dir.join(MARKERS))
 }
 
 /// Removes the markers of interrupted restores, and their files unless `keep` says otherwise.
-pub(crate) fn clean_up(storage: &Storage, keep: impl Fn(u64) -> bool) -> disk::Result<()> {
+pub(crate) fn clean_up(storage: &Storage, keep: impl Fn(GroupId) -> bool) -> disk::Result<()> {
     for group in storage.list_groups(MARKERS)? {
         if !keep(group) {
-            tracing::info!("JetStream is removing the files of an interrupted restore: {group:016x}");
+            tracing::info!("JetStream is removing the files of an interrupted restore: {group}");
             storage.wipe_stream(group)?;
         }
         unmark(storage, group)?;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use multiraft::GroupId;
 
 use crate::catalogue::Node;
 use crate::cluster::ClusterView;
@@ -83,12 +84,12 @@ impl Shared {
     }
 
     /// Whether a snapshot or repair of the group for this server waits for the link or is in flight.
-    pub(crate) fn is_sending_transfer(&self, to: Node, group: u64) -> bool {
+    pub(crate) fn is_sending_transfer(&self, to: Node, group: GroupId) -> bool {
         self.links.get(to).is_some_and(|link| link.with_sender(|sender| sender.is_transferring(group)))
     }
 
     /// Whether this server has reported that it has a snapshot or repair of the group waiting for the link.
-    pub(crate) fn expects_transfer(&self, from: Node, group: u64) -> bool {
+    pub(crate) fn expects_transfer(&self, from: Node, group: GroupId) -> bool {
         self.links.get(from).is_some_and(|link| link.expects_transfer(group))
     }
 
@@ -98,7 +99,7 @@ impl Shared {
     }
 
     /// Drops the queued frames of a transfer that has ended, and frees its room.
-    pub(crate) fn discard_transfer(&self, to: Node, group: u64) {
+    pub(crate) fn discard_transfer(&self, to: Node, group: GroupId) {
         if let Some(link) = self.links.get(to) {
             self.with_sender(&link, |sender| sender.discard(Flow::Transfer(group)));
         }
@@ -129,8 +130,7 @@ impl Shared {
             let (others, appends) = multiraft::separate_appends(batch);
             for append in appends {
                 // Raft repeats an append that does not fit.
-                sender
-                    .push(Flow::Log(append.group.0), [[header, append.prefix].concat().into(), append.frame]);
+                sender.push(Flow::Log(append.group), [[header, append.prefix].concat().into(), append.frame]);
             }
             if !is_delayed {
                 // A commit notice has no effect if it overtakes its entries.

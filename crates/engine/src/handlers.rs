@@ -7,6 +7,7 @@ use api::jetstream::consumer::{AckPolicy, ConsumerConfig};
 use bytes::Bytes;
 use jetstream::consumer::AckSubject;
 use jetstream::stream::Publish;
+use multiraft::GroupId;
 
 use crate::directory::{AccountEntry, StreamEntry};
 use crate::host::{Handler, Outgoing, Preview, PreviewReply, Subscription};
@@ -79,7 +80,7 @@ impl Subscriptions {
 /// Copies a message into a shard's mailbox. Returns false if that is full.
 fn enqueue(
     mailbox: &Mailbox<ShardInput>,
-    group: u64,
+    group: GroupId,
     message: &Message<'_>,
     input: impl FnOnce(Inbound) -> StreamInput,
 ) -> bool {
@@ -89,7 +90,7 @@ fn enqueue(
 /// Receives the messages published to a stream's subjects.
 pub(crate) struct PublishHandler {
     pub(crate) mailbox: Arc<Mailbox<ShardInput>>,
-    pub(crate) group: u64,
+    pub(crate) group: GroupId,
     pub(crate) stream: Arc<StreamEntry>,
 }
 

@@ -9,7 +9,7 @@ use api::jetstream::request::{StreamMove, StreamRequest};
 use api::jetstream::stream::{Placement, StreamInfo};
 use bytes::Bytes;
 use jetstream::{Request, Response, Stream};
-use multiraft::Entry;
+use multiraft::{Entry, GroupId};
 use store::disk::{self, Failure};
 use store::stream::{CheckpointDone, Error as StoreError};
 
@@ -56,13 +56,13 @@ pub(crate) enum WalEvent {
     Persisted(Receipt),
     /// The answer to a `Record::Read`. Empty if the entries are unreadable.
     Entries {
-        group: u64,
+        group: GroupId,
         first: u64,
         entries: Vec<Entry>,
     },
     /// The WAL needs the space that the group's entries occupy.
     Reclaim {
-        group: u64,
+        group: GroupId,
     },
     Failed(Failure),
 }
@@ -84,7 +84,7 @@ impl PeerEvent {
             Self::Up => raft.peer_up(node),
             Self::Down => raft.peer_down(node),
             Self::StoppedLeader => raft.wake_followers_of(node),
-            Self::Room(Flow::Log(group)) => raft.resume(multiraft::GroupId(group)),
+            Self::Room(Flow::Log(group)) => raft.resume(group),
             Self::Room(Flow::Transfer(_)) => {}
         }
     }
@@ -148,7 +148,7 @@ pub(crate) struct Assign {
 }
 
 pub(crate) enum ShardInput {
-    Stream(u64, StreamInput),
+    Stream(GroupId, StreamInput),
     Raft(Node, Bytes),
     Wal(WalEvent),
     Peer(Node, PeerEvent),
@@ -242,7 +242,7 @@ pub(crate) enum MetaInput {
     RoutesChanged,
     WitnessesSaved,
     /// The group has neither files nor a log any more, so another stream may use its number.
-    SetAside(u64),
+    SetAside(GroupId),
     HandOver,
     Stop,
 }

@@ -2,6 +2,7 @@
 
 use bytes::{Buf, BufMut, Bytes};
 use jetstream::stream::BARE;
+use multiraft::GroupId;
 use multiraft::{Entry, HardState, Membership, PeerId, Position, Start};
 use store::wal;
 
@@ -93,7 +94,13 @@ pub(crate) struct Persist {
 
 impl Persist {
     /// Adds the records to a batch, in the order for which every prefix is safe.
-    pub(crate) fn write(self, batch: &mut Batch, group: u64, descriptor: &mut Descriptor, checkpoint: u64) {
+    pub(crate) fn write(
+        self,
+        batch: &mut Batch,
+        group: GroupId,
+        descriptor: &mut Descriptor,
+        checkpoint: u64,
+    ) {
         if let Some(state) = self.hard_state {
             batch.push(group, Record::HardState(state));
         }

@@ -19,11 +19,11 @@ pub(crate) struct RaftNetwork(pub(crate) Arc<Shared>);
 /// The meta group does not ask for room. It is a single group, so Raft's own window bounds its appends.
 impl Network for RaftNetwork {
     fn admit(&self, node: NodeId, group: GroupId, bytes: u64) -> bool {
-        group.0 == META_GROUP || self.0.admit(node.0, Flow::Log(group.0), bytes as usize)
+        group == META_GROUP || self.0.admit(node.0, Flow::Log(group), bytes as usize)
     }
 
     fn reserve(&self, node: NodeId, group: GroupId, bytes: u64) -> bool {
-        group.0 == META_GROUP || self.0.reserve(node.0, Flow::Log(group.0), bytes as usize)
+        group == META_GROUP || self.0.reserve(node.0, Flow::Log(group), bytes as usize)
     }
 
     fn append_bytes_max(&self, node: NodeId) -> Option<u64> {

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use multiraft::{HardState, Membership, Position, Start};
+use multiraft::{GroupId, HardState, Membership, Position, Start};
 use store::stream::Damage;
 use store::wal::{self, Wal};
 
@@ -62,7 +62,7 @@ pub(crate) struct Recovered {
     pub(crate) catalogue: Catalogue,
     pub(crate) meta: MetaLog,
     /// The streams that have anything on disk.
-    pub(crate) streams: BTreeMap<u64, GroupLog>,
+    pub(crate) streams: BTreeMap<GroupId, GroupLog>,
     pub(crate) is_wal_intact: bool,
 }
 
@@ -100,7 +100,7 @@ pub(crate) fn recover(
     if !has_peers && !is_wal_intact {
         let next = meta_end.max(catalogue.applied) + 1;
         let text = format!(
-            "group {META_GROUP:016x}, the catalogue, may lack entries from {next} on: recent stream \
+            "group {META_GROUP}, the catalogue, may lack entries from {next} on: recent stream \
              creations, updates and deletions may be lost"
         );
         damage.insert(0, text);
@@ -144,7 +144,7 @@ pub(crate) fn recover(
 
 struct OpenedWal {
     wal: Wal,
-    groups: BTreeMap<u64, GroupLog>,
+    groups: BTreeMap<GroupId, GroupLog>,
     damage: Vec<String>,
     /// The groups that the damage may affect.
     amnesia: Amnesia,
@@ -153,9 +153,9 @@ struct OpenedWal {
 
 fn open_wal(config: &Config, storage: &Storage) -> Result<OpenedWal, StartError> {
     let path = storage.dir.join("log");
-    let mut groups: BTreeMap<u64, GroupLog> = BTreeMap::new();
+    let mut groups: BTreeMap<GroupId, GroupLog> = BTreeMap::new();
     let opened = Wal::open(Arc::clone(&storage.disk), &path, config.wal.clone(), &mut |record| {
-        groups.entry(record.group().0).or_default().replay(record);
+        groups.entry(GroupId(record.group().0)).or_default().replay(record);
     });
     let (wal, report) = opened.map_err(|source| StartError::Log { path, source })?;
     if groups.values().any(|log| log.is_unreadable) {
@@ -176,7 +176,7 @@ fn open_wal(config: &Config, storage: &Storage) -> Result<OpenedWal, StartError>
     }));
     let suspects = report.suspects.iter().flatten().chain(report.gaps.iter().map(|gap| &gap.group));
     let all = report.suspects.is_none() || groups.is_empty();
-    let amnesia = Amnesia { all, groups: suspects.map(|group| group.0).collect(), is_forked: false };
+    let amnesia = Amnesia { all, groups: suspects.map(|group| GroupId(group.0)).collect(), is_forked: false };
     if groups.is_empty() && !storage.list_groups(STREAMS)?.is_empty() {
         damage.push("stream directories exist, but the WAL is missing".to_owned());
     }
@@ -291,13 +291,13 @@ fn read_catalogue(
 fn quarantine(
     storage: &Storage,
     catalogue: &mut Catalogue,
-    directories: &BTreeSet<u64>,
-    logs: &BTreeMap<u64, GroupLog>,
+    directories: &BTreeSet<GroupId>,
+    logs: &BTreeMap<GroupId, GroupLog>,
 ) -> Vec<String> {
     let logged = logs.iter().filter(|(group, log)| log.end().index > 0 && !catalogue.lost().contains(group));
-    let on_disk: Vec<u64> = logged.map(|(group, _)| group).chain(directories).copied().collect();
+    let on_disk: Vec<GroupId> = logged.map(|(group, _)| group).chain(directories).copied().collect();
     if catalogue.find_lost(on_disk.into_iter()) {
-        let create = |group: &u64| storage.disk.create_dir_all(&storage.stream_dir(*group));
+        let create = |group: &GroupId| storage.disk.create_dir_all(&storage.stream_dir(*group));
         let created = catalogue.lost().iter().try_for_each(create);
         let synced = created.and_then(|()| storage.disk.sync_dir(&storage.dir.join(STREAMS)));
         let saved = synced
@@ -307,9 +307,9 @@ fn quarantine(
             tracing::error!("JetStream: {error}");
         }
     }
-    let describe = |group: &u64| {
+    let describe = |group: &GroupId| {
         format!(
-            "group {META_GROUP:016x}, the catalogue, lacks the entry that created the stream in {}: its files \
+            "group {META_GROUP}, the catalogue, lacks the entry that created the stream in {}: its files \
              are kept and not used",
             storage.stream_dir(*group).display()
         )

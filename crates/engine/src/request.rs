@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use api::event::ClientInfo;
 use api::jetstream::consumer::ConsumerConfig;
+use multiraft::GroupId;
 use serde::{Deserialize, Serialize};
 
 use crate::catalogue::Node;
@@ -33,7 +34,7 @@ pub(crate) enum Stage {
     /// The catalogue has the restored stream. Its leader answers once all replicas have a copy.
     Restored { name: String },
     /// The catalogue has deleted the stream. These servers must drop it before the client hears so.
-    Deleted { name: String, group: u64, remaining: Vec<Node> },
+    Deleted { name: String, group: GroupId, remaining: Vec<Node> },
     /// The catalogue has removed this server. The client hears so once its vote no longer counts.
     ServerRemoved(Node),
     /// One stream's part of a `STREAM.LIST` that runs on `node`.

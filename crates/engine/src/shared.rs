@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use jetstream::limits::ServerUsage;
+use multiraft::GroupId;
 use store::Timestamp;
 
 use crate::catalogue::{META_GROUP, Node};
@@ -151,20 +152,20 @@ impl Shared {
         (0..22).map(|place| char::from(DIGITS[(number / 62u128.pow(place) % 62) as usize])).collect()
     }
 
-    fn shard_number(&self, group: u64) -> usize {
-        (group % self.shards.len() as u64) as usize
+    fn shard_number(&self, group: GroupId) -> usize {
+        (group.0 % self.shards.len() as u64) as usize
     }
 
-    pub(crate) fn shard(&self, group: u64) -> &Arc<Mailbox<ShardInput>> {
+    pub(crate) fn shard(&self, group: GroupId) -> &Arc<Mailbox<ShardInput>> {
         &self.shards[self.shard_number(group)]
     }
 
-    pub(crate) fn owner(&self, group: u64) -> Owner {
+    pub(crate) fn owner(&self, group: GroupId) -> Owner {
         if group == META_GROUP { Owner::Meta } else { Owner::Shard(self.shard_number(group)) }
     }
 
     /// Queues control input for a stream.
-    pub(crate) fn post(&self, group: u64, input: StreamInput) {
+    pub(crate) fn post(&self, group: GroupId, input: StreamInput) {
         self.shard(group).push(ShardInput::Stream(group, input));
     }
 
@@ -301,7 +302,7 @@ impl Shared {
     }
 
     fn dispatch_raft(&self, from: Node, batch: Bytes) {
-        let machine = |group: multiraft::GroupId| match self.owner(group.0) {
+        let machine = |group: GroupId| match self.owner(group) {
             Owner::Meta => self.shards.len(),
             Owner::Shard(number) => number,
         };

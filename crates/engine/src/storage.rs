@@ -7,6 +7,7 @@ use std::sync::Arc;
 use api::jetstream::stream::Storage as StorageType;
 use jetstream::stream::facts::Identity;
 use jetstream::stream::{OpenError, Stream};
+use multiraft::GroupId;
 use store::Timestamp;
 use store::crypt::Keyring;
 use store::disk::{self, Disk};
@@ -65,19 +66,21 @@ impl Storage {
         }
     }
 
-    pub(crate) fn stream_dir(&self, group: u64) -> PathBuf {
-        self.dir.join(STREAMS).join(format!("{group:016x}"))
+    pub(crate) fn stream_dir(&self, group: GroupId) -> PathBuf {
+        self.dir.join(STREAMS).join(format!("{group}"))
     }
 
     /// The names of a stream's files; none if its directory cannot be listed.
-    pub(crate) fn stream_files(&self, group: u64) -> Vec<String> {
+    pub(crate) fn stream_files(&self, group: GroupId) -> Vec<String> {
         self.disk.list(&self.stream_dir(group)).unwrap_or_default()
     }
 
     /// The groups named in a subdirectory.
-    pub(crate) fn list_groups(&self, directory: &str) -> disk::Result<BTreeSet<u64>> {
+    pub(crate) fn list_groups(&self, directory: &str) -> disk::Result<BTreeSet<GroupId>> {
         match self.disk.list(&self.dir.join(directory)) {
-            Ok(names) => Ok(names.iter().filter_map(|name| u64::from_str_radix(name, 16).ok()).collect()),
+            Ok(names) => {
+                Ok(names.iter().filter_map(|name| u64::from_str_radix(name, 16).ok().map(GroupId)).collect())
+            }
             Err(error) if error.is_not_found() => Ok(BTreeSet::new()),
             Err(error) => Err(error),
         }
@@ -99,7 +102,7 @@ impl Storage {
                     is_replayed: hints.is_replayed,
                     is_replicated: hints.is_replicated,
                     above: Arc::clone(&self.parent_syncs),
-                    ..FileOptions::new(asset.group, Arc::clone(&self.cache))
+                    ..FileOptions::new(asset.group.0, Arc::clone(&self.cache))
                 };
                 let dir = self.stream_dir(asset.group);
                 let (store, recovered) = FileStore::open(Arc::clone(&self.disk), &dir, options)?;
@@ -122,7 +125,7 @@ impl Storage {
         Identity {
             account: Arc::clone(&asset.account),
             name: asset.config.name.as_str().into(),
-            group: asset.group,
+            group: asset.group.0,
             domain: self.domain.clone(),
             created: Timestamp(asset.created),
         }
@@ -132,7 +135,7 @@ impl Storage {
     ///
     /// In a cluster the stream may return to this server, so the deletion is synced. Otherwise a later power loss
     /// could bring back some of the files.
-    pub(crate) fn remove_stream(&self, group: u64) {
+    pub(crate) fn remove_stream(&self, group: GroupId) {
         let dir = self.stream_dir(group);
         let must_sync = self.is_clustered && self.disk.list(&dir).is_ok();
         if let Err(error) = if must_sync { self.wipe_stream(group) } else { self.disk.remove_dir_all(&dir) } {
@@ -141,7 +144,7 @@ impl Storage {
     }
 
     /// Deletes a stream's files durably, so that the group can start again from nothing.
-    pub(crate) fn wipe_stream(&self, group: u64) -> disk::Result<()> {
+    pub(crate) fn wipe_stream(&self, group: GroupId) -> disk::Result<()> {
         self.disk.remove_dir_all(&self.stream_dir(group))?;
         self.disk.sync_dir(&self.dir.join(STREAMS))
     }
@@ -153,7 +156,7 @@ impl Storage {
         asset: &Asset,
         now: Timestamp,
     ) -> Result<Option<PathBuf>, state_file::Error> {
-        let (from, name) = (self.stream_dir(asset.group), format!("{:016x}", asset.group));
+        let (from, name) = (self.stream_dir(asset.group), asset.group.to_string());
         match self.disk.list(&from) {
             Err(error) if error.is_not_found() => return Ok(None),
             listed => listed?,

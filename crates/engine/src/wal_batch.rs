@@ -16,7 +16,7 @@ use crate::slow::SlowWatch;
 pub const SYNC_BUCKETS: [u64; 10] = [100, 250, 500, 1_000, 2_500, 5_000, 10_000, 50_000, 250_000, 1_000_000];
 
 /// No group has this id. In a request to reclaim space, it leaves the choice of streams to the shard.
-pub(crate) const ANY_GROUP: u64 = 0;
+pub(crate) const ANY_GROUP: GroupId = GroupId(0);
 
 /// An operation on one group's part of the WAL.
 #[derive(Debug, Clone)]
@@ -55,9 +55,9 @@ pub(crate) enum Owner {
 pub(crate) struct Receipt {
     pub(crate) tickets: Vec<(GroupId, Ticket)>,
     /// Groups and catch-up sessions that wait for their descriptor.
-    pub(crate) sessions: Vec<(u64, u64)>,
+    pub(crate) sessions: Vec<(GroupId, u64)>,
     /// Groups whose files were set aside, and whose log the batch removes.
-    pub(crate) set_aside: Vec<u64>,
+    pub(crate) set_aside: Vec<GroupId>,
     /// Payload bytes of the batch.
     pub(crate) bytes: u64,
 }
@@ -66,14 +66,14 @@ pub(crate) struct Receipt {
 #[derive(Debug, Clone, Default)]
 pub struct Batch {
     pub(crate) owner: Owner,
-    pub(crate) records: Vec<(u64, Record)>,
+    pub(crate) records: Vec<(GroupId, Record)>,
     /// A replicated group wrote to it, so it is synced under every policy.
     pub(crate) must_sync: bool,
     pub(crate) receipt: Receipt,
 }
 
 impl Batch {
-    pub(crate) fn push(&mut self, group: u64, record: Record) {
+    pub(crate) fn push(&mut self, group: GroupId, record: Record) {
         if let Record::Entry(entry) = &record {
             self.receipt.bytes += entry.payload.len() as u64;
         }

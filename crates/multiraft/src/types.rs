@@ -1,6 +1,7 @@
 //! Identifiers and the records of a Raft log.
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
 /// Bytes counted for an entry in addition to its payload.
 pub(crate) const ENTRY_OVERHEAD: u64 = 64;
@@ -36,8 +37,16 @@ impl PeerId {
 }
 
 /// A Raft group. The number is the same on every member.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
 pub struct GroupId(pub u64);
+
+/// Sixteen hexadecimal digits, as in the names of files.
+impl std::fmt::Display for GroupId {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{:016x}", self.0)
+    }
+}
 
 /// A position in a Raft log.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

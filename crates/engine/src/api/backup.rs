@@ -15,6 +15,7 @@ use jetstream::Stream;
 use jetstream::snapshot::archive::MAGIC;
 use jetstream::snapshot::{Entry, Packer};
 use jetstream::stream::backup::Image;
+use multiraft::GroupId;
 
 use super::context::{Ctx, plain_info};
 use super::transfers::{Slot, Transfer, Transfers};
@@ -114,7 +115,7 @@ impl Task for Backup {
         match (self.request.take(), stream.as_deref_mut()) {
             (Some((ctx, request)), Some(stream)) => match Image::new(stream, !request.no_consumers) {
                 Ok(image) => {
-                    let group = stream.facts().identity.group;
+                    let group = GroupId(stream.facts().identity.group);
                     self.sender = Some(Sender::new(ctx, request, (group, image), outgoing, now));
                 }
                 Err(error) => ctx.answer::<response::StreamSnapshot>(
@@ -169,7 +170,7 @@ impl Sender {
     fn new(
         ctx: Ctx,
         request: Snapshot,
-        (group, image): (u64, Image),
+        (group, image): (GroupId, Image),
         outgoing: &mut Outgoing,
         now: Now,
     ) -> Self {

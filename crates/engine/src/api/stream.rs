@@ -11,6 +11,7 @@ use api::jetstream::response::{self, Paged, SUBJECTS_LIMIT};
 use api::jetstream::staging::{Import, Imported, is_staged};
 use api::jetstream::stream::{StreamAlternate, StreamConfig, StreamInfo};
 use jetstream::{Request, Response};
+use multiraft::GroupId;
 
 use super::context::{Ctx, plain_info};
 use super::refusal::refuse_path;
@@ -130,7 +131,7 @@ pub(super) fn delete(ctx: Ctx, outgoing: &mut Outgoing, name: &str) {
 }
 
 /// Waits until the local replica is gone, then passes the request on or answers it.
-pub(super) fn finish_delete(ctx: Ctx, name: String, group: u64, mut remaining: Vec<Node>) {
+pub(super) fn finish_delete(ctx: Ctx, name: String, group: GroupId, mut remaining: Vec<Node>) {
     let view = ctx.shared.cluster.load();
     remaining.retain(|node| *node != view.node && view.is_online(*node));
     let shard = Arc::clone(ctx.shared.shard(group));

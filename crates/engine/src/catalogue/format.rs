@@ -8,6 +8,7 @@ use std::sync::{Arc, LazyLock};
 
 use api::jetstream::stream::StreamConfig;
 use bytes::Bytes;
+use multiraft::GroupId;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -22,7 +23,7 @@ const VERSION: u32 = 2;
 pub(crate) struct Asset {
     pub(crate) account: Arc<str>,
     /// Its Raft group. Never reused, so a recreated stream is a different one.
-    pub(crate) group: u64,
+    pub(crate) group: GroupId,
     /// Creation time in Unix nanoseconds.
     pub(crate) created: i64,
     pub(crate) config: Arc<StreamConfig>,
@@ -68,10 +69,10 @@ pub(crate) enum Command {
     },
     /// Takes a group number for a stream that is being restored.
     Reserve {
-        group: u64,
+        group: GroupId,
     },
     Assign {
-        group: u64,
+        group: GroupId,
         assignment: Arc<Assignment>,
     },
     /// Adds or updates a server, and gives new ids to the replicas that it has lost.
@@ -116,11 +117,11 @@ pub(crate) struct RaftState {
 #[derive(Serialize, Deserialize)]
 pub(super) struct Snapshot {
     pub(super) applied: u64,
-    pub(super) next_group: u64,
+    pub(super) next_group: GroupId,
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub(super) lost: BTreeSet<u64>,
+    pub(super) lost: BTreeSet<GroupId>,
     #[serde(default)]
-    pub(super) skipped: Vec<Range<u64>>,
+    pub(super) skipped: Vec<Range<GroupId>>,
     #[serde(default)]
     pub(super) servers: Servers,
     #[serde(default)]

@@ -18,6 +18,7 @@ use std::sync::Arc;
 use api::jetstream::limits::Totals;
 use api::jetstream::stream::{Storage, StreamConfig};
 use bytes::Bytes;
+use multiraft::GroupId;
 
 use account::Account;
 pub(crate) use assignment::{Assignment, FIRST_NODE, Node, Origin, ReplicaId, Rescue};
@@ -26,8 +27,8 @@ pub(crate) use format::{Asset, Command, DecodeError, RaftState, standalone};
 pub(crate) use lineage::{Boot, Fork, Lineage, Sighting};
 pub(crate) use servers::{Amnesia, META_VOTERS_MAX, Profile, Ranking, Server, ServerState, Servers};
 
-pub(crate) const META_GROUP: u64 = 1;
-const FIRST_STREAM_GROUP: u64 = 16;
+pub(crate) const META_GROUP: GroupId = GroupId(1);
+const FIRST_STREAM_GROUP: GroupId = GroupId(16);
 /// A rescue skips this many of every kind of number, because lost entries may have used them.
 const RESCUE_GAP: u32 = 1 << 20;
 /// The protocol version that added [`Command::RankServers`].
@@ -54,15 +55,15 @@ impl Load {
 
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Catalogue {
-    groups: BTreeMap<u64, Arc<Asset>>,
+    groups: BTreeMap<GroupId, Arc<Asset>>,
     accounts: BTreeMap<Arc<str>, Account>,
     loads: BTreeMap<Node, Load>,
     pub(crate) servers: Servers,
-    next_group: u64,
+    next_group: GroupId,
     /// Groups with data on disk whose creation a standalone catalogue has lost.
-    lost: BTreeSet<u64>,
+    lost: BTreeSet<GroupId>,
     /// Group numbers skipped by rescues.
-    skipped: Vec<Range<u64>>,
+    skipped: Vec<Range<GroupId>>,
     /// Index of the last applied entry.
     pub(crate) applied: u64,
 }
@@ -87,7 +88,7 @@ impl Catalogue {
         self.accounts.get(account)?.get(name)
     }
 
-    pub(crate) fn group(&self, group: u64) -> Option<&Arc<Asset>> {
+    pub(crate) fn group(&self, group: GroupId) -> Option<&Arc<Asset>> {
         self.groups.get(&group)
     }
 
@@ -115,13 +116,13 @@ impl Catalogue {
         self.loads.get(&node).copied().unwrap_or_default()
     }
 
-    pub(crate) fn next_group(&self) -> u64 {
+    pub(crate) fn next_group(&self) -> GroupId {
         self.next_group.max(FIRST_STREAM_GROUP)
     }
 
     /// How many group numbers have been used or skipped.
     pub(crate) fn groups_created(&self) -> u64 {
-        self.next_group() - FIRST_STREAM_GROUP
+        self.next_group().0 - FIRST_STREAM_GROUP.0
     }
 
     /// Whether it holds streams, or knows of data whose stream it has lost.
@@ -130,7 +131,7 @@ impl Catalogue {
     }
 
     /// Whether a committed entry has deleted the group. Data of other unknown groups is kept.
-    pub(crate) fn is_deleted(&self, group: u64) -> bool {
+    pub(crate) fn is_deleted(&self, group: GroupId) -> bool {
         group < self.next_group
             && !self.groups.contains_key(&group)
             && !self.lost.contains(&group)
@@ -139,24 +140,24 @@ impl Catalogue {
 
     /// Records which groups on a standalone server's disk were never created, so that their numbers are not
     /// reused. Returns true if that set has changed.
-    pub(crate) fn find_lost(&mut self, on_disk: impl Iterator<Item = u64>) -> bool {
-        let is_lost = |group: &u64| !self.groups.contains_key(group) && !self.is_deleted(*group);
-        let lost: BTreeSet<u64> = on_disk.filter(is_lost).collect();
+    pub(crate) fn find_lost(&mut self, on_disk: impl Iterator<Item = GroupId>) -> bool {
+        let is_lost = |group: &GroupId| !self.groups.contains_key(group) && !self.is_deleted(*group);
+        let lost: BTreeSet<GroupId> = on_disk.filter(is_lost).collect();
         if let Some(last) = lost.last() {
-            self.next_group = self.next_group.max(last.saturating_add(1));
+            self.next_group = self.next_group.max(GroupId(last.0.saturating_add(1)));
         }
         std::mem::replace(&mut self.lost, lost) != self.lost
     }
 
-    pub(crate) fn lost(&self) -> &BTreeSet<u64> {
+    pub(crate) fn lost(&self) -> &BTreeSet<GroupId> {
         &self.lost
     }
 
     /// Applies a command and returns the groups that it affects.
-    pub(crate) fn apply(&mut self, command: Command) -> Vec<u64> {
+    pub(crate) fn apply(&mut self, command: Command) -> Vec<GroupId> {
         let changed = match command {
             Command::Create(asset) => {
-                self.next_group = self.next_group.max(asset.group + 1);
+                self.next_group = self.next_group.max(GroupId(asset.group.0 + 1));
                 self.get(&asset.account, &asset.config.name).is_none().then(|| self.put(asset))
             }
             Command::Update { account, config, assignment } => {
@@ -170,7 +171,7 @@ impl Catalogue {
                 self.get(&account, &name).map(|asset| asset.group).inspect(|group| self.remove(*group))
             }
             Command::Reserve { group } => {
-                self.next_group = self.next_group.max(group + 1);
+                self.next_group = self.next_group.max(GroupId(group.0 + 1));
                 None
             }
             Command::Assign { group, assignment } => self.assign(group, assignment),
@@ -219,7 +220,7 @@ impl Catalogue {
         (profile, lineage): (Profile, Lineage),
         amnesia: Amnesia,
         replaces: Option<Node>,
-    ) -> Vec<u64> {
+    ) -> Vec<GroupId> {
         let old = self.servers.get(node).map(|server| &server.profile);
         let has_restarted = old.is_none_or(|old| old.boot != profile.boot);
         let has_forgotten = old.is_some_and(|old| old.incarnation != profile.incarnation);
@@ -281,7 +282,7 @@ impl Catalogue {
     /// Skips the group numbers, nodes and meta replica ids that lost entries may have used.
     fn skip_numbers(&mut self) {
         let next_group = self.next_group();
-        self.next_group = next_group + u64::from(RESCUE_GAP);
+        self.next_group = GroupId(next_group.0 + u64::from(RESCUE_GAP));
         self.skipped.push(next_group..self.next_group);
         self.servers.version += RESCUE_GAP;
         self.servers.last_node += RESCUE_GAP;
@@ -299,12 +300,12 @@ impl Catalogue {
         }
     }
 
-    fn assign(&mut self, group: u64, assignment: Arc<Assignment>) -> Option<u64> {
+    fn assign(&mut self, group: GroupId, assignment: Arc<Assignment>) -> Option<GroupId> {
         let asset = Asset { assignment, ..Asset::clone(self.group(group)?) };
         Some(self.put(Arc::new(asset)))
     }
 
-    fn put(&mut self, asset: Arc<Asset>) -> u64 {
+    fn put(&mut self, asset: Arc<Asset>) -> GroupId {
         let group = asset.group;
         self.remove(group);
         self.count(&asset, 1);
@@ -313,7 +314,7 @@ impl Catalogue {
         group
     }
 
-    fn remove(&mut self, group: u64) {
+    fn remove(&mut self, group: GroupId) {
         let Some(asset) = self.groups.remove(&group) else { return };
         self.count(&asset, -1);
         let Some(account) = self.accounts.get_mut(&asset.account) else { return };

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::jetstream::stream::Storage;
+use multiraft::GroupId;
 use serde::{Deserialize, Serialize};
 
 use super::assignment::{Node, ReplicaId};
@@ -53,7 +54,7 @@ impl Profile {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Amnesia {
     pub(crate) all: bool,
-    pub(crate) groups: BTreeSet<u64>,
+    pub(crate) groups: BTreeSet<GroupId>,
     /// Its data belongs to another history than that of its peers. Only if all support protocol version 3.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_forked: bool,
@@ -62,7 +63,7 @@ pub(crate) struct Amnesia {
 impl Amnesia {
     pub(crate) const ALL: Self = Self { all: true, groups: BTreeSet::new(), is_forked: false };
 
-    pub(crate) fn covers(&self, group: u64) -> bool {
+    pub(crate) fn covers(&self, group: GroupId) -> bool {
         self.all || self.groups.contains(&group)
     }
 

@@ -1,5 +1,6 @@
 //! A token tree of an account's stream subjects, for finding overlaps without visiting every stream.
 
+use multiraft::GroupId;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Number of a node.
@@ -13,7 +14,7 @@ pub(super) struct Subjects {
     /// By node and token.
     edges: BTreeMap<(Node, Box<str>), Node>,
     /// Groups of the subjects that end at a node.
-    ends: BTreeSet<(Node, u64)>,
+    ends: BTreeSet<(Node, GroupId)>,
     /// Highest number of a node so far, and lower ones that are free.
     highest: Node,
     free: Vec<Node>,
@@ -21,7 +22,7 @@ pub(super) struct Subjects {
 
 impl Subjects {
     /// Adds a subject of a stream.
-    pub(super) fn insert(&mut self, subject: &str, group: u64) {
+    pub(super) fn insert(&mut self, subject: &str, group: GroupId) {
         let mut node = ROOT;
         for token in subject.split('.') {
             node = match self.edges.get(&(node, token.into())) {
@@ -38,7 +39,7 @@ impl Subjects {
     }
 
     /// Removes a subject of a stream.
-    pub(super) fn remove(&mut self, subject: &str, group: u64) {
+    pub(super) fn remove(&mut self, subject: &str, group: GroupId) {
         let mut path = Vec::new();
         let mut node = ROOT;
         for token in subject.split('.') {
@@ -58,7 +59,7 @@ impl Subjects {
     }
 
     /// Is some subject matched by this pattern and by one of a stream other than `except`? Both are valid.
-    pub(super) fn overlaps(&self, pattern: &str, except: Option<u64>) -> bool {
+    pub(super) fn overlaps(&self, pattern: &str, except: Option<GroupId>) -> bool {
         let tokens: Vec<&str> = pattern.split('.').collect();
         let is_held = |node| self.ends_of(node).any(|group| Some(group) != except);
         let mut open = vec![(ROOT, 0)];
@@ -100,14 +101,14 @@ impl Subjects {
         self.edges.range((node, Box::default())..(node + 1, Box::default())).map(|(_, child)| *child)
     }
 
-    fn ends_of(&self, node: Node) -> impl Iterator<Item = u64> {
-        self.ends.range((node, 0)..=(node, u64::MAX)).map(|(_, group)| *group)
+    fn ends_of(&self, node: Node) -> impl Iterator<Item = GroupId> {
+        self.ends.range((node, GroupId(0))..=(node, GroupId(u64::MAX))).map(|(_, group)| *group)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Subjects;
+    use super::{GroupId, Subjects};
 
     /// All patterns of up to three tokens of these.
     fn patterns() -> Vec<String> {
@@ -128,11 +129,11 @@ mod tests {
     fn any_two_patterns_overlap_as_the_subject_language_says() {
         for theirs in patterns() {
             let mut subjects = Subjects::default();
-            subjects.insert(&theirs, 7);
+            subjects.insert(&theirs, GroupId(7));
             for own in patterns() {
                 let expected = subject::overlaps(own.as_bytes(), theirs.as_bytes());
                 assert_eq!(subjects.overlaps(&own, None), expected, "{own} and {theirs}");
-                assert!(!subjects.overlaps(&own, Some(7)), "{own} and {theirs} of the same stream");
+                assert!(!subjects.overlaps(&own, Some(GroupId(7))), "{own} and {theirs} of the same stream");
             }
         }
     }
@@ -141,12 +142,12 @@ mod tests {
     fn one_among_many_is_found_and_nothing_stays_of_what_was_removed() {
         let mut subjects = Subjects::default();
         let all = patterns();
-        for (group, pattern) in (0..).zip(&all) {
+        for (group, pattern) in (0..).map(GroupId).zip(&all) {
             subjects.insert(pattern, group);
         }
-        for (group, pattern) in (0..).zip(&all) {
+        for (group, pattern) in (0..).map(GroupId).zip(&all) {
             subjects.remove(pattern, group);
-            let left = &all[group as usize + 1..];
+            let left = &all[group.0 as usize + 1..];
             let expected = left.iter().any(|other| subject::overlaps(b"a.b", other.as_bytes()));
             assert_eq!(subjects.overlaps("a.b", None), expected, "without {pattern}");
         }

@@ -1,6 +1,7 @@
 //! Tests of the catalogue.
 
 use api::jetstream::stream::StreamConfig;
+use multiraft::GroupId;
 
 use super::*;
 
@@ -9,11 +10,11 @@ fn config(name: &str, max_bytes: i64) -> StreamConfig {
     StreamConfig { name: name.to_owned(), subjects, max_bytes, num_replicas: 1, ..StreamConfig::default() }
 }
 
-fn apply(catalogue: &mut Catalogue, command: &Command) -> Vec<u64> {
+fn apply(catalogue: &mut Catalogue, command: &Command) -> Vec<GroupId> {
     catalogue.apply(Command::decode(&command.encode()).unwrap())
 }
 
-fn create(catalogue: &mut Catalogue, account: &str, config: StreamConfig, nodes: &[Node]) -> Vec<u64> {
+fn create(catalogue: &mut Catalogue, account: &str, config: StreamConfig, nodes: &[Node]) -> Vec<GroupId> {
     let asset = Asset {
         account: account.into(),
         group: catalogue.next_group(),
@@ -25,7 +26,7 @@ fn create(catalogue: &mut Catalogue, account: &str, config: StreamConfig, nodes:
     apply(catalogue, &Command::Create(asset.into()))
 }
 
-fn delete(catalogue: &mut Catalogue, name: &str) -> Vec<u64> {
+fn delete(catalogue: &mut Catalogue, name: &str) -> Vec<GroupId> {
     apply(catalogue, &Command::Delete { account: "A".into(), name: name.into() })
 }
 
@@ -46,11 +47,11 @@ fn cluster() -> Catalogue {
 #[test]
 fn a_recreated_stream_has_a_new_group() {
     let mut catalogue = Catalogue::default();
-    assert_eq!(create(&mut catalogue, "A", config("S", 0), &[1]), [16]);
+    assert_eq!(create(&mut catalogue, "A", config("S", 0), &[1]), [16].map(GroupId));
     assert!(create(&mut catalogue, "A", config("S", 0), &[1]).is_empty());
-    assert_eq!(delete(&mut catalogue, "S"), [16]);
+    assert_eq!(delete(&mut catalogue, "S"), [16].map(GroupId));
     assert!(delete(&mut catalogue, "S").is_empty());
-    assert_eq!(create(&mut catalogue, "A", config("S", 0), &[1]), [18]);
+    assert_eq!(create(&mut catalogue, "A", config("S", 0), &[1]), [18].map(GroupId));
 }
 
 #[test]
@@ -89,12 +90,12 @@ fn groups_that_were_never_created_are_lost_until_their_files_are_gone() {
     let mut catalogue = Catalogue::default();
     create(&mut catalogue, "A", config("S", 0), &[1]);
     delete(&mut catalogue, "S");
-    assert!(!catalogue.find_lost([16].into_iter()));
-    assert!(catalogue.find_lost([16, 19].into_iter()));
-    assert_eq!(create(&mut catalogue, "A", config("T", 0), &[1]), [20]);
+    assert!(!catalogue.find_lost([16].map(GroupId).into_iter()));
+    assert!(catalogue.find_lost([16, 19].map(GroupId).into_iter()));
+    assert_eq!(create(&mut catalogue, "A", config("T", 0), &[1]), [GroupId(20)]);
     let mut again = Catalogue::decode(&catalogue.encode(None)).unwrap().0;
-    assert!(!again.find_lost([16, 19].into_iter()));
-    assert!(again.is_deleted(16) && !again.is_deleted(19));
+    assert!(!again.find_lost([16, 19].map(GroupId).into_iter()));
+    assert!(again.is_deleted(GroupId(16)) && !again.is_deleted(GroupId(19)));
     assert!(again.find_lost(std::iter::empty()) && again.lost().is_empty());
 }
 
@@ -102,7 +103,7 @@ fn groups_that_were_never_created_are_lost_until_their_files_are_gone() {
 fn replicas_get_new_ids_exactly_when_they_may_have_lost_data() {
     let ids = |catalogue: &Catalogue, node| {
         let of = |group| catalogue.group(group).unwrap().assignment.replica_on(node);
-        [of(16), of(17), catalogue.servers.get(node).map(|server| server.meta_replica)]
+        [of(GroupId(16)), of(GroupId(17)), catalogue.servers.get(node).map(|server| server.meta_replica)]
     };
     let changed_by = |profile| {
         let mut catalogue = cluster();
@@ -114,7 +115,7 @@ fn replicas_get_new_ids_exactly_when_they_may_have_lost_data() {
     assert_eq!(changed_by(Profile { incarnation: 1, ..Profile::default() }), [true, true, true]);
     let mut catalogue = cluster();
     register(&mut catalogue, 4, Profile::default(), Some(2));
-    assert_eq!(catalogue.group(16).unwrap().assignment.target_nodes(), [1, 4, 3]);
+    assert_eq!(catalogue.group(GroupId(16)).unwrap().assignment.target_nodes(), [1, 4, 3]);
     assert!(!catalogue.servers.is_active(2));
 }
 
@@ -187,7 +188,7 @@ fn a_server_record_from_before_super_clusters_is_read_and_written_unchanged() {
 fn a_rescue_never_deletes_streams_that_the_survivor_missed() {
     let mut catalogue = cluster();
     catalogue.rescue();
-    assert!(catalogue.next_group() > 18 && !catalogue.is_deleted(18));
+    assert!(catalogue.next_group() > GroupId(18) && !catalogue.is_deleted(GroupId(18)));
 }
 
 #[test]

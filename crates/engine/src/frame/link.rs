@@ -1,18 +1,19 @@
 //! Frames that control the flow between two servers. They need [`super::FLOW_CONTROL_VERSION`].
 
+use multiraft::GroupId;
 use serde::{Deserialize, Serialize};
 
 /// Frames that keep their order while they wait for a link. Flows share the link equally.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Flow {
     /// The appends of a group.
-    Log(u64),
+    Log(GroupId),
     /// The snapshots and repairs of a group.
-    Transfer(u64),
+    Transfer(GroupId),
 }
 
 impl Flow {
-    pub(crate) fn group(self) -> u64 {
+    pub(crate) fn group(self) -> GroupId {
         let (Self::Log(group) | Self::Transfer(group)) = self;
         group
     }
@@ -52,5 +53,5 @@ pub(crate) struct LinkStatus {
     pub(crate) is_busy: bool,
     /// The groups whose snapshot or repair is queued, or waits for room in the queue.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) transfers: Vec<u64>,
+    pub(crate) transfers: Vec<GroupId>,
 }

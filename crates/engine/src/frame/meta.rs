@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use api::jetstream::consumer::ConsumerConfig;
+use multiraft::GroupId;
 use serde::{Deserialize, Serialize};
 
 use crate::catalogue::{Amnesia, Boot, Fork, Lineage, Node, Profile, ReplicaId, Sighting};
@@ -106,7 +107,7 @@ pub(crate) enum MetaFrame {
 /// A replica's message to the meta leader. Repeated until the catalogue reflects it.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct ReplicaReport {
-    pub(crate) group: u64,
+    pub(crate) group: GroupId,
     /// The assignment version that it refers to.
     pub(crate) version: u32,
     pub(crate) replica: ReplicaId,
@@ -145,7 +146,7 @@ pub(crate) struct Survivor {
 /// Sent by a stream's leader to the servers that have no replica.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct StreamUsage {
-    pub(crate) group: u64,
+    pub(crate) group: GroupId,
     pub(crate) bytes: u64,
     pub(crate) consumers: i64,
     pub(crate) dead_letter_writers: Vec<Arc<ConsumerConfig>>,

@@ -21,6 +21,7 @@ use std::sync::Arc;
 use api::ApiError;
 use api::jetstream::stream::StreamInfo;
 use bytes::{Buf, BufMut, Bytes};
+use multiraft::GroupId;
 use serde::{Deserialize, Serialize};
 
 use crate::catalogue::{META_GROUP, Node};
@@ -67,7 +68,7 @@ pub(crate) enum Body {
     /// Accepted from any routed server. All other frames need a verified member of the cluster.
     Hello(Box<Hello>),
     Meta(MetaFrame),
-    Stream(u64, StreamFrame),
+    Stream(GroupId, StreamFrame),
     Api(Box<ApiFrame>),
     Link(LinkFrame),
 }

@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
+use multiraft::GroupId;
 use parking_lot::Mutex;
 
 use crate::catalogue::Node;
@@ -78,7 +79,7 @@ impl Link {
     }
 
     /// Whether the peer last reported that a snapshot or repair of the group waits for the link.
-    pub(crate) fn expects_transfer(&self, group: u64) -> bool {
+    pub(crate) fn expects_transfer(&self, group: GroupId) -> bool {
         self.status.lock().transfers.contains(&group)
     }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use multiraft::GroupId;
 
 use super::admission::Admission;
 use super::queue::{QUANTUM_BYTES_MIN, Queue};
@@ -30,7 +31,7 @@ pub(crate) struct Sender {
     queue: Queue,
     admission: Admission,
     /// For each group whose transfer has bytes in flight, the window position at which they end.
-    transfer_ends: BTreeMap<u64, u64>,
+    transfer_ends: BTreeMap<GroupId, u64>,
     /// The connection refused the last piece or mark, so no acknowledgement may be on its way.
     is_refused: bool,
 }
@@ -151,7 +152,7 @@ impl Sender {
     }
 
     /// Whether a snapshot or repair of the group waits for the link or is in flight.
-    pub(crate) fn is_transferring(&self, group: u64) -> bool {
+    pub(crate) fn is_transferring(&self, group: GroupId) -> bool {
         self.admission.contains(Flow::Transfer(group)) || self.transfer_ends.contains_key(&group)
     }
 

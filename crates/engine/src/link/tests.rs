@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
+use multiraft::GroupId;
 use store::Timestamp;
 
 use super::*;
@@ -129,7 +130,7 @@ impl Model {
         for _ in 0..seconds * 1000 {
             for number in 0..self.links.len() {
                 while !self.with(number, |sender, _| sender.is_contended()) {
-                    self.send(number, Flow::Log(1), frame_bytes);
+                    self.send(number, Flow::Log(GroupId(1)), frame_bytes);
                 }
             }
             self.step();
@@ -189,7 +190,7 @@ fn the_window_follows_a_change_of_rate_and_of_latency() {
 fn a_fast_path_takes_frames_at_once_and_whole() {
     let mut model = Model::new(1, 10_000, 0);
     for frames in 1..=3 {
-        model.send(0, Flow::Log(1), 4 * MIB);
+        model.send(0, Flow::Log(GroupId(1)), 4 * MIB);
         model.deliver(frames);
     }
     (0..20_000).for_each(|_| model.step());
@@ -200,11 +201,11 @@ fn a_fast_path_takes_frames_at_once_and_whole() {
 #[test]
 fn flows_share_the_link_and_a_short_frame_passes_long_ones() {
     let mut model = Model::new(1, 20, 2);
-    model.send(0, Flow::Log(0), 8 * MIB);
-    (1..=40).for_each(|group| model.send(0, Flow::Transfer(group), 128 * KIB));
+    model.send(0, Flow::Log(GroupId(0)), 8 * MIB);
+    (1..=40).for_each(|group| model.send(0, Flow::Transfer(GroupId(group)), 128 * KIB));
     (0..500).for_each(|_| model.step());
     let before = model.arrived[0].len();
-    model.send(0, Flow::Log(41), KIB);
+    model.send(0, Flow::Log(GroupId(41)), KIB);
     assert!(model.deliver(before + 1) < Duration::from_millis(200));
     assert_eq!(model.arrived[0][before], KIB);
     assert!(model.deliver(41) < Duration::from_secs(2));
@@ -215,7 +216,7 @@ fn flows_share_the_link_and_a_short_frame_passes_long_ones() {
 #[test]
 fn queued_bytes_are_bounded_and_every_waiting_flow_gets_its_turn() {
     let mut model = Model::new(1, 100, 1);
-    let (mut asking, mut served) = (Vec::from_iter((0..100).map(Flow::Log)), Vec::new());
+    let (mut asking, mut served) = (Vec::from_iter((0..100).map(GroupId).map(Flow::Log)), Vec::new());
     while served.len() < 200 {
         for flow in std::mem::take(&mut asking) {
             while model.with(0, |sender, _| sender.ask(flow, MIB)) {
@@ -234,34 +235,37 @@ fn queued_bytes_are_bounded_and_every_waiting_flow_gets_its_turn() {
 #[test]
 fn room_that_is_not_used_goes_to_the_next_flow_and_large_frames_do_not_hold_up_smaller_ones() {
     Model::new(1, 20, 1).with(0, |sender, path| {
-        assert_eq!([1, 2].map(|group| sender.ask(Flow::Log(group), 16 * MIB)), [true, false]);
-        assert!(sender.ask(Flow::Log(3), MIB));
+        assert_eq!([1, 2].map(|group| sender.ask(Flow::Log(GroupId(group)), 16 * MIB)), [true, false]);
+        assert!(sender.ask(Flow::Log(GroupId(3)), MIB));
         (0..3).for_each(|_| sender.send_status(path, false));
-        assert_eq!(sender.take_invited(), [Flow::Log(2)]);
+        assert_eq!(sender.take_invited(), [Flow::Log(GroupId(2))]);
     });
 }
 
 #[test]
 fn a_transfer_counts_as_moving_until_it_has_arrived() {
     let mut model = Model::new(1, 20, 100);
-    model.send(0, Flow::Transfer(5), MIB);
+    model.send(0, Flow::Transfer(GroupId(5)), MIB);
     while model.arrived[0].is_empty() {
-        assert!(model.with(0, |sender, _| sender.is_transferring(5) && !sender.is_transferring(6)));
+        assert!(
+            model.with(0, |sender, _| sender.is_transferring(GroupId(5))
+                && !sender.is_transferring(GroupId(6)))
+        );
         model.step();
     }
     model.step();
-    assert!(!model.with(0, |sender, _| sender.is_transferring(5)));
+    assert!(!model.with(0, |sender, _| sender.is_transferring(GroupId(5))));
 }
 
 #[test]
 fn the_link_recovers_from_a_lost_window_and_from_a_refusal() {
     let mut model = Model::new(1, 20, 2);
-    model.send(0, Flow::Log(1), MIB);
+    model.send(0, Flow::Log(GroupId(1)), MIB);
     model.path.packets.clear();
-    model.send(0, Flow::Log(1), 300 * KIB);
+    model.send(0, Flow::Log(GroupId(1)), 300 * KIB);
     model.deliver(1);
     model.path.is_refusing = true;
-    model.send(0, Flow::Log(1), KIB);
+    model.send(0, Flow::Log(GroupId(1)), KIB);
     model.path.is_refusing = false;
     assert!(model.with(0, |sender, _| sender.needs_retry()));
     model.with(0, |sender, path| sender.flush(path));
@@ -273,7 +277,10 @@ fn the_link_recovers_from_a_lost_window_and_from_a_refusal() {
 fn fragments_join_only_in_order_and_within_their_frame() {
     let link = Link::new(1, "peer".into(), Duration::ZERO);
     let add = |frame, offset, data: &str| {
-        link.receive_fragment(Fragment { flow: Flow::Log(1), frame, offset, total: 4 }, data.as_bytes())
+        link.receive_fragment(
+            Fragment { flow: Flow::Log(GroupId(1)), frame, offset, total: 4 },
+            data.as_bytes(),
+        )
     };
     assert_eq!([add(1, 0, "ab"), add(2, 2, "xx"), add(1, 0, "ab"), add(1, 2, "cde")], [const { None }; 4]);
     assert_eq!(add(1, 2, "cd").unwrap(), "abcd");

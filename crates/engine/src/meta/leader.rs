@@ -15,10 +15,10 @@ use super::context::Context;
 use super::decide::{Decision, Planner};
 use super::presence::Presence;
 use super::queue::{StreamKey, stream_of};
-use super::raft::{GROUP, MetaGroup};
+use super::raft::MetaGroup;
 use super::stranded::Stranded;
 use crate::advisory;
-use crate::catalogue::{Asset, Catalogue, Command, Node, Server};
+use crate::catalogue::{Asset, Catalogue, Command, META_GROUP, Node, Server};
 use crate::cluster::peer_id;
 use crate::dead_letter_cycles::PendingGuard;
 use crate::disk_state::DiskTrouble;
@@ -140,7 +140,7 @@ impl Leader {
         self.evacuated.extend(evacuated.map(|node| (node, cx.ticks + EVACUATED_TICKS)));
         if !has_proposed {
             self.barriers.0 += 1;
-            group.raft.read_barrier(GROUP, self.barriers.0);
+            group.raft.read_barrier(META_GROUP, self.barriers.0);
         }
         let after = (self.committed + self.proposed.len(), self.barriers.0);
         self.answers.push_back(Answer {
@@ -157,7 +157,7 @@ impl Leader {
 
     /// Returns false if this server no longer leads, or is handing over.
     pub(super) fn propose(&mut self, group: &mut MetaGroup, command: Command) -> bool {
-        let is_accepted = group.raft.propose(GROUP, command.encode()).is_ok();
+        let is_accepted = group.raft.propose(META_GROUP, command.encode()).is_ok();
         if is_accepted {
             self.overlay.apply(command.clone());
             self.proposed.push_back(command);

@@ -23,7 +23,6 @@ use crate::shared::Shared;
 use crate::storage::CATALOGUE;
 use crate::wal_batch::{Batch, Receipt, Record};
 
-pub(super) const GROUP: GroupId = GroupId(META_GROUP);
 /// Entries between two catalogue files. With more streams than this, one file per that many entries keeps the
 /// cost per change constant.
 const ENTRIES_PER_FILE: u64 = 1024;
@@ -82,7 +81,7 @@ impl MetaGroup {
 
     /// `None` while the replica does not run.
     pub(super) fn status(&self) -> Option<Status> {
-        self.raft.status(GROUP)
+        self.raft.status(META_GROUP)
     }
 
     pub(super) fn view(&self) -> GroupView<'_> {
@@ -192,7 +191,7 @@ impl MetaGroup {
         (self.descriptor, self.applied, self.saved) = (descriptor, start.snapshot, start.snapshot.index);
         (self.commit_marks, self.next_fetch) = ([0; 2], 0);
         // With a durable commit index, a restart never sees an older catalogue than this server has acted on.
-        if let Err(error) = self.raft.add_group(GROUP, Start { durable_commit: true, ..start }) {
+        if let Err(error) = self.raft.add_group(META_GROUP, Start { durable_commit: true, ..start }) {
             report_failure(&cx.shared, &error);
             self.stop(cx);
         }
@@ -203,14 +202,19 @@ impl MetaGroup {
         let (voters, learners) = self.catalogue.servers.meta_target();
         let version = self.catalogue.servers.version.into();
         // A replica that has not joined yet may hold the catalogue of another cluster.
-        if self.raft.membership(GROUP).is_some_and(|members| !members.voters.is_empty()) {
-            self.raft.set_target(GROUP, version, &ReplicaId::peers(&voters), &ReplicaId::peers(&learners));
+        if self.raft.membership(META_GROUP).is_some_and(|members| !members.voters.is_empty()) {
+            self.raft.set_target(
+                META_GROUP,
+                version,
+                &ReplicaId::peers(&voters),
+                &ReplicaId::peers(&learners),
+            );
         }
         cx.has_news = true;
     }
 
     pub(super) fn stop(&mut self, cx: &mut Context) {
-        self.raft.remove_group(GROUP);
+        self.raft.remove_group(META_GROUP);
         cx.has_news = true;
     }
 
@@ -222,7 +226,7 @@ impl MetaGroup {
 
     pub(super) fn persist(&mut self, persist: Persist, ticket: Ticket) {
         persist.write(&mut self.batch, META_GROUP, &mut self.descriptor, 0);
-        self.batch.receipt.tickets.push((GROUP, ticket));
+        self.batch.receipt.tickets.push((META_GROUP, ticket));
     }
 
     pub(super) fn push_record(&mut self, record: Record) {
@@ -236,7 +240,7 @@ impl MetaGroup {
         entries: &[Entry],
         through: Position,
         mut own: impl FnMut() -> Option<Command>,
-    ) -> Result<Vec<u64>, DecodeError> {
+    ) -> Result<Vec<GroupId>, DecodeError> {
         let recovered = self.catalogue.applied;
         let mut changed = Vec::new();
         for entry in entries.iter().filter(|entry| entry.index > recovered) {
@@ -254,7 +258,9 @@ impl MetaGroup {
     /// The catalogue with the whole log applied, committed or not.
     pub(super) fn catalogue_at_log_end(&self) -> Result<Catalogue, DecodeError> {
         let mut catalogue = self.catalogue.clone();
-        for entry in self.raft.unapplied(GROUP).iter().filter(|entry| entry.index > self.catalogue.applied) {
+        for entry in
+            self.raft.unapplied(META_GROUP).iter().filter(|entry| entry.index > self.catalogue.applied)
+        {
             if is_command(entry) {
                 catalogue.apply(Command::decode(&entry.payload)?);
             }
@@ -287,14 +293,16 @@ impl MetaGroup {
     /// Passes entries that were read back to Raft. A follower that needs unreadable ones gets a snapshot.
     pub(super) fn supply_entries(&mut self, first: u64, entries: Vec<Entry>) {
         if entries.is_empty() {
-            self.raft.compact(GROUP, first.min(self.applied.index));
+            self.raft.compact(META_GROUP, first.min(self.applied.index));
         }
-        self.raft.supply_entries(GROUP, first, entries);
+        self.raft.supply_entries(META_GROUP, first, entries);
     }
 
     fn snapshot(&self, replica: ReplicaId) -> Option<bytes::Bytes> {
-        let meta =
-            self.raft.snapshot_meta(GROUP).filter(|meta| meta.position.index == self.catalogue.applied)?;
+        let meta = self
+            .raft
+            .snapshot_meta(META_GROUP)
+            .filter(|meta| meta.position.index == self.catalogue.applied)?;
         let state =
             RaftState { replica, term: meta.position.term, membership: meta.membership.encode().into() };
         meta.membership
@@ -325,7 +333,7 @@ impl MetaGroup {
             self.snapshot(self.descriptor.replica).is_some_and(|bytes| write_catalogue(shared, &bytes));
         if is_written {
             self.unsaved_bytes = 0;
-            self.raft.compact(GROUP, self.applied.index);
+            self.raft.compact(META_GROUP, self.applied.index);
             self.batch.push(META_GROUP, Record::Released(self.applied, 0));
         }
         is_written
@@ -364,7 +372,7 @@ impl MetaGroup {
     pub(super) fn restore(&mut self, cx: &mut Context, Snapshot { catalogue, meta }: Snapshot) -> bool {
         let position = meta.position;
         (self.catalogue, self.is_catalogue_suspect) = (catalogue, false);
-        let is_restored = self.raft.restore(GROUP, meta);
+        let is_restored = self.raft.restore(META_GROUP, meta);
         if is_restored {
             (self.applied, self.saved, self.unsaved_bytes) = (position, position.index, 0);
             self.servers_changed(cx);

@@ -10,6 +10,7 @@ use std::sync::atomic::Ordering::SeqCst;
 
 use api::jetstream::stream::Storage;
 use jetstream::limits::REPLICAS_MAX;
+use multiraft::GroupId;
 
 use super::own_identity::OwnIdentity;
 use super::raft::MetaGroup;
@@ -25,11 +26,11 @@ use crate::shared::Shared;
 
 /// The streams in the directory, and the data on disk.
 pub(super) struct Streams {
-    known: BTreeMap<u64, KnownStream>,
+    known: BTreeMap<GroupId, KnownStream>,
     /// Data on disk that no shard has opened.
-    orphans: BTreeMap<u64, GroupLog>,
+    orphans: BTreeMap<GroupId, GroupLog>,
     /// Restored streams whose creation this leader has proposed.
-    drafts: BTreeMap<u64, Box<Draft>>,
+    drafts: BTreeMap<GroupId, Box<Draft>>,
     is_wal_intact: bool,
     is_usage_stale: bool,
 }
@@ -63,7 +64,7 @@ struct KnownStream {
 }
 
 impl Streams {
-    pub(super) fn new(on_disk: BTreeMap<u64, GroupLog>, is_wal_intact: bool) -> Self {
+    pub(super) fn new(on_disk: BTreeMap<GroupId, GroupLog>, is_wal_intact: bool) -> Self {
         Self {
             known: BTreeMap::new(),
             orphans: on_disk,
@@ -113,7 +114,7 @@ impl Streams {
         );
     }
 
-    pub(super) fn reconcile(&mut self, desired: &Desired<'_>, mut groups: Vec<u64>) {
+    pub(super) fn reconcile(&mut self, desired: &Desired<'_>, mut groups: Vec<GroupId>) {
         // Deletions come first, because a new stream may reuse a name.
         groups.sort_unstable_by_key(|group| (desired.meta.catalogue.group(*group).is_some(), *group));
         groups.dedup();
@@ -207,14 +208,14 @@ impl Streams {
         is_done
     }
 
-    pub(super) fn finish_set_aside(&mut self, group: u64) {
+    pub(super) fn finish_set_aside(&mut self, group: GroupId) {
         if let Some(known) = self.known.get_mut(&group).filter(|known| known.is_leaving) {
             known.is_hosted = false;
         }
     }
 
     /// Forgets a stream of a lost history whose group number the catalogue has given to another stream.
-    fn discard_displaced(&mut self, desired: &Desired<'_>, group: u64) {
+    fn discard_displaced(&mut self, desired: &Desired<'_>, group: GroupId) {
         let (Some(known), Some(asset)) = (self.known.get(&group), desired.meta.catalogue.group(group)) else {
             return;
         };
@@ -237,7 +238,7 @@ impl Streams {
         self.is_usage_stale = true;
     }
 
-    fn remove_stream(&mut self, desired: &Desired<'_>, group: u64) {
+    fn remove_stream(&mut self, desired: &Desired<'_>, group: GroupId) {
         let Some(KnownStream { account, entry, is_hosted, .. }) = self.known.remove(&group) else { return };
         account.remove_stream(&entry);
         desired.shared.health.forget(&account.name, &entry.name);
@@ -275,7 +276,7 @@ impl Streams {
         if !is_catalogue_complete {
             return;
         }
-        let is_obsolete = |group: u64| match desired.meta.catalogue.group(group) {
+        let is_obsolete = |group: GroupId| match desired.meta.catalogue.group(group) {
             Some(asset) => {
                 asset.assignment.is_settled && asset.assignment.replica_on(desired.identity.node).is_none()
             }

@@ -9,8 +9,8 @@ use multiraft::PeerId;
 
 use super::context::Context;
 use super::leader::Leader;
-use super::raft::{GROUP, MetaGroup};
-use crate::catalogue::{Command, Node, ReplicaId};
+use super::raft::MetaGroup;
+use crate::catalogue::{Command, META_GROUP, Node, ReplicaId};
 use crate::cluster::Succession;
 use crate::frame::SUPER_CLUSTER_VERSION;
 
@@ -25,7 +25,7 @@ pub(super) fn step_down(
 ) -> Result<(), ApiError> {
     leader.promotion = None;
     let is_started = match cx.shared.cluster.load().successor(&meta.view(), "", succession) {
-        Ok(to) => meta.raft.transfer(GROUP, Some(to.peer())),
+        Ok(to) => meta.raft.transfer(META_GROUP, Some(to.peer())),
         Err(error) => {
             let node =
                 succession.wanted().and_then(|wanted| promotable(leader, cx, meta, wanted)).ok_or(error)?;
@@ -49,13 +49,13 @@ fn promotable(leader: &Leader, cx: &Context, meta: &MetaGroup, wanted: &Placemen
 
 pub(super) fn advance_promotion(leader: &mut Leader, cx: &Context, meta: &mut MetaGroup, own: ReplicaId) {
     // If the new voter replaces this leader, the change of members completes only after the handover.
-    let is_ready = meta.raft.is_settled(GROUP)
-        || meta.raft.membership(GROUP).is_some_and(|members| !members.voters.contains(&own.peer()));
+    let is_ready = meta.raft.is_settled(META_GROUP)
+        || meta.raft.membership(META_GROUP).is_some_and(|members| !members.voters.contains(&own.peer()));
     leader.promotion.take_if(|(_, until)| *until <= cx.ticks);
     let voters = &cx.shared.cluster.load().meta_voters;
     let promoted = leader.promotion.take_if(|(node, _)| is_ready && voters.contains(node));
     if let Some(server) = promoted.and_then(|(node, _)| meta.catalogue.servers.get(node)) {
-        meta.raft.transfer(GROUP, Some(server.meta_replica.peer()));
+        meta.raft.transfer(META_GROUP, Some(server.meta_replica.peer()));
     }
 }
 
@@ -77,10 +77,10 @@ pub(super) fn leave_bad_disk(leader: &mut Leader, cx: &Context, meta: &mut MetaG
     }
     let is_better = |peer: PeerId| view.has_much_better_disk(peer.node().0, disk);
     if meta.status().is_some_and(|status| !status.is_transferring)
-        && meta.raft.membership(GROUP).is_some_and(|members| members.has_quorum(is_better))
+        && meta.raft.membership(META_GROUP).is_some_and(|members| members.has_quorum(is_better))
         && let Ok(to) = view.successor(&meta.view(), "", Succession::Balanced)
         && is_better(to.peer())
-        && meta.raft.transfer(GROUP, Some(to.peer()))
+        && meta.raft.transfer(META_GROUP, Some(to.peer()))
     {
         let reason = if disk.is_full { "full" } else { "much slower than those of its peers" };
         tracing::warn!(

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::catalogue::{Asset, ReplicaId};
 use crate::frame::Survivor;
+use multiraft::GroupId;
 
 /// Ticks for which a report counts.
 const REPORT_TICKS: u64 = 25;
@@ -11,7 +12,7 @@ const REPORT_TICKS: u64 = 25;
 #[derive(Default)]
 pub(super) struct Stranded {
     /// By group and replica: the tick, the assignment version and the report.
-    reports: BTreeMap<(u64, ReplicaId), (u64, u32, Survivor)>,
+    reports: BTreeMap<(GroupId, ReplicaId), (u64, u32, Survivor)>,
 }
 
 impl Stranded {

@@ -9,8 +9,10 @@ use std::time::Duration;
 use super::context::Context;
 use super::leader::Leader;
 use super::presence::Presence;
-use super::raft::{GROUP, MetaGroup};
-use crate::catalogue::{Command, META_VOTERS_MAX, Node, RANKING_VERSION, Ranking, ReplicaId, Servers};
+use super::raft::MetaGroup;
+use crate::catalogue::{
+    Command, META_GROUP, META_VOTERS_MAX, Node, RANKING_VERSION, Ranking, ReplicaId, Servers,
+};
 
 /// A voter that is offline for this long is replaced.
 const REPLACE_AFTER: Duration = Duration::from_secs(5);
@@ -18,7 +20,7 @@ const REPLACE_AFTER: Duration = Duration::from_secs(5);
 const PROBATION: Duration = Duration::from_secs(30);
 
 pub(super) fn replace_dead_voters(leader: &mut Leader, cx: &Context, meta: &mut MetaGroup, own: Node) {
-    let Some(members) = meta.raft.membership(GROUP) else { return };
+    let Some(members) = meta.raft.membership(META_GROUP) else { return };
     let servers = &leader.overlay().servers;
     let mut incumbents: Vec<Node> = members.voters.iter().map(|peer| peer.node().0).collect();
     // The leader is the last to give up its vote.

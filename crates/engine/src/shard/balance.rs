@@ -58,7 +58,7 @@ impl Balancer {
                     .filter(|status| status.hibernates && status.term != replica.placed_term)?;
                 let account = &replica.account.name;
                 let to = view.successor(
-                    &GroupView::new(&cx.raft, group.0, status.commit),
+                    &GroupView::new(&cx.raft, group, status.commit),
                     account,
                     Succession::Balanced,
                 );

@@ -58,7 +58,7 @@ fn begin_session(replica: &mut Replica, cx: &mut Context, leader: Node) {
     cx.catch_ups.sessions.insert(replica.group, session);
     if replica.is_durable() {
         // The descriptor's mark has to be durable first.
-        cx.wal.batch.receipt.sessions.push((replica.group.0, id));
+        cx.wal.batch.receipt.sessions.push((replica.group, id));
     } else {
         fetch(replica, cx, id);
     }
@@ -190,7 +190,7 @@ fn wait_for_disk(cx: &mut Context, group: GroupId, session: &mut CatchUp) {
 /// A session is not idle while its request or a chunk waits for the link, however long that takes.
 fn has_stalled(cx: &mut Context, group: GroupId, session: &mut CatchUp) -> bool {
     let (shared, leader) = (&cx.shared, session.leader);
-    if shared.expects_transfer(leader, group.0) || shared.is_sending_transfer(leader, group.0) {
+    if shared.expects_transfer(leader, group) || shared.is_sending_transfer(leader, group) {
         session.idle_ticks = 0;
         return false;
     }

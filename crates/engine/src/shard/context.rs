@@ -101,13 +101,13 @@ impl Context {
         frame: StreamFrame,
         data: &[u8],
     ) -> bool {
-        self.shared.send(&mut *self.outgoing, to, lane, Body::Stream(group.0, frame), data)
+        self.shared.send(&mut *self.outgoing, to, lane, Body::Stream(group, frame), data)
     }
 
     /// Whether the shard may delete the group's files on its own thread.
     pub(super) fn is_deletion_brief(&self, group: GroupId) -> bool {
         self.shared.wal.sync_times.are_brief()
-            && self.shared.storage.stream_files(group.0).len() <= INLINE_DELETIONS_MAX
+            && self.shared.storage.stream_files(group).len() <= INLINE_DELETIONS_MAX
     }
 
     /// Deletes the group's files durably, in a job.
@@ -115,11 +115,9 @@ impl Context {
         self.jobs += 1;
         let shared = Arc::clone(&self.shared);
         self.shared.host.spawn(Box::new(move || {
-            let result = shared
-                .storage
-                .wipe_stream(group.0)
-                .inspect_err(|error| tracing::error!("JetStream: {error}"));
-            shared.post(group.0, StreamInput::JobDone(Box::new(JobResult::Deletion(result))));
+            let result =
+                shared.storage.wipe_stream(group).inspect_err(|error| tracing::error!("JetStream: {error}"));
+            shared.post(group, StreamInput::JobDone(Box::new(JobResult::Deletion(result))));
         }));
     }
 

@@ -19,7 +19,7 @@ use crate::raft_log::GroupLog;
 use crate::wal_batch::Record;
 
 pub(super) fn assign(replicas: &mut Replicas, assign: Box<Assign>) {
-    let group = GroupId(assign.asset.group);
+    let group = assign.asset.group;
     replicas.cx.reopens.update(&assign);
     if let Some(successor) = replicas.dying.get_mut(&group) {
         *successor = Some(assign);
@@ -84,7 +84,7 @@ pub(super) fn destroy(replicas: &mut Replicas, group: GroupId, is_deleted: bool)
 /// Moves the data of a stream to a store of its own. Does nothing while its files are in use or lack a part of its
 /// log; the meta machine asks again.
 pub(super) fn set_aside(replicas: &mut Replicas, asset: &Asset) {
-    let group = GroupId(asset.group);
+    let group = asset.group;
     let is_complete = replicas.with(group, Replica::checkpoint_whole_log).unwrap_or(true)
         && replicas.cx.reopens.asset(group).is_none()
         && !replicas.dying.contains_key(&group);
@@ -106,7 +106,7 @@ pub(super) fn set_aside(replicas: &mut Replicas, asset: &Asset) {
     }
     cx.shared.health.forget(account, name);
     cx.wal.push_synced(group, Record::Removed);
-    cx.wal.batch.receipt.set_aside.push(group.0);
+    cx.wal.batch.receipt.set_aside.push(group);
 }
 
 /// Drops a replica and answers its open requests with `error`. Its log and files stay.
@@ -125,7 +125,7 @@ fn close(replicas: &mut Replicas, group: GroupId, error: ErrorCode) {
 fn remove_files(cx: &mut Context, group: GroupId) -> bool {
     let is_brief = cx.is_deletion_brief(group);
     if is_brief {
-        cx.shared.storage.remove_stream(group.0);
+        cx.shared.storage.remove_stream(group);
     } else {
         cx.spawn_deletion(group);
     }

@@ -35,7 +35,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jetstream::Stream;
-use multiraft::{GroupId, NodeId};
+use multiraft::NodeId;
 use store::disk::Failure;
 
 use crate::advisory;
@@ -90,9 +90,7 @@ impl Shard {
         let replicas = &mut self.replicas;
         let cx = &mut replicas.cx;
         match input {
-            ShardInput::Stream(group, input) => {
-                input::handle(replicas, &mut self.tasks, GroupId(group), input)
-            }
+            ShardInput::Stream(group, input) => input::handle(replicas, &mut self.tasks, group, input),
             ShardInput::Raft(from, batch) => {
                 self.received_bytes += batch.len();
                 if let Err(error) = cx.raft.step(NodeId(from), batch) {
@@ -101,12 +99,12 @@ impl Shard {
             }
             ShardInput::Wal(WalEvent::Persisted(receipt)) => self.wal_confirmed(receipt),
             ShardInput::Wal(WalEvent::Entries { group, first, entries }) => {
-                raft::supply(cx, GroupId(group), first, entries);
+                raft::supply(cx, group, first, entries);
             }
-            ShardInput::Wal(WalEvent::Reclaim { group }) => space::reclaim(replicas, GroupId(group)),
+            ShardInput::Wal(WalEvent::Reclaim { group }) => space::reclaim(replicas, group),
             ShardInput::Wal(WalEvent::Failed(failure)) => self.wal_failed(&failure),
             ShardInput::Peer(node, PeerEvent::Room(Flow::Transfer(group))) => {
-                replicas.with(GroupId(group), |replica, cx| snapshot_source::send_chunks(replica, cx, node));
+                replicas.with(group, |replica, cx| snapshot_source::send_chunks(replica, cx, node));
             }
             ShardInput::Peer(node, event) => {
                 event.apply(&mut cx.raft, node);
@@ -194,7 +192,7 @@ impl Shard {
         }
         receipt.set_aside.into_iter().for_each(|group| cx.shared.meta.push(MetaInput::SetAside(group)));
         for (group, session) in receipt.sessions {
-            self.replicas.with(GroupId(group), |replica, cx| catch_up::fetch(replica, cx, session));
+            self.replicas.with(group, |replica, cx| catch_up::fetch(replica, cx, session));
         }
     }
 

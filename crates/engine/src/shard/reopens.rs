@@ -62,7 +62,7 @@ impl Reopens {
     }
 
     pub(super) fn add_quarantined(&mut self, assign: Assign, now: Duration) {
-        let until = now + self.backoff.record(GroupId(assign.asset.group), now);
+        let until = now + self.backoff.record(assign.asset.group, now);
         self.insert(assign, Some(until), now);
     }
 
@@ -70,7 +70,7 @@ impl Reopens {
         let log = GroupLog { descriptor: assign.log.descriptor.clone(), ..GroupLog::default() };
         let assign = Assign { log, is_recovering: false, ..assign };
         let waiting = Waiting { assign, quarantined_until, is_log_requested: false };
-        self.streams.insert(GroupId(waiting.assign.asset.group), waiting);
+        self.streams.insert(waiting.assign.asset.group, waiting);
         self.due.get_or_insert(now + RETRY_AFTER);
     }
 
@@ -80,7 +80,7 @@ impl Reopens {
 
     /// Follows a change in the catalogue.
     pub(super) fn update(&mut self, new: &Assign) {
-        if let Some(Waiting { assign, .. }) = self.streams.get_mut(&GroupId(new.asset.group)) {
+        if let Some(Waiting { assign, .. }) = self.streams.get_mut(&new.asset.group) {
             (assign.asset, assign.is_suspended) = (Arc::clone(&new.asset), new.is_suspended);
         }
     }

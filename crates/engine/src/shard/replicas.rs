@@ -100,7 +100,7 @@ impl Replicas {
     /// Makes the requests of a stream without a replica fail with `error`, unless other replicas can answer them.
     pub(super) fn mark_unopened(&mut self, assign: &Assign, is_only_copy: bool, error: ApiError) {
         let shared = &self.cx.shared;
-        self.unopened.insert(GroupId(assign.asset.group), error);
+        self.unopened.insert(assign.asset.group, error);
         assign.entry.leader.store(if is_only_copy { shared.cluster.load().node } else { 0 }, SeqCst);
         if assign.is_recovering {
             shared.health.recovered();

@@ -38,7 +38,7 @@ pub(super) fn send_usage(replicas: &mut Replicas) {
         for node in view.servers.keys().filter(is_remote) {
             let configs = || replica.stream.consumers().map(|consumer| consumer.config());
             frames.entry(*node).or_default().push(StreamUsage {
-                group: group.0,
+                group,
                 bytes: replica.stream.account_bytes(),
                 consumers: configs().filter(|config| !config.direct).count() as i64,
                 dead_letter_writers: configs()

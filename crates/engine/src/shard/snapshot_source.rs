@@ -22,7 +22,7 @@ pub(super) fn begin(replicas: &mut Replicas, group: GroupId, to: ReplicaId, id: 
         return;
     }
     // The receiver would ignore the chunks of its earlier session.
-    replicas.cx.shared.discard_transfer(to.node(), group.0);
+    replicas.cx.shared.discard_transfer(to.node(), group);
     raft::drain(replicas);
     replicas.with(group, |replica, cx| pin(replica, cx, to, id, basis));
 }
@@ -70,7 +70,7 @@ pub(super) fn send_chunks(replica: &mut Replica, cx: &mut Context, to: Node) {
     let key = (replica.group, to);
     let Some(session) = cx.exports.sending.get_mut(&key) else { return };
     while session.sent - session.acknowledged < window
-        && cx.shared.admit(to, Flow::Transfer(replica.group.0), CHUNK_BYTES)
+        && cx.shared.admit(to, Flow::Transfer(replica.group), CHUNK_BYTES)
     {
         let chunk = session.refused.take().or_else(|| {
             let chunk = replica.stream.export(&mut session.export, CHUNK_BYTES);
@@ -78,12 +78,12 @@ pub(super) fn send_chunks(replica: &mut Replica, cx: &mut Context, to: Node) {
         });
         let Some(chunk) = chunk else {
             cx.exports.sending.remove(&key);
-            cx.shared.discard_transfer(to, replica.group.0);
+            cx.shared.discard_transfer(to, replica.group);
             return replica.touch(cx);
         };
         let frame =
             StreamFrame::Chunk { session: session.id, number: session.sent, point: session.point.clone() };
-        if !cx.shared.send(&mut *cx.outgoing, to, Lane::Bulk, Body::Stream(replica.group.0, frame), &chunk) {
+        if !cx.shared.send(&mut *cx.outgoing, to, Lane::Bulk, Body::Stream(replica.group, frame), &chunk) {
             session.refused = Some(chunk);
             return;
         }
@@ -95,7 +95,7 @@ pub(super) fn send_chunks(replica: &mut Replica, cx: &mut Context, to: Node) {
 pub(super) fn tick(replicas: &mut Replicas) {
     let (Exports { sending, pins }, shared) = (&mut replicas.cx.exports, &replicas.cx.shared);
     pins.retain(|(group, to), (_, idle_ticks)| {
-        let is_moving = shared.is_sending_transfer(*to, group.0) && shared.cluster.load().is_online(*to);
+        let is_moving = shared.is_sending_transfer(*to, *group) && shared.cluster.load().is_online(*to);
         *idle_ticks = if is_moving { 0 } else { *idle_ticks + 1 };
         *idle_ticks < IDLE_ELECTION_TIMEOUTS * ticks(shared.election_timeout(*to))
     });

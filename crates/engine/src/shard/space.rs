@@ -41,7 +41,7 @@ pub(super) fn compact(replicas: &mut Replicas) {
 
 /// The WAL needs its oldest segment back. It asks again if that takes too long.
 pub(super) fn reclaim(replicas: &mut Replicas, group: GroupId) {
-    if group.0 == ANY_GROUP {
+    if group == ANY_GROUP {
         return compact(replicas);
     }
     if replicas.cx.reopens.contains(group) {

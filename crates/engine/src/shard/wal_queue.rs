@@ -34,7 +34,7 @@ impl WalQueue {
     }
 
     pub(super) fn push(&mut self, group: GroupId, record: Record) {
-        self.batch.push(group.0, record);
+        self.batch.push(group, record);
     }
 
     /// Adds a record that is synced at the end of the turn, under every sync policy.

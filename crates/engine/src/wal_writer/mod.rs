@@ -16,9 +16,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use multiraft::{Entry, Position};
+use multiraft::{Entry, GroupId, Position};
 use store::disk::Failure;
-use store::wal::{self, GroupId, Wal};
+use store::wal::{self, Wal};
 
 use crate::input::{StreamInput, WalEvent};
 use crate::raft_log::GroupLog;
@@ -57,10 +57,15 @@ pub struct WalWriter {
     /// How many records of the backlog the WAL has taken.
     appended: usize,
     /// Logs for streams that reopen. They are sent after the confirmations of earlier batches.
-    reloaded: Vec<(u64, GroupLog)>,
+    reloaded: Vec<(GroupId, GroupLog)>,
     /// Set while the WAL is stalled.
     retry_due: Option<Duration>,
     space: SpaceWatch,
+}
+
+/// The store does not know Raft, and has its own type for the same number.
+fn in_wal(group: GroupId) -> wal::GroupId {
+    wal::GroupId(group.0)
 }
 
 impl WalWriter {
@@ -200,7 +205,7 @@ impl WalWriter {
 
     fn commit(&mut self, batches: &[Batch]) -> Result<(), wal::Error> {
         for (group, record) in batches.iter().flat_map(|batch| &batch.records).skip(self.appended) {
-            self.append(GroupId(*group), record)?;
+            self.append(*group, record)?;
             self.appended += 1;
         }
         let must_sync = batches.iter().any(|batch| batch.must_sync);
@@ -221,7 +226,8 @@ impl WalWriter {
         Ok(())
     }
 
-    fn append(&mut self, group: GroupId, record: &Record) -> Result<(), wal::Error> {
+    fn append(&mut self, id: GroupId, record: &Record) -> Result<(), wal::Error> {
+        let group = in_wal(id);
         let record = match *record {
             Record::Entry(Entry { index, term, is_membership, ref payload }) => {
                 wal::Record::Entry { group, index, term, is_membership, payload }
@@ -238,18 +244,18 @@ impl WalWriter {
                 wal::Record::Reset { group, index, term, checkpoint }
             }
             Record::Removed => {
-                self.relocated.remove(&group);
+                self.relocated.remove(&id);
                 wal::Record::Removed { group }
             }
             Record::SetAside => return self.wal.set_aside(group).map(drop),
-            Record::Relocate => return self.relocate(group),
-            Record::Reload => return self.reload(group),
+            Record::Relocate => return self.relocate(id),
+            Record::Reload => return self.reload(id),
             Record::Erased => {
                 self.renewal_due = self.renewal_due.or_else(|| Some(self.now() + RENEW_WITHIN));
                 return Ok(());
             }
             Record::Read(ref range, bytes_max) => {
-                self.read(group.0, range.clone(), bytes_max);
+                self.read(id, range.clone(), bytes_max);
                 return Ok(());
             }
         };
@@ -264,13 +270,13 @@ impl WalWriter {
             return Ok(());
         }
         self.relocated.insert(group, written + self.shared.config.wal.segment_bytes);
-        self.wal.relocate(group).or_else(|error| self.unreadable(group, error))
+        self.wal.relocate(in_wal(group)).or_else(|error| self.unreadable(group, error))
     }
 
     fn reload(&mut self, group: GroupId) -> Result<(), wal::Error> {
         let mut log = GroupLog::default();
-        let replayed = self.wal.replay(group, &mut |record| log.replay(record));
-        replayed.map(|()| self.reloaded.push((group.0, log))).or_else(|error| self.unreadable(group, error))
+        let replayed = self.wal.replay(in_wal(group), &mut |record| log.replay(record));
+        replayed.map(|()| self.reloaded.push((group, log))).or_else(|error| self.unreadable(group, error))
     }
 
     /// A read error leaves the WAL writable, but only recovery can deal with the damage.
@@ -278,15 +284,15 @@ impl WalWriter {
         if self.wal.failure().is_some() {
             return Err(error);
         }
-        self.shared.health.require_restart(format!("group {:016x} is unreadable: {error}", group.0));
+        self.shared.health.require_restart(format!("group {group} is unreadable: {error}"));
         Ok(())
     }
 
     /// Reads entries for a lagging follower. If they are unreadable, the follower gets a snapshot instead.
-    fn read(&self, group: u64, range: Range<u64>, bytes_max: usize) {
+    fn read(&self, group: GroupId, range: Range<u64>, bytes_max: usize) {
         let first = range.start;
-        let read = self.wal.read(GroupId(group), range, bytes_max).unwrap_or_else(|error| {
-            tracing::debug!("JetStream cannot read entry {first} of group {group:016x}: {error}");
+        let read = self.wal.read(in_wal(group), range, bytes_max).unwrap_or_else(|error| {
+            tracing::debug!("JetStream cannot read entry {first} of group {group}: {error}");
             Vec::new()
         });
         let convert = |wal::Entry { index, term, is_membership, payload }| Entry {
@@ -336,7 +342,7 @@ impl WalWriter {
             return Ok(());
         }
         self.asked = Some((extent, now));
-        for GroupId(group) in self.wal.oldest_segment_groups() {
+        for group in self.wal.oldest_segment_groups().into_iter().map(|group| GroupId(group.0)) {
             self.shared.post_wal_event(self.shared.owner(group), WalEvent::Reclaim { group });
         }
         Ok(())

@@ -12,7 +12,7 @@ use crate::host::{Host, InterestObserver, Job, Now, Publisher, Routes};
 use crate::input::ShardInput;
 use crate::settings::{Config, Settings};
 
-const GROUP: u64 = 16;
+const GROUP: GroupId = GroupId(16);
 
 /// A host that only has a clock.
 #[derive(Default)]
@@ -125,7 +125,7 @@ fn stalled_batches_are_written_once_and_confirmed_in_order() {
         panic!("expected two confirmations")
     };
     assert_eq!((first.bytes, second.bytes), (20_000, 1000));
-    assert_eq!(writer.wal.group(GroupId(GROUP)).unwrap().entries, 2..22);
+    assert_eq!(writer.wal.group(in_wal(GROUP)).unwrap().entries, 2..22);
     assert!(writer.shared.wal.stall.lock().is_none() && writer.shared.health.restart_reason().is_none());
 }
 

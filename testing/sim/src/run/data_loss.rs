@@ -122,8 +122,7 @@ impl Run {
         let account = server.engine().and_then(|engine| engine.directory().account(ACCOUNT));
         let is_shared = !is_stream_file(&file);
         for entry in account.iter().flat_map(|account| account.sorted()) {
-            let is_affected =
-                is_shared || file.to_string_lossy().contains(&format!("/{:016x}/", entry.group));
+            let is_affected = is_shared || file.to_string_lossy().contains(&format!("/{}/", entry.group));
             self.clients
                 .streams
                 .entry(entry.name.to_string())

@@ -135,5 +135,5 @@ fn run_job(shared: &Shared, group: GroupId, job: CheckpointJob) {
         .unwrap_or_else(|_| Err(StoreError::Failed { reason: "its checkpoint panicked".to_owned() }));
     shared.counters.checkpoints.fetch_add(1, Relaxed);
     shared.counters.slow_checkpoints.record("a checkpoint", began, shared.host.now().monotonic);
-    shared.post(group.0, StreamInput::JobDone(Box::new(JobResult::Checkpoint(result))));
+    shared.post(group, StreamInput::JobDone(Box::new(JobResult::Checkpoint(result))));
 }

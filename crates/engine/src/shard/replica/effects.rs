@@ -121,7 +121,7 @@ impl Replica {
             }
             Effect::Advise(event) => self.advise(cx, *event),
             Effect::Watch(subject) => {
-                self.account.watched.lock().entry(subject.clone()).or_default().push(self.group.0);
+                self.account.watched.lock().entry(subject.clone()).or_default().push(self.group);
                 // Interest may have changed since the consumer looked.
                 self.drive(cx, |stream, outside, effects| stream.handle_interest(outside, effects, &subject));
             }
@@ -170,7 +170,7 @@ impl Replica {
         let mut watched = self.account.watched.lock();
         let Some(groups) = watched.get_mut(subject) else { return };
         // Another consumer of the same stream may watch the subject too.
-        if let Some(at) = groups.iter().position(|group| *group == self.group.0) {
+        if let Some(at) = groups.iter().position(|group| *group == self.group) {
             groups.swap_remove(at);
         }
         if groups.is_empty() {

@@ -79,7 +79,7 @@ impl Replica {
             // This closes the old files first.
             self.stream = storage.placeholder(&self.asset)?;
             if self.is_durable() && self.condition != StoreCondition::Deleted {
-                storage.wipe_stream(self.group.0)?;
+                storage.wipe_stream(self.group)?;
             }
             self.stream = storage.open_stream(&self.asset, OpenHints::empty(true))?.0;
             Ok(())

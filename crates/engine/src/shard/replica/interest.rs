@@ -72,7 +72,7 @@ impl Replica {
         self.interest.publishes.update(outgoing, &account.name, subjects.to_vec(), None, || {
             Arc::new(PublishHandler {
                 mailbox: Arc::clone(&cx.mailbox),
-                group: self.group.0,
+                group: self.group,
                 stream: Arc::clone(&self.entry),
             })
         });

@@ -217,7 +217,7 @@ impl Replica {
         if matches!(succession, Succession::Requested(_))
             && cx.shared.cluster.load().supports(to.node(), FLOW_CONTROL_VERSION)
         {
-            let frame = Body::Stream(self.group.0, StreamFrame::Placed { term: term + 1 });
+            let frame = Body::Stream(self.group, StreamFrame::Placed { term: term + 1 });
             cx.shared.send(&mut *cx.outgoing, to.node(), Lane::Control, frame, b"");
         }
         self.begin_handover(cx, to);

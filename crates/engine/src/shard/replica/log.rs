@@ -92,7 +92,7 @@ impl Replica {
         self.checkpoints.add_dirty(bytes);
         let (wal, checkpoint) = (&mut cx.wal, self.stream.newest_checkpoint());
         let before = wal.batch.records.len();
-        persist.write(&mut wal.batch, self.group.0, &mut self.descriptor, checkpoint);
+        persist.write(&mut wal.batch, self.group, &mut self.descriptor, checkpoint);
         if self.replication == Replication::New {
             wal.lazy += wal.batch.records.len() - before;
             cx.raft.persisted(self.group, ticket);

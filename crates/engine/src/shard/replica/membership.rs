@@ -257,7 +257,7 @@ impl Replica {
         } else {
             return None;
         };
-        Some(ReplicaReport { group: self.group.0, version: assignment.version, replica: id, condition })
+        Some(ReplicaReport { group: self.group, version: assignment.version, replica: id, condition })
     }
 
     fn survivor(&self, cx: &Context) -> Survivor {

@@ -146,7 +146,7 @@ impl Outside for Surroundings<'_> {
 impl Replica {
     fn new(stream: Stream, descriptor: Descriptor, assign: &Assign) -> Self {
         Self {
-            group: GroupId(assign.asset.group),
+            group: assign.asset.group,
             stream,
             account: Arc::clone(&assign.account),
             entry: Arc::clone(&assign.entry),

@@ -26,7 +26,7 @@ impl Replica {
         cx.agenda.move_deadline(self.group, self.deadline.take(), None);
         self.interest.clear(&mut *cx.outgoing, &self.account.name);
         self.account.watched.lock().retain(|_, groups| {
-            groups.retain(|group| *group != self.group.0);
+            groups.retain(|group| *group != self.group);
             !groups.is_empty()
         });
         self.requests.refuse_taken(&mut *cx.outgoing, error);

@@ -31,7 +31,7 @@ impl Replica {
 
     /// Asks again for a repair that has not arrived, unless a peer is still sending it.
     pub(super) fn retry_repair(&mut self, cx: &mut Context) {
-        if !self.online_peers(cx).iter().any(|peer| cx.shared.expects_transfer(*peer, self.group.0)) {
+        if !self.online_peers(cx).iter().any(|peer| cx.shared.expects_transfer(*peer, self.group)) {
             self.advance_repair(cx);
         }
     }
@@ -72,8 +72,8 @@ impl Replica {
     ) {
         // The receiver asks again, unless this is a repeated request and the answer is already on its way.
         if !self.has_data_of(epoch)
-            || cx.shared.is_sending_transfer(to, self.group.0)
-            || !cx.shared.admit(to, Flow::Transfer(self.group.0), REPAIR_BYTES)
+            || cx.shared.is_sending_transfer(to, self.group)
+            || !cx.shared.admit(to, Flow::Transfer(self.group), REPAIR_BYTES)
         {
             return;
         }

@@ -26,7 +26,7 @@ use crate::shared::Shared;
 
 impl Replica {
     pub(super) fn group_view<'a>(&self, cx: &'a Context) -> GroupView<'a> {
-        GroupView::new(&cx.raft, self.group.0, self.leader_watch.recent_commit())
+        GroupView::new(&cx.raft, self.group, self.leader_watch.recent_commit())
     }
 
     pub(in crate::shard) fn status(&self, cx: &Context) -> GroupStatus {

@@ -41,7 +41,7 @@ fn is_quarantined(bed: &Testbed, server: usize) -> bool {
 
 fn directory(bed: &Testbed) -> String {
     let stream = bed.engine(0).directory().account(ACCOUNT).unwrap().stream(b"BAD").unwrap();
-    format!("streams/{:016x}", stream.group)
+    format!("streams/{}", stream.group)
 }
 
 /// Makes BAD panic on these servers whenever it writes a block, and commits a message that fills one.
