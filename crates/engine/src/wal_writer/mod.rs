@@ -123,7 +123,7 @@ impl WalWriter {
             return self.retry_due;
         }
         let ask_due = self.asked.filter(|_| self.needs_oldest_segment()).map(|(_, at)| at + ASK_AGAIN);
-        [self.sync_due.or(self.mark_due), self.renewal_due, ask_due, self.space.deadline()]
+        [self.sync_due.or(self.mark_due), self.renewal_due, ask_due, self.space.deadline(&self.shared.config)]
             .into_iter()
             .flatten()
             .min()

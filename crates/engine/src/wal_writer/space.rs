@@ -9,11 +9,14 @@ use std::time::Duration;
 use api::jetstream::stream::Storage;
 
 use crate::input::{ShardInput, WalEvent};
+use crate::settings::Config;
 use crate::shared::Shared;
 use crate::wal_batch::ANY_GROUP;
 
 /// The longest time between checks while the WAL is written or the volume is full.
 const CHECK_EVERY: Duration = Duration::from_millis(250);
+/// The time between the checks of an idle cluster member, whose peers place streams by its state.
+const IDLE_CHECK_EVERY: Duration = Duration::from_secs(2);
 /// Checks while the amount of the free-space margin is written.
 const CHECKS_PER_MARGIN: u64 = 8;
 /// Compaction starts when the free space is below two margins plus one part in this many of the stored bytes.
@@ -32,8 +35,11 @@ pub(super) struct SpaceWatch {
 }
 
 impl SpaceWatch {
-    pub(super) fn deadline(&self) -> Option<Duration> {
-        (self.is_full || self.is_tight).then_some(self.next_time)
+    pub(super) fn deadline(&self, config: &Config) -> Option<Duration> {
+        if self.is_full || self.is_tight {
+            return Some(self.next_time);
+        }
+        (config.clustered && config.reserve.is_some()).then(|| self.next_time + IDLE_CHECK_EVERY)
     }
 
     pub(super) fn check(&mut self, shared: &Shared, now: Duration) {
