@@ -115,7 +115,7 @@ impl<'c, 'd> Crossing<'c, 'd> {
         let Some(subject) = service.target(&exporter, routed_by, &mut random) else { return false };
         // The API ignores such a message because of its reply subject, which the import replaces.
         let is_from_server = self.via.is_some_and(|hop| hop.is_from_server) || has_server_reply(&message);
-        if is_from_server && subject.starts_with(b"$JS.") {
+        if is_from_server && is_for_jetstream_api(&subject) {
             return false;
         }
         let verdict = may_create_consumer(&subject, &message)
@@ -347,6 +347,14 @@ pub(in crate::bus) fn import_for_leaf(
     queues: &[&[u8]],
 ) -> bool {
     Crossing::first(dispatch, None).follow_to_leaf(import, queues)
+}
+
+/// Whether the subject is an API request in any domain, an ack or a flow control answer. A mirror's deliver subject
+/// can start with `$JS.` too.
+fn is_for_jetstream_api(subject: &[u8]) -> bool {
+    let Some(rest) = subject.strip_prefix(b"$JS.") else { return false };
+    let mut tokens = subject::tokens(rest);
+    matches!(tokens.next(), Some(b"API" | b"ACK" | b"FC" | b"SNAPSHOT")) || tokens.next() == Some(b"API")
 }
 
 fn has_server_reply(message: &Message<'_>) -> bool {
