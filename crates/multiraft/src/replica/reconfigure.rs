@@ -156,8 +156,7 @@ impl Replica {
 
     /// The time in which the transfer waits only for this leader's own disk does not count.
     pub(super) fn tick_transfer(&mut self) {
-        let waits_for_disk =
-            self.commit() == self.log().last() && self.raft.raft_log.persisted < self.commit();
+        let waits_for_disk = self.commit() == self.log().last() && self.apply_limit() < self.commit();
         let Some(leadership) = &mut self.leadership else { return };
         let Some(transfer) = &mut leadership.transfer else { return };
         transfer.ticks_left -= u32::from(transfer.is_sent || !waits_for_disk);
