@@ -101,6 +101,11 @@ impl Replica {
         if can_win && let Some(early) = self.early_election.as_mut().filter(|early| early.ticks == 1) {
             early.ticks = 2;
         }
+        // The voter whose turn it is lacks entries, so this one need not wait for its own.
+        let is_ahead = !can_win && message.term > self.raft.term && self.raft.state == StateRole::Follower;
+        if let Some(early) = self.early_election.as_mut().filter(|_| is_ahead) {
+            early.ticks = early.ticks.min(1);
+        }
         self.step_raft(MessageType::MsgRequestPreVote, message);
     }
 

@@ -108,7 +108,11 @@ fn failover_takes_a_few_round_trips_however_long_they_are() {
         }
         bed.kill(0);
         let killed_at = bed.now();
-        let have_leaders = |bed: &mut Testbed| names.iter().all(|name| bed.leader(name).is_some());
+        let mut leaderless = names.clone();
+        let have_leaders = |bed: &mut Testbed| {
+            leaderless.retain(|name| bed.leader(name).is_none());
+            leaderless.is_empty()
+        };
         assert!(bed.run_until(60 * SECOND, have_leaders));
         let elapsed = bed.now() - killed_at;
         assert!(elapsed < SECOND + 7 * round_trip, "{elapsed} ns at a round trip of {round_trip} ns");
