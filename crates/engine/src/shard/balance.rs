@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use multiraft::GroupId;
 
@@ -13,6 +14,8 @@ use crate::cluster::{ClusterView, GroupView, Succession};
 
 /// Handovers per round for balancing.
 const BALANCE_MAX: u64 = 32;
+/// The time until a handover shows in the heartbeats, on a fast network.
+const HANDOVER_TIME: Duration = Duration::from_millis(750);
 /// Handovers of a stream whose account is not loaded here. They are limited because no server may have it.
 const UNRESOLVED_HANDOVERS_MAX: u8 = 5;
 
@@ -45,6 +48,10 @@ impl Balancer {
         if !view.servers.values().any(|server| server.is_online && server.leaders + 1 < before) {
             return;
         }
+        let now = replicas.cx.now.monotonic;
+        if now < *replicas.cx.shared.next_balancing.lock() {
+            return;
+        }
         let (mut own, own_disk) = (before, replicas.cx.shared.disk_state());
         let is_movable = |replica: &Replica| {
             replica.is_replicated() && replica.is_serving() && replica.asset.assignment.is_settled
@@ -69,6 +76,8 @@ impl Balancer {
                     .filter(|server| server.leaders + 1 < own && !server.disk.is_much_worse_than(own_disk))?;
                 (server.leaders, own) = (server.leaders + 1, own - 1);
                 self.balanced.insert(group);
+                // The peer's count includes these handovers only after some round trips.
+                *cx.shared.next_balancing.lock() = now + cx.shared.stretch(HANDOVER_TIME);
                 replica.begin_handover(cx, to);
                 Some(())
             });

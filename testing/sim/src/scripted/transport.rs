@@ -120,6 +120,23 @@ fn failover_takes_a_few_round_trips_however_long_they_are() {
 }
 
 #[test]
+fn balancing_does_not_overshoot_when_heartbeats_are_late() {
+    let mut bed = Testbed::new(3);
+    bed.kill(2);
+    let names = Vec::from_iter((0..10).map(|number| format!("S{number}")));
+    names.iter().for_each(|name| _ = bed.create_stream(name, 2, json!({})));
+    bed.stop(1);
+    bed.start(1);
+    bed.run_for(5 * SECOND);
+    let led_by_n0 = |bed: &mut Testbed| names.iter().filter(|name| bed.leader(name) == Some(0)).count();
+    let (before, elections) = (led_by_n0(&mut bed), bed.elections());
+    assert!(before.abs_diff(5) >= 2, "{before}");
+    bed.world().set_links(LinkSpeed { latency: 900 * MILLISECOND, ..LinkSpeed::megabits(100) });
+    bed.run_for(60 * SECOND);
+    assert_eq!((led_by_n0(&mut bed), bed.elections() - elections), (5, before.abs_diff(5) as u64));
+}
+
+#[test]
 fn a_leader_is_elected_and_stays_when_a_round_trip_exceeds_the_election_timeout() {
     let mut bed = Testbed::new(3);
     create_streams(&mut bed, &[0]);
