@@ -45,10 +45,12 @@ fn a_leader_leaves_a_slow_disk_and_is_not_chosen_again() {
 }
 
 #[test]
-fn a_leader_leaves_a_very_slow_disk_after_three_syncs() {
+fn a_leader_leaves_a_very_slow_disk_after_five_syncs() {
     let mut bed = cluster();
+    // Otherwise the first sync blocks the shard, and the followers elect a leader for that reason.
+    bed.create_stream("M", 3, json!({"storage": "memory"}));
     bed.world().hardware[0].disk = DiskSpeed::syncing_in(8_000 * MILLISECOND);
-    assert!(load(&mut bed, 28).is_some_and(|latency| latency < 50 * MILLISECOND));
+    assert!(load(&mut bed, 44).is_some_and(|latency| latency < 50 * MILLISECOND));
 }
 
 #[test]
@@ -81,9 +83,13 @@ fn a_leader_leaves_a_full_disk_only_if_a_quorum_has_room() {
 
 #[test]
 fn a_follower_that_outgrows_its_volume_keeps_its_wal_writable_and_returns_after_a_purge() {
-    let mut bed = cluster();
+    // A burst is larger than the WAL's spare segments and the reserve.
+    let mut bed = Testbed::with(3, 1, |config, _| config.wal.segment_bytes = 256 * KIB as u64);
+    bed.create_stream("S", 3, json!({}));
+    bed.move_leader("S", 0);
     bed.create_stream("OTHER", 3, json!({"storage": "memory"}));
-    bed.leave_free(1, 12 * MIB);
+    bed.leave_free(1, 2 * MIB);
+    bed.run_for(3 * SECOND);
     // The follower gets its entries in bursts.
     bed.world().hardware[1].disk = DiskSpeed::syncing_in(50 * MILLISECOND);
     for _ in 0..10 {
