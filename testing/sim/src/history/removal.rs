@@ -58,7 +58,7 @@ impl StreamHistory {
                 || reaches(clock.now + clock.skew - message.sent_at, config.max_age.0)
         };
         message.expires.is_some_and(|time| clock.may_have_reached(time))
-            || self.recent_configs.iter().any(exceeds)
+            || self.recent_configs.iter().chain(&self.kept_config).any(exceeds)
     }
 
     fn may_be_consumed(&self, operation: u64, sequence: u64) -> bool {

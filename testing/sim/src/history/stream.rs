@@ -72,6 +72,8 @@ pub(crate) struct StreamHistory {
     pub(crate) update: Option<StreamConfig>,
     /// Every configuration that may have been in effect since the last audit.
     pub(crate) recent_configs: Vec<StreamConfig>,
+    /// The stream's own configuration after damage to the catalogue. It keeps an update that the catalogue has lost.
+    pub(crate) kept_config: Option<StreamConfig>,
     /// Faults have exceeded what its storage and replicas are meant to survive. Until the next audit, only the
     /// content of messages is checked.
     pub(crate) may_lose_data: bool,

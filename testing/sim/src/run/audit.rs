@@ -277,6 +277,7 @@ impl Run {
                 .or_insert_with(|| StreamHistory::new((*replicas.config).clone()));
             if self.is_catalogue_damaged {
                 stream.update = Some((*replicas.config).clone());
+                stream.kept_config = replicas.images.first().map(|image| (*image.config).clone());
             }
             for pair in replicas.images.windows(2) {
                 let [left, right] = [&pair[0], &pair[1]]
