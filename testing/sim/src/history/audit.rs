@@ -139,6 +139,13 @@ impl StreamHistory {
         Ok(())
     }
 
+    /// Whether the message at `sequence` is a schedule that should have fired by now.
+    pub(crate) fn is_overdue_schedule(&self, sequence: u64, clock: Clock) -> bool {
+        self.stored.get(&sequence).map(|operation| &self.published[operation]).is_some_and(|message| {
+            message.is_schedule && message.expires.is_some_and(|due| due + clock.skew + SECOND < clock.now)
+        })
+    }
+
     /// Looks for messages that should not be in the stream.
     fn check_leftovers(&self, contents: &Contents, clock: Clock) -> Checked {
         let (name, mut ids) = (&self.name, BTreeMap::new());
@@ -154,9 +161,11 @@ impl StreamHistory {
                     "{name}: {sequence} repeats an id"
                 );
             }
-            let is_overdue = message.is_schedule
-                && message.expires.is_some_and(|due| due + clock.skew + SECOND < clock.now);
-            ensure!(!is_overdue, Schedule, "{name}: the schedule at {sequence} has not fired");
+            ensure!(
+                !self.is_overdue_schedule(*sequence, clock),
+                Schedule,
+                "{name}: the schedule at {sequence} has not fired"
+            );
             let has_acked = |consumer: &ConsumerHistory| {
                 consumer.is_stable() && consumer.confirmed.contains_key(sequence)
             };

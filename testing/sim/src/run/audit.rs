@@ -23,6 +23,8 @@ const ANSWER_TIME: u64 = 20 * MILLISECOND;
 /// Four in use and four spare ones.
 const SEGMENTS_MAX: usize = 8;
 const RECLAIM_TIME: u64 = 3 * SECOND;
+/// A leader waits this long before it tries a refused firing again.
+const SCHEDULE_RETRY_TIME: u64 = SECOND;
 
 /// A stream of the catalogue, and its replicas with the leader first.
 pub(super) struct Replicas {
@@ -73,7 +75,12 @@ impl Run {
         self.await_small_wals()?;
         self.check_losses()?;
         self.check_progress()?;
-        let before = self.await_convergence()?;
+        let mut before = self.await_convergence()?;
+        if self.has_overdue_schedule(&before) {
+            // A fault may have refused the firing just before it ended.
+            self.advance(SCHEDULE_RETRY_TIME)?;
+            before = self.await_convergence()?;
+        }
         let mut infos = Vec::new();
         for (name, replicas) in &before {
             for consumer in replicas.contents().iter().flat_map(|contents| contents.consumers.keys()) {
@@ -105,6 +112,15 @@ impl Run {
         self.round = Round::default();
         self.note("audits", 0);
         Ok(())
+    }
+
+    fn has_overdue_schedule(&self, survey: &Survey) -> bool {
+        let clock = self.cluster.clock();
+        survey.iter().any(|(name, replicas)| {
+            self.clients.streams.get(name).zip(replicas.contents()).is_some_and(|(stream, contents)| {
+                contents.messages.keys().any(|sequence| stream.is_overdue_schedule(*sequence, clock))
+            })
+        })
     }
 
     /// Waits until all servers agree on the catalogue and every stream has all its replicas up to date.
