@@ -10,8 +10,11 @@ use crate::frames::Expected;
 use crate::mqtt;
 use crate::stream::Stream;
 
-/// No server answer takes longer than this; a case that waits longer has failed.
+/// The longest wait for an answer that does not depend on the disk.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
+/// The longest wait for one that does. With `sync_interval: always`, nats-server syncs each message of a window of
+/// thousands before it sends the first ack, and a large store is slow to open and to close.
+pub(crate) const STORE_PATIENCE: Duration = Duration::from_secs(300);
 /// How long a subscriber waits in one read before it looks whether it has been told to stop.
 const READ_SLICE: Duration = Duration::from_millis(50);
 /// A control line of the server (INFO is the longest) fits in this.

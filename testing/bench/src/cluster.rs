@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
-use crate::client::PATIENCE;
+use crate::client::{PATIENCE, STORE_PATIENCE};
 use crate::measure::{Processes, Target};
 use crate::server::{Pinning, Server, Setup};
 use crate::session::Session;
@@ -129,5 +129,5 @@ pub(crate) fn lead_on_first(session: &mut Session, kind: &str, name: &str) -> Re
         }
         Ok(())
     })?;
-    session.set_timeout(PATIENCE)
+    session.set_timeout(STORE_PATIENCE)
 }

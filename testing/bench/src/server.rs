@@ -12,13 +12,11 @@ use rustix::process::{Pid, Signal, kill_process};
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 use tempfile::TempDir;
 
-use crate::client::{Client, PATIENCE};
+use crate::client::{Client, PATIENCE, STORE_PATIENCE};
 use crate::measure::Target;
 
 /// Between two looks at a process that starts or stops.
 const POLL: Duration = Duration::from_millis(2);
-/// A large store may take so long to open or to close.
-pub(crate) const STORE_PATIENCE: Duration = Duration::from_secs(300);
 /// A port that was free may be taken before the server binds it.
 const START_ATTEMPTS: usize = 3;
 /// The end of the log that an error shows.
@@ -128,7 +126,7 @@ impl Server {
         fs::write(directory.path().join("server.conf"), config)?;
         let child = spawn(program, directory.path(), pinning)?;
         let mut server = Self { child, address, program: program.to_owned(), pinning, directory };
-        server.await_answer(PATIENCE)?;
+        server.await_answer()?;
         Ok(server)
     }
 
@@ -171,7 +169,7 @@ impl Server {
     }
 
     /// Waits until the process answers PING.
-    pub(crate) fn await_answer(&mut self, patience: Duration) -> Result<()> {
+    pub(crate) fn await_answer(&mut self) -> Result<()> {
         let started = Instant::now();
         loop {
             if let Some(status) = self.child.try_wait()? {
@@ -182,7 +180,7 @@ impl Server {
             if format!("{error:#}").contains("Authorization Violation") {
                 return Ok(());
             }
-            if started.elapsed() > patience {
+            if started.elapsed() > STORE_PATIENCE {
                 return Err(error).with_context(|| format!("no answer; its log: {}", self.log_tail()));
             }
             thread::sleep(POLL);

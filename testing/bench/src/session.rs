@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::Value;
 
-use crate::client::{Client, PATIENCE};
+use crate::client::{Client, STORE_PATIENCE};
 use crate::frames::publish;
 
 /// Room for one read, and the most a single message may have.
@@ -66,6 +66,8 @@ impl Session {
         let inbox = format!("_INBOX.Qh7vT2kLx0aWcRn4Y{:05}", stream.local_addr()?.port());
         client.send(format!("SUB {inbox}.* 1\r\n").as_bytes())?;
         client.round_trip()?;
+        stream.set_read_timeout(Some(STORE_PATIENCE))?;
+        stream.set_write_timeout(Some(STORE_PATIENCE))?;
         let buffer = vec![0; READ_BYTES].into_boxed_slice();
         Ok(Self {
             stream: client.into_stream(),
@@ -155,20 +157,15 @@ impl Session {
         answer.context("no answer")
     }
 
-    /// Asks the API until `right` says yes; returns that answer. Ends with the last answer after `patience`.
-    pub(crate) fn await_answer(
-        &mut self,
-        subject: &str,
-        patience: Duration,
-        right: impl Fn(&Value) -> bool,
-    ) -> Result<Value> {
+    /// Asks the API until `right` says yes; returns that answer. A timeout reports the last answer.
+    pub(crate) fn await_answer(&mut self, subject: &str, right: impl Fn(&Value) -> bool) -> Result<Value> {
         let started = Instant::now();
         loop {
             let answer = self.ask(subject, "")?;
             if right(&answer) {
                 return Ok(answer);
             }
-            ensure!(started.elapsed() < patience, "{subject} after {patience:?}: {answer}");
+            ensure!(started.elapsed() < STORE_PATIENCE, "{subject} after {STORE_PATIENCE:?}: {answer}");
             std::thread::sleep(Duration::from_millis(1));
         }
     }
@@ -199,7 +196,7 @@ impl Session {
             Ok(0) => bail!("connection closed by the server"),
             Ok(read) => self.end += read,
             Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {
-                bail!(TimedOut(self.stream.read_timeout()?.unwrap_or(PATIENCE)))
+                bail!(TimedOut(self.stream.read_timeout()?.unwrap_or(STORE_PATIENCE)))
             }
             Err(error) => return Err(error).context("cannot read"),
         }
@@ -258,7 +255,28 @@ fn number(digits: &[u8]) -> Result<usize> {
 
 #[cfg(test)]
 mod tests {
+    use std::io::{BufRead, BufReader};
+    use std::net::TcpListener;
+
     use super::*;
+
+    #[test]
+    fn a_session_waits_as_long_as_a_window_of_syncs_may_take() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap();
+        let server = std::thread::spawn(move || {
+            let (mut socket, _) = listener.accept().unwrap();
+            socket.write_all(b"INFO {}\r\n").unwrap();
+            let lines = BufReader::new(socket.try_clone().unwrap()).lines();
+            for _ in lines.filter(|line| line.as_ref().unwrap() == "PING").take(2) {
+                socket.write_all(b"PONG\r\n").unwrap();
+            }
+        });
+        let session = Session::connect(address).unwrap();
+        server.join().unwrap();
+        assert_eq!(session.stream.read_timeout().unwrap(), Some(STORE_PATIENCE));
+        assert_eq!(session.stream.write_timeout().unwrap(), Some(STORE_PATIENCE));
+    }
 
     #[test]
     fn messages_of_every_form_are_read_wherever_the_read_ends() {

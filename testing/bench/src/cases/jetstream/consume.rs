@@ -10,7 +10,6 @@ use super::{
     create_stream, expect_messages, filled, script, stored,
 };
 use crate::cases::Settings;
-use crate::client::PATIENCE;
 use crate::frames::{payload, publish};
 use crate::measure::{Measure, Meter, Target, memory_at_end};
 use crate::script::{Goal, printable};
@@ -133,7 +132,7 @@ pub(super) fn work_queue(target: Target, settings: &Settings) -> Result<Vec<Meas
         pulled.context("puller")
     })?;
     let empty = |info: &Value| info["state"]["messages"] == 0;
-    control.await_answer(&format!("$JS.API.STREAM.INFO.{STREAM}"), PATIENCE, empty)?;
+    control.await_answer(&format!("$JS.API.STREAM.INFO.{STREAM}"), empty)?;
     let measures = finish(meter, target, settings.messages)?;
     expect_messages(&mut control, STREAM, 0)?;
     Ok(measures)

@@ -10,7 +10,6 @@ use serde_json::{Value, json};
 use super::start::contains;
 use super::{STREAM, create, create_consumer, fill, named, rest};
 use crate::cases::Settings;
-use crate::client::PATIENCE;
 use crate::measure::{Measure, Meter, Target, Unit, memory, memory_at_end, memory_growth, percentile};
 use crate::script::{Goal, Script};
 use crate::session::{Frame, Session};
@@ -44,7 +43,7 @@ pub(super) fn run(target: Target, settings: &Settings) -> Result<Vec<Measure>> {
     let second = listening(target, &mut session, settings.consumers)?;
     let meter = Meter::start(target)?;
     let reaped = |info: &Value| info["state"]["consumer_count"] == 0;
-    session.await_answer(&format!("$JS.API.STREAM.INFO.{STREAM}"), PATIENCE, reaped)?;
+    session.await_answer(&format!("$JS.API.STREAM.INFO.{STREAM}"), reaped)?;
     measures.extend(named(meter.finish(2 * settings.consumers)?, "reap rate", "reap CPU each"));
     measures.extend([latency("create p99", first)?, latency("create p99 again", second)?]);
     measures.extend(memory_at_end(target)?);

@@ -17,7 +17,6 @@ use serde_json::{Value, json};
 
 pub(crate) use self::replicated::Replicated;
 use super::Settings;
-use crate::client::PATIENCE;
 use crate::cluster::lead_on_first;
 use crate::frames::payload;
 use crate::measure::{Measure, Target};
@@ -242,7 +241,7 @@ fn expect_messages(control: &mut Session, stream: &str, count: u64) -> Result<()
 /// Waits until a consumer has nothing left to deliver and nothing unacknowledged.
 fn await_settled(control: &mut Session, consumer: &str) -> Result<()> {
     let settled = |info: &Value| info["num_ack_pending"] == 0 && info["num_pending"] == 0;
-    control.await_answer(&format!("$JS.API.CONSUMER.INFO.{STREAM}.{consumer}"), PATIENCE, settled)?;
+    control.await_answer(&format!("$JS.API.CONSUMER.INFO.{STREAM}.{consumer}"), settled)?;
     Ok(())
 }
 

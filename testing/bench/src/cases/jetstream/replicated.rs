@@ -9,11 +9,12 @@ use anyhow::{Result, ensure};
 use super::start::create_streams;
 use super::{JetStream, SIZE, STREAM, SUBJECT, Storage, create_stream, named, rest, stored};
 use crate::cases::Settings;
+use crate::client::STORE_PATIENCE;
 use crate::cluster::{Cluster, ELECTION_TIMEOUT, poll};
 use crate::frames::{payload, publish};
 use crate::measure::{Measure, Meter, Target, Unit, cpu_time, memory, memory_at_end, memory_growth};
 use crate::script::{Goal, Script};
-use crate::server::{STORE_PATIENCE, Setup};
+use crate::server::Setup;
 use crate::session::{Session, TimedOut};
 
 /// Interval between the publishes that probe availability, and so the resolution of an ack gap.

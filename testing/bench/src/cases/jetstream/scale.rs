@@ -13,7 +13,6 @@ use super::{
     filled, named, rest, script, stored,
 };
 use crate::cases::{STREAM_MESSAGES_MAX, Settings};
-use crate::client::PATIENCE;
 use crate::measure::{Measure, Meter, Target, memory, memory_at_end, memory_growth};
 use crate::script::{Goal, Script};
 use crate::session::Session;
@@ -242,7 +241,7 @@ pub(super) fn acknowledgements(target: Target, settings: &Settings) -> Result<Ve
             _ => Vec::new(),
         });
     }
-    session.await_answer(&format!("$JS.API.STREAM.INFO.{STREAM}"), PATIENCE, |info| {
+    session.await_answer(&format!("$JS.API.STREAM.INFO.{STREAM}"), |info| {
         info["state"]["messages"] == settings.messages - done
     })?;
     measures.extend(memory_at_end(target)?);

@@ -8,9 +8,10 @@ use serde_json::json;
 
 use super::{STREAM, Storage, WINDOW_FILL, create_stream, fill, script, stored};
 use crate::cases::Settings;
+use crate::client::STORE_PATIENCE;
 use crate::measure::{Measure, Target, Unit, cpu_time, memory_at_end};
 use crate::script::{Goal, Script};
-use crate::server::{STORE_PATIENCE, Server, Stop};
+use crate::server::{Server, Stop};
 use crate::session::Session;
 
 /// Between two questions to a server that may not be ready.
@@ -98,7 +99,7 @@ fn restarted(
 ) -> Result<Vec<Measure>> {
     check(&mut Session::connect(server.target().address)?).context("before the restart")?;
     let started = server.restart(stop)?;
-    server.await_answer(STORE_PATIENCE)?;
+    server.await_answer()?;
     let target = server.target();
     loop {
         let Err(error) = Session::connect(target.address).and_then(|mut session| check(&mut session)) else {
