@@ -63,7 +63,7 @@ fn describe(view: &ClusterView, own_name: &str, group: &GroupStatus) -> RaftzGro
     };
     let Some(raft) = group.raft else { return closed };
     let id = |peer: Option<PeerId>| {
-        peer.and_then(|peer| view.servers.get(&peer.node().0))
+        peer.and_then(|peer| view.servers.get(&peer.node()))
             .map(|server| peer_id(&server.name))
             .unwrap_or_default()
     };

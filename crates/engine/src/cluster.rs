@@ -11,9 +11,9 @@ use api::jetstream::cluster::{ClusterInfo, PeerInfo};
 use api::jetstream::consumer::ConsumerConfig;
 use api::jetstream::stream::{Placement, Retention, StreamConfig};
 use multiraft::GroupId;
-use multiraft::{Membership, Progress, Status};
+use multiraft::{Membership, NodeId, Progress, Status};
 
-use crate::catalogue::{Assignment, Node, ReplicaId};
+use crate::catalogue::{Assignment, ReplicaId};
 use crate::disk_state::DiskState;
 use crate::frame::FLOW_CONTROL_VERSION;
 use crate::placement;
@@ -122,9 +122,9 @@ pub struct ClusterView {
     /// The cluster's name.
     pub name: String,
     /// This server's key in `servers`.
-    pub node: u32,
+    pub node: NodeId,
     /// All known servers, including this one.
-    pub servers: BTreeMap<u32, ServerView>,
+    pub servers: BTreeMap<NodeId, ServerView>,
     /// Number of servers that are not removed.
     pub size: usize,
     /// The lowest peer protocol version that the catalogue records for any of them, online or not.
@@ -132,7 +132,7 @@ pub struct ClusterView {
     /// Number of votes that the meta group needs.
     pub quorum: usize,
     /// The meta leader's key in `servers`.
-    pub meta_leader: Option<u32>,
+    pub meta_leader: Option<NodeId>,
     /// This server's replica of the meta group.
     pub meta: GroupStatus,
     /// Whether that replica is a voter. Learners and retired replicas are not.
@@ -146,7 +146,7 @@ pub struct ClusterView {
     /// Another reachable cluster takes precedence, so this server serves no streams.
     pub is_fenced: bool,
     /// The servers whose votes count in the meta group.
-    pub(crate) meta_voters: Vec<Node>,
+    pub(crate) meta_voters: Vec<NodeId>,
     /// This server's disk is stalled, so it takes no part in Raft.
     pub(crate) is_stalled: bool,
     /// Whether this run is recorded on disk, so that peers may witness it.
@@ -193,8 +193,8 @@ impl<'a> GroupView<'a> {
         }
     }
 
-    pub(crate) fn leader(&self) -> Option<Node> {
-        Some(self.status?.leader?.node().0)
+    pub(crate) fn leader(&self) -> Option<NodeId> {
+        Some(self.status?.leader?.node())
     }
 
     pub(crate) fn is_voter(&self, id: ReplicaId) -> bool {
@@ -207,27 +207,27 @@ impl<'a> GroupView<'a> {
 }
 
 impl ClusterView {
-    pub(crate) fn is_online(&self, node: Node) -> bool {
+    pub(crate) fn is_online(&self, node: NodeId) -> bool {
         self.servers.get(&node).is_some_and(|server| server.is_online)
     }
 
     /// Whether the server is heard, and understands the frames of a peer protocol version.
-    pub(crate) fn supports(&self, node: Node, version: u8) -> bool {
+    pub(crate) fn supports(&self, node: NodeId, version: u8) -> bool {
         self.servers.get(&node).is_some_and(|server| server.version >= version)
     }
 
     /// Whether another online server would lead much better than this one, whose disk is `own`.
-    pub(crate) fn has_much_better_disk(&self, node: Node, own: DiskState) -> bool {
+    pub(crate) fn has_much_better_disk(&self, node: NodeId, own: DiskState) -> bool {
         let server = self.servers.get(&node).filter(|server| server.is_online && node != self.node);
         self.supports(node, FLOW_CONTROL_VERSION)
             && server.is_some_and(|server| own.is_much_worse_than(server.disk))
     }
 
-    pub(crate) fn server_name(&self, node: Node) -> &str {
+    pub(crate) fn server_name(&self, node: NodeId) -> &str {
         self.servers.get(&node).map_or("", |server| &server.name)
     }
 
-    pub(crate) fn cluster_of(&self, node: Node) -> &str {
+    pub(crate) fn cluster_of(&self, node: NodeId) -> &str {
         self.servers.get(&node).map_or(&self.name, |server| &server.cluster)
     }
 
@@ -237,7 +237,7 @@ impl ClusterView {
     }
 
     /// Whether the server should not lead the account's streams.
-    pub(crate) fn is_unlinked(&self, node: Node, account: &str) -> bool {
+    pub(crate) fn is_unlinked(&self, node: NodeId, account: &str) -> bool {
         self.servers.get(&node).is_some_and(|server| server.is_unlinked(account))
     }
 
@@ -306,7 +306,7 @@ impl ClusterView {
             if name == self.server_name(self.node) {
                 return Err(refuse(format!("preferred server {name:?} is already leader")));
             }
-            if !group.progress.iter().any(|progress| self.server_name(progress.peer.node().0) == name) {
+            if !group.progress.iter().any(|progress| self.server_name(progress.peer.node()) == name) {
                 return Err(refuse(format!("preferred server {name:?} not known")));
             }
         }
@@ -322,7 +322,7 @@ impl ClusterView {
                     server.disk.rank(),
                     match succession {
                         Succession::Balanced => server.leaders,
-                        Succession::Requested(_) => id.node().wrapping_sub(self.node).into(),
+                        Succession::Requested(_) => id.node().0.wrapping_sub(self.node.0).into(),
                     },
                     id,
                 )

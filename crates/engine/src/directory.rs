@@ -6,7 +6,7 @@ pub(crate) mod quota;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
+use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize};
 
 use api::jetstream::account::{self, AccountStats, ApiStats};
@@ -17,10 +17,10 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use hashbrown::HashMap;
 use jetstream::limits::{AccountLimits, AccountUsage, Limits, TierLimits};
-use multiraft::GroupId;
+use multiraft::{GroupId, NodeId};
 use parking_lot::{Mutex, RwLock};
 
-use crate::catalogue::{Asset, Node};
+use crate::catalogue::Asset;
 use quota::AccountRequests;
 
 /// A consumer.
@@ -43,7 +43,7 @@ pub struct StreamEntry {
     pub consumers: RwLock<HashMap<Box<str>, ConsumerEntry>>,
     pub(crate) asset: ArcSwap<Asset>,
     /// The leader as the local replica knows it; zero for none.
-    pub(crate) leader: AtomicU32,
+    leader: AtomicU32,
     /// Whether the catalogue assigns a replica to this server.
     pub(crate) is_local: AtomicBool,
     /// Whether the local replica takes part in its group, and so learns about new leaders.
@@ -66,8 +66,12 @@ impl StreamEntry {
         self.is_local.load(Acquire)
     }
 
-    pub(crate) fn leader(&self) -> Option<Node> {
-        Some(self.leader.load(Acquire)).filter(|node| *node != 0)
+    pub(crate) fn leader(&self) -> Option<NodeId> {
+        Some(self.leader.load(Acquire)).filter(|node| *node != 0).map(NodeId)
+    }
+
+    pub(crate) fn set_leader(&self, leader: Option<NodeId>) {
+        self.leader.store(leader.map_or(0, |node| node.0), SeqCst);
     }
 
     pub(crate) fn put_consumer(&self, name: Box<str>, entry: ConsumerEntry) {

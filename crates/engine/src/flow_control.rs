@@ -4,9 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use multiraft::GroupId;
+use multiraft::{GroupId, NodeId};
 
-use crate::catalogue::Node;
 use crate::cluster::ClusterView;
 use crate::frame::{Body, FLOW_CONTROL_VERSION, Flow, Header, LinkFrame};
 use crate::host::{Lane, Outgoing};
@@ -39,7 +38,7 @@ impl Wire for PeerWire<'_> {
 
 impl Shared {
     /// The link to a server, if frames may be exchanged with it and it supports flow control.
-    pub(crate) fn link(&self, view: &ClusterView, node: Node) -> Option<Arc<Link>> {
+    pub(crate) fn link(&self, view: &ClusterView, node: NodeId) -> Option<Arc<Link>> {
         let contact = view.servers.get(&node)?.contact.as_ref()?;
         view.supports(node, FLOW_CONTROL_VERSION)
             .then(|| self.links.open(node, &contact.server_id, || self.host.now().monotonic))
@@ -74,32 +73,32 @@ impl Shared {
 
     /// Whether a flow of a shard may send a frame of `bytes` in this turn. If not, the shard gets
     /// [`PeerEvent::Room`] later.
-    pub(crate) fn admit(&self, to: Node, flow: Flow, bytes: usize) -> bool {
+    pub(crate) fn admit(&self, to: NodeId, flow: Flow, bytes: usize) -> bool {
         !self.links.is_contended(to) || self.reserve(to, flow, bytes)
     }
 
     /// Like [`Self::admit`], and keeps the room for a frame that is sent in a later turn.
-    pub(crate) fn reserve(&self, to: Node, flow: Flow, bytes: usize) -> bool {
+    pub(crate) fn reserve(&self, to: NodeId, flow: Flow, bytes: usize) -> bool {
         self.links.get(to).is_none_or(|link| self.with_sender(&link, |sender| sender.ask(flow, bytes)))
     }
 
     /// Whether a snapshot or repair of the group for this server waits for the link or is in flight.
-    pub(crate) fn is_sending_transfer(&self, to: Node, group: GroupId) -> bool {
+    pub(crate) fn is_sending_transfer(&self, to: NodeId, group: GroupId) -> bool {
         self.links.get(to).is_some_and(|link| link.with_sender(|sender| sender.is_transferring(group)))
     }
 
     /// Whether this server has reported that it has a snapshot or repair of the group waiting for the link.
-    pub(crate) fn expects_transfer(&self, from: Node, group: GroupId) -> bool {
+    pub(crate) fn expects_transfer(&self, from: NodeId, group: GroupId) -> bool {
         self.links.get(from).is_some_and(|link| link.expects_transfer(group))
     }
 
     /// Whether this server has reported a shard that is late with its work.
-    pub(crate) fn is_peer_busy(&self, node: Node) -> bool {
+    pub(crate) fn is_peer_busy(&self, node: NodeId) -> bool {
         self.links.get(node).is_some_and(|link| link.is_peer_busy())
     }
 
     /// Drops the queued frames of a transfer that has ended, and frees its room.
-    pub(crate) fn discard_transfer(&self, to: Node, group: GroupId) {
+    pub(crate) fn discard_transfer(&self, to: NodeId, group: GroupId) {
         if let Some(link) = self.links.get(to) {
             self.with_sender(&link, |sender| sender.discard(Flow::Transfer(group)));
         }

@@ -6,10 +6,11 @@
 
 use std::collections::BTreeMap;
 
+use multiraft::NodeId;
 use serde::{Deserialize, Serialize};
 use store::state_file::{self, Kind};
 
-use crate::catalogue::{Amnesia, Boot, Catalogue, FIRST_NODE, Lineage, META_GROUP, Node, ReplicaId};
+use crate::catalogue::{Amnesia, Boot, Catalogue, FIRST_NODE, Lineage, META_GROUP, ReplicaId};
 use crate::storage::Storage;
 
 /// The identity cannot be fetched from peers, so it is stored twice.
@@ -29,7 +30,7 @@ pub(crate) struct Identity {
     pub(crate) store: u64,
     /// Zero until the store founds or joins a cluster. Until then it has no identity file.
     pub(crate) cluster: u64,
-    pub(crate) node: Node,
+    pub(crate) node: NodeId,
     pub(crate) meta_replica: ReplicaId,
     /// The server must not use `meta_replica`, and waits for a new id.
     pub(crate) is_meta_retired: bool,

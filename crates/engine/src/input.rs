@@ -9,11 +9,11 @@ use api::jetstream::request::{StreamMove, StreamRequest};
 use api::jetstream::stream::{Placement, StreamInfo};
 use bytes::Bytes;
 use jetstream::{Request, Response, Stream};
-use multiraft::{Entry, GroupId};
+use multiraft::{Entry, GroupId, NodeId};
 use store::disk::{self, Failure};
 use store::stream::{CheckpointDone, Error as StoreError};
 
-use crate::catalogue::{Asset, Node};
+use crate::catalogue::Asset;
 use crate::cluster::GroupStatus;
 use crate::directory::{AccountEntry, StreamEntry};
 use crate::draft::Draft;
@@ -78,8 +78,7 @@ pub(crate) enum PeerEvent {
 }
 
 impl PeerEvent {
-    pub(crate) fn apply(self, raft: &mut multiraft::Node, node: Node) {
-        let node = multiraft::NodeId(node);
+    pub(crate) fn apply(self, raft: &mut multiraft::Node, node: NodeId) {
         match self {
             Self::Up => raft.peer_up(node),
             Self::Down => raft.peer_down(node),
@@ -122,7 +121,7 @@ pub(crate) enum StreamInput {
     /// Close the local replica and move its data to a store of its own. Repeated until `MetaInput::SetAside`.
     SetAside(Arc<Asset>),
     JobDone(Box<JobResult>),
-    Frame(Node, Box<StreamFrame>, Bytes),
+    Frame(NodeId, Box<StreamFrame>, Bytes),
 }
 
 /// The end of a replica's background job.
@@ -149,9 +148,9 @@ pub(crate) struct Assign {
 
 pub(crate) enum ShardInput {
     Stream(GroupId, StreamInput),
-    Raft(Node, Bytes),
+    Raft(NodeId, Bytes),
     Wal(WalEvent),
-    Peer(Node, PeerEvent),
+    Peer(NodeId, PeerEvent),
     /// An account, or the whole server, has started or stopped serving.
     ServingChanged,
     /// The volume has become full.
@@ -195,14 +194,14 @@ pub(crate) enum StreamChange {
         request: Box<StreamRequest>,
         may_wait: bool,
         /// The server that took the request. Its cluster is the default place.
-        origin: Node,
+        origin: NodeId,
     },
     Update(Box<StreamRequest>, Vec<Arc<ConsumerConfig>>),
     Delete,
     /// Validate a restore and give it a group. The node is the request's origin.
-    Reserve(Box<StreamRequest>, Node),
+    Reserve(Box<StreamRequest>, NodeId),
     /// Add a restored stream.
-    Adopt(Box<StreamRequest>, Box<Draft>, Node),
+    Adopt(Box<StreamRequest>, Box<Draft>, NodeId),
     /// Replace the replica on the server with this name or peer id.
     RemovePeer(String),
     Move(StreamMove),
@@ -237,7 +236,7 @@ pub(crate) enum MetaInput {
         hello: Box<Hello>,
     },
     Frame(MetaFrame, Bytes),
-    Raft(Node, Bytes),
+    Raft(NodeId, Bytes),
     Wal(WalEvent),
     RoutesChanged,
     WitnessesSaved,

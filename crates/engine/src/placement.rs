@@ -6,8 +6,9 @@ use std::collections::BTreeSet;
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
 use api::jetstream::stream::{Placement, StreamConfig};
+use multiraft::NodeId;
 
-use crate::catalogue::{Load, Node};
+use crate::catalogue::Load;
 
 /// A server with this tag gets no new replicas.
 const EXCLUDE_TAG: &str = "!jetstream";
@@ -15,7 +16,7 @@ const EXCLUDE_TAG: &str = "!jetstream";
 /// A server that may take a replica.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Candidate<'a> {
-    pub(crate) node: Node,
+    pub(crate) node: NodeId,
     pub(crate) tags: &'a [String],
     pub(crate) is_online: bool,
     /// The stream is stored in files, and the server's volume is full.
@@ -90,10 +91,10 @@ pub(crate) fn zone<'a>(tags: &'a [String], prefix: &str) -> Option<&'a str> {
 /// of the result is online.
 pub(crate) fn select(
     config: &StreamConfig,
-    mut chosen: Vec<Node>,
+    mut chosen: Vec<NodeId>,
     mut candidates: Vec<Candidate<'_>>,
     rules: &Rules<'_>,
-) -> Result<Vec<Node>, Unplaced> {
+) -> Result<Vec<NodeId>, Unplaced> {
     let wanted = usize::try_from(config.num_replicas).unwrap_or(1).max(1);
     let placement = config.placement.as_ref();
     if placement.is_some_and(|wanted| !wanted.cluster.is_empty() && wanted.cluster != rules.cluster_name) {
@@ -182,9 +183,9 @@ mod tests {
         replicas: i64,
         tags: &str,
         unique_tag: Option<&str>,
-    ) -> Result<Vec<Node>, String> {
+    ) -> Result<Vec<u32>, String> {
         let servers: Vec<_> = servers.iter().map(|tags| words(tags)).collect();
-        let candidates = (1..).zip(&servers).map(|(node, tags)| {
+        let candidates = (1..).map(NodeId).zip(&servers).map(|(node, tags)| {
             let has = |word: &str| tags.iter().any(|tag| tag == word);
             let available = if has("full") { 9 } else { 10 };
             Candidate { node, tags, is_online: !has("down"), available, ..Candidate::default() }
@@ -192,9 +193,11 @@ mod tests {
         let placement = Some(Placement { tags: words(tags), ..Placement::default() });
         let config =
             StreamConfig { num_replicas: replicas, max_bytes: 10, placement, ..StreamConfig::default() };
-        select(&config, Vec::new(), candidates.collect(), &Rules { unique_tag, ..Rules::default() }).map_err(
-            |unplaced| ApiError::from(unplaced).description.replace("no suitable peers for placement", ""),
-        )
+        select(&config, Vec::new(), candidates.collect(), &Rules { unique_tag, ..Rules::default() })
+            .map(|nodes| nodes.iter().map(|node| node.0).collect())
+            .map_err(|unplaced| {
+                ApiError::from(unplaced).description.replace("no suitable peers for placement", "")
+            })
     }
 
     #[test]

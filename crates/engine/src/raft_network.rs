@@ -19,19 +19,19 @@ pub(crate) struct RaftNetwork(pub(crate) Arc<Shared>);
 /// The meta group does not ask for room. It is a single group, so Raft's own window bounds its appends.
 impl Network for RaftNetwork {
     fn admit(&self, node: NodeId, group: GroupId, bytes: u64) -> bool {
-        group == META_GROUP || self.0.admit(node.0, Flow::Log(group), bytes as usize)
+        group == META_GROUP || self.0.admit(node, Flow::Log(group), bytes as usize)
     }
 
     fn reserve(&self, node: NodeId, group: GroupId, bytes: u64) -> bool {
-        group == META_GROUP || self.0.reserve(node.0, Flow::Log(group), bytes as usize)
+        group == META_GROUP || self.0.reserve(node, Flow::Log(group), bytes as usize)
     }
 
     fn append_bytes_max(&self, node: NodeId) -> Option<u64> {
-        self.0.links.frame_bytes_max(node.0).map(|bytes| bytes as u64)
+        self.0.links.frame_bytes_max(node).map(|bytes| bytes as u64)
     }
 
     fn is_full(&self, node: NodeId) -> bool {
-        self.0.cluster.load().servers.get(&node.0).is_some_and(|server| server.disk.is_full)
+        self.0.cluster.load().servers.get(&node).is_some_and(|server| server.disk.is_full)
     }
 
     fn slow_peers(&self) -> Vec<SlowPeer> {
@@ -39,7 +39,7 @@ impl Network for RaftNetwork {
         let peers = view.servers.keys().map(|node| {
             let is_busy = self.0.is_peer_busy(*node);
             SlowPeer {
-                node: NodeId(*node),
+                node: *node,
                 election_ticks: ticks(self.0.election_timeout(*node)),
                 response_ticks: if is_busy { ticks(BUSY_PATIENCE) } else { 0 },
                 round_trip_ticks: self.0.links.get(*node).map_or(0, |link| ticks(link.round_trip())),

@@ -5,10 +5,9 @@ use std::time::Duration;
 
 use api::event::ClientInfo;
 use api::jetstream::consumer::ConsumerConfig;
-use multiraft::GroupId;
+use multiraft::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 
-use crate::catalogue::Node;
 use crate::directory::AccountEntry;
 use crate::directory::quota::Permit;
 pub(crate) use crate::directory::quota::Quota;
@@ -34,11 +33,11 @@ pub(crate) enum Stage {
     /// The catalogue has the restored stream. Its leader answers once all replicas have a copy.
     Restored { name: String },
     /// The catalogue has deleted the stream. These servers must drop it before the client hears so.
-    Deleted { name: String, group: GroupId, remaining: Vec<Node> },
+    Deleted { name: String, group: GroupId, remaining: Vec<NodeId> },
     /// The catalogue has removed this server. The client hears so once its vote no longer counts.
-    ServerRemoved(Node),
+    ServerRemoved(NodeId),
     /// One stream's part of a `STREAM.LIST` that runs on `node`.
-    ListItem { name: String, node: Node, list: u64 },
+    ListItem { name: String, node: NodeId, list: u64 },
 }
 
 /// The response type of a request that updates a stream.
@@ -62,7 +61,7 @@ pub(crate) struct Itinerary {
     pub(crate) hops: u8,
     /// The server that took the request from its client, once it has been forwarded.
     #[serde(default)]
-    pub(crate) origin: Option<Node>,
+    pub(crate) origin: Option<NodeId>,
     /// Milliseconds that the request has spent on other servers.
     #[serde(default)]
     pub(crate) age_millis: u64,

@@ -8,11 +8,11 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use jetstream::limits::ServerUsage;
-use multiraft::GroupId;
+use multiraft::{GroupId, NodeId};
 use parking_lot::Mutex;
 use store::Timestamp;
 
-use crate::catalogue::{META_GROUP, Node};
+use crate::catalogue::META_GROUP;
 use crate::clock::SteadyClock;
 use crate::cluster::ClusterView;
 use crate::directory::Directory;
@@ -226,7 +226,7 @@ impl Shared {
     pub(crate) fn send(
         &self,
         outgoing: &mut Outgoing,
-        to: Node,
+        to: NodeId,
         lane: Lane<'_>,
         body: Body,
         data: &[u8],
@@ -251,7 +251,7 @@ impl Shared {
     }
 
     /// Sends a Raft batch. `lane` is for a server without flow control.
-    pub(crate) fn send_raft(&self, outgoing: &mut Outgoing, to: Node, lane: Lane<'_>, batch: &Bytes) {
+    pub(crate) fn send_raft(&self, outgoing: &mut Outgoing, to: NodeId, lane: Lane<'_>, batch: &Bytes) {
         let view = self.cluster.load();
         let contact = view.servers.get(&to).and_then(|server| server.contact.as_ref());
         let Some(contact) = contact.filter(|_| !view.is_stalled) else { return };
@@ -306,7 +306,7 @@ impl Shared {
         None
     }
 
-    fn dispatch_raft(&self, from: Node, batch: Bytes) {
+    fn dispatch_raft(&self, from: NodeId, batch: Bytes) {
         let machine = |group: GroupId| match self.owner(group) {
             Owner::Meta => self.shards.len(),
             Owner::Shard(number) => number,
@@ -323,7 +323,7 @@ impl Shared {
     }
 
     /// A majority commits without this server, so nothing else slows the leaders down to its pace.
-    fn post_raft(&self, shard: usize, from: Node, mut batch: Bytes) {
+    fn post_raft(&self, shard: usize, from: NodeId, mut batch: Bytes) {
         let load = &self.shard_loads[shard];
         if load.bytes() > self.config.append_backlog_bytes.max(2 * self.config.inflight_bytes_max) {
             self.counters.shed_batches.fetch_add(1, Relaxed);
@@ -333,7 +333,7 @@ impl Shared {
         self.shards[shard].push(ShardInput::Raft(from, batch));
     }
 
-    fn dispatch(&self, from: Node, body: Body, mut data: Bytes) {
+    fn dispatch(&self, from: NodeId, body: Body, mut data: Bytes) {
         match body {
             Body::Hello(_) | Body::Link(_) => {}
             Body::Meta(frame) => self.meta.push(MetaInput::Frame(frame, data)),

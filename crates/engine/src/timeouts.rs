@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use crate::catalogue::Node;
+use multiraft::NodeId;
+
 use crate::clock::TICK;
 use crate::settings::ELECTION_TIMEOUT_DEFAULT;
 use crate::shared::Shared;
@@ -24,19 +25,19 @@ pub(crate) fn ticks(duration: Duration) -> u32 {
 
 impl Shared {
     /// The shortest election timeout of the groups that depend on a server.
-    pub(crate) fn election_timeout(&self, node: Node) -> Duration {
+    pub(crate) fn election_timeout(&self, node: NodeId) -> Duration {
         let delay = self.links.get(node).map_or(Duration::ZERO, |link| link.delay());
         (delay * ELECTION_ROUND_TRIPS).min(MEASURED_MAX).max(self.settings.load().election_timeout)
     }
 
     /// The time that a server's disk adds to an election.
-    pub(crate) fn election_sync_time(&self, node: Node) -> Duration {
+    pub(crate) fn election_sync_time(&self, node: NodeId) -> Duration {
         let micros = self.cluster.load().servers.get(&node).map_or(0, |server| server.disk.sync_micros);
         (Duration::from_micros(micros) * ELECTION_SYNCS).min(MEASURED_MAX)
     }
 
     /// The time without a frame after which a server is offline.
-    pub(crate) fn silence_timeout(&self, node: Node) -> Duration {
+    pub(crate) fn silence_timeout(&self, node: NodeId) -> Duration {
         let round_trip = self.links.get(node).map_or(Duration::ZERO, |link| link.round_trip());
         (round_trip * SILENCE_ROUND_TRIPS)
             .min(MEASURED_MAX)

@@ -8,9 +8,16 @@ pub(crate) const ENTRY_OVERHEAD: u64 = 64;
 
 const _: () = assert!(ENTRY_OVERHEAD >= size_of::<Entry>() as u64);
 
-/// A server.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+/// A server's number within its cluster. Never reused.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
 pub struct NodeId(pub u32);
+
+impl std::fmt::Display for NodeId {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.0.fmt(f)
+    }
+}
 
 /// A replica of one group. Never zero and never reused: a replica that lost state returns under a new id.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]

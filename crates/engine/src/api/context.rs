@@ -13,10 +13,11 @@ use api::jetstream::response::{Body, Response as Document};
 use api::jetstream::stream::Storage;
 use api::jetstream::{API_LEVEL, metadata};
 use jetstream::{Request, Response};
+use multiraft::NodeId;
 use serde::de::DeserializeOwned;
 
 use crate::advisory;
-use crate::catalogue::{Asset, Node};
+use crate::catalogue::Asset;
 use crate::directory::StreamEntry;
 use crate::frame::{self, ApiFrame};
 use crate::host::{Lane, Outgoing};
@@ -251,12 +252,12 @@ impl Ctx {
     }
 
     /// The server that took the request from its client.
-    pub(super) fn origin(&self) -> Node {
+    pub(super) fn origin(&self) -> NodeId {
         self.request.itinerary.origin.unwrap_or_else(|| self.shared.cluster.load().node)
     }
 
     /// That server, if it is online and in another cluster.
-    fn remote_origin(&self) -> Option<Node> {
+    fn remote_origin(&self) -> Option<NodeId> {
         self.request.itinerary.origin.filter(|node| {
             self.shared.cluster.load().servers.get(node).is_some_and(|own| own.is_remote && own.is_online)
         })

@@ -15,12 +15,13 @@ use api::jetstream::request::{self, StreamRequest};
 use api::jetstream::response;
 use bytes::Bytes;
 use jetstream::Stream;
+use multiraft::NodeId;
 use parking_lot::Mutex;
 
 use super::context::{Ctx, encode};
 use super::transfers::{Slot, Transfer, Transfers};
 use crate::advisory;
-use crate::catalogue::{Asset, Node};
+use crate::catalogue::Asset;
 use crate::clock::api_time;
 use crate::dead_letter_cycles;
 use crate::directory::AccountEntry;
@@ -113,7 +114,7 @@ struct Restore {
     account: Arc<AccountEntry>,
     request: Box<StreamRequest>,
     /// The server that took the request.
-    origin: Node,
+    origin: NodeId,
     /// The initial request, until the draft is open.
     ctx: Option<Ctx>,
     /// `None` while a background step runs.

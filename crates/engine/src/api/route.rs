@@ -5,9 +5,9 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use api::error::jetstream::ErrorCode;
+use multiraft::NodeId;
 
 use super::context::find_stream;
-use crate::catalogue::Node;
 use crate::cluster::ClusterView;
 use crate::directory::{AccountEntry, StreamEntry};
 use crate::frame::{ApiFrame, Body};
@@ -26,7 +26,7 @@ pub(super) enum Route {
     Here,
     /// Here, once a read barrier has shown that this server's catalogue is current.
     Confirm,
-    To(Node),
+    To(NodeId),
     /// No owner is known. This is the error if that lasts.
     Wait(ErrorCode),
 }
@@ -172,7 +172,7 @@ fn to_best_catalogue(view: &ClusterView) -> Route {
 }
 
 /// Sends a request on its account's route connection, so that it stays behind the client's earlier messages.
-pub(super) fn forward(shared: &Shared, outgoing: &mut Outgoing, request: &ApiRequest, to: Node) -> bool {
+pub(super) fn forward(shared: &Shared, outgoing: &mut Outgoing, request: &ApiRequest, to: NodeId) -> bool {
     let mut itinerary = request.itinerary.clone();
     itinerary.hops = itinerary.hops.saturating_add(1);
     itinerary.age_millis =

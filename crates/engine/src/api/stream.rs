@@ -11,12 +11,11 @@ use api::jetstream::response::{self, Paged, SUBJECTS_LIMIT};
 use api::jetstream::staging::{Import, Imported, is_staged};
 use api::jetstream::stream::{StreamAlternate, StreamConfig, StreamInfo};
 use jetstream::{Request, Response};
-use multiraft::GroupId;
+use multiraft::{GroupId, NodeId};
 
 use super::context::{Ctx, plain_info};
 use super::refusal::refuse_path;
 use crate::advisory;
-use crate::catalogue::Node;
 use crate::dead_letter_cycles;
 use crate::directory::StreamEntry;
 use crate::host::Outgoing;
@@ -131,7 +130,7 @@ pub(super) fn delete(ctx: Ctx, outgoing: &mut Outgoing, name: &str) {
 }
 
 /// Waits until the local replica is gone, then passes the request on or answers it.
-pub(super) fn finish_delete(ctx: Ctx, name: String, group: GroupId, mut remaining: Vec<Node>) {
+pub(super) fn finish_delete(ctx: Ctx, name: String, group: GroupId, mut remaining: Vec<NodeId>) {
     let view = ctx.shared.cluster.load();
     remaining.retain(|node| *node != view.node && view.is_online(*node));
     let shard = Arc::clone(ctx.shared.shard(group));

@@ -7,11 +7,8 @@ use api::jetstream::stream::Placement;
 use multiraft::{NodeId, PeerId};
 use serde::{Deserialize, Serialize};
 
-/// A server's number within its cluster. Never reused.
-pub(crate) type Node = u32;
-
 /// The number of a standalone server, and of the server that founds a cluster.
-pub(crate) const FIRST_NODE: Node = 1;
+pub(crate) const FIRST_NODE: NodeId = NodeId(1);
 
 /// A member of one Raft group. A replica that may have forgotten a vote or an entry gets a new id.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -19,15 +16,15 @@ pub(crate) struct ReplicaId(pub(crate) u64);
 
 impl ReplicaId {
     /// The only member of every group on a standalone server.
-    pub(crate) const STANDALONE: Self = Self(FIRST_NODE as u64);
+    pub(crate) const STANDALONE: Self = Self(FIRST_NODE.0 as u64);
 
     /// The id given out on `node` by that version of the group's assignment.
-    pub(crate) fn new(node: Node, version: u32) -> Self {
-        Self(PeerId::new(NodeId(node), version).0)
+    pub(crate) fn new(node: NodeId, version: u32) -> Self {
+        Self(PeerId::new(node, version).0)
     }
 
-    pub(crate) fn node(self) -> Node {
-        self.peer().node().0
+    pub(crate) fn node(self) -> NodeId {
+        self.peer().node()
     }
 
     pub(crate) fn peer(self) -> PeerId {
@@ -54,7 +51,7 @@ pub(crate) enum Rescue {
 /// What cancelling a move or a scale returns to.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Origin {
-    pub(crate) nodes: Vec<Node>,
+    pub(crate) nodes: Vec<NodeId>,
     pub(crate) num_replicas: i64,
     pub(crate) placement: Option<Placement>,
     /// When the change was requested, in Unix nanoseconds.
@@ -93,7 +90,7 @@ impl Default for Assignment {
 
 impl Assignment {
     /// The assignment of a new stream.
-    pub(crate) fn new(nodes: &[Node]) -> Self {
+    pub(crate) fn new(nodes: &[NodeId]) -> Self {
         let ids: Vec<_> = nodes.iter().map(|node| ReplicaId::new(*node, 0)).collect();
         Self {
             version: 0,
@@ -109,11 +106,11 @@ impl Assignment {
         }
     }
 
-    pub(crate) fn replica_on(&self, node: Node) -> Option<ReplicaId> {
+    pub(crate) fn replica_on(&self, node: NodeId) -> Option<ReplicaId> {
         self.replicas.iter().copied().find(|id| id.node() == node)
     }
 
-    pub(crate) fn target_nodes(&self) -> Vec<Node> {
+    pub(crate) fn target_nodes(&self) -> Vec<NodeId> {
         self.target.iter().map(|id| id.node()).collect()
     }
 
@@ -127,7 +124,7 @@ impl Assignment {
     }
 
     /// Moves the stream to these servers. Current replicas keep running until the move has settled.
-    pub(crate) fn retarget(&self, nodes: &[Node]) -> Self {
+    pub(crate) fn retarget(&self, nodes: &[NodeId]) -> Self {
         let mut next = self.next();
         next.target.clear();
         for node in nodes {
@@ -141,7 +138,7 @@ impl Assignment {
     }
 
     /// Retires the replica on `old` and starts one with a new id on `new`, which may be the same server.
-    pub(crate) fn replace(&self, old: Node, new: Node) -> Self {
+    pub(crate) fn replace(&self, old: NodeId, new: NodeId) -> Self {
         let mut next = self.next();
         for id in next.replicas.iter_mut().chain(&mut next.target).filter(|id| id.node() == old) {
             *id = ReplicaId::new(new, next.version);
@@ -169,7 +166,7 @@ impl Assignment {
     }
 
     /// Starts a new epoch from the data on `survivor`.
-    pub(crate) fn refound(&self, survivor: Node) -> Self {
+    pub(crate) fn refound(&self, survivor: NodeId) -> Self {
         let mut next = self.fence();
         next.founders = vec![ReplicaId::new(survivor, next.version)];
         Self { epoch: next.version, rescue: Rescue::No, is_forked: false, ..next }
@@ -182,18 +179,21 @@ mod tests {
 
     #[test]
     fn a_replica_that_leaves_and_returns_has_a_new_id() {
-        let first = Assignment::new(&[1, 2, 3]);
-        let moving = first.retarget(&[1, 2, 4]);
-        assert_eq!((moving.replicas.len(), moving.replica_on(3)), (4, first.replica_on(3)));
-        assert_eq!(moving.settle().replica_on(3), None);
-        assert_eq!(moving.settle().retarget(&[1, 2, 3]).replica_on(3), Some(ReplicaId::new(3, 2)));
+        let first = Assignment::new(&[1, 2, 3].map(NodeId));
+        let moving = first.retarget(&[1, 2, 4].map(NodeId));
+        assert_eq!((moving.replicas.len(), moving.replica_on(NodeId(3))), (4, first.replica_on(NodeId(3))));
+        assert_eq!(moving.settle().replica_on(NodeId(3)), None);
+        assert_eq!(
+            moving.settle().retarget(&[1, 2, 3].map(NodeId)).replica_on(NodeId(3)),
+            Some(ReplicaId::new(NodeId(3), 2))
+        );
     }
 
     #[test]
     fn a_new_epoch_shares_no_id_with_the_old_one() {
-        let old = Assignment::new(&[1, 2, 3]).replace(2, 2);
-        let new = old.refound(3);
+        let old = Assignment::new(&[1, 2, 3].map(NodeId)).replace(NodeId(2), NodeId(2));
+        let new = old.refound(NodeId(3));
         assert!(new.replicas.iter().all(|id| !old.replicas.contains(id)));
-        assert_eq!((new.epoch, new.founders[0]), (2, new.replica_on(3).unwrap()));
+        assert_eq!((new.epoch, new.founders[0]), (2, new.replica_on(NodeId(3)).unwrap()));
     }
 }

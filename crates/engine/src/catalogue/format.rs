@@ -8,11 +8,11 @@ use std::sync::{Arc, LazyLock};
 
 use api::jetstream::stream::StreamConfig;
 use bytes::Bytes;
-use multiraft::GroupId;
+use multiraft::{GroupId, NodeId};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::assignment::{Assignment, Node, ReplicaId};
+use super::assignment::{Assignment, ReplicaId};
 use super::lineage::Lineage;
 use super::servers::{Amnesia, Profile, Ranking, Servers};
 
@@ -77,31 +77,31 @@ pub(crate) enum Command {
     },
     /// Adds or updates a server, and gives new ids to the replicas that it has lost.
     Register {
-        node: Node,
+        node: NodeId,
         profile: Box<Profile>,
         /// Applies if the profile has a new incarnation.
         amnesia: Amnesia,
         /// The server whose name and replicas it takes over.
-        replaces: Option<Node>,
+        replaces: Option<NodeId>,
         #[serde(default, skip_serializing_if = "Lineage::is_empty")]
         lineage: Lineage,
     },
     RemoveServer {
-        node: Node,
+        node: NodeId,
         at: i64,
     },
     ReadmitServer {
-        node: Node,
+        node: NodeId,
     },
     /// Makes a server one of the meta voters. Proposed only if all servers support super-clusters.
     PromoteServer {
-        node: Node,
+        node: NodeId,
     },
     /// Changes the meta voters. Proposed only if all servers support protocol version 3.
     RankServers(Ranking),
     /// Gives a server a new id in the meta group.
     ReplaceMetaReplica {
-        node: Node,
+        node: NodeId,
     },
 }
 

@@ -18,10 +18,10 @@ use std::sync::Arc;
 use api::jetstream::limits::Totals;
 use api::jetstream::stream::{Storage, StreamConfig};
 use bytes::Bytes;
-use multiraft::GroupId;
+use multiraft::{GroupId, NodeId};
 
 use account::Account;
-pub(crate) use assignment::{Assignment, FIRST_NODE, Node, Origin, ReplicaId, Rescue};
+pub(crate) use assignment::{Assignment, FIRST_NODE, Origin, ReplicaId, Rescue};
 use format::Snapshot;
 pub(crate) use format::{Asset, Command, DecodeError, RaftState, standalone};
 pub(crate) use lineage::{Boot, Fork, Lineage, Sighting};
@@ -57,7 +57,7 @@ impl Load {
 pub(crate) struct Catalogue {
     groups: BTreeMap<GroupId, Arc<Asset>>,
     accounts: BTreeMap<Arc<str>, Account>,
-    loads: BTreeMap<Node, Load>,
+    loads: BTreeMap<NodeId, Load>,
     pub(crate) servers: Servers,
     next_group: GroupId,
     /// Groups with data on disk whose creation a standalone catalogue has lost.
@@ -112,7 +112,7 @@ impl Catalogue {
         self.accounts.get(account).into_iter().flat_map(Account::totals)
     }
 
-    pub(crate) fn load(&self, node: Node) -> Load {
+    pub(crate) fn load(&self, node: NodeId) -> Load {
         self.loads.get(&node).copied().unwrap_or_default()
     }
 
@@ -205,7 +205,7 @@ impl Catalogue {
         changed.into_iter().collect()
     }
 
-    fn change_server(&mut self, node: Node, change: impl FnOnce(&mut Server, ReplicaId)) {
+    fn change_server(&mut self, node: NodeId, change: impl FnOnce(&mut Server, ReplicaId)) {
         self.servers.version += 1;
         let fresh_id = ReplicaId::new(node, self.servers.version);
         if let Some(server) = self.servers.get_mut(node) {
@@ -216,10 +216,10 @@ impl Catalogue {
 
     fn register(
         &mut self,
-        node: Node,
+        node: NodeId,
         (profile, lineage): (Profile, Lineage),
         amnesia: Amnesia,
-        replaces: Option<Node>,
+        replaces: Option<NodeId>,
     ) -> Vec<GroupId> {
         let old = self.servers.get(node).map(|server| &server.profile);
         let has_restarted = old.is_none_or(|old| old.boot != profile.boot);
@@ -268,7 +268,7 @@ impl Catalogue {
     }
 
     /// Stops the streams that have a replica on a server from another history.
-    fn fence_fork(&mut self, node: Node) {
+    fn fence_fork(&mut self, node: NodeId) {
         self.skip_numbers();
         let hosted = self.all().filter(|asset| asset.assignment.replica_on(node).is_some());
         for old in hosted.cloned().collect::<Vec<_>>() {
@@ -285,7 +285,7 @@ impl Catalogue {
         self.next_group = GroupId(next_group.0 + u64::from(RESCUE_GAP));
         self.skipped.push(next_group..self.next_group);
         self.servers.version += RESCUE_GAP;
-        self.servers.last_node += RESCUE_GAP;
+        self.servers.last_node.0 += RESCUE_GAP;
     }
 
     /// Makes this copy the start of a new meta group, after the old one has lost its majority.

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::jetstream::stream::Storage;
-use multiraft::GroupId;
+use multiraft::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 
-use super::assignment::{Node, ReplicaId};
+use super::assignment::ReplicaId;
 use super::lineage::{Boot, Fork, Lineage, Sighting};
 
 /// Voters of the meta group. Other servers are learners.
@@ -84,7 +84,7 @@ pub(crate) enum ServerState {
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Server {
-    pub(crate) node: Node,
+    pub(crate) node: NodeId,
     pub(crate) profile: Profile,
     pub(crate) state: ServerState,
     pub(crate) meta_replica: ReplicaId,
@@ -123,9 +123,9 @@ impl Server {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Ranking {
     /// Servers that are down. They vote only if there are too few others.
-    pub(crate) absent: BTreeSet<Node>,
+    pub(crate) absent: BTreeSet<NodeId>,
     /// The voters at the time. They keep their votes against equally suitable servers, in this order.
-    pub(crate) incumbents: Vec<Node>,
+    pub(crate) incumbents: Vec<NodeId>,
 }
 
 impl Ranking {
@@ -133,7 +133,7 @@ impl Ranking {
         *self == Self::default()
     }
 
-    fn place(&self, node: Node) -> usize {
+    fn place(&self, node: NodeId) -> usize {
         self.incumbents.iter().position(|own| *own == node).unwrap_or(usize::MAX)
     }
 }
@@ -145,20 +145,20 @@ pub(crate) struct Servers {
     /// Version of the meta group's target membership.
     pub(crate) version: u32,
     /// The highest node number given out.
-    pub(crate) last_node: Node,
+    pub(crate) last_node: NodeId,
     /// The server that was last made a voter, so that it could take over as meta leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) promoted: Option<Node>,
+    pub(super) promoted: Option<NodeId>,
     #[serde(default, skip_serializing_if = "Ranking::is_empty")]
     pub(crate) ranking: Ranking,
 }
 
 impl Servers {
-    pub(crate) fn get(&self, node: Node) -> Option<&Server> {
+    pub(crate) fn get(&self, node: NodeId) -> Option<&Server> {
         self.list.iter().find(|server| server.node == node)
     }
 
-    pub(super) fn get_mut(&mut self, node: Node) -> Option<&mut Server> {
+    pub(super) fn get_mut(&mut self, node: NodeId) -> Option<&mut Server> {
         self.list.iter_mut().find(|server| server.node == node)
     }
 
@@ -170,7 +170,7 @@ impl Servers {
         self.list.iter().filter(|server| server.is_active())
     }
 
-    pub(crate) fn is_active(&self, node: Node) -> bool {
+    pub(crate) fn is_active(&self, node: NodeId) -> bool {
         self.get(node).is_some_and(Server::is_active)
     }
 
@@ -209,7 +209,7 @@ impl Servers {
     }
 
     /// Forgets the oldest retired server without replicas once there are too many.
-    pub(super) fn prune(&mut self, is_unused: impl Fn(Node) -> bool) {
+    pub(super) fn prune(&mut self, is_unused: impl Fn(NodeId) -> bool) {
         let is_retired = |server: &Server| !server.is_active() && is_unused(server.node);
         if self.iter().filter(|server| is_retired(server)).count() > RETIRED_MAX
             && let Some(oldest) = self.list.iter().position(is_retired)
@@ -223,7 +223,7 @@ impl Servers {
 fn interleave<'a, K: Ord>(mut servers: Vec<&'a Server>, group: impl Fn(&'a Server) -> K) -> Vec<&'a Server> {
     let mut counts = BTreeMap::new();
     let mut rank = |server| *counts.entry(group(server)).and_modify(|count| *count += 1).or_insert(0_usize);
-    let ranks: BTreeMap<Node, usize> = servers.iter().map(|server| (server.node, rank(*server))).collect();
+    let ranks: BTreeMap<NodeId, usize> = servers.iter().map(|server| (server.node, rank(*server))).collect();
     servers.sort_by_key(|server| ranks[&server.node]);
     servers
 }

@@ -1,7 +1,7 @@
 //! Tests of the catalogue.
 
 use api::jetstream::stream::StreamConfig;
-use multiraft::GroupId;
+use multiraft::{GroupId, NodeId};
 
 use super::*;
 
@@ -14,14 +14,14 @@ fn apply(catalogue: &mut Catalogue, command: &Command) -> Vec<GroupId> {
     catalogue.apply(Command::decode(&command.encode()).unwrap())
 }
 
-fn create(catalogue: &mut Catalogue, account: &str, config: StreamConfig, nodes: &[Node]) -> Vec<GroupId> {
+fn create(catalogue: &mut Catalogue, account: &str, config: StreamConfig, nodes: &[u32]) -> Vec<GroupId> {
     let asset = Asset {
         account: account.into(),
         group: catalogue.next_group(),
         created: 5,
         config: config.into(),
         config_version: 0,
-        assignment: Assignment::new(nodes).into(),
+        assignment: Assignment::new(&Vec::from_iter(nodes.iter().copied().map(NodeId))).into(),
     };
     apply(catalogue, &Command::Create(asset.into()))
 }
@@ -30,7 +30,8 @@ fn delete(catalogue: &mut Catalogue, name: &str) -> Vec<GroupId> {
     apply(catalogue, &Command::Delete { account: "A".into(), name: name.into() })
 }
 
-fn register(catalogue: &mut Catalogue, node: Node, profile: Profile, replaces: Option<Node>) {
+fn register(catalogue: &mut Catalogue, node: u32, profile: Profile, replaces: Option<u32>) {
+    let (node, replaces) = (NodeId(node), replaces.map(NodeId));
     let (profile, lineage) = (profile.into(), Lineage::default());
     apply(catalogue, &Command::Register { node, profile, amnesia: Amnesia::ALL, replaces, lineage });
 }
@@ -69,7 +70,7 @@ fn totals_and_subjects_follow_every_change() {
     }
     let totals = |catalogue: &Catalogue| {
         let account = catalogue.totals("A").next().unwrap();
-        (account.streams, account.bytes, catalogue.load(1).reserved(Storage::File))
+        (account.streams, account.bytes, catalogue.load(NodeId(1)).reserved(Storage::File))
     };
     assert_eq!(totals(&catalogue), (2, 100, 107));
     assert!(catalogue.overlaps("A", "U", &["*".to_owned()]));
@@ -108,15 +109,15 @@ fn replicas_get_new_ids_exactly_when_they_may_have_lost_data() {
     let changed_by = |profile| {
         let mut catalogue = cluster();
         register(&mut catalogue, 2, profile, None);
-        [0, 1, 2].map(|at| ids(&catalogue, 2)[at] != ids(&cluster(), 2)[at])
+        [0, 1, 2].map(|at| ids(&catalogue, NodeId(2))[at] != ids(&cluster(), NodeId(2))[at])
     };
     assert_eq!(changed_by(Profile { storage_max: 1, ..Profile::default() }), [false, false, false]);
     assert_eq!(changed_by(Profile { boot: 1, ..Profile::default() }), [false, true, false]);
     assert_eq!(changed_by(Profile { incarnation: 1, ..Profile::default() }), [true, true, true]);
     let mut catalogue = cluster();
     register(&mut catalogue, 4, Profile::default(), Some(2));
-    assert_eq!(catalogue.group(GroupId(16)).unwrap().assignment.target_nodes(), [1, 4, 3]);
-    assert!(!catalogue.servers.is_active(2));
+    assert_eq!(catalogue.group(GroupId(16)).unwrap().assignment.target_nodes(), [1, 4, 3].map(NodeId));
+    assert!(!catalogue.servers.is_active(NodeId(2)));
 }
 
 #[test]
@@ -126,7 +127,7 @@ fn meta_voters_are_spread_over_zones() {
         register(&mut catalogue, node, Profile { zone: zone.to_owned(), ..Profile::default() }, None);
     }
     let learners = catalogue.servers.meta_target().1;
-    assert_eq!(learners.iter().map(|id| id.node()).collect::<Vec<_>>(), [3, 4]);
+    assert_eq!(learners.iter().map(|id| id.node().0).collect::<Vec<_>>(), [3, 4]);
 }
 
 #[test]
@@ -138,10 +139,11 @@ fn meta_voters_are_spread_over_clusters_and_exclude_leafnodes() {
             Profile { cluster: cluster.to_owned(), is_extension: cluster == "leaf", ..Profile::default() };
         register(&mut catalogue, node, profile, None);
     }
-    let voters =
-        |catalogue: &Catalogue| Vec::from_iter(catalogue.servers.meta_target().0.iter().map(|id| id.node()));
+    let voters = |catalogue: &Catalogue| {
+        Vec::from_iter(catalogue.servers.meta_target().0.iter().map(|id| id.node().0))
+    };
     assert_eq!(voters(&catalogue), [1, 6, 9, 2, 7]);
-    apply(&mut catalogue, &Command::PromoteServer { node: 8 });
+    apply(&mut catalogue, &Command::PromoteServer { node: NodeId(8) });
     assert_eq!(voters(&catalogue), [8, 1, 9, 2, 6]);
 }
 
@@ -154,13 +156,16 @@ fn absent_voters_are_replaced_within_their_zone_until_an_older_release_joins() {
         register(&mut catalogue, node, profile(zone, 3), None);
     }
     let voters = |catalogue: &Catalogue| {
-        BTreeSet::from_iter(catalogue.servers.meta_target().0.iter().map(|id| id.node()))
+        BTreeSet::from_iter(catalogue.servers.meta_target().0.iter().map(|id| id.node().0))
     };
-    let mut rank = |absent: &[Node]| {
-        let incumbents = voters(&catalogue).into_iter().collect();
+    let mut rank = |absent: &[u32]| {
+        let incumbents = voters(&catalogue).into_iter().map(NodeId).collect();
         apply(
             &mut catalogue,
-            &Command::RankServers(Ranking { absent: absent.iter().copied().collect(), incumbents }),
+            &Command::RankServers(Ranking {
+                absent: absent.iter().copied().map(NodeId).collect(),
+                incumbents,
+            }),
         );
         Vec::from_iter(voters(&catalogue))
     };

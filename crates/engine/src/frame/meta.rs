@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use api::jetstream::consumer::ConsumerConfig;
-use multiraft::GroupId;
+use multiraft::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 
-use crate::catalogue::{Amnesia, Boot, Fork, Lineage, Node, Profile, ReplicaId, Sighting};
+use crate::catalogue::{Amnesia, Boot, Fork, Lineage, Profile, ReplicaId, Sighting};
 use crate::disk_state::DiskState;
 
 /// The periodic heartbeat between two servers. It also carries discovery and admission.
@@ -20,7 +20,7 @@ pub(crate) struct Hello {
     /// Zero if the sender has not joined a cluster.
     pub(crate) cluster: u64,
     pub(crate) pinned_cluster: Option<u64>,
-    pub(crate) node: Node,
+    pub(crate) node: NodeId,
     pub(crate) is_populated: bool,
     /// The servers in its catalogue that may vote, online or not. Zero from releases that do not count them.
     pub(crate) electorate: usize,

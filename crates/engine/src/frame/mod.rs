@@ -21,10 +21,10 @@ use std::sync::Arc;
 use api::ApiError;
 use api::jetstream::stream::StreamInfo;
 use bytes::{Buf, BufMut, Bytes};
-use multiraft::GroupId;
+use multiraft::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 
-use crate::catalogue::{META_GROUP, Node};
+use crate::catalogue::META_GROUP;
 use crate::host::Lane;
 use crate::request::Itinerary;
 pub(crate) use link::*;
@@ -45,7 +45,7 @@ const HEADER_BYTES: usize = 25;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Header {
     pub(crate) cluster: u64,
-    pub(crate) from: Node,
+    pub(crate) from: NodeId,
     pub(crate) position: u64,
 }
 
@@ -55,7 +55,7 @@ impl Header {
         let mut out = &mut bytes[..];
         out.put_u8(VERSION);
         out.put_u64_le(self.cluster);
-        out.put_u32_le(self.from);
+        out.put_u32_le(self.from.0);
         out.put_u64_le(self.position);
         out.put_u32_le(body_bytes as u32);
         bytes
@@ -96,8 +96,11 @@ pub(crate) fn decode(mut frame: Bytes) -> Option<(Header, Option<Body>, Bytes)> 
         return None;
     }
     let version = frame.get_u8();
-    let header =
-        Header { cluster: frame.get_u64_le(), from: frame.get_u32_le(), position: frame.get_u64_le() };
+    let header = Header {
+        cluster: frame.get_u64_le(),
+        from: NodeId(frame.get_u32_le()),
+        position: frame.get_u64_le(),
+    };
     let length = frame.get_u32_le() as usize;
     let body = if length == 0 { None } else { Some(serde_json::from_slice(frame.get(..length)?).ok()?) };
     frame.advance(length);
@@ -119,7 +122,7 @@ pub(crate) enum ApiFrame {
 mod tests {
     use super::*;
 
-    const HEADER: Header = Header { cluster: 7, from: 2, position: 9 };
+    const HEADER: Header = Header { cluster: 7, from: NodeId(2), position: 9 };
 
     fn frame(body: &Body) -> Vec<u8> {
         let body = body.encode();

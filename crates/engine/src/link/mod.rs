@@ -19,10 +19,9 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use multiraft::GroupId;
+use multiraft::{GroupId, NodeId};
 use parking_lot::Mutex;
 
-use crate::catalogue::Node;
 use crate::frame::{Fragment, LinkStatus};
 use reassembly::Reassembly;
 pub(crate) use sender::{Sender, Wire};
@@ -30,7 +29,7 @@ pub(crate) use sender::{Sender, Wire};
 /// The state shared with one process of a peer.
 #[derive(Debug)]
 pub(crate) struct Link {
-    pub(crate) node: Node,
+    pub(crate) node: NodeId,
     pub(crate) server_id: Arc<str>,
     /// Held while a frame is handed to the connection, so that frames and marks keep their order.
     sender: Mutex<Sender>,
@@ -43,7 +42,7 @@ pub(crate) struct Link {
 }
 
 impl Link {
-    fn new(node: Node, server_id: Arc<str>, now: Duration) -> Self {
+    fn new(node: NodeId, server_id: Arc<str>, now: Duration) -> Self {
         Self {
             node,
             server_id,
@@ -103,29 +102,29 @@ impl Link {
 
 /// The links of this server.
 #[derive(Debug, Default)]
-pub(crate) struct Links(ArcSwap<BTreeMap<Node, Arc<Link>>>);
+pub(crate) struct Links(ArcSwap<BTreeMap<NodeId, Arc<Link>>>);
 
 impl Links {
-    pub(crate) fn get(&self, node: Node) -> Option<Arc<Link>> {
+    pub(crate) fn get(&self, node: NodeId) -> Option<Arc<Link>> {
         self.0.load().get(&node).cloned()
     }
 
     /// Whether flows have to ask before they build a frame for this server.
-    pub(crate) fn is_contended(&self, node: Node) -> bool {
+    pub(crate) fn is_contended(&self, node: NodeId) -> bool {
         self.frame_bytes_max(node).is_some()
     }
 
     /// The size that new frames for this server should keep to, while its link is contended.
-    pub(crate) fn frame_bytes_max(&self, node: Node) -> Option<usize> {
+    pub(crate) fn frame_bytes_max(&self, node: NodeId) -> Option<usize> {
         Some(self.0.load().get(&node)?.frame_bytes_max.load(Relaxed)).filter(|bytes| *bytes > 0)
     }
 
-    pub(crate) fn all(&self) -> Arc<BTreeMap<Node, Arc<Link>>> {
+    pub(crate) fn all(&self) -> Arc<BTreeMap<NodeId, Arc<Link>>> {
         self.0.load_full()
     }
 
     /// The link to this process of a peer. It replaces the link to an earlier one.
-    pub(crate) fn open(&self, node: Node, server_id: &Arc<str>, now: impl Fn() -> Duration) -> Arc<Link> {
+    pub(crate) fn open(&self, node: NodeId, server_id: &Arc<str>, now: impl Fn() -> Duration) -> Arc<Link> {
         loop {
             let links = self.0.load();
             if let Some(link) = links.get(&node).filter(|link| link.server_id == *server_id) {

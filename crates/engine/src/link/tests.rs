@@ -76,7 +76,7 @@ impl Model {
         let (bytes_per_second, latency) = (megabits * 125_000, Duration::from_millis(latency_millis));
         Self {
             path: Path { bytes_per_second, latency, ..Path::default() },
-            links: (0..senders).map(|_| Link::new(1, "peer".into(), Duration::ZERO)).collect(),
+            links: (0..senders).map(|_| Link::new(NodeId(1), "peer".into(), Duration::ZERO)).collect(),
             arrived: vec![Vec::new(); senders],
         }
     }
@@ -275,7 +275,7 @@ fn the_link_recovers_from_a_lost_window_and_from_a_refusal() {
 
 #[test]
 fn fragments_join_only_in_order_and_within_their_frame() {
-    let link = Link::new(1, "peer".into(), Duration::ZERO);
+    let link = Link::new(NodeId(1), "peer".into(), Duration::ZERO);
     let add = |frame, offset, data: &str| {
         link.receive_fragment(
             Fragment { flow: Flow::Log(GroupId(1)), frame, offset, total: 4 },

@@ -1,12 +1,14 @@
 //! The meta leader admits servers, and keeps the catalogue's record of them current.
 
+use multiraft::NodeId;
+
 use super::context::Context;
 use super::epochs::renew_memory_streams;
 use super::leader::Leader;
 use super::peers::{Peer, Peers};
 use super::raft::MetaGroup;
 use super::super_cluster::Links;
-use crate::catalogue::{Amnesia, Command, FORK_VERSION, Node, Server, ServerState, Servers};
+use crate::catalogue::{Amnesia, Command, FORK_VERSION, Server, ServerState, Servers};
 use crate::frame::{Admission, Hello, SUPER_CLUSTER_VERSION};
 use crate::identity::Identity;
 
@@ -18,7 +20,7 @@ const SERVERS_MAX: usize = 200;
 const OVERLAP_TICKS: u64 = 50;
 
 /// The node of a server, and the node that it replaces.
-type Seat = (Node, Option<Node>);
+type Seat = (NodeId, Option<NodeId>);
 
 /// The facts that decide whether a peer may be a member.
 pub(super) struct Admissions<'a> {
@@ -116,7 +118,7 @@ impl<'a> Admissions<'a> {
         } else if namesake.is_none() && servers.active().count() >= SERVERS_MAX {
             Err(format!("the cluster has reached its limit of {SERVERS_MAX} JetStream servers"))
         } else {
-            Ok((servers.last_node + 1, namesake.map(|server| server.node)))
+            Ok((NodeId(servers.last_node.0 + 1), namesake.map(|server| server.node)))
         }
     }
 
@@ -196,7 +198,12 @@ fn take_back(leader: &mut Leader, cx: &Context, meta: &mut MetaGroup, hello: &He
 }
 
 /// `knows_forks` says whether all members can apply a forked amnesia.
-pub(super) fn registration(hello: &Hello, node: Node, replaces: Option<Node>, knows_forks: bool) -> Command {
+pub(super) fn registration(
+    hello: &Hello,
+    node: NodeId,
+    replaces: Option<NodeId>,
+    knows_forks: bool,
+) -> Command {
     let is_forked = hello.amnesia.is_forked && knows_forks;
     Command::Register {
         node,

@@ -7,9 +7,10 @@ use api::error::jetstream::ErrorCode;
 use api::jetstream::advisory::Action;
 use api::jetstream::request::{StreamMove, StreamRequest};
 use api::jetstream::stream::{Storage, StreamConfig};
+use multiraft::NodeId;
 
 use crate::catalogue::{
-    self, Asset, Assignment, Catalogue, Command, FIRST_NODE, Node, Origin, Rescue, Server, ServerState,
+    self, Asset, Assignment, Catalogue, Command, FIRST_NODE, Origin, Rescue, Server, ServerState,
 };
 use crate::cluster::{ClusterView, peer_id};
 use crate::dead_letter_cycles::{self, PendingGuard};
@@ -28,7 +29,7 @@ pub(super) struct Decision {
     pub(super) advisories: Vec<(Arc<Asset>, Action)>,
     pub(super) guard: Option<PendingGuard>,
     pub(super) draft: Option<Box<Draft>>,
-    pub(super) evacuated: Option<Node>,
+    pub(super) evacuated: Option<NodeId>,
 }
 
 impl Decision {
@@ -55,7 +56,7 @@ pub(super) struct Planner<'a> {
     pub(super) shared: &'a Shared,
     pub(super) view: Arc<ClusterView>,
     /// Servers that get no new replicas.
-    pub(super) avoided: Vec<Node>,
+    pub(super) avoided: Vec<NodeId>,
     pub(super) now: i64,
 }
 
@@ -187,7 +188,7 @@ impl Planner<'_> {
         Ok(())
     }
 
-    fn new_asset(&self, account: &AccountEntry, config: StreamConfig, nodes: &[Node]) -> Arc<Asset> {
+    fn new_asset(&self, account: &AccountEntry, config: StreamConfig, nodes: &[NodeId]) -> Arc<Asset> {
         Arc::new(Asset {
             account: Arc::clone(&account.name),
             group: self.catalogue.next_group(),
@@ -224,7 +225,7 @@ impl Planner<'_> {
         known.find(|server| server.profile.name == name || peer_id(&server.profile.name) == name)
     }
 
-    fn active_server(&self, name: &str) -> Result<Node, ErrorCode> {
+    fn active_server(&self, name: &str) -> Result<NodeId, ErrorCode> {
         let server = self.server(name).filter(|server| server.is_active());
         server.map(|server| server.node).ok_or(ErrorCode::CLUSTER_SERVER_NOT_MEMBER)
     }
@@ -246,7 +247,7 @@ impl Planner<'_> {
     }
 
     /// A requested move, which can be cancelled until it has settled.
-    pub(super) fn retarget(&self, asset: &Asset, nodes: &[Node]) -> Assignment {
+    pub(super) fn retarget(&self, asset: &Asset, nodes: &[NodeId]) -> Assignment {
         let mut next = asset.assignment.retarget(nodes);
         next.origin.get_or_insert_with(|| {
             Box::new(Origin {
@@ -260,7 +261,7 @@ impl Planner<'_> {
     }
 
     /// Replaces the replica on `node`, which must be in `avoided`, with one on an online server.
-    fn move_off(&self, asset: &Asset, config: &StreamConfig, node: Node) -> Result<Command, ApiError> {
+    fn move_off(&self, asset: &Asset, config: &StreamConfig, node: NodeId) -> Result<Command, ApiError> {
         let mut kept = asset.assignment.target_nodes();
         kept.retain(|own| *own != node);
         let nodes = self.select(config, kept.clone(), self.home(asset))?;
@@ -290,7 +291,7 @@ impl Planner<'_> {
         config.placement.get_or_insert_default().tags.extend(wanted.tags);
         let named = (!wanted.server.is_empty()).then(|| self.active_server(&wanted.server)).transpose()?;
         // Without a server name, a replica that lacks the tags goes first.
-        let has_tags = |node: &Node| {
+        let has_tags = |node: &NodeId| {
             let server = self.catalogue.servers.get(*node);
             server.is_some_and(|own| placement::matches_tags(config.placement.as_ref(), &own.profile.tags))
         };
@@ -318,7 +319,7 @@ impl Planner<'_> {
     /// Gives up the offline replicas, and lets the stream continue from the best of the others.
     fn rescue_stream(&self, asset: &Arc<Asset>) -> Result<Decision, ApiError> {
         let replicas = asset.assignment.replicas.iter().map(|id| id.node());
-        let online: Vec<Node> = replicas.filter(|node| self.view.is_online(*node)).collect();
+        let online: Vec<NodeId> = replicas.filter(|node| self.view.is_online(*node)).collect();
         // The new replicas of an unfinished move may be empty, and must not replace the only copies.
         let origin = asset.assignment.origin.as_deref();
         if !online.iter().any(|node| origin.is_none_or(|origin| origin.nodes.contains(node))) {

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use api::jetstream::stream::Storage;
+use multiraft::NodeId;
 use store::Timestamp;
 use store::stream::Damage;
 
@@ -14,7 +15,7 @@ use super::decide::assign;
 use super::leader::Leader;
 use super::raft::MetaGroup;
 use crate::advisory;
-use crate::catalogue::{Asset, Assignment, Node, ReplicaId, Rescue, ServerState};
+use crate::catalogue::{Asset, Assignment, ReplicaId, Rescue, ServerState};
 use crate::frame::Survivor;
 use crate::health::{Fault, Report};
 
@@ -140,7 +141,7 @@ pub(super) fn refound(leader: &Leader, cx: &mut Context, asset: &Asset) -> Optio
 
 /// Gives the unreplicated memory streams of a restarted server a new epoch, if they ever had other replicas.
 /// One of those may have missed its removal, and would offer its messages as the basis of a snapshot.
-pub(super) fn renew_memory_streams(leader: &mut Leader, meta: &mut MetaGroup, node: Node) {
+pub(super) fn renew_memory_streams(leader: &mut Leader, meta: &mut MetaGroup, node: NodeId) {
     let is_affected = |asset: &&std::sync::Arc<Asset>| {
         let assignment = &asset.assignment;
         asset.config.storage == Storage::Memory

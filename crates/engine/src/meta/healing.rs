@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use multiraft::NodeId;
 use store::Timestamp;
 
 use super::context::Context;
@@ -10,7 +11,7 @@ use super::decide::{assign, cancel_move};
 use super::epochs;
 use super::leader::Leader;
 use super::raft::MetaGroup;
-use crate::catalogue::{Asset, Assignment, Node};
+use crate::catalogue::{Asset, Assignment};
 use crate::frame::{Condition, ReplicaReport};
 
 /// How long a move waits for an offline target.
@@ -47,7 +48,7 @@ fn cancel_lost_moves(leader: &mut Leader, cx: &mut Context, meta: &mut MetaGroup
         let origin = asset.assignment.origin.as_deref()?;
         let target = asset.assignment.target_nodes();
         let age = cx.now.wall.saturating_since(Timestamp(origin.since));
-        let is_lost = |node: &Node| {
+        let is_lost = |node: &NodeId| {
             !servers.is_active(*node)
                 || presence.offline_for(*node).is_some_and(|time| time.min(age) >= TARGET_WAIT)
         };

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
 use api::jetstream::advisory::{Action, DomainLeaderElected};
+use multiraft::NodeId;
 
 use super::context::Context;
 use super::decide::{Decision, Planner};
@@ -18,7 +19,7 @@ use super::queue::{StreamKey, stream_of};
 use super::raft::MetaGroup;
 use super::stranded::Stranded;
 use crate::advisory;
-use crate::catalogue::{Asset, Catalogue, Command, META_GROUP, Node, Server};
+use crate::catalogue::{Asset, Catalogue, Command, META_GROUP, Server};
 use crate::cluster::peer_id;
 use crate::dead_letter_cycles::PendingGuard;
 use crate::disk_state::DiskTrouble;
@@ -43,9 +44,9 @@ pub(super) struct Leader {
     pub(super) presence: Presence,
     pub(super) disk_trouble: DiskTrouble,
     /// The tick until which each evacuated server is avoided.
-    evacuated: BTreeMap<Node, u64>,
+    evacuated: BTreeMap<NodeId, u64>,
     /// A stepdown that waits for its successor to become a voter, and the tick at which it is given up.
-    pub(super) promotion: Option<(Node, u64)>,
+    pub(super) promotion: Option<(NodeId, u64)>,
 }
 
 struct Answer {

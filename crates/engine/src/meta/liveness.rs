@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use multiraft::NodeId;
+
 use super::raft::MetaGroup;
-use crate::catalogue::Node;
 use crate::input::{PeerEvent, ShardInput};
 use crate::shared::Shared;
 
@@ -13,11 +14,11 @@ pub(super) type State = Option<(u64, u64)>;
 #[derive(Default)]
 pub(super) struct Liveness {
     /// What Raft was last told about each server.
-    reported: BTreeMap<Node, State>,
+    reported: BTreeMap<NodeId, State>,
 }
 
 impl Liveness {
-    pub(super) fn report(&mut self, shared: &Shared, group: &mut MetaGroup, node: Node, state: State) {
+    pub(super) fn report(&mut self, shared: &Shared, group: &mut MetaGroup, node: NodeId, state: State) {
         let events: &[PeerEvent] = match (self.reported.insert(node, state), state) {
             (Some(before), _) if before == state => &[],
             (_, None) => &[PeerEvent::Down],

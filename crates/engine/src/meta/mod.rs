@@ -44,7 +44,7 @@ use std::time::Duration;
 
 use api::error::jetstream::ErrorCode;
 use bytes::Bytes;
-use multiraft::{Entry, NodeId, Output, Position, Role};
+use multiraft::{Entry, Output, Position, Role};
 
 use crate::catalogue::META_GROUP;
 use crate::clock::TICK;
@@ -136,7 +136,7 @@ impl Meta {
             }
             MetaInput::Frame(frame, data) => self.receive_frame(frame, &data),
             MetaInput::Raft(from, batch) => {
-                if let Err(error) = self.member.group.raft.step(NodeId(from), batch) {
+                if let Err(error) = self.member.group.raft.step(from, batch) {
                     tracing::debug!("JetStream ignored a Raft batch from node {from}: {error}");
                 }
             }
@@ -245,7 +245,7 @@ impl Meta {
     /// the voters for their votes, so a learner would follow it for ever.
     fn check_leader(&mut self) {
         let Member { identity, group, .. } = &mut self.member;
-        let leader = group.status().and_then(|status| status.leader).map(|peer| peer.node().0);
+        let leader = group.status().and_then(|status| status.leader).map(|peer| peer.node());
         let Some(node) = leader.filter(|node| *node != identity.node) else { return };
         let members = self.peers.members(identity, &group.catalogue);
         if !members.get(&node).is_some_and(|peer| peer.is_online() && peer.hello.leads_meta) {
@@ -348,7 +348,7 @@ impl Meta {
                     member.group.persist(Persist { hard_state, reset, entries, membership }, ticket);
                 }
                 Output::Send { node, bytes } => {
-                    cx.shared.send_raft(&mut *cx.outgoing, node.0, Lane::Control, &bytes)
+                    cx.shared.send_raft(&mut *cx.outgoing, node, Lane::Control, &bytes)
                 }
                 Output::Committed { entries, through, term, .. } => {
                     self.apply(&entries, Position { index: through, term })
@@ -361,7 +361,7 @@ impl Meta {
                 Output::NeedEntries { first, last, bytes_max, .. } => {
                     member.group.push_record(Record::Read(first..last + 1, bytes_max as usize));
                 }
-                Output::NeedSnapshot { from, .. } => member.group.fetch_snapshot(cx, from.node().0),
+                Output::NeedSnapshot { from, .. } => member.group.fetch_snapshot(cx, from.node()),
                 Output::Forgot { peer, .. } if peer == member.group.replica().peer() => member.retire(cx),
                 Output::Forgot { .. } => {}
             }

@@ -5,8 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use multiraft::NodeId;
+
 use super::context::Context;
-use crate::catalogue::{Catalogue, Node, ServerState};
+use crate::catalogue::{Catalogue, ServerState};
 use crate::cluster::Contact;
 use crate::frame::{Hello, VERSION};
 use crate::host::{GatewayState, Routes};
@@ -79,7 +81,7 @@ pub(super) struct Peers {
     /// The tick at which each gateway was first seen connected.
     gateways_since: BTreeMap<String, u64>,
     /// The tick at which each server was last online.
-    pub(super) last_heard: BTreeMap<Node, u64>,
+    pub(super) last_heard: BTreeMap<NodeId, u64>,
     /// Why the meta leader does not admit this server.
     pub(super) refusal: Option<String>,
 }
@@ -101,7 +103,7 @@ impl Peers {
     }
 
     /// The peer process that speaks for each node. Of two with the same store, the first one heard stays.
-    pub(super) fn members(&self, identity: &Identity, catalogue: &Catalogue) -> BTreeMap<Node, &Peer> {
+    pub(super) fn members(&self, identity: &Identity, catalogue: &Catalogue) -> BTreeMap<NodeId, &Peer> {
         let is_member = |peer: &&Peer| {
             let Hello { cluster, node, ref profile, .. } = peer.hello;
             let record = catalogue.servers.get(node).filter(|server| server.profile.store == profile.store);

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
 use api::jetstream::stream::{Storage, StreamConfig};
+use multiraft::NodeId;
 
 use super::decide::Planner;
-use crate::catalogue::{Asset, Assignment, Node, Server};
+use crate::catalogue::{Asset, Assignment, Server};
 use crate::placement::{self, Candidate, Rules, Unplaced};
 
 /// The cluster that the stream's placement names.
@@ -16,7 +17,7 @@ fn named_cluster(config: &StreamConfig) -> Option<&str> {
 }
 
 impl Planner<'_> {
-    fn cluster_of(&self, node: Node) -> &str {
+    fn cluster_of(&self, node: NodeId) -> &str {
         // The view lacks a server whose admission has not committed yet.
         let admitted = self.catalogue.servers.get(node).filter(|_| !self.view.servers.contains_key(&node));
         let name = admitted.map(|server| server.profile.cluster.as_str()).filter(|name| !name.is_empty());
@@ -30,7 +31,7 @@ impl Planner<'_> {
         self.cluster_of(node.unwrap_or(self.view.node))
     }
 
-    fn lacks_disk(&self, config: &StreamConfig, node: Node) -> bool {
+    fn lacks_disk(&self, config: &StreamConfig, node: NodeId) -> bool {
         config.storage == Storage::File
             && self.view.servers.get(&node).is_some_and(|server| server.disk.is_full)
     }
@@ -43,9 +44,9 @@ impl Planner<'_> {
     pub(super) fn select(
         &self,
         config: &StreamConfig,
-        mut kept: Vec<Node>,
+        mut kept: Vec<NodeId>,
         home: &str,
-    ) -> Result<Vec<Node>, Unplaced> {
+    ) -> Result<Vec<NodeId>, Unplaced> {
         // With links, an unknown cluster may be about to join.
         let may_exist = |name: &&str| self.shared.config.is_linked || self.servers_in(name).next().is_some();
         let cluster = named_cluster(config).filter(may_exist).unwrap_or(home);
@@ -91,7 +92,7 @@ impl Planner<'_> {
         config: &StreamConfig,
         home: &str,
         mut unplaced: Unplaced,
-    ) -> Result<Vec<Node>, Unplaced> {
+    ) -> Result<Vec<NodeId>, Unplaced> {
         if named_cluster(config).is_some() {
             return Err(unplaced);
         }
@@ -112,7 +113,7 @@ impl Planner<'_> {
     }
 
     /// The servers for a stream whose cluster has lost its last server.
-    pub(super) fn select_refuge(&self, asset: &Asset) -> Option<Vec<Node>> {
+    pub(super) fn select_refuge(&self, asset: &Asset) -> Option<Vec<NodeId>> {
         let home = self.home(asset);
         self.servers_in(home)
             .next()
@@ -121,14 +122,14 @@ impl Planner<'_> {
     }
 
     /// New servers for the streams that have replicas outside their cluster, as after the rescue of a move.
-    pub(super) fn regroup(&self) -> Vec<(Arc<Asset>, Vec<Node>)> {
+    pub(super) fn regroup(&self) -> Vec<(Arc<Asset>, Vec<NodeId>)> {
         if self.view.servers.values().all(|server| server.cluster == self.view.name) {
             return Vec::new();
         }
         let regroup = |asset: &Arc<Asset>| {
             let (config, nodes) = (&asset.config, asset.assignment.target_nodes());
             let home = named_cluster(config).unwrap_or_else(|| self.home(asset));
-            let is_stray = |node: &Node| self.view.is_online(*node) && self.cluster_of(*node) != home;
+            let is_stray = |node: &NodeId| self.view.is_online(*node) && self.cluster_of(*node) != home;
             let nodes = nodes.iter().any(is_stray).then(|| self.select(config, nodes, home).ok())??;
             nodes.iter().all(|node| self.view.is_online(*node)).then(|| (Arc::clone(asset), nodes))
         };
@@ -140,9 +141,9 @@ impl Planner<'_> {
     pub(super) fn place_new(
         &self,
         config: &StreamConfig,
-        origin: Node,
+        origin: NodeId,
         may_wait: bool,
-    ) -> Result<Vec<Node>, Unplaced> {
+    ) -> Result<Vec<NodeId>, Unplaced> {
         if self.ignores_placement(config) {
             return Ok(vec![self.view.node]);
         }

@@ -5,13 +5,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::catalogue::Node;
+use multiraft::NodeId;
+
 use crate::cluster::ClusterView;
 
 #[derive(Default)]
 pub(super) struct Presence {
     /// Whether each server is online, and since when.
-    servers: BTreeMap<Node, (bool, Duration)>,
+    servers: BTreeMap<NodeId, (bool, Duration)>,
     now: Duration,
 }
 
@@ -27,12 +28,12 @@ impl Presence {
     }
 
     /// `None` if the server is offline or unknown.
-    pub(super) fn online_for(&self, node: Node) -> Option<Duration> {
+    pub(super) fn online_for(&self, node: NodeId) -> Option<Duration> {
         self.servers.get(&node).filter(|(is_online, _)| *is_online).map(|(_, since)| self.now - *since)
     }
 
     /// `None` if the server is online or unknown.
-    pub(super) fn offline_for(&self, node: Node) -> Option<Duration> {
+    pub(super) fn offline_for(&self, node: NodeId) -> Option<Duration> {
         self.servers.get(&node).filter(|(is_online, _)| !*is_online).map(|(_, since)| self.now - *since)
     }
 }

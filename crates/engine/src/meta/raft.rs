@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use multiraft::{
-    Entry, GroupId, HardState, Membership, NodeConfig, Position, Role, SnapshotMeta, Start, Status, Ticket,
+    Entry, GroupId, HardState, Membership, NodeConfig, NodeId, Position, Role, SnapshotMeta, Start, Status,
+    Ticket,
 };
 use store::disk::Failure;
 
 use super::context::Context;
 use crate::catalogue::{
-    Catalogue, Command, DecodeError, META_GROUP, Node, RaftState, ReplicaId, Server, ServerState,
+    Catalogue, Command, DecodeError, META_GROUP, RaftState, ReplicaId, Server, ServerState,
 };
 use crate::cluster::GroupView;
 use crate::frame::{Body, MetaFrame};
@@ -339,7 +340,7 @@ impl MetaGroup {
         is_written
     }
 
-    pub(super) fn fetch_snapshot(&mut self, cx: &mut Context, leader: Node) {
+    pub(super) fn fetch_snapshot(&mut self, cx: &mut Context, leader: NodeId) {
         let frame = Body::Meta(MetaFrame::Fetch(self.descriptor.replica));
         if cx.ticks >= self.next_fetch
             && !cx.shared.expects_transfer(leader, META_GROUP)

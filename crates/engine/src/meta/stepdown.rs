@@ -5,12 +5,12 @@ use std::sync::atomic::Ordering::SeqCst;
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
 use api::jetstream::stream::Placement;
-use multiraft::PeerId;
+use multiraft::{NodeId, PeerId};
 
 use super::context::Context;
 use super::leader::Leader;
 use super::raft::MetaGroup;
-use crate::catalogue::{Command, META_GROUP, Node, ReplicaId};
+use crate::catalogue::{Command, META_GROUP, ReplicaId};
 use crate::cluster::Succession;
 use crate::frame::SUPER_CLUSTER_VERSION;
 
@@ -37,9 +37,9 @@ pub(super) fn step_down(
 }
 
 /// An online learner that satisfies the placement and is allowed to vote.
-fn promotable(leader: &Leader, cx: &Context, meta: &MetaGroup, wanted: &Placement) -> Option<Node> {
+fn promotable(leader: &Leader, cx: &Context, meta: &MetaGroup, wanted: &Placement) -> Option<NodeId> {
     let view = cx.shared.cluster.load();
-    let is_suitable = |node: &Node| {
+    let is_suitable = |node: &NodeId| {
         let server = view.servers.get(node).filter(|_| !view.meta_voters.contains(node));
         server.is_some_and(|own| own.is_online && !own.is_leaving && own.is_wanted(Some(wanted)))
     };
@@ -75,7 +75,7 @@ pub(super) fn leave_bad_disk(leader: &mut Leader, cx: &Context, meta: &mut MetaG
     if !leader.disk_trouble.lasts(disk, cx.shared.wal.syncs.load(SeqCst)) {
         return;
     }
-    let is_better = |peer: PeerId| view.has_much_better_disk(peer.node().0, disk);
+    let is_better = |peer: PeerId| view.has_much_better_disk(peer.node(), disk);
     if meta.status().is_some_and(|status| !status.is_transferring)
         && meta.raft.membership(META_GROUP).is_some_and(|members| members.has_quorum(is_better))
         && let Ok(to) = view.successor(&meta.view(), "", Succession::Balanced)

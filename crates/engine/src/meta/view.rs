@@ -4,13 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 
+use multiraft::NodeId;
+
 use super::cluster_time::ClusterTime;
 use super::context::Context;
 use super::formation::Formation;
 use super::liveness;
 use super::member::Member;
 use super::peers::{Peer, Peers};
-use crate::catalogue::{Node, Server, ServerState};
+use crate::catalogue::{Server, ServerState};
 use crate::clock::TICK;
 use crate::cluster::{ClusterView, GroupStatus, ServerView};
 use crate::frame::Hello;
@@ -50,7 +52,7 @@ pub(super) struct ViewBuilder<'a> {
 
 impl ViewBuilder<'_> {
     /// The view, and the state of each other server in it.
-    pub(super) fn build(&self) -> (ClusterView, Vec<(Node, liveness::State)>) {
+    pub(super) fn build(&self) -> (ClusterView, Vec<(NodeId, liveness::State)>) {
         let members = self.peers.members(&self.member.identity, &self.member.group.catalogue);
         let view = self.build_view(&members);
         let liveness = view.servers.keys().filter(|node| **node != view.node).map(|node| {
@@ -61,7 +63,7 @@ impl ViewBuilder<'_> {
         (view, liveness)
     }
 
-    fn describe_servers(&self, members: &BTreeMap<Node, &Peer>) -> BTreeMap<Node, ServerView> {
+    fn describe_servers(&self, members: &BTreeMap<NodeId, &Peer>) -> BTreeMap<NodeId, ServerView> {
         let duration = |ticks: u64| TICK * u32::try_from(ticks).unwrap_or(u32::MAX);
         let mut servers = BTreeMap::new();
         for server in self.member.group.catalogue.servers.iter() {
@@ -89,7 +91,7 @@ impl ViewBuilder<'_> {
         servers
     }
 
-    fn build_view(&self, members: &BTreeMap<Node, &Peer>) -> ClusterView {
+    fn build_view(&self, members: &BTreeMap<NodeId, &Peer>) -> ClusterView {
         let servers = self.describe_servers(members);
         let group = self.member.group.view();
         let formation = Formation::new(self.cx, self.member, self.peers);
@@ -118,7 +120,7 @@ impl ViewBuilder<'_> {
                 .membership
                 .iter()
                 .flat_map(|members| members.voters.iter().chain(&members.outgoing))
-                .map(|peer| peer.node().0)
+                .map(|peer| peer.node())
                 .collect(),
             is_stalled: self.is_stalled,
             is_recorded: self.member.identity.is_recorded(),

@@ -6,23 +6,23 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use multiraft::NodeId;
+
 use super::context::Context;
 use super::leader::Leader;
 use super::presence::Presence;
 use super::raft::MetaGroup;
-use crate::catalogue::{
-    Command, META_GROUP, META_VOTERS_MAX, Node, RANKING_VERSION, Ranking, ReplicaId, Servers,
-};
+use crate::catalogue::{Command, META_GROUP, META_VOTERS_MAX, RANKING_VERSION, Ranking, ReplicaId, Servers};
 
 /// A voter that is offline for this long is replaced.
 const REPLACE_AFTER: Duration = Duration::from_secs(5);
 /// A server that was passed over has to be online for this long before it displaces a live voter.
 const PROBATION: Duration = Duration::from_secs(30);
 
-pub(super) fn replace_dead_voters(leader: &mut Leader, cx: &Context, meta: &mut MetaGroup, own: Node) {
+pub(super) fn replace_dead_voters(leader: &mut Leader, cx: &Context, meta: &mut MetaGroup, own: NodeId) {
     let Some(members) = meta.raft.membership(META_GROUP) else { return };
     let servers = &leader.overlay().servers;
-    let mut incumbents: Vec<Node> = members.voters.iter().map(|peer| peer.node().0).collect();
+    let mut incumbents: Vec<NodeId> = members.voters.iter().map(|peer| peer.node()).collect();
     // The leader is the last to give up its vote.
     incumbents.sort_by_key(|node| (*node != own, *node));
     let ranking = Ranking { absent: absent(servers, &leader.presence, &incumbents), incumbents };
@@ -32,7 +32,7 @@ pub(super) fn replace_dead_voters(leader: &mut Leader, cx: &Context, meta: &mut 
     if old == new || !has_absences || leader.server_below(cx, meta, RANKING_VERSION).is_some() {
         return;
     }
-    let names = |of: &BTreeSet<Node>, without| {
+    let names = |of: &BTreeSet<NodeId>, without| {
         let servers = of.difference(without).filter_map(|node| servers.get(*node));
         Vec::from_iter(servers.map(|server| server.profile.name.as_str())).join(", ")
     };
@@ -41,17 +41,17 @@ pub(super) fn replace_dead_voters(leader: &mut Leader, cx: &Context, meta: &mut 
 }
 
 /// The servers that should vote only if there are too few others.
-fn absent(servers: &Servers, presence: &Presence, voters: &[Node]) -> BTreeSet<Node> {
-    let electorate: Vec<Node> = servers.electorate().iter().map(|server| server.node).collect();
-    let is_down = |node: &Node| {
+fn absent(servers: &Servers, presence: &Presence, voters: &[NodeId]) -> BTreeSet<NodeId> {
+    let electorate: Vec<NodeId> = servers.electorate().iter().map(|server| server.node).collect();
+    let is_down = |node: &NodeId| {
         presence.offline_for(*node).is_some_and(|time| time >= REPLACE_AFTER || !voters.contains(node))
     };
-    let is_on_probation = |node: &Node| {
+    let is_on_probation = |node: &NodeId| {
         servers.ranking.absent.contains(node)
             && !voters.contains(node)
             && presence.online_for(*node).is_some_and(|time| time < PROBATION)
     };
     let reliable = electorate.iter().filter(|node| !is_down(node) && !is_on_probation(node)).count();
-    let is_absent = |node: &Node| is_down(node) || reliable >= META_VOTERS_MAX && is_on_probation(node);
+    let is_absent = |node: &NodeId| is_down(node) || reliable >= META_VOTERS_MAX && is_on_probation(node);
     electorate.into_iter().filter(is_absent).collect()
 }

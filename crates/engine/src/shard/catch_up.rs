@@ -7,14 +7,13 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use jetstream::stream::transfer::Installed;
-use multiraft::GroupId;
+use multiraft::{GroupId, NodeId};
 
 use super::context::Context;
 use super::raft;
 use super::replica::Replica;
 use super::replicas::Replicas;
 use super::sessions::{CatchUp, WINDOW_CHUNKS};
-use crate::catalogue::Node;
 use crate::frame::{FLOW_CONTROL_VERSION, SnapshotPoint, StreamFrame};
 use crate::host::Lane;
 use crate::timeouts::ticks;
@@ -39,7 +38,7 @@ pub(super) fn begin_sessions(replicas: &mut Replicas) {
     }
 }
 
-fn begin_session(replica: &mut Replica, cx: &mut Context, leader: Node) {
+fn begin_session(replica: &mut Replica, cx: &mut Context, leader: NodeId) {
     if !replica.prepare_install(cx) {
         return;
     }
@@ -98,7 +97,7 @@ pub(super) fn receive_chunk(
 
 /// A leader without flow control does not report its waiting transfers. They share one connection, so a chunk
 /// of one is the only sign that the others wait their turn.
-fn note_progress(cx: &mut Context, group: GroupId, leader: Node) {
+fn note_progress(cx: &mut Context, group: GroupId, leader: NodeId) {
     cx.catch_ups.stalls.remove(&group);
     if !cx.shared.cluster.load().supports(leader, FLOW_CONTROL_VERSION) {
         let waiting = cx.catch_ups.sessions.values_mut().filter(|session| session.leader == leader);

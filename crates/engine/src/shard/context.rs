@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use multiraft::{GroupId, NodeConfig};
+use multiraft::{GroupId, NodeConfig, NodeId};
 
 use super::admission::Admission;
 use super::agenda::Agenda;
@@ -12,7 +12,7 @@ use super::reopens::Reopens;
 use super::sessions::{CatchUps, Exports};
 use super::wal_queue::WalQueue;
 use crate::advisory;
-use crate::catalogue::{Asset, Node};
+use crate::catalogue::Asset;
 use crate::frame::{Body, StreamFrame};
 use crate::health::{Fault, Report};
 use crate::host::{Lane, Now, Outgoing};
@@ -96,7 +96,7 @@ impl Context {
     /// Sends a frame to the group's replica on another server. Returns false if it was not sent.
     pub(super) fn send(
         &mut self,
-        (group, to): (GroupId, Node),
+        (group, to): (GroupId, NodeId),
         lane: Lane<'_>,
         frame: StreamFrame,
         data: &[u8],
@@ -131,7 +131,7 @@ impl Context {
     pub(super) fn retention_floor(&self, group: GroupId) -> u64 {
         let view = self.shared.cluster.load();
         let followers = self.raft.progress(group).into_iter().filter(|progress| {
-            let node = progress.peer.node().0;
+            let node = progress.peer.node();
             node != view.node && view.is_online(node) && !progress.needs_snapshot
         });
         followers.map(|progress| progress.matched).chain(self.exports.pinned(group)).min().unwrap_or(u64::MAX)

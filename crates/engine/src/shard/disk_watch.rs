@@ -42,7 +42,7 @@ impl DiskWatch {
 /// Starts a handover if a quorum has much better disks. With fewer, every commit would still need a bad one.
 fn hand_over(replica: &mut Replica, cx: &mut Context, own: DiskState) -> bool {
     let view = cx.shared.cluster.load();
-    let is_better = |peer: PeerId| view.has_much_better_disk(peer.node().0, own);
+    let is_better = |peer: PeerId| view.has_much_better_disk(peer.node(), own);
     let has_quorum = cx.raft.membership(replica.group).is_some_and(|members| members.has_quorum(is_better));
     let successor =
         replica.successor(cx, Succession::Balanced).ok().filter(|to| has_quorum && is_better(to.peer()));

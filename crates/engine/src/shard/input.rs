@@ -3,13 +3,12 @@
 use api::jetstream::request::StreamInfoDetails;
 use bytes::Bytes;
 use jetstream::Request;
-use multiraft::GroupId;
+use multiraft::{GroupId, NodeId};
 
 use super::replica::Replica;
 use super::replicas::Replicas;
 use super::tasks::Tasks;
 use super::{catch_up, lifecycle, snapshot_source};
-use crate::catalogue::Node;
 use crate::directory::AccountEntry;
 use crate::frame::StreamFrame;
 use crate::input::{Join, Respond, StreamInput};
@@ -49,7 +48,7 @@ fn refuse_absent(replicas: &mut Replicas, group: GroupId, input: StreamInput) {
     }
 }
 
-fn handle_frame(replicas: &mut Replicas, group: GroupId, from: Node, frame: StreamFrame, data: Bytes) {
+fn handle_frame(replicas: &mut Replicas, group: GroupId, from: NodeId, frame: StreamFrame, data: Bytes) {
     match frame {
         StreamFrame::Fetch { replica, session } => {
             snapshot_source::begin(replicas, group, replica, session, &data)

@@ -106,7 +106,7 @@ fn unblock_election(replica: &mut Replica, cx: &mut Context) {
     let is_blocking = cx.raft.membership(replica.group).is_some_and(|members| {
         members.voters.len() == 2
             && !members.is_joint()
-            && members.voters.iter().all(|peer| view.is_online(peer.node().0))
+            && members.voters.iter().all(|peer| view.is_online(peer.node()))
     });
     if is_blocking {
         replica.retire(cx);

@@ -35,7 +35,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jetstream::Stream;
-use multiraft::NodeId;
 use store::disk::Failure;
 
 use crate::advisory;
@@ -93,7 +92,7 @@ impl Shard {
             ShardInput::Stream(group, input) => input::handle(replicas, &mut self.tasks, group, input),
             ShardInput::Raft(from, batch) => {
                 self.received_bytes += batch.len();
-                if let Err(error) = cx.raft.step(NodeId(from), batch) {
+                if let Err(error) = cx.raft.step(from, batch) {
                     tracing::debug!("JetStream ignored a Raft batch from node {from}: {error}");
                 }
             }

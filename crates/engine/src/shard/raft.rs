@@ -15,7 +15,7 @@ pub(super) fn drain(replicas: &mut Replicas) -> bool {
         has_worked = true;
         if let Output::Send { node, bytes } = &output {
             let cx = &mut replicas.cx;
-            cx.shared.send_raft(&mut *cx.outgoing, node.0, Lane::Append, bytes);
+            cx.shared.send_raft(&mut *cx.outgoing, *node, Lane::Append, bytes);
         } else if let Some(group) = output.group() {
             replicas.with(group, |replica, cx| handle(replica, cx, output));
         }
@@ -39,7 +39,7 @@ fn handle(replica: &mut Replica, cx: &mut Context, output: Output) {
                 supply(cx, group, first, entries);
             }
         }
-        Output::NeedSnapshot { from, .. } => replica.snapshot_needed(cx, from.node().0),
+        Output::NeedSnapshot { from, .. } => replica.snapshot_needed(cx, from.node()),
         Output::Forgot { peer, .. } if peer == replica.descriptor.replica.peer() => replica.retire(cx),
         // Another replica that has lost entries finds out too, and reports it.
         Output::Forgot { .. } | Output::Send { .. } => {}
@@ -75,7 +75,7 @@ pub(super) fn update_blocked(replicas: &mut Replicas) {
 fn lacks_appending_quorum(cx: &Context, group: GroupId) -> bool {
     let (view, progress) = (cx.shared.cluster.load(), cx.raft.progress(group));
     let appends = |peer: PeerId| {
-        view.is_online(peer.node().0) && progress.iter().any(|own| own.peer == peer && !own.needs_snapshot)
+        view.is_online(peer.node()) && progress.iter().any(|own| own.peer == peer && !own.needs_snapshot)
     };
     !progress.is_empty() && cx.raft.membership(group).is_some_and(|members| !members.has_quorum(appends))
 }

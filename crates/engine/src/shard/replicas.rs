@@ -6,7 +6,7 @@
 use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::sync::atomic::Ordering::Relaxed;
 
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
@@ -101,7 +101,7 @@ impl Replicas {
     pub(super) fn mark_unopened(&mut self, assign: &Assign, is_only_copy: bool, error: ApiError) {
         let shared = &self.cx.shared;
         self.unopened.insert(assign.asset.group, error);
-        assign.entry.leader.store(if is_only_copy { shared.cluster.load().node } else { 0 }, SeqCst);
+        assign.entry.set_leader(is_only_copy.then(|| shared.cluster.load().node));
         if assign.is_recovering {
             shared.health.recovered();
         }

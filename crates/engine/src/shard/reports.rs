@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use multiraft::NodeId;
+
 use super::replicas::Replicas;
-use crate::catalogue::Node;
 use crate::directory::dead_letter_subject;
 use crate::frame::{Body, MetaFrame, StreamUsage};
 use crate::host::Lane;
@@ -30,11 +31,11 @@ pub(super) fn send_conditions(replicas: &mut Replicas) {
 /// Tells servers without a replica what a stream uses, so that they can enforce the account's limits.
 pub(super) fn send_usage(replicas: &mut Replicas) {
     let view = replicas.cx.shared.cluster.load();
-    let mut frames: BTreeMap<Node, Vec<StreamUsage>> = BTreeMap::new();
+    let mut frames: BTreeMap<NodeId, Vec<StreamUsage>> = BTreeMap::new();
     for group in std::mem::take(&mut replicas.cx.agenda.usage) {
         let Some(replica) = replicas.get(group) else { continue };
         let is_remote =
-            |node: &&Node| view.is_online(**node) && replica.asset.assignment.replica_on(**node).is_none();
+            |node: &&NodeId| view.is_online(**node) && replica.asset.assignment.replica_on(**node).is_none();
         for node in view.servers.keys().filter(is_remote) {
             let configs = || replica.stream.consumers().map(|consumer| consumer.config());
             frames.entry(*node).or_default().push(StreamUsage {

@@ -4,9 +4,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use jetstream::stream::transfer::Export;
-use multiraft::GroupId;
+use multiraft::{GroupId, NodeId};
 
-use crate::catalogue::Node;
 use crate::frame::SnapshotPoint;
 
 /// Unacknowledged chunks per session.
@@ -18,14 +17,14 @@ pub(super) struct CatchUps {
     pub(super) sessions: BTreeMap<GroupId, CatchUp>,
     /// Groups that wait for a session, and the leader of each.
     pub(super) queue: VecDeque<GroupId>,
-    pub(super) leaders: BTreeMap<GroupId, Node>,
+    pub(super) leaders: BTreeMap<GroupId, NodeId>,
     /// For each group, the sessions in a row that were given up for lack of progress.
     pub(super) stalls: BTreeMap<GroupId, u32>,
 }
 
 pub(super) struct CatchUp {
     pub(super) id: u64,
-    pub(super) leader: Node,
+    pub(super) leader: NodeId,
     pub(super) point: Option<SnapshotPoint>,
     /// The next chunk to install.
     pub(super) next: u64,
@@ -52,9 +51,9 @@ impl CatchUps {
 /// The snapshots that the shard sends: at most one per group and peer.
 #[derive(Default)]
 pub(super) struct Exports {
-    pub(super) sending: BTreeMap<(GroupId, Node), Sending>,
+    pub(super) sending: BTreeMap<(GroupId, NodeId), Sending>,
     /// The index and the idle ticks of each session. They outlive it, while the receiver checkpoints.
-    pub(super) pins: BTreeMap<(GroupId, Node), (u64, u32)>,
+    pub(super) pins: BTreeMap<(GroupId, NodeId), (u64, u32)>,
 }
 
 pub(super) struct Sending {
@@ -75,7 +74,7 @@ impl Exports {
 
     /// The indexes after which receivers will need the group's log.
     pub(super) fn pinned(&self, group: GroupId) -> impl Iterator<Item = u64> {
-        self.pins.range((group, 0)..=(group, Node::MAX)).map(|(_, (index, _))| *index)
+        self.pins.range((group, NodeId(0))..=(group, NodeId(u32::MAX))).map(|(_, (index, _))| *index)
     }
 
     pub(super) fn cancel(&mut self, group: GroupId) {

@@ -1,13 +1,13 @@
 //! The sending side of a snapshot. The state is pinned at one log index while the stream keeps working.
 
-use multiraft::GroupId;
+use multiraft::{GroupId, NodeId};
 
 use super::context::Context;
 use super::raft;
 use super::replica::Replica;
 use super::replicas::Replicas;
 use super::sessions::{Exports, Sending, WINDOW_CHUNKS};
-use crate::catalogue::{Node, ReplicaId};
+use crate::catalogue::ReplicaId;
 use crate::frame::{Body, Flow, SnapshotPoint, StreamFrame};
 use crate::host::Lane;
 use crate::timeouts::ticks;
@@ -53,7 +53,7 @@ fn pin(replica: &mut Replica, cx: &mut Context, to: ReplicaId, id: u64, basis: &
     }
 }
 
-pub(super) fn acknowledged(replica: &mut Replica, cx: &mut Context, from: Node, id: u64, next: u64) {
+pub(super) fn acknowledged(replica: &mut Replica, cx: &mut Context, from: NodeId, id: u64, next: u64) {
     let key = (replica.group, from);
     cx.exports.pins.entry(key).and_modify(|(_, idle_ticks)| *idle_ticks = 0);
     if let Some(session) = cx.exports.sending.get_mut(&key).filter(|session| session.id == id) {
@@ -63,7 +63,7 @@ pub(super) fn acknowledged(replica: &mut Replica, cx: &mut Context, from: Node, 
 }
 
 /// Sends chunks while the receiver and the link to it have room.
-pub(super) fn send_chunks(replica: &mut Replica, cx: &mut Context, to: Node) {
+pub(super) fn send_chunks(replica: &mut Replica, cx: &mut Context, to: NodeId) {
     // The sessions share `max_outstanding_catchup`, but each may always have one chunk in flight.
     let share = CHUNK_BYTES * cx.shared.shards.len() * cx.exports.sending.len().max(1);
     let window = (cx.shared.settings.load().catchup_bytes_max / share as u64).clamp(1, WINDOW_CHUNKS);

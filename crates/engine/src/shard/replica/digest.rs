@@ -7,12 +7,13 @@ use std::hash::Hasher as _;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use multiraft::NodeId;
 use store::stream::{Damage, Error as StoreError, Filter, StreamStore};
 use twox_hash::XxHash3_64;
 
 use super::Replica;
 use super::comparison::{DIGEST_VERSION, Progress, RANGE_BYTES, RANGE_MESSAGES, Step};
-use crate::catalogue::{Node, ReplicaId};
+use crate::catalogue::ReplicaId;
 use crate::frame::{Check, Checked, DigestFrame, FLOW_CONTROL_VERSION, StreamFrame};
 use crate::health::Fault;
 use crate::host::Lane;
@@ -26,7 +27,7 @@ const PAUSE_ROUNDS_MAX: u32 = 300;
 #[derive(Debug)]
 pub(super) struct PendingCheck {
     check: Check,
-    leader: Node,
+    leader: NodeId,
 }
 
 impl Replica {
@@ -85,7 +86,12 @@ impl Replica {
         std::iter::once(own).chain(peers.map(|progress| ReplicaId(progress.peer.0)).filter(answers)).collect()
     }
 
-    pub(in crate::shard) fn handle_digest_frame(&mut self, cx: &mut Context, from: Node, frame: DigestFrame) {
+    pub(in crate::shard) fn handle_digest_frame(
+        &mut self,
+        cx: &mut Context,
+        from: NodeId,
+        frame: DigestFrame,
+    ) {
         match frame {
             DigestFrame::Request(check) => self.check_requested(cx, from, check),
             DigestFrame::Answer { check, replica, result } => {
@@ -96,7 +102,7 @@ impl Replica {
         }
     }
 
-    fn check_requested(&mut self, cx: &mut Context, leader: Node, check: Check) {
+    fn check_requested(&mut self, cx: &mut Context, leader: NodeId, check: Check) {
         self.pending_check = Some(Box::new(PendingCheck { check, leader }));
         if self.applied.index >= check.index || !self.is_readable() {
             self.answer_check(cx, self.applied.index == check.index);
@@ -184,7 +190,7 @@ impl Replica {
     }
 }
 
-fn send(cx: &mut Context, group: multiraft::GroupId, to: Node, frame: DigestFrame) {
+fn send(cx: &mut Context, group: multiraft::GroupId, to: NodeId, frame: DigestFrame) {
     cx.send((group, to), Lane::Control, StreamFrame::Check(frame), b"");
 }
 

@@ -14,10 +14,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use jetstream::consumer::{LEADERSHIP_CHANGE, cancel_handover};
 use jetstream::effect::{Effect, Effects};
+use multiraft::NodeId;
 
 use super::relay::{self, Relay};
 use super::{Replica, Stage};
-use crate::catalogue::{Node, ReplicaId};
+use crate::catalogue::ReplicaId;
 use crate::frame::{FLOW_CONTROL_VERSION, HandoverFrame, StreamFrame};
 use crate::host::Lane;
 use crate::input::StreamInput;
@@ -51,13 +52,13 @@ enum Offer {
     /// Waits for the answer of the leader of this term.
     Sent { term: u64 },
     /// The leader on this server has the clients.
-    Accepted { by: Node },
+    Accepted { by: NodeId },
 }
 
 /// Clients that have arrived before this leader serves.
 struct Import {
     clients: Bytes,
-    from: Node,
+    from: NodeId,
     term: u64,
     deadline: Duration,
 }
@@ -115,7 +116,7 @@ impl Replica {
         }
     }
 
-    fn forward(&self, cx: &mut Context, to: Node, input: StreamInput) {
+    fn forward(&self, cx: &mut Context, to: NodeId, input: StreamInput) {
         if let Some((frame, data)) = relay::encode(input) {
             // This lane never repeats a frame.
             let frame = StreamFrame::Handover(HandoverFrame::Relay(frame));
@@ -160,7 +161,7 @@ impl Replica {
     pub(in crate::shard) fn handle_handover_frame(
         &mut self,
         cx: &mut Context,
-        from: Node,
+        from: NodeId,
         frame: HandoverFrame,
         data: Bytes,
     ) {
@@ -225,7 +226,7 @@ impl Replica {
         let Some(leader) = status.leader.filter(|peer| *peer != self.descriptor.replica.peer()) else {
             return;
         };
-        let (to, term) = (leader.node().0, status.term);
+        let (to, term) = (leader.node(), status.term);
         (export.offer, export.deadline) = (Offer::Sent { term }, cx.now.monotonic + WAIT_MAX);
         let frame = StreamFrame::Handover(HandoverFrame::Offer { term });
         let is_supported = cx.shared.cluster.load().supports(to, FLOW_CONTROL_VERSION);
@@ -242,7 +243,7 @@ impl Replica {
         result.inspect_err(|error| tracing::warn!("{self} cannot take over pull requests: {error}")).is_ok()
     }
 
-    fn answer_offer(&self, cx: &mut Context, to: Node, term: u64, is_imported: bool) {
+    fn answer_offer(&self, cx: &mut Context, to: NodeId, term: u64, is_imported: bool) {
         let frame = StreamFrame::Handover(HandoverFrame::Answer { term, is_imported });
         // Without an answer, the old leader ends the requests at its deadline.
         cx.send((self.group, to), Lane::Control, frame, &[]);

@@ -4,12 +4,11 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use jetstream::Stream;
 use jetstream::stream::transfer::{InstallError, Installed};
-use multiraft::{Membership, Position, SnapshotMeta};
+use multiraft::{Membership, NodeId, Position, SnapshotMeta};
 use store::disk::Failure;
 
 use super::condition::StoreCondition;
 use super::{Replica, Stage};
-use crate::catalogue::Node;
 use crate::frame::SnapshotPoint;
 use crate::shard::context::Context;
 use crate::shared::Shared;
@@ -26,7 +25,7 @@ impl Replica {
     }
 
     /// Queues the replica for a snapshot from its leader, unless it is receiving one.
-    pub(in crate::shard) fn snapshot_needed(&mut self, cx: &mut Context, leader: Node) {
+    pub(in crate::shard) fn snapshot_needed(&mut self, cx: &mut Context, leader: NodeId) {
         if cx.catch_ups.sessions.contains_key(&self.group) {
             return;
         }

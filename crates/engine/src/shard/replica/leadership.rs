@@ -93,9 +93,9 @@ impl Replica {
             Some(own)
         } else {
             let leader = cx.raft.status(self.group).and_then(|status| status.leader);
-            leader.map(|peer| peer.node().0).filter(|node| *node != own)
+            leader.map(|peer| peer.node()).filter(|node| *node != own)
         };
-        self.entry.leader.store(leader.unwrap_or(0), SeqCst);
+        self.entry.set_leader(leader);
         self.entry.is_running.store(self.stage() != Stage::Abstaining, SeqCst);
         if let Some(leader) = self.role.leader_mut() {
             match (std::mem::replace(&mut leader.is_counted, is_replicated), is_replicated) {

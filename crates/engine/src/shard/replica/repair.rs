@@ -4,9 +4,9 @@ use std::ops::RangeInclusive;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
+use multiraft::NodeId;
 
 use super::Replica;
-use crate::catalogue::Node;
 use crate::frame::{Flow, StreamFrame};
 use crate::host::Lane;
 use crate::shard::context::Context;
@@ -23,7 +23,7 @@ impl Replica {
     }
 
     /// The other replicas' servers that are online.
-    fn online_peers(&self, cx: &Context) -> Vec<Node> {
+    fn online_peers(&self, cx: &Context) -> Vec<NodeId> {
         let view = cx.shared.cluster.load();
         let nodes = self.asset.assignment.replicas.iter().map(|id| id.node());
         nodes.filter(|node| *node != view.node && view.is_online(*node)).collect()
@@ -66,7 +66,7 @@ impl Replica {
     pub(in crate::shard) fn serve_repair(
         &mut self,
         cx: &mut Context,
-        to: Node,
+        to: NodeId,
         epoch: u32,
         range: RangeInclusive<u64>,
     ) {
