@@ -88,7 +88,7 @@ mod tests {
     fn configured(file: i64) -> Observed {
         let text =
             format!("jetstream {{max_memory_store: 64MB, max_working_memory: 32MB, max_file_store: {file}}}");
-        let config = Stored { text, hash: String::new(), restart_hash: String::new(), known: String::new() };
+        let config = Stored { text, ..Stored::default() };
         Observed { config: Some(config), ..Observed::default() }
     }
 

@@ -1,5 +1,6 @@
 //! Gathers what there is: objects of the cluster, its pods, and what the servers say.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,7 +35,7 @@ use crate::objects::storage::VOLUME;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The configuration as it was last written.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Stored {
     /// Text of the file.
     pub text: String,
@@ -44,6 +45,8 @@ pub struct Stored {
     pub restart_hash: String,
     /// Certificates that servers may show, the newest first.
     pub known: String,
+    /// The CA certificates of remotes, by key in the Secret.
+    pub remote_cas: BTreeMap<String, String>,
 }
 
 /// What there is.
@@ -230,7 +233,9 @@ async fn retired_certificates(
 
 fn stored(secret: &Secret) -> Option<Stored> {
     let annotation = |key: &str| secret.metadata.annotations.as_ref()?.get(key).cloned();
+    let keys = secret.data.iter().flat_map(BTreeMap::keys).filter(|key| key.ends_with(".ca.crt"));
     Some(Stored {
+        remote_cas: keys.filter_map(|key| Some((key.clone(), text(secret, key)?))).collect(),
         text: text(secret, CONFIG_KEY)?,
         known: text(secret, KNOWN_KEY).unwrap_or_default(),
         hash: annotation(annotation::CONFIG_HASH)?,

@@ -96,7 +96,7 @@ async fn run(cached: &NatsCluster, context: &Context) -> Result<Action, Error> {
     let mut observed = Box::pin(observe::objects(&context.client, &identity, cluster)).await?;
     observed.rejection =
         rejection::cause(&context.client, observed.stateful_set.as_ref(), &observed.servers).await;
-    observed.remotes = Box::pin(links::resolve::remotes(context, cluster)).await?;
+    observed.remotes = Box::pin(links::resolve::remotes(context, cluster, observed.config.as_ref())).await?;
     ask(&pass, &mut observed).await;
     observed.raft = replication::assess(&pass, &observed);
     let mut outcome = Outcome::default();
@@ -323,6 +323,9 @@ async fn apply(
     }
     for (name, text) in &rendered.files {
         config.data.get_or_insert_default().extend(secrets::data([(name, text)]));
+    }
+    for (name, ca) in observed.remotes.gateway_cas() {
+        config.data.get_or_insert_default().extend(secrets::data([(&name, ca)]));
     }
     writer.apply(namespace, &config).await?;
     writer.apply(namespace, &services::headless(identity, cluster)).await?;

@@ -129,6 +129,52 @@ async fn a_leaf_gets_the_ca_of_a_hub_that_allows_its_namespace() {
 }
 
 #[tokio::test]
+async fn links_keep_the_ca_of_a_peer_whose_certificate_is_missing_until_it_withdraws_consent() {
+    let (near, far) = two_namespaces().await;
+    near.secret("login", &[("username", "app"), ("password", "x")]).await;
+    let allowed = json!({ "allowedNamespaces": { "names": [near.namespace] } });
+    let peer = |listener: &Value, gateway: Value, tls: Value| {
+        let links = json!({ "leafnodes": { "listener": with(listener.clone(), tls.clone()) }, "gateway": with(gateway, tls) });
+        with(spec(1), links)
+    };
+    // Each call is a new generation, so the wait ends with a reconcile that saw the peer's current spec.
+    let mut generation = 0;
+    let mut configure = async |hub: &str| {
+        generation += 1;
+        let reference = json!({ "name": hub, "namespace": far.namespace });
+        let remote = json!({ "name": "up", "account": "APP", "clusterRef": reference, "authSecretRef": { "name": "login" } });
+        let links = json!({
+            "leafnodes": { "remotes": [remote] }, "gateway": gateway_to(&far, "far"),
+            "update": { "settle": format!("{generation}s") },
+        });
+        near.apply("near", with(spec(1), links)).await.unwrap();
+        near.until_condition("near", "Reconciled", "True", "Success").await;
+        let file = async |key| value(&near, "near-config", key).await;
+        (file("leafnode-up.ca.crt").await, file("gateway-ca.crt").await.unwrap(), file("nats.conf").await)
+    };
+    far.apply("far", peer(&allowed, gateway_to(&near, "near"), json!({}))).await.unwrap();
+    far.until_condition("far", "Reconciled", "True", "Success").await;
+    let ca = value(&far, "far-ca", "tls.crt").await.unwrap();
+    let linked = configure("far").await;
+    assert!(linked.0.as_ref() == Some(&ca) && linked.1.contains(&ca));
+
+    let absent = json!({ "tls": { "secret": { "name": "absent" } } });
+    far.apply("far", peer(&allowed, gateway_to(&near, "near"), absent.clone())).await.unwrap();
+    assert_eq!(configure("far").await, linked);
+
+    far.apply("far", peer(&allowed, json!({}), absent.clone())).await.unwrap();
+    let (hub_ca, gateway_cas, _) = configure("far").await;
+    assert!(hub_ca.is_some() && !gateway_cas.contains(&ca), "only the gateway's consent was withdrawn");
+    far.apply("other", peer(&allowed, json!({}), absent.clone())).await.unwrap();
+    assert_eq!(configure("other").await.0, None, "one hub's CA must not be trusted for another");
+
+    far.apply("far", peer(&allowed, json!({}), json!({}))).await.unwrap();
+    until("the hub's CA", async || configure("far").await.0).await;
+    far.apply("far", peer(&json!({}), json!({}), absent)).await.unwrap();
+    assert_eq!(configure("far").await.0, None);
+}
+
+#[tokio::test]
 async fn a_new_leaf_starts_only_once_its_system_remote_is_resolved() {
     let (world, _) = two_namespaces().await;
     world.secret("login", &[("username", "sys"), ("password", "x")]).await;

@@ -84,8 +84,14 @@ impl Peer {
         &self.0
     }
 
-    /// The CA of a listener; `None` without TLS.
-    pub(super) async fn ca(&self, context: &Context, listener: &str) -> Result<Option<String>, Failure> {
+    /// The CA of a listener; `None` without TLS. While the listener's Secret is unusable, the peer's servers keep
+    /// their old certificate, so the `previous` CA stays in use and the link stays up.
+    pub(super) async fn ca(
+        &self,
+        context: &Context,
+        listener: &str,
+        previous: Option<&str>,
+    ) -> Result<Option<String>, Failure> {
         let identity = Identity::of(&self.0)?;
         let source = files::sources(&self.0).find(|(name, _)| *name == listener).map(|(_, source)| source);
         let tls = files::tls(&identity, &self.0);
@@ -94,6 +100,9 @@ impl Peer {
         let key = source.secret.map_or("ca.crt", |secret| &secret.ca_key);
         match secrets::ca(&api, &files.secret, key).await {
             Ok(pem) => Ok(Some(pem)),
+            Err(Error::Secret { .. } | Error::BadSecret { .. }) if previous.is_some() => {
+                Ok(previous.map(str::to_owned))
+            }
             // The error would describe a Secret of another namespace.
             Err(Error::Secret { .. } | Error::BadSecret { .. }) => {
                 let message = format!(

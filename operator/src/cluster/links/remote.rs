@@ -3,6 +3,7 @@
 use crd::nats_cluster::NatsClusterSpec;
 use crd::nats_cluster::links::{LEAFNODE_PORT, LeafnodeRemote};
 
+use crate::cluster::files::GATEWAY;
 use crate::error::Error;
 
 /// Why a link is not configured as its spec says.
@@ -83,6 +84,12 @@ pub(super) fn split_url(url: &str, default_port: u16) -> (&str, String, &str) {
     (scheme, format!("{authority}:{port}"), path)
 }
 
+/// The key of a remote's CA in the configuration Secret.
+pub(super) fn ca_file(listener: &str, remote: &str) -> String {
+    let kind = if listener == GATEWAY { "gateway" } else { "leafnode" };
+    format!("{kind}-{remote}.ca.crt")
+}
+
 /// A leafnode remote. It is left out of the configuration while it has a problem.
 #[derive(Clone)]
 pub struct Leafnode {
@@ -114,6 +121,12 @@ impl Remotes {
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.gateways.is_empty() && self.leafnodes.is_empty()
+    }
+
+    /// The CA of each gateway, by key in the configuration Secret. Servers read only the bundle of all CAs. These
+    /// copies let a later reconcile keep one gateway's CA and drop another's.
+    pub fn gateway_cas(&self) -> impl Iterator<Item = (String, &str)> {
+        self.gateways.iter().filter_map(|it| Some((ca_file(GATEWAY, &it.name), it.ca.as_deref()?)))
     }
 
     /// Whether the first server may start. Without its remote for the system account, it would found a meta group

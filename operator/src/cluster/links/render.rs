@@ -10,7 +10,7 @@ use crd::NatsCluster;
 use crd::nats_account::Key;
 use crd::nats_cluster::links::{self as spec, LeafnodeRemote};
 
-use super::remote::{Credentials, Hub, Remotes};
+use super::remote::{Credentials, Hub, Remotes, ca_file};
 use super::secrets::certificates_only;
 use crate::cluster::entries::percent_encode;
 use crate::cluster::files::{self, FOLDER, GATEWAY, LEAFNODES, TlsFiles};
@@ -86,6 +86,7 @@ fn listener(settings: &spec::LeafnodeListener, tls: &[TlsFiles]) -> Value {
 }
 
 fn remote(spec: &LeafnodeRemote, hub: &Hub, files: &mut Files) -> Value {
+    let ca = hub.ca.as_ref().map(|ca| add(files, &ca_file(LEAFNODES, &spec.name), ca));
     let mut file = |suffix: &str, text: &str| add(files, &format!("leafnode-{}.{suffix}", spec.name), text);
     let mut entry = Value::from([("urls", urls(&hub.urls, hub.credentials.as_ref(), spec::LEAFNODE_PORT))]);
     if let Some(account) = &spec.account {
@@ -97,8 +98,8 @@ fn remote(spec: &LeafnodeRemote, hub: &Hub, files: &mut Files) -> Value {
         Some(Credentials::Password(..)) | None => {}
     }
     let mut tls = Value::map();
-    if let Some(ca) = &hub.ca {
-        tls.insert("ca_file", file("ca.crt", ca));
+    if let Some(path) = ca {
+        tls.insert("ca_file", path);
     }
     if let Some((chain, key)) = &hub.certificate {
         tls.insert("cert_file", file("tls.crt", chain)).insert("key_file", file("tls.key", key));

@@ -7,21 +7,27 @@ use k8s_openapi::api::core::v1::Secret;
 use kube::{Api, ResourceExt};
 
 use super::peer::{self, Failure, Peer};
-use super::remote::{Credentials, Gateway, Hub, Leafnode, Problem, Remotes};
+use super::remote::{Credentials, Gateway, Hub, Leafnode, Problem, Remotes, ca_file};
 use super::secrets;
 use crate::cluster::files::{GATEWAY, LEAFNODES};
+use crate::cluster::observe::Stored;
 use crate::context::Context;
 use crate::error::Error;
 use crate::nats::login::Login;
 use crate::nats::trust;
+use crate::objects::services;
 
 /// Resolves the remotes of a cluster, apart from the passwords of gateways.
 ///
 /// # Errors
 /// If the API server does not answer.
-pub async fn remotes(context: &Context, cluster: &NatsCluster) -> Result<Remotes, Error> {
+pub async fn remotes(
+    context: &Context,
+    cluster: &NatsCluster,
+    stored: Option<&Stored>,
+) -> Result<Remotes, Error> {
     let api = Api::namespaced(context.client.clone(), &cluster.namespace().unwrap_or_default());
-    let resolver = Resolver { context, cluster, api };
+    let resolver = Resolver { context, cluster, stored, api };
     let mut remotes = Remotes::default();
     if let Some(settings) = &cluster.spec.gateway {
         for remote in cluster.gateway_remotes().collect::<Vec<_>>() {
@@ -70,6 +76,8 @@ fn contain<T>(result: Result<T, Failure>) -> Result<Result<T, Problem>, Error> {
 struct Resolver<'a> {
     context: &'a Context,
     cluster: &'a NatsCluster,
+    /// The configuration that was last written.
+    stored: Option<&'a Stored>,
     /// The Secrets of the cluster's own namespace.
     api: Api<Secret>,
 }
@@ -92,8 +100,17 @@ impl Resolver<'_> {
         gateway.urls = vec![peer::url(&key, GATEWAY, !settings.no_tls, port)];
         let peer = Peer::gateway(self.context, self.cluster, &key).await?;
         self.check_gateway(&peer, remote, port)?;
-        gateway.ca = peer.ca(self.context, GATEWAY).await?;
+        gateway.ca = peer.ca(self.context, GATEWAY, self.previous_ca(&key, GATEWAY, &remote.name)).await?;
         Ok(())
+    }
+
+    /// The CA that was last written for a remote, unless the remote has been pointed at another cluster since.
+    fn previous_ca(&self, peer: &Key, listener: &str, remote: &str) -> Option<&str> {
+        let host = services::listener_host(peer, listener);
+        let is_configured =
+            |text: &str| ['/', '@'].iter().any(|start| text.contains(&format!("{start}{host}:")));
+        let stored = self.stored.filter(|stored| is_configured(&stored.text))?;
+        stored.remote_cas.get(&ca_file(listener, remote)).map(String::as_str)
     }
 
     fn check_gateway(&self, peer: &Peer, remote: &GatewayRemote, port: i32) -> Result<(), Problem> {
@@ -117,7 +134,7 @@ impl Resolver<'_> {
     async fn hub(&self, remote: &LeafnodeRemote) -> Result<Hub, Failure> {
         let mut hub = Hub { urls: remote.urls.clone(), ..Hub::default() };
         if let Some(reference) = &remote.cluster_ref {
-            (hub.urls, hub.ca) = self.referenced_hub(&reference.resolve(self.cluster)).await?;
+            (hub.urls, hub.ca) = self.referenced_hub(&remote.name, &reference.resolve(self.cluster)).await?;
         }
         if let Some(reference) = &remote.ca_secret_ref {
             hub.ca = Some(secrets::ca(&self.api, &reference.name, &reference.key).await?);
@@ -131,10 +148,14 @@ impl Resolver<'_> {
         Ok(hub)
     }
 
-    async fn referenced_hub(&self, key: &Key) -> Result<(Vec<String>, Option<String>), Failure> {
+    async fn referenced_hub(
+        &self,
+        remote: &str,
+        key: &Key,
+    ) -> Result<(Vec<String>, Option<String>), Failure> {
         let peer = Peer::hub(self.context, self.cluster, key).await?;
         peer.check_names(self.cluster)?;
-        let ca = peer.ca(self.context, LEAFNODES).await?;
+        let ca = peer.ca(self.context, LEAFNODES, self.previous_ca(key, LEAFNODES, remote)).await?;
         let ports = peer.cluster().spec.leafnode_listener().map(|listener| listener.port);
         Ok((ports.map(|port| peer::url(key, LEAFNODES, ca.is_some(), port)).into_iter().collect(), ca))
     }
