@@ -2,11 +2,12 @@
 //! that of `docs/reference/permissions.md`.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use base64::Engine;
 use serde_json::{Value, json};
 use testkit::jetstream::{JetStream, ack_subject, headers};
-use testkit::{Builder, Client, Server, Target, eventually};
+use testkit::{Builder, Client, Network, Server, Site, Target, eventually};
 
 use crate::jetstream::snapshot;
 use crate::mqtt::client::{Connect, QOS_1, RETAIN};
@@ -111,8 +112,12 @@ const PATHS: [(Path, End, Rule); 19] = [
     (Path::Source, End::Stream, Rule::ServerRights),
 ];
 
+fn myelin() -> Target {
+    Target::myelin(env!("CARGO_BIN_EXE_myelin"))
+}
+
 async fn start() -> Server {
-    Builder::new(&Target::myelin(env!("CARGO_BIN_EXE_myelin"))).config(CONFIG).monitoring().start().await
+    Builder::new(&myelin()).config(CONFIG).monitoring().start().await
 }
 
 /// A user who sends `count` messages along a path.
@@ -420,22 +425,107 @@ async fn stored_mqtt_messages_obey_the_permissions_of_receivers() {
     blind.consume(QOS_1, "target/other", "new").await;
 }
 
+/// Has the server send flow control to `<prefix>.STREAM.DELETE.VICTIM`. The user `free` may use the API under that prefix.
+async fn assert_flow_control_is_no_request(server: &Server, prefix: &str) {
+    let mut probe = JetStream::user(server, "free", "p").await;
+    eventually("the API answers", async || {
+        let inbox = probe.new_inbox();
+        probe.send(&format!("{prefix}.INFO"), &inbox, "", "").await;
+        // A request is lost without a status while its interest has crossed only some of the links.
+        probe.client.next_within(Duration::from_millis(200)).await.filter(|frame| frame.verb() == "MSG")
+    })
+    .await;
+    let mut owner = JetStream::user(server, "free", "p").await;
+    let mut ask = async |path: &str, body: &str| {
+        let answer = owner.request(&format!("{prefix}.STREAM.{path}.VICTIM"), "", body).await;
+        serde_json::from_str::<Value>(&answer.payload).unwrap()
+    };
+    assert_eq!(ask("CREATE", r#"{"name": "VICTIM"}"#).await["error"], Value::Null, "{prefix}");
+    let (mut sender, delete) =
+        (Sender::new(server, "limited", (8, 600_000)).await, format!("{prefix}.STREAM.DELETE.VICTIM"));
+    sender.fill(json!({})).await;
+    let mut receiver = Client::user(server, "limited", "p").await;
+    receiver.subscribe(&delete, "1").await;
+    let push = json!({"durable_name": "C", "deliver_subject": delete, "flow_control": true, "idle_heartbeat": 1_000_000_000});
+    sender.js.consumer(&sender.own(), push).await;
+    // Flow control is an empty message with a reply subject, like a request to delete a stream.
+    while !receiver.message().await.reply.is_some_and(|reply| reply.starts_with("$JS.FC.")) {}
+    sender.js.ok(&format!("STREAM.DELETE.{}", sender.own()), Value::Null).await;
+    assert_eq!(ask("DELETE", "").await["success"], true, "{prefix}");
+}
+
 #[tokio::test]
 async fn messages_of_the_server_are_never_api_requests() {
     let server = start().await;
-    for (account, prefix) in [("A", "$JS.API"), ("B", "far")] {
-        let mut owner = JetStream::user(&server, account, "p").await;
-        owner.stream(json!({"name": "VICTIM"})).await;
-        let (mut sender, delete) =
-            (Sender::new(&server, "limited", (8, 600_000)).await, format!("{prefix}.STREAM.DELETE.VICTIM"));
-        sender.fill(json!({})).await;
-        let mut receiver = Client::user(&server, "limited", "p").await;
-        receiver.subscribe(&delete, "1").await;
-        let push = json!({"durable_name": "C", "deliver_subject": delete, "flow_control": true, "idle_heartbeat": 1_000_000_000});
-        sender.js.consumer(&sender.own(), push).await;
-        // Flow control is an empty message with a reply subject, like a request to delete a stream.
-        while !receiver.message().await.reply.is_some_and(|reply| reply.starts_with("$JS.FC.")) {}
-        sender.js.ok(&format!("STREAM.DELETE.{}", sender.own()), Value::Null).await;
-        owner.ok("STREAM.INFO.VICTIM", Value::Null).await;
+    for prefix in ["$JS.API", "far"] {
+        assert_flow_control_is_no_request(&server, prefix).await;
     }
+}
+
+/// The first server imports subjects that only the last one turns into those of the API.
+const NEAR: &str = r#"
+jetstream { store_dir: "%DIR%/js", domain: near }
+accounts {
+  A {
+    jetstream: true
+    users: [
+      { user: free, password: p }
+      { user: limited, password: p, permissions: { publish: { deny: ["mapped.>", "imported.>"] } } }
+    ]
+    imports: [{ service: { account: B, subject: "mapped.>" } }, { service: { account: B, subject: "imported.>" } }]
+  }
+  B { exports: [{ service: "mapped.>" }, { service: "imported.>" }] }
+}"#;
+const FAR: &str = r#"
+jetstream { store_dir: "%DIR%/js", domain: far }
+accounts {
+  B {
+    jetstream: true
+    mappings { "mapped.>": "$JS.far.API.>" }
+    imports: [{ service: { account: C, subject: "$JS.API.>" }, to: "imported.>" }]
+  }
+  C { jetstream: true, exports: [{ service: "$JS.API.>" }] }
+}"#;
+
+#[tokio::test]
+async fn messages_of_the_server_are_never_api_requests_behind_links() {
+    let target = myelin();
+    let hub = |name, servers| Site::new(name, vec![&target; servers]).hub("");
+    let rows = [
+        ("leafnodes", vec![hub("east", 1)], ("east", 0)),
+        ("a route", vec![hub("east", 2)], ("east", 1)),
+        ("a gateway", vec![hub("east", 1).gateway(""), hub("west", 1).gateway("")], ("west", 0)),
+    ];
+    for (links, sites, (last, index)) in rows {
+        println!("{links}");
+        let hubs = Network::start(sites).await;
+        let spoke = async |top: &str, hub: &Server| {
+            let remote = format!(r#"{{ url: "nats://{}", account: B }}"#, hub.leafnode_addr());
+            Server::start(&target, &format!("{top}\nleafnodes {{ remotes: [{remote}] }}")).await
+        };
+        let (near, _far) = (spoke(NEAR, &hubs["east"][0]).await, spoke(FAR, &hubs[last][index]).await);
+        for prefix in ["mapped", "imported"] {
+            Box::pin(assert_flow_control_is_no_request(&near, prefix)).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_response_of_an_imported_service_is_never_an_api_request() {
+    let server = start().await;
+    let mut owner = JetStream::user(&server, "A", "p").await;
+    owner.stream(json!({"name": "VICTIM"})).await;
+    let mut service = Client::user(&server, "B", "p").await;
+    service.subscribe("target.x", "1").await;
+    let mut requester = Client::user(&server, "free", "p").await;
+    requester.subscribe("$JS.API.STREAM.DELETE.VICTIM", "1").await;
+    requester.request("call.x", "$JS.API.STREAM.DELETE.VICTIM", "").await;
+    let reply = service.message().await.reply.unwrap();
+    service.request(&reply, "more", "").await;
+    service.subscribe("more", "2").await;
+    // The response still reaches subscribers, and they can answer it.
+    let reply = requester.message().await.reply.unwrap();
+    requester.publish(&reply, "next").await;
+    assert_eq!(service.message().await.payload, "next");
+    owner.ok("STREAM.DELETE.VICTIM", Value::Null).await;
 }

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use jetstream::consumer::AckSubject;
 use jetstream::stream::Publish;
 use multiraft::GroupId;
+use protocol::peer::server_reply;
 
 use crate::directory::{AccountEntry, StreamEntry};
 use crate::host::{Handler, Outgoing, Preview, PreviewReply, Subscription};
@@ -22,9 +23,6 @@ const NEXT: &[u8] = b"CONSUMER.MSG.NEXT.";
 const DIRECT: &[u8] = b"DIRECT.GET.";
 /// The endpoints that exist under a domain's prefix.
 const ROOTS: [&[u8]; 7] = [b"INFO", b"STREAM.", b"CONSUMER.", b"DIRECT.", b"META.", b"SERVER.", b"ACCOUNT."];
-/// Reply subjects of deliveries, flow control and backup chunks. The server sends these with its own rights to a
-/// subject that a client chose, so they must not act as requests.
-const SERVER_REPLIES: [&[u8]; 3] = [b"$JS.ACK.", b"$JS.FC.", b"$JS.SNAPSHOT.ACK."];
 /// Bucket subjects, which clients may also publish to under a domain's prefix.
 pub(crate) const BUCKETS: [&str; 2] = ["$KV.", "$OBJ."];
 
@@ -169,7 +167,7 @@ impl ApiHandler {
 
     /// Returns `None` if the message has no receiver.
     fn route(&self, message: &Message<'_>, client: Option<u64>) -> Option<()> {
-        if message.reply.is_some_and(|reply| SERVER_REPLIES.iter().any(|start| reply.starts_with(start))) {
+        if message.reply.is_some_and(server_reply::matches) {
             return None;
         }
         let subject = message.subject;

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::event::ClientInfo;
+use protocol::peer::server_reply;
 use routing::deliver::{self, Deliver, Plan, Source};
 use routing::imports::{Import as RoutingImport, Response, Shadow};
 use routing::random::Random;
@@ -31,8 +32,6 @@ type ServiceImport = routing::imports::ServiceImport<Sink>;
 const HOPS_MAX: usize = 16;
 /// Replies of pull consumers have to stay as they are: they name the message that is acknowledged.
 const ACK_PREFIX: &[u8] = b"$JS.ACK.";
-/// Reply subjects of flow control and of backup chunks, which the server sends to a subject that a client chose.
-const SERVER_REPLIES: [&[u8]; 2] = [b"$JS.FC.", b"$JS.SNAPSHOT.ACK."];
 /// Time for which peers can return their traces from an exporting account.
 const TRACE_THRESHOLD: Duration = Duration::from_secs(10);
 
@@ -54,8 +53,6 @@ struct Hop<'a> {
     export: u64,
     /// Whether the first import of the chain shares client details.
     share: bool,
-    /// Whether the message first had one of the [`SERVER_REPLIES`].
-    is_from_server: bool,
     /// Client info passed to the previous service.
     info: Option<&'a ClientInfo>,
     previous: Option<&'a Self>,
@@ -113,8 +110,8 @@ impl<'c, 'd> Crossing<'c, 'd> {
         let mut random = Random::new(rand::random());
         let (message, routed_by, bus) = (self.dispatch.message, self.dispatch.routed_by, self.dispatch.bus);
         let Some(subject) = service.target(&exporter, routed_by, &mut random) else { return false };
-        // The API ignores such a message because of its reply subject, which the import replaces.
-        let is_from_server = self.via.is_some_and(|hop| hop.is_from_server) || has_server_reply(&message);
+        let is_from_server = message.reply.is_some_and(server_reply::matches);
+        // The API may be on a server that does not know the mark.
         if is_from_server && is_for_jetstream_api(&subject) {
             return false;
         }
@@ -134,6 +131,9 @@ impl<'c, 'd> Crossing<'c, 'd> {
         let mut opened = reply.filter(|reply| !reply.starts_with(ACK_PREFIX)).map(|reply| {
             exporter.responses.open(&exporter, service, (Arc::downgrade(&importer), reply), clock::now())
         });
+        if let Some(opened) = opened.as_mut().filter(|_| is_from_server) {
+            server_reply::mark(opened);
+        }
         match (measurement, &mut opened) {
             (Some(measurement), Some(opened)) => latency::track(bus, opened, measurement),
             (Some(measurement), None) => self.dispatch.publish(&measurement.failed(bus, Failure::NoReply)),
@@ -154,8 +154,7 @@ impl<'c, 'd> Crossing<'c, 'd> {
         let (payload, header_len) = request_info::set(&message, &info);
         let forwarded =
             Message { reply: opened.as_deref().or(reply), header_len, payload: &payload, ..message };
-        let hop =
-            Hop { export: service.export, share, is_from_server, info: Some(&info), previous: self.via };
+        let hop = Hop { export: service.export, share, info: Some(&info), previous: self.via };
         let mut there = within(self.dispatch, &exporter, &subject, forwarded);
         let is_delivered = match self.trace.as_deref_mut() {
             Some(trace) if service.allow_trace => {
@@ -234,17 +233,15 @@ impl<'c, 'd> Crossing<'c, 'd> {
             account.responses.forget(asked);
             return false;
         }
-        let opened = message.reply.filter(|reply| !reply.starts_with(ACK_PREFIX)).and_then(|reply| {
+        let mut opened = message.reply.filter(|reply| !reply.starts_with(ACK_PREFIX)).and_then(|reply| {
             requestor.responses.open_again(&requestor, (&account.responses, &answer), reply, now)
         });
+        // No permission was checked for the response's subject, unless the server chose it for flow control.
+        if let Some(opened) = opened.as_mut().filter(|_| !server_reply::matches(&answer.reply)) {
+            server_reply::mark(opened);
+        }
         let forwarded = Message { reply: opened.as_deref().or(message.reply), ..message };
-        let hop = Hop {
-            export: answer.export,
-            share: false,
-            is_from_server: false,
-            info: None,
-            previous: self.via,
-        };
+        let hop = Hop { export: answer.export, share: false, info: None, previous: self.via };
         let mut there = within(self.dispatch, &requestor, &answer.reply, forwarded);
         let is_delivered = there.send_as_response(INTERNAL)
             || deliver_untraced(&mut there, (&plan, Source::Local), &hop, self.trace.is_some());
@@ -355,10 +352,6 @@ fn is_for_jetstream_api(subject: &[u8]) -> bool {
     let Some(rest) = subject.strip_prefix(b"$JS.") else { return false };
     let mut tokens = subject::tokens(rest);
     matches!(tokens.next(), Some(b"API" | b"ACK" | b"FC" | b"SNAPSHOT")) || tokens.next() == Some(b"API")
-}
-
-fn has_server_reply(message: &Message<'_>) -> bool {
-    message.reply.is_some_and(|reply| SERVER_REPLIES.iter().any(|start| reply.starts_with(start)))
 }
 
 /// The source that a request has in the exporting account.

@@ -3,6 +3,7 @@
 pub mod ack_reply;
 pub mod encode;
 mod parser;
+pub mod server_reply;
 
 pub use parser::{Message, PeerLimits, PeerOp, Queues, Step, parse};
 

@@ -228,7 +228,7 @@ impl<S: Clone + PartialEq> Table<S> {
         [&self.prefix[..], &own[..]].concat()
     }
 
-    /// Ignores further tokens, which latency tracking appends.
+    /// Ignores further tokens, which mark a reply or name the server that measures its latency.
     fn token(&self, subject: &[u8]) -> Option<Token> {
         Token::try_from(subject::tokens(subject.strip_prefix(&self.prefix[..])?).next()?).ok()
     }
