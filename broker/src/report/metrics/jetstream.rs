@@ -194,9 +194,10 @@ fn documents(text: &mut Exposition, reporter: &Reporter, page: &Jsz) {
     let (mut streams, mut consumers) = (Vec::new(), Vec::new());
     let (mut sources, mut mirrors) = (Vec::new(), Vec::new());
     for account in &page.account_details {
+        // Names in JWTs are not unique, so queries group by the key.
         let of_account = with(
             &base,
-            [("account", &*account.name), ("account_name", &account.name), ("account_id", &account.id)],
+            [("account", &*account.id), ("account_name", &account.name), ("account_id", &account.id)],
         );
         for stream in &account.streams {
             let leader = stream.cluster.as_ref().map_or(own_name, |cluster| &cluster.leader);

@@ -55,7 +55,7 @@ pub(super) fn show(text: &mut Exposition, engine: &Engine) {
         ("repairs", "Damaged replicas repaired from peers", &counters.repairs),
         (
             "digest_mismatches",
-            "Differing replicas: counted where one is discarded, and on a leader that cannot tell yet which is wrong",
+            "Times that a replica was found to differ from the other replicas of its stream",
             &counters.digest_mismatches,
         ),
     ] {

@@ -53,6 +53,28 @@ async fn limits_come_from_the_claims() {
 }
 
 #[tokio::test]
+async fn accounts_of_one_name_are_told_apart_by_their_keys() {
+    let (issuer, keys) = (Issuer::new(), [Key::account(), Key::account()]);
+    let server = start(&issuer).await;
+    for key in &keys {
+        issuer.push(&server, &issuer.account_with(key, json!({"name": "APP", "nats": unlimited()}))).await;
+        requester(&server, key).await.stream(json!({"name": "S"})).await;
+    }
+    let jsz = server.get_json("/jsz?accounts=1").await;
+    for key in keys.iter().map(Key::public) {
+        let own = jsz["account_details"].as_array().unwrap().iter().find(|account| account["id"] == key);
+        assert_eq!(own.unwrap()["name"], "APP");
+        if target().is_myelin() {
+            let labels = format!(r#"account="{key}",account_name="APP",account_id="{key}",stream_name="S""#);
+            let metrics = server.get("/metrics").await.body;
+            let is_own =
+                |line: &&str| line.starts_with("jetstream_stream_total_bytes{") && line.contains(&labels);
+            assert_eq!(metrics.lines().filter(is_own).count(), 1, "{metrics}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn streams_outlive_updates_expiry_and_deletion() {
     let (issuer, key) = (Issuer::new(), Key::account());
     let server = start(&issuer).await;
