@@ -54,6 +54,12 @@ impl Clients {
         self.open.read().values().cloned().collect()
     }
 
+    /// Number of clients and of the connections in [`Self::handshakes`].
+    pub fn connections(&self) -> usize {
+        let (handshakes, open) = (self.handshakes.lock(), self.open.read());
+        open.len() + handshakes.keys().filter(|id| !open.contains_key(id)).count()
+    }
+
     /// Number of clients.
     pub fn count(&self) -> usize {
         self.open.read().len()

@@ -63,9 +63,10 @@ pub fn connz(reporter: &Reporter, options: &ConnzOptions) -> Result<Connz, PageE
 fn rows(reporter: &Reporter, options: &ConnzOptions) -> Vec<Row> {
     let mut rows = Vec::new();
     if options.state != ConnState::Closed {
-        let clients = match options.cid {
-            0 => reporter.bus.clients.all(),
-            cid => reporter.bus.clients.get(cid).into_iter().collect(),
+        let (clients, leaves) = (&reporter.bus.clients, &reporter.bus.leafnodes);
+        let (clients, leaves) = match options.cid {
+            0 => (clients.all(), leaves.all()),
+            cid => (Vec::from_iter(clients.get(cid)), Vec::from_iter(leaves.get(cid))),
         };
         let mut add = |open: Open, facts: &dyn Fn() -> Snapshot| {
             if open.is_selected(&options.filter_subject) {
@@ -75,7 +76,7 @@ fn rows(reporter: &Reporter, options: &ConnzOptions) -> Vec<Row> {
         for client in clients {
             add(Open::Client(Arc::clone(&client)), &|| Snapshot::open(&client));
         }
-        for leaf in reporter.bus.leafnodes.all() {
+        for leaf in leaves {
             add(Open::Leafnode(Arc::clone(&leaf.link)), &|| leaf.snapshot());
         }
     }

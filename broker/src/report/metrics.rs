@@ -53,7 +53,7 @@ pub(crate) fn page(reporter: &Reporter, detail: Detail, prefix: &str) -> Result<
     ] {
         text.gauge(name, help, (time.unix_nanos() / 1_000_000) as f64);
     }
-    connections(&mut text, reporter);
+    connz_sums(&mut text, reporter, varz.connections + varz.leafnodes);
     text.gauge("gnatsd_routez_num_routes", "num_routes", varz.routes as f64);
     if let Ok(subsz) = subsz::subsz(reporter, &SubszOptions::default()) {
         text.document("subsz", &subsz);
@@ -89,8 +89,8 @@ pub(crate) fn page(reporter: &Reporter, detail: Detail, prefix: &str) -> Result<
     Ok(text.finish())
 }
 
-/// Sums over the connections of clients and leafnodes.
-fn connections(text: &mut Exposition, reporter: &Reporter) {
+/// Sums over the `count` connections of clients and leafnodes.
+fn connz_sums(text: &mut Exposition, reporter: &Reporter, count: i64) {
     let (clients, leaves) = (reporter.bus.clients.all(), reporter.bus.leafnodes.all());
     let of_clients = clients.iter().map(|own| (&own.out, &own.received, own.subscriptions.lock().len()));
     let of_leaves =
@@ -110,7 +110,6 @@ fn connections(text: &mut Exposition, reporter: &Reporter) {
             *sum = sum.saturating_add(value);
         }
     }
-    let count = clients.len() + leaves.len() + reporter.bus.clients.handshakes().len();
     for name in ["num_connections", "total"] {
         text.gauge(&format!("gnatsd_connz_{name}"), name, count as f64);
     }

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use api::event::{DataStats, RouteStat, ServerStats};
 
-use super::varz::{active_accounts, connections, slow_consumers, stale_connections, total};
+use super::varz::{active_accounts, slow_consumers, stale_connections, total};
 use super::{gatewayz, jsz, process, signed, subsz, time};
 use crate::bus::Link;
 use crate::report::Reporter;
@@ -25,7 +25,7 @@ pub fn statsz(reporter: &Reporter) -> ServerStats {
         mem: signed(figures.memory),
         cores,
         cpu: figures.cpu,
-        connections: connections(reporter),
+        connections: signed(reporter.bus.clients.connections() as u64),
         total_connections: stats.total_connections.load(Relaxed),
         active_accounts: active_accounts(reporter),
         subscriptions: subsz::total(reporter),

@@ -55,7 +55,7 @@ pub fn varz(reporter: &Reporter) -> Varz {
         cores,
         gomaxprocs: cores,
         cpu: figures.cpu,
-        connections: connections(reporter),
+        connections: signed(reporter.bus.clients.connections() as u64),
         routes: signed(reporter.bus.links.routes().len() as u64),
         remotes: signed(reporter.bus.links.peer_count() as u64),
         subscriptions: subsz::total(reporter),
@@ -80,23 +80,15 @@ pub fn varz(reporter: &Reporter) -> Varz {
     varz
 }
 
-/// Open client connections, including those that are in their handshake.
-pub(super) fn connections(reporter: &Reporter) -> i64 {
-    let clients = &reporter.bus.clients;
-    signed((clients.count() + clients.handshakes().len()) as u64)
-}
-
 /// The feature flags that have an effect.
 pub(crate) fn feature_flags(options: &Options) -> BTreeMap<String, bool> {
     [("js_ack_fc_v2".to_owned(), options.js_ack_fc_v2)].into()
 }
 
 fn show_trust(varz: &mut Varz, options: &Options) {
-    varz.trusted_operators_jwt =
-        options.trust.operators.iter().map(|operator| operator.jwt.clone()).collect();
-    let claims =
-        varz.trusted_operators_jwt.iter().filter_map(|token| jwt::OperatorClaims::decode(token).ok());
-    varz.trusted_operators_claim = claims.map(|claims| claims.to_json()).collect();
+    let operators = &options.trust.operators;
+    varz.trusted_operators_jwt = operators.iter().map(|operator| operator.jwt.clone()).collect();
+    varz.trusted_operators_claim = operators.iter().map(|operator| operator.claims.to_json()).collect();
     let trusted: Vec<_> = options.trusted_proxies.iter().map(|key| Proxy { key: key.clone() }).collect();
     varz.proxies = (!trusted.is_empty()).then_some(ProxiesVarz { trusted });
 }

@@ -70,6 +70,7 @@ fn operator(text: &str) -> Result<TrustedOperator, String> {
     let given = |text: String| (!text.is_empty()).then_some(text);
     Ok(TrustedOperator {
         jwt: token.to_owned(),
+        claims: claims.clone(),
         key: claims.subject,
         signing_keys: claims.nats.signing_keys,
         strict_signing_key_usage: claims.nats.strict_signing_key_usage,

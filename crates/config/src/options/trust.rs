@@ -44,6 +44,8 @@ impl Trust {
 pub struct TrustedOperator {
     /// The JWT, without decoration.
     pub jwt: String,
+    /// Its decoded claims, for monitoring.
+    pub claims: jwt::OperatorClaims,
     /// Its public identity key.
     pub key: String,
     /// Its signing keys.
