@@ -190,10 +190,10 @@ async fn internal_subjects_and_line_breaks_are_out_of_reach() {
     let mut client = Connect::clean("c").to(&server).await;
     let filters = [("$MQTT/#", 0), ("$MQTT/msgs/a", 1), ("a\r\nPUB b 0", 0), ("+/msgs/#", 0), ("a", 1)];
     assert_eq!(client.subscribe_all(&filters).await, [0x80, 0x80, 0x80, 0, 1]);
+    assert_eq!(client.subscribe_all(&[("#/a", 0), (">/a", 0), ("*/msgs/>", 0)]).await, [0x80, 0x80, 0]);
     let mut publisher = Connect::clean("p").to(&server).await;
     if target().is_myelin() {
         publisher.publish(QOS_1, "$MQTT/msgs/a", "forged").await;
-        assert_eq!(client.subscribe_all(&[("*", 0), ("a/>", 0)]).await, [0x80, 0x80]);
         assert_eq!(client.subscribe_all(&[("$JS/#", 0); 100]).await, [0x80; 100]);
         server.await_log("$MQTT and $JS are reserved (99 more filters were refused)").await;
         publisher.publish(0, "$JS/ACK/a", "").await;

@@ -86,7 +86,7 @@ async fn a_malformed_packet_closes_only_its_connection() {
     if target().is_myelin() {
         cases.push((publish(0, 0, "a/*", ""), "which NATS reserves"));
         cases.push((publish(0, 0, &"a".repeat(4097), ""), "max_control_line is 4096"));
-        cases.push((packet(0x82, b"\x00\x01\x00\x03#/a\x00"), "invalid topic filter: #/a"));
+        cases.push((packet(0x82, b"\x00\x01\x00\x00\x00"), "a topic filter is empty"));
     }
     for (bytes, logged) in cases {
         let mut client = Connect::clean("").to(&server).await;

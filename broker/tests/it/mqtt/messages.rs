@@ -35,6 +35,8 @@ async fn wildcards_match_the_parent_but_no_dollar_topics() {
         ("#", &["a", "/"], &["$a", "$a/b"]),
         ("+/b", &["a/b", "/b"], &["$a/b"]),
         ("$a/#", &["$a", "$a/b"], &["a"]),
+        ("*/b", &["a/b", "/b"], &["$a/b"]),
+        ("a/>", &["a", "a/b/c"], &["ab"]),
     ] {
         let mut subscriber = Connect::clean("").to(&server).await;
         subscriber.subscribe(filter, 0).await;

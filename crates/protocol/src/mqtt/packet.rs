@@ -188,6 +188,11 @@ pub fn parse(bytes: &[u8], limits: Limits) -> Result<Step<Packet<'_>>, PacketErr
     let op = match header.typ {
         PacketType::Publish => Packet::Publish(publish(header, body)?),
         PacketType::Connect => Packet::Connect(Box::new(connect(body)?)),
+        PacketType::Subscribe => subscribe(body)?,
+        PacketType::Unsubscribe => {
+            let (id, filters) = filters(body, 0)?;
+            Packet::Unsubscribe(id, filters.into_iter().map(|(filter, _)| filter).collect())
+        }
         _ => control(header, body)?,
     };
     Ok(Step::Op { op, consumed })
@@ -272,6 +277,39 @@ fn connect(body: &[u8]) -> Result<Connect, PacketError> {
     })
 }
 
+fn subscribe(body: &[u8]) -> Result<Packet<'static>, PacketError> {
+    let (id, filters) = filters(body, 1)?;
+    let with_qos =
+        |(filter, qos): (String, &[u8])| Ok((filter, Qos::new(qos[0]).ok_or(Error::InvalidQos(qos[0]))?));
+    Ok(Packet::Subscribe(id, filters.into_iter().map(with_qos).collect::<Result<_, Error>>()?))
+}
+
+/// The filters of a packet, each with the option bytes that follow it.
+type Filters<'a> = Vec<(String, &'a [u8])>;
+
+/// The identifier and the filters of SUBSCRIBE or UNSUBSCRIBE. The codec would refuse the whole packet for one
+/// misplaced wildcard, whereas nats-server refuses that filter alone.
+fn filters(body: &[u8], option_bytes: usize) -> Result<(u16, Filters<'_>), PacketError> {
+    let short = || malformed("a field extends beyond the remaining length");
+    let (id, mut rest) = body.split_first_chunk().ok_or_else(short)?;
+    let mut filters = Vec::new();
+    while !rest.is_empty() {
+        let (length, after) = rest.split_first_chunk().ok_or_else(short)?;
+        let (filter, after) = after.split_at_checked(u16::from_be_bytes(*length).into()).ok_or_else(short)?;
+        let (options, after) = after.split_at_checked(option_bytes).ok_or_else(short)?;
+        let filter = str::from_utf8(filter).ok().filter(|text| !text.is_empty() && !text.contains('\0'));
+        let filter =
+            filter.ok_or_else(|| malformed("a topic filter is empty, contains NUL or is not UTF-8"))?;
+        filters.push((filter.to_owned(), options));
+        rest = after;
+    }
+    match u16::from_be_bytes(*id) {
+        0 => Err(Error::ZeroPid.into()),
+        _ if filters.is_empty() => Err(Error::EmptySubscription.into()),
+        id => Ok((id, filters)),
+    }
+}
+
 fn control(header: Header, body: &[u8]) -> Result<Packet<'static>, PacketError> {
     let packet = match header.build_empty_packet() {
         Some(packet) => packet,
@@ -282,13 +320,6 @@ fn control(header: Header, body: &[u8]) -> Result<Packet<'static>, PacketError> 
         v3::Packet::Pubrec(id) => Packet::Ack(Ack::Received, id.value()),
         v3::Packet::Pubrel(id) => Packet::Ack(Ack::Release, id.value()),
         v3::Packet::Pubcomp(id) => Packet::Ack(Ack::Complete, id.value()),
-        v3::Packet::Subscribe(v3::Subscribe { pid, topics }) => {
-            let filters = topics.iter().map(|(filter, qos)| (filter.to_string(), Qos::from_codec(*qos)));
-            Packet::Subscribe(pid.value(), filters.collect())
-        }
-        v3::Packet::Unsubscribe(v3::Unsubscribe { pid, topics }) => {
-            Packet::Unsubscribe(pid.value(), topics.iter().map(ToString::to_string).collect())
-        }
         v3::Packet::Pingreq => Packet::Ping,
         v3::Packet::Disconnect => Packet::Disconnect,
         _ => unreachable!("check_size refuses the other types"),
@@ -325,7 +356,7 @@ mod tests {
 
     #[test]
     fn an_error_quotes_the_packet_on_one_line() {
-        let error = parse(b"\x82\x09\x00\x01\x00\x04#\r\nx\x00", CONNECTED).unwrap_err();
-        assert_eq!(error.to_string(), r"malformed packet: invalid topic filter: #\r\nx");
+        let error = parse(b"\x10\x07\x00\x04#\r\nx\x04", NEW).unwrap_err();
+        assert_eq!(error.to_string(), r"malformed packet: invalid protocol: #\r\nx, 4");
     }
 }

@@ -80,8 +80,8 @@ fn convert(topic: &[u8], is_filter: bool, out: &mut Vec<u8>) -> Result<(), Topic
         let is_last = levels.peek().is_none();
         match level {
             b"" => out.push(b'/'),
-            b"+" if is_filter => out.push(b'*'),
-            b"#" if is_filter && is_last => out.push(b'>'),
+            b"+" | b"*" if is_filter => out.push(b'*'),
+            b"#" | b">" if is_filter && is_last => out.push(b'>'),
             b"*" | b">" => return Err(TopicError::NatsWildcard),
             _ => {
                 for &byte in level {
@@ -191,7 +191,8 @@ mod tests {
         for filter in ["a+", "+a/b", "#/a", "a#"] {
             assert_eq!(filter_to_subject(filter), Err(TopicError::Wildcard), "{filter}");
         }
-        assert_eq!(filter_to_subject("a/>"), Err(TopicError::NatsWildcard));
+        assert_eq!(filter_to_subject("*/>").as_deref(), Ok("*.>"));
+        assert_eq!(filter_to_subject(">/a"), Err(TopicError::NatsWildcard));
         assert_eq!(filter_to_subject("a\r\nPUB"), Err(TopicError::Character));
         assert_eq!(to_subject(b"a/+", &mut Vec::new()), Err(TopicError::Wildcard));
     }
