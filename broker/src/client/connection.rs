@@ -144,7 +144,7 @@ async fn work(session: &mut Session, buffer: &mut ReadBuffer) -> (Flow, usize) {
             Ok(Step::Op { op: Op::Connect(json), consumed }) => (session.connect(json).await, consumed),
             Ok(Step::Op { op, consumed }) => (session.handle(&op), consumed),
             Ok(Step::NeedMore { hint }) => return (Flow::Continue, hint),
-            Err(error) => return (refuse(session, &error), 0),
+            Err(error) => return (refuse(session, &error, bytes), 0),
         };
         buffer.consume(consumed);
         if flow == Flow::Close {
@@ -155,7 +155,10 @@ async fn work(session: &mut Session, buffer: &mut ReadBuffer) -> (Flow, usize) {
     (Flow::Continue, 0)
 }
 
-fn refuse(session: &mut Session, error: &ParseError) -> Flow {
+fn refuse(session: &mut Session, error: &ParseError, bytes: &[u8]) -> Flow {
+    if let ParseError::PayloadViolation { size } = error {
+        session.trace_oversized(bytes, *size);
+    }
     let reason = error.close_reason();
     match error.wire_error() {
         Some(text) => session.refuse(text, reason),

@@ -127,6 +127,12 @@ impl Trace {
         }
     }
 
+    /// Records that the message was refused for its size, before its body arrived.
+    pub fn record_oversize(&mut self, size: usize) {
+        self.document.request.size = size;
+        self.record_refusal("maximum payload exceeded");
+    }
+
     /// Records that a subject mapping applied.
     pub fn record_mapping(&mut self, to: &[u8]) {
         self.record(Step::Mapping { to: text(to) });

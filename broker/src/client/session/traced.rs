@@ -1,6 +1,6 @@
 //! The publish path of messages that may request a trace.
 
-use protocol::client::Publish;
+use protocol::client::{Publish, parse_head};
 use routing::account::Mapped;
 use routing::session::client::Denied;
 
@@ -39,10 +39,33 @@ impl Session {
         }
     }
 
-    fn send_traced(&mut self, binding: &Binding, mut trace: Box<Trace>, publish: &Publish<'_>) -> Flow {
+    /// Reports that the message at the start of `bytes` exceeds `max_payload`, if its headers ask for a trace.
+    #[cold]
+    pub(in crate::client) fn trace_oversized(&mut self, bytes: &[u8], size: usize) {
+        let (Some(binding), Some(head)) = (self.binding.clone(), parse_head(bytes, &self.limits)) else {
+            return;
+        };
+        let Publish { subject, reply, header_len, payload } = head;
+        let (message, origin) =
+            (Message { subject, reply, header_len, payload }, Origin::Client(&self.client));
+        if let Start::Traced(mut trace) =
+            message_trace::start(&self.service.bus, &binding.account, origin, &message)
+            && self.may_trace(&binding, &trace)
+        {
+            trace.record_oversize(size);
+            self.publisher.begin_trace(trace);
+            self.publisher.end_trace();
+        }
+    }
+
+    fn may_trace(&mut self, binding: &Binding, trace: &Trace) -> bool {
         // `allow_responses` does not count: it permits one response, but every server sends a document.
         let rights = binding.permissions.as_deref().map(|permissions| (permissions, None));
-        if self.guard.check(&binding.account, rights, (trace.destination(), None), clock::now).is_err() {
+        self.guard.check(&binding.account, rights, (trace.destination(), None), clock::now).is_ok()
+    }
+
+    fn send_traced(&mut self, binding: &Binding, mut trace: Box<Trace>, publish: &Publish<'_>) -> Flow {
+        if !self.may_trace(binding, &trace) {
             return self.deny(Denied::Subject, &Publish { subject: trace.destination(), ..*publish });
         }
         let mapped = self.mappings.as_ref().map(|all| all.select(publish.subject, self.publisher.random()));

@@ -1,6 +1,7 @@
 //! Permissions for the trace destination, and permission errors in traces.
 
 use testkit::Client;
+use testkit::jetstream::headers;
 
 use super::{TRACE_ONLY, TRACED, TRACEPARENT, document, events, expect_no_trace, send, subscriber, trace};
 use crate::{server, target};
@@ -61,6 +62,25 @@ async fn a_refused_publish_is_traced_with_its_error() {
     let expected =
         "in acc=A error=Permissions Violation for Publish to \"secret.x\" kind=0 name=a subj=secret.x";
     assert_eq!(events(&document(&mut sender).await), [expected]);
+}
+
+#[tokio::test]
+async fn an_oversized_message_is_traced_to_a_permitted_destination_in_its_headers() {
+    let server = server(CONFIG).await;
+    let mut admin = subscriber(&server, "admin", "traces").await;
+    admin.subscribe("secret.x", "2").await;
+    let (secret, open) =
+        (headers(&[("Nats-Trace-Dest", "secret.x")]), headers(&[("Nats-Trace-Dest", "traces")]));
+    for (text, header_len) in [(&secret, secret.len()), (&open, "NATS/1.0\r\n".len()), (&open, open.len())] {
+        let mut sender = super::login(&server, "a").await;
+        sender.send(format!("HPUB foo {header_len} 2000000\r\n{text}")).await;
+        sender.read_until_lost().await;
+    }
+    let document = document(&mut admin).await;
+    assert_eq!(events(&document), ["in acc=A error=maximum payload exceeded kind=0 name=a subj=foo"]);
+    assert_eq!(document["request"]["header"]["Nats-Trace-Dest"][0], "traces");
+    assert_eq!(document["request"]["msgsize"], 2_000_000);
+    admin.expect_silence().await;
 }
 
 #[tokio::test]

@@ -4,4 +4,4 @@ pub mod encode;
 mod parser;
 
 pub use crate::error::ParseError;
-pub use parser::{Limits, Op, Publish, Step, parse};
+pub use parser::{Limits, Op, Publish, Step, parse, parse_head};

@@ -174,6 +174,22 @@ fn publish<'a>(
     if headers && !limits.headers {
         return Err(ParseError::HeadersNotSupported);
     }
+    let (Publish { subject, reply, header_len, .. }, size) = publish_arguments(line, headers)?;
+    if limits.payload_max.is_some_and(|max| size > max) {
+        return Err(ParseError::PayloadViolation { size });
+    }
+    Ok(match scan::payload(buf, start, size)? {
+        Ok(payload) => Step::Op {
+            op: Op::Publish(Publish { subject, reply, header_len, payload }),
+            consumed: start + size + 2,
+        },
+        Err(hint) => Step::NeedMore { hint },
+    })
+}
+
+/// The message that a line announces, without its payload, and the size of that.
+#[inline(always)]
+fn publish_arguments(line: &[u8], headers: bool) -> Result<(Publish<'_>, usize), ParseError> {
     let mut args = Args::new(line);
     let size = scan::size(&mut args)?;
     let header_len = if headers { scan::size(&mut args)? } else { 0 };
@@ -187,16 +203,17 @@ fn publish<'a>(
     if header_len > size {
         return Err(ParseError::BadArguments("header size is larger than the total size"));
     }
-    if limits.payload_max.is_some_and(|max| size > max) {
-        return Err(ParseError::PayloadViolation { size });
-    }
-    Ok(match scan::payload(buf, start, size)? {
-        Ok(payload) => Step::Op {
-            op: Op::Publish(Publish { subject, reply, header_len, payload }),
-            consumed: start + size + 2,
-        },
-        Err(hint) => Step::NeedMore { hint },
-    })
+    Ok((Publish { subject, reply, header_len, payload: &[] }, size))
+}
+
+/// The HPUB at the start of `buf`, whatever its size, with no body and as much of its header block as has arrived.
+#[cold]
+pub fn parse_head<'a>(buf: &'a [u8], limits: &Limits) -> Option<Publish<'a>> {
+    let (Name::PublishWithHeaders, name_len) = scan::operation(buf, NAMES).ok()?? else { return None };
+    let (line, start) = scan::line(buf, name_len, limits.control_line_max).ok()??;
+    let (publish, _) = publish_arguments(line, true).ok()?;
+    let payload = &buf[start..buf.len().min(start + publish.header_len)];
+    Some(Publish { header_len: payload.len(), payload, ..publish })
 }
 
 fn subscribe(line: &[u8]) -> Result<Op<'_>, ParseError> {
