@@ -9,7 +9,6 @@ use api::Time;
 use api::duration::{short_text, uptime_text};
 use api::event::ClientInfo;
 use api::monitor::{ConnInfo, Proxy, SubDetail, TlsPeerCert};
-use protocol::error::CloseReason;
 
 use crate::base::convert::{count, signed, text, time};
 use crate::bus::credentials::Profile;
@@ -18,8 +17,10 @@ use crate::transport::tls::Session;
 
 /// The kind of a client connection.
 pub(crate) const KIND: &str = "Client";
-/// Subscriptions that are kept of a slow consumer.
+/// Subscriptions that are kept of a closed client.
 const LOST_MAX: usize = 16;
+/// Bytes of their subjects, groups and SIDs, after which no further one is kept.
+const LOST_BYTES_MAX: usize = 2048;
 
 /// Facts about one client.
 #[derive(Debug, Clone)]
@@ -59,7 +60,7 @@ pub struct Snapshot {
     pub(crate) is_websocket: bool,
     /// The identifier of an MQTT client; empty before CONNECT.
     pub(crate) mqtt_id: Option<Box<str>>,
-    /// Subscriptions at close. Kept only for slow consumers.
+    /// Some of the subscriptions at close; see [`lost`].
     pub(crate) lost: Box<[SubDetail]>,
 }
 
@@ -214,12 +215,8 @@ pub(crate) fn client_type(is_websocket: bool) -> &'static str {
     if is_websocket { "websocket" } else { "nats" }
 }
 
-/// The subscriptions of a slow consumer, preferring queue subscriptions. Empty for other clients. Call it
-/// before they are removed.
+/// Some subscriptions of a closing client, preferring those in queue groups. Call it before they are removed.
 pub fn lost(client: &Client) -> Box<[SubDetail]> {
-    if !client.out.close_reason().is_some_and(CloseReason::is_slow_consumer) {
-        return Box::default();
-    }
     let account = client.binding().map(|binding| binding.account.name().to_owned()).unwrap_or_default();
     let subscriptions = client.subscriptions.lock();
     let mut lost: Vec<_> = subscriptions.iter().collect();
@@ -227,6 +224,12 @@ pub fn lost(client: &Client) -> Box<[SubDetail]> {
         (subscription.queue.is_none(), &subscription.subject, &subscription.sid)
     });
     lost.truncate(LOST_MAX);
+    let mut bytes = 0;
+    lost.retain(|own| {
+        let has_room = bytes < LOST_BYTES_MAX;
+        bytes += own.subject.len() + own.sid.len() + own.queue.as_deref().map_or(0, <[u8]>::len);
+        has_room
+    });
     lost.sort_unstable_by_key(|subscription| (&subscription.subject, &subscription.sid));
     let describe = |subscription: &Arc<Subscription>| SubDetail {
         account: account.clone(),

@@ -173,19 +173,23 @@ async fn connections_are_ordered_as_asked() {
 async fn closed_connections_are_kept_with_their_reason() {
     let server = monitored("").await;
     let open = named(&server, "open").await;
-    let leaving = named(&server, "leaving").await;
+    let mut leaving = named(&server, "leaving").await;
+    leaving.subscribe("orders", "1").await;
     let leaving_id = leaving.infos[0]["client_id"].clone();
     drop(leaving);
     let mut faulty = named(&server, "faulty").await;
     faulty.op("NONSENSE").await;
     faulty.read_to_end().await;
     let closed = server
-        .await_json("/connz?state=closed&sort=stop", "both show", |connz| connz["num_connections"] == 2)
+        .await_json("/connz?state=closed&sort=stop&subs=1", "both show", |connz| {
+            connz["num_connections"] == 2
+        })
         .await;
     let by_name =
         |name: &str| connections(&closed).iter().find(|connection| connection["name"] == name).unwrap();
     assert_eq!(by_name("leaving")["reason"], "Client Closed");
     assert_eq!(by_name("leaving")["cid"], leaving_id);
+    assert_eq!(by_name("leaving")["subscriptions_list"], json!(["orders"]));
     assert!(by_name("leaving")["stop"].is_string(), "{closed}");
     assert!(by_name("faulty")["reason"].is_string(), "{closed}");
     assert_eq!(names(&server, "/connz").await, ["open"]);
