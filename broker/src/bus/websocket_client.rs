@@ -38,6 +38,6 @@ pub struct WebSocketClient {
     pub pass_cookie: Option<Secret>,
     /// Value of the cookie that `token_cookie` names.
     pub token_cookie: Option<Secret>,
-    /// First address of `X-Forwarded-For`. For display only.
+    /// The address in `X-Forwarded-For`. For display only.
     pub forwarded_for: Option<IpAddr>,
 }

@@ -189,7 +189,7 @@ fn config(engine: &Engine, options: &Options) -> JetStreamConfig {
         sync_always,
         async_streams: engine.directory().accounts().iter().map(|entry| async_streams(entry)).sum(),
         domain: engine.config().domain.clone().unwrap_or_default(),
-        compress_ok: false,
+        compress_ok: true,
         unique_tag: options.jetstream.unique_tag.clone().unwrap_or_default(),
         strict: options.jetstream.strict,
     }

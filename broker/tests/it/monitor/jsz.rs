@@ -64,7 +64,7 @@ async fn totals_are_those_of_all_accounts() {
     let config = &page["config"];
     assert_eq!((&config["max_memory"], &config["max_storage"]), (&json!(100_000_000), &json!(200_000_000)));
     assert_eq!((&config["domain"], &config["strict"]), (&json!("hub"), &json!(true)));
-    assert_eq!(config["sync_always"], true);
+    assert_eq!((&config["sync_always"], &config["compress_ok"]), (&json!(true), &json!(true)));
     assert!(config["store_dir"].as_str().unwrap().ends_with("/js/jetstream"), "{config:#}");
     let limits = &page["limits"];
     assert_eq!((&limits["max_ack_pending"], &limits["default_max_consumers"]), (&json!(5000), &json!(1000)));

@@ -193,9 +193,9 @@ impl<'a> Request<'a> {
         Some(value.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')).unwrap_or(value))
     }
 
-    /// The first address in `X-Forwarded-For`. Any client can set it, so it is only for display.
+    /// The address in `X-Forwarded-For`, unless it is a list. Any client can set it, so it is only for display.
     pub fn forwarded_for(&self) -> Option<IpAddr> {
-        std::str::from_utf8(self.list("X-Forwarded-For", b',').next()?).ok()?.parse().ok()
+        std::str::from_utf8(self.header("X-Forwarded-For")?).ok()?.parse().ok()
     }
 
     /// Runs the checks in nats-server's order, and returns the key.
@@ -281,8 +281,9 @@ mod tests {
 
     #[test]
     fn cookies_and_the_forwarded_address_are_extracted() {
-        let text =
-            request("Cookie: ab=1; a=\"x=y\"\r\nCookie: c=\r\nX-Forwarded-For: 192.0.2.1, 192.0.2.2\r\n");
+        let text = request(
+            "Cookie: ab=1; a=\"x=y\"\r\nCookie: c=\r\nX-Forwarded-For: 192.0.2.1\r\nX-Forwarded-For: 192.0.2.2\r\n",
+        );
         let request = Request::parse(text.as_bytes()).unwrap().unwrap();
         assert_eq!(["a", "b", "c"].map(|name| request.cookie(name)), [Some("x=y"), None, Some("")]);
         assert_eq!(request.forwarded_for(), Some([192, 0, 2, 1].into()));
