@@ -1,5 +1,6 @@
 //! `exports`, `imports` and `mappings` of an account.
 
+use std::mem::discriminant;
 use std::time::Duration;
 
 use subject::Transform;
@@ -17,8 +18,38 @@ use crate::schema::Section;
 
 /// Decodes `exports`.
 pub(super) fn exports(field: &Field<'_>, report: &mut Report) -> Vec<Export> {
-    let maps = entries(field, ("Exports", "Export"), report);
-    maps.into_iter().filter_map(|(map, position)| export(map, position, report)).collect()
+    let mut exports: Vec<Export> = Vec::new();
+    for (map, position) in entries(field, ("Exports", "Export"), report) {
+        let Some(export) = export(map, position, report) else { continue };
+        let is_twin = |other: &&mut Export| {
+            other.subject == export.subject && discriminant(&other.kind) == discriminant(&export.kind)
+        };
+        if let Some(twin) = exports.iter_mut().find(is_twin) {
+            merge(twin, export);
+        } else {
+            exports.push(export);
+        }
+    }
+    exports
+}
+
+/// Combines two exports of one subject as nats-server does. A list of accounts in either of them restricts the result.
+fn merge(export: &mut Export, later: Export) {
+    if later.accounts.is_some() || later.account_token_position.is_some() {
+        export.account_token_position = later.account_token_position;
+    }
+    if let Some(accounts) = later.accounts {
+        export.accounts.get_or_insert_default().extend(accounts);
+    }
+    export.kind = match (export.kind, later.kind) {
+        (
+            ExportKind::Service { response, .. },
+            ExportKind::Service { response: ResponseType::Singleton, threshold },
+        ) => ExportKind::Service { response, threshold },
+        (_, kind) => kind,
+    };
+    export.latency = later.latency.or_else(|| export.latency.take());
+    export.allow_trace |= later.allow_trace;
 }
 
 /// Decodes `imports`.
@@ -244,11 +275,11 @@ fn import(map: &Map, place: &Position, report: &mut Report) -> Option<Import> {
             report.error(position, "Stream import can not have a 'prefix' and a 'to' property");
             return None;
         }
+        (Some((_, position)), None) if kind != ImportKind::Stream => {
+            report.warn(position, format!("'prefix' of the service import {subject:?} is ignored; use 'to'"));
+            subject.clone()
+        }
         (Some((prefix, position)), None) => {
-            if kind != ImportKind::Stream {
-                report.error(position, "Service import can not have a 'prefix' property, use 'to'");
-                return None;
-            }
             let prefix = prefix.strip_suffix('.').unwrap_or(&prefix);
             if !subject::is_literal(prefix.as_bytes()) {
                 let text = "stream import prefix can not contain wildcard tokens";

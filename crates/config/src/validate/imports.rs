@@ -28,7 +28,7 @@ pub(super) fn check(accounts: &[Account]) -> Vec<String> {
     let mut errors = Vec::new();
     for account in accounts {
         for export in &account.exports {
-            check_export(accounts, account, export, &mut errors);
+            check_export(accounts, export, &mut errors);
         }
     }
     // Without exports that hold, every import would be at fault.
@@ -54,7 +54,7 @@ fn name(kind: ExportKind) -> &'static str {
     if kind == ExportKind::Stream { "stream" } else { "service" }
 }
 
-fn check_export(accounts: &[Account], account: &Account, export: &Export, errors: &mut Vec<String>) {
+fn check_export(accounts: &[Account], export: &Export, errors: &mut Vec<String>) {
     let kind = name(export.kind);
     for approved in export.accounts.iter().flatten() {
         if Account::find(accounts, approved).is_none() {
@@ -68,12 +68,6 @@ fn check_export(accounts: &[Account], account: &Account, export: &Export, errors
     // The reference takes any text here, and nobody can import it.
     if is_position_wrong || !subject::is_valid(subject) {
         errors.push(format!("Error adding {kind} export {:?}: {INVALID_SUBJECT}", export.subject));
-    }
-    let same = |other: &&Export| other.subject == export.subject && name(other.kind) == kind;
-    let is_first = account.exports.iter().find(same).is_some_and(|first| std::ptr::eq(first, export));
-    if !is_first {
-        let message = format!("Error adding {kind} export {:?}: {kind} exported twice", export.subject);
-        errors.push(message);
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{errors, options};
+use super::{errors, options, warnings};
 use crate::options::*;
 
 #[test]
@@ -34,6 +34,28 @@ fn exports_are_decoded() {
             export(service(ResponseType::Stream, 120), "own.*", None, Some(2)),
         ]
     );
+}
+
+#[test]
+fn exports_of_one_subject_are_merged_and_stay_restricted() {
+    let exports =
+        |list: &str| options(&format!("accounts {{ A {{ exports: [{list}] }}, B {{}}, C {{}} }}")).accounts;
+    assert_eq!(
+        exports(
+            "{service: a, accounts: [B], response: stream}, {service: a, accounts: [C]}, {service: a}, {stream: a}"
+        ),
+        exports("{service: a, accounts: [B, C], response: stream}, {stream: a}")
+    );
+    assert_eq!(exports("{stream: a}, {stream: a, accounts: [B]}"), exports("{stream: a, accounts: [B]}"));
+}
+
+#[test]
+fn the_prefix_of_a_service_import_is_ignored_with_a_warning() {
+    let text = "accounts { A { exports: [{service: s}] }\n\
+                B { imports: [{service: {account: A, subject: s}, prefix: p}] } }";
+    let accounts = options(text).accounts;
+    assert_eq!(accounts[1].imports[0].local, "s");
+    assert_eq!(warnings(text).iter().filter(|warning| warning.contains("is ignored")).count(), 1);
 }
 
 #[test]
