@@ -490,6 +490,46 @@ fn keys_rotate_and_a_missing_key_is_named() {
     assert_eq!((recovered.damage, messages(&store).len()), (vec![], held.len()));
 }
 
+/// A store with encrypted blocks and no checkpoint. Every sync fails until then.
+fn unsynced() -> (FaultDisk, usize) {
+    let disk = FaultDisk::new(1);
+    let (mut store, _) = open(&disk, Form::Sealed).unwrap();
+    disk.inject(Rule::new(Operation::Sync, Effect::Fail(EIO)));
+    (0..200).for_each(|_| append_next(&mut store));
+    disk.clear_rules();
+    assert!(files(&disk, ".blk").len() > 1);
+    (disk, messages(&store).len())
+}
+
+#[test]
+fn the_first_encrypted_blocks_need_no_sync_and_are_readable_after_a_crash() {
+    let (disk, appended) = unsynced();
+    let (mut store, _) = open(&disk, Form::Sealed).unwrap();
+    let salvaged = messages(&store);
+    assert!((appended / 2..=appended).contains(&salvaged.len()), "{} of {appended}", salvaged.len());
+    checkpoint(&mut store, 1).unwrap();
+    drop(store);
+    disk.crash(Loss::Everything);
+    assert_eq!((files(&disk, "key").len(), files(&disk, "key.new").len()), (1, 0));
+}
+
+#[test]
+fn a_store_that_lost_its_unsynced_key_stays_encrypted() {
+    for is_torn in [false, true] {
+        let (disk, _) = unsynced();
+        let key = PathBuf::from(DIR).join("key.new");
+        assert!(if is_torn { disk.alter(&key, |bytes| bytes.fill(0)) } else { disk.vanish(&key) });
+        let (mut store, recovered) = open(&disk, Form::Sealed).unwrap();
+        assert!(!recovered.damage.is_empty() && messages(&store).is_empty());
+        append_next(&mut store);
+        checkpoint(&mut store, 1).unwrap();
+        drop(store);
+        assert_eq!(messages(&open(&disk, Form::Sealed).unwrap().0).len(), 1);
+        let error = open(&disk, Form::Plain).unwrap_err().to_string();
+        assert!(error.contains("no key is configured"), "{error}");
+    }
+}
+
 #[test]
 fn dead_space_is_given_back() {
     for form in FORMS {

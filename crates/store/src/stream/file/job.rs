@@ -144,6 +144,7 @@ pub(super) fn write_record(shared: &Shared, journal: Journal, record: &Record) -
     let length = bytes.len() as u64;
     let path = shared.path(CHECKPOINT);
     if record.base {
+        shared.sync_key()?;
         let new = shared.path(CHECKPOINT_NEW);
         write_new(shared, &new, &bytes)?;
         shared.disk.rename(&new, &path)?;

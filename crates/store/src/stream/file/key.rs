@@ -4,8 +4,10 @@ use std::sync::Arc;
 
 use super::shared::{KEY, KEY_NEW, Shared};
 use crate::crypt::{self, ENVELOPE_BYTES, Envelope, FileKey, Keyring};
-use crate::disk;
+use crate::disk::{self, File};
 use crate::stream::{Damage, Error};
+
+const NO_KEYRING: &str = "the stream is encrypted and no key is configured";
 
 fn context(identity: u64) -> String {
     format!("stream {identity}")
@@ -15,7 +17,7 @@ fn refused(reason: String) -> Error {
     Error::Damaged(Damage { file: KEY.to_owned(), sequences: None, reason })
 }
 
-/// Gives a new stream a key if keys are configured. Its file is written with the directory.
+/// Gives a new stream a key if keys are configured. Its first checkpoint makes the key durable.
 pub(super) fn create(shared: &mut Shared) {
     let Some(keyring) = &shared.options.keyring else { return };
     let (key, envelope) = keyring.create(&context(shared.options.identity));
@@ -25,20 +27,12 @@ pub(super) fn create(shared: &mut Shared) {
 /// Takes the key of a stream that was there before from its file or from the checkpoints. Without either it is a plain one. Returns whether the wrapping is
 /// new, so that the copy in the checkpoints has to be too.
 pub(super) fn open(shared: &mut Shared, spare: Option<&[u8]>) -> Result<bool, Error> {
-    let stored = match shared.read_all(&shared.path(KEY)) {
-        Ok(bytes) => bytes,
-        Err(error) if error.is_not_found() => Vec::new(),
-        Err(error) => return Err(error.into()),
-    };
+    let stored = read(shared, KEY)?;
     let spares = spare.into_iter().flat_map(|spare| spare.chunks_exact(ENVELOPE_BYTES));
     let copies: Vec<&[u8]> = stored.chunks(ENVELOPE_BYTES).chain(spares).collect();
     let Some(keyring) = shared.options.keyring.clone() else {
         let plain = copies.is_empty();
-        return if plain {
-            Ok(false)
-        } else {
-            Err(refused("the stream is encrypted and no key is configured".to_owned()))
-        };
+        return if plain { Ok(false) } else { Err(refused(NO_KEYRING.to_owned())) };
     };
     if copies.is_empty() {
         return Ok(false);
@@ -70,12 +64,47 @@ fn unwrap(keyring: &Keyring, context: &str, copies: &[&[u8]]) -> Result<FileKey,
     Err(refused(reason.unwrap_or_default()))
 }
 
-/// Writes the key's file before anything is encrypted with it.
-pub(super) fn write(shared: &Shared, envelope: &Envelope) -> disk::Result<()> {
-    let (path, new) = (shared.path(KEY), shared.path(KEY_NEW));
-    let file = shared.create_here(&new)?;
+/// Finds a key for a store that has blocks, but neither a checkpoint nor a key file.
+///
+/// Its blocks are plain, or were encrypted with a provisional key that a power loss may have destroyed. With a keyring
+/// the store is encrypted from now on in either case, and blocks that cannot be decrypted are damage.
+pub(super) fn recover(shared: &mut Shared) -> Result<(), Error> {
+    let provisional = read(shared, KEY_NEW)?;
+    let Some(keyring) = shared.options.keyring.clone() else {
+        return if provisional.is_empty() { Ok(()) } else { Err(refused(NO_KEYRING.to_owned())) };
+    };
+    let context = context(shared.options.identity);
+    let (key, envelope) =
+        match unwrap(&keyring, &context, &Vec::from_iter(provisional.chunks(ENVELOPE_BYTES))) {
+            Ok(key) => {
+                let envelope = keyring.rewrap(&context, &key);
+                (key, envelope)
+            }
+            Err(_) => keyring.create(&context),
+        };
+    write(shared, &envelope)?;
+    (shared.key, shared.envelope) = (Some(Arc::new(key)), Some(envelope));
+    Ok(())
+}
+
+/// The bytes of a key file; none if it is missing.
+fn read(shared: &Shared, name: &str) -> disk::Result<Vec<u8>> {
+    match shared.read_all(&shared.path(name)) {
+        Err(error) if error.is_not_found() => Ok(Vec::new()),
+        bytes => bytes,
+    }
+}
+
+/// Writes the key to `key.new` without a sync.
+pub(super) fn write_provisional(shared: &Shared, envelope: &Envelope) -> disk::Result<Arc<dyn File>> {
+    let file = shared.create_here(&shared.path(KEY_NEW))?;
     file.write_at(&[*envelope, *envelope].concat(), 0)?;
-    file.sync()?;
-    shared.disk.rename(&new, &path)?;
+    Ok(file)
+}
+
+/// Replaces the key's file durably.
+pub(super) fn write(shared: &Shared, envelope: &Envelope) -> disk::Result<()> {
+    write_provisional(shared, envelope)?.sync()?;
+    shared.disk.rename(&shared.path(KEY_NEW), &shared.path(KEY))?;
     shared.disk.sync_dir(&shared.dir)
 }

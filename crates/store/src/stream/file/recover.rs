@@ -44,8 +44,7 @@ pub(super) fn open(
         listed => listed?,
     };
     let names: Vec<Name> = names.iter().map(|name| parse_name(name)).collect();
-    let has_blocks = names.iter().any(|name| matches!(name, Name::Block(_)));
-    let mut history = History::read(&mut shared, has_blocks)?;
+    let mut history = History::read(&mut shared, &names)?;
     let mut adopted = Vec::new();
     if !history.is_new && !history.is_confirmed {
         // Names may be there that no sync of a directory ever confirmed, because the last one failed.
@@ -80,7 +79,7 @@ struct History {
 }
 
 impl History {
-    fn read(shared: &mut Shared, has_blocks: bool) -> Result<Self, Error> {
+    fn read(shared: &mut Shared, names: &[Name]) -> Result<Self, Error> {
         let path = shared.path(CHECKPOINT);
         let (bytes, missing) = match shared.read_all(&path) {
             Ok(bytes) => (bytes, false),
@@ -90,10 +89,14 @@ impl History {
         let found = journal::frames(shared.identity, &bytes);
         let spare = found.frames.iter().find(|frame| frame.body.first() == Some(&SEALED_WITH_KEY));
         let spare = spare.and_then(|frame| frame.body.get(1..=ENVELOPE_BYTES));
+        let has_blocks = names.iter().any(|name| matches!(name, Name::Block(_)));
         let is_new = missing && (!has_blocks || shared.options.is_replayed);
         let renewed = if is_new {
             shared.begin();
             key::create(shared);
+            false
+        } else if missing && !names.contains(&Name::Key) {
+            key::recover(shared)?;
             false
         } else {
             key::open(shared, spare)?

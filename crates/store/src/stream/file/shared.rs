@@ -48,11 +48,21 @@ pub(super) struct Shared {
 struct Place {
     /// It is there.
     is_made: bool,
-    /// The key's file is in it, if there is a key.
-    has_key: bool,
+    key: KeyFile,
     /// Directories with new names that no sync has confirmed, the one right above first; and its number there.
     unsynced: Vec<PathBuf>,
     number: u64,
+}
+
+/// How far the key of a new store is on its way to the disk.
+#[derive(Debug, Default, PartialEq, Eq)]
+enum KeyFile {
+    #[default]
+    Absent,
+    /// It is in `key.new`, and not synced.
+    Provisional,
+    /// It is in `key`, or the running checkpoint puts it there.
+    Final,
 }
 
 /// What a name in the directory stands for.
@@ -72,7 +82,7 @@ impl Shared {
     pub(super) fn new(disk: Arc<dyn Disk>, dir: &Path, mut options: FileOptions) -> Self {
         options.block_bytes = options.block_bytes.clamp(BLOCK_BYTES_MIN, BLOCK_BYTES_MAX);
         let (identity, store) = (Identity::new(&[options.identity]), options.cache.register());
-        let place = Mutex::new(Place { is_made: true, has_key: true, ..Place::default() });
+        let place = Mutex::new(Place { is_made: true, key: KeyFile::Final, ..Place::default() });
         let compression = Mutex::new(options.compression);
         Self {
             disk,
@@ -111,20 +121,29 @@ impl Shared {
         Ok(())
     }
 
-    /// Nothing is sealed with a key that is nowhere: its file comes first.
+    /// Writes a new store's key before its first file. Both may be lost until the first checkpoint, so neither is synced.
     fn prepare_place(&self) -> disk::Result<()> {
         let mut place = self.place();
-        if !place.has_key {
-            self.envelope.iter().try_for_each(|envelope| key::write(self, envelope))?;
-            place.has_key = true;
+        if place.key == KeyFile::Absent {
+            self.envelope.iter().try_for_each(|envelope| key::write_provisional(self, envelope).map(drop))?;
+            place.key = KeyFile::Provisional;
         }
         Ok(())
+    }
+
+    /// Puts a new store's key on stable storage.
+    pub(super) fn sync_key(&self) -> disk::Result<()> {
+        let before = std::mem::replace(&mut self.place().key, KeyFile::Final);
+        let unsynced = self.envelope.filter(|_| before != KeyFile::Final);
+        unsynced.iter().try_for_each(|envelope| key::write(self, envelope))
     }
 
     /// Puts the name of the directory on stable storage, if no sync has yet.
     pub(super) fn sync_place(&self) -> disk::Result<()> {
         let mut place = self.place();
         let (unsynced, number) = (std::mem::take(&mut place.unsynced), place.number);
+        // The store's owner takes this lock for each new file.
+        drop(place);
         let Some((right_above, others)) = unsynced.split_first() else { return Ok(()) };
         others.iter().try_for_each(|directory| self.disk.sync_dir(directory))?;
         self.options.above.sync(number, &*self.disk, right_above)
