@@ -152,7 +152,7 @@ impl Drop for Draft {
 }
 
 /// Takes a checkpoint on the calling thread.
-pub(crate) fn checkpoint_now(stream: &mut Stream) -> Result<(), store::stream::Error> {
+fn checkpoint_now(stream: &mut Stream) -> Result<(), store::stream::Error> {
     let job = stream.checkpoint()?;
     stream.checkpoint_done(job())
 }

@@ -1,5 +1,6 @@
 //! The inputs of the machines.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,6 +12,7 @@ use bytes::Bytes;
 use jetstream::{Request, Response, Stream};
 use multiraft::{Entry, GroupId, NodeId};
 use store::disk::{self, Failure};
+use store::state_file;
 use store::stream::{CheckpointDone, Error as StoreError};
 
 use crate::catalogue::Asset;
@@ -24,6 +26,8 @@ use crate::mailbox::Weighted;
 use crate::message::{Ack, Inbound};
 use crate::raft_log::GroupLog;
 use crate::request::ApiRequest;
+use crate::storage::Storage;
+use crate::stream_files::{self, Loaded, Source};
 use crate::wal_batch::Receipt;
 
 /// Receives the result of a request, on the thread of the machine that produced it.
@@ -129,6 +133,10 @@ pub(crate) enum JobResult {
     Checkpoint(Result<CheckpointDone, StoreError>),
     /// The deletion of its files.
     Deletion(disk::Result<()>),
+    /// The opening of its files, which may have panicked.
+    Opening(Box<Assign>, std::thread::Result<Box<Loaded>>),
+    /// The move of its files to a store of their own. It has the directory, unless there were no files.
+    SetAside(Arc<Asset>, Result<Option<PathBuf>, state_file::Error>),
 }
 
 /// Tells a shard what the catalogue says about a stream that has, or should have, a local replica.
@@ -144,6 +152,19 @@ pub(crate) struct Assign {
     pub(crate) draft: Option<Box<Draft>>,
     /// Recovery waits for this stream.
     pub(crate) is_recovering: bool,
+}
+
+impl Assign {
+    /// Opens the replica's files on the server `node`.
+    pub(crate) fn load(&mut self, storage: &Storage, node: NodeId) -> Box<Loaded> {
+        let Self { asset, log, is_replayed, is_suspended, draft, .. } = self;
+        let (is_replayed, is_suspended) = (*is_replayed, *is_suspended);
+        Box::new(stream_files::load(
+            storage,
+            node,
+            Source { asset, log, is_replayed, is_suspended, draft: draft.take() },
+        ))
+    }
 }
 
 pub(crate) enum ShardInput {

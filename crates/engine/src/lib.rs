@@ -47,6 +47,7 @@ mod shard_load;
 mod shared;
 mod slow;
 mod storage;
+mod stream_files;
 mod timeouts;
 pub mod tunnel;
 mod validate;

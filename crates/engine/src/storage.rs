@@ -75,6 +75,12 @@ impl Storage {
         self.disk.list(&self.stream_dir(group)).unwrap_or_default()
     }
 
+    /// False if the stream is known to have no directory.
+    pub(crate) fn may_have_files(&self, asset: &Asset) -> bool {
+        asset.config.storage == StorageType::File
+            && !self.disk.list(&self.stream_dir(asset.group)).is_err_and(|error| error.is_not_found())
+    }
+
     /// The groups named in a subdirectory.
     pub(crate) fn list_groups(&self, directory: &str) -> disk::Result<BTreeSet<GroupId>> {
         match self.disk.list(&self.dir.join(directory)) {

@@ -119,6 +119,11 @@ pub struct WalStats {
 }
 
 impl WalStats {
+    /// Whether recent syncs were so brief that a shard may wait for one.
+    pub fn are_syncs_brief(&self) -> bool {
+        self.sync_times.are_brief()
+    }
+
     pub(crate) fn record_sync(&self, began: Duration, ended: Duration) {
         let micros = u64::try_from(ended.saturating_sub(began).as_micros()).unwrap_or(u64::MAX);
         self.syncs.fetch_add(1, Relaxed);

@@ -106,19 +106,25 @@ impl Context {
 
     /// Whether the shard may delete the group's files on its own thread.
     pub(super) fn is_deletion_brief(&self, group: GroupId) -> bool {
-        self.shared.wal.sync_times.are_brief()
+        self.shared.wal.are_syncs_brief()
             && self.shared.storage.stream_files(group).len() <= INLINE_DELETIONS_MAX
     }
 
     /// Deletes the group's files durably, in a job.
     pub(super) fn spawn_deletion(&mut self, group: GroupId) {
-        self.jobs += 1;
+        self.spawn(group, move |shared| {
+            let result = shared.storage.wipe_stream(group);
+            JobResult::Deletion(result.inspect_err(|error| tracing::error!("JetStream: {error}")))
+        });
+    }
+
+    /// Runs the group's disk work on a worker. The result returns as input.
+    pub(super) fn spawn(&mut self, group: GroupId, work: impl FnOnce(&Shared) -> JobResult + Send + 'static) {
         let shared = Arc::clone(&self.shared);
-        self.shared.host.spawn(Box::new(move || {
-            let result =
-                shared.storage.wipe_stream(group).inspect_err(|error| tracing::error!("JetStream: {error}"));
-            shared.post(group, StreamInput::JobDone(Box::new(JobResult::Deletion(result))));
-        }));
+        self.shared
+            .host
+            .spawn(Box::new(move || shared.post(group, StreamInput::JobDone(Box::new(work(&shared))))));
+        self.jobs += 1;
     }
 
     /// Ends the group's snapshot transfers in both directions.

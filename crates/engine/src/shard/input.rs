@@ -13,14 +13,33 @@ use crate::directory::AccountEntry;
 use crate::frame::StreamFrame;
 use crate::input::{Join, Respond, StreamInput};
 
+/// Requests that may wait for a stream while its files are opened.
+const HELD_MAX: usize = 4096;
+
 pub(super) fn handle(replicas: &mut Replicas, tasks: &mut Tasks, group: GroupId, input: StreamInput) {
+    if let Some(opening) = replicas.opening.get_mut(&group) {
+        match input {
+            StreamInput::Request(..) | StreamInput::Task(_) if opening.held.len() >= HELD_MAX => {}
+            StreamInput::Request(..)
+            | StreamInput::Task(_)
+            | StreamInput::Assign(_)
+            | StreamInput::Destroy { .. } => return opening.held.push(input),
+            // The meta machine asks again.
+            StreamInput::SetAside(_) => return,
+            _ => {}
+        }
+    }
     match input {
         StreamInput::Task(task) => tasks.push(group, task),
         StreamInput::Reopen(log) => lifecycle::reopen(replicas, group, *log),
         StreamInput::Assign(assign) => lifecycle::assign(replicas, assign),
         StreamInput::Destroy { is_deleted } => lifecycle::destroy(replicas, group, is_deleted),
-        StreamInput::SetAside(asset) => lifecycle::set_aside(replicas, &asset),
-        StreamInput::JobDone(result) => lifecycle::job_done(replicas, group, *result),
+        StreamInput::SetAside(asset) => lifecycle::set_aside(replicas, asset),
+        StreamInput::JobDone(result) => {
+            for held in lifecycle::job_done(replicas, group, *result) {
+                handle(replicas, tasks, group, held);
+            }
+        }
         StreamInput::Frame(from, frame, data) => handle_frame(replicas, group, from, *frame, data),
         input => {
             let mut input = Some(input);

@@ -1,21 +1,26 @@
 //! Opens, reopens and destroys replicas as the catalogue says.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use api::error::jetstream::ErrorCode;
 use multiraft::GroupId;
 use store::disk::Failure;
+use store::state_file;
 use store::stream::{CheckpointDone, Error as StoreError};
 
-use super::context::Context;
+use super::context::{Context, Phase};
 use super::reopens::Obstacles;
 use super::replica::{Replica, Stage, Unopened};
-use super::replicas::Replicas;
+use super::replicas::{Opening, Reopening, Replicas};
 use super::{catch_up, space};
 use crate::catalogue::Asset;
-use crate::input::{Assign, JobResult};
+use crate::input::{Assign, JobResult, StreamInput};
 use crate::raft_log::GroupLog;
+use crate::shared::Shared;
+use crate::stream_files::Loaded;
 use crate::wal_batch::Record;
 
 pub(super) fn assign(replicas: &mut Replicas, assign: Box<Assign>) {
@@ -26,14 +31,39 @@ pub(super) fn assign(replicas: &mut Replicas, assign: Box<Assign>) {
     } else if replicas.get(group).is_some() {
         replicas.with(group, |replica, cx| replica.reassign(cx, *assign));
     } else if !replicas.unopened.contains_key(&group) {
-        open(replicas, *assign);
+        open(replicas, assign, None);
     }
 }
 
-fn open(replicas: &mut Replicas, mut assign: Assign) {
-    match catch_unwind(AssertUnwindSafe(|| Replica::open(&mut replicas.cx, &mut assign))) {
+/// Opening existing files syncs them, so a worker does it. Recovery has nothing else to do, and opens them itself.
+fn open(replicas: &mut Replicas, mut assign: Box<Assign>, reopening: Option<Reopening>) {
+    let (cx, group) = (&mut replicas.cx, assign.asset.group);
+    let load = |shared: &Shared, assign: &mut Assign| {
+        catch_unwind(AssertUnwindSafe(|| assign.load(&shared.storage, shared.cluster.load().node)))
+    };
+    if assign.is_recovering || !cx.shared.storage.may_have_files(&assign.asset) {
+        let loaded = load(&cx.shared, &mut assign);
+        return finish_opening(replicas, *assign, loaded, reopening);
+    }
+    cx.spawn(group, move |shared| {
+        let loaded = load(shared, &mut assign);
+        JobResult::Opening(assign, loaded)
+    });
+    replicas.opening.insert(group, Opening { reopening, ..Opening::default() });
+}
+
+fn finish_opening(
+    replicas: &mut Replicas,
+    assign: Assign,
+    loaded: std::thread::Result<Box<Loaded>>,
+    reopening: Option<Reopening>,
+) {
+    let (cx, group) = (&mut replicas.cx, assign.asset.group);
+    if reopening.is_some() {
+        cx.shared.health.forget_failures(&assign.account.name, &assign.entry.name);
+    }
+    match loaded.and_then(|loaded| catch_unwind(AssertUnwindSafe(|| Replica::open(cx, &assign, *loaded)))) {
         Ok(Ok((replica, findings))) => {
-            let group = replica.group;
             replicas.insert(replica);
             replicas.with(group, |replica, cx| replica.start(cx, &assign.log, findings));
         }
@@ -47,6 +77,21 @@ fn open(replicas: &mut Replicas, mut assign: Assign) {
             let is_only_copy = assign.asset.assignment.replicas.len() == 1;
             replicas.quarantine(assign, is_only_copy, &*panic);
         }
+    }
+    if replicas.cx.reopens.has_purge(group) {
+        // The replica would have taken them if it could carry them out.
+        let failure = replicas.get(group).and_then(Replica::failure);
+        let error = failure.map(|reason| ErrorCode::STREAM_OFFLINE_REASON.because(reason));
+        let error = error.unwrap_or_else(|| replicas.absence_error(group));
+        replicas.cx.reopens.refuse_purges(&mut *replicas.cx.outgoing, group, &error);
+    }
+    if reopening.is_some_and(|reopening| reopening.prefers_snapshot) {
+        replicas.with(group, |replica, cx| {
+            if replica.stage() == Stage::Following {
+                replica.await_snapshot(cx);
+                cx.reopens.ask_for_snapshot(group, cx.now.monotonic);
+            }
+        });
     }
 }
 
@@ -83,7 +128,7 @@ pub(super) fn destroy(replicas: &mut Replicas, group: GroupId, is_deleted: bool)
 
 /// Moves the data of a stream to a store of its own. Does nothing while its files are in use or lack a part of its
 /// log; the meta machine asks again.
-pub(super) fn set_aside(replicas: &mut Replicas, asset: &Asset) {
+pub(super) fn set_aside(replicas: &mut Replicas, asset: Arc<Asset>) {
     let group = asset.group;
     let is_complete = replicas.with(group, Replica::checkpoint_whole_log).unwrap_or(true)
         && replicas.cx.reopens.asset(group).is_none()
@@ -92,8 +137,17 @@ pub(super) fn set_aside(replicas: &mut Replicas, asset: &Asset) {
         return;
     }
     close(replicas, group, ErrorCode::STREAM_NOT_FOUND);
-    let (cx, account, name) = (&mut replicas.cx, &asset.account, &asset.config.name);
-    match cx.shared.storage.set_aside(asset, cx.now.wall) {
+    let now = replicas.cx.now.wall;
+    replicas.cx.spawn(group, move |shared| {
+        let result = shared.storage.set_aside(&asset, now);
+        JobResult::SetAside(asset, result)
+    });
+    replicas.dying.insert(group, None);
+}
+
+fn finish_setting_aside(cx: &mut Context, asset: &Asset, result: Result<Option<PathBuf>, state_file::Error>) {
+    let (group, account, name) = (asset.group, &asset.account, &asset.config.name);
+    match result {
         Ok(Some(dir)) => tracing::error!(
             "JetStream stream '{account} > {name}' is not in the cluster's catalogue, and was set aside. To read \
              it, start a standalone server with store_dir {}",
@@ -132,25 +186,35 @@ fn remove_files(cx: &mut Context, group: GroupId) -> bool {
     !is_brief
 }
 
-pub(super) fn job_done(replicas: &mut Replicas, group: GroupId, result: JobResult) {
+/// Takes the result of a group's job. Returns the input that has waited for it.
+pub(super) fn job_done(replicas: &mut Replicas, group: GroupId, result: JobResult) -> Vec<StreamInput> {
     replicas.cx.jobs -= 1;
     if replicas.abandoned_jobs.remove(&group) {
-        return;
+        return Vec::new();
     }
-    if let Some(successor) = replicas.dying.remove(&group) {
-        if matches!(result, JobResult::Checkpoint(_)) && remove_files(&mut replicas.cx, group) {
-            replicas.dying.insert(group, successor);
-        } else if let Some(successor) = successor {
-            assign(replicas, successor);
+    let dying = replicas.dying.remove(&group);
+    match (result, dying.is_some()) {
+        (JobResult::Opening(assign, loaded), _) => {
+            let Opening { held, reopening } = replicas.opening.remove(&group).unwrap_or_default();
+            // A stopping shard drops its input, and the next start opens the stream.
+            if replicas.cx.phase == Phase::Running {
+                finish_opening(replicas, *assign, loaded, reopening);
+                return held;
+            }
         }
-        return;
-    }
-    match result {
-        JobResult::Checkpoint(result) => checkpoint_done(replicas, group, result),
-        JobResult::Deletion(result) => {
-            _ = replicas.with(group, |replica, cx| replica.deletion_done(cx, result))
+        (JobResult::SetAside(asset, result), _) => finish_setting_aside(&mut replicas.cx, &asset, result),
+        (JobResult::Checkpoint(result), false) => checkpoint_done(replicas, group, result),
+        (JobResult::Checkpoint(_), true) => {
+            if remove_files(&mut replicas.cx, group) {
+                replicas.dying.insert(group, None);
+            }
         }
+        (JobResult::Deletion(result), false) => {
+            replicas.with(group, |replica, cx| replica.deletion_done(cx, result));
+        }
+        (JobResult::Deletion(_), true) => {}
     }
+    Vec::from_iter(dying.flatten().map(StreamInput::Assign))
 }
 
 fn checkpoint_done(replicas: &mut Replicas, group: GroupId, result: Result<CheckpointDone, StoreError>) {
@@ -201,18 +265,10 @@ pub(super) fn reopen(replicas: &mut Replicas, group: GroupId, mut log: GroupLog)
     close(replicas, group, ErrorCode::CLUSTER_NOT_AVAIL);
     // The WAL has nothing of a memory stream.
     log.descriptor = log.descriptor.or_else(|| waiting.log.descriptor.clone());
-    replicas.cx.shared.health.forget_failures(account, name);
     let is_replayed = log.is_whole() && (waiting.is_replayed || log.end().index > 0);
-    assign(replicas, Box::new(Assign { log, is_replayed, ..waiting }));
-    // Purges that are still waiting could not be carried out.
-    let failure = replicas.get(group).and_then(Replica::failure);
-    let error = failure.map(|reason| ErrorCode::STREAM_OFFLINE_REASON.because(reason));
-    let error = error.unwrap_or_else(|| replicas.absence_error(group));
-    replicas.cx.reopens.refuse_purges(&mut *replicas.cx.outgoing, group, &error);
-    replicas.with(group, |replica, cx| {
-        if prefers_snapshot && replica.stage() == Stage::Following {
-            replica.await_snapshot(cx);
-            cx.reopens.ask_for_snapshot(group, cx.now.monotonic);
-        }
-    });
+    let assign = Box::new(Assign { log, is_replayed, ..waiting });
+    match replicas.dying.get_mut(&group) {
+        Some(successor) => *successor = Some(assign),
+        None => open(replicas, assign, Some(Reopening { prefers_snapshot })),
+    }
 }

@@ -170,7 +170,7 @@ impl Shard {
         let is_idle = is_awaited
             && self.is_small_turn
             && !has_memory_stream
-            && cx.shared.wal.sync_times.are_brief()
+            && cx.shared.wal.are_syncs_brief()
             && cx.agenda.unfinished.is_empty()
             && cx.agenda.applying.is_empty()
             && cx.mailbox.is_empty();

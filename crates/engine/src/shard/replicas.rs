@@ -16,7 +16,7 @@ use multiraft::GroupId;
 use super::context::Context;
 use super::replica::Replica;
 use crate::health::Fault;
-use crate::input::Assign;
+use crate::input::{Assign, StreamInput};
 
 /// Characters of a panic message that are reported.
 const REASON_CHARS_MAX: usize = 256;
@@ -28,10 +28,26 @@ pub(super) struct Replicas {
     in_memory: usize,
     /// Streams that could not be opened or are quarantined, with the error for their requests.
     pub(super) unopened: HashMap<GroupId, ApiError>,
+    /// Streams whose files a worker is opening.
+    pub(super) opening: BTreeMap<GroupId, Opening>,
     /// Destroyed replicas whose background job is still running, with a successor that waits for it.
     pub(super) dying: BTreeMap<GroupId, Option<Box<Assign>>>,
     /// Quarantined replicas whose checkpoint is still running.
     pub(super) abandoned_jobs: BTreeSet<GroupId>,
+}
+
+#[derive(Default)]
+pub(super) struct Opening {
+    /// Requests and changes of the catalogue that wait for the replica.
+    pub(super) held: Vec<StreamInput>,
+    pub(super) reopening: Option<Reopening>,
+}
+
+/// A replica that is opened again after a failure.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Reopening {
+    /// It asks for a snapshot instead of replaying its log.
+    pub(super) prefers_snapshot: bool,
 }
 
 impl Replicas {
@@ -41,6 +57,7 @@ impl Replicas {
             open: HashMap::new(),
             in_memory: 0,
             unopened: HashMap::new(),
+            opening: BTreeMap::new(),
             dying: BTreeMap::new(),
             abandoned_jobs: BTreeSet::new(),
         }

@@ -44,7 +44,7 @@ pub(super) fn reclaim(replicas: &mut Replicas, group: GroupId) {
     if group == ANY_GROUP {
         return compact(replicas);
     }
-    if replicas.cx.reopens.contains(group) {
+    if replicas.cx.reopens.contains(group) || replicas.opening.contains_key(&group) {
         // Setting entries aside needs a new file, which is what the stream could not get.
         return replicas.cx.wal.push(group, Record::Relocate);
     }

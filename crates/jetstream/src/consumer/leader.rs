@@ -237,7 +237,9 @@ impl Consumer {
     pub(crate) fn ends_with_leader(&self, ctx: &Context<'_>) -> bool {
         let is_logged = Settings::is_logged(&self.config, ctx);
         // A stream with several replicas is down to one while it replaces the others.
-        let is_kept = ctx.facts.replicated || is_logged && ctx.facts.config.num_replicas > 1;
+        let is_kept = ctx.facts.replicated
+            || ctx.facts.inherits_consumers
+            || is_logged && ctx.facts.config.num_replicas > 1;
         // A fresh consumer comes from a backup, not from before a restart.
         self.config.direct && !is_logged || self.is_volatile() && !is_kept && !self.fresh
     }

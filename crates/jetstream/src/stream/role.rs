@@ -23,6 +23,11 @@ impl Stream {
         self.state.store.set_replicated(replicated);
     }
 
+    /// Makes the next leadership keep the memory consumers, which a sole replica otherwise ends as after a restart.
+    pub fn inherit_consumers(&mut self) {
+        self.state.facts.inherits_consumers = true;
+    }
+
     /// Makes this replica the leader. Every entry of its log must be applied, and from now on every proposal
     /// must be applied in order until `follow` is called.
     pub fn lead(&mut self, outside: &mut dyn Outside, effects: &mut Effects) {
@@ -38,6 +43,7 @@ impl Stream {
         self.settle(outside);
         let (initial_version, source_ids) = (self.initial_version, self.source_ids);
         self.leader = Some(Leader::start(&mut self.context(outside, effects), initial_version, source_ids));
+        self.state.facts.inherits_consumers = false;
     }
 
     /// Keeps the leader's time running after the server's clock has stepped from `before` to `now`. A step forward

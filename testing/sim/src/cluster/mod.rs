@@ -8,6 +8,7 @@ mod link;
 mod network;
 mod process;
 mod server;
+mod shard_syncs;
 mod sites;
 mod timed_disk;
 mod wal_thread;
@@ -87,6 +88,13 @@ impl Cluster {
             self.events += 1;
             ensure!(self.events < EVENTS_MAX, Stuck, "n{} never rests: {task:?}", server.index);
             server.run(task);
+            let synced = self.world.lock().shard_syncs.take_forbidden();
+            ensure!(
+                synced.is_none(),
+                Interference,
+                "a shard of n{} waited for a sync of {synced:?}",
+                server.index
+            );
         }
     }
 }

@@ -175,7 +175,11 @@ impl Process {
     fn turn(&mut self, number: usize) {
         let thread = &mut self.threads[number];
         let now = self.host.world.lock().clock.now;
+        if thread.is_shard && self.phase != Phase::Recovering {
+            self.host.world.lock().shard_syncs.begin_turn(self.engine.wal_stats().are_syncs_brief());
+        }
         let ended = self.host.time_task(now, || thread.machine.turn());
+        self.host.world.lock().shard_syncs.end_turn();
         thread.busy_until = ended + self.host.world.lock().hardware[self.host.server].cpu.turn;
         thread.due = NEVER;
         match thread.machine.wait() {

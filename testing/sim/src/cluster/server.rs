@@ -1,6 +1,6 @@
 //! A simulated machine: its disk, its configuration, and the process that may be running on it.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -126,7 +126,12 @@ impl Server {
             ..wal::Options::new(Arc::new(SeededEntropy::new(random.next_u64())))
         };
         let inner = world.planted.wrap_disk(self.disk.clone());
-        let disk = Arc::new(Timed { inner, world: Arc::clone(&self.world), server: self.index });
+        let disk = Arc::new(Timed {
+            inner,
+            world: Arc::clone(&self.world),
+            server: self.index,
+            path: PathBuf::new(),
+        });
         Config {
             server_id: format!("{name}-{boot}"),
             clustered: world.endpoints.len() > 1,

@@ -1,6 +1,6 @@
 //! A disk that charges the running task for each read, write and sync.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -13,6 +13,16 @@ pub(super) struct Timed<T: ?Sized> {
     pub(super) inner: Arc<T>,
     pub(super) world: Arc<Mutex<World>>,
     pub(super) server: usize,
+    /// Empty for a disk.
+    pub(super) path: PathBuf,
+}
+
+impl<T: ?Sized> Timed<T> {
+    fn charge_sync(&self, path: &Path) {
+        let mut world = self.world.lock();
+        world.charge_sync(self.server);
+        world.shard_syncs.record(path);
+    }
 }
 
 impl<T: std::fmt::Debug + ?Sized> std::fmt::Debug for Timed<T> {
@@ -34,7 +44,7 @@ impl File for Timed<dyn File> {
     }
 
     fn sync(&self) -> Result<()> {
-        self.world.lock().charge_sync(self.server);
+        self.charge_sync(&self.path);
         self.inner.sync()
     }
 
@@ -54,7 +64,12 @@ impl File for Timed<dyn File> {
 impl Disk for Timed<dyn Disk> {
     fn open(&self, path: &Path, how: Open) -> Result<Arc<dyn File>> {
         let inner = self.inner.open(path, how)?;
-        Ok(Arc::new(Timed { inner, world: Arc::clone(&self.world), server: self.server }))
+        Ok(Arc::new(Timed {
+            inner,
+            world: Arc::clone(&self.world),
+            server: self.server,
+            path: path.to_owned(),
+        }))
     }
 
     fn create_dir_all(&self, path: &Path) -> Result<()> {
@@ -78,7 +93,7 @@ impl Disk for Timed<dyn Disk> {
     }
 
     fn sync_dir(&self, path: &Path) -> Result<()> {
-        self.world.lock().charge_sync(self.server);
+        self.charge_sync(path);
         self.inner.sync_dir(path)
     }
 

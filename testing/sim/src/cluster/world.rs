@@ -12,6 +12,7 @@ use engine::{Handler, InterestObserver, Job};
 use super::hardware::{Hardware, TaskClock};
 use super::link::Connection;
 use super::network::{Network, Packet};
+use super::shard_syncs::ShardSyncs;
 use super::wal_thread::WalThread;
 use crate::message::{Message, is_for_clients, text};
 use crate::plant::Planted;
@@ -96,6 +97,7 @@ pub(crate) struct World {
     pub(crate) hardware: Vec<Hardware>,
     pub(super) network: Network,
     pub(super) task: Option<TaskClock>,
+    pub(super) shard_syncs: ShardSyncs,
     last_id: u64,
 }
 
@@ -113,6 +115,7 @@ impl World {
             hardware: Vec::new(),
             network: Network::default(),
             task: None,
+            shard_syncs: ShardSyncs::default(),
             last_id: 0,
         }
     }

@@ -3,16 +3,15 @@
 //! A leader keeps checkpointed entries that live followers still need, until the WAL needs the space.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use multiraft::{GroupId, Position};
+use multiraft::Position;
 use store::disk::{self, Failure};
 use store::stream::{CheckpointDone, CheckpointJob, Error as StoreError};
 
 use super::condition::StoreCondition;
 use super::{Replica, Stage};
-use crate::input::{JobResult, StreamInput};
+use crate::input::JobResult;
 use crate::shard::context::Context;
 use crate::shared::Shared;
 use crate::wal_batch::Record;
@@ -46,12 +45,15 @@ impl Replica {
             // Only Raft's own entries were applied since the last one.
             return self.checkpoint_covers(cx, covers);
         }
+        self.spawn_checkpoint(cx, covers);
+    }
+
+    /// Starts the job of a checkpoint. No other job may be running.
+    pub(super) fn spawn_checkpoint(&mut self, cx: &mut Context, covers: Option<Position>) {
         match self.stream.checkpoint() {
             Ok(job) => {
-                let (shared, group) = (Arc::clone(&cx.shared), self.group);
-                cx.shared.host.spawn(Box::new(move || run_job(&shared, group, job)));
+                cx.spawn(self.group, move |shared| run_job(shared, job));
                 self.checkpoints.start(covers);
-                cx.jobs += 1;
             }
             Err(error) => self.fail(cx, &Failure::of(&error)),
         }
@@ -66,6 +68,7 @@ impl Replica {
         let job = self.checkpoints.finish()?;
         self.stream.checkpoint_done(result).inspect_err(|error| self.fail(cx, &Failure::of(error))).ok()?;
         self.checkpoint_covers(cx, job.covers);
+        self.continue_after_salvage(cx);
         Some(Finished { has_garbage: self.stream.store().has_garbage(), is_repeated: job.is_repeated })
     }
 
@@ -128,12 +131,12 @@ impl Replica {
     }
 }
 
-fn run_job(shared: &Shared, group: GroupId, job: CheckpointJob) {
+fn run_job(shared: &Shared, job: CheckpointJob) -> JobResult {
     let began = shared.host.now().monotonic;
     // The shard would wait for ever after a panic.
     let result = catch_unwind(AssertUnwindSafe(job))
         .unwrap_or_else(|_| Err(StoreError::Failed { reason: "its checkpoint panicked".to_owned() }));
     shared.counters.checkpoints.fetch_add(1, Relaxed);
     shared.counters.slow_checkpoints.record("a checkpoint", began, shared.host.now().monotonic);
-    shared.post(group, StreamInput::JobDone(Box::new(JobResult::Checkpoint(result))));
+    JobResult::Checkpoint(result)
 }

@@ -34,6 +34,10 @@ impl Replica {
             return;
         }
         self.condition.enter(StoreCondition::Failed(Arc::clone(&failure.reason)));
+        let error = ErrorCode::STREAM_OFFLINE_REASON.because(&failure.reason);
+        if self.salvage.take_saving().is_some() {
+            self.requests.refuse_taken(&mut *cx.outgoing, &error);
+        }
         if self.is_replicated() {
             self.leave_group(cx);
         } else {
@@ -47,7 +51,7 @@ impl Replica {
             // A failure during recovery would only repeat, and keep the other streams down too.
             cx.shared.health.require_restart(failure.reason.to_string());
         }
-        self.refuse_early(cx, &ErrorCode::STREAM_OFFLINE_REASON.because(&failure.reason));
+        self.refuse_early(cx, &error);
         self.recovered(cx);
         self.touch(cx);
     }

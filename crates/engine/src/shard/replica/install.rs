@@ -8,6 +8,7 @@ use multiraft::{Membership, NodeId, Position, SnapshotMeta};
 use store::disk::Failure;
 
 use super::condition::StoreCondition;
+use super::salvage::Salvage;
 use super::{Replica, Stage};
 use crate::frame::SnapshotPoint;
 use crate::shard::context::Context;
@@ -51,7 +52,7 @@ impl Replica {
     }
 
     /// Lets a job delete the files if that would keep the shard waiting. Returns false if it does not.
-    fn begin_deletion(&mut self, cx: &mut Context) -> bool {
+    pub(super) fn begin_deletion(&mut self, cx: &mut Context) -> bool {
         if !self.is_durable() || self.condition == StoreCondition::Deleted || cx.is_deletion_brief(self.group)
         {
             return false;
@@ -100,7 +101,7 @@ impl Replica {
         if installed != Installed::Step {
             self.checkpoints.add_dirty(chunk.len());
         }
-        self.salvage = Vec::new();
+        self.salvage = Salvage::default();
         Some(installed)
     }
 

@@ -128,7 +128,6 @@ impl Replica {
         }
         let early = self.requests.take_early();
         self.drive(cx, Stream::lead);
-        self.stream.set_replicated(self.is_replicated());
         self.advance_clients(cx);
         self.reconfigure(cx);
         // A new stream's first entry is not synced on its own, so it must not carry clients' commands.

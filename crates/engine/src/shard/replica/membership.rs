@@ -3,20 +3,18 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use jetstream::effect::Effects;
 use jetstream::stream::BARE;
-use jetstream::{Outside, Stream};
+use jetstream::{Response, Stream};
 use multiraft::{HardState, Membership, Position, Start};
 use store::disk::Failure;
-use store::stream::Error as StoreError;
 
 use super::condition::StoreCondition;
+use super::salvage::{AfterSalvage, Salvage, Saving};
 use super::{Replica, Replication, Stage};
 use crate::catalogue::{ReplicaId, Rescue};
-use crate::draft::checkpoint_now;
 use crate::frame::{Condition, ReplicaReport, Survivor};
 use crate::input::Assign;
-use crate::raft_log::{Descriptor, is_command, position};
+use crate::raft_log::{Descriptor, Tail, is_command};
 use crate::shard::context::Context;
 use crate::wal_batch::Record;
 
@@ -38,8 +36,8 @@ impl Replica {
     pub(super) fn leave_group(&mut self, cx: &mut Context) {
         if self.is_readable() {
             let unapplied = cx.raft.unapplied(self.group).into_iter().zip(self.applied.index + 1..);
-            self.salvage =
-                unapplied.map_while(|(entry, index)| (entry.index == index).then_some(entry)).collect();
+            let entries = unapplied.map_while(|(entry, index)| (entry.index == index).then_some(entry));
+            self.salvage = Salvage::Entries(entries.collect());
         }
         self.stop_raft(cx);
         self.set_stage(cx, Stage::Abstaining);
@@ -77,7 +75,7 @@ impl Replica {
 
     /// Makes the replica run under the id that the catalogue assigns, and gives Raft the target membership.
     pub(super) fn reconcile(&mut self, cx: &mut Context) {
-        if self.failure().is_some() {
+        if self.failure().is_some() || self.salvage.is_saving() {
             return;
         }
         let assignment = Arc::clone(&self.asset.assignment);
@@ -133,7 +131,7 @@ impl Replica {
             // An entry was applied in part. The reopened replica returns here with its log.
             return self.reopen_later(cx);
         }
-        if !self.has_usable_store() && !self.wipe(cx) {
+        if !self.has_usable_store() && (self.begin_deletion(cx) || !self.wipe(cx)) {
             return;
         }
         let end = self.salvaged_end();
@@ -144,14 +142,16 @@ impl Replica {
         self.set_replicated(false);
         if self.stream.is_installing() {
             // The received messages are newer than these entries.
-            self.salvage.clear();
+            self.salvage = Salvage::default();
             if let Err(error) = self.call(cx, Stream::abandon_install) {
                 return self.fail(cx, &Failure::of(&error));
             }
         }
-        if !self.apply_salvage(cx, end, |_, _, _| Ok(())) {
-            return;
-        }
+        self.apply_salvage(cx, end);
+        self.save_salvage(cx, end, AfterSalvage::Found { id, epoch });
+    }
+
+    fn join_as_founder(&mut self, cx: &mut Context, id: ReplicaId, epoch: u32, end: Position) {
         tracing::warn!(
             "{self} continues from this server's copy, at sequence {}",
             self.stream.state().last_sequence
@@ -174,10 +174,22 @@ impl Replica {
         if self.failure().is_some() {
             return true;
         }
+        if self.salvage.is_saving() {
+            return false;
+        }
         self.retire(cx);
-        let is_partial = self.condition.needs_wipe() || self.stream.is_installing();
-        !self.is_checkpointing()
-            && (is_partial || self.apply_salvage(cx, self.salvaged_end(), |_, _, _| Ok(())))
+        if self.is_checkpointing() {
+            return false;
+        }
+        if self.condition.needs_wipe() || self.stream.is_installing() {
+            return true;
+        }
+        if !matches!(self.salvage, Salvage::Saved) {
+            let end = self.salvaged_end();
+            self.apply_salvage(cx, end);
+            self.save_salvage(cx, end, AfterSalvage::Wait);
+        }
+        matches!(self.salvage, Salvage::Saved)
     }
 
     /// Whether a rescue can continue from its store. A partly installed file stream is better than nothing.
@@ -187,27 +199,40 @@ impl Replica {
     }
 
     fn salvaged_end(&self) -> Position {
-        self.salvage.last().map_or(self.applied, position)
+        self.salvage.end().unwrap_or(self.applied)
     }
 
-    /// Applies the salvaged entries without Raft, calls `amend`, and checkpoints the result as covering `end`.
-    pub(super) fn apply_salvage(
-        &mut self,
-        cx: &mut Context,
-        end: Position,
-        amend: impl FnOnce(&mut Stream, &mut dyn Outside, &mut Effects) -> Result<(), StoreError>,
-    ) -> bool {
-        let (entries, is_durable) = (std::mem::take(&mut self.salvage), self.is_durable());
-        let result = self.call(cx, |stream, outside, effects| {
+    /// Applies the salvaged entries without Raft. The result counts as the state at `end`.
+    pub(super) fn apply_salvage(&mut self, cx: &mut Context, end: Position) {
+        let entries = self.salvage.take_entries();
+        self.call(cx, |stream, outside, effects| {
             let applied = stream.applied();
             for entry in entries.iter().filter(|entry| is_command(entry) && entry.index > applied) {
                 stream.apply(outside, effects, entry.index, &entry.payload);
             }
             stream.cover(end.index);
-            amend(stream, outside, effects)?;
-            if is_durable { checkpoint_now(stream) } else { Ok(()) }
         });
-        result.inspect_err(|error| self.fail(cx, &Failure::of(error))).is_ok()
+    }
+
+    /// Checkpoints the applied salvage, and continues with `next` once that is durable.
+    pub(super) fn save_salvage(&mut self, cx: &mut Context, end: Position, next: AfterSalvage) {
+        self.salvage = Salvage::Saving(Box::new(Saving { end, next }));
+        if self.is_durable() { self.spawn_checkpoint(cx, None) } else { self.continue_after_salvage(cx) }
+    }
+
+    /// Does what has waited for the checkpoint of a salvage, if anything.
+    pub(super) fn continue_after_salvage(&mut self, cx: &mut Context) {
+        let Some(Saving { end, next }) = self.salvage.take_saving().map(|saving| *saving) else { return };
+        match next {
+            AfterSalvage::Found { id, epoch } => self.join_as_founder(cx, id, epoch, end),
+            AfterSalvage::Start { hard_state, purges, mut purged } => {
+                for respond in purges.into_iter().filter_map(|token| self.requests.take_responder(token)) {
+                    respond(&mut *cx.outgoing, Ok(Response::Purged(std::mem::take(&mut purged))));
+                }
+                self.join_alone(cx, Tail { base: end, entries: Vec::new(), hole: None }, hard_state);
+            }
+            AfterSalvage::Wait => (self.applied, self.salvage) = (end, Salvage::Saved),
+        }
     }
 
     pub(in crate::shard) fn membership_changed(&mut self, cx: &mut Context) {
@@ -217,10 +242,8 @@ impl Replica {
         let is_replicated = members.members().any(|peer| peer != own);
         if is_replicated != self.is_replicated() {
             self.set_replicated(is_replicated);
-            if !self.stream.is_leading() {
-                // A sole replica that starts to lead takes that for a restart, and ends its memory consumers. This
-                // one takes over from a peer, so `update_serving` tells the stream only afterwards.
-                self.stream.set_replicated(true);
+            if !is_replicated && !self.stream.is_leading() {
+                self.stream.inherit_consumers();
             }
             // Until now a start could take its configuration from the catalogue, which peers cannot repeat.
             if is_replicated && self.checkpoints.released() > 0 && self.stream.newest_checkpoint() == BARE {

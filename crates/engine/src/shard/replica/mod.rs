@@ -28,6 +28,7 @@ mod repair;
 mod requests;
 mod retained_log;
 mod role;
+mod salvage;
 mod status;
 
 use std::cell::RefCell;
@@ -38,7 +39,7 @@ use api::jetstream::stream::Storage;
 use jetstream::effect::Effects;
 use jetstream::limits::Limits;
 use jetstream::{Outside, Stream};
-use multiraft::{Entry, GroupId, Position};
+use multiraft::{GroupId, Position};
 use store::Timestamp;
 
 use super::context::Context;
@@ -59,6 +60,7 @@ pub(super) use open::Unopened;
 use requests::Requests;
 use role::Role;
 pub(super) use role::Stage;
+use salvage::Salvage;
 
 pub(super) struct Replica {
     pub(super) group: GroupId,
@@ -87,8 +89,7 @@ pub(super) struct Replica {
     pending_check: Option<Box<PendingCheck>>,
     deadline: Option<Timestamp>,
     applied: Position,
-    /// Unapplied entries from before it left its group. Only a rescue uses them.
-    salvage: Vec<Entry>,
+    salvage: Salvage,
     /// Repair requests sent for the current damage.
     repair_attempts: u32,
 }
@@ -168,7 +169,7 @@ impl Replica {
             pending_check: None,
             deadline: None,
             applied: Position::default(),
-            salvage: Vec::new(),
+            salvage: Salvage::default(),
             repair_attempts: 0,
         }
     }

@@ -1,23 +1,22 @@
 //! Opens a replica from its files and its log, and closes it.
 
-use std::sync::Arc;
-
 use api::error::jetstream::ErrorCode;
 use api::jetstream::stream::PersistMode;
+use jetstream::Stream;
 use jetstream::stream::OpenError;
-use jetstream::{Response, Stream};
-use multiraft::Position;
+use multiraft::{HardState, Position};
 use store::disk::Failure;
-use store::stream::{CHECKPOINT, Damage, Error as StoreError};
+use store::stream::{CHECKPOINT, Damage};
 
 use super::condition::StoreCondition;
+use super::salvage::{AfterSalvage, Salvage};
 use super::{Replica, Replication, Stage};
-use crate::catalogue::{Asset, Assignment, ReplicaId};
+use crate::catalogue::ReplicaId;
 use crate::health::Fault;
 use crate::input::Assign;
-use crate::raft_log::{Descriptor, GroupLog};
+use crate::raft_log::{GroupLog, Tail};
 use crate::shard::context::Context;
-use crate::storage::{OpenHints, Storage};
+use crate::stream_files::Loaded;
 
 /// What opening found out, for [`Replica::start`].
 pub(in crate::shard) struct Findings {
@@ -37,42 +36,26 @@ pub(in crate::shard) struct Unopened {
 }
 
 impl Replica {
-    /// Opens the stream at its last checkpoint. If its peers can replace files that cannot be opened, a
+    /// Makes the replica of a loaded stream. If its peers can replace files that could not be opened, a
     /// placeholder takes their place.
     pub(in crate::shard) fn open(
         cx: &mut Context,
-        assign: &mut Assign,
+        assign: &Assign,
+        loaded: Loaded,
     ) -> Result<(Box<Self>, Findings), Unopened> {
-        let asset = Arc::clone(&assign.asset);
-        let own = asset.assignment.replica_on(cx.shared.cluster.load().node);
-        let descriptor =
-            assign.log.descriptor.clone().unwrap_or_else(|| initial_descriptor(&asset.assignment, own));
-        let is_member = own == Some(descriptor.replica);
-        let is_usable = is_member && !assign.is_suspended && !descriptor.is_retired;
-        let is_alone = is_usable && descriptor.is_alone();
-        let hints = OpenHints {
-            confirmed: assign.log.checkpoint,
-            is_replayed: assign.is_replayed,
-            is_replicated: !is_alone,
-        };
-        // Opening removes and creates files, so they are listed first.
-        let old_files = (!is_member).then(|| cx.shared.storage.stream_files(asset.group));
-        let opened = match assign.draft.take().and_then(|draft| draft.adopt()) {
-            Some(stream) => Ok((stream, Vec::new())),
-            None if is_alone => open_only_copy(&cx.shared.storage, &asset, hints, &assign.log),
-            None => cx.shared.storage.open_stream(&asset, hints),
-        };
+        let Loaded { stream: opened, descriptor, is_usable, is_alone, old_files } = loaded;
+        let asset = &assign.asset;
         let (mut stream, damage, condition) = match opened {
             Ok((stream, damage)) => (stream, damage, StoreCondition::Intact),
             Err(error) => {
                 let failure = Failure::of(&error);
                 let (is_only_copy, is_shortage) =
                     (is_alone || asset.assignment.replicas.len() == 1, failure.is_shortage);
-                cx.report(&asset, Fault::Lost(failure));
+                cx.report(asset, Fault::Lost(failure));
                 let placeholder = if is_only_copy || is_shortage {
                     Err(error)
                 } else {
-                    cx.shared.storage.placeholder(&asset)
+                    cx.shared.storage.placeholder(asset)
                 };
                 let stream = placeholder.map_err(|error| Unopened { error, is_only_copy, is_shortage })?;
                 (stream, Vec::new(), StoreCondition::Missing)
@@ -117,7 +100,7 @@ impl Replica {
 
     /// Starts the only copy of a stream, salvaging what it can.
     fn start_alone(&mut self, cx: &mut Context, log: &GroupLog) {
-        let mut tail = log.tail(self.stream.applied(), self.stream.newest_checkpoint());
+        let tail = log.tail(self.stream.applied(), self.stream.newest_checkpoint());
         self.role.enter(Stage::Starting);
         self.stream.cover(tail.base.index);
         if log.end().index == 0 && tail.base.index == 0 && self.stream.is_bare() {
@@ -128,46 +111,40 @@ impl Replica {
             cx.wal.lazy += 1;
         }
         let is_purged = cx.reopens.has_purge(self.group);
-        if tail.hole.is_some() || is_purged {
-            // The log continues after everything that it ever held, because the WAL refuses a reused index.
-            let last = std::cmp::max_by_key(log.end(), tail.base, |position| position.index);
-            // The purge takes an index of its own, so that each index names one state.
-            let end =
-                Position { index: last.index + u64::from(is_purged), term: last.term.max(is_purged.into()) };
-            (self.salvage, tail.base) = (std::mem::take(&mut tail.entries), end);
-            if let Some(first) = tail.hole {
-                let damage = Damage::somewhere(format!("WAL entries from index {first} are missing"));
-                cx.report(&self.asset, Fault::Damaged(damage));
-            }
-            let is_applied = if is_purged {
-                self.purge_salvage(cx, end)
-            } else {
-                self.apply_salvage(cx, end, |_, _, _| Ok(()))
-            };
-            if !is_applied {
-                return;
-            }
+        if tail.hole.is_none() && !is_purged {
+            return self.join_alone(cx, tail, log.hard_state);
         }
+        // The log continues after everything that it ever held, because the WAL refuses a reused index.
+        let last = std::cmp::max_by_key(log.end(), tail.base, |position| position.index);
+        // The purge takes an index of its own, so that each index names one state.
+        let end =
+            Position { index: last.index + u64::from(is_purged), term: last.term.max(is_purged.into()) };
+        self.salvage = Salvage::Entries(tail.entries);
+        if let Some(first) = tail.hole {
+            let damage = Damage::somewhere(format!("WAL entries from index {first} are missing"));
+            cx.report(&self.asset, Fault::Damaged(damage));
+        }
+        if is_purged {
+            self.stream.discard_messages();
+        }
+        self.apply_salvage(cx, end);
+        let purged = if is_purged { self.call(cx, Stream::purge_discarded) } else { Ok(0) };
+        let purged = match purged {
+            Ok(purged) => purged,
+            Err(error) => return self.fail(cx, &Failure::of(&error)),
+        };
+        let purges = cx.reopens.take_purges(self.group).into_iter();
+        let purges = purges.map(|respond| self.requests.register(respond)).collect();
+        self.save_salvage(cx, end, AfterSalvage::Start { hard_state: log.hard_state, purges, purged });
+    }
+
+    /// Starts the group of the only copy, whose files are at the base of `tail`.
+    pub(super) fn join_alone(&mut self, cx: &mut Context, tail: Tail, hard_state: HardState) {
         self.continue_after(tail.base);
-        let start = tail.start(&self.descriptor, log.hard_state);
+        let start = tail.start(&self.descriptor, hard_state);
         // The WAL may end before the checkpoint, and has to know where the log continues.
         self.release(cx, u64::MAX);
         self.join_group(cx, start, Stage::Starting);
-    }
-
-    /// Applies the salvaged log up to `end` and the waiting purges. Returns false if the stream has failed again.
-    fn purge_salvage(&mut self, cx: &mut Context, end: Position) -> bool {
-        self.stream.discard_messages();
-        let mut purged = 0;
-        let is_done = self.apply_salvage(cx, end, |stream, outside, effects| {
-            stream.purge_discarded(outside, effects).map(|count| purged = count)
-        });
-        if is_done {
-            for respond in cx.reopens.take_purges(self.group) {
-                respond(&mut *cx.outgoing, Ok(Response::Purged(std::mem::take(&mut purged))));
-            }
-        }
-        is_done
     }
 
     /// Starts a replica that has peers. Nothing is salvaged: what is missing comes from the leader.
@@ -181,10 +158,10 @@ impl Replica {
         let descriptor = &self.descriptor;
         let has_lost_entries = log.has_hole() || !is_installing && tail.base.index > log.end().index;
         if !is_usable || descriptor.has_joined() && has_lost_entries {
-            self.salvage = tail.entries;
+            self.salvage = Salvage::Entries(tail.entries);
             self.retire(cx);
         } else if !descriptor.has_joined() {
-            self.salvage = tail.entries;
+            self.salvage = Salvage::Entries(tail.entries);
             let start = descriptor.start_at(Position::default(), log.hard_state);
             self.join_group(cx, start, Stage::Installing);
         } else if is_installing || self.condition.needs_wipe() {
@@ -224,36 +201,5 @@ impl Replica {
         cx.agenda.move_deadline(self.group, self.deadline.take(), None);
         self.interest.clear(&mut *cx.outgoing, &self.account.name);
         self.requests.refuse_taken(&mut *cx.outgoing, &error.into());
-    }
-}
-
-/// Opens a stream without peers. If its checkpoint is lost and the log holds its whole history, its blocks are deleted:
-/// replayed onto them, a purge or a limit would remove messages that were stored after it.
-fn open_only_copy(
-    storage: &Storage,
-    asset: &Asset,
-    hints: OpenHints,
-    log: &GroupLog,
-) -> Result<(Stream, Vec<Damage>), OpenError> {
-    let (stream, damage) = storage.open_stream(asset, hints)?;
-    let has_only_blocks = stream.applied() == 0 && damage.iter().any(|own| own.file == CHECKPOINT);
-    if !has_only_blocks || !log.is_whole() || log.entries.is_empty() {
-        return Ok((stream, damage));
-    }
-    drop(stream);
-    storage.wipe_stream(asset.group).map_err(StoreError::from)?;
-    Ok((storage.open_stream(asset, OpenHints::empty(false))?.0, damage))
-}
-
-/// The descriptor of a replica that has none in the WAL. Any but a founder has yet to join.
-fn initial_descriptor(assignment: &Assignment, own: Option<ReplicaId>) -> Descriptor {
-    match own {
-        Some(id) if assignment.is_sole() => {
-            Descriptor { epoch: assignment.epoch, ..Descriptor::founder(id, &[id], assignment.version) }
-        }
-        Some(id) if assignment.epoch == 0 && assignment.founders.contains(&id) => {
-            Descriptor::founder(id, &assignment.founders, 0)
-        }
-        _ => Descriptor::default(),
     }
 }

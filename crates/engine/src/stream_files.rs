@@ -1,0 +1,82 @@
+//! The disk work of opening a replica. It needs nothing of the shard, so a worker can do it.
+
+use jetstream::Stream;
+use jetstream::stream::OpenError;
+use multiraft::NodeId;
+use store::stream::{CHECKPOINT, Damage, Error as StoreError};
+
+use crate::catalogue::{Asset, Assignment, ReplicaId};
+use crate::draft::Draft;
+use crate::raft_log::{Descriptor, GroupLog};
+use crate::storage::{OpenHints, Storage};
+
+/// What is known about a replica before its files are read.
+pub(crate) struct Source<'a> {
+    pub(crate) asset: &'a Asset,
+    pub(crate) log: &'a GroupLog,
+    pub(crate) is_replayed: bool,
+    pub(crate) is_suspended: bool,
+    pub(crate) draft: Option<Box<Draft>>,
+}
+
+/// A replica's stream at its last checkpoint.
+pub(crate) struct Loaded {
+    pub(crate) stream: Result<(Stream, Vec<Damage>), OpenError>,
+    pub(crate) descriptor: Descriptor,
+    /// The replica may continue under the id in its descriptor.
+    pub(crate) is_usable: bool,
+    /// It is usable, and its group has no other member.
+    pub(crate) is_alone: bool,
+    /// The files from before the opening, if the catalogue has removed their replica.
+    pub(crate) old_files: Option<Vec<String>>,
+}
+
+/// Opens the replica on the server `node`. It syncs only if the stream has files.
+pub(crate) fn load(storage: &Storage, node: NodeId, source: Source<'_>) -> Loaded {
+    let Source { asset, log, is_replayed, is_suspended, draft } = source;
+    let own = asset.assignment.replica_on(node);
+    let descriptor = log.descriptor.clone().unwrap_or_else(|| initial_descriptor(&asset.assignment, own));
+    let is_member = own == Some(descriptor.replica);
+    let is_usable = is_member && !is_suspended && !descriptor.is_retired;
+    let is_alone = is_usable && descriptor.is_alone();
+    let hints = OpenHints { confirmed: log.checkpoint, is_replayed, is_replicated: !is_alone };
+    // Opening removes and creates files, so they are listed first.
+    let old_files = (!is_member).then(|| storage.stream_files(asset.group));
+    let stream = match draft.and_then(|draft| draft.adopt()) {
+        Some(stream) => Ok((stream, Vec::new())),
+        None if is_alone => open_only_copy(storage, asset, hints, log),
+        None => storage.open_stream(asset, hints),
+    };
+    Loaded { stream, descriptor, is_usable, is_alone, old_files }
+}
+
+/// Opens a stream without peers. If its checkpoint is lost and the log holds its whole history, its blocks are deleted:
+/// replayed onto them, a purge or a limit would remove messages that were stored after it.
+fn open_only_copy(
+    storage: &Storage,
+    asset: &Asset,
+    hints: OpenHints,
+    log: &GroupLog,
+) -> Result<(Stream, Vec<Damage>), OpenError> {
+    let (stream, damage) = storage.open_stream(asset, hints)?;
+    let has_only_blocks = stream.applied() == 0 && damage.iter().any(|own| own.file == CHECKPOINT);
+    if !has_only_blocks || !log.is_whole() || log.entries.is_empty() {
+        return Ok((stream, damage));
+    }
+    drop(stream);
+    storage.wipe_stream(asset.group).map_err(StoreError::from)?;
+    Ok((storage.open_stream(asset, OpenHints::empty(false))?.0, damage))
+}
+
+/// The descriptor of a replica that has none in the WAL. Any but a founder has yet to join.
+fn initial_descriptor(assignment: &Assignment, own: Option<ReplicaId>) -> Descriptor {
+    match own {
+        Some(id) if assignment.is_sole() => {
+            Descriptor { epoch: assignment.epoch, ..Descriptor::founder(id, &[id], assignment.version) }
+        }
+        Some(id) if assignment.epoch == 0 && assignment.founders.contains(&id) => {
+            Descriptor::founder(id, &assignment.founders, 0)
+        }
+        _ => Descriptor::default(),
+    }
+}
