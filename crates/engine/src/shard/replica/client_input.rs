@@ -42,7 +42,9 @@ impl Replica {
                     );
                 });
             }
-            StreamInput::Pull(_) | StreamInput::Ack(_) if !self.stream.is_leading() => self.relay(cx, input),
+            StreamInput::Pull(_) | StreamInput::Ack(_) if !self.stream.is_leading() => {
+                self.courier().relay(cx, input)
+            }
             StreamInput::Pull(message) => self.drive_leader(cx, |stream, outside, effects| {
                 let name = message.subject.rsplit(|byte| *byte == b'.').next().unwrap_or_default();
                 stream.handle_pull(outside, effects, &String::from_utf8_lossy(name), incoming(&message));

@@ -142,7 +142,7 @@ impl Replica {
             }
             Effect::AnswerForOrigin(answers) => {
                 self.entry.answers_for_origin.store(answers, Relaxed);
-                self.update_fallback_interest(cx);
+                self.subscriber(cx).update_fallback(cx);
             }
             Effect::Checkpoint => self.begin_checkpoint(cx),
             Effect::Erased => {
@@ -157,11 +157,11 @@ impl Replica {
             }
             Effect::ConsumerAdded(name, number, config) => {
                 self.entry.put_consumer(name.clone(), ConsumerEntry { number, config });
-                self.update_consumer_interest(cx, &name);
+                self.subscriber(cx).update_consumer(cx, &name);
             }
             Effect::ConsumerRemoved(name) => {
                 self.entry.remove_consumer(&name);
-                self.update_consumer_interest(cx, &name);
+                self.subscriber(cx).update_consumer(cx, &name);
             }
         }
     }

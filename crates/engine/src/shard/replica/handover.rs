@@ -14,10 +14,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use jetstream::consumer::{LEADERSHIP_CHANGE, cancel_handover};
 use jetstream::effect::{Effect, Effects};
-use multiraft::NodeId;
+use multiraft::{GroupId, NodeId};
 
 use super::relay::{self, Relay};
-use super::{Replica, Stage};
 use crate::catalogue::ReplicaId;
 use crate::frame::{FLOW_CONTROL_VERSION, HandoverFrame, StreamFrame};
 use crate::host::Lane;
@@ -56,17 +55,21 @@ enum Offer {
 }
 
 /// Clients that have arrived before this leader serves.
-struct Import {
-    clients: Bytes,
+pub(super) struct Import {
+    pub(super) clients: Bytes,
     from: NodeId,
     term: u64,
     deadline: Duration,
 }
 
 impl Handover {
-    /// Whether [`Replica::advance_clients`] has work left.
+    /// Whether any clients are on their way.
     pub(super) fn is_pending(&self) -> bool {
         self.export.is_some() || self.import.is_some()
+    }
+
+    pub(super) fn is_exporting(&self) -> bool {
+        self.export.is_some()
     }
 
     fn take_export(&mut self, cx: &Context) -> Option<Box<Export>> {
@@ -74,10 +77,17 @@ impl Handover {
     }
 }
 
-impl Replica {
-    /// Takes the clients out of the stream, which must stop serving before its next turn.
-    pub(super) fn export_clients(&mut self, cx: &mut Context) {
-        let clients = self.call(cx, |stream, outside, effects| stream.export_handover(outside, effects));
+/// Moves a replica's clients between servers. It never calls the stream.
+pub(super) struct Courier<'a> {
+    pub(super) handover: &'a mut Handover,
+    pub(super) group: GroupId,
+    pub(super) account: &'a str,
+    pub(super) own: ReplicaId,
+}
+
+impl Courier<'_> {
+    /// Keeps the clients of a leader that stops serving.
+    pub(super) fn export(&mut self, cx: &mut Context, clients: Bytes) {
         if clients.is_empty() {
             return;
         }
@@ -90,20 +100,6 @@ impl Replica {
             deadline: cx.now.monotonic + WAIT_MAX,
         }));
         cx.shared.counters.handovers.fetch_add(1, Relaxed);
-    }
-
-    /// Whether it takes pulls and acks although it is handing over. A successor of an older version would not
-    /// share their queue group.
-    pub(super) fn takes_input_for_successor(&self, cx: &Context) -> bool {
-        let is_supported = |id: &ReplicaId| {
-            let view = cx.shared.cluster.load();
-            id.node() == view.node
-                || !view.is_online(id.node())
-                || view.supports(id.node(), FLOW_CONTROL_VERSION)
-        };
-        let is_draining = matches!(self.stage(), Stage::Draining { .. }) && self.stream.is_leading();
-        (is_draining || self.handover.export.is_some())
-            && self.asset.assignment.replicas.iter().all(is_supported)
     }
 
     /// Passes a pull or an ack to the next leader, or keeps it until there is one. Outside a handover it is dropped.
@@ -120,32 +116,18 @@ impl Replica {
         if let Some((frame, data)) = relay::encode(input) {
             // This lane never repeats a frame.
             let frame = StreamFrame::Handover(HandoverFrame::Relay(frame));
-            cx.send((self.group, to), Lane::Account(&self.account.name), frame, &data);
+            cx.send((self.group, to), Lane::Account(self.account), frame, &data);
         }
     }
 
     fn refuse_pull(&self, cx: &mut Context, input: StreamInput) {
         if let StreamInput::Pull(Inbound { reply: Some(reply), .. }) = input {
-            cx.outgoing.send(&self.account.name, &Outbound::new(&reply, LEADERSHIP_CHANGE, b""));
+            cx.outgoing.send(self.account, &Outbound::new(&reply, LEADERSHIP_CHANGE, b""));
         }
     }
 
-    /// Imports, sends or gives up the pending clients, as far as the state of the group allows.
-    pub(super) fn advance_clients(&mut self, cx: &mut Context) {
-        if !self.handover.is_pending() {
-            return;
-        }
-        self.advance_import(cx);
-        let was_exporting = self.handover.export.is_some();
-        self.advance_export(cx);
-        if was_exporting && self.handover.export.is_none() {
-            self.update_interest(cx);
-        }
-        self.update_transferring(cx);
-    }
-
-    /// Gives up the pending clients of a replica that leaves its group, without calling the stream.
-    pub(super) fn abandon_clients(&mut self, cx: &mut Context) {
+    /// Gives up the pending clients of a replica that leaves its group.
+    pub(super) fn abandon(&mut self, cx: &mut Context) {
         if let Some(import) = self.handover.import.take() {
             self.answer_offer(cx, import.from, import.term, false);
         }
@@ -158,13 +140,14 @@ impl Replica {
         self.cancel_export(cx);
     }
 
-    pub(in crate::shard) fn handle_handover_frame(
+    /// Returns the pull or ack that the frame has carried, if any.
+    pub(super) fn receive(
         &mut self,
         cx: &mut Context,
         from: NodeId,
         frame: HandoverFrame,
         data: Bytes,
-    ) {
+    ) -> Option<StreamInput> {
         match frame {
             HandoverFrame::Offer { term } if self.handover.import.is_some() => {
                 self.answer_offer(cx, from, term, false);
@@ -184,46 +167,49 @@ impl Replica {
                 }
                 None => {}
             },
-            HandoverFrame::Relay(frame) => {
-                relay::decode(frame, data).into_iter().for_each(|input| self.dispatch(cx, input));
-            }
+            HandoverFrame::Relay(frame) => return relay::decode(frame, data),
         }
-        self.advance_clients(cx);
+        None
     }
 
-    fn advance_import(&mut self, cx: &mut Context) {
-        // Followers learn of a leader before its first entry commits, and only then does it take up its role.
+    /// Takes the offered clients, unless the replica `may_start` to serve in their term and there is time left.
+    pub(super) fn take_due_import(&mut self, cx: &Context, may_start: bool) -> Option<Box<Import>> {
         let term = cx.raft.status(self.group).map(|status| status.term);
-        let may_start =
-            !self.stream.is_leading() && matches!(self.stage(), Stage::Following | Stage::Leading);
-        let is_due = |import: &mut Box<Import>| {
-            !may_start || term != Some(import.term) || cx.now.monotonic >= import.deadline
-        };
-        let Some(import) = self.handover.import.take_if(is_due) else { return };
-        let is_imported = self.stream.is_leading() && self.import_clients(cx, &import.clients);
-        if is_imported {
-            self.update_interest(cx);
-        }
+        self.handover
+            .import
+            .take_if(|import| !may_start || term != Some(import.term) || cx.now.monotonic >= import.deadline)
+    }
+
+    pub(super) fn answer(&self, cx: &mut Context, import: &Import, is_imported: bool) {
         self.answer_offer(cx, import.from, import.term, is_imported);
     }
 
-    fn advance_export(&mut self, cx: &mut Context) {
-        let Some(export) = &mut self.handover.export else { return };
+    /// Offers the exported clients to a new leader, or gives them up. If this replica leads again, it returns them
+    /// with the input that has waited.
+    pub(super) fn advance_export(
+        &mut self,
+        cx: &mut Context,
+        is_leading: bool,
+    ) -> Option<(Bytes, Vec<StreamInput>)> {
+        let export = self.handover.export.as_ref()?;
         if cx.now.monotonic >= export.deadline || cx.phase != Phase::Running {
-            return self.cancel_export(cx);
-        }
-        let Offer::Due { after_term } = export.offer else { return };
-        if self.stream.is_leading() {
-            if let Some(mut export) = self.handover.take_export(cx) {
-                self.import_clients(cx, &export.clients);
-                export.relay.take().into_iter().for_each(|input| self.dispatch(cx, input));
+            self.cancel_export(cx);
+        } else if let Offer::Due { after_term } = export.offer {
+            if is_leading {
+                let mut export = self.handover.take_export(cx)?;
+                return Some((export.clients, export.relay.take()));
             }
-            return;
+            self.offer(cx, after_term);
         }
+        None
+    }
+
+    fn offer(&mut self, cx: &mut Context, after_term: u64) {
+        let Some(export) = &mut self.handover.export else { return };
         let Some(status) = cx.raft.status(self.group).filter(|status| status.term > after_term) else {
             return;
         };
-        let Some(leader) = status.leader.filter(|peer| *peer != self.descriptor.replica.peer()) else {
+        let Some(leader) = status.leader.filter(|peer| *peer != self.own.peer()) else {
             return;
         };
         let (to, term) = (leader.node(), status.term);
@@ -233,14 +219,6 @@ impl Replica {
         if !(is_supported && cx.send((self.group, to), Lane::Append, frame, &export.clients)) {
             self.cancel_export(cx);
         }
-    }
-
-    /// Returns false if the clients cannot be read.
-    fn import_clients(&mut self, cx: &mut Context, clients: &[u8]) -> bool {
-        let result =
-            self.call(cx, |stream, outside, effects| stream.import_handover(outside, effects, clients));
-        self.touch(cx);
-        result.inspect_err(|error| tracing::warn!("{self} cannot take over pull requests: {error}")).is_ok()
     }
 
     fn answer_offer(&self, cx: &mut Context, to: NodeId, term: u64, is_imported: bool) {
@@ -255,11 +233,11 @@ impl Replica {
         export.relay.take().into_iter().for_each(|input| self.refuse_pull(cx, input));
         let mut effects = Effects::default();
         if let Err(error) = cancel_handover(&mut effects, &export.clients) {
-            tracing::warn!("{self} cannot end its pull requests: {error}");
+            tracing::warn!("JetStream cannot end the pull requests of group {}: {error}", self.group);
         }
         for effect in effects.queue {
             if let Effect::Send(status) = effect {
-                cx.outgoing.send(&self.account.name, &Outbound::new(&status.subject, &status.headers, b""));
+                cx.outgoing.send(self.account, &Outbound::new(&status.subject, &status.headers, b""));
             }
         }
     }

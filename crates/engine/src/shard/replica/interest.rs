@@ -5,18 +5,17 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use api::jetstream::staging::is_staged;
+use jetstream::Stream;
+use multiraft::GroupId;
 
-use super::{Replica, Stage};
 use crate::catalogue::Asset;
 use crate::cluster::ClusterView;
-use crate::directory::StreamEntry;
+use crate::directory::{AccountEntry, StreamEntry};
 use crate::handlers::{ApiHandler, BUCKETS, PublishHandler, Subscriptions, api_prefixes, takes_acks};
 use crate::host::{Outgoing, Subscription};
 use crate::shard::context::Context;
 use crate::shared::Shared;
 
-/// Maintenance rounds without a leader after which followers answer direct gets.
-const STANDBY_ROUNDS: u32 = 2;
 /// The queue group of direct gets and pulls, which clients cannot join. Only the nearest subscriber takes each.
 const SYSTEM_QUEUE: Option<&[u8]> = Some(b"_sys_");
 
@@ -64,16 +63,30 @@ fn direct_subjects(shared: &Shared, stream: Option<&str>) -> Vec<String> {
     api_prefixes(shared).flat_map(both).collect()
 }
 
-impl Replica {
-    pub(super) fn update_interest(&mut self, cx: &mut Context) {
-        let (shared, outgoing, account) = (&cx.shared, &mut *cx.outgoing, &self.account);
-        let (config, is_serving) = (self.entry.config(), self.is_serving());
+/// Brings a replica's subscriptions in line with its role and its stream.
+pub(super) struct Subscriber<'a> {
+    pub(super) interest: &'a mut Interest,
+    pub(super) group: GroupId,
+    pub(super) account: &'a Arc<AccountEntry>,
+    pub(super) entry: &'a Arc<StreamEntry>,
+    pub(super) stream: &'a Stream,
+    pub(super) is_serving: bool,
+    /// It takes pulls and acks for its successor.
+    pub(super) is_relaying: bool,
+    /// It is a current follower of a group that has had no leader for a while.
+    pub(super) is_standby: bool,
+}
+
+impl Subscriber<'_> {
+    pub(super) fn update(&mut self, cx: &mut Context) {
+        let (shared, outgoing, account) = (&cx.shared, &mut *cx.outgoing, self.account);
+        let (config, is_serving) = (self.entry.config(), self.is_serving);
         let subjects = if is_serving && !is_staged(&config) { &config.subjects[..] } else { &[] };
         self.interest.publishes.update(outgoing, &account.name, subjects.to_vec(), None, || {
             Arc::new(PublishHandler {
                 mailbox: Arc::clone(&cx.mailbox),
                 group: self.group,
-                stream: Arc::clone(&self.entry),
+                stream: Arc::clone(self.entry),
             })
         });
         // A standalone server has catch-all subscriptions for the rest.
@@ -95,17 +108,17 @@ impl Replica {
             self.interest.consumers.keys().cloned().collect()
         };
         for name in consumers {
-            self.update_consumer_interest(cx, &name);
+            self.update_consumer(cx, &name);
         }
-        self.update_fallback_interest(cx);
+        self.update_fallback(cx);
     }
 
-    pub(super) fn update_consumer_interest(&mut self, cx: &mut Context, name: &str) {
+    pub(super) fn update_consumer(&mut self, cx: &mut Context, name: &str) {
         if !cx.shared.config.clustered {
             return;
         }
-        let takes_input = self.is_serving() || self.takes_input_for_successor(cx);
-        let (shared, outgoing, account) = (&cx.shared, &mut *cx.outgoing, &self.account);
+        let takes_input = self.is_serving || self.is_relaying;
+        let (shared, outgoing, account) = (&cx.shared, &mut *cx.outgoing, self.account);
         let Some(consumer) = self.stream.consumer(name).filter(|_| takes_input) else {
             let ended = self.interest.consumers.remove(name).into_iter().flatten();
             return ended.for_each(|mut subscriptions| subscriptions.clear(outgoing, &account.name));
@@ -129,21 +142,17 @@ impl Replica {
 
     /// Direct gets that no stream leader answers: those of a leaderless stream, and those for a mirror's origin
     /// that is offline, is in another cluster or domain, or does not allow them.
-    pub(super) fn update_fallback_interest(&mut self, cx: &mut Context) {
+    pub(super) fn update_fallback(&mut self, cx: &mut Context) {
         if !cx.shared.config.clustered {
             return;
         }
-        let (shared, outgoing, account) = (&cx.shared, &mut *cx.outgoing, &self.account);
+        let (shared, outgoing, account) = (&cx.shared, &mut *cx.outgoing, self.account);
         let config = self.entry.config();
-        let was_current = (1..=self.applied.index).contains(&self.leader_watch.recent_commit());
-        let is_standby = self.stage() == Stage::Following
-            && self.leader_watch.leaderless_rounds() >= STANDBY_ROUNDS
-            && was_current;
-        let own = (is_standby && config.allow_direct).then_some(config.name.as_str());
+        let own = (self.is_standby && config.allow_direct).then_some(config.name.as_str());
         let answers_nearby =
             |origin: Arc<StreamEntry>| answers_direct_gets(&origin.asset.load(), &shared.cluster.load());
         let origin = config.mirror.as_ref().map(|mirror| mirror.name.as_str()).filter(|origin| {
-            self.is_serving()
+            self.is_serving
                 && self.entry.answers_for_origin.load(Relaxed)
                 && account.stream(origin.as_bytes()).is_none_or(|origin| !answers_nearby(origin))
         });

@@ -3,6 +3,9 @@
 use multiraft::Status;
 use store::Timestamp;
 
+/// Maintenance rounds without a leader after which followers answer direct gets.
+const STANDBY_ROUNDS: u32 = 2;
+
 #[derive(Debug, Default)]
 pub(super) struct LeaderWatch {
     /// The commit index at the last two rounds, older first.
@@ -36,6 +39,11 @@ impl LeaderWatch {
 
     pub(super) fn since(&self) -> Timestamp {
         self.since
+    }
+
+    /// Whether a follower that has applied `index` should answer direct gets, because no leader does.
+    pub(super) fn is_standby_at(&self, index: u64) -> bool {
+        self.leaderless_rounds >= STANDBY_ROUNDS && (1..=index).contains(&self.recent_commit())
     }
 
     pub(super) fn leaderless_rounds(&self) -> u32 {

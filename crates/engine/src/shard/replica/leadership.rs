@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
+use bytes::Bytes;
 use jetstream::{Request, Stream};
+use multiraft::NodeId;
 
 use super::read_barriers::{ReadBarriers, is_output};
 use super::requests::NO_REPLY;
@@ -13,7 +15,7 @@ use super::role::Leader;
 use super::{Replica, Stage};
 use crate::catalogue::ReplicaId;
 use crate::cluster::Succession;
-use crate::frame::{Body, FLOW_CONTROL_VERSION, StreamFrame};
+use crate::frame::{Body, FLOW_CONTROL_VERSION, HandoverFrame, StreamFrame};
 use crate::host::Lane;
 use crate::shard::context::Context;
 
@@ -57,7 +59,7 @@ impl Replica {
         }
         self.enter_stage(cx, stage);
         self.count_uncommitted(cx);
-        self.update_interest(cx);
+        self.subscriber(cx).update(cx);
         self.publish_leader(cx);
         self.touch(cx);
     }
@@ -71,7 +73,7 @@ impl Replica {
             refund(*leader, cx);
         }
         if stage == Stage::Abstaining {
-            self.abandon_clients(cx);
+            self.courier().abandon(cx);
         }
         self.update_transferring(cx);
     }
@@ -118,7 +120,7 @@ impl Replica {
                 if is_enabled { ErrorCode::CLUSTER_NOT_LEADER } else { ErrorCode::NOT_ENABLED_FOR_ACCOUNT };
             self.stop_serving(cx, &code.into());
             self.refuse_early(cx, &code.into());
-            self.update_interest(cx);
+            self.subscriber(cx).update(cx);
             self.publish_leader(cx);
             return self.recovered(cx);
         }
@@ -156,14 +158,14 @@ impl Replica {
         self.call(cx, Stream::follow);
         self.effects.proposal.clear();
         // Clients that hear of the change retry at once, and must not reach this server.
-        self.update_interest(cx);
+        self.subscriber(cx).update(cx);
         self.run_effects(cx);
         self.touch(cx);
     }
 
     /// Brings the leader's subscriptions and configuration in line with the catalogue.
     pub(super) fn reconfigure(&mut self, cx: &mut Context) {
-        self.update_interest(cx);
+        self.subscriber(cx).update(cx);
         if !self.is_serving() {
             return;
         }
@@ -248,7 +250,8 @@ impl Replica {
         let has_held_output = self.role.leader().is_some_and(|leader| !leader.barriers.is_empty());
         let is_busy = self.stream.has_in_flight() || has_held_output || self.has_backlog() || self.is_touched;
         if cx.now.monotonic >= since + if is_busy { DRAIN_MAX } else { DRAIN_MIN } {
-            self.export_clients(cx);
+            let clients = self.call(cx, Stream::export_handover);
+            self.courier().export(cx, clients);
             self.propose(cx);
             // Proposing may have failed the replica.
             if self.stage().is_leader() {
@@ -256,6 +259,67 @@ impl Replica {
                 cx.raft.transfer(self.group, Some(to.peer()));
             }
         }
+    }
+
+    /// Whether it takes pulls and acks although it is handing over. A successor of an older version would not
+    /// share their queue group.
+    pub(super) fn takes_input_for_successor(&self, cx: &Context) -> bool {
+        let is_supported = |id: &ReplicaId| {
+            let view = cx.shared.cluster.load();
+            id.node() == view.node
+                || !view.is_online(id.node())
+                || view.supports(id.node(), FLOW_CONTROL_VERSION)
+        };
+        let is_draining = matches!(self.stage(), Stage::Draining { .. }) && self.stream.is_leading();
+        (is_draining || self.handover.is_exporting())
+            && self.asset.assignment.replicas.iter().all(is_supported)
+    }
+
+    pub(in crate::shard) fn handle_handover_frame(
+        &mut self,
+        cx: &mut Context,
+        from: NodeId,
+        frame: HandoverFrame,
+        data: Bytes,
+    ) {
+        if let Some(input) = self.courier().receive(cx, from, frame, data) {
+            self.dispatch(cx, input);
+        }
+        self.advance_clients(cx);
+    }
+
+    /// Imports, sends or gives up the pending clients, as far as the state of the group allows.
+    fn advance_clients(&mut self, cx: &mut Context) {
+        if !self.handover.is_pending() {
+            return;
+        }
+        let is_leading = self.stream.is_leading();
+        // Followers learn of a leader before its first entry commits, and only then does it take up its role.
+        let may_start = !is_leading && matches!(self.stage(), Stage::Following | Stage::Leading);
+        if let Some(import) = self.courier().take_due_import(cx, may_start) {
+            let is_imported = is_leading && self.import_clients(cx, &import.clients);
+            if is_imported {
+                self.subscriber(cx).update(cx);
+            }
+            self.courier().answer(cx, &import, is_imported);
+        }
+        let (was_exporting, is_leading) = (self.handover.is_exporting(), self.stream.is_leading());
+        if let Some((clients, waiting)) = self.courier().advance_export(cx, is_leading) {
+            self.import_clients(cx, &clients);
+            waiting.into_iter().for_each(|input| self.dispatch(cx, input));
+        }
+        if was_exporting && !self.handover.is_exporting() {
+            self.subscriber(cx).update(cx);
+        }
+        self.update_transferring(cx);
+    }
+
+    /// Returns false if the clients cannot be read.
+    fn import_clients(&mut self, cx: &mut Context, clients: &[u8]) -> bool {
+        let result =
+            self.call(cx, |stream, outside, effects| stream.import_handover(outside, effects, clients));
+        self.touch(cx);
+        result.inspect_err(|error| tracing::warn!("{self} cannot take over pull requests: {error}")).is_ok()
     }
 }
 

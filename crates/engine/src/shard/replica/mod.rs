@@ -53,8 +53,8 @@ use crate::shared::Shared;
 use checkpointer::Checkpointer;
 use condition::StoreCondition;
 use digest::PendingCheck;
-use handover::Handover;
-use interest::Interest;
+use handover::{Courier, Handover};
+use interest::{Interest, Subscriber};
 use leader_watch::LeaderWatch;
 pub(super) use open::Unopened;
 use requests::Requests;
@@ -266,9 +266,32 @@ impl Replica {
             self.retry_repair(cx);
         }
         self.trim_retained(cx);
-        self.update_fallback_interest(cx);
+        self.subscriber(cx).update_fallback(cx);
         cx.agenda.reports.insert(self.group);
         self.leader_watch.leaderless_rounds()
+    }
+
+    fn subscriber(&mut self, cx: &Context) -> Subscriber<'_> {
+        Subscriber {
+            is_serving: self.is_serving(),
+            is_relaying: self.takes_input_for_successor(cx),
+            is_standby: self.stage() == Stage::Following
+                && self.leader_watch.is_standby_at(self.applied.index),
+            interest: &mut self.interest,
+            group: self.group,
+            account: &self.account,
+            entry: &self.entry,
+            stream: &self.stream,
+        }
+    }
+
+    fn courier(&mut self) -> Courier<'_> {
+        Courier {
+            handover: &mut self.handover,
+            group: self.group,
+            account: &self.account.name,
+            own: self.descriptor.replica,
+        }
     }
 
     /// Copies its consumers into the directory.

@@ -185,7 +185,7 @@ impl Replica {
     /// Ends the stream's consumers and sources because it is deleted. The replica still has to be closed.
     pub(in crate::shard) fn delete(&mut self, cx: &mut Context) {
         self.drive(cx, Stream::delete);
-        self.update_interest(cx);
+        self.subscriber(cx).update(cx);
         self.run_effects(cx);
         self.barrier_passed(cx, u64::MAX);
     }
