@@ -119,7 +119,7 @@ pub(super) fn start(
         bus.attach(&link);
         bus.accounts.everywhere().iter().for_each(|account| connection.attach_account(account));
         let driver = Outbound { connection: Arc::clone(&connection) };
-        tokio::spawn(Session::new(Arc::clone(bus), link, driver).with_immediate_ping().run(input))
+        Session::new(Arc::clone(bus), link, driver).with_immediate_ping().spawn(input)
     } else {
         tracing::info!(
             "{label} - Inbound gateway connection from {:?} ({}) registered",
@@ -133,7 +133,7 @@ pub(super) fn start(
         let own_cluster = running.options.name.clone();
         let announcer = Arc::new(Announcer { own_cluster, connection: Arc::clone(&connection) });
         bus.attach_with(&link, Arc::clone(&announcer) as _);
-        tokio::spawn(Session::new(Arc::clone(bus), link, Inbound { announcer }).run(input))
+        Session::new(Arc::clone(bus), link, Inbound { announcer }).spawn(input)
     };
     Ok(Started { connection, session })
 }

@@ -166,6 +166,6 @@ impl Pending {
         );
         service.bus.attach(link);
         service.notify(|observer| observer.leaf_connected(&leaf));
-        tokio::spawn(Session::new(Arc::clone(&service.bus), Arc::clone(link), self.driver).run(self.input))
+        Session::new(Arc::clone(&service.bus), Arc::clone(link), self.driver).spawn(self.input)
     }
 }

@@ -11,6 +11,7 @@ use hashbrown::HashMap;
 use protocol::client::encode as text;
 use protocol::error::{self, CloseReason, ParseError};
 use protocol::peer::{Link as LinkKind, Message, PeerLimits, PeerOp as Op, Step, encode, parse};
+use tokio::task::JoinHandle;
 use tokio::time::{sleep, sleep_until};
 
 use super::Label;
@@ -36,7 +37,7 @@ pub struct Input {
 }
 
 /// The behaviour of one kind of link. Its methods run on the link's task and must not block.
-pub trait Driver: Send {
+pub trait Driver: Send + 'static {
     /// The interval between PINGs, and how many may stay unanswered.
     fn ping_settings(&self, options: &Options) -> (Duration, u32);
 
@@ -164,13 +165,18 @@ impl<D: Driver> Session<D> {
         Self { first_ping: Duration::ZERO, ..self }
     }
 
-    /// Reads until the link closes, and returns the reason. Cancelling the future leaves the link registered.
-    pub async fn run(mut self, mut input: Input) -> CloseReason {
+    /// Starts a task that reads until the link closes, and returns the reason. Aborting it leaves the link registered.
+    pub fn spawn(mut self, mut input: Input) -> JoinHandle<CloseReason> {
+        // An `async fn` that owned its arguments would store them twice.
+        tokio::spawn(async move { self.run(&mut input).await })
+    }
+
+    async fn run(&mut self, input: &mut Input) -> CloseReason {
         let timer = sleep_until((clock::now() + self.first_ping).into());
         tokio::pin!(timer);
         loop {
             self.driver.update_limits(&self.context, &mut input.limits);
-            if self.work(&mut input) == Flow::Close || self.context.link.out.is_closing() {
+            if self.work(input) == Flow::Close || self.context.link.out.is_closing() {
                 break;
             }
             self.context.publisher.flush();
@@ -320,7 +326,7 @@ impl<D: Driver> Session<D> {
         interval
     }
 
-    fn end(mut self) -> CloseReason {
+    fn end(&mut self) -> CloseReason {
         self.context.bus.detach(&self.context.link);
         self.driver.closed(&mut self.context);
         let Context { bus, link, label, publisher, .. } = &mut self.context;

@@ -32,7 +32,7 @@ pub(super) fn start(service: &Arc<RouteService>, route: Arc<Link>, input: Input,
         service.bus.announce_info();
     }
     let driver = Route { service: Arc::clone(service) };
-    tokio::spawn(Session::new(Arc::clone(&service.bus), route, driver).run(input));
+    Session::new(Arc::clone(&service.bus), route, driver).spawn(input);
 }
 
 /// Puts the configured restrictions of interest on a connection.

@@ -152,3 +152,11 @@ impl Effects {
         self.queue.push_back(effect);
     }
 }
+
+/// Frees an empty queue that has never grown. Most streams are idle, and a busy one keeps its allocation.
+#[inline]
+pub fn release_if_small<T>(queue: &mut VecDeque<T>) {
+    if queue.is_empty() && queue.capacity() <= 4 {
+        *queue = VecDeque::new();
+    }
+}

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use jetstream::Stream;
 use jetstream::consumer::Budget;
-use jetstream::effect::Effect;
+use jetstream::effect::{Effect, release_if_small};
 
 use super::read_barriers::is_output;
 use super::{Replica, Stage};
@@ -34,6 +34,7 @@ impl Replica {
         }
         self.propose(cx);
         self.run_effects(cx);
+        release_if_small(&mut self.effects.queue);
         let deadline = self.stream.poll_timeout().filter(|_| self.is_readable());
         if deadline != self.deadline {
             cx.agenda.move_deadline(self.group, std::mem::replace(&mut self.deadline, deadline), deadline);

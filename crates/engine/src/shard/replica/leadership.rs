@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use jetstream::{Request, Stream};
 use multiraft::NodeId;
 
@@ -134,6 +134,8 @@ impl Replica {
         self.reconfigure(cx);
         // A new stream's first entry is not synced on its own, so it must not carry clients' commands.
         self.propose(cx);
+        // An idle stream should not keep the buffer of that entry.
+        self.effects.proposal = BytesMut::new();
         self.run_effects(cx);
         self.publish_leader(cx);
         self.recovered(cx);

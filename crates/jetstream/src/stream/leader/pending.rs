@@ -11,6 +11,7 @@ use hashbrown::HashMap;
 
 use super::counter::Counter;
 use super::pub_ack::Ack;
+use crate::effect::release_if_small;
 use crate::request::{Request, Token};
 use crate::stream::state::IdDigest;
 
@@ -220,6 +221,7 @@ impl PendingCommands {
         }
         if self.queue.is_empty() {
             self.subjects.take();
+            release_if_small(&mut self.queue);
         }
         Some(command)
     }
