@@ -42,9 +42,7 @@ pub(super) fn handle(replicas: &mut Replicas, tasks: &mut Tasks, group: GroupId,
         }
         StreamInput::Frame(from, frame, data) => handle_frame(replicas, group, from, *frame, data),
         input => {
-            let mut input = Some(input);
-            replicas.with(group, |replica, cx| input.take().map(|input| replica.handle(cx, input)));
-            if let Some(input) = input {
+            if let Some(input) = replicas.deliver(group, input) {
                 refuse_absent(replicas, group, input);
             }
         }

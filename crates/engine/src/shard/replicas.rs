@@ -81,7 +81,7 @@ impl Replicas {
     }
 
     /// Runs `work` on a replica. Returns `None` if the group has none here, or `work` has panicked. All changes of
-    /// a replica go through this function.
+    /// a replica go through this function or [`Self::deliver`].
     #[inline]
     pub(super) fn with<T>(
         &mut self,
@@ -90,6 +90,16 @@ impl Replicas {
     ) -> Option<T> {
         let (replica, cx) = (self.open.get_mut(&group)?, &mut self.cx);
         catch_unwind(AssertUnwindSafe(|| work(replica, cx))).map_err(|panic| self.evict(group, &*panic)).ok()
+    }
+
+    /// Passes a client's input to its replica, inside the same boundary. Returns it if the group has none here.
+    #[inline]
+    pub(super) fn deliver(&mut self, group: GroupId, input: StreamInput) -> Option<StreamInput> {
+        let Some(replica) = self.open.get_mut(&group) else { return Some(input) };
+        if let Err(panic) = catch_unwind(AssertUnwindSafe(|| replica.handle(&mut self.cx, input))) {
+            self.evict(group, &*panic);
+        }
+        None
     }
 
     #[cold]

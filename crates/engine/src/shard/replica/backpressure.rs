@@ -12,18 +12,22 @@ use crate::mailbox::{TURN_MESSAGES, Weighted};
 use crate::shard::context::Context;
 
 impl Replica {
-    /// Returns the input if it can be handled now. Otherwise it is queued or refused.
+    /// Whether the input can be handled now.
     #[inline]
-    pub(super) fn admit(&mut self, cx: &mut Context, input: StreamInput) -> Option<StreamInput> {
-        let is_message = is_message(&input);
-        let keeps_order = is_message
-            || matches!(input, StreamInput::Request(..) | StreamInput::Reconfigure | StreamInput::Probe(_));
-        let must_wait = keeps_order && self.has_backlog() || is_message && !self.takes_message(cx);
-        let is_blocked = is_message && cx.blocked.contains(&self.group);
-        if !must_wait && !is_blocked || !self.stream.is_leading() || self.failure().is_some() {
-            return Some(input);
-        }
-        let Some(leader) = self.role.leader_mut() else { return Some(input) };
+    pub(super) fn admits(&self, cx: &Context, input: &StreamInput) -> bool {
+        let must_wait = if is_message(input) {
+            self.has_backlog() || !self.takes_message(cx) || cx.blocked.contains(&self.group)
+        } else {
+            matches!(input, StreamInput::Request(..) | StreamInput::Reconfigure | StreamInput::Probe(_))
+                && self.has_backlog()
+        };
+        !must_wait || !self.stream.is_leading() || self.failure().is_some()
+    }
+
+    /// Queues or refuses input that is not admitted.
+    pub(super) fn hold_back(&mut self, cx: &mut Context, input: StreamInput) {
+        let is_blocked = is_message(&input) && cx.blocked.contains(&self.group);
+        let Some(leader) = self.role.leader_mut() else { return self.dispatch(cx, input) };
         // The API bounds the number of requests.
         let is_bounded = matches!(input, StreamInput::Request(..) | StreamInput::Reconfigure);
         if is_bounded || !is_blocked && leader.backlog.has_room(&cx.admission) {
@@ -36,7 +40,6 @@ impl Replica {
             // A mirror or source sees the gap instead, and asks again.
             message.reply.iter().for_each(|reply| self.refuse_publish(cx, reply));
         }
-        None
     }
 
     #[inline]

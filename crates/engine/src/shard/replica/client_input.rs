@@ -20,9 +20,7 @@ const TOO_MANY_REQUESTS: &[u8] = b"NATS/1.0 429 Too Many Requests\r\n\r\n";
 
 impl Replica {
     pub(in crate::shard) fn handle(&mut self, cx: &mut Context, input: StreamInput) {
-        if let Some(input) = self.admit(cx, input) {
-            self.dispatch(cx, input);
-        }
+        if self.admits(cx, &input) { self.dispatch(cx, input) } else { self.hold_back(cx, input) }
     }
 
     pub(super) fn dispatch(&mut self, cx: &mut Context, input: StreamInput) {
