@@ -62,6 +62,7 @@ mod storage;
 mod store_dir;
 mod stream;
 mod system;
+mod updates;
 mod waiting;
 mod walkthrough;
 

@@ -1,10 +1,12 @@
 //! A request that changes a stream takes effect for the very next message.
 
+use api::duration::Nanos;
 use api::jetstream::request::Purge;
 use api::jetstream::stream::StreamConfig;
 use bytes::{Bytes, BytesMut};
-use jetstream::Request;
 use jetstream::command::{Command, Store, Traits};
+use jetstream::effect::Effect;
+use jetstream::{Request, Response};
 use store::Timestamp;
 use store::stream::Expiry;
 
@@ -126,4 +128,30 @@ fn allowing_ttls_expires_the_messages_that_a_source_stored_before() {
     bench.restart();
     bench.pass(9_000_000_000);
     assert_eq!(bench.stream.state().messages, 1000);
+}
+
+/// Stores 2,500 messages, which take three expiry commands, and lowers `max_age` below their age. Each commit takes
+/// this long. Returns the number of messages in the answer.
+fn messages_after_lowering_max_age(commit_nanos: i64) -> u64 {
+    let mut bench = Bench::with(r#""max_age":0"#);
+    (0..2_500).for_each(|_| bench.publish("s.a", Bytes::new(), Bytes::new(), None));
+    bench.pass(2_000_000_000);
+    let config = Box::new(StreamConfig { max_age: Nanos(1_000_000_000), ..bench.config.clone() });
+    bench.request(Request::UpdateStream { config, version: 1 });
+    bench.holding = true;
+    for _ in 0..5 {
+        for effect in bench.settle() {
+            if let Effect::Reply(_, Ok(Response::Stream(info))) = effect {
+                return info.state.messages;
+            }
+        }
+        bench.world.now += commit_nanos;
+        bench.commit();
+    }
+    panic!("the update got no answer");
+}
+
+#[test]
+fn the_answer_to_an_update_waits_a_limited_time_for_expiry() {
+    assert_eq!([1_000, 600_000_000, 5_000_000_000].map(messages_after_lowering_max_age), [0, 500, 1_500]);
 }

@@ -54,16 +54,27 @@ impl Expirer {
             Self::Idle | Self::Delayed { .. } => None,
         };
         let delayed = |due: Timestamp| delay.map_or(due, |until| due.max(until));
-        let by_age = state
-            .rules
-            .max_age
-            .and_then(|age| Some(state.store.state().first_timestamp?.saturating_add(age)));
         // Only a dead letter keeps a message beyond its own TTL.
         let by_ttl = state
             .store
             .next_expiry()
             .map(|due| if state.dead_letters.is_empty() { due } else { delayed(due) });
-        by_age.map(delayed).into_iter().chain(by_ttl).min()
+        aged_at(state).map(delayed).into_iter().chain(by_ttl).min()
+    }
+
+    /// Starts the expiry if the oldest message had passed `max_age` at this time. Returns true if it had, and a
+    /// command is pending.
+    pub(super) fn expire_aged(
+        &mut self,
+        ctx: &mut Context<'_>,
+        proposer: &mut Proposer,
+        at: Timestamp,
+    ) -> bool {
+        if ctx.state.rules.is_staged || aged_at(&ctx.state).is_none_or(|due| due > at) {
+            return false;
+        }
+        self.handle_timeout(ctx, proposer);
+        matches!(self, Self::Pending)
     }
 
     /// Proposes the removal of the messages that are due.
@@ -86,6 +97,11 @@ impl Expirer {
         *self = Self::Pending;
         propose_expiry(ctx, proposer, &due);
     }
+}
+
+/// When the oldest message reaches `max_age`.
+fn aged_at(state: &ReplicatedState) -> Option<Timestamp> {
+    state.rules.max_age.and_then(|age| Some(state.store.state().first_timestamp?.saturating_add(age)))
 }
 
 /// Proposes the removal of expired messages, and markers for the subjects that this empties.

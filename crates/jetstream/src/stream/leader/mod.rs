@@ -23,6 +23,7 @@ mod request_info;
 mod requests;
 mod scheduler;
 mod sources;
+mod update_reply;
 mod validate;
 
 use api::ApiError;

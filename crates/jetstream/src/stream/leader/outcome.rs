@@ -129,6 +129,9 @@ impl Leader {
             align_replicas(ctx, &mut self.proposer);
         }
         match pending {
+            PendingCommand::Removal(Some(token)) if outcome == Outcome::Updated => {
+                self.answer_update(ctx, token)
+            }
             PendingCommand::Removal(Some(token)) | PendingCommand::ConsumerChange(Some(token)) => {
                 let response = self.response(ctx, outcome);
                 ctx.reply(token, response);
@@ -164,7 +167,7 @@ impl Leader {
             Outcome::Purged { messages_before } => {
                 Ok(Response::Purged(messages_before - ctx.state.store.state().messages))
             }
-            Outcome::Updated | Outcome::Imported => Ok(self.stream_response(ctx)),
+            Outcome::Imported => Ok(self.stream_response(ctx)),
             Outcome::ConsumerConfigured { id } => read::consumer_info(ctx, id).map(Response::Consumer),
             Outcome::ConsumerReset { id, sequence } => {
                 read::consumer_info(ctx, id).map(|info| Response::Reset { info, sequence })

@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use hashbrown::HashMap;
+use store::Timestamp;
 
 use super::counter::Counter;
 use super::pub_ack::Ack;
@@ -31,6 +32,25 @@ pub(super) enum PendingCommand {
     Background,
     /// Not a command, but a request that must see the commands before it.
     Request(Token, Box<Request>),
+    /// Not a command, but the answer to an update that must reflect the commands before it.
+    UpdateReply(UpdateReply),
+}
+
+impl PendingCommand {
+    /// The client of an entry that only waits for the commands before it.
+    fn waiting_client(&self) -> Option<Token> {
+        match self {
+            Self::Request(token, _) | Self::UpdateReply(UpdateReply { token, .. }) => Some(*token),
+            _ => None,
+        }
+    }
+}
+
+/// The answer to an update that is applied.
+#[derive(Debug)]
+pub(super) struct UpdateReply {
+    pub(super) token: Token,
+    pub(super) updated_at: Timestamp,
 }
 
 #[derive(Debug)]
@@ -201,7 +221,7 @@ impl PendingCommands {
                 self.consumer_changes += 1
             }
             PendingCommand::Background => self.background += 1,
-            PendingCommand::Request(..) => self.requests += 1,
+            PendingCommand::Request(..) | PendingCommand::UpdateReply(_) => self.requests += 1,
         }
         self.queue.push_back(command);
     }
@@ -217,7 +237,7 @@ impl PendingCommands {
                 self.consumer_changes -= 1
             }
             PendingCommand::Background => self.background -= 1,
-            PendingCommand::Request(..) => self.requests -= 1,
+            PendingCommand::Request(..) | PendingCommand::UpdateReply(_) => self.requests -= 1,
         }
         if self.queue.is_empty() {
             self.subjects.take();
@@ -247,24 +267,22 @@ impl PendingCommands {
         }
     }
 
-    /// Pops the oldest entry if it is a request, which means that all commands before it are applied.
+    /// Pops the oldest entry if it is no command, which means that all commands before it are applied.
     #[inline]
-    pub(super) fn pop_request(&mut self) -> Option<(Token, Box<Request>)> {
-        if self.requests == 0 || !matches!(self.queue.front(), Some(PendingCommand::Request(..))) {
+    pub(super) fn pop_request(&mut self) -> Option<PendingCommand> {
+        if self.requests == 0 {
             return None;
         }
-        match self.pop() {
-            Some(PendingCommand::Request(token, request)) => Some((token, request)),
-            _ => None,
-        }
+        self.queue.front()?.waiting_client()?;
+        self.pop()
     }
 
     /// Removes all waiting requests.
     pub(super) fn take_requests(&mut self) -> Vec<Token> {
         let mut tokens = Vec::with_capacity(std::mem::take(&mut self.requests));
         self.queue.retain(|command| {
-            let PendingCommand::Request(token, _) = command else { return true };
-            tokens.push(*token);
+            let Some(token) = command.waiting_client() else { return true };
+            tokens.push(token);
             false
         });
         tokens

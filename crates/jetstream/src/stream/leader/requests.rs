@@ -75,11 +75,13 @@ impl Leader {
     /// Executes the requests that no longer wait. A change of the consumers holds up the requests after it.
     #[inline]
     pub(crate) fn execute_ready_requests(&mut self, ctx: &mut Context<'_>, direct_gets: &mut DirectGets) {
-        while let Some((token, request)) = self.proposer.pending.pop_request() {
-            if self.proposer.pending.has_consumer_changes() {
-                self.proposer.pending.push(PendingCommand::Request(token, request));
-            } else {
-                self.execute(ctx, direct_gets, token, *request);
+        while let Some(waiting) = self.proposer.pending.pop_request() {
+            match waiting {
+                PendingCommand::UpdateReply(reply) => self.continue_update_reply(ctx, reply),
+                PendingCommand::Request(token, request) if !self.proposer.pending.has_consumer_changes() => {
+                    self.execute(ctx, direct_gets, token, *request);
+                }
+                held_up => self.proposer.pending.push(held_up),
             }
         }
     }
@@ -188,7 +190,8 @@ impl Leader {
         version: u64,
     ) -> Handled {
         if ctx.state.is_outdated(version) {
-            return Ok(Some(self.stream_response(ctx)));
+            self.answer_update(ctx, token);
+            return Ok(None);
         }
         let encoded = serde_json::to_vec(config).map_err(|error| ErrorCode::STREAM_UPDATE.because(error))?;
         self.proposer.propose(
