@@ -1,5 +1,11 @@
 //! Publishing: acknowledgements, expectations, duplicates, limits, roll-ups, expiry.
 
+use serde_json::json;
+use testkit::Client;
+use testkit::jetstream::{JetStream, header, server};
+
+use crate::target;
+
 transcripts! { "publish":
     acks,
     no_ack,
@@ -34,4 +40,21 @@ transcripts! { "publish":
     sizes_on_file,
     first_of_equal_headers,
     republished_is_what_is_kept,
+}
+
+#[tokio::test]
+async fn a_republished_delete_marker_names_the_message_that_it_replaces() {
+    let server = server(&target()).await;
+    let (mut js, mut watcher) = (JetStream::connect(&server).await, Client::ready(&server).await);
+    js.stream(json!({"name": "S", "subjects": ["s.*"], "max_age": 1_000_000_000, "allow_msg_ttl": true,
+        "subject_delete_marker_ttl": 60_000_000_000u64, "republish": {"src": "s.*", "dest": "out.$1"}}))
+        .await;
+    watcher.subscribe("out.b", "1").await;
+    watcher.flush().await;
+    js.publish("s.a", "x").await;
+    let replaced = js.publish("s.b", "x").await.to_string();
+    watcher.message().await;
+    let marker = watcher.message().await.headers;
+    assert_eq!(header(&marker, "Nats-Marker-Reason"), Some("MaxAge"));
+    assert_eq!(header(&marker, "Nats-Last-Sequence"), Some(&*replaced));
 }

@@ -111,12 +111,15 @@ pub(super) fn propose_expiry(ctx: &mut Context<'_>, proposer: &mut Proposer, due
     let markers = marker_ttl.map(|ttl| (ttl, emptied_subjects(state, &proposer.pending, due)));
     proposer.propose_expiry(ctx, due);
     if let Some((ttl, subjects)) = markers {
-        subjects.into_iter().for_each(|subject| propose_marker(ctx, proposer, subject, ttl));
+        for (replaced, subject) in subjects {
+            let marker = propose_marker(ctx, proposer, subject, ttl);
+            proposer.pending.note_marker(marker, replaced);
+        }
     }
 }
 
-/// The subjects that lose all their messages and do not end with a marker, ordered by their last sequence.
-fn emptied_subjects(state: &ReplicatedState, pending: &PendingCommands, due: &[u64]) -> Vec<Bytes> {
+/// The subjects that lose all their messages and do not end with a marker, each after its last sequence, ascending.
+fn emptied_subjects(state: &ReplicatedState, pending: &PendingCommands, due: &[u64]) -> Vec<(u64, Bytes)> {
     let mut counts: HashMap<Bytes, u64> = HashMap::new();
     for subject in due.iter().filter_map(|sequence| state.store.subject_of(*sequence).ok().flatten()) {
         *counts.entry(subject).or_default() += 1;
@@ -133,10 +136,11 @@ fn emptied_subjects(state: &ReplicatedState, pending: &PendingCommands, due: &[u
             known.marker_reason.is_none() && known.kv_operation != Some(b"PURGE")
         })
     });
-    emptied.into_iter().map(|(_, subject)| subject).collect()
+    emptied
 }
 
-fn propose_marker(ctx: &mut Context<'_>, proposer: &mut Proposer, subject: Bytes, ttl: Duration) {
+/// Returns the marker's sequence.
+fn propose_marker(ctx: &mut Context<'_>, proposer: &mut Proposer, subject: Bytes, ttl: Duration) -> u64 {
     let mut headers = Builder::new(96);
     headers.line(headers::MARKER_REASON, b"MaxAge");
     headers.line(headers::TTL, short_text(ttl).as_bytes());
@@ -145,5 +149,5 @@ fn propose_marker(ctx: &mut Context<'_>, proposer: &mut Proposer, subject: Bytes
     let timestamp = ctx.now();
     let accepted =
         Accepted { timestamp, expiry: Expiry::At(timestamp.saturating_add(ttl)), ..Accepted::default() };
-    proposer.propose_message(ctx, marker, accepted, Ack::None);
+    proposer.propose_message(ctx, marker, accepted, Ack::None)
 }

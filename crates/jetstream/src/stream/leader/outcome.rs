@@ -29,7 +29,8 @@ impl Leader {
     pub(crate) fn before_command(&mut self, state: &ReplicatedState, command: &Command<'_>) -> u64 {
         match *command {
             Command::Store(message) if state.rules.republish.is_some() => {
-                return state.store.subject_state(message.subject).map_or(0, |subject| subject.last);
+                let last = state.store.subject_state(message.subject).map(|subject| subject.last);
+                return last.or_else(|| self.proposer.pending.replaced_by(message.sequence)).unwrap_or(0);
             }
             Command::DeleteConsumer { id } | Command::ResetConsumer { id, .. }
                 if state.config().retention == Retention::Interest =>

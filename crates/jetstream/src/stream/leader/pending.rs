@@ -89,6 +89,8 @@ pub(super) struct PendingCommands {
     ids: HashMap<IdDigest, u64>,
     /// The sequence and value of each counter's newest pending message.
     counters: HashMap<Bytes, (u64, Counter)>,
+    /// The sequences of pending delete markers, each with that of the message it replaces.
+    markers: VecDeque<(u64, u64)>,
 }
 
 impl PendingCommands {
@@ -168,6 +170,15 @@ impl PendingCommands {
 
     pub(super) fn set_counter(&mut self, subject: Bytes, sequence: u64, counter: Counter) {
         self.counters.insert(subject, (sequence, counter));
+    }
+
+    pub(super) fn note_marker(&mut self, marker: u64, replaced: u64) {
+        self.markers.push_back((marker, replaced));
+    }
+
+    /// The message that the oldest pending message replaces, if that has this sequence and is a delete marker.
+    pub(super) fn replaced_by(&self, sequence: u64) -> Option<u64> {
+        self.markers.front().filter(|(marker, _)| *marker == sequence).map(|(_, replaced)| *replaced)
     }
 
     pub(super) fn subject(&self, literal: &[u8]) -> Option<PendingSubject> {
@@ -251,6 +262,7 @@ impl PendingCommands {
         self.messages -= 1;
         self.bytes -= message.size;
         self.removals -= usize::from(message.removes);
+        self.markers.pop_front_if(|(marker, _)| *marker == message.sequence);
         if let Some(id) = &message.id {
             self.ids.remove(id);
         }
