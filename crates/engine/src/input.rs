@@ -7,7 +7,7 @@ use std::time::Duration;
 use api::ApiError;
 use api::jetstream::consumer::ConsumerConfig;
 use api::jetstream::request::{StreamMove, StreamRequest};
-use api::jetstream::stream::{Placement, StreamInfo};
+use api::jetstream::stream::{Placement, StreamConfig, StreamInfo};
 use bytes::Bytes;
 use jetstream::{Request, Response, Stream};
 use multiraft::{Entry, GroupId, NodeId};
@@ -218,6 +218,12 @@ pub(crate) enum StreamChange {
         origin: NodeId,
     },
     Update(Box<StreamRequest>, Vec<Arc<ConsumerConfig>>),
+    /// Take over the configuration that the stream has applied, if the catalogue's version is older.
+    RestoreConfig {
+        group: GroupId,
+        config: Arc<StreamConfig>,
+        version: u64,
+    },
     Delete,
     /// Validate a restore and give it a group. The node is the request's origin.
     Reserve(Box<StreamRequest>, NodeId),

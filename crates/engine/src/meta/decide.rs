@@ -50,6 +50,18 @@ fn delete(asset: &Arc<Asset>) -> Command {
     Command::Delete { account: Arc::clone(&asset.account), name: asset.config.name.as_str().into() }
 }
 
+/// Each update raises the version by one. The stream asks again if these do not reach its own.
+fn restore_config(asset: &Arc<Asset>, config: &Arc<StreamConfig>, version: u64) -> Decision {
+    const UPDATES_MAX: usize = 64;
+    let update = |_| Command::Update {
+        account: Arc::clone(&asset.account),
+        config: Arc::clone(config),
+        assignment: None,
+    };
+    let commands: Vec<_> = (asset.config_version..version).take(UPDATES_MAX).map(update).collect();
+    Decision { asset: (!commands.is_empty()).then(|| Arc::clone(asset)), commands, ..Decision::default() }
+}
+
 /// The facts that the meta leader decides on.
 pub(super) struct Planner<'a> {
     pub(super) catalogue: &'a Catalogue,
@@ -145,6 +157,10 @@ impl Planner<'_> {
                 let command =
                     Command::Update { account: Arc::clone(&account.name), config: config.into(), assignment };
                 Ok(Decision::announced(existing?, command, Action::Modify, Some(guard)))
+            }
+            StreamChange::RestoreConfig { group, config, version } => {
+                let asset = existing.ok().filter(|asset| asset.group == group);
+                Ok(asset.map_or_else(Decision::default, |asset| restore_config(asset, &config, version)))
             }
             StreamChange::Delete => Ok(Decision::of(existing?, delete(existing?))),
             StreamChange::Reserve(request, origin) => {

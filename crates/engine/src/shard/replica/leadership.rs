@@ -171,6 +171,7 @@ impl Replica {
         if !self.is_serving() {
             return;
         }
+        self.restore_lost_updates(cx);
         let asset = self.entry.asset.load_full();
         let (version, applied) = (asset.config_version, self.stream.config_version());
         // Stores from before replication have no versions.

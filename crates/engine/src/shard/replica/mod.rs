@@ -19,6 +19,7 @@ mod interest;
 mod leader_watch;
 mod leadership;
 mod log;
+mod lost_updates;
 mod membership;
 mod open;
 mod quarantine;

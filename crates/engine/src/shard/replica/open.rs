@@ -79,6 +79,7 @@ impl Replica {
             self.start_replicated(cx, log, findings.is_usable);
         } else {
             self.start_alone(cx, log);
+            self.restore_lost_updates(cx);
         }
         self.reconcile(cx);
     }
