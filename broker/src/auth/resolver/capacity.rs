@@ -7,8 +7,7 @@ use super::key::AccountKey;
 use crate::bus::accounts::AccountSpec;
 
 /// Restores the `old` limits if the `new` ones raise memory or storage above the server's configured maximum. A
-/// cluster's capacity is not known here. An account without limits so far gets the new ones, so that it keeps access
-/// to its streams.
+/// cluster's capacity is not known here. An account without JetStream stays without it.
 pub(super) fn keep_limits_that_fit(
     options: &Options,
     key: AccountKey,
@@ -17,11 +16,10 @@ pub(super) fn keep_limits_that_fit(
 ) {
     let server = &options.jetstream;
     let is_single = server.enabled && options.cluster.is_none() && options.gateway.is_none();
-    let (true, Some(before), Some(after)) = (is_single, &old.jetstream, &new.jetstream) else { return };
+    let (true, Some(after)) = (is_single, &new.jetstream) else { return };
+    let before = old.jetstream.as_ref().map_or([0; 2], totals);
     let maxima = [("max_memory_store", server.max_memory_store), ("max_file_store", server.max_file_store)];
-    for ((option, max), (before, after)) in
-        maxima.into_iter().zip(totals(before).into_iter().zip(totals(after)))
-    {
+    for ((option, max), (before, after)) in maxima.into_iter().zip(before.into_iter().zip(totals(after))) {
         if let Some(max) = max.filter(|max| after > before.max(*max)) {
             tracing::error!(
                 "Account {key} keeps its JetStream limits: the pushed limit of {after} bytes exceeds {option} of {max} \
