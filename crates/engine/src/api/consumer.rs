@@ -49,6 +49,12 @@ fn read(ctx: &Ctx, stream: &str) -> Result<CreateConsumerRequest, ApiError> {
     Ok(request)
 }
 
+/// The error in the body of a create request, which nats-server reports before a missing API level.
+pub(super) fn unreadable_create(ctx: &Ctx, tokens: &[&str]) -> Option<ApiError> {
+    let ["CONSUMER", "CREATE" | "DURABLE", ..] = tokens else { return None };
+    ctx.body::<CreateConsumerRequest>().err()
+}
+
 fn check_name(name: &str) -> Result<(), ApiError> {
     if api::jetstream::name::has_path_separator(name) {
         return Err(ErrorCode::CONSUMER_NAME_CONTAINS_PATH_SEPARATORS.into());

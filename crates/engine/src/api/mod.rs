@@ -174,7 +174,13 @@ impl Api {
         } else if let Some(name) = ctx.request.probed_stream().map(str::to_owned) {
             return stream::answer_probe(ctx, outgoing, &name);
         } else if !ctx.meets_level() {
-            ErrorCode::REQUIRED_API_LEVEL
+            let error = consumer::unreadable_create(&ctx, &tokens);
+            return refusal::refuse(
+                ctx,
+                outgoing,
+                &tokens,
+                error.unwrap_or_else(|| ErrorCode::REQUIRED_API_LEVEL.into()),
+            );
         } else {
             return self.account_request(ctx, &tokens);
         };
