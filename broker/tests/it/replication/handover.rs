@@ -141,3 +141,27 @@ async fn pulls_follow_a_stream_that_moves_to_another_server() {
         assert_delivered(&cluster, &mut js, &["S"], sequence).await;
     }
 }
+
+#[tokio::test]
+async fn positions_beyond_the_last_delivery_follow_a_stepdown() {
+    let cluster = JetStreamCluster::start(&myelin(), 3).await;
+    cluster.api(0, "STREAM.CREATE.S", &json!({"name": "S", "subjects": ["a", "b"], "num_replicas": 3})).await;
+    let mut js = JetStream::connect(&cluster.servers()[cluster.stream_leader(0, "S").await]).await;
+    for (name, filter) in [("purged", "a"), ("waiting", "c")] {
+        js.consumer("S", json!({"durable_name": name, "ack_policy": "explicit", "filter_subject": filter}))
+            .await;
+    }
+    for subject in ["a", "b", "b"] {
+        js.publish(subject, "x").await;
+    }
+    js.ok("STREAM.PURGE.S", json!({"filter": "a"})).await;
+    js.request("$JS.API.CONSUMER.MSG.NEXT.S.waiting", "", r#"{"batch":1,"expires":50000000}"#).await;
+    let positions = async || {
+        let infos = [info(&cluster, "S", "purged").await, info(&cluster, "S", "waiting").await];
+        infos.map(|info| ["delivered", "ack_floor"].map(|key| info[key]["stream_seq"].as_u64().unwrap()))
+    };
+    let before = positions().await;
+    assert_eq!(before[0], [3, 3]);
+    cluster.move_leader("S", (cluster.stream_leader(0, "S").await + 1) % 3).await;
+    assert_eq!(positions().await, before);
+}

@@ -134,6 +134,7 @@ impl Transition<'_> {
                 self.state.count_dead_letter();
                 self.ack(sequence);
             }
+            Operation::Skipped { .. } => {}
         }
     }
 

@@ -27,6 +27,7 @@ const EXHAUSTED: u8 = 6;
 const PARKED: u8 = 7;
 const GIVEN_UP: u8 = 8;
 const DEAD_LETTERED: u8 = 9;
+const SKIPPED: u8 = 10;
 
 /// The causes in a `GIVEN_UP` operation.
 const MAX_DELIVER: u8 = 0;
@@ -71,6 +72,8 @@ pub(super) enum Operation {
     GivenUp { sequence: u64 },
     /// The dead letter of a message has been stored.
     DeadLettered { sequence: u64 },
+    /// The reported positions have passed messages that the consumer will not deliver. It needs peer protocol 3.
+    Skipped { delivered: u64, ack_floor: u64 },
 }
 
 /// The command of the current turn.
@@ -226,6 +229,10 @@ fn encode(operation: &Operation, out: &mut BytesMut) {
             out.put_byte(DEAD_LETTERED);
             out.put_number(sequence);
         }
+        Operation::Skipped { delivered, ack_floor } => {
+            out.put_byte(SKIPPED);
+            put_numbers(out, &[delivered, ack_floor]);
+        }
     }
 }
 
@@ -280,6 +287,7 @@ impl<'a> Operations<'a> {
                 Operation::GivenUp { sequence }
             }
             DEAD_LETTERED => Operation::DeadLettered { sequence: reader.number()? },
+            SKIPPED => Operation::Skipped { delivered: reader.number()?, ack_floor: reader.number()? },
             _ => return None,
         };
         let sound = match operation {
@@ -331,6 +339,7 @@ mod tests {
             Operation::Postponed { sequence: 8, at: Timestamp(-1) },
             Operation::Exhausted { sequence: 8 },
             Operation::Parked { sequence: u64::MAX },
+            Operation::Skipped { delivered: 400, ack_floor: 7 },
         ];
         for operation in rest {
             batch.push(operation, Timestamp(10));

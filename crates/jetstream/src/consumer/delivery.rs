@@ -96,19 +96,19 @@ impl Consumer {
             self.request_flow_control_for_acks(ctx);
         }
         self.settle_pulls(ctx, idle);
-        if let Some(leader) = &mut self.leader {
-            if idle == Idle::Congested {
-                leader.pace.not_before = Some(now.saturating_add(CONGESTION_PAUSE));
-            }
-            // nats-server does not search beyond the last message of a `no_wait` request, and after the first
-            // delivery it reports skipped messages only for a replicated consumer.
-            if idle == Idle::Empty
-                && (leader.push.is_some() || !leader.pulls.is_empty())
-                && (self.state.delivered.consumer == 0 || self.config.replicas(&ctx.facts.config) > 1)
-            {
-                leader.skipped = leader.next.saturating_sub(1);
-            }
-            leader.go_idle();
+        let Some(leader) = &mut self.leader else { return false };
+        if idle == Idle::Congested {
+            leader.pace.not_before = Some(now.saturating_add(CONGESTION_PAUSE));
+        }
+        leader.go_idle();
+        // nats-server does not search beyond the last message of a `no_wait` request, and after the first
+        // delivery it reports skipped messages only for a replicated consumer.
+        if idle == Idle::Empty
+            && (leader.push.is_some() || !leader.pulls.is_empty())
+            && (self.state.delivered.consumer == 0 || self.config.replicas(&ctx.facts.config) > 1)
+        {
+            let searched = leader.next.saturating_sub(1);
+            self.skip_to(ctx, searched, 0);
         }
         false
     }

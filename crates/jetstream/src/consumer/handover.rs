@@ -209,6 +209,7 @@ impl Consumer {
         self.activity = Activity {
             delivered_at: merge(self.activity.delivered_at, activity.delivered_at),
             acked_at: merge(self.activity.acked_at, activity.acked_at),
+            ..self.activity
         };
         leader.pin = leader.pin.take().or(pin);
         if let (Some(own), Some(carried)) = (&mut leader.push, push) {
@@ -266,7 +267,8 @@ impl Decoder<'_> {
     fn record(&mut self, tag: u8, consumers: &mut Vec<(u64, Clients)>) -> Option<()> {
         if tag == CONSUMER {
             let id = self.reader.number()?;
-            let activity = Activity { delivered_at: self.time()?, acked_at: self.time()? };
+            let activity =
+                Activity { delivered_at: self.time()?, acked_at: self.time()?, ..Activity::default() };
             consumers.push((id, Clients { activity, ..Clients::default() }));
             return Some(());
         }

@@ -50,10 +50,8 @@ impl Consumer {
         };
         info.delivered = describe(self.state.delivered, self.activity.delivered_at);
         info.ack_floor = describe(self.ack_floor(), self.activity.acked_at);
-        if let Some(leader) = &self.leader {
-            info.delivered.stream_seq = info.delivered.stream_seq.max(leader.skipped);
-            info.ack_floor.stream_seq = info.ack_floor.stream_seq.max(leader.purged_floor);
-        }
+        info.delivered.stream_seq = info.delivered.stream_seq.max(self.activity.skipped);
+        info.ack_floor.stream_seq = info.ack_floor.stream_seq.max(self.activity.purged_floor);
         info.num_waiting = self.leader.as_mut().map_or(0, |leader| leader.pulls.sweep(ctx, now) as i64);
         info
     }

@@ -60,10 +60,6 @@ pub(super) struct Leader {
     pub(super) backlog: Backlog,
     /// The reported ack floor.
     pub(super) floor: Position,
-    /// Consumer info reports at least this as delivered, because a waiting client's search or a purge has passed it.
-    pub(super) skipped: u64,
-    /// Consumer info reports an ack floor of at least this, because a purge has removed the messages before.
-    pub(super) purged_floor: u64,
     /// The messages up to this sequence are acknowledged, but still in the working state. Zero if there are none.
     pub(super) deferred_ack: u64,
     pub(super) queue: RedeliveryQueue,
@@ -160,8 +156,6 @@ impl Consumer {
             next: self.state.delivered.stream.saturating_add(1),
             backlog: Backlog::default(),
             floor: self.state.floor(),
-            skipped: 0,
-            purged_floor: 0,
             deferred_ack: 0,
             queue: RedeliveryQueue::default(),
             deadlines: Deadlines::default(),

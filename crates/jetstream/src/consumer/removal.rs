@@ -114,9 +114,9 @@ impl Consumer {
         };
         let Some(leader) = &mut self.leader else { return };
         leader.next = leader.next.max(start);
-        leader.skipped = leader.skipped.max(start.saturating_sub(1));
-        let floor = if self.state.is_holding() { start.saturating_sub(1) } else { leader.skipped };
-        leader.purged_floor = leader.purged_floor.max(floor);
+        let purged = start.saturating_sub(1);
+        let floor = if self.state.is_holding() { purged } else { purged.max(self.activity.skipped) };
+        self.skip_to(ctx, purged, floor);
         self.recount();
     }
 

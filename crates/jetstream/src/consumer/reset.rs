@@ -23,7 +23,7 @@ impl Consumer {
         let Some(leader) = &mut self.leader else { return };
         leader.committed = self.state.clone();
         leader.next = self.state.delivered.stream.saturating_add(1);
-        (leader.floor, leader.skipped, leader.purged_floor) = (self.state.floor(), 0, 0);
+        leader.floor = self.state.floor();
         leader.deferred_ack = 0;
         leader.queue.clear();
         leader.batch.forget_operations();

@@ -74,6 +74,9 @@ impl Consumer {
                 initial.sequences.remove_up_to(done);
             }
         });
+        if before.filters() != self.config.filters() {
+            (self.activity.skipped, self.activity.purged_floor) = (0, 0);
+        }
         let now = ctx.now();
         let Some(leader) = &mut self.leader else { return };
         leader.deadlines.rebuild(&self.state, &self.settings);
@@ -83,7 +86,6 @@ impl Consumer {
             // Messages that the old filter skipped after the last delivery may match now. A new leader would find
             // them too.
             leader.next = self.state.delivered.stream.saturating_add(1);
-            (leader.skipped, leader.purged_floor) = (0, 0);
         }
         let is_redirected = before.deliver_subject != self.config.deliver_subject;
         if is_redirected {
