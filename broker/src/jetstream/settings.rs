@@ -32,7 +32,6 @@ pub(super) fn from_options(bus: &Bus, options: &Options, capacity: Capacity) -> 
         resolves_accounts: options.trust.is_enabled(),
         hub_accounts: extension::hub_accounts(options),
         strict: jetstream.strict,
-        payload_max: options.limits.max_payload as usize,
         working_memory: capacity.working_memory(jetstream),
         tags: options.server_tags.clone(),
         unique_tag: jetstream.unique_tag.clone(),
@@ -78,6 +77,7 @@ fn of_server(options: &Options, capacity: Capacity) -> ServerLimits {
         request_batch_max: configured.max_request_batch.map(i64::from),
         waiting_bytes_max: engine::waiting_max(capacity.working_memory(&options.jetstream)),
         id_allowance: capacity.id_allowance(&options.jetstream),
+        payload_max: options.limits.max_payload as usize,
         queue_bytes_max: capacity.queue_bytes(options.limits.max_payload.into()),
         is_shared: options.trust.is_enabled()
             || options.accounts.iter().filter(|account| account.jetstream.is_some()).count() > 1,

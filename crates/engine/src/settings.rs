@@ -113,8 +113,6 @@ pub struct Settings {
     pub hub_accounts: Vec<String>,
     /// Whether unknown fields in requests are errors.
     pub strict: bool,
-    /// `max_payload`, which also limits restored messages.
-    pub payload_max: usize,
     /// `max_working_memory`.
     pub working_memory: u64,
     /// The server's placement tags.
@@ -139,7 +137,6 @@ impl Default for Settings {
             resolves_accounts: false,
             hub_accounts: Vec::new(),
             strict: true,
-            payload_max: 1 << 20,
             working_memory: 256 << 20,
             tags: Vec::new(),
             unique_tag: None,

@@ -72,6 +72,8 @@ pub struct ServerLimits {
     pub queue_bytes_max: usize,
     /// Several accounts have JetStream, so none of them may use up a server-wide limit.
     pub is_shared: bool,
+    /// `max_payload`, which also limits restored messages.
+    pub payload_max: usize,
     /// Limits of batch publishing.
     pub batch: BatchLimits,
     /// Myelin's extensions that every server which may host a replica supports.
@@ -98,6 +100,7 @@ impl Default for ServerLimits {
             id_allowance: 0,
             queue_bytes_max: usize::MAX,
             is_shared: false,
+            payload_max: 1 << 20,
             batch: BatchLimits::default(),
             features: Features::OWN,
             clustered: false,

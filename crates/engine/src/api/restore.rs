@@ -135,7 +135,7 @@ impl Restore {
         let timekeeper = Arc::clone(&shared);
         let clock = Box::new(move || timekeeper.now().wall);
         let outside = Isolated { host: Arc::clone(&shared.host), clock, limits: account.limits.load_full() };
-        let (storage, payload_max) = (Arc::clone(&shared.storage), shared.settings.load().payload_max);
+        let (storage, payload_max) = (Arc::clone(&shared.storage), shared.settings.load().limits.payload_max);
         let scopes = PublishScope::read_all(&ctx.request.message.headers);
         let restore = Self {
             advisory: RestoreComplete {

@@ -227,7 +227,8 @@ pub(super) fn import(ctx: Ctx, outgoing: &mut Outgoing, name: &str) {
     match checked {
         Err(error) => ctx.answer::<Imported>(outgoing, Err(error)),
         Ok((import, stream, pending)) => {
-            let request = Request::Import { import, payload_max: ctx.shared.settings.load().payload_max };
+            let request =
+                Request::Import { import, payload_max: ctx.shared.settings.load().limits.payload_max };
             ctx.ask(&stream, request, |answer| {
                 drop(pending);
                 Imported { state: info_of(answer).unwrap_or_default().state }

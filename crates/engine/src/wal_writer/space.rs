@@ -50,7 +50,7 @@ impl SpaceWatch {
         }
         // Messages in flight have yet to be written to the WAL and to their blocks. On a small volume, one
         // message can be larger than a segment.
-        let message = self.largest_commit.min(shared.settings.load().payload_max as u64);
+        let message = self.largest_commit.min(shared.settings.load().limits.payload_max as u64);
         let margin = (2 * shared.config.wal.segment_bytes).max(3 * message);
         (self.next_time, self.next_bytes) = (now + CHECK_EVERY, written + margin / CHECKS_PER_MARGIN);
         let is_full = !reserve.refill(margin);

@@ -133,6 +133,12 @@ impl Consumer {
         }
         let message = &candidate.message;
         let size = message.subject.len() + reply.len() + message.headers.len() + message.payload.len();
+        if let Some(time) =
+            leader.pace.rate_allows_at(ctx, size as u64, self.settings.rate).filter(|time| *time > now)
+        {
+            leader.pace.not_before = Some(time);
+            return Err(Idle::Later);
+        }
         let receiver = self.receiver(ctx, now, size, &mut candidate)?;
         self.record_delivery(ctx, &candidate, position, now);
         self.send(ctx, candidate.message, reply, receiver, now);

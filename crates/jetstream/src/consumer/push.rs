@@ -16,8 +16,6 @@ use crate::effect::{Effect, Send};
 const FLOW_ID_LENGTH: usize = 4;
 /// Shorter gaps between messages are not replayed, in nanoseconds.
 const REPLAY_GAP_MIN: i64 = 1_000_000;
-/// The burst that a rate limit allows, in nanoseconds of that rate.
-const RATE_BURST: i64 = 1_000_000_000;
 const SECOND: u64 = 1_000_000_000;
 
 /// The leader's state of a push consumer.
@@ -47,7 +45,7 @@ pub(super) struct Pace {
 }
 
 impl Pace {
-    /// When a message may be sent, or `None` for now.
+    /// When the replay policy allows a message, or `None` for now.
     pub(super) fn wait(&self, message: Timestamp, sequence: u64, now: Timestamp) -> Option<Timestamp> {
         let mut at = now;
         if let Some((last, sent)) = self.last
@@ -58,19 +56,31 @@ impl Pace {
                 at = at.max(Timestamp(sent.0.saturating_add(gap)));
             }
         }
-        at = at.max(Timestamp(self.paid_at.0.saturating_sub(RATE_BURST)));
         (at > now).then_some(at)
+    }
+
+    /// When the rate allows a message of this size. As on nats-server, the burst is the largest possible message.
+    pub(super) fn rate_allows_at(&self, ctx: &Context<'_>, size: u64, rate: u64) -> Option<Timestamp> {
+        if rate == 0 {
+            return None;
+        }
+        let configured = u64::try_from(ctx.facts.config.max_msg_size).ok().filter(|max| *max > 0);
+        let burst = configured.unwrap_or_else(|| ctx.outside.limits().server.payload_max as u64);
+        Some(Timestamp(self.paid_at.0.saturating_sub(nanos_at(rate, burst.saturating_sub(size)))))
     }
 
     /// Records a delivery. `rate` is in bytes per second, and zero for no limit.
     pub(super) fn sent(&mut self, message: Timestamp, size: u64, rate: u64, now: Timestamp) {
         self.last = Some((message, now));
         if rate > 0 {
-            let cost = u128::from(size) * u128::from(SECOND) / u128::from(rate);
-            let cost = i64::try_from(cost).unwrap_or(i64::MAX);
-            self.paid_at = Timestamp(self.paid_at.max(now).0.saturating_add(cost));
+            self.paid_at = Timestamp(self.paid_at.max(now).0.saturating_add(nanos_at(rate, size)));
         }
     }
+}
+
+/// The time that these bytes take at a rate in bytes per second.
+fn nanos_at(rate: u64, bytes: u64) -> i64 {
+    i64::try_from(u128::from(bytes) * u128::from(SECOND) / u128::from(rate)).unwrap_or(i64::MAX)
 }
 
 impl Push {
