@@ -29,6 +29,8 @@ use crate::stream::ttl::Ttl;
 const FIRE_MAX: usize = 1_000;
 /// Delay of all schedules after one could not fire, for lack of space or because its message awaits repair.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// A schedule that is stored after its time fires this much later, as on nats-server.
+const OVERDUE_DELAY: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Default)]
 pub(super) struct Scheduler {
@@ -38,6 +40,8 @@ pub(super) struct Scheduler {
     missed: BTreeSet<Firing>,
     /// Firings that wait for a pending message on their subject.
     blocked: Vec<Firing>,
+    /// Firings of overdue schedules, by the end of their delay.
+    delayed: BTreeSet<(Timestamp, Firing)>,
     not_before: Option<Timestamp>,
 }
 
@@ -70,9 +74,14 @@ impl Scheduler {
     /// When the next schedule fires. None does while an entry's worth of messages is pending, because many small
     /// schedules may each copy a large message.
     pub(super) fn poll_timeout(&self, state: &ReplicatedState, proposer: &Proposer) -> Option<Timestamp> {
-        let next = self.missed.first().or_else(|| state.schedules.next_after(self.cursor.as_ref()))?;
+        let next = self.missed.first().or_else(|| state.schedules.next_after(self.cursor.as_ref()));
+        let due = next
+            .map(|next| next.due)
+            .into_iter()
+            .chain(self.delayed.first().map(|(until, _)| *until))
+            .min()?;
         let may_fire = !state.config().sealed && proposer.pending.bytes() < ENTRY_BYTES as u64;
-        may_fire.then(|| self.not_before.map_or(next.due, |not_before| not_before.max(next.due)))
+        may_fire.then(|| self.not_before.map_or(due, |not_before| not_before.max(due)))
     }
 
     /// Proposes the messages of the schedules that are due. An error means that the store has failed.
@@ -86,13 +95,20 @@ impl Scheduler {
             if self.poll_timeout(&ctx.state, proposer).is_none_or(|due| due > now) {
                 break;
             }
-            let Some(firing) = self.take_next(&ctx.state) else { continue };
+            let Some(firing) = self.take_next(&ctx.state, now) else { continue };
             // A pending message may replace the schedule.
             if proposer.pending.subject(&firing.subject).is_some() {
                 self.blocked.push(firing);
                 continue;
             }
             let produced = match ctx.state.store.load(firing.sequence) {
+                Ok(Some(schedule))
+                    if firing.due <= schedule.timestamp
+                        && now < schedule.timestamp.saturating_add(OVERDUE_DELAY) =>
+                {
+                    self.delayed.insert((schedule.timestamp.saturating_add(OVERDUE_DELAY), firing));
+                    continue;
+                }
                 Ok(Some(schedule)) => produce(&proposer.view(ctx), &schedule).ok(),
                 // The message is lost on this replica. Only a command may remove its schedule.
                 Ok(None) => continue,
@@ -110,8 +126,14 @@ impl Scheduler {
     }
 
     /// Takes the earliest firing. Returns `None` if its schedule has changed.
-    fn take_next(&mut self, state: &ReplicatedState) -> Option<Firing> {
-        if let Some(firing) = self.missed.pop_first() {
+    fn take_next(&mut self, state: &ReplicatedState, now: Timestamp) -> Option<Firing> {
+        let is_delay_over = self.delayed.first().is_some_and(|(until, _)| *until <= now);
+        let behind = if is_delay_over {
+            self.delayed.pop_first().map(|(_, firing)| firing)
+        } else {
+            self.missed.pop_first()
+        };
+        if let Some(firing) = behind {
             return Some(firing).filter(|firing| state.schedules.get(&firing.subject) == Some(firing));
         }
         self.cursor = Some(state.schedules.next_after(self.cursor.as_ref())?.clone());
