@@ -156,7 +156,7 @@ impl Reader {
             ["meta.inf" | "meta.sum"] | ["obs", _, "meta.sum"] => Ok(Event::Other),
             ["msgs", name] if name.ends_with(".blk") => Ok(Event::Other),
             _ => Err(invalid(
-                "backups of nats-server 2.10 to 2.14 have no such file; upgrade older servers first",
+                "unexpected content: backups of nats-server 2.10 to 2.14 have no such file; upgrade older servers first",
             )),
         }
     }

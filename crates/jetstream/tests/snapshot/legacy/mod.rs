@@ -90,7 +90,7 @@ fn truncated_backups_links_and_foreign_paths_are_refused() {
     assert_eq!(refusal(&tar[..tar.len() - 1024]), "EOF");
     let header = memchr::memmem::rfind(&tar, b"meta.sum").unwrap();
     for (offset, patch, reason) in [
-        (0, "../../etc", "no such file"),
+        (0, "../../etc", "unexpected content"),
         (0, "/meta.sum", "no such file"),
         (0, "errors.txt", "the backup is incomplete"),
         (124, "7777777777\0", "exceed the limit"),
