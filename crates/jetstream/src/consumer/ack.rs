@@ -199,7 +199,7 @@ impl Consumer {
         let Some(leader) = &mut self.leader else { return };
         leader.queue.remove(sequence);
         if done {
-            leader.finished(&self.state, sequence);
+            self.floor.finished(&self.state, sequence);
         }
         leader.record(Operation::Acked { first: sequence, count: 1 }, now);
         // The consumer may be below `max_ack_pending` again.

@@ -89,15 +89,8 @@ impl Consumer {
                 leader.queue.remove(first);
             }
         }
-        if let Some(leader) = &mut self.leader
-            && (changed || sequence > leader.floor.stream)
-        {
-            // The floor also passes messages that were removed from the stream.
-            leader.finished(&self.state, sequence);
-            if !self.state.pending.is_empty() {
-                // Later messages that the filter skips join the floor with the next ack.
-                leader.floor.stream = leader.floor.stream.min(sequence);
-            }
+        if changed || sequence > self.floor.position().stream {
+            self.floor.finished_up_to(&self.state, sequence);
         }
         changed
     }

@@ -38,7 +38,11 @@ impl Consumer {
             if let Operation::AckedUpTo { sequence } = operation {
                 acked_up_to = acked_up_to.max(Some(sequence));
             }
+            let pending = transition.state.pending.len();
             transition.apply(operation, operations.at, cause);
+            if is_follower {
+                self.floor.observe(transition.state, operation, transition.state.pending.len() < pending);
+            }
         }
         let applied = transition.applied;
         self.dirty = true;

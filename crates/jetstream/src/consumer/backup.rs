@@ -14,6 +14,7 @@ use store::Timestamp;
 use super::Consumer;
 use super::activity::Activity;
 use super::dead_letters::clean;
+use super::floor::AckFloor;
 use super::settings::Settings;
 use super::state::{Cause, DeadLetterLog, Pending, Position, State};
 use crate::snapshot::document::{
@@ -101,6 +102,7 @@ impl Consumer {
             created,
             settings: Settings::new(&config),
             config: Arc::new(config),
+            floor: AckFloor::of(&state),
             state,
             dirty: true,
             fresh: true,

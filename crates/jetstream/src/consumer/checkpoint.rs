@@ -10,6 +10,7 @@ use store::Timestamp;
 use super::Consumer;
 use super::activity::Activity;
 use super::command::{put_cause, read_cause};
+use super::floor::AckFloor;
 use super::settings::Settings;
 use super::state::{DeadLetterLog, InitialValues, Pending, Position, State};
 use super::wire::{Put, Reader};
@@ -202,6 +203,7 @@ impl Consumer {
             created,
             config: Arc::new(config),
             settings,
+            floor: AckFloor::of(&state),
             state,
             dirty: false,
             fresh: false,

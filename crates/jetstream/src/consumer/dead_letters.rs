@@ -289,7 +289,7 @@ impl Consumer {
             dead_letters.remove(sequence);
             dead_letters.error = None;
         }
-        leader.finished(&self.state, sequence);
+        self.floor.finished(&self.state, sequence);
         leader.record(Operation::DeadLettered { sequence }, now);
         leader.ready = true;
     }

@@ -10,6 +10,7 @@ use store::stream::{Error, Message};
 
 use super::backlog::Backlog;
 use super::command::Operation;
+use super::floor::AckFloor;
 use super::leader::{Idle, Leader, POSITION_INTERVAL, put_decimal, send_status};
 use super::pull_queue::{Choice, Receiver};
 use super::redelivery::READ_AGAIN;
@@ -305,14 +306,14 @@ impl Consumer {
     fn record_delivery(&mut self, ctx: &Context<'_>, candidate: &Candidate, position: u64, now: Timestamp) {
         let tracked = !self.is_unacknowledged();
         let sequence = candidate.message.sequence;
-        let Self { leader, state, settings, config, activity, .. } = self;
+        let Self { leader, state, settings, config, activity, floor, .. } = self;
         let Some(leader) = leader else { return };
         let at = leader.batch.time(now);
         let operation = if candidate.delivery == 1 {
             leader.taken(state, sequence);
             state.deliver(sequence, position, at, if tracked { Await::Ack } else { Await::Apply });
             if !tracked {
-                leader.floor = state.floor();
+                *floor = AckFloor::of(state);
                 state.apply_delivery(sequence);
             }
             leader.subject_limit.delivered(settings, &candidate.message.subject, sequence);

@@ -58,8 +58,6 @@ pub(super) struct Leader {
     /// Where the search for the next new message begins.
     pub(super) next: u64,
     pub(super) backlog: Backlog,
-    /// The reported ack floor.
-    pub(super) floor: Position,
     /// The messages up to this sequence are acknowledged, but still in the working state. Zero if there are none.
     pub(super) deferred_ack: u64,
     pub(super) queue: RedeliveryQueue,
@@ -109,13 +107,6 @@ impl Leader {
         self.scratch.split().freeze()
     }
 
-    /// Advances the ack floor if no pending message precedes this finished one.
-    pub(super) fn finished(&mut self, state: &State, sequence: u64) {
-        if state.pending.first_key_value().is_none_or(|(first, _)| sequence < *first) {
-            self.floor = state.floor();
-        }
-    }
-
     /// Frees the memory that only a busy consumer needs.
     pub(super) fn go_idle(&mut self) {
         self.ready = false;
@@ -155,7 +146,6 @@ impl Consumer {
             committed: self.state.clone(),
             next: self.state.delivered.stream.saturating_add(1),
             backlog: Backlog::default(),
-            floor: self.state.floor(),
             deferred_ack: 0,
             queue: RedeliveryQueue::default(),
             deadlines: Deadlines::default(),
@@ -276,6 +266,7 @@ impl Consumer {
             None => served.into_iter().for_each(|reply| send_status(ctx, reply, status)),
         }
         self.state = leader.committed;
+        self.floor.limit_to(&self.state);
     }
 
     /// Whether `deliver` may find something to do.

@@ -16,6 +16,7 @@ mod command;
 mod dead_letters;
 mod deadlines;
 mod delivery;
+mod floor;
 mod flow_control;
 mod handover;
 mod inactivity;
@@ -65,6 +66,7 @@ use crate::effect::Effects;
 use crate::facts::StreamFacts;
 use crate::outside::Outside;
 use activity::Activity;
+use floor::AckFloor;
 use leader::Leader;
 use settings::Settings;
 use state::State;
@@ -160,6 +162,7 @@ pub struct Consumer {
     /// Its creation has not been announced, so its first leader reports whether it starts paused.
     fresh: bool,
     activity: Activity,
+    floor: AckFloor,
     leader: Option<Box<Leader>>,
 }
 
@@ -168,7 +171,19 @@ impl Consumer {
     /// the same state.
     pub fn started(name: Arc<str>, config: Arc<ConsumerConfig>, created: Timestamp, start: Start) -> Self {
         let (settings, state, activity) = (Settings::new(&config), start.into_state(), Activity::default());
-        Self { name, created, config, settings, state, dirty: true, fresh: true, activity, leader: None }
+        let floor = AckFloor::of(&state);
+        Self {
+            name,
+            created,
+            config,
+            settings,
+            state,
+            dirty: true,
+            fresh: true,
+            activity,
+            floor,
+            leader: None,
+        }
     }
 
     /// The name.
@@ -191,10 +206,9 @@ impl Consumer {
         &self.settings.filter
     }
 
-    /// The reported ack floor. As on nats-server, it moves when a message is acknowledged or removed, and not
-    /// when a delivery skips messages.
+    /// The reported ack floor.
     pub fn ack_floor(&self) -> Position {
-        self.leader.as_ref().map_or_else(|| self.state.floor(), |leader| leader.floor)
+        self.floor.position()
     }
 
     /// The last delivery.

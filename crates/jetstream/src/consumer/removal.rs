@@ -4,6 +4,7 @@ use store::stream::Removed;
 
 use super::advisory::Delivery;
 use super::settings::{Settings, keeps_messages};
+use super::state::Pending;
 use super::{Consumer, Context, RemoveReason};
 
 /// The reason in the advisory for a pending message that was removed.
@@ -13,13 +14,17 @@ impl Consumer {
     /// Handles the removal of one message.
     pub fn handle_removed(&mut self, ctx: &mut Context<'_>, removed: &Removed, reason: RemoveReason) {
         let sequence = removed.sequence;
-        let committed = self.leader.as_mut().map_or(&mut self.state, |leader| &mut leader.committed);
-        if committed.covers(sequence) && committed.is_holding() {
-            committed.remove(sequence);
-            self.dirty = true;
-        }
+        let committed = self.committed();
+        let is_held = committed.covers(sequence) && committed.is_holding();
+        self.dirty |= is_held;
         if self.leader.is_none() {
+            if is_held {
+                self.forget(sequence, reason);
+            }
             return;
+        }
+        if let Some(leader) = self.leader.as_mut().filter(|_| is_held) {
+            leader.committed.remove(sequence);
         }
         let fresh = self.leader.as_ref().is_some_and(|leader| sequence >= leader.next);
         let initial = self.state.initial.as_ref().is_some_and(|initial| sequence <= initial.up_to);
@@ -35,7 +40,7 @@ impl Consumer {
         }
         let parked = self.state.parked.contains(&sequence);
         let exhausted = self.state.exhausted.contains_key(&sequence);
-        let pending = self.state.remove(sequence);
+        let pending = self.forget(sequence, reason);
         let Some(leader) = &mut self.leader else { return };
         if parked {
             leader.subject_limit.removed(&self.settings, &removed.subject, sequence);
@@ -44,15 +49,10 @@ impl Consumer {
         if exhausted && matches!(reason, RemoveReason::Deleted | RemoveReason::SubjectPurged) {
             self.activity.acked_at = Some(ctx.now());
         }
-        if exhausted && matches!(reason, RemoveReason::Purged | RemoveReason::SubjectPurged) {
-            // The exhausted message has held the floor back.
-            leader.finished(&self.state, sequence);
-        }
         let Some(pending) = pending else { return };
         leader.queue.remove(sequence);
         leader.subject_limit.finished(&self.settings, &removed.subject);
         leader.ready = true;
-        leader.finished(&self.state, sequence);
         if reason == RemoveReason::Acked || self.is_ack_deferred(sequence) {
             return;
         }
@@ -63,6 +63,18 @@ impl Consumer {
         let delivery =
             Delivery { stream: sequence, consumer: pending.position, count: u64::from(pending.count) };
         self.advise_terminated(ctx, delivery, REMOVED_TEXT);
+    }
+
+    /// Takes a removed message out of the working state, and returns its entry if it was pending.
+    fn forget(&mut self, sequence: u64, reason: RemoveReason) -> Option<Pending> {
+        // An exhausted message has held the floor back, too.
+        let is_purged = matches!(reason, RemoveReason::Purged | RemoveReason::SubjectPurged);
+        let frees_floor = is_purged && self.state.exhausted.contains_key(&sequence);
+        let pending = self.state.remove(sequence);
+        if frees_floor || pending.is_some() {
+            self.floor.finished(&self.state, sequence);
+        }
+        pending
     }
 
     /// Handles the removal of messages, given in ascending order. The cost follows their number or that of
@@ -89,11 +101,11 @@ impl Consumer {
     pub fn handle_purged(&mut self, ctx: &mut Context<'_>, up_to: u64) {
         let waited = self.state.pending.first_key_value().is_some_and(|(first, _)| *first <= up_to);
         self.change_states(|state| state.purge(up_to));
+        self.floor.finished(&self.state, up_to);
         let now = ctx.now();
         let Some(leader) = &mut self.leader else { return };
         leader.queue.remove_up_to(up_to);
         leader.next = leader.next.max(up_to.saturating_add(1));
-        leader.finished(&self.state, up_to);
         if waited {
             self.activity.acked_at = Some(now);
         }

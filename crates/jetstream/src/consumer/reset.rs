@@ -6,6 +6,7 @@ use api::jetstream::consumer::DeliverPolicy;
 use store::stream::{Error as StoreError, StreamStore};
 
 use super::activity::Activity;
+use super::floor::AckFloor;
 use super::settings::timestamp_of;
 use super::start::Start;
 use super::{Consumer, Context, State};
@@ -19,11 +20,10 @@ impl Consumer {
     /// Completes a reset whose steps have been taken.
     pub fn finish_reset(&mut self, ctx: &mut Context<'_>, start: Start) {
         self.state = State { generation: self.state.generation + 1, ..start.into_state() };
-        (self.activity, self.dirty) = (Activity::default(), true);
+        (self.activity, self.floor, self.dirty) = (Activity::default(), AckFloor::of(&self.state), true);
         let Some(leader) = &mut self.leader else { return };
         leader.committed = self.state.clone();
         leader.next = self.state.delivered.stream.saturating_add(1);
-        leader.floor = self.state.floor();
         leader.deferred_ack = 0;
         leader.queue.clear();
         leader.batch.forget_operations();

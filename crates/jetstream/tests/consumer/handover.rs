@@ -331,3 +331,18 @@ fn followers_know_the_activity_times_and_report_no_backlog() {
         assert_eq!((&other.delivered, &other.ack_floor), (&leader.delivered, &leader.ack_floor));
     }
 }
+
+#[test]
+fn the_ack_floor_stays_before_an_exhausted_message_on_every_replica() {
+    let mut group = Group::new(json!({"max_deliver": 1}));
+    group.publish(3, 1);
+    group.leader.pull("a", "2");
+    group.leader.settle();
+    group.leader.ack(b"$JS.ACK.S.c.1.1.1.0.0", b"+ACK", None);
+    group.leader.ack(b"$JS.ACK.S.c.1.2.2.0.0", b"-NAK", None);
+    let leader = group.info();
+    assert_eq!((leader.ack_floor.stream_seq, leader.num_ack_pending), (1, 0));
+    let follower = group.follower().with(&mut group.leader.world, |consumer, ctx| consumer.info(ctx));
+    group.elect();
+    assert_eq!([follower.ack_floor.stream_seq, group.info().ack_floor.stream_seq], [1, 1]);
+}
