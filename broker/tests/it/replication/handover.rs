@@ -165,3 +165,17 @@ async fn positions_beyond_the_last_delivery_follow_a_stepdown() {
     cluster.move_leader("S", (cluster.stream_leader(0, "S").await + 1) % 3).await;
     assert_eq!(positions().await, before);
 }
+
+#[tokio::test]
+async fn a_stream_that_gains_peers_announces_its_leader() {
+    let cluster = JetStreamCluster::start(&myelin(), 3).await;
+    cluster.api(0, "STREAM.CREATE.S", &json!({"name": "S"})).await;
+    let leader = cluster.stream_leader(0, "S").await;
+    let mut listener = Client::ready(&cluster[leader]).await;
+    listener.subscribe("$JS.EVENT.ADVISORY.STREAM.LEADER_ELECTED.S", "1").await;
+    listener.flush().await;
+    cluster.api(0, "STREAM.UPDATE.S", &json!({"name": "S", "num_replicas": 3})).await;
+    cluster.await_replicas(0, "S").await;
+    let elected: Value = serde_json::from_str(&listener.message().await.payload).unwrap();
+    assert_eq!(elected["leader"], format!("n{leader}"));
+}

@@ -250,6 +250,10 @@ impl Replica {
                 self.begin_checkpoint(cx);
             }
             self.publish_leader(cx);
+            // For nats-server's clients, a restore or a scale-up from one replica ends with an election.
+            if is_replicated && self.stream.is_leading() {
+                self.announce_leader(cx);
+            }
             self.touch(cx);
         }
         if is_outgoing {
