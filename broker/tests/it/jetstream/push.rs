@@ -53,3 +53,29 @@ async fn messages_are_sent_for_the_sake_of_the_very_subject_only() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn a_new_deliver_subject_gets_the_pending_messages_first() {
+    let server = jetstream::server(&target()).await;
+    let (mut js, mut receiver) = (JetStream::connect(&server).await, Client::ready(&server).await);
+    let config =
+        |subject: &str| json!({"durable_name": "c", "ack_policy": "explicit", "deliver_subject": subject});
+    js.stream(json!({"name": "S"})).await;
+    receiver.subscribe("old", "1").await;
+    receiver.flush().await;
+    js.consumer("S", config("old")).await;
+    for payload in ["1", "2", "3"] {
+        js.publish("S", payload).await;
+    }
+    let first = [receiver.message().await, receiver.message().await, receiver.message().await];
+    js.ack(&first[1]).await;
+    receiver.op("UNSUB 1").await;
+    receiver.subscribe("new", "2").await;
+    receiver.flush().await;
+    js.until("CONSUMER.INFO.S.c", "no subscriber", |info| info["push_bound"].is_null()).await;
+    js.publish("S", "4").await;
+    js.consumer("S", config("new")).await;
+    for payload in ["1", "3", "4"] {
+        assert_eq!(receiver.message().await.payload, payload);
+    }
+}

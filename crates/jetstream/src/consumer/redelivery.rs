@@ -50,6 +50,16 @@ impl Consumer {
         }
     }
 
+    /// Queues all pending messages, because their receiver is gone. A last delivery keeps its ack wait.
+    pub(super) fn requeue_pending(&mut self) {
+        let Some(leader) = &mut self.leader else { return };
+        for (sequence, pending) in &self.state.pending {
+            if pending.count < self.settings.deliver_max && !self.state.is_given_up(*sequence) {
+                leader.queue.push(*sequence);
+            }
+        }
+    }
+
     /// Handles a message that has reached `max_deliver`.
     pub(super) fn give_up(&mut self, ctx: &mut Context<'_>, sequence: u64) {
         let now = ctx.now();

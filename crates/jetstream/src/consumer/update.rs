@@ -91,6 +91,7 @@ impl Consumer {
         if is_redirected {
             ctx.effects.push(Effect::Unwatch(Bytes::copy_from_slice(before.deliver_subject.as_bytes())));
             self.start_push(ctx, now);
+            self.requeue_pending();
         }
         self.recount();
         self.send_dead_letters(ctx, now);
