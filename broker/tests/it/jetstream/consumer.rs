@@ -98,3 +98,21 @@ async fn positions_pass_the_messages_that_a_replicated_consumer_skips() {
     js.request("$JS.API.CONSUMER.MSG.NEXT.S.a", "", r#"{"batch":1,"expires":200000000}"#).await;
     js.until("CONSUMER.INFO.S.a", "it has passed them", |info| info["delivered"]["stream_seq"] == 3).await;
 }
+
+#[tokio::test]
+async fn a_start_time_passes_the_messages_before_the_first_match() {
+    let server = testkit::jetstream::server(&target()).await;
+    let mut js = JetStream::connect(&server).await;
+    js.stream(json!({"name": "S", "subjects": ["a", "b", "c"]})).await;
+    for subject in ["a", "a", "b", "c"] {
+        js.publish(subject, "x").await;
+    }
+    for (filter, delivered) in [("a", 0), ("b", 2), ("c", 0)] {
+        let config = json!({"durable_name": filter, "filter_subject": filter, "ack_policy": "explicit",
+            "deliver_policy": "by_start_time", "opt_start_time": "2020-01-01T00:00:00Z"});
+        let created = js
+            .ok(&format!("CONSUMER.CREATE.S.{filter}"), json!({"stream_name": "S", "config": config}))
+            .await;
+        assert_eq!(created["delivered"]["stream_seq"], delivered, "{created}");
+    }
+}

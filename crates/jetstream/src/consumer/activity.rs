@@ -3,6 +3,7 @@
 //! The leader records them as they happen, and followers derive them from the commands that they apply. They are not
 //! part of the committed state: checkpoints and digests leave them out.
 
+use api::jetstream::consumer::DeliverPolicy;
 use store::Timestamp;
 
 use super::command::Operation;
@@ -46,6 +47,18 @@ impl Activity {
 }
 
 impl Consumer {
+    /// Reports a new consumer with a start time as just before the first message of its filter, as nats-server does
+    /// unless that is the stream's last message.
+    pub(crate) fn skip_to_first_match(&mut self, ctx: &Context<'_>) {
+        // The consumer's own search meets and reports an unreadable message.
+        if self.config.deliver_policy == DeliverPolicy::ByStartTime
+            && let Ok(Some(first)) = ctx.store.next(&self.settings.filter, 0)
+            && (self.state.delivered.stream + 2..ctx.store.state().last_sequence).contains(&first.sequence)
+        {
+            self.skip_to(ctx, first.sequence - 1, 0);
+        }
+    }
+
     /// Raises the reported positions, and logs them if followers would otherwise report lower ones.
     pub(super) fn skip_to(&mut self, ctx: &Context<'_>, delivered: u64, ack_floor: u64) {
         let activity = &mut self.activity;

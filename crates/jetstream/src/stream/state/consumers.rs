@@ -155,6 +155,7 @@ impl Consumers {
         if self.is_leading {
             self.call(ctx, id, |consumer, ctx| {
                 consumer.lead(ctx);
+                consumer.skip_to_first_match(ctx);
                 consumer.advise_action(ctx, Action::Create);
             });
         }
