@@ -1,7 +1,7 @@
 //! A request that changes a stream takes effect for the very next message.
 
 use api::duration::Nanos;
-use api::jetstream::request::Purge;
+use api::jetstream::request::{Purge, StreamInfoDetails};
 use api::jetstream::stream::StreamConfig;
 use bytes::{Bytes, BytesMut};
 use jetstream::command::{Command, Store, Traits};
@@ -154,4 +154,18 @@ fn messages_after_lowering_max_age(commit_nanos: i64) -> u64 {
 #[test]
 fn the_answer_to_an_update_waits_a_limited_time_for_expiry() {
     assert_eq!([1_000, 600_000_000, 5_000_000_000].map(messages_after_lowering_max_age), [0, 500, 1_500]);
+}
+
+#[test]
+fn stream_info_does_not_count_a_message_whose_timer_is_late() {
+    let mut bench = Bench::with(r#""max_age":1000000000"#);
+    bench.publish("s.a", Bytes::new(), Bytes::new(), None);
+    bench.settle();
+    bench.world.now += 1_000_000_001;
+    bench.request(Request::StreamInfo(StreamInfoDetails::default()));
+    let messages = bench.settle().into_iter().find_map(|effect| match effect {
+        Effect::Reply(_, Ok(Response::StreamPage { info, .. })) => Some(info.state.messages),
+        _ => None,
+    });
+    assert_eq!(messages, Some(0));
 }

@@ -49,6 +49,10 @@ impl Leader {
         token: Token,
         request: Request,
     ) {
+        // The timer may be late, and the info must not count messages that have expired.
+        if matches!(request, Request::StreamInfo(_)) && !ctx.state.rules.is_staged {
+            self.expirer.handle_timeout(ctx, &mut self.proposer);
+        }
         if !self.must_wait(ctx, &request) {
             self.execute(ctx, direct_gets, token, request);
         } else if self.proposer.pending.requests() >= REQUESTS_MAX {
