@@ -17,6 +17,8 @@ const FRAME_BYTES_MAX: usize = SUM + 32 + CONTENT_BYTES_MAX + CONTENT_BYTES_MAX 
 
 const PACKED: u8 = 0x00;
 const PLAIN: u8 = 0x01;
+/// Most bytes of skipped frames in a row: one frame of the largest size.
+const PADDING_MAX: usize = HEADER + (1 << 24);
 /// Frames of this and higher kinds may be skipped.
 const SKIPPABLE: u8 = 0x80;
 const IDENTIFIER: u8 = 0xff;
@@ -103,6 +105,8 @@ pub struct Unpacker {
     input: BytesMut,
     /// The remaining bytes of a skipped frame.
     skip: usize,
+    /// The bytes of the skipped frames since the last content.
+    padding: usize,
     begun: bool,
     content_max: Option<usize>,
 }
@@ -129,6 +133,12 @@ impl Unpacker {
                 return Err(frame_error(format!("it begins with a frame of kind {kind:#04x}")));
             }
             if kind >= SKIPPABLE && kind != IDENTIFIER {
+                self.padding += HEADER + length;
+                if self.padding > PADDING_MAX {
+                    return Err(frame_error(format!(
+                        "padding exceeds the size limit of {PADDING_MAX} bytes"
+                    )));
+                }
                 self.pass_over(length);
                 continue;
             }
@@ -153,6 +163,7 @@ impl Unpacker {
                 self.check_size(snap::raw::decompress_len(&body[SUM..]).unwrap_or(usize::MAX))?;
             }
             content(kind, body, out)?;
+            self.padding = 0;
             return Ok(true);
         }
         Ok(false)
@@ -280,6 +291,16 @@ mod tests {
             unpack(&bytes, 9).unwrap_err().to_string(),
             "damaged S2 stream: unknown frame of kind 0x02"
         );
+    }
+
+    #[test]
+    fn padding_without_content_is_limited() {
+        let mut padding = Vec::new();
+        put_header(SKIPPABLE, 9 << 20, &mut padding);
+        padding.resize(HEADER + (9 << 20), 0);
+        let padded = [pack(b"a"), padding.clone(), pack(b"b"), padding.clone()].concat();
+        assert_eq!(unpack(&padded, 1 << 20).unwrap(), b"ab");
+        assert!(unpack(&[padded, padding].concat(), 1 << 20).unwrap_err().to_string().contains("size limit"));
     }
 
     #[test]
