@@ -229,20 +229,21 @@ impl AccountEntry {
         self.enabled.swap(enabled, AcqRel) != enabled
     }
 
-    /// Sum of `max_bytes` over all replicas in the cluster.
+    /// Sum of `max_bytes` over the streams. As on nats-server, replicas do not multiply it.
     pub fn reserved(&self, storage: Storage) -> u64 {
-        self.sum_reserved(storage, |stream| stream.config().num_replicas.max(1).unsigned_abs())
+        self.sum_reserved(storage, |_| true)
     }
 
     /// Sum of `max_bytes` over the replicas on this server.
     pub fn reserved_locally(&self, storage: Storage) -> u64 {
-        self.sum_reserved(storage, |stream| stream.is_local().into())
+        self.sum_reserved(storage, StreamEntry::is_local)
     }
 
-    fn sum_reserved(&self, storage: Storage, copies: impl Fn(&StreamEntry) -> u64) -> u64 {
+    fn sum_reserved(&self, storage: Storage, counts: impl Fn(&StreamEntry) -> bool) -> u64 {
         let reserved = |stream: &Arc<StreamEntry>| {
-            let config = Some(stream.config()).filter(|config| config.storage == storage)?;
-            Some(u64::try_from(config.max_bytes).ok()?.saturating_mul(copies(stream)))
+            let config =
+                Some(stream.config()).filter(|config| config.storage == storage && counts(stream))?;
+            u64::try_from(config.max_bytes).ok()
         };
         self.streams.read().values().filter_map(reserved).fold(0, u64::saturating_add)
     }

@@ -38,3 +38,11 @@ async fn a_cluster_reports_consumers_as_nats_server_does() {
     let advisory = listener.message().await.payload;
     assert!(advisory.contains("stream_action"), "{advisory}");
 }
+
+#[tokio::test]
+async fn an_account_reports_the_reservation_of_a_replicated_stream_once() {
+    let cluster = JetStreamCluster::start(&myelin(), 3).await;
+    cluster.api(0, "STREAM.CREATE.S", &json!({"name": "S", "num_replicas": 3, "max_bytes": 4096})).await;
+    let leader = cluster.stream_leader(0, "S").await;
+    assert_eq!(cluster.api(leader, "INFO", &Value::Null).await["reserved_storage"], 4096);
+}

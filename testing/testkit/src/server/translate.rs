@@ -12,7 +12,7 @@ const REPLICAS: [(&str, &str); 3] = [
     (r#""name":"#, r#""num_replicas"   :3,"name":"#),
 ];
 /// Numbers in account info that count every replica.
-const USAGE: [&str; 4] = ["memory", "storage", "reserved_memory", "reserved_storage"];
+const USAGE: [&str; 2] = ["memory", "storage"];
 
 /// The body to send in place of a client's.
 pub(super) fn request(subject: &str, body: &str) -> String {
