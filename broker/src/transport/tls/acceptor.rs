@@ -18,7 +18,7 @@ use super::material::{Certificates, Credential};
 use super::rate::{RateLimit, Verdict, WINDOW};
 use super::resumption::SessionCache;
 use super::session::Session;
-use super::{HANDSHAKE_RECORD, PeerCheck, TlsError, check_pins, material};
+use super::{HANDSHAKE_RECORD, PeerCheck, TlsError, alert, check_pins, material};
 use crate::base::clock;
 use crate::transport::login_budget::Charge;
 use crate::transport::stream::Socket;
@@ -74,6 +74,7 @@ impl Acceptor {
             .with_client_cert_verifier(verifier)
             .with_cert_resolver(Arc::clone(&certificates) as _);
         config.session_storage = Arc::new(SessionCache(config.session_storage));
+        config.enable_secret_extraction = verify;
         config.ignore_client_order = !options.cipher_suites.is_empty();
         Ok(Self {
             tls: TlsAcceptor::from(Arc::new(config)),
@@ -131,10 +132,14 @@ impl Acceptor {
     pub async fn accept(&self, socket: Socket) -> Result<(TlsStream<Socket>, Session), TlsError> {
         let handshake = timeout(self.timeout, self.handshake(socket));
         let (stream, session) = handshake.await.unwrap_or(Err(TlsError::Timeout))?;
-        match self.peer_check.get() {
-            Some(check) => check.check(&session).await?,
-            None if self.needs_peer_check => return Err(TlsError::Ocsp("ocsp_peer is not active".into())),
-            None => {}
+        let verdict = match self.peer_check.get() {
+            Some(check) => check.check(&session).await,
+            None if self.needs_peer_check => Err(TlsError::Ocsp("ocsp_peer is not active".into())),
+            None => Ok(()),
+        };
+        if let Err(error) = verdict {
+            Box::pin(alert::refuse_certificate(stream)).await;
+            return Err(error);
         }
         Ok((stream, session))
     }

@@ -5,6 +5,7 @@
 //! verified by that listener's own trust, and none survives a reload.
 
 mod acceptor;
+mod alert;
 mod connector;
 mod material;
 mod name;

@@ -11,9 +11,10 @@ use std::net::SocketAddr;
 use std::process::Stdio;
 use std::sync::Arc;
 
+use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::{ClientConfig, RootCertStore};
+use rustls::{ClientConfig, RootCertStore, SupportedCipherSuite};
 use serde_json::{Value, json};
 use testkit::{Builder, Client, PATIENCE, Server, within};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -57,12 +58,19 @@ struct Peer(TlsConnector);
 
 impl Peer {
     fn new(authority: &Authority, name: &str) -> Self {
+        Self::with_suites(authority, name, ring::ALL_CIPHER_SUITES)
+    }
+
+    fn with_suites(authority: &Authority, name: &str, suites: &[SupportedCipherSuite]) -> Self {
         let file = |name: &str, extension: &str| authority.dir().join(format!("{name}.{extension}"));
         let chain = |name| CertificateDer::pem_file_iter(file(name, "pem")).unwrap().map(Result::unwrap);
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(chain("ca"));
         let key = PrivateKeyDer::from_pem_file(file(name, "key")).unwrap();
-        let builder = ClientConfig::builder().with_root_certificates(roots);
+        let provider = CryptoProvider { cipher_suites: suites.to_vec(), ..ring::default_provider() };
+        let builder =
+            ClientConfig::builder_with_provider(provider.into()).with_safe_default_protocol_versions();
+        let builder = builder.unwrap().with_root_certificates(roots);
         Self(Arc::new(builder.with_client_auth_cert(chain(name).collect(), key).unwrap()).into())
     }
 

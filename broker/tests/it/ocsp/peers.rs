@@ -5,6 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use testkit::{Client, Message};
+use tokio::io::AsyncReadExt;
 
 use super::authority::{Authority, RESPONDER, Service};
 use super::{Peer, checking, checking_config};
@@ -64,6 +65,27 @@ async fn an_overloaded_responder_gets_one_request_for_a_certificate_at_a_time() 
     authority.state().service = Service::Down;
     assert!(!peer.is_served(&server).await);
     assert_eq!(authority.state().received, 2);
+}
+
+#[tokio::test]
+async fn a_refused_client_gets_an_alert_in_each_kind_of_cipher_suite() {
+    let authority = authority(&["client"]).await;
+    authority.state().revoked.push("client");
+    let server = checking(&authority, "", NO_CACHE).await;
+    let mut refused = 0;
+    for suite in rustls::crypto::ring::ALL_CIPHER_SUITES {
+        let tcp = tokio::net::TcpStream::connect(server.client_addr()).await.unwrap();
+        let connected = Peer::with_suites(&authority, "client", &[*suite])
+            .0
+            .connect("localhost".try_into().unwrap(), tcp);
+        let error = match connected.await {
+            Ok(mut stream) => stream.read_u8().await.unwrap_err(),
+            Err(error) => error,
+        };
+        // TLS 1.2 suites for the other kind of key fail earlier.
+        refused += usize::from(error.to_string().contains("BadCertificate"));
+    }
+    assert_eq!(refused, 6);
 }
 
 #[tokio::test]
