@@ -156,6 +156,8 @@ impl Driver for LeafDriver {
             }
             Op::Info(json) => self.info(context, json),
             Op::Err(text) => self.peer_error(context, text),
+            // nats-server tolerates it too. The login and the account stay as they are.
+            Op::Connect(_) => Flow::Continue,
             _ => context.violation("unexpected operation after the handshake", error::UNKNOWN_OPERATION),
         }
     }

@@ -52,8 +52,13 @@ async fn a_leafnode_that_ignores_its_permissions_is_closed() {
         ("LMSG up.secret 1\r\nx\r\n", "Publish to \"up.secret\""),
         ("HMSG other 12 12\r\nNATS/1.0\r\n\r\n\r\n", "Publish to \"other\""),
         ("LS+ down.secret\r\n", "Subscription to \"down.secret\""),
+        ("CONNECT {\"user\":\"a\",\"pass\":\"a\"}\r\nLMSG other 0\r\n\r\n", "Publish to \"other\""),
         ("INFO {\"export\":{\"allow\":[\">\"]}}\r\nLMSG other 0\r\n\r\n", "Publish to \"other\""),
     ] {
+        // nats-server would log the leafnode in again.
+        if input.starts_with("CONNECT") && !target().is_myelin() {
+            continue;
+        }
         let mut leaf = raw_leaf(&hub, json!({"user": "leaf", "pass": "p"})).await;
         leaf.send(input).await;
         expect_end(&mut leaf, &format!("Permissions Violation for {error}")).await;
