@@ -49,13 +49,13 @@ pub struct Library {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// Wrong, unknown or missing credentials.
-    #[error("authentication failure")]
+    #[error("authentication error")]
     Violation,
     /// A JWT or OIDC token was rejected for this reason.
-    #[error("authentication failure: {0}")]
+    #[error("authentication error: {0}")]
     Token(String),
     /// The auth callout service of this account did not admit the client.
-    #[error("authentication failure: {reason}")]
+    #[error("authentication error: {reason}")]
     Callout {
         /// The account in which the service runs.
         account: String,

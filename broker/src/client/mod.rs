@@ -219,6 +219,11 @@ impl ClientService {
         tracing::debug!("{} - Client connection closed: {reason}", log_prefix(client));
     }
 
+    /// Logs that an MQTT client was accepted. It is the first line that has its client ID.
+    pub(crate) fn log_connected(&self, client: &Client) {
+        tracing::debug!("{} - Client connected", log_prefix(client));
+    }
+
     /// Logs an error that concerns a client.
     pub(crate) fn log_client_error(&self, client: &Client, text: &str) {
         tracing::error!("{} - {text}", log_prefix(client));

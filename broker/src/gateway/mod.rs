@@ -25,7 +25,7 @@ pub use self::tls::GatewayTls;
 use crate::auth::Password;
 use crate::bus::Bus;
 use crate::transport::address::{self, BindError};
-use crate::transport::tls::TlsError;
+use crate::transport::tls::{TlsError, warn_if_insecure};
 
 /// Accepts and dials gateway connections, and registers them with the bus.
 #[derive(Debug)]
@@ -65,9 +65,7 @@ impl GatewayService {
         tracing::info!("Listening for gateways connections on {listening}");
         tracing::info!("Address for gateway {:?} is {advertised}", options.name);
         let remote_tls = options.remotes.iter().filter_map(|remote| remote.tls.as_ref());
-        if remote_tls.chain(&options.tls).any(|tls| tls.insecure) {
-            tracing::warn!("Gateway TLS is insecure: the certificates of other clusters are not verified");
-        }
+        warn_if_insecure("gateways", remote_tls.chain(&options.tls));
         self.bus.gateways.set_own_address(advertised);
         let password = Password::new(&options.authorization.password);
         let running =

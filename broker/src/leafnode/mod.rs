@@ -38,7 +38,7 @@ use crate::bus::client_snapshot::Snapshot;
 use crate::bus::leafnodes::Leaf;
 use crate::bus::{Bus, Upgraded};
 use crate::transport::address::{self, BindError};
-use crate::transport::tls::TlsError;
+use crate::transport::tls::{TlsError, warn_if_insecure};
 
 /// Accepted connections that may be in their handshake at one time. Further ones are closed.
 const HANDSHAKES_MAX: usize = 16_384;
@@ -98,6 +98,7 @@ impl LeafService {
     /// Opens the listener and dials the remotes. Call it before routes open, since they advertise the listener.
     pub async fn start(self: &Arc<Self>) -> Result<(), BindError> {
         let options = self.bus.options();
+        warn_if_insecure("leafnodes", &options.leafnodes.tls);
         if let Some(configured) = &options.leafnodes.listen {
             let (listener, local) = address::bind(configured).await?;
             let (host, port) = info::advertised(&options.leafnodes, configured, local);

@@ -94,7 +94,7 @@ pub(super) fn register(
     if let Some(earlier) = earlier {
         let reason = CloseReason::DuplicateRemoteLeafnodeConnection;
         tracing::warn!(
-            "{} - Replacing connection lid:{} from same server",
+            "{} - Replacing connection from same server (lid:{})",
             handshake.label(),
             earlier.link.id
         );

@@ -65,7 +65,7 @@ impl LeafDriver {
             }
             Rejected::Denied if self.violates(|user| !may_receive(user, interest.subject)) => {
                 let text = error::subscription_violation(interest.subject, None);
-                return context.violation(&text, &text);
+                return context.violation(describe_violation("Subscription", interest.subject), &text);
             }
             Rejected::Denied => return Flow::Continue,
             Rejected::Limit => error::SUBSCRIPTIONS_EXCEEDED,
@@ -114,6 +114,10 @@ impl LeafDriver {
     }
 }
 
+fn describe_violation(action: &str, subject: &[u8]) -> String {
+    format!("{action} Violation on {} - check the permissions of the leafnode's user", error::quote(subject))
+}
+
 /// Whether the user may subscribe to a subject in some way. Queue names do not restrict a leafnode.
 fn may_receive(user: &Permissions, subject: &[u8]) -> bool {
     let rules = &user.subscribe;
@@ -136,10 +140,8 @@ impl Driver for LeafDriver {
     #[inline]
     fn message(&mut self, context: &mut Context, message: &Message<'_>) -> Flow {
         match context.publisher.send_from_leaf(&context.link, message) {
-            Err(denied) if self.violates(|user| !user.can_publish(&denied.0)) => {
-                let text = error::publish_violation(&denied.0);
-                context.violation(&text, &text)
-            }
+            Err(denied) if self.violates(|user| !user.can_publish(&denied.0)) => context
+                .violation(describe_violation("Publish", &denied.0), &error::publish_violation(&denied.0)),
             _ => Flow::Continue,
         }
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use config::options::{LeafRemote, LeafUrl, Options, Tls};
 
 use crate::transport::ocsp::{self, Ocsp};
-use crate::transport::tls::{Acceptor, Connector, TlsError};
+use crate::transport::tls::{Acceptor, Connector, TlsError, warn_if_insecure};
 
 /// Everything that can fail to load. A reload builds it before it changes anything.
 #[derive(Debug)]
@@ -60,9 +60,7 @@ pub struct RemoteSettings {
 impl RemoteSettings {
     fn new(options: &LeafRemote, listener: Option<&Tls>) -> Result<Self, TlsError> {
         let mut tls = options.tls.clone().unwrap_or_default();
-        if tls.insecure {
-            tracing::warn!("The certificate of leafnode remote {} is not verified", options.urls[0]);
-        }
+        warn_if_insecure("leafnodes", [&tls]);
         // nats-server applies the listener's pins to the hubs too.
         if let Some(listener) = listener.filter(|_| tls.pinned_certs.is_empty()) {
             tls.pinned_certs.clone_from(&listener.pinned_certs);

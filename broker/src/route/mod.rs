@@ -75,6 +75,7 @@ impl RouteService {
     pub async fn start(self: &Arc<Self>) -> Result<(), BindError> {
         let options = self.bus.options();
         let Some(cluster) = &options.cluster else { return Ok(()) };
+        tls::warn_if_insecure("routes", &cluster.tls);
         if let Some(configured) = &cluster.listen {
             let (listener, local) = address::bind(configured).await?;
             self.set_address(local);

@@ -11,6 +11,7 @@ use protocol::error::CloseReason;
 use super::{RouteTls, compression, dial, info};
 use crate::bus::ClusterName;
 use crate::route::RouteService;
+use crate::transport::tls::warn_if_insecure;
 
 /// Closes, renegotiates and dials routes as the new options require.
 pub(super) async fn apply(service: &Arc<RouteService>, old: &Options, new: &Options, tls: Option<RouteTls>) {
@@ -18,6 +19,9 @@ pub(super) async fn apply(service: &Arc<RouteService>, old: &Options, new: &Opti
     service.set_tls(Arc::new(tls));
     let none = Cluster::default();
     let (from, to) = (old.cluster.as_ref().unwrap_or(&none), new.cluster.as_ref().unwrap_or(&none));
+    if from.tls != to.tls {
+        warn_if_insecure("routes", &to.tls);
+    }
     let (removed, added) = (without(&from.routes, &to.routes), without(&to.routes, &from.routes));
     routes.set_configured(to.routes.iter().map(RouteUrl::authority));
     for url in &removed {

@@ -1,6 +1,6 @@
 //! Causes and remedies for rejected certificates.
 
-use rustls::{CertificateError, Error};
+use rustls::{AlertDescription, CertificateError, Error};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::public_key::PublicKey;
 
@@ -19,7 +19,17 @@ pub(crate) fn weak_key(certificate: &X509Certificate<'_>) -> Option<String> {
 
 /// Describes a failed handshake, with the remedy if a certificate was rejected.
 pub fn handshake_error(error: &Error) -> String {
-    let Error::InvalidCertificate(problem) = error else { return error.to_string() };
+    let problem = match error {
+        Error::InvalidCertificate(problem) => problem,
+        Error::AlertReceived(AlertDescription::UnknownCA) => {
+            return "the peer reports a bad certificate: add this server's CA to the peer's ca_file"
+                .to_owned();
+        }
+        Error::AlertReceived(AlertDescription::BadCertificate) => {
+            return "the peer reports a bad certificate: see its log for the cause".to_owned();
+        }
+        _ => return error.to_string(),
+    };
     let cause = match problem {
         CertificateError::UnknownIssuer => "signed by an unknown authority: add its CA to ca_file",
         CertificateError::BadSignature => "the signature does not match the certificate's key",

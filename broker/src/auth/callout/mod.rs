@@ -136,8 +136,13 @@ impl Authenticator {
         let invalid = |reason: &dyn std::fmt::Display| format!("Auth callout response is invalid: {reason}");
         let claims = AuthorizationResponseClaims::decode(&response.jwt).map_err(|error| invalid(&error))?;
         claims.validate(clock::unix_seconds()).map_err(|issue| invalid(&issue))?;
-        if claims.subject != user_key || claims.audience != bus.identity.id {
-            return Err(invalid(&"sub must be the request's user_nkey, and aud its server ID"));
+        let violation =
+            |text: &str| Err(format!("Auth callout violation: auth callout response is not for {text}"));
+        if claims.subject != user_key {
+            return violation("expected user: sub must be the request's user_nkey");
+        }
+        if claims.audience != bus.identity.id {
+            return violation("server: aud must be the request's server ID");
         }
         // Decryption has already proved the sender.
         if !response.was_encrypted && !self.is_service_key(service, &claims) {

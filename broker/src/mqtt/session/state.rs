@@ -48,6 +48,7 @@ impl Session {
         }
         shared(&self.client).accept(&self.client.out, is_present);
         self.is_accepted = true;
+        self.clients.log_connected(&self.client);
         let (mut active, mut refusals) = (Vec::new(), Refusals::default());
         for subject in self.record.subs.clone().into_keys() {
             let has_consumers = sids(&subject).all(|(sid, _)| self.record.cons.contains_key(&sid));

@@ -18,6 +18,7 @@ use std::collections::BTreeSet;
 use std::io;
 
 pub use acceptor::Acceptor;
+use config::options::Tls;
 pub use connector::Connector;
 pub use material::{Credential, authorities};
 pub use revocation::{Checking, PeerCheck, StapleSource};
@@ -121,6 +122,16 @@ impl From<io::Error> for TlsError {
             Some(error) => Self::Handshake(error.clone()),
             None => Self::Io(error),
         }
+    }
+}
+
+/// Warns if one of the blocks turns off verification. `links` is the plural of their kind.
+pub fn warn_if_insecure<'a>(links: &str, blocks: impl IntoIterator<Item = &'a Tls>) {
+    if blocks.into_iter().any(|tls| tls.insecure) {
+        // Log alerts that were written for nats-server match this text.
+        tracing::warn!(
+            "TLS certificate chain and hostname of solicited {links} will not be verified. DO NOT USE IN PRODUCTION!"
+        );
     }
 }
 

@@ -63,6 +63,7 @@ async fn a_leafnode_that_ignores_its_permissions_is_closed() {
         leaf.send(input).await;
         expect_end(&mut leaf, &format!("Permissions Violation for {error}")).await;
     }
+    hub.await_log("Publish Violation on \"up.secret\"").await;
     observer.expect_silence().await;
 }
 

@@ -86,6 +86,7 @@ async fn a_dialing_server_may_be_told_not_to_verify() {
     ])
     .await;
     cluster[1].await_json("/routez", "routes", |routez| routez["num_routes"].as_u64() >= Some(3)).await;
+    cluster[1].await_log("solicited routes will not be verified").await;
 }
 
 #[tokio::test]
