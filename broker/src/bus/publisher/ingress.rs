@@ -212,7 +212,11 @@ impl Publisher {
                 // Forwarding disables the trace of a message that is not traced here.
                 Start::Untraced | Start::Disabled => {}
                 Start::Dropped => return 0,
-                Start::Traced(trace) => return self.deliver_traced(account, from, arrival, trace),
+                Start::Traced(trace) if may_trace(from.0, &trace) => {
+                    return self.deliver_traced(account, from, arrival, trace);
+                }
+                Start::Traced(trace) if trace.is_only() => return 0,
+                Start::Traced(_) => {}
             }
         }
         self.deliver(account, from, arrival)
@@ -310,6 +314,12 @@ impl Publisher {
         }
         self.deliver(account, (origin, Source::RoutedReply), Arrival { queues: None, ..arrival })
     }
+}
+
+/// A trace is published here on the peer's behalf, so a route must be allowed to import its destination.
+#[cold]
+fn may_trace(origin: Origin<'_>, trace: &Trace) -> bool {
+    !matches!(origin, Origin::Route(link) if !link.may_import(trace.destination()))
 }
 
 /// Whether no leafnode may publish to a subject, whatever its permissions. The next server would take a further

@@ -39,6 +39,23 @@ async fn documents(client: &mut Client, count: usize) -> Vec<Value> {
 }
 
 #[tokio::test]
+async fn a_route_cannot_have_a_trace_published_to_a_subject_that_is_not_imported() {
+    let top = "accounts { A { users: [{user: a, password: a}] } }";
+    let member = || Member::new(&Target::myelin(env!("CARGO_BIN_EXE_myelin"))).top(top);
+    let cluster =
+        Cluster::start(vec![member(), member().cluster("permissions { import { deny: traces } }")]).await;
+    let mut receiver = remote(&cluster, (1, 0), "a", "foo").await;
+    receiver.subscribe("traces", "2").await;
+    let mut sender = login(&cluster[0], "a").await;
+    for fields in [TRACE_ONLY, TRACED] {
+        send(&mut sender, "foo", fields).await;
+    }
+    sender.publish("foo", "last").await;
+    let received: Vec<_> = receiver.take(2).await.iter().map(|frame| frame.message().payload).collect();
+    assert_eq!(received, ["hello", "last"]);
+}
+
+#[tokio::test]
 async fn each_server_sends_its_part() {
     let top = "accounts { A { users: [{user: a, password: a}], msg_trace: { dest: traces } } }";
     for pair in pairs() {
