@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use protocol::header;
+use protocol::mqtt::Qos;
 
 use super::{Session, shared};
 use crate::mqtt::close::Close;
@@ -63,6 +64,7 @@ impl Session {
             if let (Some((qos, message)), Some(granted)) =
                 (message::decode_retained(stored), self.record.qos(sid))
                 && self.may_receive(sid, message.subject())
+                && !(self.settings.rejects_qos_2 && qos.min(granted) == Qos::ExactlyOnce)
             {
                 self.outbox.start(Outgoing {
                     message,

@@ -36,6 +36,22 @@ async fn a_new_subscription_gets_the_latest_retained_message() {
 }
 
 #[tokio::test]
+async fn a_server_that_rejects_qos_2_sends_no_retained_message_with_it() {
+    let mut server = server("", "").await;
+    let mut publisher = Connect::clean("p").to(&server).await;
+    publisher.publish(RETAIN | QOS_2, "a", "old").await;
+    await_state(&server, "$MQTT_rmsgs", "messages", 1).await;
+    server.stop().await;
+    server.write_config(&super::config("reject_qos2_publish: true", ""));
+    server.restart().await;
+    let mut subscriber = Connect::clean("s").to(&server).await;
+    subscriber.subscribe("a", 2).await;
+    subscriber.subscribe("+", 1).await;
+    subscriber.consume(RETAIN | QOS_1, "a", "old").await;
+    subscriber.expect_silence().await;
+}
+
+#[tokio::test]
 async fn a_message_that_follows_a_retained_one_does_not_overtake_it() {
     let server = server("", "").await;
     let (mut publisher, mut nats) = (Connect::clean("p").to(&server).await, Client::ready(&server).await);
