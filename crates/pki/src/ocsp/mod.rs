@@ -9,14 +9,14 @@ use std::fmt;
 use std::time::Duration;
 
 use der::asn1::{AnyRef, Null, ObjectIdentifier, OctetString};
-use der::{Decode, Encode, Tag};
+use der::{Decode, Encode, Tag, TagNumber, Tagged};
 use ring::digest;
 use rustls::pki_types::CertificateDer;
 use x509_cert::serial_number::SerialNumber;
 use x509_cert::spki::{AlgorithmIdentifierOwned, SubjectPublicKeyInfoRef};
 use x509_ocsp::{
     CertId, CertStatus, OcspGeneralizedTime, OcspRequest, OcspResponse, OcspResponseStatus, Request,
-    ResponseData, TbsRequest, Version,
+    SingleResponse, TbsRequest, Version,
 };
 use x509_parser::extensions::{GeneralName, ParsedExtension};
 use x509_parser::oid_registry::OID_PKIX_ACCESS_DESCRIPTOR_OCSP;
@@ -188,8 +188,8 @@ impl Query {
     pub fn verify(&self, response: &[u8], now: i64) -> Result<Answer, Error> {
         let basic = basic_response(response)?;
         let signed = Signed::from_der(basic.as_bytes())?;
-        let data = ResponseData::from_der(&signed.content)?;
-        let single = data.responses.iter().find(|single| self.is_identified_by(&single.cert_id));
+        let responses = single_responses(&signed.content)?;
+        let single = responses.iter().find(|single| self.is_identified_by(&single.cert_id));
         let single = single.ok_or(Error::OtherCertificate)?;
         self.check_signer(&signed, now)?;
         let seconds = |time: OcspGeneralizedTime| time.0.to_unix_duration().as_secs().cast_signed();
@@ -292,4 +292,47 @@ fn basic_response(response: &[u8]) -> Result<OctetString, Error> {
         OcspResponseStatus::SigRequired => "signature required",
         OcspResponseStatus::Unauthorized => "unauthorized",
     }))
+}
+
+/// The entries of a DER `ResponseData`. Go's OCSP library omits the status of a revoked certificate whose revocation
+/// time is not set, and reads such an entry as revoked. Refusing it would leave the last good status in use.
+fn single_responses(data: &[u8]) -> Result<Vec<SingleResponse>, Error> {
+    let list = Vec::<AnyRef<'_>>::from_der(data)?.into_iter().find(|field| field.tag() == Tag::Sequence);
+    let decode = |fields: Vec<AnyRef<'_>>| {
+        let Some(this_update) = fields.get(1).filter(|field| field.tag() == Tag::GeneralizedTime) else {
+            return Ok(SingleResponse::from_der(&fields.to_der()?)?);
+        };
+        let (time, tag) =
+            (this_update.to_der()?, Tag::ContextSpecific { constructed: true, number: TagNumber::N1 });
+        let completed = [&fields[..1], &[AnyRef::new(tag, &time)?], &fields[1..]].concat();
+        Ok(SingleResponse::from_der(&completed.to_der()?)?)
+    };
+    list.ok_or(Error::Malformed)?.decode_as::<Vec<Vec<AnyRef<'_>>>>()?.into_iter().map(decode).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use der::Any;
+
+    use super::*;
+
+    #[test]
+    fn an_entry_without_a_status_means_revoked() {
+        let id = CertId {
+            hash_algorithm: AlgorithmIdentifierOwned { oid: HASHES[0].0, parameters: None },
+            issuer_name_hash: OctetString::new([1]).unwrap(),
+            issuer_key_hash: OctetString::new([2]).unwrap(),
+            serial_number: SerialNumber::new(&[3]).unwrap(),
+        };
+        let (id, time) = (
+            Any::encode_from(&id).unwrap(),
+            Any::new(Tag::GeneralizedTime, &b"20260101000000Z"[..]).unwrap(),
+        );
+        let good = Any::from_der(&CertStatus::good().to_der().unwrap()).unwrap();
+        let entries = vec![vec![id.clone(), good, time.clone()], vec![id, time.clone()]];
+        let data = vec![time, Any::encode_from(&entries).unwrap()].to_der().unwrap();
+        let statuses =
+            Vec::from_iter(single_responses(&data).unwrap().into_iter().map(|own| own.cert_status));
+        assert!(matches!(statuses[..], [CertStatus::Good(_), CertStatus::Revoked(_)]), "{statuses:?}");
+    }
 }
