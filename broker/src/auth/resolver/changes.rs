@@ -124,6 +124,7 @@ impl Resolver {
             matches!(options.trust.resolver, Some(Kind::Full(_)))
                 || directory.contains(key)
                 || self.loaded(name).is_some()
+                || self.provisional.get().is_some_and(|system| system.account.name() == name)
         };
         let directory = self.directory.as_ref().filter(is_kept);
         if let Some(directory) = directory {

@@ -50,3 +50,12 @@ async fn a_url_resolver_requests_its_base_url_at_the_start() {
     let _server = testkit::Server::start(&target(), &accounts.config(&issuer)).await;
     assert_eq!(accounts.requested()[0], "");
 }
+
+#[tokio::test]
+async fn a_cache_keeps_the_pushed_jwt_of_its_provisional_system_account() {
+    let issuer = Issuer::new();
+    let server = server(&config(&issuer).replace(FULL, r#"{type: cache, dir: "%DIR%/jwt"}"#)).await;
+    let token = issuer.account(&issuer.operator.system, json!({}));
+    issuer.push(&server, &token).await;
+    assert_eq!(stored(&server, &issuer.operator.system), Some(token));
+}
