@@ -157,7 +157,10 @@ impl Handshake {
     }
 
     /// Negotiates the layout, registers the link and starts its session.
-    fn register(self, info: Info, slot: Slot, origin: Origin) -> Result<String, HandshakeError> {
+    fn register(self, mut info: Info, slot: Slot, origin: Origin) -> Result<String, HandshakeError> {
+        if info.server_name.is_empty() {
+            info.server_name.clone_from(&info.server_id);
+        }
         let options = self.service.bus.options();
         let frame_version = info.myelin_frames.and_then(|versions| versions.negotiate(FRAME_VERSIONS));
         let replicates = info.jetstream && frame_version >= Some(REPLICATION_SLOT_VERSION);

@@ -80,3 +80,13 @@ async fn a_second_server_of_the_same_name_is_kept_out() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn peers_without_a_name_are_not_duplicates() {
+    let (server, mut peers) = (server("a", "c1", None).await, Vec::new());
+    for id in ["ONE", "TWO"] {
+        let info = serde_json::json!({"server_id": id, "server_name": ""});
+        peers.push(super::peer::Peer::connected_with(&server, serde_json::json!({"name": id}), info).await);
+    }
+    assert_eq!(server.get_json("/routez").await["num_routes"], 2);
+}
