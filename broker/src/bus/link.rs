@@ -62,6 +62,8 @@ pub struct Agreement {
     pub traces: bool,
     /// The peer understands the origin in `LS-`.
     pub origin_unsub: bool,
+    /// The peer understands the origin of a leafnode without a cluster.
+    pub marks_leafnodes: bool,
     /// Negotiated version of peer frames.
     pub frame_version: Option<u32>,
     /// Whether the connection uses TLS.
@@ -79,6 +81,7 @@ impl Agreement {
             headers: false,
             traces: false,
             origin_unsub: false,
+            marks_leafnodes: false,
             frame_version: None,
             tls: false,
         }
@@ -521,6 +524,10 @@ impl Announce for Link {
         if is_allowed {
             self.write_interest(account, Line { origin, subject, queue, count });
         }
+    }
+
+    fn marks_leafnodes(&self) -> bool {
+        self.agreement.marks_leafnodes
     }
 
     fn id(&self) -> u64 {

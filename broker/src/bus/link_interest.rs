@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use routing::interest::{Announce, Audience, LOOP_PREFIX, LeafOrigin, Line, Reach};
+use routing::interest::{Announce, Audience, LOOP_PREFIX, LeafOrigin, Line, NO_CLUSTER, Reach};
 use routing::leaf_permission::LeafPermissions;
 
 use super::link::InterestKey;
@@ -18,8 +18,6 @@ use crate::base::memory_limit;
 pub const CONTROL_LINE_FACTOR: usize = 16;
 /// Most subscriptions that one peer may announce on one connection.
 const SUBSCRIPTIONS_MAX: usize = 10_000_000;
-/// The origin with which nats-server marks the interest of a leafnode that has no cluster name.
-const NO_CLUSTER: &[u8] = b"_";
 /// Bytes by which changes of interest may exceed `max_pending`. A client that leaves ends all its subscriptions at
 /// once, however fast the peer reads.
 const INTEREST_BURST_MAX: u64 = 64 << 20;
@@ -100,7 +98,15 @@ impl Link {
         let is_older_path = |known: &Subscription| {
             let is_older =
                 matches!(&known.sink, Sink::Link(link) if link.id < self.id && !link.out.is_closing());
-            is_older && known.leaf.as_ref().is_some_and(|origin| !origin.belongs_to(&leaf.origin))
+            // A leafnode without a name behind a route may be this one, which has just failed over.
+            let is_identified =
+                |origin: &&Arc<LeafOrigin>| origin.reach != Reach::Routed || !origin.cluster.is_empty();
+            is_older
+                && known
+                    .leaf
+                    .as_ref()
+                    .filter(is_identified)
+                    .is_some_and(|origin| !origin.belongs_to(&leaf.origin))
         };
         let is_new = self.started.elapsed() < NEW_LINK_AGE_MAX;
         leaf.account.is_loop_subject(subject)

@@ -174,7 +174,8 @@ impl Handshake {
             layout,
             headers: info.headers,
             traces: info.headers && info.proto >= TRACING_PROTO,
-            origin_unsub: info.lnocu,
+            origin_unsub: info.lnocu || info.ln,
+            marks_leafnodes: info.ln,
             frame_version,
             tls: self.wire.out.is_tls(),
         };

@@ -35,6 +35,7 @@ pub(super) fn for_route(service: &RouteService, slot: &Slot) -> Info {
         cluster_dynamic: name.dynamic,
         lnoc: true,
         lnocu: true,
+        ln: true,
         gateway_url: service.bus.gateways.own_address().unwrap_or_default().to_owned(),
         leafnode_urls: service.bus.leafnodes.own_url().into_iter().collect(),
         ldm: service.bus.life() == crate::base::Life::LameDuck,

@@ -97,3 +97,24 @@ async fn isolation_hides_the_interest_of_other_leafnodes() {
         assert!(subjects.contains("of.hub") && !subjects.contains("of.other"), "{subjects}");
     }
 }
+
+#[tokio::test]
+async fn a_leafnode_without_a_name_behind_a_route_is_a_last_resort() {
+    for (near, far) in pairs().into_iter().chain([(target(), target())]) {
+        let hubs = Network::start(vec![Site::new("hub", [&near, &far]).hub("")]).await;
+        let mut publisher = Client::ready(&hubs["hub"][0]).await;
+        publisher.queue_subscribe("work", "q", "1").await;
+        let mut leaf = raw_leaf(&hubs["hub"][1], json!({})).await;
+        leaf.send("LS+ work q 100\r\nLS+ ready\r\n").await;
+        testkit::eventually("the interest has spread", async || {
+            publisher.publish("ready", "").await;
+            publisher.flush().await;
+            leaf.drain().await.iter().any(|frame| frame.line().starts_with("LMSG ready")).then_some(())
+        })
+        .await;
+        for _ in 0..20 {
+            publisher.publish("work", "").await;
+        }
+        assert_eq!(publisher.drain().await.len(), 20);
+    }
+}

@@ -116,6 +116,9 @@ pub struct Info {
     /// Understands it in unsubscribe too.
     #[serde(skip_serializing_if = "is_false")]
     pub lnocu: bool,
+    /// Understands `_` as the origin of a leafnode without a cluster. Implies the two above.
+    #[serde(skip_serializing_if = "is_false")]
+    pub ln: bool,
     /// Sends another INFO after CONNECT.
     #[serde(skip_serializing_if = "is_false")]
     pub info_on_connect: bool,
@@ -234,7 +237,7 @@ mod tests {
     #[test]
     fn unknown_fields_are_ignored_and_permissions_kept() {
         let info: Info = serde_json::from_str(
-            r#"{"ln":true,"new":{"a":[1]},"import":{"allow":["a.>"]},"export":{"deny":["b"]}}"#,
+            r#"{"later":true,"new":{"a":[1]},"import":{"allow":["a.>"]},"export":{"deny":["b"]}}"#,
         )
         .unwrap();
         assert_eq!(info.import.unwrap().allow, ["a.>"]);

@@ -10,7 +10,7 @@ use hashbrown::HashMap;
 use smallvec::SmallVec;
 use subject::Sublist;
 
-use super::leaf::{Audience, LOOP_PREFIX, LeafOrigin, Reach};
+use super::leaf::{Audience, LOOP_PREFIX, LeafOrigin, NO_CLUSTER, Reach};
 use super::{Side, Subscription, WEIGHT_MAX};
 
 /// A leafnode ignores interest from two sources, its connection and its cluster. One of three is thus visible.
@@ -24,6 +24,11 @@ pub trait Announce: Send + Sync {
     /// The same for the interest of the leafnode cluster `origin`. Only routes are told an origin.
     fn leaf_interest(&self, account: &str, _origin: &[u8], subject: &[u8], queue: Option<&[u8]>, count: u32) {
         self.interest(account, subject, queue, count);
+    }
+
+    /// Whether a route takes [`NO_CLUSTER`] as an origin.
+    fn marks_leafnodes(&self) -> bool {
+        false
     }
 
     /// Identity, for removal.
@@ -53,10 +58,13 @@ impl<'a> Class<'a> {
         }
     }
 
-    /// The origin cluster under which routes know the interest; empty for none.
-    fn tag(self) -> &'a [u8] {
-        match self {
-            Self::Leaf(origin) => origin.tag(),
+    /// The origin under which the audience knows the interest. Only routes are told one.
+    fn tag(self, audience: &Audience) -> &'a [u8] {
+        match (self, audience) {
+            (Self::Leaf(origin), Audience::Route { marks_leafnodes: true }) if origin.tag().is_empty() => {
+                NO_CLUSTER
+            }
+            (Self::Leaf(origin), Audience::Route { .. }) => origin.tag(),
             _ => b"",
         }
     }
@@ -64,9 +72,9 @@ impl<'a> Class<'a> {
     fn is_visible(self, audience: &Audience, subject: &[u8]) -> bool {
         match (audience, self) {
             (_, Self::Own) | (Audience::Gateway, Self::Route) | (Audience::Leaf { .. }, Self::Offer) => true,
-            (Audience::Route, Self::Leaf(leaf)) => leaf.reach == Reach::Downstream,
+            (Audience::Route { .. }, Self::Leaf(leaf)) => leaf.reach == Reach::Downstream,
             (Audience::Gateway, Self::Leaf(leaf)) => leaf.reach != Reach::Upstream,
-            (Audience::Route | Audience::Gateway, _) => false,
+            (Audience::Route { .. } | Audience::Gateway, _) => false,
             (Audience::Leaf { origin, .. }, Self::Route | Self::Gateway) => hears_all(origin, subject),
             (Audience::Leaf { origin, is_isolated }, Self::Leaf(leaf)) => {
                 !is_isolated
@@ -103,7 +111,7 @@ struct Peer {
 
 impl Peer {
     fn tell(&self, account: &str, Line { origin, subject, queue, count }: Line<'_>) {
-        if origin.is_empty() || !matches!(self.audience, Audience::Route) {
+        if origin.is_empty() {
             self.announce.interest(account, subject, queue, count);
         } else {
             self.announce.leaf_interest(account, origin, subject, queue, count);
@@ -152,10 +160,11 @@ impl Peers {
         for subject in self.offers.keys().filter(|_| has_offers) {
             visit(Line { origin: b"", subject, queue: None, count: 1 });
         }
-        let has_tags = matches!(audience, Audience::Route);
+        let has_tags = matches!(audience, Audience::Route { .. });
+        let no_cluster = matches!(audience, Audience::Route { marks_leafnodes: true }).then_some(NO_CLUSTER);
         for (QueueKey { subject, queue }, weights) in &self.queues {
             let tags = weights.leafs.iter().filter(|_| has_tags).flat_map(|leafs| leafs.by_tag.keys());
-            for origin in tags.map(|tag| &**tag).chain([&b""[..]]) {
+            for origin in tags.map(|tag| &**tag).chain(no_cluster).chain([&b""[..]]) {
                 let count = weights.seen_by(audience, origin, subject);
                 if count > 0 {
                     visit(Line { origin, subject, queue: Some(queue), count });
@@ -175,7 +184,7 @@ impl Peers {
                 is_told = has_offers && self.offers.contains_key(subject);
                 tags.clear();
             }
-            let origin = if has_tags { class.tag() } else { b"" };
+            let origin = class.tag(audience);
             let is_new = if origin.is_empty() {
                 !std::mem::replace(&mut is_told, true)
             } else {
@@ -228,24 +237,28 @@ impl Peers {
         others: impl Iterator<Item = Class<'a>>,
         is_added: bool,
     ) {
-        let origin = class.tag();
         let mut witnesses = SmallVec::<[Class<'a>; 8]>::new();
-        let mut routes_know = false;
+        let mut routes_know = [false; 2];
         for other in others {
-            if matches!(other, Class::Own) && origin.is_empty() {
+            if matches!(other, Class::Own) && !matches!(class, Class::Leaf(_)) {
                 return;
             }
-            routes_know |= other.is_visible(&Audience::Route, subject) && other.tag() == origin;
+            for marks_leafnodes in [false, true] {
+                let route = Audience::Route { marks_leafnodes };
+                routes_know[usize::from(marks_leafnodes)] |=
+                    other.is_visible(&route, subject) && other.tag(&route) == class.tag(&route);
+            }
             if adds_evidence(&witnesses, other) {
                 witnesses.push(other);
             }
         }
         for peer in self.peers.iter().filter(|peer| class.is_visible(&peer.audience, subject)) {
             let knows = match &peer.audience {
-                Audience::Route => routes_know,
+                Audience::Route { marks_leafnodes } => routes_know[usize::from(*marks_leafnodes)],
                 audience => witnesses.iter().any(|witness| witness.is_visible(audience, subject)),
             };
             if !knows {
+                let origin = class.tag(&peer.audience);
                 peer.tell(account, Line { origin, subject, queue: None, count: u32::from(is_added) });
             }
         }
@@ -262,8 +275,8 @@ impl Peers {
         let mut weights = self.queues.remove(&key).unwrap_or_default();
         let gateways_knew = weights.seen_by(&Audience::Gateway, b"", subject);
         weights.add(class, change);
-        let origin = class.tag();
         for peer in self.peers.iter().filter(|peer| class.is_visible(&peer.audience, subject)) {
+            let origin = class.tag(&peer.audience);
             let count = weights.seen_by(&peer.audience, origin, subject);
             if !matches!(peer.audience, Audience::Gateway) || count != gateways_knew {
                 peer.tell(account, Line { origin, subject, queue: Some(queue), count });
@@ -339,10 +352,12 @@ impl Weights {
             self.leafs.as_deref().and_then(select).unwrap_or_default()
         };
         let (down, routed) = (Reach::Downstream as usize, Reach::Routed as usize);
-        let all = leafs(&|leafs| Some(leafs.all));
+        let (all, untagged) = (leafs(&|leafs| Some(leafs.all)), leafs(&|leafs| Some(leafs.untagged))[down]);
         let weight = match audience {
-            Audience::Route if tag.is_empty() => self.own + leafs(&|leafs| Some(leafs.untagged))[down],
-            Audience::Route => leafs(&|leafs| leafs.by_tag.get(tag).copied())[down],
+            Audience::Route { marks_leafnodes: true } if tag.is_empty() => self.own,
+            Audience::Route { marks_leafnodes: true } if tag == NO_CLUSTER => untagged,
+            Audience::Route { .. } if tag.is_empty() => self.own + untagged,
+            Audience::Route { .. } => leafs(&|leafs| leafs.by_tag.get(tag).copied())[down],
             Audience::Gateway => (self.own + self.routes + all[down] + all[routed]).min(1),
             Audience::Leaf { origin, is_isolated } => {
                 let of_cluster = leafs(&|leafs| leafs.by_tag.get(origin.tag()).copied());

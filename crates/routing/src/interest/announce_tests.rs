@@ -43,6 +43,10 @@ fn origin(cluster: &str, link: u64, reach: Reach) -> Arc<LeafOrigin> {
     Arc::new(LeafOrigin::new(cluster.as_bytes(), link, reach))
 }
 
+fn route(marks_leafnodes: bool) -> Audience {
+    Audience::Route { marks_leafnodes }
+}
+
 fn leaf(origin: &Arc<LeafOrigin>, is_isolated: bool) -> Audience {
     Audience::Leaf { origin: Arc::clone(origin), is_isolated }
 }
@@ -69,7 +73,7 @@ fn each_kind_of_peer_hears_its_share_of_plain_and_queue_interest() {
     interest.insert("A", &Arc::new(Subscription::service(9, b"service"))).unwrap();
     interest.insert("A", &Arc::new(Subscription::leaf(3, b"$LDS.far", None, routed))).unwrap();
     let cases = [
-        (Audience::Route, "edge down=1, edge w q=8, own=1, w q=1"),
+        (route(true), "edge down=1, edge w q=8, own=1, w q=1"),
         (Audience::Gateway, "$LDS.far=1, down=1, own=1, route=1, routed=1, w q=1"),
         (leaf(&up, false), "$LDS.far=1, down=1, own=1, service=1, w q=9"),
         (leaf(&down, false), "$LDS.far=1, gateway=1, own=1, route=1, routed=1, service=1, up=1, w q=55"),
@@ -85,13 +89,27 @@ fn each_kind_of_peer_hears_its_share_of_plain_and_queue_interest() {
 }
 
 #[test]
+fn a_leafnode_without_a_cluster_is_marked_only_for_routes_that_understand_it() {
+    let interest = Interest::default();
+    let [older, newer] = [false, true].map(|marks| attach(&interest, marks.into(), &route(marks)));
+    for queue in [None, Some(&b"q"[..])] {
+        let of_leaf =
+            Subscription::leaf(1, b"a", queue.map(|name| (name, 2)), origin("", 7, Reach::Downstream));
+        for subscription in [Subscription::local(9, b"a", queue, b"1"), of_leaf] {
+            interest.insert("A", &Arc::new(subscription)).unwrap();
+        }
+    }
+    assert_eq!([lines(&older), lines(&newer)], ["a=1, a q=3", "_ a=1, _ a q=2, a=1, a q=1"]);
+}
+
+#[test]
 fn only_leafnodes_hear_of_mappings_and_the_loop_subject() {
     let account = Account::<u64>::new("A", false, Limits::default());
     let mappings = |source: &'static [u8]| Mappings::new([(source, vec![(&b"to"[..], 100)])]).unwrap();
     account.set_mappings(mappings(b"a"));
     account.prepare_for_leafnodes(|| "x".to_owned(), true);
     account.prepare_for_leafnodes(|| "y".to_owned(), true);
-    let route = attach(&account.interest, 1, &Audience::Route);
+    let route = attach(&account.interest, 1, &route(true));
     let spoke = attach(&account.interest, 2, &leaf(&origin("", 2, Reach::Upstream), false));
     assert_eq!(lines(&spoke), "$LDS.x=1, _GR_.>=1, a=1");
     assert!(account.is_loop_subject(b"$LDS.x") && !account.is_loop_subject(b"$LDS.y"));
@@ -111,7 +129,7 @@ fn announcements_always_add_up_to_what_a_new_peer_hears() {
     }
     let connected = || origins.iter().filter(|origin| origin.reach != Reach::Routed);
     let leafs = connected().flat_map(|origin| [leaf(origin, false), leaf(origin, true)]);
-    let audiences: Vec<_> = [Audience::Route, Audience::Gateway].into_iter().chain(leafs).collect();
+    let audiences: Vec<_> = [route(false), route(true), Audience::Gateway].into_iter().chain(leafs).collect();
     for seed in 0..6 {
         let (interest, mut random) = (Interest::default(), Random::new(seed));
         let tables: Vec<_> =

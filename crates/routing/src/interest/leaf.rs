@@ -2,6 +2,8 @@
 
 /// Start of the subjects that detect leafnode loops. They cross a spoke in every direction.
 pub const LOOP_PREFIX: &[u8] = b"$LDS.";
+/// The origin under which routes know the interest of a leafnode that has no cluster name.
+pub const NO_CLUSTER: &[u8] = b"_";
 
 /// How the interest of a leafnode reached this server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,7 +59,10 @@ impl LeafOrigin {
 #[derive(Debug, Clone)]
 pub enum Audience {
     /// Another server of the cluster: local interest and that of downstream leafnodes.
-    Route,
+    Route {
+        /// It takes [`NO_CLUSTER`] as an origin. Otherwise such interest is announced as this server's own.
+        marks_leafnodes: bool,
+    },
     /// Another cluster: the interest of the whole cluster and its downstream leafnodes.
     Gateway,
     /// A leafnode. A hub tells it everything, a spoke only what it would tell a route. Neither sends back the

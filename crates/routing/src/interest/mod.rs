@@ -14,7 +14,7 @@ use std::time::Instant;
 
 use announce::Peers;
 pub use announce::{Announce, Line};
-pub use leaf::{Audience, LOOP_PREFIX, LeafOrigin, Reach};
+pub use leaf::{Audience, LOOP_PREFIX, LeafOrigin, NO_CLUSTER, Reach};
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use recent::Epochs;
 use subject::{InvalidSubject, Stats, Sublist, Visitor};
@@ -423,7 +423,7 @@ impl<S: Clone + PartialEq> Interest<S> {
 
     /// Tells a new route its interest, and every change from now on.
     pub fn attach(&self, account: &str, peer: Arc<dyn Announce>) {
-        self.attach_as(account, Audience::Route, peer);
+        self.attach_as(account, Audience::Route { marks_leafnodes: peer.marks_leafnodes() }, peer);
     }
 
     /// The same for any kind of peer.
