@@ -11,10 +11,12 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
+use super::escape::Escaped;
 use super::pages::{self, Page};
 use crate::base::descriptors::Listener;
 use crate::base::gate::{CLIENT_TIMEOUT, Gate};
@@ -52,20 +54,19 @@ pub(super) async fn accept(service: Arc<HttpService>, listener: TcpListener, wit
 
 async fn serve(service: Arc<HttpService>, stream: TcpStream, makers: Gate, with_tls: bool) {
     if !with_tls {
-        return connection(service, TokioIo::new(stream), makers).await;
+        return connection(service, stream, makers).await;
     }
     let acceptor = service.tls.load_full();
     let Some(acceptor) = acceptor.as_ref().as_ref().filter(|acceptor| acceptor.admit()) else { return };
     match acceptor.accept(Socket::new(stream)).await {
-        Ok((stream, _)) => connection(service, TokioIo::new(stream), makers).await,
+        Ok((stream, _)) => connection(service, stream, makers).await,
         Err(e) => tracing::debug!("monitoring TLS handshake error: {e}"),
     }
 }
 
-async fn connection<I>(service: Arc<HttpService>, io: I, makers: Gate)
-where
-    I: hyper::rt::Read + hyper::rt::Write + Unpin,
-{
+async fn connection(service: Arc<HttpService>, stream: impl AsyncRead + AsyncWrite, makers: Gate) {
+    let (input, output) = tokio::io::split(stream);
+    let io = TokioIo::new(tokio::io::join(Escaped::new(input), output));
     let service = service_fn(move |request| {
         let (service, makers) = (Arc::clone(&service), makers.clone());
         async move { Ok::<_, Infallible>(answer(service, makers, &request).await) }

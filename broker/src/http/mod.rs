@@ -1,6 +1,7 @@
 //! The HTTP monitoring endpoints.
 
 mod connection;
+mod escape;
 mod index;
 mod pages;
 

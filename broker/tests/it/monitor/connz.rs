@@ -218,3 +218,11 @@ async fn as_many_closed_connections_are_kept_as_configured() {
     kept.sort();
     assert_eq!(kept, ["c3", "c4", "c5"]);
 }
+
+#[tokio::test]
+async fn a_filter_may_contain_an_unescaped_wildcard() {
+    let server = monitored("").await;
+    let (mut client, _other) = (named(&server, "listening").await, named(&server, "other").await);
+    client.subscribe("orders.new", "1").await;
+    assert_eq!(names(&server, "/connz?acc=$G&filter_subject=orders.>").await, ["listening"]);
+}
