@@ -158,12 +158,15 @@ impl ServerCertVerifier for ServerVerifier {
         if !names_a_route {
             verify_server_name(&parsed, name)?;
         }
+        let chain = || trust.chain(leaf, intermediates, Usage::Server, now);
+        let refuse = |problem| CertificateError::Other(OtherError(Arc::new(std::io::Error::other(problem))));
         if let Some(observer) = self.observer.get() {
-            let answer = check_staple(trust.chain(leaf, intermediates, Usage::Server, now), staple, now)
-                .map_err(|problem| {
-                    CertificateError::Other(OtherError(Arc::new(std::io::Error::other(problem))))
-                })?;
-            observer.verified(leaf, answer, staple);
+            observer.verified(leaf, check_staple(chain(), staple, now).map_err(refuse)?, staple);
+        } else if !staple.is_empty()
+            && verify_staple(chain(), staple, now).is_ok_and(|own| own.status == Status::Revoked)
+        {
+            // No staple is required, but this one proves the revocation.
+            return Err(refuse(bad_status(Status::Revoked)).into());
         }
         Ok(ServerCertVerified::assertion())
     }
@@ -195,13 +198,22 @@ fn check_staple(chain: Option<Chain>, staple: &[u8], now: UnixTime) -> Result<An
     if staple.is_empty() {
         return Err("peer missing OCSP Staple: enable ocsp on all servers of the cluster".into());
     }
+    let answer = verify_staple(chain, staple, now)?;
+    match answer.status {
+        _ if !answer.is_current(now.as_secs().cast_signed(), Freshness::ROUTE) => {
+            Err("the peer's OCSP staple is not current".into())
+        }
+        Status::Good => Ok(answer),
+        status => Err(bad_status(status)),
+    }
+}
+
+fn verify_staple(chain: Option<Chain>, staple: &[u8], now: UnixTime) -> Result<Answer, String> {
     let query = chain.and_then(|chain| chain.queries().ok()?.into_iter().next());
     let query = query.ok_or("the peer's certificate has no issuer that could sign an OCSP staple")?;
-    let now = now.as_secs().cast_signed();
-    let answer = query.verify(staple, now).map_err(|error| format!("invalid OCSP staple: {error}"))?;
-    match answer.status {
-        _ if !answer.is_current(now, Freshness::ROUTE) => Err("the peer's OCSP staple is not current".into()),
-        Status::Good => Ok(answer),
-        status => Err(format!("bad status for OCSP Staple from peer: {status}")),
-    }
+    query.verify(staple, now.as_secs().cast_signed()).map_err(|error| format!("invalid OCSP staple: {error}"))
+}
+
+fn bad_status(status: Status) -> String {
+    format!("bad status for OCSP Staple from peer: {status}")
 }

@@ -86,3 +86,11 @@ async fn without_an_ocsp_option_a_peer_needs_no_staple() {
     let a = start(&myelin, config(&authority, "a", None, "ocsp: false")).await;
     await_route(&start(&myelin, config(&authority, "b", Some(&a), "")).await).await;
 }
+
+#[tokio::test]
+async fn without_an_ocsp_option_a_peer_that_staples_its_revocation_is_refused() {
+    let authority = authority().await;
+    authority.state().revoked.push("a");
+    let a = start(&target(), config(&authority, "a", None, "")).await;
+    await_refusal(&start(&target(), config(&authority, "b", Some(&a), "")).await, "revoked").await;
+}
