@@ -23,7 +23,7 @@ use std::sync::{Arc, OnceLock, Weak, mpsc};
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
-use config::options::{Options, RESOLVER_TIMEOUT_DEFAULT, Resolver as Kind};
+use config::options::{Options, RESOLVER_TIMEOUT_DEFAULT, Resolver as Kind, TrustedOperator};
 use jwt::AccountClaims;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
@@ -66,6 +66,12 @@ pub enum StartError {
     /// The installer thread does not start.
     #[error("resolver thread: {0}")]
     Thread(#[from] std::io::Error),
+    /// The operator's `assert_server_version` is above the compatible version.
+    #[error(
+        "operator {operator} expected {part} version {wanted} > server {part} version {own}: upgrade the server, or lower assert_server_version"
+    )]
+    #[allow(missing_docs, reason = "the error text describes the fields")]
+    Version { operator: String, part: &'static str, wanted: u64, own: u64 },
 }
 
 /// An account is not available.
@@ -123,6 +129,7 @@ impl Resolver {
         if !options.trust.is_enabled() {
             return Ok(None);
         }
+        options.trust.operators.iter().try_for_each(check_version)?;
         let Prepared(http) = Self::prepare(&options)?;
         let directory = match &options.trust.resolver {
             Some(Kind::Full(full)) => Some(Directory::create(&full.directory)?),
@@ -319,6 +326,20 @@ impl AccountSource for Resolver {
 
     fn add_observer(&self, observer: Observer) {
         self.observers.lock().push(observer);
+    }
+}
+
+fn check_version(operator: &TrustedOperator) -> Result<(), StartError> {
+    let wanted = operator.assert_server_version.as_deref().and_then(jwt::parse_version).unwrap_or_default();
+    let own = jwt::parse_version(crate::base::COMPATIBLE_VERSION).unwrap_or_default();
+    match (0..own.len()).find(|index| wanted[*index] != own[*index]) {
+        Some(index) if wanted[index] > own[index] => Err(StartError::Version {
+            operator: operator.key.clone(),
+            part: ["major", "minor", "update"][index],
+            wanted: wanted[index],
+            own: own[index],
+        }),
+        _ => Ok(()),
     }
 }
 

@@ -1,7 +1,7 @@
 //! A resolver that starts without the JWT of the system account.
 
 use serde_json::json;
-use testkit::jwt::{Key, now};
+use testkit::jwt::{Key, Operator, now};
 
 use super::url::AccountServer;
 use super::{FULL, Issuer, is_admitted, stored};
@@ -58,4 +58,13 @@ async fn a_cache_keeps_the_pushed_jwt_of_its_provisional_system_account() {
     let token = issuer.account(&issuer.operator.system, json!({}));
     issuer.push(&server, &token).await;
     assert_eq!(stored(&server, &issuer.operator.system), Some(token));
+}
+
+#[tokio::test]
+async fn an_operator_can_require_a_newer_server() {
+    let config =
+        |version: &str| Operator::new(json!({"nats": {"assert_server_version": version}})).memory_config(&[]);
+    server(&config("1.99.99")).await;
+    let finished = testkit::Builder::new(&target()).config(config("2.99.0")).run().await;
+    assert!(finished.stderr.contains("expected minor version 99 > server minor version"), "{finished:?}");
 }
