@@ -68,7 +68,11 @@ impl Verified {
 
     pub(super) fn into_spec(self, options: &Options) -> Arc<AccountSpec> {
         let mut spec = AccountSpec::from_claims(&self.token, self.claims);
-        if options.system_account_name() == Some(self.key.as_str()) && spec.jetstream.take().is_some() {
+        let is_system = options.system_account_name() == Some(self.key.as_str());
+        if is_system {
+            spec.add_system_exports();
+        }
+        if is_system && spec.jetstream.take().is_some() {
             tracing::warn!(
                 "Ignoring the JetStream limits of {}: the system account cannot use JetStream",
                 self.key

@@ -17,7 +17,11 @@ use subject::Transform;
 use super::AccountSpec;
 use crate::base::clock;
 
-/// The JWT of a resolved account. Its imports and exports have the same positions as those of the spec.
+/// The services that a system account exports without a claim. The wildcard must name the importer.
+const SYSTEM_EXPORTS: [&str; 2] = ["$SYS.REQ.ACCOUNT.*.CONNZ", "$SYS.REQ.ACCOUNT.*.STATZ"];
+
+/// The JWT of a resolved account. Its imports and exports have the same positions as those of the spec, where the
+/// [`SYSTEM_EXPORTS`] follow them.
 #[derive(Debug)]
 pub struct AccountJwt {
     /// The encoded token.
@@ -72,6 +76,32 @@ impl AccountSpec {
             loaded: clock::unix_nanos(),
         }));
         spec
+    }
+
+    /// Lets each account import its own monitoring services from this system account, unless the JWT exports them.
+    pub fn add_system_exports(&mut self) {
+        let mut exports = std::mem::take(&mut self.exports).into_vec();
+        for subject in SYSTEM_EXPORTS {
+            let covers = |own: &Export| {
+                own.kind != ExportKind::Stream
+                    && subject::is_subset(subject.as_bytes(), own.subject.as_bytes())
+            };
+            if !exports.iter().any(covers) {
+                exports.push(Export {
+                    kind: ExportKind::Service {
+                        response: ResponseType::Stream,
+                        threshold: RESPONSE_THRESHOLD_DEFAULT,
+                    },
+                    subject: subject.to_owned(),
+                    accounts: None,
+                    account_token_position: Some(4),
+                    latency: None,
+                    allow_trace: false,
+                });
+            }
+        }
+        Self { exports: self.exports, export_subjects: self.export_subjects, .. } =
+            Self::with_exports(exports.into());
     }
 }
 

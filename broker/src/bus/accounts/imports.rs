@@ -325,11 +325,12 @@ fn authorize(
         (Some(importer), Some(exporter)) => (importer, exporter),
         _ => return Err(ImportError::NoExport),
     };
-    let (export, name) = (&exporter_jwt.claims.nats.exports[position], importer.account.name());
-    if let Some(token) = export.account_token_position.checked_sub(1) {
-        let is_named = importer.spec.imports[index].subject.split('.').nth(token) == Some(name);
+    let name = importer.account.name();
+    if let Some(token) = exporter.exports[position].account_token_position {
+        let is_named = importer.spec.imports[index].subject.split('.').nth(token as usize - 1) == Some(name);
         return if is_named { Ok(()) } else { Err(ImportError::TokenPosition) };
     }
+    let export = &exporter_jwt.claims.nats.exports[position];
     let is_activated = importer_jwt.activations[index].as_ref().is_some_and(|activation| {
         exporter_jwt.claims.signed_activation(activation)
             && activation.validate_time(now).is_ok()

@@ -243,3 +243,17 @@ async fn latency_and_trace_settings_take_effect() {
     exporter.publish_with_headers("anything", sampled, "").await;
     assert_eq!(exporter.message().await.subject, "traces");
 }
+
+#[tokio::test]
+async fn an_account_can_import_only_its_own_connz_from_a_system_account_without_exports() {
+    let (issuer, key) = (Issuer::new(), Key::account());
+    let (server, system) = (issuer.server(FULL, &[]).await, issuer.operator.system.public());
+    let import = |owner: &str, local: &str| json!({"type": "service", "account": system, "subject": format!("$SYS.REQ.ACCOUNT.{owner}.CONNZ"), "local_subject": local});
+    let imports = [import(&key.public(), "own"), import(&system, "other"), import("*", "any.*")];
+    issuer.push(&server, &issuer.account(&key, json!({"imports": imports}))).await;
+    let mut client = super::requester(&server, &key).await;
+    assert!(client.request("own", "", "").await.payload.contains("num_connections"));
+    for subject in ["other".to_owned(), format!("any.{system}")] {
+        assert!(client.request(&subject, "", "").await.headers.contains("503"), "{subject}");
+    }
+}
