@@ -11,7 +11,8 @@ mod window;
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use config::options::AuthCallout;
+use config::Secret;
+use config::options::{AuthCallout, ConnectionType};
 use jwt::{AuthorizationResponseClaims, UserClaims};
 use protocol::error::CloseReason;
 
@@ -60,7 +61,11 @@ impl Authenticator {
             return Err(Refusal::AccountFull);
         }
         let account = self.shared.bus.accounts.get(&callout.account).ok_or(Refusal::Violation)?;
-        let mut credentials = Presented { jwt: None, ..Presented::clone(&attempt.credentials) };
+        // MQTT has no field for a JWT. Nothing here trusts its issuer; the service decides.
+        let is_mqtt = matches!(attempt.connection_type, ConnectionType::Mqtt | ConnectionType::MqttWebsocket);
+        let is_jwt = |password: &Secret| is_mqtt && UserClaims::decode(password.expose()).is_ok();
+        let jwt = attempt.credentials.password.clone().filter(is_jwt);
+        let mut credentials = Presented { jwt, ..Presented::clone(&attempt.credentials) };
         // The service learns the user that a certificate or `no_auth_user` selected.
         if let Some(claim) = claim.filter(|claim| claim.is_proven) {
             claim.describe(&mut credentials);

@@ -131,12 +131,16 @@ async fn an_auth_callout_sees_the_client_identifier_and_assigns_the_account() {
     let server = server("", &top).await;
     let mut service = Client::user(&server, "auth", "p").await;
     service.subscribe("$SYS.REQ.USER.AUTH", "1").await;
+    let token = Key::account().issue_user(json!({})).jwt;
     let answer = async {
         let request = service.message().await;
         let claims = &payload(&request.payload)["nats"];
         let client = &claims["client_info"];
         assert_eq!((&client["type"], &client["mqtt_id"]), (&json!("mqtt"), &json!("sensor")));
-        assert_eq!(claims["connect_opts"]["pass"], "secret");
+        assert_eq!(
+            (&claims["connect_opts"]["pass"], &claims["connect_opts"]["jwt"]),
+            (&json!(token), &json!(token))
+        );
         let user = issuer.issue_user(json!({"sub": claims["user_nkey"], "aud": "APP"})).jwt;
         let response = json!({
             "sub": claims["user_nkey"],
@@ -145,7 +149,7 @@ async fn an_auth_callout_sees_the_client_identifier_and_assigns_the_account() {
         });
         service.publish(&request.reply.unwrap(), &issuer.issue(response)).await;
     };
-    let connect = Connect { id: "sensor", ..Connect::user("ann", "secret") };
+    let connect = Connect { id: "sensor", ..Connect::user("ann", &token) };
     let (_client, ()) = tokio::join!(connect.to(&server), answer);
     let connz = server.get_json("/connz?auth=1&mqtt_client=sensor").await;
     assert_eq!(connz["connections"][0]["account"], "APP");
