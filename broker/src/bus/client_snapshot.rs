@@ -108,6 +108,7 @@ impl Snapshot {
         let pending = client.out.pending();
         let identity = client.identity.lock();
         let claimed = || identity.credentials.as_ref()?.user().map(ToOwned::to_owned);
+        let redacted = || identity.credentials.as_ref()?.token.as_ref().map(|_| "[REDACTED]".to_owned());
         Self {
             kind: KIND,
             cid: client.id,
@@ -124,7 +125,11 @@ impl Snapshot {
             out_bytes: signed(sent.bytes),
             stalls: signed(client.stalls.load(Relaxed)),
             subscriptions,
-            user: binding.as_ref().map_or_else(claimed, |binding| binding.user.clone()).unwrap_or_default(),
+            user: binding
+                .as_ref()
+                .map_or_else(claimed, |binding| binding.user.clone())
+                .or_else(redacted)
+                .unwrap_or_default(),
             profile: binding.as_ref().and_then(|binding| Some(Arc::clone(&binding.jwt.as_ref()?.profile))),
             proxy: binding.as_ref().and_then(|binding| binding.proxy.clone()),
             is_websocket: identity.websocket.is_some(),

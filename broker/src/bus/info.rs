@@ -31,7 +31,7 @@ pub fn template(identity: &Identity, options: &Options) -> Info {
         xkey: identity.xkey.clone(),
         jetstream: jetstream.enabled,
         domain: jetstream.domain.clone().filter(|_| jetstream.enabled).unwrap_or_default(),
-        api_lvl: if jetstream.enabled { i32::try_from(API_LEVEL).unwrap_or(i32::MAX) } else { 0 },
+        api_lvl: i32::try_from(API_LEVEL).unwrap_or(i32::MAX),
         ..Info::default()
     };
     apply(&mut info, options);

@@ -78,10 +78,11 @@ fn total_stats(accounts: &[Arc<Account>]) -> SublistStats {
     })
 }
 
-/// Number of subscriptions in all accounts, including remote ones.
+/// Number of subscriptions in all accounts, including those of routes and leafnodes, but not of gateways.
 pub(super) fn total(reporter: &Reporter) -> u32 {
     let all = reporter.bus.accounts.everywhere();
-    all.iter().map(|account| count(account.interest.len())).fold(0, u32::saturating_add)
+    let of_gateways = reporter.bus.gateways.all().iter().map(|own| own.link.interest.lock().len()).sum();
+    count(all.iter().map(|account| account.interest.len()).sum::<usize>().saturating_sub(of_gateways))
 }
 
 #[cfg(test)]

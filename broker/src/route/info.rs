@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use config::options::RouteUrl;
 use protocol::info::{ConnectOptions, Info, SubjectPermission};
 
-use crate::bus::{FRAME_VERSIONS, Slot};
+use crate::bus::{FRAME_VERSIONS, Nonce, Slot};
 use crate::peer::TRACING_PROTO;
 use crate::route::RouteService;
 use crate::transport::address::with_default_port;
@@ -36,6 +36,7 @@ pub(super) fn for_route(service: &RouteService, slot: &Slot) -> Info {
         lnoc: true,
         lnocu: true,
         ln: true,
+        nonce: Nonce::random().to_string(),
         gateway_url: service.bus.gateways.own_address().unwrap_or_default().to_owned(),
         leafnode_urls: service.bus.leafnodes.own_url().into_iter().collect(),
         ldm: service.bus.life() == crate::base::Life::LameDuck,

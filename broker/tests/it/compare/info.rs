@@ -5,9 +5,8 @@ use testkit::Client;
 
 use super::{shape, start_both};
 
-/// Fields that name the build, or announce what ours does not have yet: the JetStream level, the key for auth callout,
-/// and the nonce that route peers do not use.
-const IGNORED: [&str; 4] = [".git_commit: string", ".api_lvl: number", ".xkey: string", ".nonce: string"];
+/// Fields that name the build, or announce what ours does not have yet: the JetStream level on links and the key for auth callout.
+const IGNORED: [&str; 3] = [".git_commit: string", ".api_lvl: number", ".xkey: string"];
 
 fn comparable(info: &Value) -> Vec<String> {
     let mut fields = shape(info);

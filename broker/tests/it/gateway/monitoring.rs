@@ -101,3 +101,13 @@ async fn system_requests_reach_all_clusters() {
         .await;
     }
 }
+
+#[tokio::test]
+async fn interest_of_other_clusters_does_not_count_as_subscriptions() {
+    let network = Network::start(two_sites(&mixed(), "no_sys_acc: true", "")).await;
+    let (east, west) = (&network["east"][0], &network["west"][0]);
+    let mut subscriber = Client::ready(west).await;
+    subscriber.subscribe("far", "1").await;
+    settle(&mut Client::ready(east).await, &mut subscriber).await;
+    east.await_json("/varz", "no subscriptions", |varz| varz["subscriptions"] == 0).await;
+}

@@ -226,3 +226,11 @@ async fn a_filter_may_contain_an_unescaped_wildcard() {
     client.subscribe("orders.new", "1").await;
     assert_eq!(names(&server, "/connz?acc=$G&filter_subject=orders.>").await, ["listening"]);
 }
+
+#[tokio::test]
+async fn a_token_is_shown_as_redacted() {
+    let server = monitored("authorization { token: secret }").await;
+    let client = Client::ready_with(&server, json!({"auth_token": "secret"})).await;
+    assert_eq!(client.info()["api_lvl"], 5);
+    assert_eq!(connections(&server.get_json("/connz?auth=1").await)[0]["authorized_user"], "[REDACTED]");
+}
