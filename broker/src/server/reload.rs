@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use config::options::{Credentials, Options};
+use config::options::{Credentials, Options, Port};
 use config::{Change, Diagnostic, ReloadClass};
 
 use super::files::Written;
@@ -103,7 +103,7 @@ async fn prepare(server: &Arc<Server>) -> Result<(Prepared, PreparedOcsp), Reloa
 }
 
 async fn load(server: &Arc<Server>) -> Result<Prepared, ReloadError> {
-    let (source, old) = (Arc::clone(server), server.bus.options());
+    let (source, old) = (Arc::clone(server), with_bound_ports(server));
     // Files may be on a slow disk, and connections share this thread.
     tokio::task::spawn_blocking(move || {
         let source = &source.source;
@@ -115,6 +115,26 @@ async fn load(server: &Arc<Server>) -> Result<Prepared, ReloadError> {
         check(&old, loaded)
     })
     .await?
+}
+
+/// The active options, with the numbers of random ports. A reload may name those, but no others.
+fn with_bound_ports(server: &Server) -> Options {
+    let mut options = Options::clone(&server.bus.options());
+    let monitoring = options.monitoring.http.as_mut().or(options.monitoring.https.as_mut());
+    for (address, bound) in [
+        (Some(&mut options.listen.address), server.bus.client_address()),
+        (monitoring, server.reporter.http_address.get().copied()),
+        (options.cluster.as_mut().and_then(|own| own.listen.as_mut()), server.route_service.address()),
+        (options.gateway.as_mut().map(|own| &mut own.listen), server.gateway_service.address()),
+        (options.leafnodes.listen.as_mut(), server.leaf_service.address()),
+        (options.websocket.as_mut().map(|own| &mut own.listen), server.bus.websocket_address.get().copied()),
+        (options.mqtt.as_mut().map(|own| &mut own.listen), server.client_service.mqtt_address()),
+    ] {
+        if let Some((address, bound)) = address.zip(bound) {
+            address.port = Port::Fixed(bound.port());
+        }
+    }
+    options
 }
 
 fn check(old: &Options, loaded: config::Loaded) -> Result<Prepared, ReloadError> {

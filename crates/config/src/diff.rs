@@ -128,7 +128,10 @@ impl Differ {
         let host = |address: Option<&Address>| address.map(|address| address.host.clone());
         let port = |address: Option<&Address>| address.map(|address| address.port);
         self.compare(host_path, host_field, &host(old), &host(new));
-        self.compare(port_path, port_field, &port(old), &port(new));
+        // A server compares the port that it has bound, so here a random one has no number that could differ.
+        if !port(old).zip(port(new)).is_some_and(|(old, new)| old == Port::Random || new == Port::Random) {
+            self.compare(port_path, port_field, &port(old), &port(new));
+        }
     }
 
     fn identity(&mut self, old: &Options, new: &Options) {

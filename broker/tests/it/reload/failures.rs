@@ -98,3 +98,16 @@ async fn a_log_file_that_cannot_be_opened_is_refused() {
         assert_ne!(server.await_exit().await.code(), Some(0));
     }
 }
+
+#[tokio::test]
+async fn a_random_port_can_be_replaced_only_by_its_number() {
+    let config = |client: &str, route: &str| {
+        format!("listen: \"127.0.0.1:{client}\"\ncluster {{ name: c1, listen: \"127.0.0.1:{route}\" }}")
+    };
+    let mut server = Builder::new(&target()).own_listen().config(config("-1", "-1")).start().await;
+    let [client, route] = [server.client_addr(), server.cluster_addr()].map(|own| own.port().to_string());
+    for (client, route) in [("1", "-1"), ("-1", "1")] {
+        assert!(server.reload(&config(client, route)).await.unwrap_err().contains("not supported"));
+    }
+    server.reload(&config(&client, &route)).await.unwrap();
+}
