@@ -54,9 +54,14 @@ pub fn is_wanted(options: &Options) -> bool {
         && options.jetstream.extension_hint != Some(ExtensionHint::NoExtend)
 }
 
-/// The local accounts that remotes bind to a hub whose domain this server may extend.
+/// The local accounts whose API requests a hub may answer: this server may extend its domain, or an empty
+/// `default_js_domain` lets the requests pass.
 pub fn hub_accounts(options: &Options) -> Vec<String> {
-    let remotes = options.leafnodes.remotes.iter().filter(|remote| !remote.disabled && is_wanted(options));
+    let passes = |account: &str| {
+        is_wanted(options) || options.default_js_domain.get(account).is_some_and(String::is_empty)
+    };
+    let remotes =
+        options.leafnodes.remotes.iter().filter(|remote| !remote.disabled && passes(&remote.account));
     remotes.map(|remote| remote.account.clone()).collect()
 }
 

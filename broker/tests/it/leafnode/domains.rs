@@ -63,3 +63,13 @@ async fn default_js_domain_sends_the_plain_api_to_the_hub() {
         }
     }
 }
+
+#[tokio::test]
+async fn an_empty_default_domain_leaves_the_api_to_the_hub_although_the_spoke_has_jetstream() {
+    let passes = "default_js_domain { A: \"\" }";
+    let hub = hub(&crate::target(), &(jetstream("") + passes), "", "").await;
+    let top = format!("{ACCOUNTS}{passes}\njetstream {{ store_dir: \"%DIR%/js\", domain: edge }}");
+    let spoke = spoke(&crate::target(), &top, remote(&hub, "a:a@", "account: A")).await;
+    assert_joined(&mut Client::user(&hub, "a", "a").await, &mut Client::user(&spoke, "a", "a").await).await;
+    JetStream::user(&spoke, "a", "a").await.stream(json!({"name": "S", "storage": "memory"})).await;
+}
