@@ -65,6 +65,13 @@ pub fn start(bus: &Bus, account: &Arc<Account>, origin: Origin<'_>, message: &Me
         Origin::Leafnode(_) => request.hop = request.hop.filter(|hop| hop.len() <= HOP_BYTES_MAX),
         Origin::Client(_) | Origin::Internal => request.hop = None,
     }
+    if request.names_account {
+        tracing::error!(
+            "Message in account {:?} is not traced: remove its Nats-Trace-Origin-Account header",
+            account.name()
+        );
+        return refused;
+    }
     let configured = account.trace.get();
     let destination = match (request.destination, &configured) {
         (Some(destination), _) => destination,
@@ -76,11 +83,10 @@ pub fn start(bus: &Bus, account: &Arc<Account>, origin: Origin<'_>, message: &Me
         (None, Some(own)) => &own.subject,
     };
     let length_max = (bus.options().limits.max_control_line as usize).saturating_sub(LINE_RESERVE_BYTES);
-    if request.names_account || destination.len() > length_max.max(128) || !subject::is_literal(destination) {
+    if destination.len() > length_max.max(128) || !subject::is_literal(destination) {
         let shown = String::from_utf8_lossy(&destination[..destination.len().min(128)]);
         tracing::debug!(
-            "Message in account {:?} is not traced to {shown:?}: use a literal subject, and no \
-             Nats-Trace-Origin-Account header",
+            "Message in account {:?} is not traced to {shown:?}: use a literal subject",
             account.name()
         );
         return refused;

@@ -88,6 +88,14 @@ async fn an_unusable_destination_gives_no_trace() {
 }
 
 #[tokio::test]
+async fn a_traceparent_cannot_name_another_account() {
+    let server = server(CONFIG).await;
+    let mut client = subscriber(&server, "a", "foo").await;
+    send(&mut client, "foo", &[TRACEPARENT, ("Nats-Trace-Origin-Account", "B")]).await;
+    assert_eq!(header(&client.message().await.headers, "Nats-Trace-Dest"), Some("trace disabled"));
+}
+
+#[tokio::test]
 async fn a_trace_is_compressed_as_the_sender_accepts() {
     let server = server(CONFIG).await;
     let mut sender = subscriber(&server, "a", "traces").await;

@@ -62,13 +62,14 @@ impl<'a> Request<'a> {
     }
 }
 
-/// A quick test for the publish path. If it is false, the block has no `Nats-Trace-Dest` and, unless
-/// `ignore_traceparent` is set, no `traceparent`.
+/// A quick test for the publish path. If it is false, the block has neither `Nats-Trace-Dest` nor
+/// `Nats-Trace-Origin-Account` and, unless `ignore_traceparent` is set, no `traceparent`.
 #[inline]
 pub fn may_request(block: &[u8], ignore_traceparent: bool) -> bool {
     memchr::memchr_iter(b'\n', block).any(|end| {
         let line = &block[end + 1..];
         line.starts_with(DESTINATION)
+            || line.starts_with(ORIGIN_ACCOUNT)
             || (!ignore_traceparent
                 && line.get(..TRACEPARENT.len()).is_some_and(|name| name.eq_ignore_ascii_case(TRACEPARENT)))
     })
