@@ -39,7 +39,7 @@ fn negotiate(
 /// The accepting side, from its first INFO until CONNECT.
 #[derive(Debug)]
 pub(super) enum Accepting {
-    /// The peer may send INFO or CONNECT.
+    /// The peer may send CONNECT, or INFO to negotiate compression.
     Greeted(LeafCompression),
     /// The peer has sent its one INFO, so only CONNECT may follow.
     Negotiated(Compression),
@@ -59,12 +59,12 @@ impl Accepting {
     pub(super) fn receive(&mut self, op: HandshakeOp, rtt: Duration) -> Result<AcceptStep, Rejection> {
         match (&*self, op) {
             (_, HandshakeOp::Connect(json)) => Ok(AcceptStep::Authenticate(json)),
-            (Self::Greeted(own), HandshakeOp::Info(info)) => {
+            (Self::Greeted(own), HandshakeOp::Info(info)) if own.mode != Compression::Off => {
                 let (level, start) = negotiate(own, &info.compression, rtt)?;
                 *self = Self::Negotiated(level);
                 Ok(start.map_or(AcceptStep::Wait, AcceptStep::Compress))
             }
-            (Self::Negotiated(_), HandshakeOp::Info(_)) => {
+            (_, HandshakeOp::Info(_)) => {
                 Err((error::AUTHORIZATION_VIOLATION.to_owned(), CloseReason::AuthenticationFailure))
             }
         }

@@ -50,9 +50,7 @@ async fn nothing_but_connect_admits_a_leafnode() {
     observer.subscribe("data", "1").await;
     observer.flush().await;
     let long = format!("CONNECT {}", "x".repeat(70_000));
-    for input in
-        ["LS+ data\r\n", "LMSG data 1\r\nx\r\n", "INFO {}\r\nLMSG data 1\r\nx\r\n", "CONNECT {\r\n", &long]
-    {
+    for input in ["LS+ data\r\n", "LMSG data 1\r\nx\r\n", "INFO {}\r\n", "CONNECT {\r\n", &long] {
         let mut leaf = Client::open(hub.leafnode_addr()).await;
         // The server may close before it has read everything.
         let _ = leaf.try_send(input.as_bytes()).await;
