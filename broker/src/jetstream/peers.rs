@@ -31,6 +31,7 @@ pub(super) fn routes(bus: &Bus, tunnel: Option<&TunnelDriver>) -> Routes {
         peers,
         configured: if is_dialling { configured - own } else { 1 },
         reached,
+        own,
         gateways: if tunnel.is_some() { gateways(bus, &options) } else { Vec::new() },
         extension: extension(bus, &options),
         unlinked_accounts: unlinked_accounts(bus),

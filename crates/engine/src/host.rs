@@ -156,6 +156,8 @@ pub struct Routes {
     pub configured: usize,
     /// How many of them are connected.
     pub reached: usize,
+    /// Number of configured routes that lead to this server.
+    pub own: usize,
     /// The other clusters that are configured or connected as gateways.
     pub gateways: Vec<Gateway>,
     /// Whether this server extends the domain of a leafnode hub.

@@ -128,6 +128,39 @@ async fn a_new_server_names_the_routes_that_it_waits_for() {
     assert!(!cluster[0].get("/healthz?details=true").await.body.contains("configured routes"));
 }
 
+/// Plans three servers, and starts two. With `lists_itself`, each also has a route to its own address.
+async fn two_of_three(lists_itself: bool) -> JetStreamCluster {
+    let mut cluster = JetStreamCluster::plan(3).await;
+    for at in 0..2 {
+        cluster.add(&myelin(), &format!("{CONFIG}{ACCOUNTS}")).await;
+        if lists_itself {
+            let own = format!("routes: [\"nats-route://{}\", ", cluster[at].cluster_addr());
+            let config = cluster.config(at, &format!("{CONFIG}{ACCOUNTS}")).replace("routes: [", &own);
+            cluster[at].stop().await;
+            cluster[at].write_config(&config);
+        }
+    }
+    cluster
+}
+
+#[tokio::test]
+async fn a_new_cluster_waits_for_every_server_in_its_routes() {
+    let mut cluster = two_of_three(true).await;
+    for at in 0..2 {
+        cluster[at].restart().await;
+    }
+    for at in 0..2 {
+        await_health_error(&cluster, at, "reaches 1 of its 2 configured routes").await;
+    }
+    cluster.add(&myelin(), &format!("{CONFIG}{ACCOUNTS}")).await;
+    cluster.await_healthy().await;
+}
+
+#[tokio::test]
+async fn one_unreachable_route_counts_as_the_servers_own_address() {
+    two_of_three(false).await.await_healthy().await;
+}
+
 #[tokio::test]
 async fn a_pinned_server_founds_no_cluster() {
     let mut cluster = JetStreamCluster::plan(1).await;

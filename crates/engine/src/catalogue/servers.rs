@@ -42,6 +42,13 @@ pub(crate) struct Profile {
 }
 
 impl Profile {
+    /// Whether the two are in different clusters, as far as their records show.
+    pub(crate) fn is_elsewhere(&self, other: &Self) -> bool {
+        let names = [&self.cluster, &other.cluster];
+        names[0] != names[1] && names.iter().all(|name| !name.is_empty())
+            || self.is_extension != other.is_extension
+    }
+
     pub(crate) fn bytes_max(&self, storage: Storage) -> u64 {
         match storage {
             Storage::Memory => self.memory_max,

@@ -73,11 +73,7 @@ impl<'a> Admissions<'a> {
             store == self.identity.store || self.peers.heard().any(|own| own.hello.profile.store == store)
         };
         // Clusters are often named by the same scheme, and one must not take over the replicas of another.
-        let is_elsewhere = |server: &Server| {
-            let names = [&server.profile.cluster, &profile.cluster];
-            let has_other_name = names[0] != names[1] && names.iter().all(|name| !name.is_empty());
-            server.is_active() && (has_other_name || server.profile.is_extension != profile.is_extension)
-        };
+        let is_elsewhere = |server: &Server| server.is_active() && server.profile.is_elsewhere(profile);
         let is_hub_namesake =
             |server: &Server| !server.profile.is_extension && server.profile.cluster == profile.cluster;
         let is_new_leaf = known.is_none() && profile.is_extension && peer.remote_cluster.is_some();

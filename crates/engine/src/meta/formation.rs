@@ -13,8 +13,8 @@ use super::super_cluster::Links;
 use crate::frame::{Hello, VERSION};
 use crate::identity::Identity;
 
-/// Ticks after which a majority of the configured servers is enough to found a cluster. Longer than the
-/// interval at which the members of an existing cluster redial a lost server.
+/// Ticks for which a server waits for peers that its routes do not name, or for a route that may be its own. Longer
+/// than the interval at which the members of an existing cluster redial a lost server.
 const FOUNDING_TICKS: u64 = 15;
 /// Ticks after which a server without a cluster reports what it is waiting for.
 const REPORT_TICKS: u64 = 2 * FOUNDING_TICKS;
@@ -174,19 +174,37 @@ impl<'a> Formation<'a> {
                 ))
             }
             None if self.peers.refusal.is_none() && !self.peers.heard().any(|peer| peer.hello.leads_meta) => {
-                self.links.link_wait()
+                self.links.link_wait().or_else(|| self.peer_wait())
             }
             _ => None,
         }
     }
 
-    /// Whether enough of the configured servers are connected to found a cluster.
+    /// Names a peer that keeps this server from founding a cluster.
+    fn peer_wait(&self) -> Option<String> {
+        let peer = self.peers.heard().find(|peer| peer.has_say() && peer.hello.lacks_connections)?;
+        self.peers.heard().all(|peer| peer.hello.cluster == 0).then(|| {
+            format!(
+                "this server has a new store, and creates no cluster until server {:?} reaches its configured \
+                 routes and gateways; start the missing servers, or correct that server's configuration",
+                peer.hello.profile.name
+            )
+        })
+    }
+
+    /// Whether the configured servers are connected. Any missing one may hold an existing cluster.
+    ///
+    /// A server may be unable to dial its own address, as behind a NAT. So as on nats-server, it is enough if there are
+    /// as many servers as routes.
     fn has_routes(&self) -> bool {
         let routes = &self.peers.routes;
-        let has_peers = routes.peers.iter().any(|peer| peer.remote_cluster.is_none());
-        let is_complete = routes.reached >= routes.configured && (routes.configured > 0 || has_peers);
+        let peers = routes.peers.iter().filter(|peer| peer.remote_cluster.is_none()).count();
+        let has_waited = self.ticks >= FOUNDING_TICKS;
+        if routes.reached >= routes.configured {
+            return routes.configured > 0 || peers > 0 || has_waited;
+        }
         let is_majority = 2 * (routes.reached + 1) > routes.configured + 1;
-        is_complete || is_majority && self.ticks >= FOUNDING_TICKS
+        has_waited && is_majority && peers.max(routes.reached) + 1 >= routes.configured + routes.own
     }
 
     /// Whether this server reaches enough others to rule out an existing cluster.
@@ -202,7 +220,7 @@ impl<'a> Formation<'a> {
                 && !hello.is_populated
                 && !hello.profile.is_extension
                 && hello.founder == self.identity.store
-                && !(hello.lacks_connections && peer.remote_cluster.is_some())
+                && !hello.lacks_connections
         };
         let mut peers = self.peers.routes.peers.iter().map(|routed| self.peers.all.get(&routed.server_id));
         !self.links.is_extension

@@ -36,12 +36,14 @@ mod super_cluster;
 mod view;
 mod voters;
 mod watchdog;
+mod wiped_majority;
 mod witnesses;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::ApiError;
 use api::error::jetstream::ErrorCode;
 use bytes::Bytes;
 use multiraft::{Entry, Output, Position, Role};
@@ -126,9 +128,7 @@ impl Meta {
                 }
             }
             MetaInput::Rescue(respond) => {
-                self.drain_raft();
-                let own = self.hello();
-                let result = self.member.rescue(&mut self.cx, &own);
+                let result = self.rescue();
                 respond(&mut *self.cx.outgoing, result);
             }
             MetaInput::Hello { server_id, position, hello } => {
@@ -233,6 +233,7 @@ impl Meta {
             self.member.group.mark_commit();
             self.witnesses.save(&self.cx.shared, &self.peers, &self.member.group);
             self.check_leader();
+            self.rescue_wiped_majority();
             if let Member { leader: Some(leader), group, identity, .. } = &mut self.member {
                 voters::replace_dead_voters(leader, &self.cx, group, identity.node);
                 healing::heal(leader, &mut self.cx, group);
@@ -250,6 +251,24 @@ impl Meta {
         let members = self.peers.members(identity, &group.catalogue);
         if !members.get(&node).is_some_and(|peer| peer.is_online() && peer.hello.leads_meta) {
             PeerEvent::StoppedLeader.apply(&mut group.raft, node);
+        }
+    }
+
+    fn rescue(&mut self) -> Result<(), ApiError> {
+        self.drain_raft();
+        let own = self.hello();
+        self.member.rescue(&mut self.cx, &own)
+    }
+
+    fn rescue_wiped_majority(&mut self) {
+        if wiped_majority::must_rescue(&self.cx, &self.member, &self.peers) {
+            match self.rescue() {
+                Ok(()) => tracing::warn!(
+                    "JetStream: half or more of the meta group's voters have returned with empty stores; data that \
+                     only they had is lost"
+                ),
+                Err(error) => tracing::error!("JetStream cannot rescue the meta group: {error}"),
+            }
         }
     }
 

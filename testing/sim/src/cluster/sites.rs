@@ -53,6 +53,7 @@ impl World {
             is_name_generated: false,
             configured: others().filter(|other| self.site(*other) == site).count(),
             reached: connected().filter(|other| self.site(*other) == site).count(),
+            own: 1,
             peers,
             gateways: gateways.map(gateway).collect(),
             extension: match site {

@@ -102,10 +102,10 @@ fn no_meta_group_is_founded_while_a_gateway_or_the_hub_is_missing() {
 #[test]
 fn a_cluster_that_lacks_its_own_servers_does_not_let_another_one_found() {
     let mut run = stopped(6);
-    run.start_range(0..4);
-    assert!((0..4).all(|server| run.view(server).id == 0));
-    run.start_range(4..5);
-    assert!((0..5).all(|server| run.meta_leader(server).is_some()));
+    run.start_range(0..5);
+    assert!((0..5).all(|server| run.view(server).id == 0));
+    run.start_range(5..6);
+    assert!((0..6).all(|server| run.meta_leader(server).is_some()));
 }
 
 #[test]

@@ -11,5 +11,6 @@ mod mirrors;
 mod resources;
 mod shard;
 mod transport;
+mod wiped_majority;
 
 use crate::testbed;
