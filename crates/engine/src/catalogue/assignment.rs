@@ -80,6 +80,9 @@ pub(crate) struct Assignment {
     /// The replicas may hold different histories. All have left the group, and the longest starts the next epoch.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_forked: bool,
+    /// Evacuated servers for which the stream has no replacement yet. It does not return to them by itself.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) evacuated: Vec<NodeId>,
 }
 
 impl Default for Assignment {
@@ -103,6 +106,7 @@ impl Assignment {
             origin: None,
             emptied: 0,
             is_forked: false,
+            evacuated: Vec::new(),
         }
     }
 

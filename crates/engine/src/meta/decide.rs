@@ -33,7 +33,7 @@ pub(super) struct Decision {
 }
 
 impl Decision {
-    fn of(asset: &Arc<Asset>, command: Command) -> Self {
+    pub(super) fn of(asset: &Arc<Asset>, command: Command) -> Self {
         Self { commands: vec![command], asset: Some(Arc::clone(asset)), ..Self::default() }
     }
 
@@ -87,28 +87,7 @@ impl Planner<'_> {
                 ..Decision::default()
             }),
             Change::RemoveServer(name) => self.remove_server(&name),
-            Change::EvacuateServer(name) => {
-                let node = self.active_server(&name)?;
-                self.avoided.push(node);
-                // Each move counts towards the load that the next one sees.
-                let mut scratch = self.catalogue.clone();
-                let mut commands = Vec::new();
-                for asset in
-                    self.catalogue.all().filter(|asset| asset.assignment.target_nodes().contains(&node))
-                {
-                    let planner = Planner {
-                        catalogue: &scratch,
-                        view: Arc::clone(&self.view),
-                        avoided: self.avoided.clone(),
-                        ..self
-                    };
-                    if let Ok(command) = planner.move_off(asset, &asset.config, node) {
-                        scratch.apply(command.clone());
-                        commands.push(command);
-                    }
-                }
-                Ok(Decision { commands, evacuated: Some(node), ..Decision::default() })
-            }
+            Change::EvacuateServer(name) => self.evacuate_server(&name),
         }
     }
 
@@ -236,12 +215,12 @@ impl Planner<'_> {
         Ok((StreamConfig { sealed, ..config }, guard))
     }
 
-    fn server(&self, name: &str) -> Option<&Server> {
+    pub(super) fn server(&self, name: &str) -> Option<&Server> {
         let mut known = self.catalogue.servers.iter().filter(|server| server.state != ServerState::Replaced);
         known.find(|server| server.profile.name == name || peer_id(&server.profile.name) == name)
     }
 
-    fn active_server(&self, name: &str) -> Result<NodeId, ErrorCode> {
+    pub(super) fn active_server(&self, name: &str) -> Result<NodeId, ErrorCode> {
         let server = self.server(name).filter(|server| server.is_active());
         server.map(|server| server.node).ok_or(ErrorCode::CLUSTER_SERVER_NOT_MEMBER)
     }
@@ -276,26 +255,6 @@ impl Planner<'_> {
         next
     }
 
-    /// Replaces the replica on `node`, which must be in `avoided`, with one on an online server.
-    fn move_off(&self, asset: &Asset, config: &StreamConfig, node: NodeId) -> Result<Command, ApiError> {
-        let mut kept = asset.assignment.target_nodes();
-        kept.retain(|own| *own != node);
-        let nodes = self.select(config, kept.clone(), self.home(asset))?;
-        if !nodes.iter().all(|node| kept.contains(node) || self.view.is_online(*node)) {
-            return Err(ErrorCode::CLUSTER_NO_PEERS.because("no suitable peers for placement, peer offline"));
-        }
-        Ok(assign(asset, self.retarget(asset, &nodes)))
-    }
-
-    fn remove_peer(&mut self, asset: &Arc<Asset>, peer: &str) -> Result<Decision, ApiError> {
-        let node = self.server(peer).map(|server| server.node);
-        let node = node
-            .filter(|node| asset.assignment.target_nodes().contains(node))
-            .ok_or(ErrorCode::CLUSTER_PEER_NOT_MEMBER)?;
-        self.avoided.push(node);
-        Ok(Decision::of(asset, self.move_off(asset, &asset.config, node).map_err(|_| ErrorCode::PEER_REMAP)?))
-    }
-
     fn move_stream(&mut self, asset: &Arc<Asset>, wanted: StreamMove) -> Result<Decision, ApiError> {
         let is_elsewhere = |given: &str, own: &str| !given.is_empty() && given != own;
         if is_elsewhere(&wanted.cluster, self.home(asset))
@@ -322,14 +281,14 @@ impl Planner<'_> {
         }
         self.avoided.push(node);
         // Tags that no server of the stream's cluster has take the whole stream to another one.
-        let command = self.move_off(asset, &config, node).or_else(|error| {
+        let next = self.move_off(asset, &config, node).or_else(|error| {
             let nodes = self
                 .select_elsewhere(&config, self.home(asset), Unplaced::default())
                 .ok()
                 .filter(|_| has_new_tags);
-            nodes.map(|nodes| assign(asset, self.retarget(asset, &nodes))).ok_or(error)
+            nodes.map(|nodes| self.retarget(asset, &nodes)).ok_or(error)
         });
-        Ok(Decision::of(asset, command?))
+        Ok(Decision::of(asset, assign(asset, next?)))
     }
 
     /// Gives up the offline replicas, and lets the stream continue from the best of the others.

@@ -71,9 +71,27 @@ fn cancel_lost_moves(leader: &mut Leader, cx: &mut Context, meta: &mut MetaGroup
     }
 }
 
+/// Lets a stream use an evacuated server again once it has all its replicas, or once that server was removed.
+fn end_evacuations(leader: &mut Leader, meta: &mut MetaGroup) {
+    let catalogue = leader.overlay();
+    let shorten = |asset: &Arc<Asset>| {
+        let Assignment { evacuated, target, is_settled, .. } = &*asset.assignment;
+        let is_whole = *is_settled && target.len() as i64 >= asset.config.num_replicas;
+        let remains = |node: &NodeId| !is_whole && catalogue.servers.is_active(*node);
+        (!evacuated.iter().all(remains)).then(|| {
+            let evacuated = evacuated.iter().copied().filter(remains).collect();
+            assign(asset, Assignment { evacuated, ..Assignment::clone(&asset.assignment) })
+        })
+    };
+    for command in catalogue.all().filter_map(shorten).collect::<Vec<_>>() {
+        leader.propose(meta, command);
+    }
+}
+
 /// Moves streams off removed servers, and restores replica counts when servers become available.
 pub(super) fn heal(leader: &mut Leader, cx: &mut Context, meta: &mut MetaGroup) {
     cancel_lost_moves(leader, cx, meta);
+    end_evacuations(leader, meta);
     leader.stranded.expire(cx.ticks);
     let is_misplaced = |asset: &&Arc<Asset>| {
         let Assignment { target, is_settled, .. } = &*asset.assignment;
@@ -81,7 +99,8 @@ pub(super) fn heal(leader: &mut Leader, cx: &mut Context, meta: &mut MetaGroup) 
             || target.iter().any(|id| !leader.overlay().servers.is_active(id.node()))
     };
     for asset in leader.overlay().all().filter(is_misplaced).cloned().collect::<Vec<_>>() {
-        let planner = leader.planner(cx);
+        let mut planner = leader.planner(cx);
+        planner.avoided.extend(&asset.assignment.evacuated);
         let old = asset.assignment.target_nodes();
         let mut nodes = old.clone();
         nodes.retain(|node| planner.catalogue.servers.is_active(*node));

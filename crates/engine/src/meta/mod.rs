@@ -16,6 +16,7 @@ mod cluster_time;
 mod context;
 mod decide;
 mod epochs;
+mod evacuation;
 mod formation;
 mod healing;
 mod heartbeat;

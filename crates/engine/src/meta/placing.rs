@@ -36,7 +36,7 @@ impl Planner<'_> {
             && self.view.servers.get(&node).is_some_and(|server| server.disk.is_full)
     }
 
-    fn servers_in(&self, cluster: &str) -> impl Iterator<Item = &Server> {
+    pub(super) fn servers_in(&self, cluster: &str) -> impl Iterator<Item = &Server> {
         self.catalogue.servers.active().filter(move |server| self.cluster_of(server.node) == cluster)
     }
 

@@ -1,6 +1,6 @@
 //! The end of a round: the cluster must recover by itself, accept writes, and hold what it promised.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::channel;
@@ -37,7 +37,11 @@ impl Replicas {
         self.images.first().filter(|image| image.is_leading && image.digest.is_some())?.contents.as_ref()
     }
 
-    fn has_converged(&self) -> bool {
+    /// A stream may lack the replicas of `evacuated` servers, down to two.
+    fn has_converged(&self, evacuated: &BTreeSet<usize>) -> bool {
+        let left = evacuated.iter().filter(|server| self.images.iter().all(|own| own.server != **server));
+        let wanted = self.config.num_replicas;
+        let fewest = (wanted - left.count() as i64).max(wanted.min(2));
         let is_current = |image: &Image| {
             image.status.problem.is_none()
                 && image.status.cluster.desired.is_none()
@@ -50,7 +54,7 @@ impl Replicas {
                     .is_some_and(|raft| [raft.last, raft.applied] == [self.images[0].applied; 2])
         };
         self.contents().is_some()
-            && self.images.len() as i64 == self.config.num_replicas
+            && (fewest..=wanted).contains(&(self.images.len() as i64))
             && self.images.iter().all(is_current)
     }
 }
@@ -178,7 +182,7 @@ impl Run {
                 self.clients.delete_stream(name);
                 return Some(format!("{name} cannot be deleted"));
             }
-            if !is_damaged && !replicas.has_converged() {
+            if !is_damaged && !replicas.has_converged(&self.evacuated) {
                 let images = Vec::from_iter(replicas.images.iter().map(Image::to_string));
                 return Some(format!(
                     "{name} (R{} {:?}): {}",

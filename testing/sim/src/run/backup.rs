@@ -14,7 +14,7 @@ const ANSWER_TIME: u64 = 5 * SECOND;
 impl Run {
     /// Runs after an audit, so that the backup holds everything that the clients know.
     pub(super) fn restore_a_stream(&mut self) -> Checked {
-        let can_return = |name: &String| !self.clients.streams[name].is_damaged && !self.has_evacuated;
+        let can_return = |name: &String| !self.clients.streams[name].is_damaged && self.evacuated.is_empty();
         let Some(name) = self.random.pick(self.writable_streams().into_iter().filter(can_return)) else {
             return Ok(());
         };

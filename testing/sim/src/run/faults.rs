@@ -182,7 +182,7 @@ impl Run {
                 json!({"server": name}),
             ),
             4 => {
-                self.has_evacuated = true;
+                self.evacuated.insert(index);
                 self.clients.administer(SYSTEM_ACCOUNT, "SERVER.EVACUATE", json!({"peer": name}))
             }
             _ => {

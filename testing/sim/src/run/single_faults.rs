@@ -73,8 +73,10 @@ impl Run {
             self.cluster.world.lock().linger(victim, 30 * SECOND);
         }
         let mut streams = self.writable_streams();
+        // An evacuation may have left a stream with fewer replicas than it is configured for.
+        let survey = self.survey()?;
+        streams.retain(|name| survey.get(name).is_some_and(|replicas| replicas.images.len() >= 3));
         self.cluster.servers[victim].kill();
-        streams.retain(|name| self.clients.streams[name].config.num_replicas >= 3);
         *self.counts.entry("streams served by a majority").or_default() += streams.len() as u64;
         let refusing = self.probe_until_accepted(streams, TAKEOVER_ATTEMPTS)?;
         ensure!(refusing.is_empty(), NoProgress, "{refusing:?} accept no messages without n{victim}");

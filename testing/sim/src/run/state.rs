@@ -45,8 +45,8 @@ pub(super) struct Run {
     pub(super) damaged_servers: BTreeSet<usize>,
     /// A single server's WAL or catalogue has been tampered with.
     pub(super) is_catalogue_damaged: bool,
-    /// An evacuation was requested, so placement may avoid a server.
-    pub(super) has_evacuated: bool,
+    /// Servers whose evacuation was requested. Placement may avoid them.
+    pub(super) evacuated: BTreeSet<usize>,
     /// The last operation that a single server may leave unanswered.
     pub(super) last_excused: u64,
     samples: (Sender<Image>, Receiver<Image>),
@@ -64,7 +64,7 @@ impl Run {
             limits: TierLimits::default(),
             damaged_servers: BTreeSet::new(),
             is_catalogue_damaged: false,
-            has_evacuated: false,
+            evacuated: BTreeSet::new(),
             last_excused: 0,
             samples: channel(),
             random,
@@ -216,8 +216,9 @@ impl Run {
 
     /// Marks the streams that this round's faults may legitimately harm.
     fn permit_losses(&mut self) {
+        let usable = self.size().saturating_sub(self.evacuated.len()).max(2);
         for stream in self.clients.streams.values_mut() {
-            let tolerated = stream.fewest_replicas() / 2;
+            let tolerated = stream.fewest_replicas().min(usable) / 2;
             stream.may_lose_data |=
                 stream.config.storage == Storage::Memory && self.round.restarted.len() > tolerated;
             if self.round.has_data_loss && tolerated == 0 && !self.round.spared.contains(&stream.name) {

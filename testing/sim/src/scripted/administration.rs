@@ -117,3 +117,24 @@ fn a_rescue_starts_no_epoch_while_a_quorum_can_elect() {
     bed.world().repair_links();
     assert!(bed.run_until(20 * SECOND, |bed| bed.leader("S").is_some()));
 }
+
+#[test]
+fn a_stream_leaves_an_evacuated_server_even_without_a_replacement() {
+    let mut bed = Testbed::new(3);
+    let mut config = bed.create_stream("S", 3, json!({}));
+    // The second request leaves the last two copies.
+    for server in [1, 2] {
+        assert_eq!(bed.api(0, SYSTEM_ACCOUNT, "SERVER.EVACUATE", peer(server))["success"], true);
+        bed.run_for(5 * SECOND);
+        assert_eq!(holders(&mut bed, "S"), [0, 2]);
+    }
+    assert_eq!(bed.api(0, SYSTEM_ACCOUNT, "META.LEADER.STEPDOWN", "")["success"], true);
+    bed.run_for(90 * SECOND);
+    assert_eq!(holders(&mut bed, "S"), [0, 2]);
+    for replicas in [2, 3] {
+        config["num_replicas"] = replicas.into();
+        assert_eq!(bed.api(0, ACCOUNT, "STREAM.UPDATE.S", &config)["config"]["num_replicas"], replicas);
+        bed.run_for(5 * SECOND);
+    }
+    assert_eq!(holders(&mut bed, "S"), [0, 1, 2]);
+}

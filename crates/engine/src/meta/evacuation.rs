@@ -1,0 +1,88 @@
+//! Decides how replicas leave a server on request.
+
+use std::sync::Arc;
+
+use api::ApiError;
+use api::error::jetstream::ErrorCode;
+use api::jetstream::stream::StreamConfig;
+use multiraft::NodeId;
+
+use super::decide::{Decision, Planner, assign};
+use crate::catalogue::{Asset, Assignment};
+
+/// A stream keeps this many replicas, even on an evacuated server.
+const COPIES_MIN: usize = 2;
+
+/// The stream's target without `node`.
+fn others(asset: &Asset, node: NodeId) -> Vec<NodeId> {
+    asset.assignment.target_nodes().into_iter().filter(|own| *own != node).collect()
+}
+
+impl Planner<'_> {
+    pub(super) fn evacuate_server(mut self, name: &str) -> Result<Decision, ApiError> {
+        let node = self.active_server(name)?;
+        self.avoided.push(node);
+        // Each move counts towards the load that the next one sees.
+        let mut scratch = self.catalogue.clone();
+        let mut commands = Vec::new();
+        for asset in self.catalogue.all().filter(|asset| asset.assignment.target_nodes().contains(&node)) {
+            let planner = Planner {
+                catalogue: &scratch,
+                view: Arc::clone(&self.view),
+                avoided: [&self.avoided[..], &asset.assignment.evacuated].concat(),
+                ..self
+            };
+            let moved = planner.move_off(asset, &asset.config, node);
+            match moved.or_else(|error| planner.shrink(asset, node).ok_or(error)) {
+                Ok(next) => {
+                    let command = assign(asset, next);
+                    scratch.apply(command.clone());
+                    commands.push(command);
+                }
+                Err(error) => tracing::warn!(
+                    "JetStream stream '{} > {}' stays on the evacuated server {name:?}: {error}",
+                    asset.account,
+                    asset.config.name
+                ),
+            }
+        }
+        Ok(Decision { commands, evacuated: Some(node), ..Decision::default() })
+    }
+
+    /// Gives up the replica on `node` without a replacement. Not while another server is offline: that one may be
+    /// the replacement, or be needed for the smaller quorum.
+    fn shrink(&self, asset: &Asset, node: NodeId) -> Option<Assignment> {
+        let (kept, mut servers) = (others(asset, node), self.servers_in(self.home(asset)));
+        let are_online = servers.all(|server| server.node == node || self.view.is_online(server.node));
+        (kept.len() >= COPIES_MIN && are_online).then(|| {
+            let mut next = self.retarget(asset, &kept);
+            next.evacuated.push(node);
+            next
+        })
+    }
+
+    /// Replaces the replica on `node`, which must be in `avoided`, with one on an online server.
+    pub(super) fn move_off(
+        &self,
+        asset: &Asset,
+        config: &StreamConfig,
+        node: NodeId,
+    ) -> Result<Assignment, ApiError> {
+        let kept = others(asset, node);
+        let nodes = self.select(config, kept.clone(), self.home(asset))?;
+        if !nodes.iter().all(|node| kept.contains(node) || self.view.is_online(*node)) {
+            return Err(ErrorCode::CLUSTER_NO_PEERS.because("no suitable peers for placement, peer offline"));
+        }
+        Ok(self.retarget(asset, &nodes))
+    }
+
+    pub(super) fn remove_peer(&mut self, asset: &Arc<Asset>, peer: &str) -> Result<Decision, ApiError> {
+        let node = self.server(peer).map(|server| server.node);
+        let node = node
+            .filter(|node| asset.assignment.target_nodes().contains(node))
+            .ok_or(ErrorCode::CLUSTER_PEER_NOT_MEMBER)?;
+        self.avoided.push(node);
+        let next = self.move_off(asset, &asset.config, node).map_err(|_| ErrorCode::PEER_REMAP)?;
+        Ok(Decision::of(asset, assign(asset, next)))
+    }
+}
