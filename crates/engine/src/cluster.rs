@@ -13,7 +13,7 @@ use api::jetstream::stream::{Placement, Retention, StreamConfig};
 use multiraft::GroupId;
 use multiraft::{Membership, NodeId, Progress, Status};
 
-use crate::catalogue::{Assignment, ReplicaId};
+use crate::catalogue::{Asset, Assignment, ReplicaId};
 use crate::disk_state::DiskState;
 use crate::frame::FLOW_CONTROL_VERSION;
 use crate::placement;
@@ -234,6 +234,23 @@ impl ClusterView {
     /// The cluster that a stream is in, or is moving to.
     pub(crate) fn cluster_of_stream(&self, assignment: &Assignment) -> &str {
         assignment.target.first().map_or(&self.name, |id| self.cluster_of(id.node()))
+    }
+
+    /// Whether some of a stream's voters are online, but no majority. During a move or scale, the servers from before
+    /// it count: new replicas may be empty.
+    pub(crate) fn has_only_minority(&self, assignment: &Assignment) -> bool {
+        let voters =
+            assignment.origin.as_ref().map_or_else(|| assignment.target_nodes(), |own| own.nodes.clone());
+        let online =
+            voters.iter().filter(|node| assignment.replica_on(**node).is_some() && self.is_online(**node));
+        (1..=voters.len() / 2).contains(&online.count())
+    }
+
+    /// Whether the stream is being scaled down, and lacks the quorum for that.
+    pub(crate) fn is_stuck_shrinking(&self, asset: &Asset) -> bool {
+        let origin = asset.assignment.origin.as_ref();
+        origin.is_some_and(|origin| origin.num_replicas > asset.config.num_replicas)
+            && self.has_only_minority(&asset.assignment)
     }
 
     /// Whether the server should not lead the account's streams.

@@ -230,6 +230,8 @@ pub(crate) enum StreamChange {
     /// Add a restored stream.
     Adopt(Box<StreamRequest>, Box<Draft>, NodeId),
     /// Replace the replica on the server with this name or peer id.
+    EvacuatePeer(String),
+    /// The same, but a stream without a quorum gives up an offline replica with its messages.
     RemovePeer(String),
     Move(StreamMove),
     CancelMove,

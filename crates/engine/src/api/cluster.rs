@@ -33,9 +33,9 @@ fn submit<T: Body + Send + 'static>(
 
 /// Requests about one stream.
 pub(super) fn stream_request(ctx: Ctx, outgoing: &mut Outgoing, tokens: &[&str]) {
-    let remove = |name, peer: String| match peer.is_empty() {
+    let remove = |name, peer: String, change: fn(String) -> StreamChange| match peer.is_empty() {
         true => Err(ErrorCode::BAD_REQUEST.into()),
-        false => Ok(ctx.stream_change(name, StreamChange::RemovePeer(peer))),
+        false => Ok(ctx.stream_change(name, change(peer))),
     };
     match *tokens {
         ["STREAM", "LEADER", "STEPDOWN", name] => {
@@ -45,11 +45,15 @@ pub(super) fn stream_request(ctx: Ctx, outgoing: &mut Outgoing, tokens: &[&str])
             step_down(ctx, outgoing, name, Some(consumer), response::ConsumerLeaderStepdown::done());
         }
         ["STREAM", "PEER", "REMOVE", name] => {
-            let change = ctx.required_body().and_then(|RemovePeer { peer }| remove(name, peer));
+            let change = ctx
+                .required_body()
+                .and_then(|RemovePeer { peer }| remove(name, peer, StreamChange::RemovePeer));
             submit(ctx, outgoing, change, response::StreamRemovePeer::done());
         }
         ["STREAM", "PEER", "EVACUATE", name] => {
-            let change = ctx.required_body().and_then(|EvacuatePeer { peer }| remove(name, peer));
+            let change = ctx
+                .required_body()
+                .and_then(|EvacuatePeer { peer }| remove(name, peer, StreamChange::EvacuatePeer));
             submit(ctx, outgoing, change, response::StreamEvacuatePeer::done());
         }
         ["CONSUMER", "PEER", "REMOVE", name, consumer] => {

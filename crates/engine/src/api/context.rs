@@ -13,7 +13,7 @@ use api::jetstream::response::{Body, Response as Document};
 use api::jetstream::stream::Storage;
 use api::jetstream::{API_LEVEL, metadata};
 use jetstream::{Request, Response};
-use multiraft::NodeId;
+use multiraft::{GroupId, NodeId};
 use serde::de::DeserializeOwned;
 
 use crate::advisory;
@@ -192,6 +192,16 @@ impl Ctx {
             stream.group,
             StreamInput::Request(Box::new(request), self.then(next)),
         ));
+    }
+
+    /// Reads the local replica's own state, whether it leads or not.
+    pub(super) fn glance(
+        self,
+        group: GroupId,
+        request: Request,
+        next: impl FnOnce(Self, &mut Outgoing, Result<Response, ApiError>) + Send + 'static,
+    ) {
+        Arc::clone(&self.shared).post(group, StreamInput::Glance(Box::new(request), self.then(next)));
     }
 
     /// Sends a request to the local replica, and answers with the document made from its response.

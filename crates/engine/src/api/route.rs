@@ -13,7 +13,7 @@ use crate::directory::{AccountEntry, StreamEntry};
 use crate::frame::{ApiFrame, Body};
 use crate::host::{Lane, Outgoing};
 use crate::message::Inbound;
-use crate::request::{ApiRequest, Stage};
+use crate::request::{ApiRequest, Stage, UpdateKind};
 use crate::shared::Shared;
 
 /// A request that was forwarded this often is refused.
@@ -71,7 +71,11 @@ pub(super) fn route(shared: &Shared, request: &mut ApiRequest) -> Route {
     let to_stream = |name: &str| {
         stream(name).map_or_else(current_catalogue, |own| to_leader(&view, &own, itinerary.hops))
     };
+    let is_stuck_here = |own: Arc<StreamEntry>| own.is_local() && view.is_stuck_shrinking(&own.asset.load());
     match &itinerary.stage {
+        Stage::Updated { name, kind: UpdateKind::Update } if stream(name).is_some_and(is_stuck_here) => {
+            return Route::Here;
+        }
         Stage::Restored { name }
             if stream(name).is_some_and(|own| !own.asset.load().assignment.is_settled) =>
         {

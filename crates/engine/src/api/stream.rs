@@ -16,6 +16,7 @@ use multiraft::{GroupId, NodeId};
 use super::context::{Ctx, plain_info};
 use super::refusal::refuse_path;
 use crate::advisory;
+use crate::catalogue::Asset;
 use crate::dead_letter_cycles;
 use crate::directory::StreamEntry;
 use crate::host::Outgoing;
@@ -96,6 +97,9 @@ pub(super) fn finish_update(mut ctx: Ctx, outgoing: &mut Outgoing, name: &str, k
         Err(error) => return refuse_path(ctx, outgoing, error),
     };
     let asset = stream.asset.load_full();
+    if matches!(kind, UpdateKind::Update) && ctx.shared.cluster.load().is_stuck_shrinking(&asset) {
+        return confirm_scale_down(ctx, asset);
+    }
     ctx.await_interest(served_subjects(&asset.config));
     let request =
         Request::UpdateStream { config: Box::new((*asset.config).clone()), version: asset.config_version };
@@ -110,6 +114,19 @@ pub(super) fn finish_update(mut ctx: Ctx, outgoing: &mut Outgoing, name: &str, k
                 UpdateKind::CancelMove => ctx.answer(outgoing, Ok(response::StreamCancelMove { info })),
             }
         }
+    });
+}
+
+/// Answers a scale-down that waits for a quorum, with the local replica's state and the recorded configuration.
+fn confirm_scale_down(ctx: Ctx, asset: Arc<Asset>) {
+    ctx.glance(asset.group, plain_info(), move |ctx, outgoing, result| {
+        let document = result.map(|mut response| {
+            if let Response::Stream(info) | Response::StreamPage { info, .. } = &mut response {
+                info.config = StreamConfig::clone(&asset.config);
+            }
+            response::StreamUpdate { info: info_of(ctx.with_metadata(response)) }
+        });
+        ctx.answer(outgoing, document);
     });
 }
 

@@ -164,6 +164,7 @@ impl Planner<'_> {
                 );
                 Ok(Decision { draft: Some(draft), ..decision })
             }
+            StreamChange::EvacuatePeer(peer) => self.evacuate_peer(existing?, &peer),
             StreamChange::RemovePeer(peer) => self.remove_peer(existing?, &peer),
             StreamChange::Move(wanted) => self.move_stream(existing?, wanted),
             StreamChange::CancelMove => cancel_move(existing?),

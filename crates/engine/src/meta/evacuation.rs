@@ -8,7 +8,7 @@ use api::jetstream::stream::StreamConfig;
 use multiraft::NodeId;
 
 use super::decide::{Decision, Planner, assign};
-use crate::catalogue::{Asset, Assignment};
+use crate::catalogue::{Asset, Assignment, Rescue};
 
 /// A stream keeps this many replicas, even on an evacuated server.
 const COPIES_MIN: usize = 2;
@@ -76,13 +76,37 @@ impl Planner<'_> {
         Ok(self.retarget(asset, &nodes))
     }
 
-    pub(super) fn remove_peer(&mut self, asset: &Arc<Asset>, peer: &str) -> Result<Decision, ApiError> {
+    pub(super) fn evacuate_peer(&mut self, asset: &Arc<Asset>, peer: &str) -> Result<Decision, ApiError> {
         let node = self.server(peer).map(|server| server.node);
         let node = node
             .filter(|node| asset.assignment.target_nodes().contains(node))
             .ok_or(ErrorCode::CLUSTER_PEER_NOT_MEMBER)?;
-        self.avoided.push(node);
-        let next = self.move_off(asset, &asset.config, node).map_err(|_| ErrorCode::PEER_REMAP)?;
+        Ok(Decision::of(asset, assign(asset, self.replace_peer(asset, node)?)))
+    }
+
+    /// A stream without a quorum starts a new epoch once its last offline replica has been removed.
+    pub(super) fn remove_peer(&mut self, asset: &Arc<Asset>, peer: &str) -> Result<Decision, ApiError> {
+        let old = &asset.assignment;
+        let is_lost = |node: &NodeId| {
+            old.replica_on(*node).is_some() && !self.view.is_online(*node) && self.view.has_only_minority(old)
+        };
+        let Some(node) = self.server(peer).map(|server| server.node).filter(is_lost) else {
+            return self.evacuate_peer(asset, peer);
+        };
+        let target = old.target_nodes();
+        let mut next = match target.contains(&node) {
+            true => self.replace_peer(asset, node)?,
+            false => self.retarget(asset, &target),
+        };
+        next.replicas.retain(|id| id.node() != node);
+        if next.rescue == Rescue::No {
+            next.rescue = Rescue::IfMajorityLost;
+        }
         Ok(Decision::of(asset, assign(asset, next)))
+    }
+
+    fn replace_peer(&mut self, asset: &Asset, node: NodeId) -> Result<Assignment, ErrorCode> {
+        self.avoided.push(node);
+        self.move_off(asset, &asset.config, node).map_err(|_| ErrorCode::PEER_REMAP)
     }
 }

@@ -173,7 +173,7 @@ impl Run {
             }
             2 => self.clients.administer(
                 ACCOUNT,
-                &format!("STREAM.PEER.REMOVE.{stream}"),
+                &format!("STREAM.PEER.EVACUATE.{stream}"),
                 json!({"peer": name}),
             ),
             3 => self.clients.administer(

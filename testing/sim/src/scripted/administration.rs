@@ -138,3 +138,54 @@ fn a_stream_leaves_an_evacuated_server_even_without_a_replacement() {
     }
     assert_eq!(holders(&mut bed, "S"), [0, 1, 2]);
 }
+
+/// Seven servers, and a stream with one message that has lost the majority of its replicas. Returns its
+/// configuration, the stopped servers, and a server that still has it.
+fn without_quorum(replicas: usize) -> (Testbed, Value, Vec<usize>, usize) {
+    let mut bed = Testbed::new(7);
+    let config = bed.create_stream("S", replicas, json!({}));
+    let ticket = bed.publish(0, "S", 1);
+    bed.wait(ticket);
+    bed.run_for(SECOND);
+    let mut lost = holders(&mut bed, "S");
+    let via = lost.split_off(replicas / 2 + 1)[0];
+    for server in &lost {
+        bed.kill(*server);
+        bed.run_for(10 * SECOND);
+    }
+    (bed, config, lost, via)
+}
+
+#[test]
+fn a_stream_without_a_quorum_recovers_once_its_lost_peers_are_removed() {
+    for (before, after) in [(5, 3), (3, 1), (3, 3)] {
+        let (mut bed, mut config, lost, via) = without_quorum(before);
+        if after < before {
+            config["num_replicas"] = after.into();
+            let answer = bed.api(via, ACCOUNT, "STREAM.UPDATE.S", &config);
+            let found = (&answer["config"]["num_replicas"], &answer["state"]["messages"]);
+            assert_eq!(found, (&json!(after), &json!(1)), "{answer}");
+        }
+        for server in lost {
+            bed.run_for(5 * SECOND);
+            assert_eq!(bed.leader("S"), None);
+            assert_eq!(bed.api(via, ACCOUNT, "STREAM.PEER.REMOVE.S", peer(server))["success"], true);
+        }
+        bed.run_for(10 * SECOND);
+        let ticket = bed.publish(via, "S", 1);
+        assert_eq!(bed.wait(ticket)["seq"], 2);
+        assert_eq!(holders(&mut bed, "S").len(), after);
+    }
+}
+
+#[test]
+fn a_stream_without_a_quorum_waits_for_evacuated_peers() {
+    let (mut bed, _, lost, via) = without_quorum(3);
+    for server in &lost {
+        assert_eq!(bed.api(via, ACCOUNT, "STREAM.PEER.EVACUATE.S", peer(*server))["success"], true);
+    }
+    bed.run_for(60 * SECOND);
+    assert_eq!(bed.leader("S"), None);
+    bed.start(lost[0]);
+    assert!(bed.run_until(20 * SECOND, |bed| bed.leader("S").is_some()));
+}
