@@ -4,6 +4,7 @@
 //! publishers rely on that flush, so the owner must call it before it blocks.
 
 mod ingress;
+mod local;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use api::event::ClientInfo;
 use bytes::Bytes;
-use engine::{Batch, Engine, Host, Job, Lane, Now, Outbound, Routes};
+use engine::{Batch, Engine, Host, Job, Lane, Now, Outbound, Routes, Watchers};
 use hashbrown::HashMap;
 use tokio::sync::oneshot;
 
@@ -194,6 +194,21 @@ impl engine::Publisher for BusPublisher {
 
     fn has_literal_interest(&mut self, account: &str, subject: &[u8]) -> bool {
         self.in_account(account, |inner, account| inner.has_literal_interest(account, subject))
+    }
+
+    fn watchers(&mut self, account: &str, subject: &[u8]) -> Watchers {
+        match self.in_account(account, |inner, account| inner.plain_subscribers(account, subject)) {
+            (_, true) => Watchers::Remote,
+            (true, _) => Watchers::Local,
+            _ => Watchers::None,
+        }
+    }
+
+    fn show(&mut self, account: &str, message: &Outbound<'_>) {
+        let Outbound { subject, headers, payload, .. } = *message;
+        let payload = &[headers, payload].concat();
+        let message = bus::Message { subject, reply: None, header_len: headers.len(), payload };
+        self.in_account(account, |inner, account| inner.send_to_clients(account, message));
     }
 
     fn subscribe(

@@ -78,6 +78,12 @@ pub trait Publisher {
     fn is_congested(&mut self, _account: &str, _subject: &[u8]) -> bool {
         false
     }
+    /// Where the subject has subscribers outside queue groups.
+    fn watchers(&mut self, _account: &str, _subject: &[u8]) -> Watchers {
+        Watchers::None
+    }
+    /// Delivers to such subscribers among this server's clients, and to no handler, import or other server.
+    fn show(&mut self, _account: &str, _message: &Outbound<'_>) {}
     /// Subscribes a handler. In a queue group, a handler on the publisher's own server is preferred.
     fn subscribe(
         &mut self,
@@ -96,6 +102,17 @@ pub trait Publisher {
     fn random(&mut self) -> u64;
     /// Writes buffered output.
     fn flush(&mut self);
+}
+
+/// The result of [`Publisher::watchers`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Watchers {
+    /// Nowhere.
+    None,
+    /// Only among this server's clients.
+    Local,
+    /// On another Myelin server, and perhaps here too.
+    Remote,
 }
 
 /// A machine's publisher.

@@ -17,6 +17,7 @@ use store::stream::{CheckpointDone, Error as StoreError};
 
 use crate::catalogue::Asset;
 use crate::cluster::GroupStatus;
+use crate::directory::quota::Permit;
 use crate::directory::{AccountEntry, StreamEntry};
 use crate::draft::Draft;
 use crate::frame::{Flow, Hello, MetaFrame, StreamFrame};
@@ -286,6 +287,8 @@ pub(crate) enum ApiInput {
         name: String,
         info: Result<Box<StreamInfo>, ApiError>,
     },
+    /// The copy of a request that another server has taken, for the clients that watch the API.
+    Watched(Box<(Inbound, Permit)>),
     Task(Box<dyn Task>),
     /// A leader or the catalogue has changed, or a task has new input.
     Wake,

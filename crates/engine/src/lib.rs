@@ -60,7 +60,7 @@ pub use handle::{Engine, MachineBuilder, Opened};
 pub use health::{Fault, Health, Progress, Report};
 pub use host::{
     Extension, Gateway, GatewayState, Handler, Host, InterestObserver, Job, Lane, Machine, Now, Preview,
-    PreviewReply, Publisher, RoutedPeer, Routes, Subscription, Wait, Waker,
+    PreviewReply, Publisher, RoutedPeer, Routes, Subscription, Wait, Waker, Watchers,
 };
 pub use input::ShardView;
 pub use memory::waiting_max;

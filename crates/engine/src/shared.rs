@@ -33,6 +33,9 @@ use crate::slow::SlowWatch;
 use crate::storage::Storage;
 use crate::wal_batch::{Owner, WalStats};
 
+/// Bytes of other servers' requests that may wait to be shown to the system account. Further ones are not shown.
+const WATCHED_BYTES_MAX: usize = 8 << 20;
+
 /// Counters for monitoring.
 #[derive(Debug, Default)]
 pub struct Counters {
@@ -93,6 +96,7 @@ pub(crate) struct Shared {
     /// The API machine has requests that wait for a leader or for the catalogue.
     pub(crate) is_api_waiting: AtomicBool,
     request_memory: Quota,
+    watched_memory: Quota,
     pub(crate) clock: SteadyClock,
 }
 
@@ -129,6 +133,7 @@ impl Shared {
             is_leaving: false.into(),
             is_api_waiting: false.into(),
             request_memory: Quota::default(),
+            watched_memory: Quota::default(),
             clock: SteadyClock::new(now),
             host,
             config,
@@ -345,6 +350,13 @@ impl Shared {
                 ApiFrame::Answer { account, awaited, lengths } => {
                     let answer = RelayedAnswer::new(account, awaited, lengths, data);
                     self.api.push(ApiInput::Task(Box::new(answer)));
+                }
+                ApiFrame::Watched { lengths } => {
+                    let [subject, headers] = lengths.map(|length| data.split_to(length.min(data.len())));
+                    let copy = Inbound { subject, reply: None, headers, payload: data };
+                    if let Some(permit) = self.watched_memory.take(copy.size(), WATCHED_BYTES_MAX) {
+                        self.api.push_optional(ApiInput::Watched(Box::new((copy, permit))));
+                    }
                 }
                 ApiFrame::Forward { account, itinerary, lengths } => {
                     let Some(account) = self.directory.entry(&account) else {

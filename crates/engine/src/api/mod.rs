@@ -14,6 +14,7 @@ mod restore;
 mod route;
 mod stream;
 mod transfers;
+mod watchers;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -78,6 +79,7 @@ impl Api {
             ApiInput::ListItem { list, name, info } => {
                 self.lists.receive(&mut *self.outgoing, list, name, info)
             }
+            ApiInput::Watched(copy) => watchers::show(&self.shared, &mut *self.outgoing, &copy.0),
             ApiInput::Task(task) => self.tasks.push((Duration::ZERO, task)),
             ApiInput::Wake => self.retry_waiting(),
             ApiInput::Stop => self.is_finished = true,
@@ -85,6 +87,7 @@ impl Api {
     }
 
     fn receive(&mut self, mut request: ApiRequest) {
+        watchers::announce(&self.shared, &mut *self.outgoing, &request);
         if !self.removal.admit(&mut request, self.now.monotonic) {
             let error = ErrorCode::CLUSTER_SERVER_MEMBER_CHANGE_INFLIGHT.into();
             refusal::refuse_path(Ctx::new(Arc::clone(&self.shared), request), &mut *self.outgoing, error);

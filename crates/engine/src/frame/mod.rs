@@ -116,6 +116,9 @@ pub(crate) enum ApiFrame {
     /// The answer to a request that the receiver has forwarded to another cluster. The data is reply subject,
     /// headers and body. `lengths` are those of the first two.
     Answer { account: Arc<str>, awaited: Vec<String>, lengths: [usize; 2] },
+    /// The copy of a request, for clients of the system account. The data is subject, headers and body. `lengths` are
+    /// those of the first two. Needs protocol version 3.
+    Watched { lengths: [usize; 2] },
 }
 
 #[cfg(test)]
