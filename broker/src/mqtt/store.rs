@@ -50,6 +50,7 @@ pub(super) struct Position {
 pub(super) struct Summary {
     pub(super) state: Contents,
     sources: Option<Vec<IgnoredAny>>,
+    cluster: Value,
 }
 
 impl Summary {
@@ -207,7 +208,12 @@ impl Store {
 
     pub(super) async fn summary(&self, stream: &str) -> Result<Summary, StoreError> {
         let info = self.api(format_args!("STREAM.INFO.{stream}"), &Value::Null);
-        info.await
+        let info: Summary = info.await?;
+        // Without a leader a replica answers with its own state, which may be old.
+        if info.cluster["replicas"].is_array() && info.cluster["leader"].is_null() {
+            return Err(StoreError::Unavailable(format!("\"{}STREAM.INFO.{stream}\"", self.api_prefix)));
+        }
+        Ok(info)
     }
 
     pub(super) async fn get(

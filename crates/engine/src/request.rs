@@ -80,6 +80,8 @@ pub(crate) struct ApiRequest {
     received: Duration,
     /// Monotonic time at which it began to wait for a leader on this server.
     pub(crate) waiting_since: Option<Duration>,
+    /// The stream has no leader, and the local replica answers from its own state.
+    pub(crate) is_leaderless: bool,
     pub(crate) permit: Option<[Permit; 3]>,
     /// Lets the holder of a weak reference see whether the request is still on this server.
     pub(crate) claim: Option<Arc<()>>,
@@ -99,6 +101,7 @@ impl ApiRequest {
             connection: None,
             received,
             waiting_since: None,
+            is_leaderless: false,
             permit: None,
             claim: None,
         }

@@ -207,7 +207,11 @@ impl JetStreamCluster {
             wire.request(&format!("$JS.API.{subject}"), "", &body).await
         };
         let response = asked.await.map_err(|error| format!("{subject} through n{via}: {error}"))?;
-        if response.get("error").is_some() { Err(response.to_string()) } else { Ok(response) }
+        // Without a leader, a replica answers stream info with its own state, which may be old.
+        let is_stale = subject.starts_with("STREAM.INFO.")
+            && response["cluster"]["replicas"].is_array()
+            && response["cluster"]["leader"].is_null();
+        if response.get("error").is_some() || is_stale { Err(response.to_string()) } else { Ok(response) }
     }
 
     /// The leader of a stream, asked through server `via`.

@@ -112,8 +112,10 @@ impl Api {
         }
         // Set before looking, so that no change is missed.
         self.shared.is_api_waiting.store(self.shared.config.clustered, SeqCst);
-        match route::route(&self.shared, &mut request) {
-            Route::Here => self.dispatch(Ctx::new(Arc::clone(&self.shared), request)),
+        let route = route::route(&self.shared, &mut request);
+        request.is_leaderless = matches!(route, Route::Leaderless);
+        match route {
+            Route::Here | Route::Leaderless => self.dispatch(Ctx::new(Arc::clone(&self.shared), request)),
             Route::Confirm => {
                 Ctx::new(Arc::clone(&self.shared), request).change(Change::Barrier, |ctx, _, result| {
                     match result {

@@ -20,12 +20,16 @@ use crate::shared::Shared;
 const HOPS_MAX: u8 = 40;
 /// The longest default timeout of the clients' JetStream requests.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(10);
+/// For this long after a start, a replica without a leader has probably just not met its peers.
+const STARTUP: Duration = Duration::from_secs(10);
 const UNAVAILABLE: Route = Route::Wait(ErrorCode::CLUSTER_NOT_AVAIL);
 
 pub(super) enum Route {
     Here,
     /// Here, once a read barrier has shown that this server's catalogue is current.
     Confirm,
+    /// Here, from the state of a replica that has no leader.
+    Leaderless,
     To(NodeId),
     /// No owner is known. This is the error if that lasts.
     Wait(ErrorCode),
@@ -87,14 +91,11 @@ pub(super) fn route(shared: &Shared, request: &mut ApiRequest) -> Route {
         | Stage::ListItem { name, .. } => {
             return to_stream(name);
         }
-        Stage::Deleted { remaining, .. } if !remaining.contains(&view.node) => {
-            let next = remaining.iter().find(|node| view.is_online(**node));
-            return next.map_or(Route::Here, |node| Route::To(*node));
-        }
+        Stage::Deleted { remaining, .. } => return to_remaining(&view, remaining),
         Stage::ServerRemoved(node) if view.meta_voters.contains(node) => {
             return Route::Wait(ErrorCode::CLUSTER_SERVER_MEMBER_CHANGE_INFLIGHT);
         }
-        Stage::Deleted { .. } | Stage::ServerRemoved(_) => return Route::Here,
+        Stage::ServerRemoved(_) => return Route::Here,
         _ => {}
     }
     match *itinerary.path.split('.').collect::<Vec<_>>() {
@@ -119,10 +120,27 @@ pub(super) fn route(shared: &Shared, request: &mut ApiRequest) -> Route {
         ["STREAM", "MSG" | "LEADER", _, name] | ["CONSUMER", "DURABLE" | "LEADER" | "PEER", _, name, _] => {
             to_stream(name)
         }
+        ["STREAM", "INFO", name] => for_info(shared, request, name, to_stream(name)),
         ["CONSUMER", "INFO", name, _] => for_consumer(to_stream(name)),
         ["STREAM", _, name] | ["CONSUMER", _, name, ..] => to_stream(name),
         _ => Route::Here,
     }
+}
+
+/// The local replica answers for a group that cannot elect a leader, or has not done so in time.
+fn for_info(shared: &Shared, request: &ApiRequest, name: &str, route: Route) -> Route {
+    let (Route::Wait(_), Some(stream)) = (&route, find_stream(shared, request, name)) else { return route };
+    let (view, asset, now) = (shared.cluster.load(), stream.asset.load(), shared.now());
+    let patience = patience(shared, request, ErrorCode::CLUSTER_NOT_AVAIL);
+    let has_waited = request.waiting_since.is_some_and(|since| now.monotonic >= since + patience);
+    let may_answer = stream.is_local()
+        && stream.is_running.load(SeqCst)
+        && !asset.assignment.is_sole()
+        && !view.is_stalled
+        && shared.is_serving.load(SeqCst)
+        && now.wall.saturating_since(shared.started) >= STARTUP
+        && (has_waited || view.has_only_minority(&asset.assignment));
+    if may_answer { Route::Leaderless } else { route }
 }
 
 /// The route of an account's requests if they all stay on this server.
@@ -140,6 +158,12 @@ fn to_meta_leader(view: &ClusterView, here: Route) -> Route {
         Some(node) if view.is_online(node) => Route::To(node),
         _ => UNAVAILABLE,
     }
+}
+
+/// The next online server that has to drop a deleted stream, this one first.
+fn to_remaining(view: &ClusterView, remaining: &[NodeId]) -> Route {
+    let next = remaining.iter().find(|node| view.is_online(**node));
+    next.filter(|_| !remaining.contains(&view.node)).map_or(Route::Here, |node| Route::To(*node))
 }
 
 /// A consumer is offline when its stream is.

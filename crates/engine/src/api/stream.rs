@@ -174,7 +174,8 @@ pub(super) fn info(ctx: Ctx, outgoing: &mut Outgoing, name: &str) {
     };
     let (offset, is_filtered) = (details.offset.max(0), !details.subjects_filter.is_empty());
     let (leader, alternates) = (ctx.shared.config.server_name.clone(), alternates(&ctx, &stream));
-    ctx.ask(&stream, Request::StreamInfo(details), move |response| {
+    let is_leaderless = ctx.request.is_leaderless;
+    let document = move |response| {
         let Response::StreamPage { mut info, subjects } = response else {
             return response::StreamInfoPage::default();
         };
@@ -184,9 +185,21 @@ pub(super) fn info(ctx: Ctx, outgoing: &mut Outgoing, name: &str) {
         } else {
             Paged::default()
         };
-        info.cluster.get_or_insert_with(|| ClusterInfo { leader, ..ClusterInfo::default() });
+        let cluster = info.cluster.get_or_insert_with(|| ClusterInfo { leader, ..ClusterInfo::default() });
+        if is_leaderless {
+            // Clients tell by this that the state may be old. The replica may still follow a server that is offline.
+            cluster.leader.clear();
+        }
         response::StreamInfoPage { page, info: Some(StreamInfo { alternates, ..*info }) }
-    });
+    };
+    if is_leaderless {
+        ctx.glance(stream.group, Request::StreamInfo(details), |ctx, outgoing, result| {
+            let result = result.map(|response| document(ctx.with_metadata(response)));
+            ctx.answer(outgoing, result);
+        });
+    } else {
+        ctx.ask(&stream, Request::StreamInfo(details), document);
+    }
 }
 
 /// The stream and its mirrors, if it has any in this domain. Those in the requester's cluster come first.

@@ -189,3 +189,17 @@ fn a_stream_without_a_quorum_waits_for_evacuated_peers() {
     bed.start(lost[0]);
     assert!(bed.run_until(20 * SECOND, |bed| bed.leader("S").is_some()));
 }
+
+#[test]
+fn a_replica_describes_a_stream_that_has_no_leader() {
+    let (mut bed, _, lost, holder) = without_quorum(3);
+    for via in (0..7).filter(|server| !lost.contains(server)) {
+        let ticket = bed.send_api(via, ACCOUNT, "STREAM.INFO.S", "");
+        let info = bed.wait(ticket);
+        assert_eq!((&info["state"]["messages"], &info["cluster"]["leader"]), (&json!(1), &Value::Null));
+        assert!(bed.answers(ticket)[0].latency < SECOND / 10);
+    }
+    bed.kill(holder);
+    bed.start(holder);
+    assert_eq!(bed.api(holder, ACCOUNT, "STREAM.INFO.S", "")["error"]["err_code"], 10008);
+}

@@ -19,7 +19,7 @@ fn placed_on(server: usize) -> Value {
 
 /// Waits until the stream takes messages, and stores `count` with this body. Returns the last sequence.
 fn store(bed: &mut Testbed, via: usize, stream: &str, body: &str, count: usize) -> u64 {
-    let serves = |bed: &mut Testbed| info(bed, via, stream)["state"].is_object();
+    let serves = |bed: &mut Testbed| info(bed, via, stream)["cluster"]["leader"].is_string();
     assert!(bed.run_until(45 * SECOND, serves), "{stream} does not serve: {}", info(bed, via, stream));
     let mut publish = |_| {
         let ticket = bed.send(via, ACCOUNT, Message::new(format!("{stream}.data"), body));
