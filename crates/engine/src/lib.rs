@@ -14,6 +14,7 @@
 mod accounts;
 mod advisory;
 mod api;
+mod api_totals;
 mod catalogue;
 mod clock;
 mod cluster;

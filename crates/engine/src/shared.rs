@@ -12,6 +12,7 @@ use multiraft::{GroupId, NodeId};
 use parking_lot::Mutex;
 use store::Timestamp;
 
+use crate::api_totals::ApiTotals;
 use crate::catalogue::META_GROUP;
 use crate::clock::SteadyClock;
 use crate::cluster::ClusterView;
@@ -76,6 +77,7 @@ pub(crate) struct Shared {
     pub(crate) memory: WorkingMemory,
     pub(crate) wal: WalStats,
     pub(crate) counters: Counters,
+    pub(crate) api_totals: ApiTotals,
     pub(crate) shards: Vec<Arc<Mailbox<ShardInput>>>,
     /// One for each of `shards`.
     pub(crate) shard_loads: Vec<ShardLoad>,
@@ -125,6 +127,7 @@ impl Shared {
             usage: Arc::default(),
             wal: WalStats::default(),
             counters: Counters::default(),
+            api_totals: ApiTotals::default(),
             started: now.wall,
             meta_index: 0.into(),
             is_serving: false.into(),
@@ -350,6 +353,9 @@ impl Shared {
                 ApiFrame::Answer { account, awaited, lengths } => {
                     let answer = RelayedAnswer::new(account, awaited, lengths, data);
                     self.api.push(ApiInput::Task(Box::new(answer)));
+                }
+                ApiFrame::Counts(report) => {
+                    self.api_totals.receive(&self.cluster.load(), &self.directory, from, report)
                 }
                 ApiFrame::Watched { lengths } => {
                     let [subject, headers] = lengths.map(|length| data.split_to(length.min(data.len())));

@@ -303,6 +303,7 @@ impl Ctx {
         if self.is_counted() {
             account.api.inflight.fetch_sub(1, Relaxed);
             account.api.errors.fetch_add(is_error.into(), Relaxed);
+            self.shared.api_totals.mark_changed(&account.name);
         }
         let headers = if is_error { &[] } else { self.headers.as_slice() };
         let answer = Outbound::new(message.reply.as_deref().unwrap_or_default(), headers, payload);

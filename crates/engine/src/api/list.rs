@@ -30,8 +30,11 @@ const ITEMS_MAX: usize = 2048;
 pub(super) fn account_info(ctx: Ctx, outgoing: &mut Outgoing) {
     let (shared, account) = (Arc::clone(&ctx.shared), Arc::clone(&ctx.request.account));
     let join = Join::new(ctx.then(|ctx, outgoing, _| {
-        let stats = Some(ctx.request.account.stats(ctx.shared.domain()));
-        ctx.answer(outgoing, Ok(response::AccountInfo { stats }));
+        let mut stats = ctx.request.account.stats(ctx.shared.domain());
+        let (total, errors) = ctx.shared.api_totals.remote(&ctx.request.account.name);
+        stats.api.total += total;
+        stats.api.errors += errors;
+        ctx.answer(outgoing, Ok(response::AccountInfo { stats: Some(stats) }));
     }));
     for shard in &shared.shards {
         shard.push_request(ShardInput::Settle(Some(Arc::clone(&account)), join.part()));

@@ -119,6 +119,16 @@ pub(crate) enum ApiFrame {
     /// The copy of a request, for clients of the system account. The data is subject, headers and body. `lengths` are
     /// those of the first two. Needs protocol version 3.
     Watched { lengths: [usize; 2] },
+    /// For the meta leader. Needs protocol version 3.
+    Counts(Vec<ApiCounts>),
+}
+
+/// The API requests of an account that one server has answered since its start.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct ApiCounts {
+    pub(crate) account: Arc<str>,
+    pub(crate) total: u64,
+    pub(crate) errors: u64,
 }
 
 #[cfg(test)]

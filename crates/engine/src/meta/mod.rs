@@ -52,7 +52,7 @@ use multiraft::{Entry, Output, Position, Role};
 use crate::catalogue::META_GROUP;
 use crate::clock::TICK;
 use crate::cluster::Succession;
-use crate::frame::{Hello, MetaFrame};
+use crate::frame::{ApiFrame, Body, Hello, MetaFrame};
 use crate::host::{Lane, Machine, Wait, Waker};
 use crate::input::{Change, MetaInput, PeerEvent, WalEvent};
 use crate::raft_log::Persist;
@@ -227,6 +227,7 @@ impl Meta {
             self.refresh_routes();
         }
         self.member.streams.sum_remote_usage(&self.cx.shared);
+        self.report_api_counts();
         if let Member { leader: Some(leader), group, identity, .. } = &mut self.member {
             stepdown::advance_promotion(leader, &self.cx, group, identity.meta_replica);
         }
@@ -240,6 +241,16 @@ impl Meta {
                 healing::heal(leader, &mut self.cx, group);
                 stepdown::leave_bad_disk(leader, &self.cx, group);
             }
+        }
+    }
+
+    fn report_api_counts(&mut self) {
+        let Context { shared, outgoing, .. } = &mut self.cx;
+        if let Some((leader, counts)) =
+            shared.api_totals.take_report(&shared.cluster.load(), &shared.directory)
+        {
+            let frame = Body::Api(Box::new(ApiFrame::Counts(counts)));
+            shared.send(&mut **outgoing, leader, Lane::Control, frame, b"");
         }
     }
 

@@ -203,3 +203,21 @@ fn a_replica_describes_a_stream_that_has_no_leader() {
     bed.start(holder);
     assert_eq!(bed.api(holder, ACCOUNT, "STREAM.INFO.S", "")["error"]["err_code"], 10008);
 }
+
+#[test]
+fn account_info_counts_the_requests_of_all_servers() {
+    let mut bed = Testbed::new(3);
+    for server in 0..3 {
+        let name = format!("S{server}");
+        bed.create_stream(&name, 1, json!({"placement": {"tags": [server_name(server)]}}));
+        let missing = bed.api(0, ACCOUNT, &format!("CONSUMER.INFO.{name}.C"), "");
+        assert_eq!(missing["error"]["err_code"], 10014);
+    }
+    // Each meta leader also counts the earlier requests for the info.
+    for total in 6..9 {
+        bed.run_for(2 * SECOND);
+        let api = &bed.api(1, ACCOUNT, "INFO", "")["api"];
+        assert_eq!((&api["total"], &api["errors"]), (&json!(total), &json!(3)));
+        assert_eq!(bed.api(0, SYSTEM_ACCOUNT, "META.LEADER.STEPDOWN", "")["success"], true);
+    }
+}
