@@ -216,6 +216,13 @@ impl ClusterView {
         self.servers.get(&node).is_some_and(|server| server.version >= version)
     }
 
+    /// The other online servers that understand the frames of a peer protocol version.
+    pub(crate) fn peers_that_support(&self, version: u8) -> impl Iterator<Item = NodeId> {
+        let able =
+            self.servers.iter().filter(move |(_, server)| server.is_online && server.version >= version);
+        able.map(|(node, _)| *node).filter(|node| *node != self.node)
+    }
+
     /// Whether another online server would lead much better than this one, whose disk is `own`.
     pub(crate) fn has_much_better_disk(&self, node: NodeId, own: DiskState) -> bool {
         let server = self.servers.get(&node).filter(|server| server.is_online && node != self.node);

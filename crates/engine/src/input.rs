@@ -239,6 +239,9 @@ pub(crate) enum StreamChange {
     Rescue,
 }
 
+/// Why a rescue is refused while the meta group has a leader, in nats-server's words.
+pub(crate) const LEADER_IS_KNOWN: &str = "raft: leader is known";
+
 /// A request to the meta leader.
 pub(crate) enum Change {
     /// Only confirm that this server's catalogue is current.

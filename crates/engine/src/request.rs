@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::ApiError;
 use api::event::ClientInfo;
 use api::jetstream::consumer::ConsumerConfig;
 use multiraft::{GroupId, NodeId};
@@ -36,6 +37,8 @@ pub(crate) enum Stage {
     Deleted { name: String, group: GroupId, remaining: Vec<NodeId> },
     /// The catalogue has removed this server. The client hears so once its vote no longer counts.
     ServerRemoved(NodeId),
+    /// Another server has answered a `META.RESCUE`, and this one adds its refusal. Needs protocol version 3.
+    RescueRefused(ApiError),
     /// One stream's part of a `STREAM.LIST` that runs on `node`.
     ListItem { name: String, node: NodeId, list: u64 },
 }

@@ -1,21 +1,21 @@
-//! Cluster administration: stepdown, peer removal, moves, evacuation and rescue.
+//! Cluster administration: stepdown, peer removal, moves and evacuation.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
-use api::jetstream::advisory::{MetaRescue, ServerRemoved};
+use api::jetstream::advisory::ServerRemoved;
 use api::jetstream::request::{self, EvacuatePeer, LeaderStepdown, RemovePeer, ServerEvacuate, ServerRemove};
 use api::jetstream::response::{self, Body};
 use jetstream::Stream;
 
 use super::context::Ctx;
-use super::refusal;
+use super::{refusal, rescue};
 use crate::advisory;
 use crate::cluster::{consumer_replicas, peer_id};
 use crate::host::{Now, Outgoing};
-use crate::input::{Change, Join, MetaInput, ShardInput, StreamChange, StreamInput, Task};
+use crate::input::{Change, Join, ShardInput, StreamChange, StreamInput, Task};
 use crate::request::{Stage, UpdateKind};
 
 /// Sends a change to the meta leader, and answers with `done` once it has committed.
@@ -150,7 +150,7 @@ pub(super) fn system_request(ctx: Ctx, outgoing: &mut Outgoing, tokens: &[&str])
             let change = ctx.lax_body().map(|LeaderStepdown { placement }| Change::StepDown(placement));
             submit(ctx, outgoing, change, response::MetaLeaderStepdown::done());
         }
-        ["META", "RESCUE"] => rescue(ctx, outgoing),
+        ["META", "RESCUE"] => rescue::request(ctx, outgoing),
         ["SERVER", "REMOVE"] => match ctx.required_body() {
             Ok(ServerRemove { server, peer_id }) => remove_server(ctx, either(server, peer_id)),
             Err(error) => ctx.answer::<response::MetaServerRemove>(outgoing, Err(error)),
@@ -223,55 +223,6 @@ fn move_stream(
             Err(error) => refusal::refuse_path(ctx, outgoing, error),
         }),
     }
-}
-
-/// Runs on the reachable server with the newest meta log.
-fn rescue(ctx: Ctx, outgoing: &mut Outgoing) {
-    let view = ctx.shared.cluster.load_full();
-    let (prev_quorum, online) =
-        (view.quorum as i64, view.servers.values().filter(|server| server.is_online).count());
-    let checked = ctx.required_body().and_then(|request::MetaRescue { quorum_needed }| {
-        let reason = if view.id == 0 {
-            "this server has no meta log; send the request to a server that has kept its store".to_owned()
-        } else if !(1..=prev_quorum).contains(&quorum_needed) {
-            format!("quorum_needed is {quorum_needed}, and must be between 1 and {prev_quorum}")
-        } else if quorum_needed > online as i64 {
-            format!("quorum_needed is {quorum_needed}, but only {online} servers with a store are reachable")
-        } else {
-            return Ok(quorum_needed);
-        };
-        Err(ErrorCode::CLUSTER_RESCUE.because(reason))
-    });
-    let new_quorum = match checked {
-        Ok(quorum) => quorum,
-        Err(error) => return refuse_rescue(ctx, outgoing, error),
-    };
-    Arc::clone(&ctx.shared).meta.push(MetaInput::Rescue(ctx.then(move |ctx, outgoing, result| {
-        if let Err(error) = result {
-            return refuse_rescue(ctx, outgoing, error);
-        }
-        let (server, server_id) =
-            (ctx.shared.config.server_name.clone(), ctx.shared.config.server_id.clone());
-        let done = response::MetaRescue {
-            server: server.clone(),
-            server_id: server_id.clone(),
-            prev_quorum,
-            new_quorum,
-        };
-        let (cluster, domain) = (view.name.clone(), ctx.shared.domain());
-        let body = MetaRescue { server, server_id, prev_quorum, new_quorum, cluster, domain };
-        advisory::publish_system(&ctx.shared, outgoing, "ADVISORY.SERVER.META_RESCUE", body);
-        ctx.answer(outgoing, Ok(done));
-    })));
-}
-
-/// The refusal names the server, because the request may have been forwarded.
-fn refuse_rescue(ctx: Ctx, outgoing: &mut Outgoing, error: ApiError) {
-    let (server, server_id) = (ctx.shared.config.server_name.clone(), ctx.shared.config.server_id.clone());
-    let body = response::MetaRescue { server, server_id, ..response::MetaRescue::default() };
-    let document = response::Response { body, ..response::Response::failed(error) };
-    let Ok(payload) = api::json::to_vec(&document) else { unreachable!("plain data has a JSON form") };
-    ctx.answer_raw(outgoing, &payload, true);
 }
 
 /// Answers with a digest of the local replica, for comparing replicas. It reads every message.

@@ -10,6 +10,7 @@ mod context;
 mod list;
 mod refusal;
 mod removal;
+mod rescue;
 mod restore;
 mod route;
 mod stream;
@@ -165,6 +166,7 @@ impl Api {
                 return stream::finish_delete(ctx, name, group, remaining);
             }
             Stage::ServerRemoved(_) => return ctx.answer(outgoing, Ok(MetaServerRemove::done())),
+            Stage::RescueRefused(error) => return rescue::refuse(ctx, outgoing, error),
             Stage::ListItem { name, .. } => return list::item(ctx, outgoing, &name),
             _ => {}
         }

@@ -95,7 +95,7 @@ pub(super) fn route(shared: &Shared, request: &mut ApiRequest) -> Route {
         Stage::ServerRemoved(node) if view.meta_voters.contains(node) => {
             return Route::Wait(ErrorCode::CLUSTER_SERVER_MEMBER_CHANGE_INFLIGHT);
         }
-        Stage::ServerRemoved(_) => return Route::Here,
+        Stage::ServerRemoved(_) | Stage::RescueRefused(_) => return Route::Here,
         _ => {}
     }
     match *itinerary.path.split('.').collect::<Vec<_>>() {

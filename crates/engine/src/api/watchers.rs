@@ -28,8 +28,7 @@ pub(super) fn announce(shared: &Shared, outgoing: &mut Outgoing, request: &ApiRe
     outgoing.show(system, &Outbound::new(subject.as_bytes(), &headers, &message.payload));
     if watchers == Watchers::Remote {
         let (view, data) = (shared.cluster.load(), [subject.as_bytes(), &headers, &message.payload].concat());
-        let others = view.servers.keys().copied().filter(|node| *node != view.node && view.is_online(*node));
-        for node in others.filter(|node| view.supports(*node, FLOW_CONTROL_VERSION)) {
+        for node in view.peers_that_support(FLOW_CONTROL_VERSION) {
             let frame = Body::Api(Box::new(ApiFrame::Watched { lengths: [subject.len(), headers.len()] }));
             shared.send(outgoing, node, Lane::Account(system), frame, &data);
         }

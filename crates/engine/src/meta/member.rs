@@ -19,6 +19,7 @@ use super::reconcile::{Desired, Streams};
 use crate::catalogue::{Amnesia, Boot, FORK_VERSION};
 use crate::frame::{Admission, Hello};
 use crate::identity::Identity;
+use crate::input::LEADER_IS_KNOWN;
 use crate::recovery::Recovered;
 use crate::shared::Shared;
 
@@ -191,11 +192,11 @@ impl Member {
         let refuse = |reason: &str| ErrorCode::CLUSTER_RESCUE.because(reason);
         let (status, node) = (self.group.status(), self.identity.node);
         if status.is_some_and(|status| status.leader.is_some()) {
-            return Err(refuse("a meta leader is known"));
+            return Err(refuse(LEADER_IS_KNOWN));
         }
         let mut catalogue = self.group.catalogue_at_log_end().map_err(|error| refuse(&error.to_string()))?;
         if self.identity.cluster == 0 || !catalogue.servers.is_active(node) {
-            return Err(refuse("this server is not a member of the meta group"));
+            return Err(refuse("raft: not a voting member"));
         }
         catalogue.apply(registration(own, node, None, self.all_support(&cx.shared, FORK_VERSION)));
         catalogue.rescue();

@@ -221,3 +221,25 @@ fn account_info_counts_the_requests_of_all_servers() {
         assert_eq!(bed.api(0, SYSTEM_ACCOUNT, "META.LEADER.STEPDOWN", "")["success"], true);
     }
 }
+
+#[test]
+fn every_server_answers_a_meta_rescue() {
+    let mut bed = Testbed::new(5);
+    let ask = |bed: &mut Testbed, quorum: u64| {
+        let ticket = bed.send_api(0, SYSTEM_ACCOUNT, "META.RESCUE", json!({"quorum_needed": quorum}));
+        bed.run_for(SECOND);
+        let answers = Vec::from_iter(bed.answers(ticket).iter().map(|answer| answer.json()));
+        let servers = BTreeSet::from_iter(answers.iter().map(|answer| answer["server"].to_string()));
+        assert_eq!(servers.len(), answers.len());
+        let reason = |answer: &Value| {
+            Some(answer["error"]["description"].as_str()?.split(": ").nth(2)?[..6].to_owned())
+        };
+        Vec::from_iter(answers.iter().filter_map(reason).chain([format!("of {}", answers.len())])).join(" ")
+    };
+    assert_eq!(ask(&mut bed, 1), "leader leader leader leader leader of 5");
+    assert_eq!(ask(&mut bed, 4), "rescue rescue rescue rescue rescue of 5");
+    (2..5).for_each(|server| bed.kill(server));
+    bed.run_for(10 * SECOND);
+    assert_eq!(ask(&mut bed, 2), "leader of 2");
+    assert!(bed.meta_leader(0).is_some());
+}
