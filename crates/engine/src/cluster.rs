@@ -71,6 +71,8 @@ pub struct ServerView {
     /// Accounts whose streams it should not lead.
     pub(crate) unlinked_accounts: Vec<String>,
     pub(crate) is_leaving: bool,
+    /// It was removed from the cluster, and keeps its replicas only until they have moved.
+    pub(crate) is_removed: bool,
     pub(crate) tags: Vec<String>,
     pub(crate) silent_for: Duration,
     pub(crate) leaders: u64,

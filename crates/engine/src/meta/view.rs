@@ -85,8 +85,12 @@ impl ViewBuilder<'_> {
             );
         }
         servers.insert(self.member.identity.node, describe(&self.own));
-        for server in servers.values_mut().filter(|server| server.cluster.is_empty()) {
-            server.cluster.clone_from(&self.peers.routes.cluster_name);
+        for (node, server) in &mut servers {
+            if server.cluster.is_empty() {
+                server.cluster.clone_from(&self.peers.routes.cluster_name);
+            }
+            let record = self.member.group.catalogue.servers.get(*node);
+            server.is_removed = record.is_some_and(|own| matches!(own.state, ServerState::Removed(_)));
         }
         servers
     }

@@ -243,3 +243,14 @@ fn every_server_answers_a_meta_rescue() {
     assert_eq!(ask(&mut bed, 2), "leader of 2");
     assert!(bed.meta_leader(0).is_some());
 }
+
+#[test]
+fn stream_info_omits_a_removed_server_at_once() {
+    let mut bed = Testbed::new(3);
+    bed.create_stream("S", 3, json!({}));
+    bed.move_leader("S", 0);
+    assert_eq!(bed.api(0, SYSTEM_ACCOUNT, "SERVER.REMOVE", peer(2))["success"], true);
+    bed.run_for(SECOND / 20);
+    let replicas = &bed.api(0, ACCOUNT, "STREAM.INFO.S", "")["cluster"]["replicas"];
+    assert_eq!((&replicas[0]["name"], &replicas[1]), (&json!(server_name(1)), &Value::Null));
+}

@@ -49,7 +49,9 @@ impl Replica {
         }
         let replicas = usize::try_from(asset.config.num_replicas).unwrap_or(1);
         let name = stream_group_name(asset.group, replicas, self.is_durable());
-        let mut info = view.describe(name, &self.group_view(cx), &assignment.replicas, &assignment.target);
+        let mut listed = assignment.replicas.clone();
+        listed.retain(|id| view.servers.get(&id.node()).is_none_or(|server| !server.is_removed));
+        let mut info = view.describe(name, &self.group_view(cx), &listed, &assignment.target);
         for name in self.differing_replicas().iter().map(|id| view.server_name(id.node())) {
             info.replicas.iter_mut().filter(|peer| peer.name == name).for_each(|peer| peer.current = false);
         }
