@@ -40,6 +40,8 @@ pub(super) enum Route {
 pub(super) fn patience(shared: &Shared, request: &ApiRequest, code: ErrorCode) -> Duration {
     match request.itinerary.stage {
         _ if request.itinerary.hops >= HOPS_MAX => Duration::ZERO,
+        // The other streams of the list would wait too.
+        Stage::ListItem { .. } if code == ErrorCode::STREAM_OFFLINE => Duration::ZERO,
         _ if code == ErrorCode::STREAM_OFFLINE || code == ErrorCode::CONSUMER_OFFLINE => {
             Duration::from_millis(500)
         }

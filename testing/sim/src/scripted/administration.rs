@@ -254,3 +254,14 @@ fn stream_info_omits_a_removed_server_at_once() {
     let replicas = &bed.api(0, ACCOUNT, "STREAM.INFO.S", "")["cluster"]["replicas"];
     assert_eq!((&replicas[0]["name"], &replicas[1]), (&json!(server_name(1)), &Value::Null));
 }
+
+#[test]
+fn a_stream_list_does_not_wait_for_offline_streams() {
+    let mut bed = Testbed::new(3);
+    bed.create_stream("S", 1, json!({"placement": {"tags": [server_name(2)]}}));
+    bed.kill(2);
+    bed.run_for(5 * SECOND);
+    let ticket = bed.send_api(0, ACCOUNT, "STREAM.LIST", "");
+    assert_eq!(bed.wait(ticket)["missing"], json!(["S"]));
+    assert!(bed.answers(ticket)[0].latency < SECOND / 10);
+}
