@@ -69,6 +69,8 @@ pub(super) struct Planner<'a> {
     pub(super) view: Arc<ClusterView>,
     /// Servers that get no new replicas.
     pub(super) avoided: Vec<NodeId>,
+    /// `max_ha_assets`. It does not apply to a replica that replaces another one.
+    pub(super) ha_assets_max: Option<u32>,
     pub(super) now: i64,
 }
 

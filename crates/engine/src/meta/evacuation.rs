@@ -30,6 +30,7 @@ impl Planner<'_> {
                 catalogue: &scratch,
                 view: Arc::clone(&self.view),
                 avoided: [&self.avoided[..], &asset.assignment.evacuated].concat(),
+                ha_assets_max: None,
                 ..self
             };
             let moved = planner.move_off(asset, &asset.config, node);
@@ -107,6 +108,7 @@ impl Planner<'_> {
 
     fn replace_peer(&mut self, asset: &Asset, node: NodeId) -> Result<Assignment, ErrorCode> {
         self.avoided.push(node);
+        self.ha_assets_max = None;
         self.move_off(asset, &asset.config, node).map_err(|_| ErrorCode::PEER_REMAP)
     }
 }

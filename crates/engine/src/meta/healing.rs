@@ -100,6 +100,7 @@ pub(super) fn heal(leader: &mut Leader, cx: &mut Context, meta: &mut MetaGroup) 
     };
     for asset in leader.overlay().all().filter(is_misplaced).cloned().collect::<Vec<_>>() {
         let mut planner = leader.planner(cx);
+        planner.ha_assets_max = None;
         planner.avoided.extend(&asset.assignment.evacuated);
         let old = asset.assignment.target_nodes();
         let mut nodes = old.clone();

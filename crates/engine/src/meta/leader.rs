@@ -118,6 +118,7 @@ impl Leader {
             shared: &cx.shared,
             view: cx.shared.cluster.load_full(),
             avoided: evacuated.map(|(node, _)| *node).collect(),
+            ha_assets_max: cx.shared.settings.load().ha_assets_max,
             now: cx.now.wall.0,
         }
     }

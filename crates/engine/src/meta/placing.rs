@@ -80,7 +80,7 @@ impl Planner<'_> {
         let rules = Rules {
             cluster_name: cluster,
             unique_tag: settings.unique_tag.as_deref(),
-            ha_assets_max: settings.ha_assets_max,
+            ha_assets_max: self.ha_assets_max,
         };
         placement::select(config, kept, candidates, &rules)
     }

@@ -265,3 +265,22 @@ fn a_stream_list_does_not_wait_for_offline_streams() {
     assert_eq!(bed.wait(ticket)["missing"], json!(["S"]));
     assert!(bed.answers(ticket)[0].latency < SECOND / 10);
 }
+
+#[test]
+fn a_replacement_may_exceed_max_ha_assets() {
+    let requests = [
+        (ACCOUNT, "STREAM.PEER.REMOVE.A"),
+        (SYSTEM_ACCOUNT, "SERVER.EVACUATE"),
+        (SYSTEM_ACCOUNT, "SERVER.REMOVE"),
+    ];
+    for (account, path) in requests {
+        let mut bed = Testbed::with(4, 1, |_, settings| settings.ha_assets_max = Some(1));
+        bed.create_stream("A", 2, json!({}));
+        bed.create_stream("B", 2, json!({}));
+        let leaving = holders(&mut bed, "A")[0];
+        assert_eq!(bed.api(0, account, path, peer(leaving))["success"], true, "{path}");
+        bed.run_for(10 * SECOND);
+        let after = holders(&mut bed, "A");
+        assert!(after.len() == 2 && !after.contains(&leaving), "{path}: {after:?}");
+    }
+}
