@@ -464,3 +464,16 @@ async fn a_cancelled_schedule_fires_neither_before_nor_after_a_restore() {
         start = copy.state["last_seq"].as_u64().unwrap();
     }
 }
+
+#[tokio::test]
+async fn a_backup_without_an_api_level_is_restored_without_one() {
+    let server = Server::start(&target(), jetstream::CONFIG).await;
+    let mut js = JetStream::connect(&server).await;
+    js.stream(json!({"name": "S"})).await;
+    let mut copy = take(&mut js, "S", json!({})).await;
+    js.ok("STREAM.DELETE.S", Value::Null).await;
+    copy.config["metadata"] = json!({});
+    let config = &put(&mut js, "S", &copy, 1024).await["config"];
+    assert_eq!((&config["name"], config["metadata"].get("_nats.req.level")), (&json!("S"), None));
+    js.stream(json!({"name": "S"})).await;
+}

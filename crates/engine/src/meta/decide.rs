@@ -5,6 +5,7 @@ use std::sync::Arc;
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
 use api::jetstream::advisory::Action;
+use api::jetstream::metadata::REQUIRED_LEVEL;
 use api::jetstream::request::{StreamMove, StreamRequest};
 use api::jetstream::stream::{Storage, StreamConfig};
 use multiraft::NodeId;
@@ -209,11 +210,13 @@ impl Planner<'_> {
         mut request: StreamRequest,
     ) -> Result<(StreamConfig, PendingGuard), ApiError> {
         let sealed = std::mem::take(&mut request.config.sealed);
-        let config = match validate::create(self.catalogue, account, name, &request) {
+        let mut config = match validate::create(self.catalogue, account, name, &request) {
             Ok(config) if self.catalogue.get(&account.name, name).is_none() => config,
             Err(error) if !ErrorCode::STREAM_NAME_EXIST.is(&error) => return Err(error),
             _ => return Err(ErrorCode::STREAM_NAME_EXIST_RESTORE_FAILED.into()),
         };
+        // The backup of an old nats-server has no API level, and keeps that until its first update.
+        config.metadata.retain(|key, _| key != REQUIRED_LEVEL || request.config.metadata.contains_key(key));
         let guard = dead_letter_cycles::check_stream(account, &config)?;
         Ok((StreamConfig { sealed, ..config }, guard))
     }
