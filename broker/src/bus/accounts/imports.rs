@@ -50,6 +50,8 @@ pub(super) struct Imports {
     /// Accounts with an import that closes a cycle. A change anywhere on the cycle can break it.
     cyclic: BTreeSet<Box<str>>,
     hasher: RandomState,
+    /// The domain of this server's JetStream.
+    pub(super) domain: Option<String>,
 }
 
 #[derive(Debug)]
@@ -70,6 +72,8 @@ struct Link {
 #[derive(Debug, PartialEq)]
 struct Terms {
     import: Import,
+    /// A second local subject of a service.
+    alias: Option<String>,
     /// Identifies the export.
     export: u64,
     kind: ExportKind,
@@ -80,7 +84,7 @@ struct Terms {
 #[derive(Debug)]
 enum Active {
     Stream(Arc<StreamImport<Sink>>),
-    Service(Arc<Subscription>),
+    Service(Vec<Arc<Subscription>>),
 }
 
 impl Imports {
@@ -222,6 +226,7 @@ impl Imports {
                     let Export { kind, subject, latency, allow_trace, .. } = &exporter.exports[position];
                     return Ok(Terms {
                         import: import.clone(),
+                        alias: self.domain.as_ref().and_then(|own| importer.spec.in_domain(import, own)),
                         export: self.hasher.hash_one((&import.account, subject)),
                         kind: *kind,
                         latency: latency.clone(),
@@ -271,26 +276,34 @@ impl Active {
             let stream = StreamImport::new((importer, exporter), subject, local, Sink::Import).ok()?;
             return Some(Self::Stream(Arc::new(stream.with_allow_trace(terms.import.allow_trace))));
         };
-        let request = Request {
-            importer,
-            exporter,
-            subject,
-            local,
-            export: terms.export,
-            response: if response == ResponseType::Singleton { Response::Single } else { Response::Many },
-            threshold,
-            share: terms.import.kind == ImportKind::Service { share: true },
+        let subscribe = |local: &[u8]| {
+            let request = Request {
+                importer,
+                exporter,
+                subject,
+                local,
+                export: terms.export,
+                response: if response == ResponseType::Singleton { Response::Single } else { Response::Many },
+                threshold,
+                share: terms.import.kind == ImportKind::Service { share: true },
+            };
+            let service = ServiceImport::new(&request, Sink::Import, rand::random()).ok()?;
+            let service =
+                service.with_tracking(terms.allow_trace, terms.latency.as_ref().map(latency::lower));
+            let subscription = Arc::new(service_subscription(service));
+            importer.interest.insert(importer.name(), &subscription).ok()?;
+            Some(subscription)
         };
-        let service = ServiceImport::new(&request, Sink::Import, rand::random()).ok()?;
-        let service = service.with_tracking(terms.allow_trace, terms.latency.as_ref().map(latency::lower));
-        let subscription = Arc::new(service_subscription(service));
-        importer.interest.insert(importer.name(), &subscription).ok()?;
-        Some(Self::Service(subscription))
+        let mut subscriptions = vec![subscribe(local)?];
+        subscriptions.extend(terms.alias.as_ref().and_then(|alias| subscribe(alias.as_bytes())));
+        Some(Self::Service(subscriptions))
     }
 
     fn unsubscribe(&self, importer: &Account) {
-        if let Self::Service(subscription) = self {
-            importer.interest.remove(importer.name(), subscription);
+        if let Self::Service(subscriptions) = self {
+            for subscription in subscriptions {
+                importer.interest.remove(importer.name(), subscription);
+            }
         }
     }
 }

@@ -122,6 +122,7 @@ impl Registry {
         let mut state = self.state.lock();
         state.cluster = options.cluster_name().map(ToOwned::to_owned);
         state.default_domains = default_domain::DefaultDomains::new(options);
+        state.imports.domain = options.jetstream.domain.clone().filter(|_| options.jetstream.enabled);
         let mut changes = spec::from_options(options, self.system.as_deref().map(Account::name));
         let mut gone = Vec::new();
         for (name, Entry { account, spec }) in self.accounts.read().iter() {

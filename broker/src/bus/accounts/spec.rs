@@ -67,6 +67,17 @@ impl AccountSpec {
         services.any(|import| subject::overlaps(import.local.as_bytes(), b"$JS.API.>"))
     }
 
+    /// The local subject of an imported JetStream API under the domain's prefix, unless the account's own JetStream or
+    /// another import serves that.
+    pub(super) fn in_domain(&self, import: &Import, domain: &str) -> Option<String> {
+        let path = import.local.strip_prefix("$JS.API.").filter(|_| self.jetstream.is_none())?;
+        let alias = format!("$JS.{domain}.API.{path}");
+        let pattern = |local: &str| subject::transform::pattern(local.as_bytes());
+        let is_served =
+            self.imports.iter().any(|own| subject::overlaps(&pattern(&own.local), &pattern(&alias)));
+        (!is_served).then_some(alias)
+    }
+
     /// Activates everything that does not depend on other accounts. The account's own mappings precede `added`.
     pub(super) fn apply(&self, account: &Account, cluster: Option<&str>, added: &[Mapping]) {
         account.set_limits(self.limits);

@@ -1,8 +1,8 @@
 //! What is published to a stream of another account, by way of imports.
 
 use serde_json::json;
-use testkit::Server;
 use testkit::jetstream::{CONFIG, JetStream, headers};
+use testkit::{Client, Server};
 
 use crate::target;
 
@@ -68,4 +68,27 @@ async fn an_imported_pull_ends_with_its_requesters_subscription() {
         owner.publish("S", "second").await;
         assert_eq!(owner.fetch("S", "c", 1).await.len(), 1, "{name}");
     }
+}
+
+#[tokio::test]
+async fn an_imported_api_is_also_served_under_the_domain_and_keeps_its_deny_rules() {
+    let import = "imports: [{ service: { account: A, subject: '$JS.API.STREAM.INFO.*' } }]";
+    let deny = "permissions: { publish: { deny: '$JS.API.STREAM.INFO.>' } }";
+    let config = format!(
+        "jetstream {{ store_dir: \"%DIR%/js\", domain: hub }}
+        accounts {{
+            A {{ jetstream: enabled, users: [{{ user: a, password: p }}], exports: [{{ service: '$JS.API.>' }}] }}
+            B {{ users: [{{ user: b, password: p }}, {{ user: denied, password: p, {deny} }}], {import} }}
+        }}"
+    );
+    let server = Server::start(&target(), &config).await;
+    JetStream::user(&server, "a", "p").await.stream(json!({"name": "S"})).await;
+    let mut importer = Client::user(&server, "b", "p").await;
+    importer.subscribe("answer", "1").await;
+    importer.request("$JS.hub.API.STREAM.INFO.S", "answer", "").await;
+    let answer = importer.message().await.payload;
+    assert!(answer.contains(r#""name":"S""#), "{answer}");
+    let mut denied = Client::user(&server, "denied", "p").await;
+    denied.request("$JS.hub.API.STREAM.INFO.S", "answer", "").await;
+    assert!(denied.next().await.line().contains("Permissions Violation for Publish"));
 }
