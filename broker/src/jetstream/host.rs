@@ -58,6 +58,10 @@ impl Host for BrokerHost {
         peers::routes(&self.bus, self.tunnel.as_deref())
     }
 
+    fn has_leafnodes(&self, account: &str) -> bool {
+        self.bus.accounts.for_peer(account).is_some_and(|account| account.leafnodes() > 0)
+    }
+
     fn write_wal(&self, batch: Batch) {
         self.wal.write(batch);
     }

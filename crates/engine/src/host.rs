@@ -55,6 +55,10 @@ pub trait Host: Send + Sync {
     fn client(&self, id: u64) -> ClientInfo;
     /// The current state of the connections to other servers.
     fn routes(&self) -> Routes;
+    /// Whether a leafnode connection of this server is bound to the account.
+    fn has_leafnodes(&self, _account: &str) -> bool {
+        false
+    }
     /// Queues a batch for `WalWriter::write`. Batches keep their order.
     fn write_wal(&self, batch: Batch);
     /// Runs `WalWriter::write_in_place` on the calling thread and returns its result. Returns `None` without

@@ -177,6 +177,10 @@ impl Api {
         } else if refusal::needs_cluster(&tokens) && !self.shared.config.clustered {
             ErrorCode::CLUSTER_REQUIRED
         } else if !ctx.request.account.is_enabled() {
+            if self.shared.host.has_leafnodes(&ctx.request.account.name) {
+                // JetStream on the other side may be answering.
+                return ctx.ignore();
+            }
             ErrorCode::NOT_ENABLED_FOR_ACCOUNT
         } else if let Some(name) = ctx.request.probed_stream().map(str::to_owned) {
             return stream::answer_probe(ctx, outgoing, &name);
