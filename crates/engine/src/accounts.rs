@@ -19,7 +19,7 @@ use crate::shared::Shared;
 
 /// In a cluster, one server takes each of these requests and forwards it. Leaders subscribe to the rest, so
 /// that a pull or direct get without a receiver gets "no responders".
-const FORWARDED: [&str; 14] = [
+const FORWARDED: [&str; 16] = [
     "INFO",
     "STREAM.>",
     "CONSUMER.CREATE.>",
@@ -33,7 +33,9 @@ const FORWARDED: [&str; 14] = [
     "CONSUMER.RESET.>",
     "CONSUMER.LEADER.>",
     "CONSUMER.PEER.>",
-    "ACCOUNT.STREAM.>",
+    "ACCOUNT.>",
+    "META.>",
+    "SERVER.>",
 ];
 
 /// Returns an account's entry, creating a disabled one if needed.

@@ -284,3 +284,16 @@ fn a_replacement_may_exceed_max_ha_assets() {
         assert!(after.len() == 2 && !after.contains(&leaving), "{path}: {after:?}");
     }
 }
+
+#[test]
+fn other_accounts_get_no_answer_to_requests_of_the_system_account() {
+    let mut bed = Testbed::new(3);
+    bed.create_stream("S", 3, json!({}));
+    let leader = bed.meta_leader(0);
+    let purge = format!("ACCOUNT.PURGE.{ACCOUNT}");
+    let tickets = ["META.LEADER.STEPDOWN", "META.RESCUE", "SERVER.REMOVE", "SERVER.EVACUATE", &purge]
+        .map(|path| bed.send_api(0, ACCOUNT, path, peer(1)));
+    bed.run_for(5 * SECOND);
+    assert_eq!(tickets.map(|ticket| bed.answers(ticket).len()), [0; 5]);
+    assert_eq!((bed.meta_leader(0), holders(&mut bed, "S").len()), (leader, 3));
+}
