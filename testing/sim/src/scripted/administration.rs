@@ -297,3 +297,23 @@ fn other_accounts_get_no_answer_to_requests_of_the_system_account() {
     assert_eq!(tickets.map(|ticket| bed.answers(ticket).len()), [0; 5]);
     assert_eq!((bed.meta_leader(0), holders(&mut bed, "S").len()), (leader, 3));
 }
+
+#[test]
+fn an_ephemeral_consumer_shows_one_replica_while_its_stream_grows() {
+    let mut bed = Testbed::new(3);
+    let mut config = bed.create_stream("S", 1, json!({"placement": {"tags": [server_name(0)]}}));
+    config["placement"] = Value::Null;
+    bed.api(0, ACCOUNT, "STREAM.UPDATE.S", &config);
+    let consumer = json!({"stream_name": "S", "config": {"name": "C", "inactive_threshold": 60 * SECOND}});
+    bed.api(0, ACCOUNT, "CONSUMER.CREATE.S.C", consumer);
+    config["num_replicas"] = 3.into();
+    let update = bed.send_api(0, ACCOUNT, "STREAM.UPDATE.S", &config);
+    let mut pending = 0;
+    for _ in 0..200 {
+        let tickets = ["STREAM.INFO.S", "CONSUMER.INFO.S.C"].map(|path| bed.send_api(0, ACCOUNT, path, ""));
+        let [stream, consumer] = tickets.map(|ticket| bed.wait(ticket));
+        pending += usize::from(stream["cluster"]["desired"].is_object());
+        assert_eq!((&consumer["name"], &consumer["cluster"]["replicas"]), (&json!("C"), &Value::Null));
+    }
+    assert!(pending > 0, "{}", bed.wait(update));
+}

@@ -9,6 +9,7 @@ use api::jetstream::cluster::{
     ClusterInfo, DesiredClusterInfo, DesiredOrigin, DesiredPeerInfo, DesiredStatus, MigrationStep,
 };
 use api::jetstream::consumer::{ConsumerConfig, ConsumerInfo};
+use api::jetstream::stream::StreamConfig;
 use jetstream::Response;
 use jetstream::effect::Advisory;
 use store::Timestamp;
@@ -164,7 +165,15 @@ impl Replica {
 /// A consumer's part of its stream's group, with as many replicas as its configuration asks for.
 fn consumer_cluster(replica: &Replica, stream: &ClusterInfo, config: &ConsumerConfig) -> ClusterInfo {
     let (mut cluster, count) = (stream.clone(), consumer_replicas(config, &replica.asset.config));
-    if cluster.desired.is_none() {
+    // A consumer that does not follow its stream's replica count is not part of a scale.
+    let is_changing = replica.asset.assignment.origin.as_ref().is_some_and(|origin| {
+        let before =
+            StreamConfig { num_replicas: origin.num_replicas, ..StreamConfig::clone(&replica.asset.config) };
+        origin.num_replicas == replica.asset.config.num_replicas
+            || consumer_replicas(config, &before) != count
+    });
+    if !is_changing {
+        cluster.desired = None;
         if count == 1 {
             return ClusterInfo { name: cluster.name, leader: cluster.leader, ..ClusterInfo::default() };
         }
