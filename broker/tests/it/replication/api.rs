@@ -184,7 +184,7 @@ async fn consumers_report_their_own_replicas_and_leader() {
     assert_eq!((&elected["consumer"], elected["replicas"].as_array().unwrap().len()), (&json!("two"), 2));
     for (code, path, peer) in [
         (10075, "REMOVE.S.two", "n0"),
-        (10075, "EVACUATE.S.two", "n1"),
+        (10075, "EVACUATE.S.two", "n0"),
         (10040, "REMOVE.S.two", "n9"),
         (10014, "REMOVE.S.none", "n0"),
         (10059, "REMOVE.T.two", "n0"),

@@ -91,12 +91,13 @@ fn remap_consumer<T>(ctx: &Ctx, name: &str, consumer: &str, peer: &str) -> Resul
         return Err(ErrorCode::BAD_REQUEST.into());
     }
     let (stream, view) = (ctx.stream(name)?, ctx.shared.cluster.load());
-    if !stream.consumers.read().contains_key(consumer) {
-        return Err(ErrorCode::CONSUMER_NOT_FOUND.into());
-    }
+    let consumer = stream.consumers.read().get(consumer).cloned().ok_or(ErrorCode::CONSUMER_NOT_FOUND)?;
     let asset = stream.asset.load();
-    let mut servers = asset.assignment.replicas.iter().map(|id| view.server_name(id.node()));
-    let is_member = servers.any(|server| server == peer || peer_id(server) == peer);
+    // The peers that its info shows: the leader, which is this server, and the first of the others by name.
+    let mut servers = Vec::from_iter(asset.assignment.replicas.iter().map(|id| view.server_name(id.node())));
+    servers.sort_by_key(|server| (*server != view.server_name(view.node), *server));
+    servers.truncate(consumer_replicas(&consumer.config, &asset.config));
+    let is_member = servers.into_iter().any(|server| server == peer || peer_id(server) == peer);
     Err(if is_member { ErrorCode::PEER_REMAP } else { ErrorCode::CLUSTER_PEER_NOT_MEMBER }.into())
 }
 

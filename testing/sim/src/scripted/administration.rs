@@ -317,3 +317,16 @@ fn an_ephemeral_consumer_shows_one_replica_while_its_stream_grows() {
     }
     assert!(pending > 0, "{}", bed.wait(update));
 }
+
+#[test]
+fn only_the_servers_in_a_consumers_info_are_its_peers() {
+    let mut bed = Testbed::new(3);
+    bed.create_stream("S", 3, json!({}));
+    bed.move_leader("S", 2);
+    let consumer = json!({"stream_name": "S", "config": {"durable_name": "C", "num_replicas": 2}});
+    let info = bed.api(0, ACCOUNT, "CONSUMER.CREATE.S.C", consumer);
+    assert_eq!(info["cluster"]["replicas"][0]["name"], server_name(0));
+    let remove =
+        |server| bed.api(0, ACCOUNT, "CONSUMER.PEER.REMOVE.S.C", peer(server))["error"]["err_code"].take();
+    assert_eq!([0, 1, 2].map(remove), [10075, 10040, 10075]);
+}
