@@ -78,15 +78,12 @@ pub(super) fn route(shared: &Shared, request: &mut ApiRequest) -> Route {
         stream(name).map_or_else(current_catalogue, |own| to_leader(&view, &own, itinerary.hops))
     };
     let is_stuck_here = |own: Arc<StreamEntry>| own.is_local() && view.is_stuck_shrinking(&own.asset.load());
+    let is_unsettled = |own: Arc<StreamEntry>| !own.asset.load().assignment.is_settled;
     match &itinerary.stage {
         Stage::Updated { name, kind: UpdateKind::Update } if stream(name).is_some_and(is_stuck_here) => {
             return Route::Here;
         }
-        Stage::Restored { name }
-            if stream(name).is_some_and(|own| !own.asset.load().assignment.is_settled) =>
-        {
-            return UNAVAILABLE;
-        }
+        Stage::Restored { name } if stream(name).is_some_and(is_unsettled) => return UNAVAILABLE,
         Stage::Created { name }
         | Stage::Updated { name, .. }
         | Stage::Restored { name }
