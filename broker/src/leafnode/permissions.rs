@@ -43,6 +43,14 @@ impl End<'_> {
         self.finish(send, receive, PatternList::default())
     }
 
+    /// Whether the account has no JetStream here, and is configured to use this domain's.
+    fn defers_to(self, domain: &str) -> bool {
+        let name = self.account.name();
+        !self.account.is_system()
+            && self.options.default_js_domain.get(name).is_some_and(|own| own == domain)
+            && self.options.accounts.iter().any(|own| own.name == name && own.jetstream.is_none())
+    }
+
     fn finish(
         self,
         mut send: Rules,
@@ -57,7 +65,9 @@ impl End<'_> {
             denied.extend(REPLICATION.iter().filter(|_| is_system));
             (send, receive) = (denying(send, &denied), denying(receive, &denied));
             // A peer with the same domain name must not answer for this one.
-            if let Some(domain) = jetstream.domain.as_ref().filter(|_| jetstream.enabled) {
+            if let Some(domain) =
+                jetstream.domain.as_ref().filter(|own| jetstream.enabled && !self.defers_to(own))
+            {
                 send = denying(send, &[format!("$JS.{domain}.API.>")]);
             }
         }

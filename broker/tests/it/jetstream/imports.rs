@@ -97,8 +97,9 @@ async fn an_imported_api_is_also_served_under_the_domain_and_keeps_its_deny_rule
 async fn an_account_without_jetstream_leaves_the_answer_to_its_leafnode() {
     let jetstream = "jetstream { store_dir: \"%DIR%/js\", domain: same }";
     let users = "users: [{ user: a, password: p }]";
-    let config =
-        format!("{jetstream}\naccounts {{ A {{ {users} }} }}\nleafnodes {{ listen: \"127.0.0.1:-1\" }}");
+    let config = format!(
+        "{jetstream}\naccounts {{ A {{ {users} }} }}\ndefault_js_domain {{ A: same }}\nleafnodes {{ listen: \"127.0.0.1:-1\" }}"
+    );
     let hub = Server::start(&target(), &config).await;
     let mut client = Client::user(&hub, "a", "p").await;
     client.subscribe("answer.*", "1").await;
@@ -110,7 +111,7 @@ async fn an_account_without_jetstream_leaves_the_answer_to_its_leafnode() {
     // Requests are answered in order, so a refusal would come before the leafnode's second answer.
     let mut answers = 0;
     testkit::jetstream_cluster::recovers("the leafnode answers twice", async || {
-        client.request("$JS.same.API.INFO", "answer.linked", "").await;
+        client.request("$JS.API.INFO", "answer.linked", "").await;
         for frame in client.drain().await {
             let answer = String::from_utf8_lossy(frame.payload()).into_owned();
             assert!(!answer.contains("10039"), "{answer}");
