@@ -7,6 +7,7 @@ use multiraft::{GroupId, NodeId};
 
 use super::replica::Replica;
 use super::replicas::Replicas;
+use super::sessions::Fetch;
 use super::tasks::Tasks;
 use super::{catch_up, lifecycle, snapshot_source};
 use crate::directory::AccountEntry;
@@ -68,7 +69,7 @@ fn refuse_absent(replicas: &mut Replicas, group: GroupId, input: StreamInput) {
 fn handle_frame(replicas: &mut Replicas, group: GroupId, from: NodeId, frame: StreamFrame, data: Bytes) {
     match frame {
         StreamFrame::Fetch { replica, session } => {
-            snapshot_source::begin(replicas, group, replica, session, &data)
+            snapshot_source::begin(replicas, group, Fetch { to: replica, id: session, basis: data })
         }
         StreamFrame::Chunk { session, number, point } => {
             catch_up::receive_chunk(replicas, group, (session, number), point, data);

@@ -297,6 +297,7 @@ impl Machine for Shard {
             self.replicas.with(group, Replica::continue_applying);
             if self.replicas.cx.phase == Phase::Running {
                 catch_up::advance(&mut self.replicas, group);
+                snapshot_source::resume(&mut self.replicas, group);
             }
         }
         if self.replicas.cx.phase == Phase::Running {

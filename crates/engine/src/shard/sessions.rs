@@ -6,6 +6,7 @@ use bytes::Bytes;
 use jetstream::stream::transfer::Export;
 use multiraft::{GroupId, NodeId};
 
+use crate::catalogue::ReplicaId;
 use crate::frame::SnapshotPoint;
 
 /// Unacknowledged chunks per session.
@@ -54,6 +55,16 @@ pub(super) struct Exports {
     pub(super) sending: BTreeMap<(GroupId, NodeId), Sending>,
     /// The index and the idle ticks of each session. They outlive it, while the receiver checkpoints.
     pub(super) pins: BTreeMap<(GroupId, NodeId), (u64, u32)>,
+    /// The latest request of each peer whose stream is in the middle of a long command.
+    pub(super) waiting: BTreeMap<(GroupId, NodeId), Fetch>,
+}
+
+/// A request for a snapshot.
+pub(super) struct Fetch {
+    pub(super) to: ReplicaId,
+    pub(super) id: u64,
+    /// What the receiver already has.
+    pub(super) basis: Bytes,
 }
 
 pub(super) struct Sending {
@@ -79,5 +90,6 @@ impl Exports {
 
     pub(super) fn cancel(&mut self, group: GroupId) {
         self.sending.retain(|(own, _), _| *own != group);
+        self.waiting.retain(|(own, _), _| *own != group);
     }
 }

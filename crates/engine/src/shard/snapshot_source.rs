@@ -6,8 +6,7 @@ use super::context::Context;
 use super::raft;
 use super::replica::Replica;
 use super::replicas::Replicas;
-use super::sessions::{Exports, Sending, WINDOW_CHUNKS};
-use crate::catalogue::ReplicaId;
+use super::sessions::{Exports, Fetch, Sending, WINDOW_CHUNKS};
 use crate::frame::{Body, Flow, SnapshotPoint, StreamFrame};
 use crate::host::Lane;
 use crate::timeouts::ticks;
@@ -17,29 +16,46 @@ const CHUNK_BYTES: usize = 512 << 10;
 /// longer pins the log.
 const IDLE_ELECTION_TIMEOUTS: u32 = 10;
 
-pub(super) fn begin(replicas: &mut Replicas, group: GroupId, to: ReplicaId, id: u64, basis: &[u8]) {
-    if replicas.cx.exports.sending.get(&(group, to.node())).is_some_and(|session| session.id == id) {
+pub(super) fn begin(replicas: &mut Replicas, group: GroupId, fetch: Fetch) {
+    let to = fetch.to.node();
+    if replicas.cx.exports.sending.get(&(group, to)).is_some_and(|session| session.id == fetch.id) {
         return;
     }
     // The receiver would ignore the chunks of its earlier session.
-    replicas.cx.shared.discard_transfer(to.node(), group);
+    replicas.cx.shared.discard_transfer(to, group);
     raft::drain(replicas);
-    replicas.with(group, |replica, cx| pin(replica, cx, to, id, basis));
+    replicas.with(group, |replica, cx| pin(replica, cx, fetch));
 }
 
-fn pin(replica: &mut Replica, cx: &mut Context, to: ReplicaId, id: u64, basis: &[u8]) {
-    replica.finish_applying(cx);
+/// Begins the sessions that have waited for the end of a long command, if it has ended.
+pub(super) fn resume(replicas: &mut Replicas, group: GroupId) {
+    if replicas.get(group).is_some_and(|replica| replica.stream.is_applying()) {
+        return;
+    }
+    let waiting = replicas.cx.exports.waiting.extract_if(.., |(own, _), _| *own == group);
+    for (_, fetch) in Vec::from_iter(waiting) {
+        begin(replicas, group, fetch);
+    }
+}
+
+fn pin(replica: &mut Replica, cx: &mut Context, fetch: Fetch) {
+    let key = (replica.group, fetch.to.node());
+    cx.exports.waiting.remove(&key);
+    if replica.stream.is_applying() {
+        cx.exports.waiting.insert(key, fetch);
+        return replica.touch(cx);
+    }
+    let Fetch { to, id, basis } = fetch;
     let Some(meta) = cx.raft.snapshot_meta(replica.group).filter(|_| replica.is_readable()) else { return };
     let members = &meta.membership;
     if !members.members().any(|peer| peer == to.peer()) {
         return;
     }
-    match replica.stream.pin(basis) {
+    match replica.stream.pin(&basis) {
         Ok(export) => {
             let (index, term) = (meta.position.index, meta.position.term);
             assert_eq!(export.index(), index, "{replica} and its Raft group disagree on the applied index");
             let point = Some(SnapshotPoint { index, term, membership: members.encode().into() });
-            let key = (replica.group, to.node());
             cx.exports
                 .sending
                 .insert(key, Sending { id, export, point, refused: None, sent: 0, acknowledged: 0 });
@@ -93,7 +109,7 @@ pub(super) fn send_chunks(replica: &mut Replica, cx: &mut Context, to: NodeId) {
 
 /// Ends idle sessions, and lets the others ask for room again.
 pub(super) fn tick(replicas: &mut Replicas) {
-    let (Exports { sending, pins }, shared) = (&mut replicas.cx.exports, &replicas.cx.shared);
+    let (Exports { sending, pins, .. }, shared) = (&mut replicas.cx.exports, &replicas.cx.shared);
     pins.retain(|(group, to), (_, idle_ticks)| {
         let is_moving = shared.is_sending_transfer(*to, *group) && shared.cluster.load().is_online(*to);
         *idle_ticks = if is_moving { 0 } else { *idle_ticks + 1 };

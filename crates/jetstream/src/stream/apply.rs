@@ -155,7 +155,7 @@ impl Stream {
     }
 
     /// Gives up a partly applied entry, because the stream has failed or is closed.
-    pub(super) fn abandon_apply(&mut self) {
+    pub fn abandon_apply(&mut self) {
         self.entries = EntryQueue::default();
         self.state.abandon_command();
     }

@@ -1,7 +1,7 @@
 //! The way of an entry through a replica: it is proposed, persisted and applied.
 //!
 //! A long removal is applied in steps, one per turn. Raft and `Replica::applied` count such an entry as applied
-//! already. Checkpoints, digests, backups and a new leader wait until the stream has caught up; anything that
+//! already. Checkpoints, digests, backups, snapshots and a new leader wait until the stream has caught up; anything that
 //! cannot wait finishes the entry first.
 
 use std::ops::Range;
@@ -152,7 +152,7 @@ impl Replica {
         }
     }
 
-    pub(in crate::shard) fn finish_applying(&mut self, cx: &mut Context) {
+    pub(super) fn finish_applying(&mut self, cx: &mut Context) {
         if self.stream.is_applying() {
             self.drive(cx, Stream::finish_apply);
         }

@@ -195,6 +195,7 @@ impl Replica {
     pub(in crate::shard) fn close(&mut self, cx: &mut Context, error: ErrorCode) {
         cx.raft.remove_group(self.group);
         cx.cancel_snapshots(self.group);
+        self.stream.abandon_apply();
         self.set_stage(cx, Stage::Abstaining);
         self.drive(cx, Stream::close);
         self.run_effects(cx);

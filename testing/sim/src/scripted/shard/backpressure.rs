@@ -76,3 +76,25 @@ fn a_full_backlog_refuses_only_its_own_messages() {
     assert!(bed.run_until(30 * SECOND, |bed| tickets.iter().all(|ticket| !bed.answers(*ticket).is_empty())));
     assert_eq!(bed.engine(0).backlog(), [(0, 0)]);
 }
+
+#[test]
+fn a_snapshot_waits_for_a_purge_instead_of_finishing_it_in_one_turn() {
+    let mut bed = Testbed::with(3, 1, |_, settings| settings.limits.step_removals_max = 1);
+    bed.create_stream("S", 3, json!({}));
+    bed.move_leader("S", 0);
+    let tickets = Vec::from_iter((0..2000).map(|_| bed.publish(0, "S", 10)));
+    assert_eq!(bed.wait(tickets[1999])["seq"], 2000);
+    bed.wipe(2);
+    // One removal per turn makes the purge last for ten seconds.
+    bed.world().hardware[0].cpu.turn = 5 * MILLISECOND;
+    let began = bed.now();
+    let purge = bed.send_api(0, ACCOUNT, "STREAM.PURGE.S", json!({"filter": "S.>", "keep": 1}));
+    bed.start(2);
+    assert_eq!(bed.wait(purge)["purged"], 1999);
+    assert!(bed.now() - began > 9 * SECOND, "{} ms", (bed.now() - began) / MILLISECOND);
+    let has_caught_up = |bed: &mut Testbed| {
+        let contents = bed.replicas("S").remove(&2).and_then(|own| own.contents);
+        contents.is_some_and(|own| own.messages.len() == 1)
+    };
+    assert!(bed.run_until(2 * SECOND, has_caught_up));
+}
