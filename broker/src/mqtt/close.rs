@@ -48,9 +48,9 @@ impl From<PacketError> for Close {
 }
 
 impl From<StoreError> for Close {
-    /// nats-server reports storage failures as protocol violations too, and sends no CONNACK.
+    /// nats-server reports storage failures as protocol violations too.
     fn from(error: StoreError) -> Self {
-        Self::violation(error)
+        Self::refuse(Refusal::Unavailable, error)
     }
 }
 

@@ -72,7 +72,7 @@ async fn connection_types_and_accounts_decide_who_connects() {
     let (_, mut socket) = over_websocket(&server, Connect::user("web", "p")).await;
     socket.send(&frame(BINARY, &publish(0, 0, "a", "framed"))).await;
     anonymous.expect(0, "a", "framed").await;
-    assert_eq!(Connect::user("plain", "p").code(&server).await, None);
+    assert_eq!(Connect::user("plain", "p").code(&server).await, target().is_myelin().then_some(3));
     server.await_log("JetStream not enabled for account").await;
 }
 
