@@ -1359,7 +1359,7 @@ spec:
                     enum:
                     - Managed
                     - Static
-                    - Off
+                    - 'Off'
                     type: string
                 type: object
               externalAccess:

@@ -6,6 +6,7 @@ mod chart_readme;
 mod crd_reference;
 mod errors;
 mod markdown;
+mod yaml;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -80,7 +81,7 @@ fn generate(root: &Path) -> Result<Vec<Generated>> {
         let (plural, group) = (definition.spec.names.plural.clone(), definition.spec.group.clone());
         let definition =
             serde_yaml::to_value(definition).with_context(|| format!("definition of {plural}"))?;
-        let plain = format!("{HEADER}{}", yaml(&definition)?);
+        let plain = format!("{HEADER}{}", yaml::to_string(&definition)?);
         files.push(Generated { path: format!("crds/{plural}.{group}.yaml").into(), text: plain });
         let template = chart_definition(definition, switch)?;
         for chart in [CRD_CHART, CRD_CHART_COPY] {
@@ -104,7 +105,7 @@ fn chart_definition(mut definition: Value, switch: Option<&str>) -> Result<Strin
     let metadata = definition.get_mut("metadata").and_then(Value::as_mapping_mut).context("metadata")?;
     let labels = [("app.kubernetes.io/part-of".into(), "myelin".into())].into_iter().collect();
     metadata.insert("labels".into(), Value::Mapping(labels));
-    let text = yaml(&definition)?;
+    let text = yaml::to_string(&definition)?;
     if text.contains("{{") {
         bail!("a definition contains `{{{{`, which Helm would expand");
     }
@@ -129,14 +130,10 @@ fn rules() -> Result<String> {
         ("operator.rules.externalMetrics", rbac::external_metrics()),
         ("operator.rules.externalMetricsReader", rbac::rules(rbac::EXTERNAL_METRICS_READER)),
     ] {
-        let rules = yaml(&serde_yaml::to_value(rules)?)?;
+        let rules = yaml::to_string(&serde_yaml::to_value(rules)?)?;
         text.push_str(&format!("{{{{- define \"{name}\" -}}}}\n{rules}{{{{- end -}}}}\n"));
     }
     Ok(text)
-}
-
-fn yaml(value: &Value) -> Result<String> {
-    Ok(serde_yaml::to_string(value)?)
 }
 
 #[cfg(test)]

@@ -1365,7 +1365,7 @@ spec:
                     enum:
                     - Managed
                     - Static
-                    - Off
+                    - 'Off'
                     type: string
                 type: object
               externalAccess:

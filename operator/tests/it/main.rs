@@ -22,6 +22,7 @@ mod faults;
 mod golden;
 mod guides;
 mod jetstream;
+mod kubectl;
 mod lifecycle;
 mod links;
 mod monitoring;

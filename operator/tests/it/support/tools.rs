@@ -20,6 +20,12 @@ pub(crate) fn helm() -> PathBuf {
     find("MYELIN_HELM", "helm")
 }
 
+/// kubectl, which is installed next to the one-node Kubernetes.
+pub(crate) fn kubectl() -> PathBuf {
+    let beside = || Some(PathBuf::from(std::env::var_os("MYELIN_KUBENODE")?).with_file_name("kubectl"));
+    std::env::var_os("MYELIN_KUBECTL").map(PathBuf::from).or_else(beside).expect("MYELIN_KUBENODE is set")
+}
+
 /// A program that is named by a variable, or in the directory `MYELIN_TOOLS`.
 fn find(variable: &str, name: &str) -> PathBuf {
     let named = std::env::var_os(variable).map(PathBuf::from);
