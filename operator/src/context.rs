@@ -8,11 +8,11 @@ use kube::Client;
 use kube::runtime::events::{Recorder, Reporter};
 use parking_lot::Mutex;
 
-use crate::apply::{Failpoint, Writer};
-use crate::autoscaler::read::Sessions;
-use crate::cluster::credentials::Hasher;
+use crate::credentials::Hasher;
+use crate::kubernetes::writer::{Failpoint, Writer};
 use crate::metrics::Metrics;
 use crate::settings::Settings;
+use crate::sources::read::Sessions;
 
 /// First and longest pause after a failed pass.
 const BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(300));

@@ -10,7 +10,7 @@ use futures::future::Shared;
 use kube::Client;
 use operator::cluster::controller;
 use operator::context::Context;
-use operator::leader::Elector;
+use operator::kubernetes::leader::Elector;
 use operator::metrics::Metrics;
 use operator::settings::{self, Command, Settings};
 use operator::{autoscaler, external_metrics, jetstream, telemetry, uninstall};

@@ -206,7 +206,7 @@ impl Metrics {
     pub fn forget(&self, namespace: &str, name: &str) {
         let _ = self.ready.remove_label_values(&["NatsCluster", namespace, name]);
         let _ = self.rollout_seconds.remove_label_values(&[namespace, name]);
-        for listener in [crate::cluster::files::CLIENTS, crate::cluster::files::ROUTES] {
+        for listener in [crate::objects::files::CLIENTS, crate::objects::files::ROUTES] {
             let _ = self.certificate_seconds.remove_label_values(&[namespace, name, listener]);
         }
         for result in ["applied", "refused", "failed"] {

@@ -17,9 +17,9 @@ use kube::runtime::controller::Action;
 use kube::{Api, ResourceExt};
 use serde_json::json;
 
-use crate::apply::Object;
 use crate::context::Context;
 use crate::error::{Error, with_deadline};
+use crate::kubernetes::writer::Object;
 
 /// Delay before retrying a failed status update.
 const RETRY: Duration = Duration::from_secs(30);

@@ -5,7 +5,7 @@ use crd::{CLUSTER_FINALIZER, NatsAccount, NatsCluster, annotation, nats_account}
 use kube::api::{ListParams, PartialObjectMeta};
 use kube::{Api, Client, Resource, ResourceExt};
 
-use crate::apply::{Object, Writer};
+use crate::kubernetes::writer::{Object, Writer};
 use crate::settings::Settings;
 
 /// Objects named in a message.

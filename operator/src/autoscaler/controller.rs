@@ -12,7 +12,7 @@ use kube::runtime::watcher;
 
 use super::reconcile::{self, State};
 use crate::context::Context;
-use crate::scope::{api, scopes};
+use crate::kubernetes::scope::{api, scopes};
 use crate::undecodable;
 
 /// Looks at a time.

@@ -7,8 +7,8 @@ use crd::nats_autoscaler::{Combine, PolicyType, Select};
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 
 use super::memory::Memory;
-use super::need::Need;
 use super::plan::{Direction, Limits, Plan};
+use crate::sources::need::Need;
 
 /// What is known of a source.
 #[derive(Clone, Debug, PartialEq)]

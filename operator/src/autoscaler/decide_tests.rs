@@ -9,7 +9,7 @@ use rand::{Rng, SeedableRng};
 use serde_json::{Value, json};
 
 use super::*;
-use crate::autoscaler::need::{self, Reading, Sample, Track};
+use crate::sources::need::{self, Reading, Sample, Track};
 
 /// Seconds between looks.
 const POLL: i64 = 5;

@@ -1,6 +1,5 @@
 //! Which pods go first when there are to be fewer: those with least on its way to them, by the cost that Kubernetes lets a ReplicaSet's pod have.
 
-use std::collections::HashMap;
 use std::net::IpAddr;
 
 use crd::NatsAutoscaler;
@@ -9,18 +8,16 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::api::ListParams;
 use kube::{Api, ResourceExt};
 
-use super::read;
 use super::target::Target;
+use crate::connection::problem::Problem;
 use crate::context::Context;
-use crate::jetstream::problem::Problem;
+use crate::sources::queue_groups::Pending;
+use crate::sources::read;
 
 /// What it costs to delete a pod, for its ReplicaSet: of those that are alike the cheapest goes.
 pub const COST: &str = "controller.kubernetes.io/pod-deletion-cost";
 /// Pods that are told apart at most; of a larger target the rest costs what it did.
 const PODS_MAX: u32 = 500;
-
-/// Bytes on their way to each address.
-pub type Pending = HashMap<IpAddr, i64>;
 
 /// Writes what each pod of a target costs, before some of them go.
 ///

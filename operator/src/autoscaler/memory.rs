@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use crd::nats_autoscaler::source::Source;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 
-use super::need::Track;
+use crate::sources::need::Track;
 
 /// Looks remembered at most: those of the longest window at the shortest interval, and some.
 const NEEDS_MAX: usize = 4096;
@@ -134,8 +134,8 @@ impl Memory {
 mod tests {
     use serde_json::{Value, json};
 
-    use super::super::need::{self, Counts, Published, Reading, Sample, SlowMembers};
     use super::*;
+    use crate::sources::need::{self, Counts, Published, Reading, Sample, SlowMembers};
 
     fn sources(entries: &[Value]) -> Vec<Source> {
         entries.iter().map(|entry| serde_json::from_value(entry.clone()).unwrap()).collect()

@@ -6,13 +6,9 @@
 pub mod conflict;
 pub mod controller;
 pub mod decide;
-pub mod groups;
 pub mod idle;
-pub mod lists;
 pub mod memory;
-pub mod need;
 pub mod plan;
-pub mod read;
 pub mod reconcile;
 pub mod report;
 pub mod stale;

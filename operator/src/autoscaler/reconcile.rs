@@ -15,15 +15,15 @@ use parking_lot::Mutex;
 
 use super::decide::{self, Known};
 use super::memory::Memory;
-use super::need;
 use super::plan::Plan;
-use super::read::{self, Link};
 use super::report::{self, Outcome};
-use super::target::Kinds;
-use super::{conflict, idle, stale, target};
+use super::target::{self, Kinds};
+use super::{conflict, idle, stale};
+use crate::connection::problem::Problem;
 use crate::context::Context;
 use crate::error::{Error, with_deadline};
-use crate::jetstream::problem::Problem;
+use crate::sources::need;
+use crate::sources::read::{self, Link};
 
 /// How long it is believed that nobody else scales a target.
 const CONFLICT_AGE_MAX: Duration = Duration::from_secs(30);

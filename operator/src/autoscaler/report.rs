@@ -9,9 +9,9 @@ use kube::runtime::events::{Event, EventType};
 
 use super::decide::{Decision, Known, Reason};
 use super::memory::Memory;
-use super::need::Need;
 use super::target::Unscalable;
 use crate::events;
+use crate::sources::need::Need;
 
 /// How old a time in the status may become that moves with every look, before it is worth a write of its own.
 const TIMES_AGE_MAX: SignedDuration = SignedDuration::from_mins(10);

@@ -2,7 +2,7 @@
 
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 
-use crate::jetstream::problem::Problem;
+use crate::connection::problem::Problem;
 
 /// Intervals without a reading after which a source is stale.
 pub const INTERVALS: i32 = 3;

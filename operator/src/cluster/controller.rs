@@ -17,10 +17,11 @@ use kube::runtime::reflector::{ObjectRef, Store};
 use kube::runtime::watcher;
 use kube::{Resource, ResourceExt};
 
-use super::{files, reconcile, tenancy};
+use super::{reconcile, tenancy};
 use crate::context::Context;
+use crate::kubernetes::scope::{api, scopes};
+use crate::objects::files;
 use crate::objects::identity::Identity;
-use crate::scope::{api, scopes};
 use crate::undecodable;
 
 type Guarded = DeserializeGuard<NatsCluster>;

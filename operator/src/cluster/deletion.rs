@@ -6,17 +6,16 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::ResourceExt;
 use kube::runtime::events::EventType;
 
-use super::files;
-use super::observe::{self, Observed};
 use super::pass::Pass;
 use crate::error::Error;
 use crate::events;
-use crate::objects::{services, stateful_set};
+use crate::live::resources::{self, Observed};
+use crate::objects::{files, services, stateful_set};
 
 /// Deletes the cluster's objects, unless they are being orphaned, and removes the finalizer. Returns false if
 /// it must be called again.
 pub async fn finalize(pass: &Pass<'_>) -> Result<bool, Error> {
-    let observed = Box::pin(observe::objects(&pass.context.client, pass.identity, pass.cluster)).await?;
+    let observed = Box::pin(resources::objects(&pass.context.client, pass.identity, pass.cluster)).await?;
     // `--cascade=orphan` adds this finalizer. The garbage collector removes it after the owner references.
     let orphaned = pass.cluster.finalizers().iter().any(|finalizer| finalizer == "orphan")
         || observed.service.as_ref().is_some_and(|service| {

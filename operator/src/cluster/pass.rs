@@ -8,10 +8,11 @@ use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::jiff::Timestamp;
 use kube::runtime::events::EventType;
 
-use super::raft::membership::Change;
+use super::config::reload;
+use super::membership::changes::Change;
+use super::membership::scale::Scale;
 use super::rollout::plan::Step;
-use super::scale::Scale;
-use super::{reload, storage};
+use super::storage::expansion;
 use crate::context::Context;
 use crate::error::Error;
 use crate::events;
@@ -90,7 +91,7 @@ pub struct Outcome {
     /// Whether a server reloaded its configuration.
     pub reloaded: bool,
     /// The progress of volume expansion; `None` without PVCs.
-    pub growth: Option<storage::Growth>,
+    pub growth: Option<expansion::Growth>,
     /// Whether the StatefulSet is being recreated.
     pub recreating: bool,
     /// The NatsAccounts in the configuration that was written, by NATS account name.

@@ -12,25 +12,31 @@ use kube::runtime::controller::Action;
 use kube::runtime::events::EventType;
 use kube::{Api, ResourceExt};
 
-use super::material::{self, Material};
-use super::observe::{self, Access, Observed, current_revision};
+use super::config::material::{self, Material};
+use super::config::render::{self, Rendered};
+use super::config::{check, jetstream, limits, reload, zones};
+use super::membership::changes::Change;
+use super::membership::requests;
+use super::membership::scale::{self, Scale};
+use super::observed::health::State;
+use super::observed::rejection;
 use super::pass::{Outcome, Pass, Wanted};
-use super::raft::health::State;
-use super::raft::membership::Change;
-use super::render::{self, Rendered};
+use super::pki::ca;
 use super::rollout::plan::{self, Rollout, Step};
-use super::scale::{self, Scale};
-use super::tenancy::{self, plan::Plan};
-use super::{ca, links, network, rejection};
-use super::{config_check, deletion, jetstream, reload, replication, status, storage, zones};
-use super::{facts, files, limits};
+use super::storage::expansion;
+use super::tenancy::plan::Plan;
+use super::workload::network;
+use super::{deletion, links, status, tenancy};
 use crate::context::Context;
+use crate::digest;
 use crate::error::{Error, with_deadline};
 use crate::events;
+use crate::live::resources::{self, Access, Observed, current_revision};
+use crate::live::server;
 use crate::nats::system::{self, Reloaded, Report};
 use crate::nats::trust;
 use crate::objects::identity::Identity;
-use crate::objects::{policies, secrets, services, stateful_set};
+use crate::objects::{files, policies, secrets, services, stateful_set};
 
 /// Pause between passes when nothing is under way.
 const IDLE: Duration = Duration::from_secs(30);
@@ -93,12 +99,12 @@ async fn run(cached: &NatsCluster, context: &Context) -> Result<Action, Error> {
     if !cluster.paused() {
         context.writer.set_finalizer(cluster, true).await?;
     }
-    let mut observed = Box::pin(observe::objects(&context.client, &identity, cluster)).await?;
+    let mut observed = Box::pin(resources::objects(&context.client, &identity, cluster)).await?;
     observed.rejection =
         rejection::cause(&context.client, observed.stateful_set.as_ref(), &observed.servers).await;
     observed.remotes = Box::pin(links::resolve::remotes(context, cluster, observed.config.as_ref())).await?;
     ask(&pass, &mut observed).await;
-    observed.raft = replication::assess(&pass, &observed);
+    observed.raft = requests::assess(&pass, &observed);
     let mut outcome = Outcome::default();
     let mut tenants = None;
     if !cluster.paused()
@@ -123,10 +129,10 @@ async fn run(cached: &NatsCluster, context: &Context) -> Result<Action, Error> {
 async fn ask(pass: &Pass<'_>, observed: &mut Observed) {
     match Access::new(pass.identity, pass.cluster, observed) {
         Ok(Some(access)) => {
-            observe::ask(&mut observed.servers, pass.cluster.spec.replicas, &access, &pass.context.metrics)
+            resources::ask(&mut observed.servers, pass.cluster.spec.replicas, &access, &pass.context.metrics)
                 .await;
             if pass.cluster.spec.is_linked() {
-                observe::ask_links(observed, &access).await;
+                resources::ask_links(observed, &access).await;
             }
         }
         Ok(None) => {}
@@ -153,7 +159,7 @@ async fn advance(
         let system = material.auth.jwt.as_ref().map_or(&spec.auth.system_account, |jwt| &jwt.system_account);
         observed.remotes.check_first_start(spec, system)?;
     }
-    let (mut size, mut change) = replication::plan(pass, observed);
+    let (mut size, mut change) = requests::plan(pass, observed);
     // A founding server must not wait for routes to pods that will only be created once it has founded.
     let planned = if change == Some(Change::Bootstrap) { size } else { spec.replicas.max(size) };
     let (rendered, wanted) = configuration(pass, observed, &material, planned)?;
@@ -184,13 +190,13 @@ async fn advance(
     outcome.scale = Some(scale);
     outcome.zone_problem = zones::tag(pass, &mut observed.servers, &wanted.tags).await?;
     annotate_pods(pass, observed, &wanted).await?;
-    replication::rescue(pass, observed, outcome).await?;
-    replication::change_membership(pass, observed, outcome).await?;
+    requests::rescue(pass, observed, outcome).await?;
+    requests::change_membership(pass, observed, outcome).await?;
 
     // Only one server is disrupted at a time.
     if !shrinking
         && !spec.hibernate
-        && (replication::recover_volume(pass, observed, outcome).await?
+        && (requests::recover_volume(pass, observed, outcome).await?
             || roll(pass, observed, size, outcome).await?)
     {
         return Ok(());
@@ -234,7 +240,7 @@ fn configuration(
         links: &material.links,
     };
     let rendered = render::render(pass.identity, pass.cluster, &inputs)?;
-    let options = config_check::load(&rendered.text)?;
+    let options = check::load(&rendered.text)?;
     let mut layout = files::layout(&material.tls);
     layout.extend(pass.cluster.zone_tag().map(|_| files::SERVER_CONFIG));
     layout.extend(material.token_keys.as_ref().map(|_| files::TOKEN_KEYS));
@@ -242,14 +248,14 @@ fn configuration(
     let (restart_fields, base) = match &observed.config {
         // Stored next to the text it belongs to, so that a pass that dies in between loses nothing.
         Some(stored) => {
-            let fields = config_check::restart_fields(&stored.text, &options);
+            let fields = check::restart_fields(&stored.text, &options);
             let base = stored.restart_hash.split_once('-').map(|(base, _)| base.to_owned());
             (fields, base)
         }
         None => (Vec::new(), None),
     };
     let base = base.filter(|_| restart_fields.is_empty()).unwrap_or_else(|| rendered.hash.clone());
-    let restart_hash = format!("{base}-{}", render::hash(&[&layout]));
+    let restart_hash = format!("{base}-{}", digest::hash(&[&layout]));
     let wanted =
         Wanted { hash: rendered.hash.clone(), restart_hash, restart_fields, tags: options.server_tags };
     Ok((rendered, wanted))
@@ -274,7 +280,7 @@ fn jetstream_inputs(
 }
 
 /// Lets claims grow to the size of the spec. Whether a volume can grow is for Kubernetes to say; its answer is no error of the pass.
-async fn grow(pass: &Pass<'_>, observed: &mut Observed) -> Result<Option<storage::Growth>, Error> {
+async fn grow(pass: &Pass<'_>, observed: &mut Observed) -> Result<Option<expansion::Growth>, Error> {
     let Some(volume) = pass.volume() else {
         return Ok(None);
     };
@@ -283,7 +289,7 @@ async fn grow(pass: &Pass<'_>, observed: &mut Observed) -> Result<Option<storage
     for claim in &mut observed.claims {
         let Some(change) = claim.change(&volume) else { continue };
         match pass.context.writer.merge(&pass.identity.namespace, &claim.name, &change).await {
-            Ok(changed) => *claim = storage::Claim::of(&changed),
+            Ok(changed) => *claim = expansion::Claim::of(&changed),
             Err(Error::Kube(kube::Error::Api(status))) if matches!(status.code, 403 | 422) => {
                 refusals.push((claim.name.clone(), status.message.clone()));
             }
@@ -292,7 +298,7 @@ async fn grow(pass: &Pass<'_>, observed: &mut Observed) -> Result<Option<storage
     }
     let claims = observed.claims_in_use(wanted);
     let refused = refusals.into_iter().find(|(name, _)| claims.iter().any(|claim| claim.name == *name));
-    Ok(Some(storage::growth(&claims, &volume, refused)))
+    Ok(Some(expansion::growth(&claims, &volume, refused)))
 }
 
 /// Writes every object of the cluster. Returns the StatefulSet as the API server has it now; `None` while it is being made anew, because
@@ -332,7 +338,7 @@ async fn apply(
     writer.apply(namespace, &services::client(identity, cluster)).await?;
     let image = image(cluster, pass.context);
     let claims = observed.claims_in_use(cluster.spec.replicas);
-    let claim_size = pass.volume().map(|volume| storage::template_size(&claims, &volume));
+    let claim_size = pass.volume().map(|volume| expansion::template_size(&claims, &volume));
     let inputs = stateful_set::Inputs {
         replicas: scale.replicas,
         image: &image,
@@ -344,7 +350,7 @@ async fn apply(
     let wanted = stateful_set::build(identity, cluster, &inputs);
     match &observed.stateful_set {
         Some(live) if live.metadata.deletion_timestamp.is_some() => Ok(None),
-        Some(live) if storage::needs_new_stateful_set(live, &wanted) => {
+        Some(live) if expansion::needs_new_stateful_set(live, &wanted) => {
             tracing::info!(cluster = identity.name, "recreating the StatefulSet without restarting its pods");
             writer.replace_stateful_set(namespace, live).await?;
             Ok(None)
@@ -364,7 +370,7 @@ pub fn image(cluster: &NatsCluster, context: &Context) -> String {
 async fn budget(pass: &Pass<'_>, observed: &Observed, size: i32, shrinking: bool) -> Result<(), Error> {
     let (writer, identity) = (&pass.context.writer, pass.identity);
     let revision = observed.revision();
-    let settled = facts::count(&observed.servers, |server| {
+    let settled = server::count(&observed.servers, |server| {
         server.is_ready() && revision.as_ref() == Some(&server.revision)
     });
     let healthy = observed.raft.as_ref().is_none_or(|health| health.state == State::AllCurrent);
@@ -518,14 +524,14 @@ async fn report(pass: &Pass<'_>, observed: &Observed, outcome: Outcome) -> Resul
             events::publish(pass.context, pass.cluster, &event).await;
         }
     }
-    for event in links::state::transitions(&old.links, &status.links) {
+    for event in links::status::transitions(&old.links, &status.links) {
         events::publish(pass.context, pass.cluster, &event).await;
     }
     next_action(pass, outcome, &status)
 }
 
 fn next_action(pass: &Pass<'_>, outcome: Outcome, status: &NatsClusterStatus) -> Result<Action, Error> {
-    let links = crd::conditions::find(&status.conditions, links::state::CONDITION);
+    let links = crd::conditions::find(&status.conditions, links::status::CONDITION);
     let longest = if links.is_some_and(|it| it.status == "False") { LINK_DOWN } else { IDLE };
     let idle = outcome.wake_at.map_or(longest, |at| {
         Duration::try_from(at.duration_since(pass.now)).unwrap_or_default().clamp(ROTATION_STEP, longest)

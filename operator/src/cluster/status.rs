@@ -8,16 +8,18 @@ use crd::nats_account::Key;
 use crd::nats_cluster::status as report;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-use super::facts::{Server, count};
-use super::observe::Observed;
+use super::links;
+use super::membership::changes::Change;
 use super::pass::{Outcome, Pass};
-use super::raft::membership::Change;
+use super::pki::ca;
 use super::rollout::plan::Step;
-use super::storage::Claim;
-use super::{ca, files, links, tls, verdict};
+use super::storage::expansion::Claim;
+use crate::live::resources::Observed;
+use crate::live::server::{Server, count};
 use crate::nats::system::JetStreamReport;
 use crate::objects::secrets::text;
-use crate::objects::services;
+use crate::objects::{files, services};
+use crate::x509;
 
 /// Servers reported at most: twice the largest cluster, for one that shrinks.
 const SERVERS_MAX: usize = 70;
@@ -40,8 +42,8 @@ pub fn build(
     let old = pass.cluster.status.clone().unwrap_or_default();
     let generation = pass.cluster.metadata.generation.unwrap_or_default();
     let certificates = certificates(observed);
-    let mut findings = verdict::findings(pass, observed, outcome, &certificates);
-    let (links, connected) = links::state::assess(&observed.remotes, &observed.servers);
+    let mut findings = super::conditions::findings(pass, observed, outcome, &certificates);
+    let (links, connected) = links::status::assess(&observed.remotes, &observed.servers);
     if !observed.remotes.is_empty() || conditions::find(&old.conditions, connected.type_).is_some() {
         findings.push(connected);
     }
@@ -62,7 +64,7 @@ pub fn build(
         rollout: rollout(pass, observed, outcome, &old),
         scaling: scaling(pass, observed, outcome, &old),
         config: config(pass, outcome, &findings, &old),
-        phase: verdict::phase(observed, &findings),
+        phase: super::conditions::phase(observed, &findings),
         meta_group: match &observed.raft {
             Some(health) => Some(health.meta.clone()),
             // The volumes outlive a period without JetStream, so the record of their cluster does too.
@@ -360,7 +362,7 @@ fn certificates(observed: &Observed) -> Vec<report::Certificate> {
             report::Certificate {
                 listener: files.listener.to_owned(),
                 secret: files.secret.clone(),
-                not_after: pem.and_then(|pem| tls::read(&pem).ok()).map(|reading| Time(reading.not_after)),
+                not_after: pem.and_then(|pem| x509::read(&pem).ok()).map(|reading| Time(reading.not_after)),
             }
         })
         .collect()

@@ -9,12 +9,12 @@ use k8s_openapi::jiff::Timestamp;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
-use super::front::{self, Front};
+use super::front_proxy::{self, Front};
 use super::query::{GROUP, Metric, Query, VERSION};
-use crate::autoscaler::need::{self, Reading, Sample, Track};
-use crate::autoscaler::read::{self, Link};
+use crate::connection::problem::Problem;
 use crate::context::Context;
-use crate::jetstream::problem::Problem;
+use crate::sources::need::{self, Reading, Sample, Track};
+use crate::sources::read::{self, Link};
 
 /// Values that are remembered at a time, of all namespaces and of one.
 const SLOTS_MAX: (usize, usize) = (4096, 128);
@@ -191,7 +191,7 @@ async fn value(
         let text = format!("the operator does not watch namespace {namespace}");
         return Err(Refusal::new(StatusCode::NOT_FOUND, "NotFound", text));
     }
-    let allowed = front::is_allowed(&state.context.client, &caller, &query)
+    let allowed = front_proxy::is_allowed(&state.context.client, &caller, &query)
         .await
         .map_err(|error| unavailable(error.to_string()))?;
     if !allowed {

@@ -13,11 +13,11 @@ use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
 use kube::Api;
 use kube::api::ObjectMeta;
 
-use super::front::Front;
-use crate::cluster::tls::{self, KeyedCertificate};
+use super::front_proxy::Front;
 use crate::context::Context;
 use crate::error::Error;
 use crate::objects::secrets;
+use crate::x509::{self, KeyedCertificate};
 
 /// Where the API server says how it is known.
 const FRONT: (&str, &str) = ("kube-system", "extension-apiserver-authentication");
@@ -54,17 +54,18 @@ pub async fn ensure(context: &Context, now: Timestamp) -> Result<Keys, Error> {
     let found = live.as_ref().and_then(read);
     let keys = match found {
         Some(keys)
-            if tls::read(&keys.authority.certificate).is_ok_and(|ca| !tls::ends_soon(ca.not_after, now)) =>
+            if x509::read(&keys.authority.certificate)
+                .is_ok_and(|ca| !x509::ends_soon(ca.not_after, now)) =>
         {
-            if !tls::needs_renewal(&keys.shown.certificate, &names, now) {
+            if !x509::needs_renewal(&keys.shown.certificate, &names, now) {
                 return Ok(keys);
             }
-            let shown = tls::issue(&keys.authority, &names, now)?;
+            let shown = x509::issue(&keys.authority, &names, now)?;
             Keys { shown, ..keys }
         }
         _ => {
-            let authority = tls::new_authority(service, now)?;
-            let shown = tls::issue(&authority, &names, now)?;
+            let authority = x509::new_authority(service, now)?;
+            let shown = x509::issue(&authority, &names, now)?;
             Keys { authority, shown }
         }
     };

@@ -5,7 +5,7 @@
 //! what a rate needs.
 
 pub mod answer;
-pub mod front;
+pub mod front_proxy;
 pub mod keys;
 pub mod query;
 pub mod server;

@@ -25,7 +25,7 @@ use tokio::sync::Semaphore;
 use tokio_rustls::TlsAcceptor;
 
 use super::answer::{self, State};
-use super::front::Front;
+use super::front_proxy::Front;
 use super::keys::{self, Keys};
 use crate::context::Context;
 use crate::error::Error;

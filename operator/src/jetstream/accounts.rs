@@ -12,11 +12,11 @@ use k8s_openapi::jiff::Timestamp;
 use kube::runtime::controller::Action;
 use kube::{Resource, ResourceExt};
 
-use super::connection::Resolver;
 use super::index::{Entry, ObjectKey};
-use super::problem::Problem;
 use super::report;
 use super::state::{State, label};
+use crate::connection::problem::Problem;
+use crate::connection::resolver::Resolver;
 use crate::error::Error;
 
 /// Name of the kind.

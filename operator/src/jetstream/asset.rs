@@ -18,7 +18,9 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::desired::{self, Desired, SpecProblem, is_token};
-use crate::apply::Object;
+use crate::connection::jetstream::Js;
+use crate::connection::problem::Problem;
+use crate::kubernetes::writer::Object;
 
 /// What was found on the server.
 #[derive(Clone, Debug)]
@@ -67,6 +69,17 @@ impl Target {
     #[must_use]
     pub fn new(stream: &str, consumer: Option<&str>) -> Self {
         Self { stream: stream.to_owned(), consumer: consumer.map(str::to_owned) }
+    }
+
+    /// Reads the stream or consumer from the server; `None` if it or its stream does not exist.
+    ///
+    /// # Errors
+    /// If the request fails.
+    pub async fn fetch(&self, js: &Js<'_>) -> Result<Option<Found>, Problem> {
+        Ok(match &self.consumer {
+            None => js.stream(&self.stream).await?.map(|info| Found::Stream(Box::new(info))),
+            Some(name) => js.consumer(&self.stream, name).await?.map(|info| Found::Consumer(Box::new(info))),
+        })
     }
 
     /// Both names, if they may stand in subjects.

@@ -21,18 +21,18 @@ use kube::{Resource, ResourceExt};
 use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
 
-use super::accounts;
 use super::asset::Asset;
-use super::connection::Key;
-use super::index::{Dependency, ObjectKey};
-use super::pass;
+use super::index::ObjectKey;
 use super::pool::Told;
 use super::state::State;
 use super::versions::Versions;
-use crate::apply::Object;
+use super::{accounts, reconcile};
+use crate::connection::dependency::Dependency;
+use crate::connection::resolver::Key;
 use crate::context::Context;
 use crate::error::{Error, with_deadline};
-use crate::scope::{api, scopes};
+use crate::kubernetes::scope::{api, scopes};
+use crate::kubernetes::writer::Object;
 use crate::undecodable;
 
 /// Passes of one kind at a time.
@@ -215,8 +215,8 @@ where
         let users = store.clone();
         state.add_dependants(Box::new(move |namespace, name| users_of(&users, namespace, name)));
     };
-    let pass = |object: Arc<K>, state: Arc<State>| apart(pass::reconcile::<K>(object, state));
-    work(&state, (K::KIND, scope), dependants, (pass, pass::after_error::<K>), stop).await;
+    let pass = |object: Arc<K>, state: Arc<State>| apart(reconcile::reconcile::<K>(object, state));
+    work(&state, (K::KIND, scope), dependants, (pass, reconcile::after_error::<K>), stop).await;
 }
 
 /// Watches the objects of a kind and runs passes over them until `stop` completes. `begin` sees the store before anything is in it.

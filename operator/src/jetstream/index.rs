@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use parking_lot::Mutex;
 
 use super::asset::Target;
-use super::connection::Key;
+use crate::connection::dependency::Dependency;
+use crate::connection::resolver::Key;
 
 /// An object of one of the kinds.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -16,50 +17,6 @@ pub struct ObjectKey {
     pub namespace: String,
     /// Its name.
     pub name: String,
-}
-
-/// Something in Kubernetes that a connection is made from.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct Dependency {
-    kind: &'static str,
-    namespace: String,
-    name: String,
-}
-
-impl Dependency {
-    fn new(kind: &'static str, namespace: &str, name: &str) -> Self {
-        Self { kind, namespace: namespace.to_owned(), name: name.to_owned() }
-    }
-
-    /// A Secret.
-    #[must_use]
-    pub fn secret(namespace: &str, name: &str) -> Self {
-        Self::new("Secret", namespace, name)
-    }
-
-    /// A ConfigMap.
-    #[must_use]
-    pub fn config_map(namespace: &str, name: &str) -> Self {
-        Self::new("ConfigMap", namespace, name)
-    }
-
-    /// An Account.
-    #[must_use]
-    pub fn account(namespace: &str, name: &str) -> Self {
-        Self::new("Account", namespace, name)
-    }
-
-    /// A NatsAccount.
-    #[must_use]
-    pub fn nats_account(namespace: &str, name: &str) -> Self {
-        Self::new("NatsAccount", namespace, name)
-    }
-
-    /// A NatsCluster.
-    #[must_use]
-    pub fn cluster(namespace: &str, name: &str) -> Self {
-        Self::new("NatsCluster", namespace, name)
-    }
 }
 
 /// What an object was found to depend on.

@@ -4,20 +4,17 @@
 //! asks for, takes one step ([`act`]), and reports. [`plan`] decides and is pure. What may wake a pass is in [`controller`] and [`index`].
 
 pub mod accounts;
-pub mod act;
-pub mod api;
+pub mod apply;
 pub mod asset;
 pub mod compare;
-pub mod connection;
 pub mod controller;
 pub mod desired;
-pub mod files;
 pub mod index;
 pub mod owner;
-pub mod pass;
 pub mod plan;
 pub mod pool;
-pub mod problem;
+pub mod reconcile;
+pub mod reconciler;
 pub mod removal;
 pub mod report;
 pub mod state;

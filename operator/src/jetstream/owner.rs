@@ -5,6 +5,8 @@ use std::fmt;
 
 use crd::jetstream::metadata::OWNER;
 
+use crate::kubernetes::is_object_name;
+
 /// The mark of an object. It names the Kubernetes cluster, so that two clusters that manage one NATS system do not undo each
 /// other's work, and the kind, because a Stream and a KeyValue of one name may ask for the same stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,14 +55,6 @@ pub struct Owner<'a> {
     pub name: &'a str,
     /// Its uid.
     pub uid: &'a str,
-}
-
-/// Whether text may be the name of an object or a namespace. Names from specs and from servers end up in paths of the API server.
-#[must_use]
-pub fn is_object_name(text: &str) -> bool {
-    let allowed =
-        |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || matches!(byte, b'-' | b'.');
-    !text.is_empty() && text.len() <= 253 && text.bytes().all(allowed) && !text.contains("..") && text != "."
 }
 
 impl Mark {

@@ -12,11 +12,11 @@ use futures::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedMutexGuard, mpsc};
 
-use super::api::Js;
 use super::asset::{Found, Target};
-use super::connection::{Connection, Key, api_prefix};
 use super::index::Index;
-use super::problem::Problem;
+use crate::connection::jetstream::Js;
+use crate::connection::problem::Problem;
+use crate::connection::resolver::{Connection, Key, api_prefix};
 use crate::error::Error;
 use crate::metrics::Metrics;
 use crate::nats::session::{Listener, Server, Session};
@@ -291,7 +291,7 @@ impl Shared {
             }
         }
         let asked = Instant::now();
-        let found = js.look(target).await;
+        let found = target.fetch(js).await;
         match (&found, self.seen.try_lock()) {
             (Ok(found), Ok(mut seen)) => {
                 seen.note(target, found.as_ref());

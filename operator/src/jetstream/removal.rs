@@ -13,14 +13,14 @@ use kube::runtime::events::EventType;
 use kube::{Api, ResourceExt};
 use serde_json::Value;
 
-use super::api::Js;
 use super::asset::{Asset, Found, Status, Target};
-use super::pass::Pass;
 use super::plan::{self, Removal, Wishes};
 use super::pool::Shared;
-use super::problem::Problem;
+use super::reconciler::Reconciler;
 use super::report;
 use super::state::label;
+use crate::connection::jetstream::Js;
+use crate::connection::problem::Problem;
 use crate::error::Error;
 use crate::events;
 
@@ -47,7 +47,7 @@ enum End {
 ///
 /// # Errors
 /// When the API server is in the way, or a test stops the operator.
-pub async fn run<K: Asset>(pass: &Pass<'_, K>) -> Result<Action, Error> {
+pub async fn run<K: Asset>(pass: &Reconciler<'_, K>) -> Result<Action, Error> {
     if !pass.object.finalizers().iter().any(|finalizer| finalizer == K::FINALIZER) {
         pass.state.forget(&pass.key, &pass.uid);
         return Ok(Action::await_change());
@@ -87,7 +87,7 @@ pub async fn run<K: Asset>(pass: &Pass<'_, K>) -> Result<Action, Error> {
 }
 
 /// Decides and acts. An error says why it could not.
-async fn end<K: Asset>(pass: &Pass<'_, K>) -> Result<End, Problem> {
+async fn end<K: Asset>(pass: &Reconciler<'_, K>) -> Result<End, Problem> {
     let Some(target) = pass.object.target() else {
         return Ok(End::Released(
             EventType::Normal,
@@ -148,7 +148,7 @@ async fn end<K: Asset>(pass: &Pass<'_, K>) -> Result<End, Problem> {
 
 /// The connection of the object. When what it was made from is gone, the one that is left over, and what is missing.
 async fn connect<K: Asset>(
-    pass: &Pass<'_, K>,
+    pass: &Reconciler<'_, K>,
     target: &Target,
 ) -> Result<(Arc<Shared>, Duration, Option<Problem>), Problem> {
     let problem = match pass.connect(target).await {
@@ -168,7 +168,7 @@ async fn connect<K: Asset>(
 }
 
 /// Whether what is managed stays when the object goes.
-fn is_retained<K: Asset>(pass: &Pass<'_, K>) -> bool {
+fn is_retained<K: Asset>(pass: &Reconciler<'_, K>) -> bool {
     let default = pass.state.context.settings.default_deletion_policy;
     pass.object.options().deletion(default) == DeletionPolicy::Retain
 }
@@ -177,7 +177,7 @@ type Metadata = std::collections::BTreeMap<String, String>;
 
 /// What is there: its metadata, and whether it is empty.
 async fn look(js: &Js<'_>, target: &Target) -> Result<Option<(Metadata, bool)>, Problem> {
-    Ok(js.look(target).await?.map(|found| match found {
+    Ok(target.fetch(js).await?.map(|found| match found {
         Found::Stream(info) => (info.config.metadata, info.state.messages == 0),
         Found::Consumer(info) => {
             let is_empty = info.num_pending == 0 && info.num_ack_pending == 0;
@@ -216,7 +216,7 @@ async fn delete(js: &Js<'_>, shared: &Shared, target: &Target) -> Result<(), Pro
 }
 
 /// What cannot be reached any more must not hold up the end for ever.
-async fn give_up<K: Asset>(pass: &Pass<'_, K>, problem: Problem) -> Result<End, Error> {
+async fn give_up<K: Asset>(pass: &Reconciler<'_, K>, problem: Problem) -> Result<End, Error> {
     let release = |note: String| Ok(End::Released(EventType::Warning, "Retained", note));
     let status = pass.status();
     if !status.existed()
@@ -257,7 +257,7 @@ async fn give_up<K: Asset>(pass: &Pass<'_, K>, problem: Problem) -> Result<End, 
     Ok(End::Waits(problem))
 }
 
-async fn namespace_is_ending<K: Asset>(pass: &Pass<'_, K>) -> Result<bool, Error> {
+async fn namespace_is_ending<K: Asset>(pass: &Reconciler<'_, K>) -> Result<bool, Error> {
     let api: Api<Namespace> = Api::all(pass.state.context.client.clone());
     match api.get_metadata_opt(&pass.key.namespace).await {
         Ok(found) => Ok(found.is_none_or(|namespace| namespace.metadata.deletion_timestamp.is_some())),
@@ -266,7 +266,7 @@ async fn namespace_is_ending<K: Asset>(pass: &Pass<'_, K>) -> Result<bool, Error
 }
 
 /// Says what the end waits for.
-async fn wait<K: Asset>(pass: &Pass<'_, K>, problem: &Problem) -> Result<Action, Error> {
+async fn wait<K: Asset>(pass: &Reconciler<'_, K>, problem: &Problem) -> Result<Action, Error> {
     let before = pass.status();
     let mut status = before.clone();
     let generation = pass.object.meta().generation.unwrap_or_default();

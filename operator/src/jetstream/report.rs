@@ -8,7 +8,7 @@ use kube::runtime::events::{Event, EventType};
 
 use super::asset::Found;
 use super::plan::Step;
-use super::problem::Problem;
+use crate::connection::problem::Problem;
 use crate::events;
 use crate::nats::session;
 

@@ -18,12 +18,13 @@ use tokio::sync::{OnceCell, mpsc};
 
 use super::asset::Asset;
 use super::compare::Change;
-use super::connection::{Connection, Key, Resolver};
-use super::index::{Dependency, Index, ObjectKey};
+use super::index::{Index, ObjectKey};
 use super::pool::{Pool, Told};
-use super::problem::Problem;
-use crate::apply::Object;
+use crate::connection::dependency::Dependency;
+use crate::connection::problem::Problem;
+use crate::connection::resolver::{Connection, Key, Resolver};
 use crate::context::Context;
+use crate::kubernetes::writer::Object;
 
 /// How long a resolved connection is believed while nothing that it was made from changes. Labels of namespaces are not watched.
 const RESOLVED_AGE_MAX: Duration = Duration::from_secs(60);

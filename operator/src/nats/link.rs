@@ -257,8 +257,8 @@ mod tests {
     use tokio_rustls::TlsAcceptor;
 
     use super::*;
-    use crate::cluster::tls;
     use crate::nats::trust;
+    use crate::x509;
 
     /// What a server does before a client has said anything.
     #[derive(Clone, Copy, Debug)]
@@ -314,8 +314,8 @@ mod tests {
     #[tokio::test]
     async fn a_login_is_encrypted_when_it_is_to_be_and_the_server_can() {
         let now = Timestamp::now();
-        let authority = tls::new_authority("link", now).unwrap();
-        let issued = tls::issue(&authority, &["127.0.0.1".to_owned()], now).unwrap();
+        let authority = x509::new_authority("link", now).unwrap();
+        let issued = x509::issue(&authority, &["127.0.0.1".to_owned()], now).unwrap();
         let chain =
             CertificateDer::pem_slice_iter(issued.certificate.as_bytes()).collect::<Result<_, _>>().unwrap();
         let key = PrivateKeyDer::from_pem_slice(issued.key.as_bytes()).unwrap();

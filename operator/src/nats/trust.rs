@@ -157,9 +157,9 @@ mod tests {
     use k8s_openapi::jiff::Timestamp;
 
     use super::*;
-    use crate::cluster::tls;
+    use crate::x509;
 
-    fn verify(config_of: &tls::KeyedCertificate, authority: Option<&str>, shown: &str, name: &str) -> bool {
+    fn verify(config_of: &x509::KeyedCertificate, authority: Option<&str>, shown: &str, name: &str) -> bool {
         let trust = listed(authority.unwrap_or_default()).unwrap();
         let verifier = Verifier::new(certificates(&config_of.certificate).unwrap(), trust);
         let shown = certificates(shown).unwrap();
@@ -170,11 +170,11 @@ mod tests {
     #[test]
     fn the_known_certificate_and_those_of_the_authority_are_believed_and_no_others() {
         let now = Timestamp::now();
-        let (ours, theirs) = (tls::new_authority("a", now).unwrap(), tls::new_authority("b", now).unwrap());
+        let (ours, theirs) = (x509::new_authority("a", now).unwrap(), x509::new_authority("b", now).unwrap());
         let names = ["x.svc".to_owned()];
-        let current = tls::issue(&ours, &names, now).unwrap();
-        let renewed = tls::issue(&ours, &names, now).unwrap();
-        let foreign = tls::issue(&theirs, &names, now).unwrap();
+        let current = x509::issue(&ours, &names, now).unwrap();
+        let renewed = x509::issue(&ours, &names, now).unwrap();
+        let foreign = x509::issue(&theirs, &names, now).unwrap();
         let authority = Some(ours.certificate.as_str());
 
         assert!(verify(&current, None, &current.certificate, "anything"));
@@ -265,11 +265,11 @@ mod tests {
     #[test]
     fn the_last_certificates_are_remembered_newest_first() {
         let now = Timestamp::now();
-        let authority = tls::new_authority("a", now).unwrap();
+        let authority = x509::new_authority("a", now).unwrap();
         let mut known = String::new();
         let mut issued = Vec::new();
         for _ in 0..KNOWN_MAX + 1 {
-            let one = tls::issue(&authority, &["x".to_owned()], now).unwrap().certificate;
+            let one = x509::issue(&authority, &["x".to_owned()], now).unwrap().certificate;
             known = remember(&one, &known).unwrap();
             assert_eq!(remember(&one, &known).unwrap(), known);
             issued.insert(0, certificates(&one).unwrap().remove(0));
@@ -281,7 +281,7 @@ mod tests {
     #[test]
     fn texts_without_certificate_or_key_are_refused() {
         let now = Timestamp::now();
-        let authority = tls::new_authority("a", now).unwrap();
+        let authority = x509::new_authority("a", now).unwrap();
         assert!(client_config(None, "", &authority.certificate, &authority.key).is_ok());
         assert!(client_config(None, "", &authority.certificate, "").is_err());
     }

@@ -11,9 +11,9 @@ use k8s_openapi::api::networking::v1::{
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
+use super::files::{GATEWAY, LEAFNODES, MQTT};
 use super::identity::{Identity, Labels};
 use super::services::{CLIENT_PORT, CLUSTER_PORT, MONITOR_PORT, WEBSOCKET_PORT};
-use crate::cluster::files::{GATEWAY, LEAFNODES, MQTT};
 
 /// The NetworkPolicy, if the spec asks for one.
 #[must_use]

@@ -6,8 +6,8 @@ use crd::nats_cluster::listeners::{self, ServiceType, TrafficPolicy};
 use k8s_openapi::api::core::v1::{Service, ServiceAccount, ServicePort, ServiceSpec};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
+use super::files::{GATEWAY, LEAFNODES, MQTT};
 use super::identity::Identity;
-use crate::cluster::files::{GATEWAY, LEAFNODES, MQTT};
 
 /// Names of the ports, in pods and in Services.
 pub const CLIENT_PORT: &str = "client";

@@ -20,11 +20,11 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kube::api::ObjectMeta;
 
+use super::files::{self, TlsFiles};
 use super::identity::Identity;
 use super::secrets::CONFIG_KEY;
 use super::services::{self, CLIENT_PORT, CLUSTER_PORT, MONITOR_PORT, WEBSOCKET_PORT, service_account_name};
 use super::storage;
-use crate::cluster::files::{self, TlsFiles};
 
 /// Name of the server's container.
 pub const CONTAINER: &str = "nats";

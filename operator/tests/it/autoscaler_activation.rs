@@ -4,8 +4,8 @@ use std::process::Output;
 use std::time::Duration;
 
 use crd::nats_autoscaler::source::{Activation, QueueGroupSource};
-use operator::autoscaler::groups::Accounts;
-use operator::autoscaler::need::Sample;
+use operator::sources::need::Sample;
+use operator::sources::queue_groups::Accounts;
 use serde_json::{Value, json};
 use tokio::process::Command;
 

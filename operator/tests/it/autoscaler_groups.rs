@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use crd::nats_autoscaler::source::{QueueGroupSource, SlowConsumers};
 use futures::future::join_all;
-use operator::autoscaler::groups::Accounts;
-use operator::autoscaler::need::{Reading, Sample};
-use operator::jetstream::problem::Problem;
+use operator::connection::problem::Problem;
+use operator::sources::need::{Reading, Sample};
+use operator::sources::queue_groups::Accounts;
 
 use crate::autoscaler::Plain;
 use crate::support::broker::Broker;

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use api::jetstream::consumer::ConsumerAction;
 use k8s_openapi::jiff::Timestamp;
-use operator::autoscaler::lists::{Lists, SINGLE_MAX};
-use operator::autoscaler::need::{Reading, Sample};
-use operator::jetstream::api::Js;
+use operator::connection::jetstream::Js;
+use operator::sources::consumer_lists::{Lists, SINGLE_MAX};
+use operator::sources::need::{Reading, Sample};
 use serde_json::json;
 
 use crate::support::broker::Broker;

@@ -12,12 +12,12 @@ use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
 use kube::api::{DeleteParams, Patch, PatchParams};
 use kube::{Api, Client};
-use operator::cluster::tls;
 use operator::context::Context;
 use operator::external_metrics::{self, keys};
 use operator::metrics::Metrics;
 use operator::objects::secrets::text;
 use operator::settings::Settings;
+use operator::x509;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, RootCertStore};
@@ -286,7 +286,7 @@ fn shown((certificate, key): &(String, String)) -> Shown {
 
 /// A certificate with the API server's own name, of somebody else's authority.
 fn forged() -> Shown {
-    let authority = tls::new_authority("front", Timestamp::now()).unwrap();
+    let authority = x509::new_authority("front", Timestamp::now()).unwrap();
     let key = rcgen::KeyPair::from_pem(&authority.key).unwrap();
     let issuer = rcgen::Issuer::from_ca_cert_pem(&authority.certificate, key).unwrap();
     let mut parameters = rcgen::CertificateParams::default();

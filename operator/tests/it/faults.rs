@@ -9,9 +9,9 @@ use k8s_openapi::api::core::v1::{ConfigMap, Secret, Service, ServiceAccount};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::ResourceExt;
 use kube::api::{DeleteParams, ListParams};
-use operator::apply::Failpoint;
 use operator::cluster::reconcile::reconcile;
 use operator::error::Error;
+use operator::kubernetes::writer::Failpoint;
 use serde_json::{Value, json};
 
 use crate::support::objects::{spec, with};

@@ -13,14 +13,15 @@ use ::crd::nats_cluster::links::{GatewayRemote, LeafnodeRemote};
 use ::crd::nats_cluster::sizes::sizes;
 use k8s_openapi::jiff::Timestamp;
 use kube::Resource;
-use operator::cluster::credentials::{Seeds, manager_user};
-use operator::cluster::links::remote::{Credentials, Gateway, Hub, Leafnode, Remotes};
-use operator::cluster::render::{self, Inputs, Login, RouteLogin};
+use operator::cluster::config::render::{self, Inputs, Login, RouteLogin};
+use operator::cluster::config::{auth, check, jetstream};
+use operator::cluster::links;
+use operator::cluster::observed::remote::{Credentials, Gateway, Hub, Leafnode, Remotes};
 use operator::cluster::tenancy::listing::Tenants;
 use operator::cluster::tenancy::plan;
-use operator::cluster::{auth, config_check, files, jetstream, links};
+use operator::credentials::{Seeds, manager_user};
 use operator::objects::identity::Identity;
-use operator::objects::{network_policy, policies, services, stateful_set};
+use operator::objects::{files, network_policy, policies, services, stateful_set};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -149,7 +150,7 @@ fn check(name: &str) {
         },
     )
     .unwrap();
-    config_check::load(&rendered.text).unwrap();
+    check::load(&rendered.text).unwrap();
     compare(&format!("{name}.conf"), &rendered.text);
     check_objects(name, &tls);
 }

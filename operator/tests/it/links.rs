@@ -8,8 +8,8 @@ use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Secret, Service};
 use kube::ResourceExt;
 use kube::api::DeleteParams;
-use operator::cluster::tls;
 use operator::objects::secrets::text;
+use operator::x509;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -66,7 +66,9 @@ async fn gateways_exchange_cas_only_while_both_clusters_list_each_other() {
     assert_eq!(trusted().await, own.clone() + &value(&west, "west-ca", "tls.crt").await.unwrap());
     assert_eq!(restart_hash(&east, "east").await, hash);
     let certificate = value(&east, "east-gateway-tls", "tls.crt").await.unwrap();
-    assert!(tls::read(&certificate).unwrap().names.contains(&format!("east-gateway.{}.svc", east.namespace)));
+    assert!(
+        x509::read(&certificate).unwrap().names.contains(&format!("east-gateway.{}.svc", east.namespace))
+    );
 
     let moved = with(gateway_to(&east, "east"), json!({ "port": 7000 }));
     west.apply("west", with(spec(1), json!({ "gateway": moved }))).await.unwrap();

@@ -14,10 +14,11 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomRe
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{ApiResource, DeleteParams, DynamicObject, ListParams, Patch, PatchParams, PostParams};
 use kube::{Api, ResourceExt};
+use operator::cluster::config::check;
 use operator::cluster::reconcile::reconcile;
-use operator::cluster::{config_check, tls};
-use operator::leader::Elector;
+use operator::kubernetes::leader::Elector;
 use operator::objects::secrets;
+use operator::x509;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
@@ -218,9 +219,9 @@ async fn the_operator_can_have_its_own_client_certificate() {
     let world = single_server(changes.clone()).await;
     until_phase(&world, "SecretMissing").await;
     let now = Timestamp::now();
-    let [servers, clients] = ["servers", "clients"].map(|name| tls::new_authority(name, now).unwrap());
+    let [servers, clients] = ["servers", "clients"].map(|name| x509::new_authority(name, now).unwrap());
     for (name, issuer) in [("server", &servers), ("client", &clients)] {
-        let pair = tls::issue(issuer, &[name.to_owned()], now).unwrap();
+        let pair = x509::issue(issuer, &[name.to_owned()], now).unwrap();
         world
             .secret(
                 name,
@@ -445,7 +446,7 @@ async fn a_memory_store_of_zero_is_kept_unless_it_was_the_old_default() {
         assert_eq!(json!(stored.spec)["jetstream"]["memoryStore"]["maxSize"], 0, "{name}");
         reconcile(Arc::new(stored), Arc::clone(&context)).await.unwrap();
         let config = world.api::<Secret>().get(&format!("{name}-config")).await.unwrap();
-        let options = config_check::load(&secrets::text(&config, "nats.conf").unwrap()).unwrap();
+        let options = check::load(&secrets::text(&config, "nats.conf").unwrap()).unwrap();
         assert_eq!(options.jetstream.max_memory_store, Some(mebibytes << 20), "{name}");
     }
 }

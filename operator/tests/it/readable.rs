@@ -9,7 +9,7 @@ use ::crd::{NatsAutoscaler, NatsCluster};
 use futures::{StreamExt, stream};
 use kube::api::{ApiResource, DynamicObject, PostParams};
 use kube::{Api, CustomResourceExt};
-use operator::apply::Object;
+use operator::kubernetes::writer::Object;
 use serde_json::{Map, Value, json};
 
 use crate::support::objects::spec;

@@ -5,8 +5,8 @@ use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Secret, Service};
 use kube::api::{DeleteParams, Patch, PatchParams};
 use kube::{Api, ResourceExt};
-use operator::cluster::tls;
-use operator::leader::Elector;
+use operator::kubernetes::leader::Elector;
+use operator::x509;
 use serde_json::json;
 
 use crate::support::objects::{spec, with};
@@ -33,8 +33,8 @@ async fn a_rollout_reaches_pods_that_still_have_the_old_port_and_certificate() {
     let world = World::with_servers().await;
     world.secret("users", &[("app", "x")]).await;
     let now = k8s_openapi::jiff::Timestamp::now();
-    let authority = tls::new_authority("own", now).unwrap();
-    let pair = tls::issue(&authority, &["own".to_owned()], now).unwrap();
+    let authority = x509::new_authority("own", now).unwrap();
+    let pair = x509::issue(&authority, &["own".to_owned()], now).unwrap();
     let files = [("tls.crt", &pair.certificate), ("tls.key", &pair.key), ("ca.crt", &authority.certificate)];
     world.secret("own", &files.map(|(key, pem)| (key, pem.as_str()))).await;
     let mut old_pods = Vec::new();
@@ -57,8 +57,8 @@ async fn a_new_certificate_is_reloaded_without_a_restart() {
     world.secret("users", &[("app", "x")]).await;
     let encrypted = with(spec(1), json!({ "clients": { "tls": { "secret": { "name": "own-tls" } } } }));
     let now = k8s_openapi::jiff::Timestamp::now();
-    let authority = tls::new_authority("own", now).unwrap();
-    let issue = || tls::issue(&authority, &["elsewhere.example".to_owned()], now).unwrap();
+    let authority = x509::new_authority("own", now).unwrap();
+    let issue = || x509::issue(&authority, &["elsewhere.example".to_owned()], now).unwrap();
     let first = issue();
     world.secret("own-tls", &[("tls.crt", &first.certificate), ("tls.key", &first.key)]).await;
     world.apply("demo", encrypted).await.unwrap();
@@ -97,14 +97,14 @@ async fn an_expiring_certificate_is_made_again() {
     let authority = secrets.get("demo-ca").await.unwrap();
     let text = |secret: &Secret, key: &str| operator::objects::secrets::text(secret, key).unwrap();
     let authority =
-        tls::KeyedCertificate { certificate: text(&authority, "tls.crt"), key: text(&authority, "tls.key") };
-    let names = tls::read(&text(&made, "tls.crt")).unwrap().names;
-    let old = tls::issue(&authority, &names, long_ago).unwrap();
+        x509::KeyedCertificate { certificate: text(&authority, "tls.crt"), key: text(&authority, "tls.key") };
+    let names = x509::read(&text(&made, "tls.crt")).unwrap().names;
+    let old = x509::issue(&authority, &names, long_ago).unwrap();
     let patch = json!({ "stringData": { "tls.crt": old.certificate, "tls.key": old.key } });
     secrets.patch("demo-routes-tls", &PatchParams::default(), &Patch::Merge(&patch)).await.unwrap();
     until("a fresh certificate", async || {
         let pem = text(&secrets.get("demo-routes-tls").await.unwrap(), "tls.crt");
-        (!tls::needs_renewal(&pem, &names, now)).then_some(())
+        (!x509::needs_renewal(&pem, &names, now)).then_some(())
     })
     .await;
 }

@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt;
 use kube::api::{ListParams, PatchParams};
-use operator::cluster::tls;
+use operator::x509;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -41,7 +41,7 @@ async fn install_old_objects(world: &World, cluster: &NatsCluster) {
     config["metadata"]["annotations"] = objects[0]["spec"]["template"]["metadata"]["annotations"].clone();
     config["metadata"]["annotations"]["myelin.dev/config-hash"] = json!("25358ca201b0dace");
     let login = json!({ "username": "myelin-operator", "password": "bcrypt of the operator", "salt": "s" });
-    let ca = tls::new_authority("demo", Timestamp::now()).unwrap();
+    let ca = x509::new_authority("demo", Timestamp::now()).unwrap();
     let pair = json!({ "tls.crt": ca.certificate, "tls.key": ca.key, "ca.crt": ca.certificate });
     objects.extend([
         config,

@@ -4,8 +4,7 @@
 //! NatsCluster is read unless that cluster has allowed the reference, and only its CA certificates are copied.
 
 mod peer;
-pub mod remote;
 pub mod render;
 pub mod resolve;
 mod secrets;
-pub mod state;
+pub mod status;

@@ -7,13 +7,12 @@ use k8s_openapi::api::core::v1::Namespace;
 use kube::core::DeserializeGuard;
 use kube::{Api, ResourceExt};
 
-use super::remote::Problem;
 use super::secrets;
-use crate::cluster::files;
+use crate::cluster::observed::remote::Problem;
 use crate::context::Context;
 use crate::error::Error;
 use crate::objects::identity::Identity;
-use crate::objects::services;
+use crate::objects::{files, services};
 
 /// A failure of one link, or of the whole reconcile.
 pub(super) enum Failure {

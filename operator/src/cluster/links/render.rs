@@ -10,10 +10,10 @@ use crd::NatsCluster;
 use crd::nats_account::Key;
 use crd::nats_cluster::links::{self as spec, LeafnodeRemote};
 
-use super::remote::{Credentials, Hub, Remotes, ca_file};
 use super::secrets::certificates_only;
-use crate::cluster::entries::percent_encode;
-use crate::cluster::files::{self, FOLDER, GATEWAY, LEAFNODES, TlsFiles};
+use crate::cluster::observed::remote::{Credentials, Hub, Remotes, ca_file, split_url};
+use crate::credentials::percent_encode;
+use crate::objects::files::{self, FOLDER, GATEWAY, LEAFNODES, TlsFiles};
 use crate::objects::services;
 
 /// File contents by name.
@@ -127,7 +127,7 @@ fn urls(urls: &[String], credentials: Option<&Credentials>, default_port: u16) -
         _ => String::new(),
     };
     let complete = |url: &String| {
-        let (scheme, address, path) = super::remote::split_url(url, default_port);
+        let (scheme, address, path) = split_url(url, default_port);
         format!("{scheme}://{login}{address}{path}")
     };
     urls.iter().map(complete).collect()

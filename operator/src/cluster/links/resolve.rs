@@ -7,14 +7,14 @@ use k8s_openapi::api::core::v1::Secret;
 use kube::{Api, ResourceExt};
 
 use super::peer::{self, Failure, Peer};
-use super::remote::{Credentials, Gateway, Hub, Leafnode, Problem, Remotes, ca_file};
 use super::secrets;
-use crate::cluster::files::{GATEWAY, LEAFNODES};
-use crate::cluster::observe::Stored;
+use crate::cluster::observed::remote::{Credentials, Gateway, Hub, Leafnode, Problem, Remotes, ca_file};
 use crate::context::Context;
 use crate::error::Error;
+use crate::live::resources::Stored;
 use crate::nats::login::Login;
 use crate::nats::trust;
+use crate::objects::files::{GATEWAY, LEAFNODES};
 use crate::objects::services;
 
 /// Resolves the remotes of a cluster, apart from the passwords of gateways.

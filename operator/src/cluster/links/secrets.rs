@@ -4,10 +4,10 @@ use crd::nats_cluster::listeners::RouteAuthRef;
 use k8s_openapi::api::core::v1::Secret;
 use kube::Api;
 
-use super::remote::Credentials;
-use crate::cluster::credentials::without_line_end;
-use crate::cluster::referenced_secrets::{missing, named};
+use crate::cluster::observed::remote::Credentials;
+use crate::credentials::without_line_end;
 use crate::error::Error;
+use crate::kubernetes::secrets::{missing, named};
 use crate::nats::trust;
 use crate::objects::secrets::text;
 

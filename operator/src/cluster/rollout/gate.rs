@@ -2,7 +2,7 @@
 
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 
-use crate::cluster::facts::Server;
+use crate::live::server::Server;
 
 /// What stands against a restart.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,8 +4,8 @@ use crd::nats_cluster::pod::UpdateStrategy;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 
 use super::gate;
-use crate::cluster::facts::Server;
-use crate::cluster::raft::health::Health;
+use crate::cluster::observed::health::Health;
+use crate::live::server::Server;
 
 /// What a rollout looks at.
 #[derive(Clone, Debug)]

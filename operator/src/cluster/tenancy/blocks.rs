@@ -11,8 +11,9 @@ use kube::ResourceExt;
 use nkeys::{KeyPair, KeyPairType};
 
 use super::failure::Failure;
-use crate::cluster::credentials::{Seeds, hex};
-use crate::cluster::{config_check, entries, jetstream};
+use crate::cluster::config::{check, entries, jetstream};
+use crate::credentials::Seeds;
+use crate::digest::hex;
 use crate::error::Error;
 
 /// The deepest indentation of an account or user in the configuration.
@@ -159,7 +160,7 @@ pub fn user(mut entry: Value, spec: &NatsUserSpec) -> Result<Value, Failure> {
 /// # Errors
 /// If a server would refuse them.
 pub fn check(accounts: Value) -> Result<(), Failure> {
-    config_check::load(&lang::render(&Value::from([("accounts", accounts)])))?;
+    check::load(&lang::render(&Value::from([("accounts", accounts)])))?;
     Ok(())
 }
 

@@ -8,10 +8,10 @@ use futures::future::join_all;
 use kube::api::ListParams;
 use kube::core::DeserializeGuard;
 
-use crate::apply::Object;
 use crate::context::Context;
 use crate::error::Error;
-use crate::scope::{api, scopes};
+use crate::kubernetes::scope::{api, scopes};
+use crate::kubernetes::writer::Object;
 
 /// The accounts and users that refer to one cluster, whether or not it allows them.
 #[derive(Default)]

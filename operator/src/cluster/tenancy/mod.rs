@@ -24,10 +24,10 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::Namespace;
 use kube::{Api, ResourceExt};
 
-use super::credentials::Seeds;
-use super::observe::Observed;
 use super::pass::Pass;
+use crate::credentials::Seeds;
 use crate::error::Error;
+use crate::live::resources::Observed;
 use crate::objects::identity::Labels;
 use listing::Tenants;
 use plan::{Facts, Plan};

@@ -22,9 +22,9 @@ use super::failure::Failure;
 use super::links::{self, Links, Member};
 use super::listing::Tenants;
 use super::rotation::{self, Schedule};
-use crate::cluster::auth::PLACEHOLDER_ACCOUNT;
-use crate::cluster::credentials::{GENERATED_COST, Hasher, Seeds, manager_password, manager_user};
-use crate::cluster::entries;
+use crate::cluster::config::auth::PLACEHOLDER_ACCOUNT;
+use crate::cluster::config::entries;
+use crate::credentials::{GENERATED_COST, Hasher, Seeds, manager_password, manager_user};
 use crate::objects::identity::Labels;
 
 /// The configuration is a Secret of at most 1 MiB. These are the shares of all accounts, of all users, and of one

@@ -8,11 +8,11 @@ use kube::ResourceExt;
 use kube::runtime::events::EventType;
 
 use super::failure::Failure;
-use crate::cluster::observe::{Access, Observed};
 use crate::cluster::pass::Pass;
 use crate::context::Context;
 use crate::error::Error;
 use crate::events;
+use crate::live::resources::{Access, Observed};
 use crate::nats::system;
 
 /// Streams that a message names.

@@ -18,12 +18,12 @@ use super::blocks::Credential;
 use super::failure::Failure;
 use super::plan::{self, Account, Decision, Plan, User};
 use super::{listing, rotation, status};
-use crate::apply::Object;
-use crate::cluster::observe::Observed;
 use crate::cluster::pass::{Outcome, Pass};
-use crate::cluster::render::hash;
+use crate::digest::hash;
 use crate::error::Error;
 use crate::events;
+use crate::kubernetes::writer::Object;
+use crate::live::resources::Observed;
 use crate::objects::secrets;
 
 /// Users that are written concurrently.

@@ -11,7 +11,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 
 use super::failure::Failure;
-use crate::cluster::credentials::hex;
+use crate::digest::hex;
 
 const OVERLAP_DEFAULT: SignedDuration = SignedDuration::from_hours(24);
 /// Each rotation reloads every server twice.

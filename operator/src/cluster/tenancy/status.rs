@@ -10,10 +10,10 @@ use kube::runtime::events::Event;
 use serde_json::json;
 
 use super::failure::Failure;
-use crate::apply::Object;
 use crate::context::Context;
 use crate::error::Error;
 use crate::events;
+use crate::kubernetes::writer::Object;
 
 /// Sets `Ready` and `Stalled`. Returns the events for their transitions.
 pub fn merge(

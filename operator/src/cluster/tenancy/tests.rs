@@ -14,8 +14,8 @@ use serde_json::{Value, json};
 
 use super::listing::Tenants;
 use super::plan::{self, ACCOUNTS_BYTES_MAX, Decision, Facts, Plan, USERS_BYTES_MAX};
-use crate::cluster::config_check;
-use crate::cluster::credentials::Seeds;
+use crate::cluster::config::check;
+use crate::credentials::Seeds;
 
 fn object<K: DeserializeOwned>(kind: &str, key: &str, spec: &Value) -> K {
     let (namespace, name) = key.split_once('/').unwrap();
@@ -66,7 +66,7 @@ fn text(plan: &Plan) -> String {
 }
 
 fn load(plan: &Plan) -> Options {
-    config_check::load(&format!("oidc: {{issuer: \"https://i\", audiences: a}}\n{}", text(plan))).unwrap()
+    check::load(&format!("oidc: {{issuer: \"https://i\", audiences: a}}\n{}", text(plan))).unwrap()
 }
 
 /// For each object in key order: whether it is configured, and the reason of its failure.

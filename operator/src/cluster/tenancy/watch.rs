@@ -17,10 +17,10 @@ use kube::runtime::watcher::{self, Event};
 
 use super::failure::Failure;
 use super::{listing, removal, status};
-use crate::apply::Object;
 use crate::context::Context;
 use crate::error::{Error, with_deadline};
-use crate::scope::{api, scopes};
+use crate::kubernetes::scope::{api, scopes};
+use crate::kubernetes::writer::Object;
 use crate::undecodable;
 
 /// The pause after a sweep, in which further changes collect.

@@ -16,6 +16,8 @@ use crd::common::DurationError;
 use crd::jetstream::parts::{Placement, Republish, Source, Storage};
 use crd::jetstream::span::Span;
 
+use crate::connection::problem::{Problem, TEXT_LENGTH_MAX};
+
 pub use bucket::{key_value, object_store};
 pub use consumer::{DesiredConsumer, consumer};
 pub use stream::stream;
@@ -37,6 +39,13 @@ impl Desired {
             Self::Stream(config) => &config.name,
             Self::Consumer(consumer) => &consumer.stream,
         }
+    }
+}
+
+impl From<SpecProblem> for Problem {
+    fn from(problem: SpecProblem) -> Self {
+        // A server's words may hold what the spec says, and that may be long.
+        Self::stalled("InvalidSpec", problem.to_string().chars().take(TEXT_LENGTH_MAX).collect::<String>())
     }
 }
 

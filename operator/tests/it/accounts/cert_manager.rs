@@ -5,8 +5,8 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomRe
 use k8s_openapi::jiff::Timestamp;
 use kube::Api;
 use kube::api::{ListParams, Patch, PatchParams};
-use operator::cluster::tls;
 use operator::objects::certificate::Certificate;
+use operator::x509;
 use serde_json::json;
 
 use crate::support::until;
@@ -35,8 +35,8 @@ pub(crate) async fn install(world: &World) {
 pub(crate) async fn issue(world: &World) {
     for Certificate { spec, .. } in world.api::<Certificate>().list(&ListParams::default()).await.unwrap() {
         if world.api::<Secret>().get_opt(&spec.secret_name).await.unwrap().is_none() {
-            let ca = tls::new_authority("internal-ca", Timestamp::now()).unwrap();
-            let leaf = tls::issue(&ca, &spec.dns_names, Timestamp::now()).unwrap();
+            let ca = x509::new_authority("internal-ca", Timestamp::now()).unwrap();
+            let leaf = x509::issue(&ca, &spec.dns_names, Timestamp::now()).unwrap();
             let entries =
                 [("ca.crt", &*ca.certificate), ("tls.crt", &*leaf.certificate), ("tls.key", &*leaf.key)];
             world.secret(&spec.secret_name, &entries).await;

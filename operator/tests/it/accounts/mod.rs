@@ -9,7 +9,7 @@ mod resources;
 mod schema;
 
 use kube::api::{Patch, PatchParams};
-use operator::apply::Object;
+use operator::kubernetes::writer::Object;
 use serde_json::{Value, json};
 
 use crate::support::objects::{spec, with};

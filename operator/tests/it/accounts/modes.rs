@@ -5,9 +5,9 @@ use std::time::Duration;
 use ::crd::jetstream::Stream;
 use jwt::{AuthorizationRequestClaims, AuthorizationResponseClaims, KeyPair, UserClaims};
 use k8s_openapi::jiff::Timestamp;
-use operator::autoscaler::need::Sample;
-use operator::autoscaler::read;
 use operator::nats::login::Login;
+use operator::sources::need::Sample;
+use operator::sources::read;
 use serde_json::json;
 
 use super::client::Client;

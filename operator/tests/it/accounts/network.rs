@@ -7,12 +7,12 @@ use ::crd::{NatsCluster, NatsUser};
 use k8s_openapi::api::core::v1::{ConfigMap, Secret, Service};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
-use operator::cluster::tls;
 use operator::nats::client::{Connection, Error, Target};
 use operator::nats::link::{Tls, When};
 use operator::nats::trust;
 use operator::objects::certificate::Certificate;
 use operator::objects::secrets::text;
+use operator::x509;
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
@@ -76,7 +76,7 @@ async fn certificates_services_and_the_network_policy_follow_the_spec() {
     until_gone::<Service>(&world, "demo-1-external").await;
     until_gone::<NetworkPolicy>(&world, "demo").await;
     let issued = text(&world.api::<Secret>().get("demo-clients-tls").await.unwrap(), "tls.crt").unwrap();
-    assert_eq!(tls::read(&issued).unwrap().names.last().unwrap(), "nats.example.com");
+    assert_eq!(x509::read(&issued).unwrap().names.last().unwrap(), "nats.example.com");
 }
 
 #[tokio::test]
@@ -112,7 +112,7 @@ async fn an_expiring_ca_is_announced_and_signs_nothing_until_the_servers_trust_i
     world.start_operator().await;
     world.apply("demo", cluster(json!({}))).await.unwrap();
     world.until_condition("demo", "Reconciled", "True", "Success").await;
-    let old = tls::new_authority("demo", Timestamp::now() - SignedDuration::from_hours(24 * 3400)).unwrap();
+    let old = x509::new_authority("demo", Timestamp::now() - SignedDuration::from_hours(24 * 3400)).unwrap();
     merge::<Secret>(
         &world,
         "demo-ca",

@@ -5,7 +5,7 @@ use ::crd::{NatsAccount, NatsCluster, NatsUser};
 use k8s_openapi::api::authentication::v1::{TokenRequest, TokenRequestSpec};
 use k8s_openapi::api::core::v1::{Secret, ServiceAccount};
 use kube::api::{DeleteParams, ObjectMeta, Patch, PatchParams, PostParams};
-use operator::jetstream::connection::Resolver;
+use operator::connection::resolver::Resolver;
 use operator::nats::login::Login;
 use operator::objects::secrets::text;
 use serde_json::{Value, json};

@@ -1,7 +1,7 @@
 //! What the API server refuses in accounts, users and the related fields of a NatsCluster.
 
 use ::crd::{NatsAccount, NatsCluster, NatsUser};
-use operator::apply::Object;
+use operator::kubernetes::writer::Object;
 use serde_json::{Value, json};
 
 use super::cluster;

@@ -8,9 +8,9 @@ use ::crd::jetstream::{Account, Consumer, KeyValue, Stream};
 use k8s_openapi::api::core::v1::{Namespace, Secret};
 use kube::Api;
 use kube::api::DeleteParams;
-use operator::apply::Failpoint;
 use operator::context::Context;
-use operator::leader::Elector;
+use operator::kubernetes::leader::Elector;
+use operator::kubernetes::writer::Failpoint;
 use operator::metrics::Metrics;
 use serde_json::json;
 

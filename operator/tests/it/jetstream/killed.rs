@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ::crd::jetstream::{Account, Consumer, KeyValue, ObjectStore, Stream};
 use kube::api::DeleteParams;
-use operator::apply::{Failpoint, Object};
+use operator::kubernetes::writer::{Failpoint, Object};
 use serde_json::{Value, json};
 
 use super::{account, apply, consumer, stream};

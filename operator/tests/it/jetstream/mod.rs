@@ -14,8 +14,8 @@ mod security;
 use ::crd::conditions;
 use ::crd::jetstream::Account;
 use kube::api::{Patch, PatchParams};
-use operator::apply::Object;
 use operator::jetstream::asset::{Asset, Status};
+use operator::kubernetes::writer::Object;
 use serde_json::{Value, json};
 
 use crate::support::broker::Broker;

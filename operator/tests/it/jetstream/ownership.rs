@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use ::crd::jetstream::{Account, KeyValue, Stream};
 use kube::api::{DeleteParams, Patch, PatchParams};
-use operator::apply::Object;
 use operator::context::Context;
+use operator::kubernetes::writer::Object;
 use operator::metrics::Metrics;
 use operator::settings::Settings;
 use serde_json::json;

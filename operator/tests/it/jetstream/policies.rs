@@ -18,7 +18,7 @@ use crate::support::broker::Broker;
 use crate::support::world::{World, settings};
 use crate::support::{apiserver, until};
 
-async fn refusal<K: operator::apply::Object>(world: &World, name: &str, spec: Value) -> String {
+async fn refusal<K: operator::kubernetes::writer::Object>(world: &World, name: &str, spec: Value) -> String {
     match apply::<K>(world, name, spec).await {
         Err(kube::Error::Api(status)) => status.message.clone(),
         other => panic!("{other:?}"),

@@ -29,7 +29,7 @@ async fn insist<T>(mut ask: impl AsyncFnMut() -> kube::Result<T>) -> T {
     until("the API server to confirm", async || ask().await.ok()).await
 }
 
-async fn insist_on_deletion<K: operator::apply::Object>(world: &World, name: &str) {
+async fn insist_on_deletion<K: operator::kubernetes::writer::Object>(world: &World, name: &str) {
     insist(async || match world.api::<K>().delete(name, &DeleteParams::default()).await {
         Err(kube::Error::Api(status)) if status.code == 404 => Ok(()),
         other => other.map(|_| ()),

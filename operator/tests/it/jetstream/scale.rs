@@ -27,7 +27,7 @@ use crate::support::broker::{Broker, Person};
 use crate::support::world::{World, settings};
 use crate::support::{apiserver, until};
 
-async fn create<K: operator::apply::Object>(world: &World, name: String, spec: Value) {
+async fn create<K: operator::kubernetes::writer::Object>(world: &World, name: String, spec: Value) {
     let object = json!({
         "apiVersion": K::api_version(&()), "kind": K::kind(&()), "metadata": { "name": name }, "spec": spec,
     });

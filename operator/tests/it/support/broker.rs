@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use k8s_openapi::jiff::Timestamp;
 use nkeys::KeyPair;
-use operator::cluster::tls;
-use operator::jetstream::api::Js;
+use operator::connection::jetstream::Js;
 use operator::metrics::Metrics;
 use operator::nats::address::Address;
 use operator::nats::client::Target;
 use operator::nats::login::Login;
 use operator::nats::session::{Listener, Options, Session};
 use operator::nats::trust;
+use operator::x509;
 use tempfile::TempDir;
 use tokio::process::{Child, Command};
 
@@ -112,9 +112,9 @@ impl Broker {
     /// The reference server where clients are who their certificates say, and that of `nack-a` stands for account A.
     pub(crate) async fn with_certificates() -> Self {
         let now = Timestamp::now();
-        let authority = tls::new_authority("nats-ca", now).unwrap();
+        let authority = x509::new_authority("nats-ca", now).unwrap();
         let issued = |name: &str| {
-            let issued = tls::issue(&authority, &[name.to_owned()], now).unwrap();
+            let issued = x509::issue(&authority, &[name.to_owned()], now).unwrap();
             Identity {
                 authority: authority.certificate.clone(),
                 certificate: issued.certificate,

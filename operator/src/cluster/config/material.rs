@@ -1,0 +1,267 @@
+//! Secrets that a configuration is made of: generated ones are made once, named ones are read.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crd::NatsCluster;
+use k8s_openapi::api::core::v1::Secret;
+use k8s_openapi::jiff::Timestamp;
+use kube::{Api, ResourceExt};
+
+use super::render::{Login, RouteLogin};
+use super::{auth, token_keys};
+use crate::cluster::links;
+use crate::cluster::pki::certificates;
+use crate::context::Context;
+use crate::credentials::{
+    self, GENERATED_COST, OPERATOR_USER, Seeds, manager_password, manager_user, without_line_end,
+};
+use crate::digest;
+use crate::error::Error;
+use crate::kubernetes::secrets::{missing, named};
+use crate::live::jwts;
+use crate::live::resources::Observed;
+use crate::nats::trust;
+use crate::objects::files::{self, TlsFiles};
+use crate::objects::identity::{Identity, prune_protection};
+use crate::objects::secrets::{self, text};
+
+/// Everything secret that the configuration needs.
+pub struct Material {
+    /// The operator's own login.
+    pub operator: Login,
+    /// bcrypt of each user's password.
+    pub passwords: BTreeMap<String, String>,
+    /// The secrets from which generated credentials are derived.
+    pub seeds: Seeds,
+    /// JWTs and the token issuer. The NatsAccounts are added once they are planned.
+    pub auth: auth::Sources,
+    /// The keys that sign ServiceAccount tokens, as a JWKS.
+    pub token_keys: Option<String>,
+    /// Login of routes.
+    pub routes: Option<RouteLogin>,
+    /// The gateways and leafnode remotes.
+    pub links: links::render::Inputs,
+    /// Where certificates lie.
+    pub tls: Vec<TlsFiles>,
+    /// Hash of the certificates and token keys.
+    pub certificates_hash: String,
+    /// The certificates of the built-in CA, if a listener uses it.
+    pub authority: Option<String>,
+    /// Keys of encryption at rest: the present one and the one before.
+    pub store_keys: (Option<String>, Option<String>),
+}
+
+/// Makes what is missing and reads what is named. Updates `observed` with what it made.
+///
+/// # Errors
+/// When a named Secret is not there, or the API server does not answer.
+pub async fn gather(
+    context: &Context,
+    identity: &Identity,
+    cluster: &NatsCluster,
+    observed: &mut Observed,
+    now: Timestamp,
+) -> Result<Material, Error> {
+    let operator = operator_secret(context, identity, observed).await?;
+    let authority = certificates::issue(context, identity, cluster, observed, now).await?;
+    let field = |key: &str| text(&operator, key).ok_or_else(|| missing(&operator.name_any(), key));
+    let (user, password, seed) = (field("username")?, field("password")?, field("salt")?);
+    let mut plain = user_passwords(context, identity, cluster).await?;
+    for account in auth::inline_accounts(cluster) {
+        plain.insert(manager_user(account), manager_password(&password, account));
+    }
+    let seeds = Seeds { password: password.clone(), salt: seed.clone() };
+    plain.insert(user.clone(), password);
+    let mut passwords = hash_all(context, seed, plain).await?;
+    let hash = passwords.remove(&user).ok_or(Error::Incomplete("the operator's password"))?;
+    check_operator_certificate(cluster, observed)?;
+    protect_retained(context, identity, observed).await?;
+    let keys = token_keys::current(context, cluster, observed).await?;
+    let certificates_hash = files_hash(observed, keys.as_ref().map(|keys| keys.text.as_str()))?;
+    let auth = auth::Sources {
+        jwt: jwts::trust(cluster, observed.jwts.as_ref())?,
+        issuer: keys.as_ref().map(|keys| keys.issuer.clone()),
+        ..auth::Sources::default()
+    };
+    Ok(Material {
+        operator: Login { user, hash },
+        passwords,
+        seeds,
+        auth,
+        token_keys: keys.map(|keys| keys.text),
+        routes: route_login(context, identity, cluster).await?,
+        links: link_inputs(context, cluster, observed).await?,
+        tls: observed.certificates.iter().map(|(files, _)| files.clone()).collect(),
+        certificates_hash,
+        authority,
+        store_keys: store_keys(context, identity, cluster).await?,
+    })
+}
+
+async fn link_inputs(
+    context: &Context,
+    cluster: &NatsCluster,
+    observed: &Observed,
+) -> Result<links::render::Inputs, Error> {
+    let mut remotes = observed.remotes.clone();
+    let gateway_login = links::resolve::gateway_passwords(context, cluster, &mut remotes).await?;
+    let gateway = observed.certificates.iter().find(|(files, _)| files.listener == files::GATEWAY);
+    let gateway_ca = gateway.and_then(|(files, secret)| text(secret.as_ref()?, files.ca_key.as_ref()?));
+    Ok(links::render::Inputs { remotes, gateway_login, gateway_ca: gateway_ca.unwrap_or_default() })
+}
+
+fn check_operator_certificate(cluster: &NatsCluster, observed: &Observed) -> Result<(), Error> {
+    let Some(name) = cluster.operator_certificate() else { return Ok(()) };
+    let secret = observed.operator_certificate.as_ref().ok_or_else(|| Error::Secret {
+        name: name.to_owned(),
+        problem: "does not exist: create it or correct the name".to_owned(),
+    })?;
+    let field = |key: &str| text(secret, key).ok_or_else(|| missing(name, key));
+    trust::client_config(None, "", &field("tls.crt")?, &field("tls.key")?)
+        .map(|_| ())
+        .map_err(|error| Error::BadSecret { name: name.to_owned(), problem: error.to_string() })
+}
+
+/// Keeps Argo CD from pruning generated Secrets that have no owner reference.
+async fn protect_retained(context: &Context, identity: &Identity, observed: &Observed) -> Result<(), Error> {
+    for secret in observed.operator.iter().chain(&observed.authority) {
+        let missing = prune_protection(secret.annotations());
+        if secret.owner_references().is_empty() && !missing.is_empty() {
+            let change = serde_json::json!({ "metadata": { "annotations": missing } });
+            context.writer.merge::<Secret>(&identity.namespace, &secret.name_any(), &change).await?;
+        }
+    }
+    Ok(())
+}
+
+/// The operator's own password and the seed of all salts, made at the first pass.
+async fn operator_secret(
+    context: &Context,
+    identity: &Identity,
+    observed: &mut Observed,
+) -> Result<Secret, Error> {
+    if let Some(secret) = &observed.operator {
+        return Ok(secret.clone());
+    }
+    let fresh =
+        secrets::operator(identity, OPERATOR_USER, &credentials::generate(), &credentials::generate());
+    let created = context.writer.create(&identity.namespace, &fresh).await?;
+    observed.operator = Some(created.clone());
+    Ok(created)
+}
+
+/// The passwords of all users, as they lie in their Secrets.
+async fn user_passwords(
+    context: &Context,
+    identity: &Identity,
+    cluster: &NatsCluster,
+) -> Result<BTreeMap<String, String>, Error> {
+    let mut passwords = BTreeMap::new();
+    if !cluster.spec.auth.mode.has_users() {
+        return Ok(passwords);
+    }
+    let api: Api<Secret> = Api::namespaced(context.client.clone(), &identity.namespace);
+    let mut read: BTreeMap<&str, Secret> = BTreeMap::new();
+    for user in cluster.spec.auth.users() {
+        let reference = &user.password_secret_ref;
+        if !read.contains_key(reference.name.as_str()) {
+            read.insert(&reference.name, named(&api, &reference.name).await?);
+        }
+        let password = text(&read[reference.name.as_str()], &reference.key)
+            .ok_or_else(|| missing(&reference.name, &reference.key))?;
+        passwords.insert(user.name.clone(), without_line_end(&password).to_owned());
+    }
+    Ok(passwords)
+}
+
+/// bcrypt is slow on purpose, so it runs where it holds up nobody.
+async fn hash_all(
+    context: &Context,
+    seed: String,
+    plain: BTreeMap<String, String>,
+) -> Result<BTreeMap<String, String>, Error> {
+    let hasher = Arc::clone(&context.hasher);
+    let cost = context.settings.password_cost;
+    let work = move || {
+        plain
+            .into_iter()
+            .map(|(user, password)| {
+                let cost = if user.starts_with(OPERATOR_USER) { GENERATED_COST } else { cost };
+                let hash = hasher.hash(&seed, &user, &password, cost)?;
+                Ok((user, hash))
+            })
+            .collect()
+    };
+    tokio::task::spawn_blocking(work)
+        .await
+        .map_err(|error| Error::Password { user: "all".to_owned(), problem: error.to_string() })?
+}
+
+async fn route_login(
+    context: &Context,
+    identity: &Identity,
+    cluster: &NatsCluster,
+) -> Result<Option<RouteLogin>, Error> {
+    let Some(reference) = &cluster.spec.routes.auth_secret_ref else {
+        return Ok(None);
+    };
+    let api: Api<Secret> = Api::namespaced(context.client.clone(), &identity.namespace);
+    let secret = named(&api, &reference.name).await?;
+    let field = |key: &str| {
+        text(&secret, key)
+            .map(|value| without_line_end(&value).to_owned())
+            .ok_or_else(|| missing(&reference.name, key))
+    };
+    Ok(Some(RouteLogin { user: field(&reference.username_key)?, password: field(&reference.password_key)? }))
+}
+
+/// The keys of encryption at rest, as they lie in their Secrets.
+async fn store_keys(
+    context: &Context,
+    identity: &Identity,
+    cluster: &NatsCluster,
+) -> Result<(Option<String>, Option<String>), Error> {
+    let Some(encryption) = cluster.jetstream().and_then(|jetstream| jetstream.encryption.as_ref()) else {
+        return Ok((None, None));
+    };
+    let api: Api<Secret> = Api::namespaced(context.client.clone(), &identity.namespace);
+    let mut keys = [None, None];
+    let references = [Some(&encryption.key_secret_ref), encryption.previous_key_secret_ref.as_ref()];
+    for (key, reference) in keys.iter_mut().zip(references) {
+        let Some(reference) = reference else { continue };
+        let secret = named(&api, &reference.name).await?;
+        let text = text(&secret, &reference.key).ok_or_else(|| missing(&reference.name, &reference.key))?;
+        let text = without_line_end(&text);
+        if text.is_empty() {
+            let problem = format!("has an empty key `{}`", reference.key);
+            return Err(Error::BadSecret { name: reference.name.clone(), problem });
+        }
+        *key = Some(text.to_owned());
+    }
+    let [key, previous] = keys;
+    Ok((key, previous))
+}
+
+/// Hash of every file that servers read beside the configuration itself.
+fn files_hash(observed: &Observed, token_keys: Option<&str>) -> Result<String, Error> {
+    let mut parts = Vec::new();
+    for (files, secret) in &observed.certificates {
+        let Some(secret) = secret else {
+            return Err(Error::Secret {
+                name: files.secret.clone(),
+                problem: "does not exist: create it or correct the name".to_owned(),
+            });
+        };
+        let field = |key: &str| text(secret, key).ok_or_else(|| missing(&files.secret, key));
+        let (chain, key) = (field(&files.cert_key)?, field(&files.key_key)?);
+        let authority = files.ca_key.as_deref().map(field).transpose()?;
+        // What a server could not load must not reach it: it would not start again.
+        trust::client_config(authority.as_deref(), "", &chain, &key)
+            .map_err(|error| Error::BadSecret { name: files.secret.clone(), problem: error.to_string() })?;
+        parts.extend([chain, key]);
+        parts.extend(authority);
+    }
+    let parts: Vec<&str> = parts.iter().map(String::as_str).chain(token_keys).collect();
+    Ok(digest::hash(&parts))
+}

@@ -1,0 +1,53 @@
+//! Tags each server with the zone of its node.
+//!
+//! All pods share one configuration Secret. A pod's own tags are stored in an annotation, which the downward
+//! API projects into a file that the shared configuration includes.
+
+use config::lang::{self, Value};
+use crd::annotation;
+use k8s_openapi::api::core::v1::Node;
+use kube::{Api, ResourceExt};
+
+use crate::cluster::pass::Pass;
+use crate::error::Error;
+use crate::live::server::Server;
+
+/// Annotates every scheduled pod with `shared_tags` plus its zone tag. Returns a message if a zone is unknown.
+pub async fn tag(
+    pass: &Pass<'_>,
+    servers: &mut [Server],
+    shared_tags: &[String],
+) -> Result<Option<String>, Error> {
+    let Some(settings) = pass.cluster.zone_tag() else { return Ok(None) };
+    let nodes: Api<Node> = Api::all(pass.context.client.clone());
+    let key = &settings.topology_key;
+    let mut problem = None;
+    for server in servers.iter_mut().filter(|server| !server.stopping) {
+        let Some(node) = &server.node else { continue };
+        server.zone = match nodes.get_metadata_opt(node).await {
+            Ok(found) => found.and_then(|found| found.labels().get(key).cloned()),
+            Err(kube::Error::Api(status)) if status.code == 403 => {
+                return Ok(Some("jetstream.zoneTag needs permission to get nodes: install the chart with rbac.scope=cluster".to_owned()));
+            }
+            Err(error) => return Err(error.into()),
+        };
+        let Some(zone) = &server.zone else {
+            problem = Some(format!(
+                "node {node} of pod {} has no label {key}: add it, or change jetstream.zoneTag",
+                server.pod
+            ));
+            continue;
+        };
+        let mut tags = shared_tags.to_vec();
+        tags.push(format!("{}{zone}", settings.prefix));
+        let text = lang::render(&Value::from([("server_tags", tags.clone())]));
+        if server.own_config.as_ref() != Some(&text) {
+            let writer = &pass.context.writer;
+            writer
+                .annotate_pod(&pass.identity.namespace, &server.pod, annotation::SERVER_CONFIG, &text)
+                .await?;
+        }
+        server.wanted_tags = Some(tags);
+    }
+    Ok(problem)
+}

@@ -1,0 +1,4 @@
+//! The listeners' certificates and the built-in CA.
+
+pub mod ca;
+pub mod certificates;

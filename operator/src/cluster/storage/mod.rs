@@ -1,0 +1,4 @@
+//! The servers' PVCs: expansion and replacement.
+
+pub mod expansion;
+pub mod recovery;

@@ -1,0 +1,85 @@
+//! Decides when a pod must be recreated with a new PVC.
+
+use super::expansion::Claim;
+use crate::cluster::observed::health::Health;
+use crate::live::server::Server;
+
+/// The next step for a PVC that cannot be used any more.
+#[derive(Debug)]
+pub enum Recovery<'a> {
+    /// Delete the PVC and the pod, for the given reason. The StatefulSet recreates both.
+    Replace(&'a Server, &'a Claim, &'static str),
+    /// Replacement is not safe yet. The text completes "waiting for ...".
+    Wait(String),
+}
+
+/// Finds the next PVC to replace. `class` is the storage class in the spec; `health` is `None` for a single
+/// server, whose bound volume is never replaced because it holds the only copy.
+#[must_use]
+pub fn next<'a>(
+    servers: &'a [Server],
+    claims: &'a [Claim],
+    class: Option<&str>,
+    health: Option<&Health>,
+) -> Option<Recovery<'a>> {
+    let steps = servers.iter().filter(|server| !server.stopping).filter_map(|server| {
+        let claim = claims.iter().find(|claim| claim.ordinal() == Some(server.ordinal))?;
+        if claim.is_unbound() {
+            let outdated = claim.requested_class.as_deref().map_or_else(
+                || class.is_some() && claim.class.as_deref() != class,
+                |requested| requested != class.unwrap_or_default(),
+            );
+            return outdated.then_some(Recovery::Replace(
+                server,
+                claim,
+                "it never bound and the storage class changed",
+            ));
+        }
+        let Some(health) = health.filter(|health| health.span > 1) else {
+            return server.volume_deleted.then(|| {
+                Recovery::Wait(format!(
+                    "pod {} to be deleted: PVC {} is terminating and its data goes with the pod, so back up the \
+                     streams first",
+                    server.pod, claim.name
+                ))
+            });
+        };
+        bound(server, claim, health)
+    });
+    steps.min_by_key(|step| matches!(step, Recovery::Wait(_)))
+}
+
+fn bound<'a>(server: &'a Server, claim: &'a Claim, health: &Health) -> Option<Recovery<'a>> {
+    let is_gone = claim.phase == "Lost" && !server.is_ready();
+    let reason = if claim.deleting {
+        "it was deleted"
+    } else if is_gone {
+        "its PersistentVolume is gone"
+    } else {
+        return None;
+    };
+    let wait = |text: String| Some(Recovery::Wait(format!("{text} before PVC {} is replaced", claim.name)));
+    // A volume that is gone needs only a meta leader: other servers may be unhealthy until it is replaced.
+    if let Some(obstacle) = health.obstacle_among(|name| !is_gone && name != server.name) {
+        return wait(obstacle);
+    }
+    // A deleted PVC keeps its data until the pod is gone, so unreplicated streams can still be saved.
+    if claim.phase != "Lost" && health.meta.members.contains(&server.name) {
+        if let Some(obstacle) = health.wipe_obstacle() {
+            return wait(obstacle);
+        }
+        let Some(groups) = server.jetstream().and_then(|jetstream| jetstream.groups.as_ref()) else {
+            return wait(format!("pod {} to list its streams, or to be deleted,", server.pod));
+        };
+        if let Some(group) = groups.iter().find(|group| group.members.len() < 3) {
+            return wait(format!(
+                "stream {} to have 3 replicas, or pod {} to be deleted,",
+                group.name, server.pod
+            ));
+        }
+        if health.span < 3 {
+            return wait("the cluster to have 3 servers".to_owned());
+        }
+    }
+    Some(Recovery::Replace(server, claim, reason))
+}

@@ -1,0 +1,3 @@
+//! The StatefulSet and the objects around it.
+
+pub mod network;

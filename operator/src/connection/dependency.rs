@@ -1,0 +1,45 @@
+//! The Kubernetes objects that a connection was resolved from. A change to one of them triggers a reconcile.
+
+/// Something in Kubernetes that a connection is made from.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub struct Dependency {
+    kind: &'static str,
+    namespace: String,
+    name: String,
+}
+
+impl Dependency {
+    fn new(kind: &'static str, namespace: &str, name: &str) -> Self {
+        Self { kind, namespace: namespace.to_owned(), name: name.to_owned() }
+    }
+
+    /// A Secret.
+    #[must_use]
+    pub fn secret(namespace: &str, name: &str) -> Self {
+        Self::new("Secret", namespace, name)
+    }
+
+    /// A ConfigMap.
+    #[must_use]
+    pub fn config_map(namespace: &str, name: &str) -> Self {
+        Self::new("ConfigMap", namespace, name)
+    }
+
+    /// An Account.
+    #[must_use]
+    pub fn account(namespace: &str, name: &str) -> Self {
+        Self::new("Account", namespace, name)
+    }
+
+    /// A NatsAccount.
+    #[must_use]
+    pub fn nats_account(namespace: &str, name: &str) -> Self {
+        Self::new("NatsAccount", namespace, name)
+    }
+
+    /// A NatsCluster.
+    #[must_use]
+    pub fn cluster(namespace: &str, name: &str) -> Self {
+        Self::new("NatsCluster", namespace, name)
+    }
+}

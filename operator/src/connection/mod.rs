@@ -1,0 +1,7 @@
+//! Connections to NATS accounts for Streams, Accounts and autoscaler sources, and the JetStream API on top of them.
+
+pub mod dependency;
+pub mod files;
+pub mod jetstream;
+pub mod problem;
+pub mod resolver;

@@ -1,0 +1,301 @@
+//! One pass over a stream, consumer or bucket: observe, decide, take one step, report.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use api::Time;
+use api::jetstream::account::AccountStats;
+use api::jetstream::consumer::ConsumerConfig;
+use api::jetstream::metadata as level;
+use api::jetstream::stream::{StreamConfig, StreamInfo};
+use crd::annotation;
+use crd::conditions;
+use crd::jetstream::FIELD_MANAGER;
+use crd::jetstream::options::UpdateStrategy;
+use k8s_openapi::jiff::Timestamp;
+use kube::ResourceExt;
+use kube::runtime::controller::Action;
+use sha2::{Digest, Sha256};
+
+use super::apply::{self, Site};
+use super::asset::{Asset, Found, Status, Target};
+use super::compare::{Change, fields};
+use super::desired::{Desired, DesiredConsumer};
+use super::index::ObjectKey;
+use super::plan::{self, ConsumerFacts, Rules};
+use super::reconciler::{NEXT_STEP, RECREATED, Reconciler, is_converging};
+use super::removal;
+use super::report::{self, Brakes, Decision};
+use super::state::{State, label};
+use crate::connection::problem::Problem;
+use crate::error::Error;
+
+/// Longest time of a pass.
+const PASS_MAX: Duration = Duration::from_secs(30);
+/// Longest wait for a turn when too many passes over objects of one namespace are under way; whose turn it is is woken, so this is for
+/// wake-ups that were lost.
+const CROWDED_PAUSE: Duration = Duration::from_secs(60);
+/// Entry from the controller.
+///
+/// # Errors
+/// When the API server is in the way, or a test stops the operator.
+pub async fn reconcile<K: Asset>(object: Arc<K>, state: Arc<State>) -> Result<Action, Error> {
+    let started = Instant::now();
+    let result = Box::pin(run(object.as_ref(), &state)).await;
+    state.context.metrics.passed(K::KIND, started, result.is_ok());
+    result
+}
+
+/// What to do after a pass that the API server ended.
+#[must_use]
+#[expect(clippy::needless_pass_by_value, reason = "the controller hands over its own reference")]
+pub fn after_error<K: Asset>(object: Arc<K>, error: &Error, state: Arc<State>) -> Action {
+    let key = object_key(object.as_ref());
+    let pause = state.context.backoff(&label(&key));
+    tracing::warn!(object = label(&key), %error, pause_ms = pause.as_millis(), "reconcile failed");
+    Action::requeue(pause)
+}
+
+fn object_key<K: Asset>(object: &K) -> ObjectKey {
+    ObjectKey { kind: K::KIND, namespace: object.namespace().unwrap_or_default(), name: object.name_any() }
+}
+
+async fn run<K: Asset>(object: &K, state: &State) -> Result<Action, Error> {
+    let annotations = object.annotations();
+    let class = annotations.get(annotation::CONTROLLER_CLASS).map_or("", String::as_str);
+    if class != state.context.settings.controller_class {
+        return Ok(Action::await_change());
+    }
+    let mut pass = Reconciler {
+        object,
+        key: object_key(object),
+        uid: object.uid().ok_or(Error::Incomplete("uid"))?,
+        state,
+        brakes: Brakes::of(|key| annotations.get(key).cloned(), object.options().mode),
+        now: Timestamp::now(),
+        confirmed: None,
+        told: false,
+    };
+    if object.meta().deletion_timestamp.is_some() {
+        return removal::run(&pass).await;
+    }
+    let mut status = pass.status();
+    let Some(mut entered) = state.enter(&pass.key, !status.existed()) else {
+        return Ok(Action::requeue(CROWDED_PAUSE.mul_f64(rand::random_range(0.5..1.5))));
+    };
+    let health = conditions::find(&status.report().conditions, "Healthy");
+    // Recreating depends on the current message count and ack floor, which a cached listing lacks.
+    let may_recreate = object.options().update_strategy != UpdateStrategy::InPlace;
+    pass.told =
+        entered.is_told() || may_recreate || health.is_some_and(|health| is_converging(&health.reason));
+    if !pass.brakes.any() {
+        let writer = &state.context.writer;
+        match writer.set_finalizer_of(object, K::FINALIZER, FIELD_MANAGER, true).await {
+            Ok(is_new) => pass.confirmed = is_new.then(Instant::now),
+            // The watch has not brought the newest object yet; it will.
+            Err(error) if is_conflict(&error) => return Ok(Action::requeue(NEXT_STEP)),
+            Err(error) => return Err(error),
+        }
+    }
+    let mut found = None;
+    let result = tokio::time::timeout(PASS_MAX, advance(&pass, &mut status, &mut found)).await;
+    let result = result.unwrap_or_else(|_| {
+        Err(Problem::transient("Timeout", format!("the servers took longer than {} s", PASS_MAX.as_secs())))
+    });
+    match result {
+        Err(Problem::Operator(error @ Error::Stopped(_))) => Err(error),
+        Err(Problem::Outdated) => Ok(Action::requeue(NEXT_STEP)),
+        result => {
+            if !is_unfinished(&result) {
+                entered.looked();
+            }
+            pass.report(status, &result, found.as_ref()).await
+        }
+    }
+}
+
+/// Whether the server was not seen, or was brought into a state that cannot stay.
+fn is_unfinished(result: &Result<Decision, Problem>) -> bool {
+    match result {
+        Ok(decision) => decision.outcome == RECREATED,
+        Err(problem) => problem.is_unreachable(),
+    }
+}
+
+fn is_conflict(error: &Error) -> bool {
+    matches!(error, Error::Kube(kube::Error::Api(status)) if status.code == 409)
+}
+
+/// Looks, decides and takes one step.
+async fn advance<K: Asset>(
+    pass: &Reconciler<'_, K>,
+    status: &mut K::Status,
+    found: &mut Option<Found>,
+) -> Result<Decision, Problem> {
+    let desired = pass.object.desired()?;
+    let target = pass.target()?;
+    let (shared, timeout) = pass.connect(&target).await?;
+    let js = shared.js(timeout, &pass.state.context.metrics);
+    let site = Site { shared: &shared, js };
+    let account = shared.account(&js).await?;
+    let server = shared.server().await?;
+    status.report_mut().server = Some(report::introduced(&server, account.api.level));
+    let result = compare(pass, &site, (&target, &desired), &account, (&mut *found, status)).await;
+    if let Some(found) = found {
+        found.settle_leader(shared.answering(&server));
+    }
+    result
+}
+
+/// Looks at what is there and takes a step towards what should be.
+async fn compare<K: Asset>(
+    pass: &Reconciler<'_, K>,
+    site: &Site<'_>,
+    (target, desired): (&Target, &Desired),
+    account: &AccountStats,
+    (found, status): (&mut Option<Found>, &mut K::Status),
+) -> Result<Decision, Problem> {
+    let look = async |target| site.shared.look(&site.js, &pass.state.index, target, pass.told).await;
+    let of = Target::new(&target.stream, None);
+    let stream = look(&of).await?;
+    match desired {
+        Desired::Stream(config) => {
+            check_level(level::stream_level(config), account.api.level)?;
+            *found = stream;
+            advance_stream(pass, site, (target, config), (found, status)).await
+        }
+        Desired::Consumer(consumer) => {
+            check_level(level::consumer_level(&consumer.config), account.api.level)?;
+            let stream = stream_of(stream.as_ref()).ok_or_else(|| {
+                let text = format!("waiting for stream `{}` to be created", target.stream);
+                Problem::transient("StreamNotFound", text)
+            })?;
+            *found = look(target).await?;
+            let completed = consumer.complete(&stream.config, &account.limits)?;
+            let wish = Wish { asked: consumer, completed: &completed, stream: &stream.config };
+            advance_consumer(pass, site, (target, &wish), (found, status)).await
+        }
+    }
+}
+
+/// Decides about a stream, takes one step, and sees whether the server's answer leaves anything to do.
+async fn advance_stream<K: Asset>(
+    pass: &Reconciler<'_, K>,
+    site: &Site<'_>,
+    (target, config): (&Target, &StreamConfig),
+    (found, status): (&mut Option<Found>, &mut K::Status),
+) -> Result<Decision, Problem> {
+    let hash = hash(config);
+    let decide = |found: Option<&Found>, rules: &Rules| plan::stream(config, stream_of(found), rules);
+    let plan = decide(found.as_ref(), &pass.rules(status, &hash, found.as_ref()).await?);
+    let mut decision = apply::stream(pass, site, (target, plan), (&mut *found, &mut *status), &hash).await?;
+    if decision.did.is_some() && found.is_some() {
+        decision.settle(&decide(found.as_ref(), &pass.rules(status, &hash, found.as_ref()).await?));
+    }
+    Ok(decision)
+}
+
+fn stream_of(found: Option<&Found>) -> Option<&StreamInfo> {
+    match found {
+        Some(Found::Stream(info)) => Some(info.as_ref()),
+        _ => None,
+    }
+}
+
+/// What a consumer should be.
+struct Wish<'a> {
+    asked: &'a DesiredConsumer,
+    /// With what its stream fills in.
+    completed: &'a ConsumerConfig,
+    stream: &'a StreamConfig,
+}
+
+impl Wish<'_> {
+    fn facts<'a>(
+        &'a self,
+        found: Option<&'a Found>,
+        resume_at: Option<u64>,
+        now: Timestamp,
+    ) -> ConsumerFacts<'a> {
+        ConsumerFacts {
+            desired: self.completed,
+            pause_until: self.asked.pause_until,
+            stream: self.stream,
+            observed: match found {
+                Some(Found::Consumer(info)) => Some(info.as_ref()),
+                _ => None,
+            },
+            resume_at,
+            now: Time::from_unix_nanos(now.as_nanosecond()),
+        }
+    }
+}
+
+/// The same for a consumer.
+async fn advance_consumer<K: Asset>(
+    pass: &Reconciler<'_, K>,
+    site: &Site<'_>,
+    (target, wish): (&Target, &Wish<'_>),
+    (found, status): (&mut Option<Found>, &mut K::Status),
+) -> Result<Decision, Problem> {
+    let hash = consumer_hash(wish.asked);
+    let rules = pass.rules(status, &hash, found.as_ref()).await?;
+    check_kept(&rules.kept)?;
+    let facts = wish.facts(found.as_ref(), status.resume_at(), pass.now);
+    let plan = plan::consumer(&facts, &rules);
+    let resume = match facts.observed {
+        Some(info) => plan::resume_at(wish.completed, info, wish.asked.preserve_position),
+        None => None,
+    };
+    let mut decision =
+        apply::consumer(pass, site, (target, plan, resume), (&mut *found, &mut *status), &hash).await?;
+    if decision.did.is_some() && found.is_some() {
+        let rules = pass.rules(status, &hash, found.as_ref()).await?;
+        check_kept(&rules.kept)?;
+        let facts = wish.facts(found.as_ref(), status.resume_at(), pass.now);
+        decision.settle(&plan::consumer(&facts, &rules));
+    }
+    Ok(decision)
+}
+
+/// Features that a server does not know would be dropped silently.
+fn check_level(needed: i64, offered: i64) -> Result<(), Problem> {
+    if needed <= offered {
+        return Ok(());
+    }
+    Err(Problem::stalled(
+        "ServerTooOld",
+        format!(
+            "the spec uses features of API level {needed}, and the server offers level {offered}: update the servers, or remove them (level 1: message TTLs, pauses, priority groups; 2: counters, atomic batches, schedules, async persistence; 4: batches, flow control acknowledgement)"
+        ),
+    ))
+}
+
+/// Options beyond the reference that other servers drop without a word.
+const OWN_OPTIONS: [(&str, &str); 2] = [
+    ("dead_letter_subject", "deadLetterSubject"),
+    ("max_ack_pending_per_subject", "maxAckPendingPerSubject"),
+];
+
+/// A consumer without an option that was asked for is not what was asked for.
+fn check_kept(kept: &[Change]) -> Result<(), Problem> {
+    let dropped = OWN_OPTIONS.iter().find(|(wire, _)| kept.iter().any(|change| change.field == *wire));
+    match dropped {
+        Some((_, field)) => Err(Problem::stalled(
+            "ServerTooOld",
+            format!("the server does not support {field}: remove it, or use Myelin servers"),
+        )),
+        None => Ok(()),
+    }
+}
+
+/// A hash of what is asked for, to tell a changed spec from a change by others.
+fn hash(config: &impl serde::Serialize) -> String {
+    let text = serde_json::to_vec(&fields(config)).unwrap_or_default();
+    crate::digest::hex(&Sha256::digest(text)[..8])
+}
+
+fn consumer_hash(consumer: &DesiredConsumer) -> String {
+    let paused = consumer.pause_until.map(|until| until.to_string()).unwrap_or_default();
+    hash(&serde_json::json!({ "config": fields(&consumer.config), "pause": paused }))
+}

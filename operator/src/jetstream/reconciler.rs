@@ -1,0 +1,366 @@
+//! The state of one reconcile of a stream, consumer or bucket, and its access to Kubernetes.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use crd::jetstream::options::{DeletionProtection, DriftPolicy, Mode};
+use crd::jetstream::{Consumer, FIELD_MANAGER, KeyValue, ObjectStore, Stream};
+use crd::{annotation, conditions};
+use k8s_openapi::jiff::Timestamp;
+use kube::api::{ApiResource, DynamicObject};
+use kube::runtime::controller::Action;
+use kube::{Api, ResourceExt};
+
+use super::asset::{Asset, Found, Status, Target};
+use super::index::{Entry, ObjectKey};
+use super::owner::Mark;
+use super::plan::Rules;
+use super::pool::Shared;
+use super::report::{self, Brakes, Decision, Outcome};
+use super::state::{State, label};
+use crate::connection::dependency::Dependency;
+use crate::connection::problem::Problem;
+use crate::connection::resolver::Key;
+use crate::error::Error;
+
+/// Pause after a pass that only somebody's change can help.
+const STALLED_PAUSE: Duration = Duration::from_secs(300);
+/// Longest pause while servers or a stream are waited for; what is waited for wakes the pass as well.
+const WAITING_PAUSE: Duration = Duration::from_secs(60);
+/// How long it is believed that the object is as the API server confirmed it.
+const CONFIRMED_AGE_MAX: Duration = Duration::from_secs(2);
+/// Pause before the next step when there is one.
+pub(super) const NEXT_STEP: Duration = Duration::from_millis(200);
+
+/// Something was deleted and has to be made anew.
+pub(super) const RECREATED: Outcome = Outcome::Done("Recreated");
+
+/// What a pass works on.
+pub struct Reconciler<'a, K: Asset> {
+    /// The object.
+    pub object: &'a K,
+    /// Its name in the index.
+    pub key: ObjectKey,
+    /// Its uid.
+    pub uid: String,
+    /// Shared by all passes.
+    pub state: &'a State,
+    /// What stands against writing.
+    pub brakes: Brakes,
+    /// When the pass began.
+    pub now: Timestamp,
+    /// When the API server last confirmed that the object is as it is here.
+    pub confirmed: Option<Instant>,
+    /// Whether to query the server instead of using a cached listing.
+    pub told: bool,
+}
+
+impl<K: Asset> Reconciler<'_, K> {
+    /// The status as it was last written.
+    #[must_use]
+    pub fn status(&self) -> K::Status {
+        self.state.memory(&self.uid).status().or_else(|| self.object.status().cloned()).unwrap_or_default()
+    }
+
+    /// Names on the server.
+    ///
+    /// # Errors
+    /// When they are no names.
+    pub fn target(&self) -> Result<Target, Problem> {
+        self.object.target().ok_or_else(|| {
+            Problem::stalled("InvalidSpec", "the stream or consumer name is missing or invalid")
+        })
+    }
+
+    /// The connection of the object, and how long its answers are waited for. Notes what the object depends on.
+    ///
+    /// # Errors
+    /// When something is missing or not allowed.
+    pub async fn connect(&self, target: &Target) -> Result<(Arc<Shared>, Duration), Problem> {
+        let (result, depends) = self.state.resolve(&self.key.namespace, self.object.options()).await;
+        self.note(target, result.as_ref().ok().map(|connection| connection.key), depends);
+        let connection = result?;
+        let shared = self.state.pool.get(&connection)?;
+        let connections = i64::try_from(self.state.pool.len()).unwrap_or(i64::MAX);
+        self.state.context.metrics.connections.set(connections);
+        Ok((shared, connection.request_timeout))
+    }
+
+    /// Keeps the index up to date. The connection of before stays known when there is none now: its end may still need it.
+    fn note(&self, target: &Target, session: Option<Key>, depends: Vec<Dependency>) {
+        let named = self.named();
+        let mut all = depends;
+        all.extend(named.into_iter().filter(|dependency| !all.contains(dependency)).collect::<Vec<_>>());
+        let session = session.or_else(|| self.state.index.session_of(&self.key));
+        let entry =
+            Entry { session, stream: target.stream.clone(), consumer: target.consumer.clone(), depends: all };
+        self.state.index.record(&self.key, entry);
+    }
+
+    /// What the spec itself names.
+    fn named(&self) -> Vec<Dependency> {
+        use crate::connection::dependency::Dependency;
+        let (options, own) = (self.object.options(), &self.key.namespace);
+        let or_own = |namespace: &str| if namespace.is_empty() { own.clone() } else { namespace.to_owned() };
+        let mut named = Vec::new();
+        if !options.account.is_empty() {
+            named.push(Dependency::account(own, &options.account));
+        }
+        if let Some(reference) = &options.account_ref {
+            let of = if reference.is_nats_account() { Dependency::nats_account } else { Dependency::account };
+            named.push(of(&or_own(&reference.namespace), &reference.name));
+        }
+        if let Some(reference) = &options.cluster_ref {
+            named.push(Dependency::cluster(&or_own(&reference.namespace), &reference.name));
+        }
+        named
+    }
+
+    /// The mark of the object; `None` when marks are switched off.
+    ///
+    /// # Errors
+    /// When the API server does not answer.
+    pub async fn mark(&self) -> Result<Option<Mark>, Problem> {
+        if !self.state.context.settings.owner_mark {
+            return Ok(None);
+        }
+        Ok(Some(Mark {
+            cluster: self.state.cluster_id().await?.to_owned(),
+            namespace: self.key.namespace.clone(),
+            kind: K::KIND,
+            name: self.key.name.clone(),
+            uid: self.uid.clone(),
+        }))
+    }
+
+    /// Whether the object is gone whose mark was found. Only who is named with its uid counts, so a server that makes marks up learns nothing
+    /// about other namespaces; who may not be asked for counts as being there.
+    async fn is_abandoned(&self, mark: &Mark, found: &Found) -> Result<bool, Problem> {
+        let Some(owner) = found.metadata().and_then(|metadata| mark.other_here(metadata)) else {
+            return Ok(false);
+        };
+        let resource = match owner.kind {
+            Stream::KIND => ApiResource::erase::<Stream>(&()),
+            Consumer::KIND => ApiResource::erase::<Consumer>(&()),
+            KeyValue::KIND => ApiResource::erase::<KeyValue>(&()),
+            ObjectStore::KIND => ApiResource::erase::<ObjectStore>(&()),
+            _ => return Ok(false),
+        };
+        let client = self.state.context.client.clone();
+        let api: Api<DynamicObject> = Api::namespaced_with(client, owner.namespace, &resource);
+        match api.get_metadata_opt(owner.name).await {
+            Ok(live) => Ok(live.is_none_or(|live| live.uid().as_deref() != Some(owner.uid))),
+            Err(kube::Error::Api(status)) if status.code == 403 => Ok(false),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// The policies and history that the plan must respect.
+    pub(super) async fn rules(
+        &self,
+        status: &K::Status,
+        hash: &str,
+        found: Option<&Found>,
+    ) -> Result<Rules, Problem> {
+        let options = self.object.options();
+        let memory = self.state.memory(&self.uid);
+        let last = status.report().last_applied_hash.as_str();
+        let mark = self.mark().await?;
+        let abandoned = match mark.as_ref().zip(found) {
+            Some((mark, found)) => self.is_abandoned(mark, found).await?,
+            None => false,
+        };
+        Ok(Rules {
+            mark,
+            abandoned,
+            adoption: options.adoption_policy,
+            drift: options.drift(),
+            prevent_update: options.prevent_update && options.drift() != DriftPolicy::Correct,
+            strategy: options.update_strategy,
+            protected: options.deletion_protection == DeletionProtection::NonEmpty,
+            spec_changed: !last.is_empty() && last != hash,
+            applied: !last.is_empty(),
+            existed: status.existed(),
+            kept: if memory.kept_for == hash { memory.kept } else { Vec::new() },
+        })
+    }
+
+    /// Looks once more at the object before something is written to a server, unless it was confirmed a moment ago: what was decided on
+    /// must still be what is asked for.
+    ///
+    /// # Errors
+    /// [`Problem::Outdated`] when it is not.
+    pub async fn confirm(&self) -> Result<(), Problem> {
+        if self.confirmed.is_none_or(|at| at.elapsed() > CONFIRMED_AGE_MAX) {
+            self.compare_with_live().await?;
+        }
+        self.state.context.writer.checkpoint()?;
+        Ok(())
+    }
+
+    async fn compare_with_live(&self) -> Result<(), Problem> {
+        let api: Api<K> = Api::namespaced(self.state.context.client.clone(), &self.key.namespace);
+        let live = api.get_metadata_opt(&self.key.name).await?.ok_or(Problem::Outdated)?;
+        let (own, live) = (self.object.meta(), live.metadata);
+        let same = live.uid == own.uid
+            && live.generation == own.generation
+            && live.deletion_timestamp.is_some() == own.deletion_timestamp.is_some();
+        let set = |key: &str| {
+            live.annotations.as_ref().and_then(|all| all.get(key)).map(String::as_str) == Some("true")
+        };
+        if !same || set(annotation::PAUSED) || set(annotation::DRY_RUN) {
+            return Err(Problem::Outdated);
+        }
+        Ok(())
+    }
+
+    /// Writes the status if it changed, publishes events, and says when to look again.
+    pub(super) async fn report(
+        &self,
+        mut status: K::Status,
+        result: &Result<Decision, Problem>,
+        found: Option<&Found>,
+    ) -> Result<Action, Error> {
+        let before = self.status();
+        if let Some(target) = self.object.target() {
+            // What could not be seen stays as it was last seen.
+            if result.is_ok() || found.is_some() {
+                status.observe(&target, found);
+            }
+        }
+        let was_paused = conditions::find(&before.report().conditions, "Paused").is_some();
+        let findings = report::findings(result, found, self.brakes, was_paused);
+        let generation = self.object.meta().generation.unwrap_or_default();
+        let inner = status.report_mut();
+        inner.observed_generation = Some(generation);
+        inner.last_handled_reconcile_at = self.object.annotations().get(annotation::RECONCILE_AT).cloned();
+        match result {
+            Ok(decision) => {
+                inner.plan = decision.shown();
+                inner.last_error.clear();
+            }
+            Err(problem) => inner.last_error = problem.to_string(),
+        }
+        let mut events = report::merge(&mut inner.conditions, &findings, generation, self.now);
+        events.extend(result.as_ref().ok().and_then(Decision::event));
+        events.extend(self.state.take_other_writer(&self.uid).as_deref().map(report::disturbance));
+        self.write(&before, &status).await?;
+        let made_anew = conditions::find(&before.report().conditions, "Synced")
+            .is_some_and(|synced| synced.reason == "Recreated");
+        let existed = before.existed() && !made_anew;
+        let drift = events.iter().find_map(|event| report::drift_of(&event.reason, existed));
+        if let Some(result) = drift {
+            self.state.context.metrics.drift.with_label_values(&[K::KIND, result]).inc();
+        }
+        let ready = conditions::find(&status.report().conditions, "Ready")
+            .is_some_and(|ready| ready.status == "True");
+        let metrics = &self.state.context.metrics;
+        metrics
+            .ready
+            .with_label_values(&[K::KIND, &self.key.namespace, &self.key.name])
+            .set(i64::from(ready));
+        for event in events {
+            self.state.publish(&self.object.object_ref(&()), &event).await;
+        }
+        // No advisory announces that a replica has caught up or that a move has finished.
+        let converging = findings.iter().any(|found| is_converging(found.reason));
+        if converging && result.is_ok() {
+            return Ok(Action::requeue(waiting(self.state.context.backoff(&label(&self.key)))));
+        }
+        Ok(self.next(result))
+    }
+
+    /// Writes a status that differs from the last one. One that differs in numbers only has to wait for its turn.
+    pub async fn write(&self, before: &K::Status, status: &K::Status) -> Result<(), Error> {
+        if before == status {
+            return Ok(());
+        }
+        let important = before.report() != status.report()
+            || before.existed() != status.existed()
+            || before.resume_at() != status.resume_at();
+        if !important
+            && !self.state.may_write_numbers(
+                before.consumers() != status.consumers() || before.leader() != status.leader(),
+            )
+        {
+            return Ok(());
+        }
+        let writer = &self.state.context.writer;
+        writer.status_of(self.object, FIELD_MANAGER, status).await?;
+        self.state.remember(&self.uid, |memory| memory.wrote(status));
+        Ok(())
+    }
+
+    /// When to look again.
+    fn next(&self, result: &Result<Decision, Problem>) -> Action {
+        let name = label(&self.key);
+        let interval = self.state.context.settings.sync_interval.mul_f64(rand::random_range(0.8..1.2));
+        match result {
+            Ok(decision) => {
+                self.state.context.succeeded(&name);
+                Action::requeue(match decision.outcome {
+                    Outcome::Refused(_) => STALLED_PAUSE,
+                    RECREATED => NEXT_STEP,
+                    _ => interval,
+                })
+            }
+            Err(problem) => {
+                if problem.is_unreachable()
+                    && let Some(key) = self.state.index.session_of(&self.key)
+                {
+                    self.state.doubt(key);
+                }
+                tracing::debug!(object = name, %problem, "reconcile ended early");
+                Action::requeue(match problem {
+                    Problem::Stalled { .. } => STALLED_PAUSE,
+                    _ => waiting(self.state.context.backoff(&name)),
+                })
+            }
+        }
+    }
+
+    /// Whether the object asks for nothing but looks.
+    #[must_use]
+    pub fn only_looks(&self) -> bool {
+        self.object.options().mode == Mode::Observe
+    }
+}
+
+/// Whether a `Healthy` reason is expected to clear by itself, so that cached listings are too old for it.
+pub(super) fn is_converging(reason: &str) -> bool {
+    matches!(reason, "ReplicasLagging" | "NoLeader")
+}
+
+/// Pause while servers or a stream are waited for: the backoff of the object, up to a bound, so that an outage of whatever length is
+/// over soon after it ended.
+fn waiting(backoff: Duration) -> Duration {
+    backoff.min(WAITING_PAUSE)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn tries_during_an_outage_become_rarer_up_to_a_bound() {
+        let read = crate::settings::parse(Vec::new(), |_| None);
+        let Ok(crate::settings::Command::Run(settings)) = read else { panic!("settings") };
+        let config = kube::Config::new("http://127.0.0.1:1".parse().unwrap());
+        let metrics = crate::metrics::Metrics::new().unwrap();
+        let client = kube::Client::try_from(config).unwrap();
+        let context = crate::context::Context::new(client, settings, metrics, None);
+        let pauses: Vec<_> = (0..1_000).map(|_| waiting(context.backoff("x"))).collect();
+        assert!(pauses[0] < Duration::from_secs(2), "{:?}", pauses[0]);
+        assert!(pauses.windows(2).take(5).all(|two| two[1] > two[0]), "{:?}", &pauses[..6]);
+        assert!(pauses.iter().all(|pause| *pause <= WAITING_PAUSE));
+        // Ten minutes are fewer than twenty tries.
+        let mut sum = Duration::ZERO;
+        let tries = pauses.iter().take_while(|pause| {
+            sum += **pause;
+            sum < Duration::from_secs(600)
+        });
+        assert!((10..20).contains(&tries.count()));
+        context.succeeded("x");
+        assert!(waiting(context.backoff("x")) < Duration::from_secs(2));
+    }
+}

@@ -1,0 +1,6 @@
+//! Reads the metrics of autoscaler sources, for NatsAutoscalers and for the external metrics API.
+
+pub mod consumer_lists;
+pub mod need;
+pub mod queue_groups;
+pub mod read;
