@@ -16,8 +16,8 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-use super::client::Error;
 use super::document;
+use super::error::Error;
 use super::login::Login;
 
 /// Longest protocol line taken from a server; an INFO with many addresses is the longest there is.

@@ -7,7 +7,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use nkeys::KeyPair;
 use serde_json::{Map, Value};
 
-use super::client::Error;
+use super::error::Error;
 
 /// Largest credentials that are read.
 pub const CREDENTIALS_LENGTH_MAX: usize = 64 * 1024;

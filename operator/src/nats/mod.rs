@@ -3,6 +3,7 @@
 pub mod address;
 pub mod client;
 pub mod document;
+mod error;
 pub mod link;
 pub mod links;
 pub mod login;
