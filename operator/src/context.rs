@@ -12,7 +12,7 @@ use crate::credentials::Hasher;
 use crate::kubernetes::writer::{Failpoint, Writer};
 use crate::metrics::Metrics;
 use crate::settings::Settings;
-use crate::sources::read::Sessions;
+use crate::sources::read::{Reader, Sessions};
 
 /// First and longest pause after a failed pass.
 const BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(300));
@@ -32,7 +32,7 @@ pub struct Context {
     /// Password hashes already computed.
     pub hasher: Arc<Hasher>,
     /// Connections to what work is judged by.
-    pub sources: Sessions,
+    sessions: Sessions,
     failures: Mutex<HashMap<String, u32>>,
 }
 
@@ -54,8 +54,19 @@ impl Context {
             settings,
             metrics,
             hasher: Arc::default(),
-            sources: Sessions::default(),
+            sessions: Sessions::default(),
             failures: Mutex::default(),
+        }
+    }
+
+    /// The reader of autoscaler sources.
+    #[must_use]
+    pub const fn sources(&self) -> Reader<'_> {
+        Reader {
+            client: &self.client,
+            settings: &self.settings,
+            metrics: &self.metrics,
+            sessions: &self.sessions,
         }
     }
 

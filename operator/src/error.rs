@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crd::conditions::Reason;
 use crd::nats_cluster::validate::SpecError;
 
 /// The longest time for one reconcile. The Kubernetes client has no read timeout of its own.
@@ -131,17 +132,17 @@ impl From<kube::Error> for Error {
 impl Error {
     /// The reason of `Stalled`, when retrying will not help until somebody changes something.
     #[must_use]
-    pub const fn stalled_reason(&self) -> Option<&'static str> {
+    pub const fn stalled_reason(&self) -> Option<Reason> {
         match self {
             Self::Spec(_)
             | Self::Config(_)
             | Self::Owned { .. }
             | Self::Additional { .. }
-            | Self::Password { .. } => Some("InvalidSpec"),
-            Self::Secret { .. } => Some("SecretMissing"),
-            Self::BadSecret { .. } => Some("SecretInvalid"),
-            Self::OwnedByOther { .. } => Some("OwnedByOther"),
-            Self::CertManagerMissing => Some("CertManagerMissing"),
+            | Self::Password { .. } => Some(Reason::InvalidSpec),
+            Self::Secret { .. } => Some(Reason::SecretMissing),
+            Self::BadSecret { .. } => Some(Reason::SecretInvalid),
+            Self::OwnedByOther { .. } => Some(Reason::OwnedByOther),
+            Self::CertManagerMissing => Some(Reason::CertManagerMissing),
             Self::Kube(_)
             | Self::CertificatePending(_)
             | Self::HubPending { .. }
@@ -156,14 +157,14 @@ impl Error {
 
     /// The reason of `Reconciled` when the pass ended with this error.
     #[must_use]
-    pub fn reconciled_reason(&self) -> &'static str {
+    pub fn reconciled_reason(&self) -> Reason {
         match self {
-            Self::Kube(kube::Error::Api(status)) if status.code == 409 => "Conflict",
-            Self::Kube(_) => "ApiError",
-            Self::Timeout => "Timeout",
-            Self::CertificatePending(_) => "CertificatePending",
-            Self::HubPending { .. } => "HubPending",
-            _ => self.stalled_reason().unwrap_or("Failed"),
+            Self::Kube(kube::Error::Api(status)) if status.code == 409 => Reason::Conflict,
+            Self::Kube(_) => Reason::ApiError,
+            Self::Timeout => Reason::Timeout,
+            Self::CertificatePending(_) => Reason::CertificatePending,
+            Self::HubPending { .. } => Reason::HubPending,
+            _ => self.stalled_reason().unwrap_or(Reason::Failed),
         }
     }
 }

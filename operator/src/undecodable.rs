@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crd::annotation;
-use crd::conditions::{self, finding};
+use crd::conditions::{self, ConditionType, Reason, finding};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{ApiResource, DynamicObject};
@@ -56,11 +56,11 @@ async fn report(context: &Context, resource: &ApiResource, invalid: &InvalidObje
     };
     let Some(live) = api.get_opt(name).await?.filter(is_ours) else { return Ok(Action::await_change()) };
     let message = format!("the resource cannot be decoded: {:.500}; correct that value", invalid.error);
-    let not_ready = if resource.group == crd::GROUP { "Failed" } else { "Errored" };
+    let not_ready = if resource.group == crd::GROUP { Reason::Failed } else { Reason::Errored };
     let findings = [
-        finding("Ready", false, not_ready, &message),
-        finding("Reconciled", false, "InvalidSpec", &message),
-        finding("Stalled", true, "InvalidSpec", &message),
+        finding(ConditionType::Ready, false, not_ready, &message),
+        finding(ConditionType::Reconciled, false, Reason::InvalidSpec, &message),
+        finding(ConditionType::Stalled, true, Reason::InvalidSpec, &message),
     ];
     let old: Vec<Condition> =
         serde_json::from_value(live.data["status"]["conditions"].clone()).unwrap_or_default();

@@ -21,7 +21,7 @@ pub enum Known {
 
 /// Why the number is what it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reason {
+pub enum Cause {
     /// A person said so.
     Paused,
     /// A source cannot be read.
@@ -48,7 +48,7 @@ pub struct Decision {
     /// Whether there is work.
     pub active: bool,
     /// Why.
-    pub reason: Reason,
+    pub reason: Cause,
 }
 
 /// Decides how many replicas there should be, with `current` of them asked for today.
@@ -63,7 +63,7 @@ pub fn decide(plan: &Plan, now: Timestamp, current: i32, sources: &[Known], memo
     if let Some(paused) = plan.paused {
         memory.needed(now, current);
         let desired = paused.unwrap_or(current);
-        return Decision { desired, wanted: desired, active, reason: Reason::Paused };
+        return Decision { desired, wanted: desired, active, reason: Cause::Paused };
     }
     if unknown {
         return hold(plan, limits, (now, current), asked, active, memory);
@@ -79,10 +79,10 @@ pub fn decide(plan: &Plan, now: Timestamp, current: i32, sources: &[Known], memo
         step(plan, limits, (now, current), stable, memory)
     };
     let reason = match wanted.cmp(&current) {
-        _ if idle => Reason::Idle,
-        std::cmp::Ordering::Greater => Reason::AboveTarget,
-        std::cmp::Ordering::Less => Reason::BelowTarget,
-        std::cmp::Ordering::Equal => Reason::WithinTolerance,
+        _ if idle => Cause::Idle,
+        std::cmp::Ordering::Greater => Cause::AboveTarget,
+        std::cmp::Ordering::Less => Cause::BelowTarget,
+        std::cmp::Ordering::Equal => Cause::WithinTolerance,
     };
     Decision { desired, wanted, active, reason }
 }
@@ -154,7 +154,7 @@ fn hold(
     let stable = stabilise(plan, now, current, wanted, memory).max(current);
     let desired =
         if stable > current { climb(plan, limits, (now, current), stable, memory) } else { current };
-    let reason = if fallback.is_some() { Reason::Fallback } else { Reason::Hold };
+    let reason = if fallback.is_some() { Cause::Fallback } else { Cause::Hold };
     Decision { desired, wanted, active, reason }
 }
 

@@ -103,7 +103,7 @@ fn from_nothing_to_some_and_back_after_the_cooldown() {
     let after = looks.repeat(100, &asks(0.0));
     assert_eq!(after[..11], [2; 11], "within the cooldown: {after:?}");
     assert_eq!(after.last(), Some(&0));
-    assert_eq!(looks.look(&[asks(0.0)]).reason, Reason::Idle);
+    assert_eq!(looks.look(&[asks(0.0)]).reason, Cause::Idle);
 }
 
 #[test]
@@ -119,7 +119,7 @@ fn near_is_near_enough() {
     let mut looks = Looks::new(plan(json!({})), 10);
     assert_eq!(
         looks.look(&[asks(10.9)]),
-        Decision { desired: 10, wanted: 10, active: true, reason: Reason::WithinTolerance }
+        Decision { desired: 10, wanted: 10, active: true, reason: Cause::WithinTolerance }
     );
     assert_eq!(looks.look(&[asks(11.1)]).desired, 12);
 }
@@ -148,7 +148,7 @@ fn what_is_not_known_is_not_zero_and_not_everything() {
     let mut looks = Looks::new(plan(json!({"minReplicas": 0, "cooldown": "10s"})), 7);
     for _ in 0..500 {
         let decision = looks.look(&[unknown()]);
-        assert_eq!((decision.desired, decision.reason), (7, Reason::Hold));
+        assert_eq!((decision.desired, decision.reason), (7, Cause::Hold));
     }
     assert_eq!(looks.look(&[unknown(), asks(9.0)]).desired, 9, "what is known may ask for more");
     assert_eq!(looks.look(&[unknown(), asks(1.0)]).desired, 9, "and not for less");
@@ -169,7 +169,7 @@ fn a_fallback_counts_after_so_many_failures_and_only_upwards() {
     let fallback = json!({"fallback": {"afterFailures": 3, "replicas": 4}});
     let mut looks = Looks::new(plan(fallback.clone()), 2);
     assert_eq!(looks.repeat(20, &unknown()), [2, 2, 4, 4]);
-    assert_eq!(looks.look(&[unknown()]).reason, Reason::Fallback);
+    assert_eq!(looks.look(&[unknown()]).reason, Cause::Fallback);
     let mut looks = Looks::new(plan(fallback), 9);
     assert_eq!(looks.repeat(30, &unknown()), [9; 6]);
 }
@@ -179,7 +179,7 @@ fn a_pause_leaves_everything_or_sets_one_number() {
     let mut looks = Looks::new(plan(json!({"paused": true})), 3);
     assert_eq!(
         looks.look(&[asks(9.0)]),
-        Decision { desired: 3, wanted: 3, active: true, reason: Reason::Paused }
+        Decision { desired: 3, wanted: 3, active: true, reason: Cause::Paused }
     );
     let mut looks = Looks::new(plan(json!({"paused": true, "pausedReplicas": 0})), 3);
     assert_eq!(looks.look(&[asks(9.0)]).desired, 0);
@@ -380,7 +380,7 @@ fn whatever_the_traffic_three_things_hold() {
                 assert!(decision.desired >= *before, "seed {seed} at {second}: fell while nothing was known");
             }
             // What is taken away was not needed at any time within the window.
-            if decision.desired < *before && decision.reason != Reason::Idle {
+            if decision.desired < *before && decision.reason != Cause::Idle {
                 let window = plan.down.window.as_secs();
                 let needed = seen[..=at]
                     .iter()
@@ -423,7 +423,7 @@ fn no_step_is_larger_than_its_policies_allow() {
                 let most = most.max().unwrap().max(spec.min_replicas).max(1);
                 assert!(to <= most, "seed {seed} at {}: from {from} to {to}, at most {most}", look.second);
             }
-            if to < from && look.decision.reason != Reason::Idle {
+            if to < from && look.decision.reason != Cause::Idle {
                 let least = spec.behavior.scale_down.policies.iter().map(|policy| match policy.type_ {
                     PolicyType::Pods => from - policy.value,
                     PolicyType::Percent => percent(from, 100 - policy.value, false),

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use crd::NatsAutoscaler;
+use crd::conditions::Reason;
 use crd::jetstream::options::ClusterRef;
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::ListParams;
@@ -30,7 +31,7 @@ pub async fn rank(
     target: &Target,
 ) -> Result<(), Problem> {
     let Some(selector) = target.selector.as_deref().filter(|selector| !selector.is_empty()) else {
-        return Err(Problem::transient("NoSelector", "the scale subresource has no pod selector"));
+        return Err(Problem::transient(Reason::NoSelector, "the scale subresource has no pod selector"));
     };
     let pods: Api<Pod> = Api::namespaced(context.client.clone(), namespace);
     let pods = pods.list(&ListParams::default().labels(selector).limit(PODS_MAX)).await?.items;
@@ -39,7 +40,7 @@ pub async fn rank(
     for reference in object.spec.sources.iter().filter_map(|source| source.cluster_ref.as_ref()) {
         if !seen.contains(&reference) {
             seen.push(reference);
-            for (address, bytes) in Box::pin(read::pending(context, namespace, reference)).await? {
+            for (address, bytes) in Box::pin(read::pending(&context.sources(), namespace, reference)).await? {
                 let sum = pending.entry(address).or_default();
                 *sum = sum.saturating_add(bytes);
             }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crd::NatsAutoscaler;
+use crd::conditions::{ConditionType, Reason};
 use crd::nats_autoscaler::status::NatsAutoscalerStatus;
 use futures::future::join_all;
 use k8s_openapi::jiff::Timestamp;
@@ -159,7 +160,8 @@ async fn run(cached: &NatsAutoscaler, state: &State) -> Result<Action, Error> {
     let plan = Plan::of(&object.spec);
     let (outcome, pause) = match &plan {
         Err(error) => {
-            let outcome = Outcome { stalled: Some(("InvalidSpec", error.to_string())), ..Outcome::default() };
+            let outcome =
+                Outcome { stalled: Some((Reason::InvalidSpec, error.to_string())), ..Outcome::default() };
             (outcome, STALLED_INTERVAL)
         }
         Ok(plan) => {
@@ -222,12 +224,13 @@ async fn look_and_write(
     let memory = look.memory.get_or_insert_with(|| recall(object, now, found.wanted));
     look.links.resize_with(object.spec.sources.len(), || None);
     let interval = if found.wanted == 0 { plan.activation } else { plan.poll };
+    let reader = context.sources();
     let read = object
         .spec
         .sources
         .iter()
         .zip(&mut look.links)
-        .map(|(source, link)| Box::pin(read::read(context, &namespace, source, link, span(interval))));
+        .map(|(source, link)| Box::pin(read::read(&reader, &namespace, source, link, span(interval))));
     let readings = join_all(read).await;
     let sources = &object.spec.sources;
     for ((source, followed), reading) in sources.iter().zip(memory.follow(now, sources)).zip(readings) {
@@ -345,8 +348,8 @@ fn record(context: &Context, object: &NatsAutoscaler, outcome: &Outcome, status:
     let metrics = &context.metrics;
     let (namespace, name) = (object.namespace().unwrap_or_default(), object.name_any());
     let labels = [namespace.as_str(), name.as_str()];
-    let ready =
-        crd::conditions::find(&status.conditions, "Ready").is_some_and(|ready| ready.status == "True");
+    let ready = crd::conditions::find(&status.conditions, ConditionType::Ready)
+        .is_some_and(|ready| ready.status == "True");
     metrics.ready.with_label_values(&["NatsAutoscaler", &namespace, &name]).set(i64::from(ready));
     if let Some(current) = outcome.current {
         metrics.autoscaling.current.with_label_values(&labels).set(i64::from(current));

@@ -1,13 +1,13 @@
 //! What is reported about an autoscaler: conditions, numbers, events. Pure.
 
 use crd::NatsAutoscaler;
-use crd::conditions::{self, Finding, Status, finding};
+use crd::conditions::{self, ConditionType, Finding, Reason, Status, finding};
 use crd::nats_autoscaler::status::{NatsAutoscalerStatus, RecentScale, SourceStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use kube::runtime::events::{Event, EventType};
 
-use super::decide::{Decision, Known, Reason};
+use super::decide::{Cause, Decision, Known};
 use super::memory::Memory;
 use super::target::Unscalable;
 use crate::events;
@@ -28,7 +28,7 @@ pub struct Outcome {
     /// What the sources said.
     pub sources: Vec<Known>,
     /// The reason why one of them cannot be read.
-    pub source_reason: Option<&'static str>,
+    pub source_reason: Option<Reason>,
     /// The decision.
     pub decision: Option<Decision>,
     /// Why it is not known which pods are idle, when some had to go.
@@ -36,9 +36,9 @@ pub struct Outcome {
     /// Whether the target was changed.
     pub scaled: bool,
     /// Why nothing helps until somebody changes something: reason and message.
-    pub stalled: Option<(&'static str, String)>,
+    pub stalled: Option<(Reason, String)>,
     /// Why the look ended early: reason and message.
-    pub failed: Option<(&'static str, String)>,
+    pub failed: Option<(Reason, String)>,
 }
 
 /// The status after a look, and the conditions that changed.
@@ -101,7 +101,7 @@ pub fn says_the_same(old: Option<&NatsAutoscalerStatus>, new: &NatsAutoscalerSta
 #[must_use]
 pub fn was_idle(status: Option<&NatsAutoscalerStatus>) -> bool {
     status
-        .and_then(|status| conditions::find(&status.conditions, "Active"))
+        .and_then(|status| conditions::find(&status.conditions, ConditionType::Active))
         .is_some_and(|active| active.status == "False")
 }
 
@@ -147,13 +147,13 @@ fn findings(object: &NatsAutoscaler, outcome: &Outcome) -> Vec<Finding> {
     let scaling = scaling(object, outcome);
     let metrics = metrics(outcome);
     let stalled = match &outcome.stalled {
-        Some((reason, message)) => finding("Stalled", true, reason, message.clone()),
-        None => finding("Stalled", false, "Progressing", "reconciliation is not blocked"),
+        Some((reason, message)) => finding(ConditionType::Stalled, true, *reason, message.clone()),
+        None => finding(ConditionType::Stalled, false, Reason::Progressing, "reconciliation is not blocked"),
     };
     let reconciled = match (&outcome.stalled, &outcome.failed) {
-        (None, None) => finding("Reconciled", true, "Success", "the last poll succeeded"),
+        (None, None) => finding(ConditionType::Reconciled, true, Reason::Success, "the last poll succeeded"),
         (Some((reason, message)), _) | (None, Some((reason, message))) => {
-            finding("Reconciled", false, reason, message.clone())
+            finding(ConditionType::Reconciled, false, *reason, message.clone())
         }
     };
     let ready = ready(object, outcome, &scaling, metrics.as_ref());
@@ -170,55 +170,61 @@ fn ready(
     metrics: Option<&Finding>,
 ) -> Finding {
     if let Some((_, message)) = &outcome.stalled {
-        return finding("Ready", false, "Failed", message.clone());
+        return finding(ConditionType::Ready, false, Reason::Failed, message.clone());
     }
     if let Some((_, message)) = &outcome.failed {
-        return finding("Ready", false, "Degraded", message.clone());
+        return finding(ConditionType::Ready, false, Reason::Degraded, message.clone());
     }
     if object.paused() || object.spec.paused {
-        return finding("Ready", true, "Paused", scaling.message.clone());
+        return finding(ConditionType::Ready, true, Reason::Paused, scaling.message.clone());
     }
     if scaling.status != Status::True {
-        return finding("Ready", false, "Degraded", scaling.message.clone());
+        return finding(ConditionType::Ready, false, Reason::Degraded, scaling.message.clone());
     }
     match metrics.filter(|metrics| metrics.status == Status::False) {
-        Some(metrics) => finding("Ready", false, "Degraded", metrics.message.clone()),
-        None => finding("Ready", true, "Ready", scaling.message.clone()),
+        Some(metrics) => finding(ConditionType::Ready, false, Reason::Degraded, metrics.message.clone()),
+        None => finding(ConditionType::Ready, true, Reason::Ready, scaling.message.clone()),
     }
 }
 
 /// Whether the target is scaled, and why it has the number that it has.
 fn scaling(object: &NatsAutoscaler, outcome: &Outcome) -> Finding {
-    let verdict = |status: bool, reason, message: String| finding("ScalingActive", status, reason, message);
+    let verdict = |status: bool, reason, message: String| {
+        finding(ConditionType::ScalingActive, status, reason, message)
+    };
     let target = &object.spec.scale_target_ref;
     let name = format!("{} `{}`", target.kind, target.name);
     if let Some((reason, message)) = &outcome.unscalable {
-        return verdict(false, reason, message.clone());
+        return verdict(false, *reason, message.clone());
     }
     if let Some(other) = &outcome.conflict {
-        return verdict(false, "Conflicted", format!("{other} also scales {name}: remove one of the two"));
+        return verdict(
+            false,
+            Reason::Conflicted,
+            format!("{other} also scales {name}: remove one of the two"),
+        );
     }
     if object.paused() {
         return verdict(
             false,
-            "Paused",
+            Reason::Paused,
             "the annotation myelin.dev/paused is set: no changes are made".to_owned(),
         );
     }
     let Some(decision) = outcome.decision else {
         let why = outcome.stalled.as_ref().or(outcome.failed.as_ref());
-        return verdict(false, "Failed", why.map_or_else(String::new, |(_, message)| message.clone()));
+        return verdict(false, Reason::Failed, why.map_or_else(String::new, |(_, message)| message.clone()));
     };
     let current = outcome.current.unwrap_or(0);
     let (reason, text) = match decision.reason {
-        Reason::Paused => return verdict(false, "Paused", "spec.paused is set".to_owned()),
-        Reason::Hold => ("Hold", "a source cannot be read, so scale-down is suspended"),
-        Reason::Fallback => ("Fallback", "a source keeps failing, so fallback.replicas is the minimum"),
-        Reason::AboveTarget => ("AboveTarget", "load is above the target"),
-        Reason::BelowTarget => ("BelowTarget", "load is below the target"),
-        Reason::WithinTolerance => ("WithinTolerance", "no scaling needed"),
-        Reason::Idle if decision.desired == 0 => ("ScaledToZero", "there is no work"),
-        Reason::Idle => ("Idle", "there is no work"),
+        Cause::Paused => return verdict(false, Reason::Paused, "spec.paused is set".to_owned()),
+        Cause::Hold => (Reason::Hold, "a source cannot be read, so scale-down is suspended"),
+        Cause::Fallback => (Reason::Fallback, "a source keeps failing, so fallback.replicas is the minimum"),
+        Cause::AboveTarget => (Reason::AboveTarget, "load is above the target"),
+        Cause::BelowTarget => (Reason::BelowTarget, "load is below the target"),
+        Cause::WithinTolerance => (Reason::WithinTolerance, "no scaling needed"),
+        Cause::Idle if decision.desired == 0 => (Reason::ScaledToZero, "there is no work"),
+        Cause::Idle => (Reason::Idle, "there is no work"),
     };
     verdict(
         true,
@@ -237,10 +243,14 @@ fn metrics(outcome: &Outcome) -> Option<Finding> {
         Known::Need(_) => None,
     });
     Some(match (unknown, outcome.source_reason) {
-        (None, _) => finding("MetricsAvailable", true, "Read", "every source was read"),
-        (Some(problem), Some(reason)) => finding("MetricsAvailable", false, reason, problem.clone()),
+        (None, _) => finding(ConditionType::MetricsAvailable, true, Reason::Read, "every source was read"),
+        (Some(problem), Some(reason)) => {
+            finding(ConditionType::MetricsAvailable, false, reason, problem.clone())
+        }
         // A rate takes two looks, which is nobody's fault.
-        (Some(problem), None) => finding("MetricsAvailable", Status::Unknown, "Measuring", problem.clone()),
+        (Some(problem), None) => {
+            finding(ConditionType::MetricsAvailable, Status::Unknown, Reason::Measuring, problem.clone())
+        }
     })
 }
 
@@ -248,12 +258,17 @@ fn metrics(outcome: &Outcome) -> Option<Finding> {
 fn active(outcome: &Outcome) -> Option<Finding> {
     let decision = outcome.decision?;
     if decision.active {
-        return Some(finding("Active", true, "Work", work(outcome)));
+        return Some(finding(ConditionType::Active, true, Reason::Work, work(outcome)));
     }
-    if matches!(decision.reason, Reason::Hold | Reason::Fallback) {
-        return Some(finding("Active", Status::Unknown, "Unknown", "a source cannot be read"));
+    if matches!(decision.reason, Cause::Hold | Cause::Fallback) {
+        return Some(finding(
+            ConditionType::Active,
+            Status::Unknown,
+            Reason::Unknown,
+            "a source cannot be read",
+        ));
     }
-    Some(finding("Active", false, "NoWork", "there is no work"))
+    Some(finding(ConditionType::Active, false, Reason::NoWork, "there is no work"))
 }
 
 /// The source that asks for most, in words.
@@ -299,14 +314,20 @@ pub fn scaled(object: &NatsAutoscaler, outcome: &Outcome) -> Option<Event> {
 #[must_use]
 pub fn of_transition(old: Option<&Condition>, finding: &Finding) -> Option<Event> {
     let (type_, reason) = match (finding.type_, finding.status) {
-        ("Stalled", Status::True) => (EventType::Warning, finding.reason),
-        ("ScalingActive", Status::False)
-            if finding.reason.starts_with("Target") || finding.reason == "Conflicted" =>
+        (ConditionType::Stalled, Status::True) => (EventType::Warning, finding.reason.as_str()),
+        (ConditionType::ScalingActive, Status::False)
+            if matches!(
+                finding.reason,
+                Reason::TargetMissing
+                    | Reason::TargetNotScalable
+                    | Reason::TargetForbidden
+                    | Reason::Conflicted
+            ) =>
         {
-            (EventType::Warning, finding.reason)
+            (EventType::Warning, finding.reason.as_str())
         }
-        ("MetricsAvailable", Status::False) => (EventType::Warning, finding.reason),
-        ("MetricsAvailable", Status::True) if old.is_some_and(|old| old.status == "False") => {
+        (ConditionType::MetricsAvailable, Status::False) => (EventType::Warning, finding.reason.as_str()),
+        (ConditionType::MetricsAvailable, Status::True) if old.is_some_and(|old| old.status == "False") => {
             (EventType::Normal, "MetricsAvailable")
         }
         _ => return None,

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
+use crd::conditions::Reason;
 use crd::nats_autoscaler::TargetRef;
 use k8s_openapi::api::autoscaling::v1::Scale;
 use kube::Api;
@@ -34,7 +35,7 @@ pub struct Target {
 }
 
 /// Why a target cannot be scaled: the reason of `ScalingActive`, and what to do.
-pub type Unscalable = (&'static str, String);
+pub type Unscalable = (Reason, String);
 
 /// Kinds that were looked up, so that not every look asks again.
 #[derive(Default)]
@@ -100,19 +101,19 @@ pub async fn read(
             "{} of {} has no scale subresource: correct scaleTargetRef",
             target.kind, target.api_version
         );
-        return Ok(Err(("TargetNotScalable", text)));
+        return Ok(Err((Reason::TargetNotScalable, text)));
     };
     match api(context, namespace, &resource).get_scale(&target.name).await {
         Ok(scale) => Ok(Ok(of(&scale, resource))),
         Err(kube::Error::Api(status)) if status.code == 404 => {
-            Ok(Err(("TargetMissing", format!("{name} not found: create it or correct scaleTargetRef"))))
+            Ok(Err((Reason::TargetMissing, format!("{name} not found: create it or correct scaleTargetRef"))))
         }
         Err(kube::Error::Api(status)) if status.code == 403 => {
             let text = format!(
                 "the operator may not scale {name}: add {{group: {}, resource: {}}} to the chart's value autoscaler.targets",
                 resource.group, resource.plural
             );
-            Ok(Err(("TargetForbidden", text)))
+            Ok(Err((Reason::TargetForbidden, text)))
         }
         Err(error) => Err(error.into()),
     }

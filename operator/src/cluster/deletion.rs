@@ -1,45 +1,50 @@
 //! Finalizes a deleted NatsCluster.
 
+use crd::NatsCluster;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{ConfigMap, Secret, Service, ServiceAccount};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt;
 use kube::runtime::events::EventType;
 
-use super::pass::Pass;
+use super::observed::Observed;
+use crate::context::Context;
 use crate::error::Error;
 use crate::events;
-use crate::live::resources::{self, Observed};
+use crate::live::resources;
+use crate::objects::identity::Identity;
 use crate::objects::{files, services, stateful_set};
 
 /// Deletes the cluster's objects, unless they are being orphaned, and removes the finalizer. Returns false if
 /// it must be called again.
-pub async fn finalize(pass: &Pass<'_>) -> Result<bool, Error> {
-    let observed = Box::pin(resources::objects(&pass.context.client, pass.identity, pass.cluster)).await?;
+pub async fn finalize(context: &Context, cluster: &NatsCluster, identity: &Identity) -> Result<bool, Error> {
+    let live = Box::pin(resources::read(&context.client, identity, cluster)).await?;
+    let observed = &Observed::new(cluster, identity, live, Timestamp::now());
     // `--cascade=orphan` adds this finalizer. The garbage collector removes it after the owner references.
-    let orphaned = pass.cluster.finalizers().iter().any(|finalizer| finalizer == "orphan")
-        || observed.service.as_ref().is_some_and(|service| {
+    let orphaned = observed.cluster.finalizers().iter().any(|finalizer| finalizer == "orphan")
+        || observed.live.service.as_ref().is_some_and(|service| {
             service.owner_references().is_empty()
-                && service.labels().get(crd::CLUSTER_LABEL) == Some(&pass.identity.name)
+                && service.labels().get(crd::CLUSTER_LABEL) == Some(&observed.identity.name)
         });
     if !orphaned {
-        if adopt_pods(pass, &observed).await? {
+        if adopt_pods(context, observed).await? {
             return Ok(false);
         }
-        delete_children(pass).await?;
+        delete_children(context, observed).await?;
     }
-    pass.context.metrics.forget(&pass.identity.namespace, &pass.identity.name);
-    pass.context.writer.set_finalizer(pass.cluster, false).await?;
+    context.metrics.forget(&observed.identity.namespace, &observed.identity.name);
+    context.writer.set_finalizer(observed.cluster, false).await?;
     Ok(true)
 }
 
 /// Pods have no owner while their StatefulSet is being recreated. Creates an empty StatefulSet that adopts and
 /// deletes them, and returns true until it has.
-async fn adopt_pods(pass: &Pass<'_>, observed: &Observed) -> Result<bool, Error> {
-    if !observed.servers.iter().any(|server| server.orphan && !server.stopping) {
+async fn adopt_pods(context: &Context, observed: &Observed<'_>) -> Result<bool, Error> {
+    if !observed.live.servers.iter().any(|server| server.orphan && !server.stopping) {
         return Ok(false);
     }
-    if observed.stateful_set.is_some() {
+    if observed.live.stateful_set.is_some() {
         return Ok(true);
     }
     let inputs = stateful_set::Inputs {
@@ -50,26 +55,26 @@ async fn adopt_pods(pass: &Pass<'_>, observed: &Observed) -> Result<bool, Error>
         claim_size: None,
         openshift: false,
     };
-    let set = stateful_set::build(pass.identity, pass.cluster, &inputs);
-    match pass.context.writer.apply(&pass.identity.namespace, &set).await {
+    let set = stateful_set::build(observed.identity, observed.cluster, &inputs);
+    match context.writer.apply(&observed.identity.namespace, &set).await {
         // A terminating namespace rejects new objects and deletes the pods itself.
         Err(Error::Kube(kube::Error::Api(status))) if status.code == 403 => Ok(false),
         result => result.map(|_| true),
     }
 }
 
-async fn delete_children(pass: &Pass<'_>) -> Result<(), Error> {
-    let (writer, identity) = (&pass.context.writer, pass.identity);
+async fn delete_children(context: &Context, observed: &Observed<'_>) -> Result<(), Error> {
+    let (writer, identity) = (&context.writer, observed.identity);
     writer.delete::<StatefulSet>(identity, &identity.name).await?;
     writer.delete::<PodDisruptionBudget>(identity, &identity.name).await?;
     let mut names = vec![identity.name.clone(), identity.headless()];
     names.extend(
-        services::dedicated(pass.cluster).map(|it| services::listener_service(&identity.name, it.name)),
+        services::dedicated(observed.cluster).map(|it| services::listener_service(&identity.name, it.name)),
     );
     for name in names {
         writer.delete::<Service>(identity, &name).await?;
     }
-    if let Some(account) = services::service_account(identity, pass.cluster) {
+    if let Some(account) = services::service_account(identity, observed.cluster) {
         writer.delete::<ServiceAccount>(identity, &account.name_any()).await?;
     }
     writer.delete::<ConfigMap>(identity, &identity.authority_bundle()).await?;
@@ -82,7 +87,7 @@ async fn delete_children(pass: &Pass<'_>) -> Result<(), Error> {
         writer.delete::<Secret>(identity, &name).await?;
     }
     let note = "deleting the cluster's pods, Services and Secrets".to_owned();
-    events::publish(pass.context, pass.cluster, &events::event(EventType::Normal, "Deleted", "Delete", note))
+    events::publish(context, observed.cluster, &events::event(EventType::Normal, "Deleted", "Delete", note))
         .await;
     Ok(())
 }

@@ -1,4 +1,7 @@
-//! The controller of `NatsCluster`: observe, decide, apply, report.
+//! The NatsCluster controller.
+//!
+//! [`observe`] reads the cluster's state. Each area then has a pure `plan`, an `apply` that makes the writes, and its
+//! own conditions. [`reconcile`] runs them in order.
 
 pub mod conditions;
 pub mod config;
@@ -6,12 +9,14 @@ pub mod controller;
 pub mod deletion;
 pub mod links;
 pub mod membership;
+pub mod observe;
 pub mod observed;
-pub mod pass;
+pub mod outcome;
 pub mod pki;
 pub mod reconcile;
 pub mod rollout;
 pub mod status;
 pub mod storage;
 pub mod tenancy;
+pub mod transitions;
 pub mod workload;

@@ -1,25 +1,23 @@
-//! What is reported about a cluster. Pure: observed facts and decisions in, status and transitions out.
+//! Builds a NatsCluster's status from what was observed and done. Pure, apart from the metrics.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crd::NatsClusterStatus;
-use crd::conditions::{self, Finding, Status};
+use crd::conditions::{self, ConditionType, Finding, Status};
 use crd::nats_account::Key;
 use crd::nats_cluster::status as report;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-use super::links;
 use super::membership::changes::Change;
-use super::pass::{Outcome, Pass};
-use super::pki::ca;
+use super::observed::Observed;
+use super::outcome::Outcome;
 use super::rollout::plan::Step;
-use super::storage::expansion::Claim;
-use crate::live::resources::Observed;
+use super::{links, pki};
+use crate::live::pvc::Claim;
 use crate::live::server::{Server, count};
+use crate::metrics::Metrics;
 use crate::nats::system::JetStreamReport;
-use crate::objects::secrets::text;
 use crate::objects::{files, services};
-use crate::x509;
 
 /// Servers reported at most: twice the largest cluster, for one that shrinks.
 const SERVERS_MAX: usize = 70;
@@ -33,49 +31,52 @@ const STEPS: i64 = 100;
 
 /// The status after a pass, and the conditions that changed.
 #[must_use]
-pub fn build(
-    pass: &Pass<'_>,
-    observed: &Observed,
-    outcome: &Outcome,
-    image: &str,
-) -> (NatsClusterStatus, Vec<Finding>) {
-    let old = pass.cluster.status.clone().unwrap_or_default();
-    let generation = pass.cluster.metadata.generation.unwrap_or_default();
-    let certificates = certificates(observed);
-    let mut findings = super::conditions::findings(pass, observed, outcome, &certificates);
-    let (links, connected) = links::status::assess(&observed.remotes, &observed.servers);
+pub fn build(observed: &Observed<'_>, outcome: &Outcome, image: &str) -> (NatsClusterStatus, Vec<Finding>) {
+    let old = observed.cluster.status.clone().unwrap_or_default();
+    let generation = observed.cluster.metadata.generation.unwrap_or_default();
+    let certificates = pki::conditions::certificates(observed);
+    let mut findings = super::conditions::findings(observed, outcome, &certificates);
+    let (links, connected) = links::status::assess(&observed.remotes, &observed.live.servers);
     if !observed.remotes.is_empty() || conditions::find(&old.conditions, connected.type_).is_some() {
         findings.push(connected);
     }
     let mut conditions = old.conditions.clone();
-    let now = Time(pass.now);
+    let now = Time(observed.now);
     let transitions = conditions::merge(&mut conditions, &findings, generation, &now);
-    let servers: Vec<report::Server> =
-        observed.servers.iter().take(SERVERS_MAX).map(|server| self::server(pass, server, &old)).collect();
+    let servers: Vec<report::Server> = observed
+        .live
+        .servers
+        .iter()
+        .take(SERVERS_MAX)
+        .map(|server| self::server(observed, server, &old))
+        .collect();
     let status = NatsClusterStatus {
         observed_generation: Some(generation),
-        replicas: count(&observed.servers, |_| true),
-        ready_replicas: count(&observed.servers, Server::is_ready),
-        selector: pass.identity.selector_text(),
-        cluster_name: pass.cluster.cluster_name().to_owned(),
-        version: versions(&observed.servers),
-        image: images(&observed.servers, image),
-        endpoints: Some(endpoints(pass, observed)),
-        rollout: rollout(pass, observed, outcome, &old),
-        scaling: scaling(pass, observed, outcome, &old),
-        config: config(pass, outcome, &findings, &old),
+        replicas: count(&observed.live.servers, |_| true),
+        ready_replicas: count(&observed.live.servers, Server::is_ready),
+        selector: observed.identity.selector_text(),
+        cluster_name: observed.cluster.cluster_name().to_owned(),
+        version: versions(&observed.live.servers),
+        image: images(&observed.live.servers, image),
+        endpoints: Some(endpoints(observed)),
+        rollout: rollout(observed, outcome, &old),
+        scaling: scaling(observed, outcome, &old),
+        config: config(observed, outcome, &findings, &old),
         phase: super::conditions::phase(observed, &findings),
         meta_group: match &observed.raft {
             Some(health) => Some(health.meta.clone()),
             // The volumes outlive a period without JetStream, so the record of their cluster does too.
-            None => old.meta_group.clone().filter(|_| pass.cluster.jetstream().is_none()),
+            None => old.meta_group.clone().filter(|_| observed.cluster.jetstream().is_none()),
         },
-        jetstream: jetstream(pass, &observed.servers),
-        volumes: volumes(pass, observed),
+        jetstream: jetstream(observed, &observed.live.servers),
+        volumes: volumes(observed),
         certificates,
-        ca_rotation: ca::step(observed).map(|step| step.as_str().to_owned()),
-        accounts: outcome.accounts.clone().unwrap_or_else(|| old.accounts.clone()),
-        last_handled_reconcile_at: pass.cluster.annotation(crd::annotation::RECONCILE_AT).map(str::to_owned),
+        ca_rotation: pki::ca::step(observed).map(|step| step.as_str().to_owned()),
+        accounts: outcome.tenancy.accounts.clone().unwrap_or_else(|| old.accounts.clone()),
+        last_handled_reconcile_at: observed
+            .cluster
+            .annotation(crd::annotation::RECONCILE_AT)
+            .map(str::to_owned),
         conditions,
         links,
         servers,
@@ -86,24 +87,24 @@ pub fn build(
 /// Whether nothing is under way that has to be looked at again soon.
 #[must_use]
 pub fn is_settled(status: &NatsClusterStatus) -> bool {
-    let holds = |type_: &str, wanted: &str| {
+    let holds = |type_: ConditionType, wanted: &str| {
         conditions::find(&status.conditions, type_).is_some_and(|condition| condition.status == wanted)
     };
-    holds("Progressing", "False") && holds("ConfigApplied", "True")
+    holds(ConditionType::Progressing, "False") && holds(ConditionType::ConfigApplied, "True")
 }
 
 /// Figures that follow from a status.
-pub fn record_metrics(pass: &Pass<'_>, status: &NatsClusterStatus) {
-    let (metrics, namespace, name) = (&pass.context.metrics, &pass.identity.namespace, &pass.identity.name);
-    let ready =
-        conditions::find(&status.conditions, "Ready").is_some_and(|condition| condition.status == "True");
+pub fn record_metrics(metrics: &Metrics, observed: &Observed<'_>, status: &NatsClusterStatus) {
+    let (namespace, name) = (&observed.identity.namespace, &observed.identity.name);
+    let ready = conditions::find(&status.conditions, ConditionType::Ready)
+        .is_some_and(|condition| condition.status == "True");
     metrics.ready.with_label_values(&["NatsCluster", namespace, name]).set(i64::from(ready));
     let waiting = status.rollout.as_ref().and_then(|rollout| rollout.since.as_ref());
-    let waiting = waiting.map_or(0.0, |since| pass.now.duration_since(since.0).as_secs_f64());
+    let waiting = waiting.map_or(0.0, |since| observed.now.duration_since(since.0).as_secs_f64());
     metrics.rollout_seconds.with_label_values(&[namespace, name]).set(waiting);
     for certificate in &status.certificates {
         if let Some(not_after) = &certificate.not_after {
-            let left = not_after.0.duration_since(pass.now).as_secs_f64();
+            let left = not_after.0.duration_since(observed.now).as_secs_f64();
             metrics
                 .certificate_seconds
                 .with_label_values(&[namespace, name, &certificate.listener])
@@ -112,8 +113,8 @@ pub fn record_metrics(pass: &Pass<'_>, status: &NatsClusterStatus) {
     }
 }
 
-fn server(pass: &Pass<'_>, server: &Server, old: &NatsClusterStatus) -> report::Server {
-    let name = format!("{}{}", pass.cluster.spec.server_name_prefix, server.pod);
+fn server(observed: &Observed<'_>, server: &Server, old: &NatsClusterStatus) -> report::Server {
+    let name = format!("{}{}", observed.cluster.spec.server_name_prefix, server.pod);
     let before = old.servers.iter().find(|before| before.name == name);
     let answer = server.report.as_ref();
     let number = |fresh: Option<i64>, before: Option<i64>| match (fresh, before) {
@@ -156,10 +157,11 @@ fn images(servers: &[Server], desired: &str) -> report::Images {
     }
 }
 
-fn endpoints(pass: &Pass<'_>, observed: &Observed) -> report::Endpoints {
-    let (identity, spec) = (pass.identity, &pass.cluster.spec);
+fn endpoints(observed: &Observed<'_>) -> report::Endpoints {
+    let (identity, spec) = (observed.identity, &observed.cluster.spec);
     let scheme = if spec.clients.tls.is_some() { "tls" } else { "nats" };
     let ingress = observed
+        .live
         .service
         .as_ref()
         .and_then(|service| service.status.as_ref())
@@ -178,18 +180,19 @@ fn endpoints(pass: &Pass<'_>, observed: &Observed) -> report::Endpoints {
         .map(|host| url(scheme, &host, spec.clients.port))
         .collect();
     let listener = |name: &str, (plain, encrypted): (&str, &str)| {
-        let port = services::dedicated(pass.cluster).find(|it| it.name == name)?.port;
-        let scheme = if files::sources(pass.cluster).any(|(it, _)| it == name) { encrypted } else { plain };
-        Some(url(scheme, &services::listener_host(&Key::of(pass.cluster), name), port))
+        let port = services::dedicated(observed.cluster).find(|it| it.name == name)?.port;
+        let scheme =
+            if files::sources(observed.cluster).any(|(it, _)| it == name) { encrypted } else { plain };
+        Some(url(scheme, &services::listener_host(&Key::of(observed.cluster), name), port))
     };
     report::Endpoints {
         gateway: listener(files::GATEWAY, ("nats", "tls")),
         leafnodes: listener(files::LEAFNODES, ("nats-leaf", "tls")),
         mqtt: listener(files::MQTT, ("mqtt", "mqtts")),
-        client: pass.cluster.client_url(),
+        client: observed.cluster.client_url(),
         websocket: spec.websocket.as_ref().map(|websocket| {
             let scheme = if websocket.tls.is_some() { "wss" } else { "ws" };
-            url(scheme, &pass.cluster.service_host(), websocket.port)
+            url(scheme, &observed.cluster.service_host(), websocket.port)
         }),
         monitoring: format!(
             "http://{}.{}.svc:{}",
@@ -209,25 +212,20 @@ fn url(scheme: &str, host: &str, port: i32) -> String {
     }
 }
 
-fn rollout(
-    pass: &Pass<'_>,
-    observed: &Observed,
-    outcome: &Outcome,
-    old: &NatsClusterStatus,
-) -> Option<report::Rollout> {
+fn rollout(observed: &Observed<'_>, outcome: &Outcome, old: &NatsClusterStatus) -> Option<report::Rollout> {
     if outcome.error.is_some() {
         return old.rollout.clone();
     }
-    let revision = outcome.revision.clone()?;
-    let step = outcome.step.as_ref()?;
-    let updated = count(&observed.servers, |server| server.revision == revision);
+    let revision = outcome.workload.revision.clone()?;
+    let step = outcome.rollout.as_ref()?;
+    let updated = count(&observed.live.servers, |server| server.revision == revision);
     // The first pods of a cluster are no rollout.
-    let outdated = observed.servers.iter().any(|server| server.revision != revision);
+    let outdated = observed.live.servers.iter().any(|server| server.revision != revision);
     if !outdated && old.rollout.is_none() {
         return None;
     }
     let before = old.rollout.as_ref().filter(|before| before.revision == revision);
-    let since = before.and_then(|before| before.since.clone()).or(Some(Time(pass.now)));
+    let since = before.and_then(|before| before.since.clone()).or(Some(Time(observed.now)));
     let base = report::Rollout { updated, since, revision, ..report::Rollout::default() };
     match step {
         Step::Done => None,
@@ -247,24 +245,19 @@ fn rollout(
     }
 }
 
-fn scaling(
-    pass: &Pass<'_>,
-    observed: &Observed,
-    outcome: &Outcome,
-    old: &NatsClusterStatus,
-) -> Option<report::Scaling> {
-    let to = pass.cluster.desired_replicas();
+fn scaling(observed: &Observed<'_>, outcome: &Outcome, old: &NatsClusterStatus) -> Option<report::Scaling> {
+    let to = observed.cluster.desired_replicas();
     // Before there was a StatefulSet the cluster is being created, not scaled.
-    let current = observed.replicas()?;
-    let remaining_streams = match &outcome.membership {
+    let current = observed.live.replicas()?;
+    let remaining_streams = match &outcome.membership.change {
         Some(Change::Evacuate { remaining, .. }) => i64::try_from(*remaining).ok(),
         _ => None,
     };
-    let leaving = outcome.scale.as_ref().and_then(|scale| scale.leaving.clone());
-    let leaving = leaving.or_else(|| remaining_streams.map(|_| pass.identity.pod(current - 1)));
+    let leaving = outcome.membership.leaving.clone();
+    let leaving = leaving.or_else(|| remaining_streams.map(|_| observed.identity.pod(current - 1)));
     let before = old.scaling.as_ref().filter(|before| before.to == to);
     let under_way = current != to || leaving.is_some();
-    let growing = before.is_some() && count(&observed.servers, Server::is_ready) < to;
+    let growing = before.is_some() && count(&observed.live.servers, Server::is_ready) < to;
     (under_way || growing).then(|| report::Scaling {
         from: before.map_or(current, |before| before.from),
         to,
@@ -274,18 +267,19 @@ fn scaling(
 }
 
 fn config(
-    pass: &Pass<'_>,
+    observed: &Observed<'_>,
     outcome: &Outcome,
     findings: &[Finding],
     old: &NatsClusterStatus,
 ) -> Option<report::ConfigStatus> {
     let before = old.config.clone();
-    let Some(wanted) = &outcome.config else {
+    let Some(wanted) = &outcome.config.wanted else {
         return before;
     };
     let before = before.unwrap_or_default();
-    let applied =
-        findings.iter().any(|finding| finding.type_ == "ConfigApplied" && finding.status == Status::True);
+    let applied = findings
+        .iter()
+        .any(|finding| finding.type_ == ConditionType::ConfigApplied && finding.status == Status::True);
     let restart_fields = match (applied, wanted.restart_fields.is_empty()) {
         (true, _) => Vec::new(),
         (false, false) => wanted.restart_fields.clone(),
@@ -293,14 +287,14 @@ fn config(
     };
     let pending_since = match applied {
         true => None,
-        false => before.pending_since.filter(|_| before.hash == wanted.hash).or(Some(Time(pass.now))),
+        false => before.pending_since.filter(|_| before.hash == wanted.hash).or(Some(Time(observed.now))),
     };
     Some(report::ConfigStatus {
         hash: wanted.hash.clone(),
         applied_hash: if applied { Some(wanted.hash.clone()) } else { before.applied_hash },
         restart_fields,
-        last_reload: if outcome.reloaded { Some(Time(pass.now)) } else { before.last_reload },
-        last_reload_error: match &outcome.refused {
+        last_reload: if outcome.config.reloaded { Some(Time(observed.now)) } else { before.last_reload },
+        last_reload_error: match &outcome.config.refused {
             Some((pod, text)) => Some(format!("{pod}: {text}")),
             None if applied => None,
             None => before.last_reload_error,
@@ -310,14 +304,14 @@ fn config(
 }
 
 /// What all servers hold; `None` without JetStream, and what was known before while none answers.
-fn jetstream(pass: &Pass<'_>, servers: &[Server]) -> Option<report::JetStreamStatus> {
-    pass.cluster.jetstream()?;
+fn jetstream(observed: &Observed<'_>, servers: &[Server]) -> Option<report::JetStreamStatus> {
+    observed.cluster.jetstream()?;
     let answers: Vec<&JetStreamReport> = servers
         .iter()
         .filter_map(|server| server.report.as_ref().and_then(|report| report.jetstream.as_ref()))
         .collect();
     if answers.is_empty() {
-        return pass.cluster.status.as_ref().and_then(|status| status.jetstream.clone());
+        return observed.cluster.status.as_ref().and_then(|status| status.jetstream.clone());
     }
     let mut sum = report::JetStreamStatus::default();
     for answer in answers {
@@ -340,8 +334,8 @@ fn jetstream(pass: &Pass<'_>, servers: &[Server]) -> Option<report::JetStreamSta
     Some(sum)
 }
 
-fn volumes(pass: &Pass<'_>, observed: &Observed) -> Vec<report::Volume> {
-    if pass.cluster.jetstream().is_none() {
+fn volumes(observed: &Observed<'_>) -> Vec<report::Volume> {
+    if observed.cluster.jetstream().is_none() {
         return Vec::new();
     }
     let volume = |claim: &Claim| report::Volume {
@@ -350,22 +344,7 @@ fn volumes(pass: &Pass<'_>, observed: &Observed) -> Vec<report::Volume> {
         capacity: claim.capacity.clone(),
         state: claim.state().to_owned(),
     };
-    observed.claims.iter().take(SERVERS_MAX).map(volume).collect()
-}
-
-fn certificates(observed: &Observed) -> Vec<report::Certificate> {
-    observed
-        .certificates
-        .iter()
-        .map(|(files, secret)| {
-            let pem = secret.as_ref().and_then(|secret| text(secret, &files.cert_key));
-            report::Certificate {
-                listener: files.listener.to_owned(),
-                secret: files.secret.clone(),
-                not_after: pem.and_then(|pem| x509::read(&pem).ok()).map(|reading| Time(reading.not_after)),
-            }
-        })
-        .collect()
+    observed.live.claims.iter().take(SERVERS_MAX).map(volume).collect()
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use api::jetstream::consumer::{ConsumerAction, ConsumerConfig, ConsumerInfo};
 use api::jetstream::request::{self, CreateConsumerRequest};
 use api::jetstream::response;
 use api::jetstream::stream::StreamInfo;
+use crd::conditions::Reason;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
@@ -44,7 +45,7 @@ struct Envelope {
 }
 
 fn nonsense() -> Problem {
-    Problem::transient("NatsError", "the reply is not a valid JetStream API response")
+    Problem::transient(Reason::NatsError, "the reply is not a valid JetStream API response")
 }
 
 /// Names end up in subjects; every name was checked when its spec was read.
@@ -282,7 +283,7 @@ struct ApiProblem(ApiError);
 impl From<ApiProblem> for Problem {
     fn from(ApiProblem(error): ApiProblem) -> Self {
         if ErrorCode::CONSUMER_NOT_FOUND.is(&error) {
-            return Self::transient("ConsumerNotFound", "the server has no such consumer");
+            return Self::transient(Reason::ConsumerNotFound, "the server has no such consumer");
         }
         error.into()
     }
@@ -291,7 +292,7 @@ impl From<ApiProblem> for Problem {
 fn absent_is_none<T>(result: Result<T, Problem>) -> Result<Option<T>, Problem> {
     match result {
         Ok(found) => Ok(Some(found)),
-        Err(Problem::Transient { reason: "StreamNotFound" | "ConsumerNotFound", .. }) => Ok(None),
+        Err(Problem::Transient { reason: Reason::StreamNotFound | Reason::ConsumerNotFound, .. }) => Ok(None),
         Err(problem) => Err(problem),
     }
 }

@@ -2,6 +2,7 @@
 
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
+use crd::conditions::Reason;
 
 use super::files::FileProblem;
 use crate::error::Error as OperatorError;
@@ -21,7 +22,7 @@ pub enum Problem {
     #[error("{message}")]
     Stalled {
         /// Reason of `Stalled`.
-        reason: &'static str,
+        reason: Reason,
         /// What to change.
         message: String,
     },
@@ -29,7 +30,7 @@ pub enum Problem {
     #[error("{message}")]
     Transient {
         /// Reason of `Reconciled`.
-        reason: &'static str,
+        reason: Reason,
         /// What is in the way.
         message: String,
     },
@@ -40,12 +41,12 @@ pub enum Problem {
 
 impl Problem {
     /// Something that somebody has to change.
-    pub fn stalled(reason: &'static str, message: impl Into<String>) -> Self {
+    pub fn stalled(reason: Reason, message: impl Into<String>) -> Self {
         Self::Stalled { reason, message: message.into() }
     }
 
     /// Something that may pass.
-    pub fn transient(reason: &'static str, message: impl Into<String>) -> Self {
+    pub fn transient(reason: Reason, message: impl Into<String>) -> Self {
         Self::Transient { reason, message: message.into() }
     }
 
@@ -61,27 +62,27 @@ impl Problem {
 
     /// The reason of `Stalled`, if it is.
     #[must_use]
-    pub const fn stalled_reason(&self) -> Option<&'static str> {
+    pub const fn stalled_reason(&self) -> Option<Reason> {
         match self {
-            Self::Stalled { reason, .. } => Some(reason),
+            Self::Stalled { reason, .. } => Some(*reason),
             _ => None,
         }
     }
 
     /// The reason of `Reconciled`.
     #[must_use]
-    pub fn reason(&self) -> &'static str {
+    pub fn reason(&self) -> Reason {
         match self {
             Self::Operator(error) => error.reconciled_reason(),
-            Self::Stalled { reason, .. } | Self::Transient { reason, .. } => reason,
-            Self::Outdated => "Conflict",
+            Self::Stalled { reason, .. } | Self::Transient { reason, .. } => *reason,
+            Self::Outdated => Reason::Conflict,
         }
     }
 
     /// Whether the servers, and not the object, are in the way.
     #[must_use]
     pub fn is_unreachable(&self) -> bool {
-        matches!(self, Self::Transient { reason: "Unreachable" | "Timeout", .. })
+        matches!(self, Self::Transient { reason: Reason::Unreachable | Reason::Timeout, .. })
     }
 }
 
@@ -93,13 +94,13 @@ impl From<kube::Error> for Problem {
 
 impl From<FileProblem> for Problem {
     fn from(problem: FileProblem) -> Self {
-        Self::stalled("FilePathNotAllowed", problem.to_string())
+        Self::stalled(Reason::FilePathNotAllowed, problem.to_string())
     }
 }
 
 impl From<AddressError> for Problem {
     fn from(problem: AddressError) -> Self {
-        Self::stalled("InvalidSpec", format!("servers: {problem}"))
+        Self::stalled(Reason::InvalidSpec, format!("servers: {problem}"))
     }
 }
 
@@ -108,16 +109,16 @@ impl From<NatsError> for Problem {
         let message = error.public();
         match error {
             NatsError::Denied(_) => Self::stalled(
-                "PermissionDenied",
+                Reason::PermissionDenied,
                 format!("{message}: allow this user to publish to that subject"),
             ),
-            NatsError::Timeout(_) => Self::transient("Timeout", message),
+            NatsError::Timeout(_) => Self::transient(Reason::Timeout, message),
             NatsError::NoResponders(_) => Self::transient(
-                "Unreachable",
+                Reason::Unreachable,
                 "JetStream is not responding: it is disabled for this account or domain, or still starting",
             ),
-            NatsError::Busy => Self::transient("Busy", message),
-            _ => Self::transient("Unreachable", message),
+            NatsError::Busy => Self::transient(Reason::Busy, message),
+            _ => Self::transient(Reason::Unreachable, message),
         }
     }
 }
@@ -154,7 +155,7 @@ impl From<ApiError> for Problem {
             error.description.chars().filter(|c| !c.is_control()).take(TEXT_LENGTH_MAX).collect();
         let message = format!("server error: {text} ({})", error.err_code);
         if ErrorCode::STREAM_NOT_FOUND.is(&error) {
-            return Self::transient("StreamNotFound", message);
+            return Self::transient(Reason::StreamNotFound, message);
         }
         if LIMITS.iter().any(|limit| limit.is(&error)) {
             let remedy = if ErrorCode::MEMORY_RESOURCES_EXCEEDED.is(&error) {
@@ -164,16 +165,16 @@ impl From<ApiError> for Problem {
             } else {
                 ""
             };
-            return Self::stalled("LimitsExceeded", message + remedy);
+            return Self::stalled(Reason::LimitsExceeded, message + remedy);
         }
         // A consumer whose receiver listens cannot move; the receiver may go.
         let known = PASSING.iter().any(|known| known.is(&error)) || ErrorCode::CONSUMER_NAME_EXIST.is(&error);
         // Many refusals of a configuration have code 500 as well, so the code says nothing where there is a number.
         let unknown = error.err_code == 0 && error.code >= 500;
         if known || unknown || matches!(error.code, 408 | 503 | 504) {
-            return Self::transient("NatsError", message);
+            return Self::transient(Reason::NatsError, message);
         }
-        Self::stalled("Refused", message)
+        Self::stalled(Reason::Refused, message)
     }
 }
 
@@ -187,13 +188,13 @@ mod tests {
             let problem = Problem::from(error);
             (problem.stalled_reason().is_some(), problem.reason())
         };
-        assert_eq!(judge(ErrorCode::STREAM_INVALID_CONFIG.because("x")), (true, "Refused"));
-        assert_eq!(judge(ErrorCode::STREAM_SUBJECT_OVERLAP.into()), (true, "Refused"));
-        assert_eq!(judge(ErrorCode::MAXIMUM_STREAMS_LIMIT.into()), (true, "LimitsExceeded"));
-        assert_eq!(judge(ErrorCode::STREAM_NOT_FOUND.into()), (false, "StreamNotFound"));
-        assert_eq!(judge(ErrorCode::INSUFFICIENT_RESOURCES.into()), (false, "NatsError"));
-        assert_eq!(judge(ErrorCode::NOT_ENABLED_FOR_ACCOUNT.into()), (false, "NatsError"));
-        assert_eq!(judge(ApiError { code: 503, ..ApiError::default() }), (false, "NatsError"));
+        assert_eq!(judge(ErrorCode::STREAM_INVALID_CONFIG.because("x")), (true, Reason::Refused));
+        assert_eq!(judge(ErrorCode::STREAM_SUBJECT_OVERLAP.into()), (true, Reason::Refused));
+        assert_eq!(judge(ErrorCode::MAXIMUM_STREAMS_LIMIT.into()), (true, Reason::LimitsExceeded));
+        assert_eq!(judge(ErrorCode::STREAM_NOT_FOUND.into()), (false, Reason::StreamNotFound));
+        assert_eq!(judge(ErrorCode::INSUFFICIENT_RESOURCES.into()), (false, Reason::NatsError));
+        assert_eq!(judge(ErrorCode::NOT_ENABLED_FOR_ACCOUNT.into()), (false, Reason::NatsError));
+        assert_eq!(judge(ApiError { code: 503, ..ApiError::default() }), (false, Reason::NatsError));
         assert!(Problem::from(NatsError::Denied("x".to_owned())).stalled_reason().is_some());
         assert!(Problem::from(NatsError::Plain).is_unreachable());
     }

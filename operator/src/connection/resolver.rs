@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::jetstream::name;
+use crd::conditions::Reason;
 use crd::jetstream::account::{AllowedNamespaces, CaFrom, NamespaceFacts};
 use crd::jetstream::options::{AccountRef, AssetOptions, ClusterRef, SERVERS_MAX};
 use crd::jetstream::{Account, AccountSpec};
@@ -23,8 +24,9 @@ use super::files;
 use super::problem::Problem;
 use crate::credentials::{manager_password, manager_user, without_line_end};
 use crate::kubernetes::is_object_name;
+use crate::live::access::Access;
 use crate::live::jwts;
-use crate::live::resources::{self, Access, Observed};
+use crate::live::resources::{self, Resources};
 use crate::live::server::Server;
 use crate::nats::address::Address;
 use crate::nats::link::When;
@@ -120,8 +122,9 @@ impl<'a> Resolver<'a> {
         let source = self.with_inline(source, options).await?;
         let timeouts = (&options.connect_timeout, &options.request_timeout);
         let limit = |span: &crd::jetstream::span::Span, default: Duration, field: &str| {
-            let nanos =
-                span.nanos().map_err(|error| Problem::stalled("InvalidSpec", format!("{field}: {error}")))?;
+            let nanos = span
+                .nanos()
+                .map_err(|error| Problem::stalled(Reason::InvalidSpec, format!("{field}: {error}")))?;
             let asked = Duration::from_nanos(u64::try_from(nanos).unwrap_or(0));
             Ok::<_, Problem>(if asked.is_zero() { default } else { asked.min(TIMEOUT_MAX) })
         };
@@ -145,14 +148,14 @@ impl<'a> Resolver<'a> {
             [options.cluster_ref.is_some(), options.account_ref.is_some(), !options.account.is_empty()];
         if named.iter().filter(|named| **named).count() > 1 {
             return Err(Problem::stalled(
-                "InvalidSpec",
+                Reason::InvalidSpec,
                 "set only one of clusterRef, accountRef and account",
             ));
         }
         if let Some(reference) = &options.cluster_ref {
             if !options.servers.is_empty() {
                 return Err(Problem::stalled(
-                    "InvalidSpec",
+                    Reason::InvalidSpec,
                     "clusterRef and servers are mutually exclusive: remove one",
                 ));
             }
@@ -176,7 +179,7 @@ impl<'a> Resolver<'a> {
                 self.of_account(&account).await.map(Some)
             }
             None if options.servers.is_empty() => Err(Problem::stalled(
-                "InvalidSpec",
+                Reason::InvalidSpec,
                 "no connection is configured: set clusterRef, account or servers",
             )),
             None => Ok(None),
@@ -251,7 +254,7 @@ impl<'a> Resolver<'a> {
         }
         account.ok_or_else(|| {
             Problem::stalled(
-                "AccountMissing",
+                Reason::AccountMissing,
                 format!("Account `{name}` not found: create it or correct the name"),
             )
         })
@@ -269,7 +272,7 @@ impl<'a> Resolver<'a> {
         }
         account.ok_or_else(|| {
             let text = format!("NatsAccount `{name}` not found: create it or correct the name");
-            Problem::stalled("AccountMissing", text)
+            Problem::stalled(Reason::AccountMissing, text)
         })
     }
 
@@ -283,7 +286,7 @@ impl<'a> Resolver<'a> {
         if resource_of(&cluster, &name) != Some((namespace, &reference.name)) {
             let text =
                 format!("NatsAccount `{}` is not configured yet: see its Ready condition", reference.name);
-            return Err(Problem::transient("AccountNotReady", text));
+            return Err(Problem::transient(Reason::AccountNotReady, text));
         }
         self.connect_as_tenant(&cluster, &name).await
     }
@@ -299,7 +302,7 @@ impl<'a> Resolver<'a> {
     async fn admit(&self, grant: Option<&AllowedNamespaces>, home: &str, what: &str) -> Result<(), Problem> {
         let refused = || {
             Problem::stalled(
-                "GrantMissing",
+                Reason::GrantMissing,
                 format!(
                     "{what} of namespace `{home}` does not allow namespace `{}`: list it in allowedNamespaces there",
                     self.namespace
@@ -376,7 +379,7 @@ impl<'a> Resolver<'a> {
             (Some(from), "") => Some(self.authorities(home, from).await?),
             (Some(_), _) => {
                 return Err(Problem::stalled(
-                    "InvalidSpec",
+                    Reason::InvalidSpec,
                     "caFrom and tls.ca are mutually exclusive: remove one of them",
                 ));
             }
@@ -399,20 +402,20 @@ impl<'a> Resolver<'a> {
         self.depends.push(Dependency::config_map(home, name));
         let api: Api<ConfigMap> = Api::namespaced(self.client.clone(), home);
         let map = found(api.get_opt(name).await, home != self.namespace)?.ok_or_else(|| {
-            self.missing(home, "ConfigMapMissing", format!("ConfigMap `{name}` not found: create it"))
+            self.missing(home, Reason::ConfigMapMissing, format!("ConfigMap `{name}` not found: create it"))
         })?;
         map.data.and_then(|mut data| data.remove(&from.key)).ok_or_else(|| {
             let problem = format!("ConfigMap `{name}` has no key `{}`: add it", from.key);
-            self.missing(home, "ConfigMapMissing", problem)
+            self.missing(home, Reason::ConfigMapMissing, problem)
         })
     }
 
     /// What an Account needs is not there. Names of objects of another namespace are nobody's business here.
-    fn missing(&self, home: &str, reason: &'static str, problem: String) -> Problem {
+    fn missing(&self, home: &str, reason: Reason, problem: String) -> Problem {
         if home == self.namespace {
             return Problem::stalled(reason, problem);
         }
-        let kind = reason.trim_end_matches("Missing");
+        let kind = reason.as_str().trim_end_matches("Missing");
         Problem::stalled(reason, format!("the Account cannot be used: its {kind} is missing or incomplete"))
     }
 
@@ -425,12 +428,12 @@ impl<'a> Resolver<'a> {
         self.depends.push(Dependency::secret(home, name));
         let api: Api<Secret> = Api::namespaced(self.client.clone(), home);
         let secret = found(api.get_opt(name).await, home != self.namespace)?.ok_or_else(|| {
-            self.missing(home, "SecretMissing", format!("Secret `{name}` not found: create it"))
+            self.missing(home, Reason::SecretMissing, format!("Secret `{name}` not found: create it"))
         })?;
         text(&secret, key).ok_or_else(|| {
             self.missing(
                 home,
-                "SecretMissing",
+                Reason::SecretMissing,
                 format!("Secret `{name}` has no UTF-8 value for key `{key}`: add it"),
             )
         })
@@ -459,7 +462,7 @@ impl<'a> Resolver<'a> {
         }
         cluster.ok_or_else(|| {
             let text = format!("NatsCluster `{name}` not found: create it or correct the name");
-            Problem::stalled("ClusterMissing", text)
+            Problem::stalled(Reason::ClusterMissing, text)
         })
     }
 
@@ -470,16 +473,19 @@ impl<'a> Resolver<'a> {
         let jwts = cluster.spec.auth.jwt.as_ref().map(|jwt| jwt.secret_name.as_str());
         let secrets = [Some(operator.as_str()), cluster.operator_certificate(), jwts].into_iter().flatten();
         self.depends.extend(secrets.map(|name| Dependency::secret(&identity.namespace, name)));
-        let observed =
-            Box::pin(resources::objects(self.client, &identity, cluster)).await.map_err(Problem::Operator)?;
+        let live =
+            Box::pin(resources::read(self.client, &identity, cluster)).await.map_err(Problem::Operator)?;
         let starting = || {
-            Problem::transient("Unreachable", format!("NatsCluster `{}` has no ready server", identity.name))
+            Problem::transient(
+                Reason::Unreachable,
+                format!("NatsCluster `{}` has no ready server", identity.name),
+            )
         };
         let access =
-            Access::new(&identity, cluster, &observed).map_err(Problem::Operator)?.ok_or_else(starting)?;
+            Access::new(&identity, cluster, &live).map_err(Problem::Operator)?.ok_or_else(starting)?;
         let password =
-            observed.operator.as_ref().and_then(|secret| text(secret, "password")).ok_or_else(starting)?;
-        let targets: Vec<_> = observed
+            live.operator.as_ref().and_then(|secret| text(secret, "password")).ok_or_else(starting)?;
+        let targets: Vec<_> = live
             .servers
             .iter()
             .filter(|server| server.is_ready() && !server.stopping)
@@ -488,13 +494,12 @@ impl<'a> Resolver<'a> {
         let (_, first) = targets.first().ok_or_else(starting)?;
         let ready = first.tls.as_ref().map(|tls| {
             let parts = [
-                observed.client_certificate().unwrap_or_default(),
-                observed
-                    .operator_certificate
+                live.client_certificate().unwrap_or_default(),
+                live.operator_certificate
                     .as_ref()
                     .and_then(|secret| text(secret, "tls.crt"))
                     .unwrap_or_default(),
-                observed.config.as_ref().map(|config| config.known.clone()).unwrap_or_default(),
+                live.config.as_ref().map(|config| config.known.clone()).unwrap_or_default(),
             ];
             (Arc::clone(&tls.config), parts.concat())
         });
@@ -511,7 +516,7 @@ impl<'a> Resolver<'a> {
             tls: Trust { ready, ..Trust::default() },
             tls_required: false,
             tls_first: false,
-            login: login(cluster, &observed, account, &password)?,
+            login: login(cluster, &live, account, &password)?,
             inbox_prefix: system::INBOX_PREFIX.to_owned(),
             domain: String::new(),
         })
@@ -525,12 +530,15 @@ impl<'a> Resolver<'a> {
     ) -> Result<Connection, Problem> {
         if !source.domain.is_empty() && !name::is_valid(&source.domain) {
             return Err(Problem::stalled(
-                "InvalidSpec",
+                Reason::InvalidSpec,
                 "jsDomain must not contain dots, spaces or wildcards",
             ));
         }
         if !source.inbox_prefix.split('.').all(name::is_valid) {
-            return Err(Problem::stalled("InvalidSpec", "inboxPrefix must be a subject without wildcards"));
+            return Err(Problem::stalled(
+                Reason::InvalidSpec,
+                "inboxPrefix must be a subject without wildcards",
+            ));
         }
         let key = key(&source);
         let tls = match &source.tls.ready {
@@ -539,7 +547,7 @@ impl<'a> Resolver<'a> {
                 let pair = source.tls.pair.as_ref().map(|(chain, key)| (chain.as_str(), key.as_str()));
                 trust::with_roots(source.tls.roots.as_deref(), pair).map_err(|_| {
                     Problem::stalled(
-                        "InvalidSpec",
+                        Reason::InvalidSpec,
                         "tls: the certificates or the key cannot be read: they must be PEM",
                     )
                 })?
@@ -577,7 +585,7 @@ fn check_name(kind: &str, namespace: &str, name: &str) -> Result<(), Problem> {
         Some(text) => {
             let shown: String = text.chars().take(64).collect();
             let text = format!("`{}` is not a valid {kind} name or namespace", shown.escape_default());
-            Err(Problem::stalled("InvalidSpec", text))
+            Err(Problem::stalled(Reason::InvalidSpec, text))
         }
     }
 }
@@ -587,7 +595,7 @@ fn found<T>(result: kube::Result<Option<T>>, elsewhere: bool) -> Result<Option<T
     match result {
         Ok(object) => Ok(object),
         Err(kube::Error::Api(status)) if status.code == 403 && elsewhere => Err(Problem::stalled(
-            "GrantMissing",
+            Reason::GrantMissing,
             "the operator may not read that namespace: add it to the namespaces that the operator watches",
         )),
         Err(error) => Err(error.into()),
@@ -608,13 +616,13 @@ fn addresses(servers: &[String]) -> Result<Vec<Address>, Problem> {
         .collect();
     if all.is_empty() {
         return Err(Problem::stalled(
-            "InvalidSpec",
+            Reason::InvalidSpec,
             "servers is empty: add a URL such as nats://nats.my-namespace.svc:4222",
         ));
     }
     if all.len() > SERVERS_MAX {
         return Err(Problem::stalled(
-            "InvalidSpec",
+            Reason::InvalidSpec,
             format!("servers: at most {SERVERS_MAX} URLs are allowed"),
         ));
     }
@@ -633,7 +641,7 @@ fn resource_of<'c>(cluster: &'c NatsCluster, account: &str) -> Option<(&'c str, 
 /// The operator's login to an account of a cluster.
 fn login(
     cluster: &NatsCluster,
-    observed: &Observed,
+    live: &Resources,
     account: Option<&str>,
     password: &str,
 ) -> Result<Login, Problem> {
@@ -644,12 +652,12 @@ fn login(
             password: manager_password(password, account),
         });
     };
-    jwts::user(jwt, observed.jwts.as_ref(), account).map(|user| user.login).map_err(|_| {
+    jwts::user(jwt, live.jwts.as_ref(), account).map(|user| user.login).map_err(|_| {
         let text = format!(
             "the auth.jwt Secret of NatsCluster `{}` has no valid key `{account}.creds`: add it, or correct clusterRef.account",
             cluster.name_any()
         );
-        Problem::stalled("SecretMissing", text)
+        Problem::stalled(Reason::SecretMissing, text)
     })
 }
 
@@ -663,7 +671,7 @@ fn account_of(cluster: &NatsCluster, named: &str) -> Result<Option<String>, Prob
         if named.is_empty() || named == auth.system_account {
             let text =
                 "clusterRef.account must name an account other than the system account in auth.mode Jwt";
-            return Err(Problem::stalled("InvalidSpec", text));
+            return Err(Problem::stalled(Reason::InvalidSpec, text));
         }
         return Ok(Some(named.to_owned()));
     }
@@ -676,7 +684,7 @@ fn account_of(cluster: &NatsCluster, named: &str) -> Result<Option<String>, Prob
     };
     let message =
         format!("{problem} in NatsCluster `{}` (accounts: {})", cluster.name_any(), names.join(", "));
-    Err(Problem::stalled("InvalidSpec", message))
+    Err(Problem::stalled(Reason::InvalidSpec, message))
 }
 
 /// A digest of everything that makes a connection what it is.

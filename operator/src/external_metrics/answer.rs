@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use crd::conditions::Reason;
 use hyper::{HeaderMap, Method, StatusCode};
 use k8s_openapi::jiff::Timestamp;
 use parking_lot::Mutex;
@@ -217,7 +218,8 @@ async fn read(state: &State, query: &Query, look: &mut Look) -> Result<Answer, R
         return last.clone();
     }
     let (context, namespace, source) = (&state.context, &query.namespace, &query.source);
-    let reading = Box::pin(read::read(context, namespace, source, &mut look.link, ASK_INTERVAL)).await;
+    let reading =
+        Box::pin(read::read(&context.sources(), namespace, source, &mut look.link, ASK_INTERVAL)).await;
     let answer = reading.map_err(|problem| refused(&problem)).and_then(|reading| {
         let at = reading.at;
         let quantity = quantity(query, &mut look.track, reading)
@@ -253,9 +255,11 @@ fn quantity(query: &Query, track: &mut Track, reading: Reading) -> Option<String
 
 fn refused(problem: &Problem) -> Refusal {
     let (code, reason) = match problem.reason() {
-        "SourceMissing" | "ClusterMissing" | "AccountMissing" => (StatusCode::NOT_FOUND, "NotFound"),
-        "GrantMissing" | "PermissionDenied" => (StatusCode::FORBIDDEN, "Forbidden"),
-        "InvalidSpec" => (StatusCode::BAD_REQUEST, "BadRequest"),
+        Reason::SourceMissing | Reason::ClusterMissing | Reason::AccountMissing => {
+            (StatusCode::NOT_FOUND, "NotFound")
+        }
+        Reason::GrantMissing | Reason::PermissionDenied => (StatusCode::FORBIDDEN, "Forbidden"),
+        Reason::InvalidSpec => (StatusCode::BAD_REQUEST, "BadRequest"),
         _ => return unavailable(problem.to_string()),
     };
     Refusal::new(code, reason, problem.to_string())

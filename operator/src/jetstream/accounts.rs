@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use api::jetstream::account::AccountStats;
 use crd::annotation;
-use crd::conditions::{self, Finding, Status as Holds};
+use crd::conditions::{self, ConditionType, Finding, Reason, Status as Holds};
 use crd::jetstream::status::{AccountStatus, AccountUsage, LIST_MAX, Server};
 use crd::jetstream::{Account, FIELD_MANAGER, finalizer};
 use k8s_openapi::jiff::Timestamp;
@@ -98,8 +98,8 @@ async fn run(account: &Account, state: &State) -> Result<Action, Error> {
     for event in events {
         state.publish(&account.object_ref(&()), &event).await;
     }
-    let ready =
-        conditions::find(&status.report.conditions, "Ready").is_some_and(|ready| ready.status == "True");
+    let ready = conditions::find(&status.report.conditions, ConditionType::Ready)
+        .is_some_and(|ready| ready.status == "True");
     state.context.metrics.ready.with_label_values(&[KIND, &key.namespace, &key.name]).set(i64::from(ready));
     Ok(next(&key, state, &result, ending))
 }
@@ -155,34 +155,51 @@ fn fill(status: &mut AccountStatus, result: &Result<Login, Problem>) {
 fn findings(result: &Result<Login, Problem>, leaving: Option<usize>) -> Vec<Finding> {
     let finding = |type_, status: Holds, reason, message: String| Finding { type_, status, reason, message };
     let connected = match result {
-        Ok(login) => {
-            finding("Connected", Holds::True, "LoginOk", format!("logged in to {}", login.server.name))
-        }
+        Ok(login) => finding(
+            ConditionType::Connected,
+            Holds::True,
+            Reason::LoginOk,
+            format!("logged in to {}", login.server.name),
+        ),
         Err(problem) => {
             let reason = match problem.reason() {
-                "Unreachable" if problem.to_string().contains("uthorization") => "LoginRefused",
+                Reason::Unreachable if problem.to_string().contains("uthorization") => Reason::LoginRefused,
                 reason => reason,
             };
-            finding("Connected", Holds::False, reason, problem.to_string())
+            finding(ConditionType::Connected, Holds::False, reason, problem.to_string())
         }
     };
     let stalled = match result.as_ref().err().and_then(Problem::stalled_reason) {
-        Some(reason) => finding("Stalled", Holds::True, reason, connected.message.clone()),
-        None => finding("Stalled", Holds::False, "Progressing", "reconciliation is not blocked".to_owned()),
+        Some(reason) => finding(ConditionType::Stalled, Holds::True, reason, connected.message.clone()),
+        None => finding(
+            ConditionType::Stalled,
+            Holds::False,
+            Reason::Progressing,
+            "reconciliation is not blocked".to_owned(),
+        ),
     };
     let ready = match (leaving, result) {
         (Some(count), _) => {
             let text = format!(
                 "{count} resource(s) still use this Account: delete them, or point them to another Account"
             );
-            finding("Ready", Holds::False, "Deleting", text)
+            finding(ConditionType::Ready, Holds::False, Reason::Deleting, text)
         }
-        (None, Ok(_)) => finding("Ready", Holds::True, "Ready", connected.message.clone()),
-        (None, Err(problem)) => finding("Ready", Holds::False, "Errored", problem.to_string()),
+        (None, Ok(_)) => finding(ConditionType::Ready, Holds::True, Reason::Ready, connected.message.clone()),
+        (None, Err(problem)) => {
+            finding(ConditionType::Ready, Holds::False, Reason::Errored, problem.to_string())
+        }
     };
     let reconciled = match result {
-        Ok(_) => finding("Reconciled", Holds::True, "Success", "the last reconcile succeeded".to_owned()),
-        Err(problem) => finding("Reconciled", Holds::False, problem.reason(), problem.to_string()),
+        Ok(_) => finding(
+            ConditionType::Reconciled,
+            Holds::True,
+            Reason::Success,
+            "the last reconcile succeeded".to_owned(),
+        ),
+        Err(problem) => {
+            finding(ConditionType::Reconciled, Holds::False, problem.reason(), problem.to_string())
+        }
     };
     vec![ready, reconciled, stalled, connected]
 }

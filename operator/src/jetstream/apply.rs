@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use api::jetstream::consumer::{ConsumerAction, ConsumerConfig, ConsumerInfo};
 use api::jetstream::stream::StreamConfig;
+use crd::conditions::Reason;
 
 use super::asset::{Asset, Found, Status, Target};
 use super::compare::{changes, fields, overlay};
@@ -24,14 +25,14 @@ pub struct Site<'a> {
 }
 
 /// What a step is called when it is done.
-fn done<C>(plan: &Plan<C>, spec_changed: bool) -> &'static str {
+fn done<C>(plan: &Plan<C>, spec_changed: bool) -> Reason {
     match &plan.step {
-        Step::Create(_) => "Created",
-        Step::Update(_) if plan.adopts => "Adopted",
-        Step::Update(_) if spec_changed => "Updated",
-        Step::Update(_) => "DriftCorrected",
-        Step::Recreate => "Recreated",
-        _ => "Updated",
+        Step::Create(_) => Reason::Created,
+        Step::Update(_) if plan.adopts => Reason::Adopted,
+        Step::Update(_) if spec_changed => Reason::Updated,
+        Step::Update(_) => Reason::DriftCorrected,
+        Step::Recreate => Reason::Recreated,
+        _ => Reason::Updated,
     }
 }
 

@@ -6,6 +6,7 @@ use api::jetstream::cluster::ClusterInfo;
 use api::jetstream::consumer::ConsumerInfo;
 use api::jetstream::stream::StreamInfo;
 use crd::conditions;
+use crd::conditions::ConditionType;
 use crd::jetstream::options::AssetOptions;
 use crd::jetstream::status::{
     BucketState, ConsumerState, ConsumerStatus, LIST_MAX, Peer, Replication, Report, SourceState,
@@ -100,7 +101,7 @@ pub trait Status: Clone + Default + PartialEq + Serialize + DeserializeOwned + S
     /// Whether the object did manage something, by this controller or by another that was content with it.
     fn managed(&self) -> bool {
         let report = self.report();
-        let ready = conditions::find(&report.conditions, "Ready");
+        let ready = conditions::find(&report.conditions, ConditionType::Ready);
         !report.last_applied_hash.is_empty() || ready.is_some_and(|ready| ready.status == "True")
     }
     /// The name of the Raft leader.

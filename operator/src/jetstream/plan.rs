@@ -7,6 +7,7 @@ use api::jetstream::consumer::{self, ConsumerConfig, ConsumerInfo, DeliverPolicy
 use api::jetstream::limits::AccountView;
 use api::jetstream::metadata as level;
 use api::jetstream::stream::{self, StreamConfig, StreamInfo};
+use crd::conditions::Reason;
 use crd::jetstream::metadata::{OWNER, START};
 use crd::jetstream::options::{AdoptionPolicy, DriftPolicy, UpdateStrategy};
 use serde::Serialize;
@@ -84,7 +85,7 @@ pub enum Step<C> {
     /// It differs and is left so, as the policy says.
     Leave,
     /// Nothing can be done until somebody changes something; the reason of `Stalled`.
-    Refuse(&'static str),
+    Refuse(Reason),
     /// Stop deliveries until then; the zero time resumes them.
     Pause(Time),
 }
@@ -148,7 +149,7 @@ pub fn stream(desired: &StreamConfig, observed: Option<&StreamInfo>, rules: &Rul
     let Some(info) = observed else {
         if desired.sealed {
             let text = "a new stream cannot be sealed: remove sealed, and set it once the stream exists";
-            return Plan::new(Step::Refuse("InvalidSpec"), text, Vec::new());
+            return Plan::new(Step::Refuse(Reason::InvalidSpec), text, Vec::new());
         }
         return absent(desired, rules, "the server has no such stream");
     };
@@ -380,7 +381,7 @@ fn differences<C: Config>(present: &C, wanted: &C, rules: &Rules) -> Vec<Change>
 
 /// What belongs to somebody else is not touched.
 fn foreign<C>(ownership: &Ownership, rules: &Rules, changes: &[Change]) -> Option<Plan<C>> {
-    let refuse = |text: String| Some(Plan::new(Step::Refuse("OwnedByOther"), text, changes.to_vec()));
+    let refuse = |text: String| Some(Plan::new(Step::Refuse(Reason::OwnedByOther), text, changes.to_vec()));
     match (ownership, rules.adoption) {
         (Ownership::Other(other), _) => refuse(format!(
             "this name is already managed by {other}: delete one of the two resources, or choose another name"
@@ -408,23 +409,23 @@ fn anew<C>(
     is_empty: bool,
     changes: Vec<Change>,
 ) -> Plan<C> {
-    let refuse = |stalled: &'static str, hint: &str| {
+    let refuse = |stalled: Reason, hint: &str| {
         Plan::new(Step::Refuse(stalled), format!("{text}: {hint}"), changes.clone())
     };
     match rules.strategy {
         UpdateStrategy::InPlace => refuse(
-            "ImmutableChange",
+            Reason::ImmutableChange,
             "restore the old value, or set updateStrategy to Recreate, which deletes the stored data",
         ),
         _ if *ownership == Ownership::Unmarked => refuse(
-            "ImmutableChange",
+            Reason::ImmutableChange,
             "an unmanaged stream or consumer is never recreated: make the spec match first",
         ),
         UpdateStrategy::RecreateIfEmpty if !is_empty => {
-            refuse("ImmutableChange", "messages would be lost, and updateStrategy is RecreateIfEmpty")
+            refuse(Reason::ImmutableChange, "messages would be lost, and updateStrategy is RecreateIfEmpty")
         }
         UpdateStrategy::Recreate if rules.protected && !is_empty => {
-            refuse("Protected", "messages would be lost, and deletionProtection is NonEmpty")
+            refuse(Reason::Protected, "messages would be lost, and deletionProtection is NonEmpty")
         }
         UpdateStrategy::Recreate | UpdateStrategy::RecreateIfEmpty => {
             Plan::new(Step::Recreate, format!("{text}, so it is being recreated"), changes)

@@ -81,7 +81,7 @@ fn what_is_missing_is_made_with_the_mark() {
     // A new one cannot be sealed.
     assert_eq!(
         stream(&desired_stream(json!({ "sealed": true })), None, &rules()).step,
-        Step::Refuse("InvalidSpec")
+        Step::Refuse(Reason::InvalidSpec)
     );
 }
 
@@ -143,18 +143,18 @@ fn one_way() -> Vec<(Value, Value)> {
 fn changes_that_servers_do_not_make_in_place_are_refused_until_a_strategy_allows_them() {
     for (from, to) in one_way() {
         let plan = step(from.clone(), to.clone(), 5, |_| {});
-        assert_eq!(plan.step, Step::Refuse("ImmutableChange"), "{from} -> {to}: {}", plan.reason);
+        assert_eq!(plan.step, Step::Refuse(Reason::ImmutableChange), "{from} -> {to}: {}", plan.reason);
         assert!(plan.reason.contains("updateStrategy"), "{}", plan.reason);
         let with = |strategy, messages| {
             step(from.clone(), to.clone(), messages, |rules| rules.strategy = strategy).step
         };
         assert_eq!(with(UpdateStrategy::Recreate, 5), Step::Recreate, "{from} -> {to}");
-        assert_eq!(with(UpdateStrategy::RecreateIfEmpty, 5), Step::Refuse("ImmutableChange"));
+        assert_eq!(with(UpdateStrategy::RecreateIfEmpty, 5), Step::Refuse(Reason::ImmutableChange));
         assert_eq!(with(UpdateStrategy::RecreateIfEmpty, 0), Step::Recreate);
         let protected = step(from.clone(), to.clone(), 5, |rules| {
             (rules.strategy, rules.protected) = (UpdateStrategy::Recreate, true);
         });
-        assert_eq!(protected.step, Step::Refuse("Protected"));
+        assert_eq!(protected.step, Step::Refuse(Reason::Protected));
     }
 }
 
@@ -206,10 +206,10 @@ fn something_that_nobody_manages_is_adopted_as_the_policy_says() {
         let plan = step(present, AdoptionPolicy::Adopt);
         assert!(matches!(plan.step, Step::Update(_)));
         assert_eq!((plan.action(), plan.adopts), ("Adopt", true));
-        assert_eq!(step(present, AdoptionPolicy::Never).step, Step::Refuse("OwnedByOther"));
+        assert_eq!(step(present, AdoptionPolicy::Never).step, Step::Refuse(Reason::OwnedByOther));
     }
     assert!(step(&same, AdoptionPolicy::IfMatching).adopts);
-    assert_eq!(step(&other, AdoptionPolicy::IfMatching).step, Step::Refuse("OwnedByOther"));
+    assert_eq!(step(&other, AdoptionPolicy::IfMatching).step, Step::Refuse(Reason::OwnedByOther));
     // Nothing is written where updates are prevented, not even the mark.
     let prevented = Rules { prevent_update: true, drift: DriftPolicy::Report, ..rules() };
     assert_eq!(stream(&desired, Some(&same), &prevented).step, Step::Nothing);
@@ -218,15 +218,15 @@ fn something_that_nobody_manages_is_adopted_as_the_policy_says() {
     assert_eq!(stream(&desired, Some(&same), &bare).step, Step::Nothing);
     assert!(stream(&desired, Some(&other), &bare).adopts);
     let never = Rules { adoption: AdoptionPolicy::Never, ..bare };
-    assert_eq!(stream(&desired, Some(&other), &never).step, Step::Refuse("OwnedByOther"));
+    assert_eq!(stream(&desired, Some(&other), &never).step, Step::Refuse(Reason::OwnedByOther));
     let content = stream(&desired, Some(&other), &Rules { applied: true, ..never });
     assert!(matches!(content.step, Step::Update(_)) && !content.adopts);
     // What nobody manages is never deleted to make it anew.
     let memory = shown(&desired_stream(json!({ "storage": "memory" })), None, 0);
     let recreate = Rules { strategy: UpdateStrategy::Recreate, ..rules() };
-    assert_eq!(stream(&desired, Some(&memory), &recreate).step, Step::Refuse("ImmutableChange"));
+    assert_eq!(stream(&desired, Some(&memory), &recreate).step, Step::Refuse(Reason::ImmutableChange));
     let bare = Rules { mark: None, ..recreate };
-    assert_eq!(stream(&desired, Some(&memory), &bare).step, Step::Refuse("ImmutableChange"));
+    assert_eq!(stream(&desired, Some(&memory), &bare).step, Step::Refuse(Reason::ImmutableChange));
     assert_eq!(stream(&desired, Some(&memory), &Rules { applied: true, ..bare }).step, Step::Recreate);
 }
 
@@ -241,7 +241,7 @@ fn what_another_object_manages_is_never_touched() {
     ] {
         let present = shown(&desired_stream(json!({})), Some(&other), 5);
         let plan = stream(&desired, Some(&present), &Rules { strategy: UpdateStrategy::Recreate, ..rules() });
-        assert_eq!(plan.step, Step::Refuse("OwnedByOther"));
+        assert_eq!(plan.step, Step::Refuse(Reason::OwnedByOther));
         let metadata = &present.config.metadata;
         let end = removal(Some((metadata, true)), Some(&mark()), AdoptionPolicy::Adopt, MANAGED);
         assert!(matches!(end, Removal::Foreign(_)), "{end:?}");
@@ -343,14 +343,14 @@ fn what_a_gone_object_managed_may_be_adopted() {
     let other = Mark { name: "other".to_owned(), ..mark() };
     let present = shown(&desired_stream(json!({ "maxMsgs": 7 })), Some(&other), 5);
     let next = |rules| stream(&desired_stream(json!({})), Some(&present), &rules);
-    assert_eq!(next(rules()).step, Step::Refuse("OwnedByOther"));
+    assert_eq!(next(rules()).step, Step::Refuse(Reason::OwnedByOther));
     let abandoned = Rules { abandoned: true, ..rules() };
     let plan = next(abandoned.clone());
     let Step::Update(config) = &plan.step else { panic!("{plan:?}") };
     assert!(plan.adopts);
     assert_eq!(config.metadata[OWNER], mark().to_string());
     let never = Rules { adoption: AdoptionPolicy::Never, ..abandoned };
-    assert_eq!(next(never).step, Step::Refuse("OwnedByOther"));
+    assert_eq!(next(never).step, Step::Refuse(Reason::OwnedByOther));
 }
 
 fn desired_consumer(changes: Value) -> desired::DesiredConsumer {
@@ -429,7 +429,7 @@ fn what_of_a_consumer_is_fixed_needs_a_strategy() {
     ] {
         let info = info_of(created(json!({}), None), 0);
         let plan = plan_consumer(to.clone(), Some(&info), None, &rules());
-        assert_eq!(plan.step, Step::Refuse("ImmutableChange"), "{to}: {}", plan.reason);
+        assert_eq!(plan.step, Step::Refuse(Reason::ImmutableChange), "{to}: {}", plan.reason);
         let recreate = Rules { strategy: UpdateStrategy::Recreate, ..rules() };
         assert_eq!(plan_consumer(to.clone(), Some(&info), None, &recreate).step, Step::Recreate, "{to}");
     }
@@ -440,7 +440,10 @@ fn what_of_a_consumer_is_fixed_needs_a_strategy() {
         json!({ "deliverSubject": "p", "heartbeatInterval": "2s", "flowControl": true }),
         json!({ "deliverSubject": "p", "heartbeatInterval": "1s" }),
     ] {
-        assert_eq!(plan_consumer(to, Some(&info), None, &rules()).step, Step::Refuse("ImmutableChange"));
+        assert_eq!(
+            plan_consumer(to, Some(&info), None, &rules()).step,
+            Step::Refuse(Reason::ImmutableChange)
+        );
     }
 }
 
@@ -464,7 +467,7 @@ fn a_consumer_that_is_made_anew_goes_on_where_it_was_and_then_stays() {
     assert_eq!(resume_at(&completed(json!({ "ackPolicy": "explicit" })), &anew, true), Some(51));
     let moved =
         plan_consumer(json!({ "ackPolicy": "all", "deliverPolicy": "new" }), Some(&anew), None, &rules());
-    assert_eq!(moved.step, Step::Refuse("ImmutableChange"));
+    assert_eq!(moved.step, Step::Refuse(Reason::ImmutableChange));
 }
 
 #[test]

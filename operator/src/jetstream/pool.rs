@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api::jetstream::account::AccountStats;
+use crd::conditions::Reason;
 use futures::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedMutexGuard, mpsc};
@@ -189,7 +190,7 @@ impl Pool {
                 "namespace `{}` has reached the limit of {PER_NAMESPACE_MAX} connections: share an Account",
                 connection.home
             );
-            return Err(Problem::transient("TooManyConnections", text));
+            return Err(Problem::transient(Reason::TooManyConnections, text));
         }
         let changed = Arc::new(Mutex::new(Changed::default()));
         let ears = Ears {

@@ -194,5 +194,5 @@ async fn connections_that_no_resource_uses_do_not_count_towards_the_limit() {
     for resource in 1..PER_NAMESPACE_MAX {
         assert_eq!(connect(resource, resource), Ok(()));
     }
-    assert_eq!(connect(PER_NAMESPACE_MAX, PER_NAMESPACE_MAX), Err("TooManyConnections"));
+    assert_eq!(connect(PER_NAMESPACE_MAX, PER_NAMESPACE_MAX), Err(Reason::TooManyConnections));
 }

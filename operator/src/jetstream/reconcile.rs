@@ -10,6 +10,7 @@ use api::jetstream::metadata as level;
 use api::jetstream::stream::{StreamConfig, StreamInfo};
 use crd::annotation;
 use crd::conditions;
+use crd::conditions::{ConditionType, Reason};
 use crd::jetstream::FIELD_MANAGER;
 use crd::jetstream::options::UpdateStrategy;
 use k8s_openapi::jiff::Timestamp;
@@ -83,11 +84,10 @@ async fn run<K: Asset>(object: &K, state: &State) -> Result<Action, Error> {
     let Some(mut entered) = state.enter(&pass.key, !status.existed()) else {
         return Ok(Action::requeue(CROWDED_PAUSE.mul_f64(rand::random_range(0.5..1.5))));
     };
-    let health = conditions::find(&status.report().conditions, "Healthy");
+    let health = conditions::reason(&status.report().conditions, ConditionType::Healthy);
     // Recreating depends on the current message count and ack floor, which a cached listing lacks.
     let may_recreate = object.options().update_strategy != UpdateStrategy::InPlace;
-    pass.told =
-        entered.is_told() || may_recreate || health.is_some_and(|health| is_converging(&health.reason));
+    pass.told = entered.is_told() || may_recreate || health.is_some_and(is_converging);
     if !pass.brakes.any() {
         let writer = &state.context.writer;
         match writer.set_finalizer_of(object, K::FINALIZER, FIELD_MANAGER, true).await {
@@ -100,7 +100,10 @@ async fn run<K: Asset>(object: &K, state: &State) -> Result<Action, Error> {
     let mut found = None;
     let result = tokio::time::timeout(PASS_MAX, advance(&pass, &mut status, &mut found)).await;
     let result = result.unwrap_or_else(|_| {
-        Err(Problem::transient("Timeout", format!("the servers took longer than {} s", PASS_MAX.as_secs())))
+        Err(Problem::transient(
+            Reason::Timeout,
+            format!("the servers took longer than {} s", PASS_MAX.as_secs()),
+        ))
     });
     match result {
         Err(Problem::Operator(error @ Error::Stopped(_))) => Err(error),
@@ -168,7 +171,7 @@ async fn compare<K: Asset>(
             check_level(level::consumer_level(&consumer.config), account.api.level)?;
             let stream = stream_of(stream.as_ref()).ok_or_else(|| {
                 let text = format!("waiting for stream `{}` to be created", target.stream);
-                Problem::transient("StreamNotFound", text)
+                Problem::transient(Reason::StreamNotFound, text)
             })?;
             *found = look(target).await?;
             let completed = consumer.complete(&stream.config, &account.limits)?;
@@ -264,7 +267,7 @@ fn check_level(needed: i64, offered: i64) -> Result<(), Problem> {
         return Ok(());
     }
     Err(Problem::stalled(
-        "ServerTooOld",
+        Reason::ServerTooOld,
         format!(
             "the spec uses features of API level {needed}, and the server offers level {offered}: update the servers, or remove them (level 1: message TTLs, pauses, priority groups; 2: counters, atomic batches, schedules, async persistence; 4: batches, flow control acknowledgement)"
         ),
@@ -282,7 +285,7 @@ fn check_kept(kept: &[Change]) -> Result<(), Problem> {
     let dropped = OWN_OPTIONS.iter().find(|(wire, _)| kept.iter().any(|change| change.field == *wire));
     match dropped {
         Some((_, field)) => Err(Problem::stalled(
-            "ServerTooOld",
+            Reason::ServerTooOld,
             format!("the server does not support {field}: remove it, or use Myelin servers"),
         )),
         None => Ok(()),

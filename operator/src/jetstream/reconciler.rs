@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use crd::conditions::{ConditionType, Reason};
 use crd::jetstream::options::{DeletionProtection, DriftPolicy, Mode};
 use crd::jetstream::{Consumer, FIELD_MANAGER, KeyValue, ObjectStore, Stream};
 use crd::{annotation, conditions};
@@ -33,7 +34,7 @@ const CONFIRMED_AGE_MAX: Duration = Duration::from_secs(2);
 pub(super) const NEXT_STEP: Duration = Duration::from_millis(200);
 
 /// Something was deleted and has to be made anew.
-pub(super) const RECREATED: Outcome = Outcome::Done("Recreated");
+pub(super) const RECREATED: Outcome = Outcome::Done(Reason::Recreated);
 
 /// What a pass works on.
 pub struct Reconciler<'a, K: Asset> {
@@ -68,7 +69,7 @@ impl<K: Asset> Reconciler<'_, K> {
     /// When they are no names.
     pub fn target(&self) -> Result<Target, Problem> {
         self.object.target().ok_or_else(|| {
-            Problem::stalled("InvalidSpec", "the stream or consumer name is missing or invalid")
+            Problem::stalled(Reason::InvalidSpec, "the stream or consumer name is missing or invalid")
         })
     }
 
@@ -228,7 +229,7 @@ impl<K: Asset> Reconciler<'_, K> {
                 status.observe(&target, found);
             }
         }
-        let was_paused = conditions::find(&before.report().conditions, "Paused").is_some();
+        let was_paused = conditions::find(&before.report().conditions, ConditionType::Paused).is_some();
         let findings = report::findings(result, found, self.brakes, was_paused);
         let generation = self.object.meta().generation.unwrap_or_default();
         let inner = status.report_mut();
@@ -245,14 +246,14 @@ impl<K: Asset> Reconciler<'_, K> {
         events.extend(result.as_ref().ok().and_then(Decision::event));
         events.extend(self.state.take_other_writer(&self.uid).as_deref().map(report::disturbance));
         self.write(&before, &status).await?;
-        let made_anew = conditions::find(&before.report().conditions, "Synced")
-            .is_some_and(|synced| synced.reason == "Recreated");
+        let made_anew =
+            conditions::reason(&before.report().conditions, ConditionType::Synced) == Some(Reason::Recreated);
         let existed = before.existed() && !made_anew;
         let drift = events.iter().find_map(|event| report::drift_of(&event.reason, existed));
         if let Some(result) = drift {
             self.state.context.metrics.drift.with_label_values(&[K::KIND, result]).inc();
         }
-        let ready = conditions::find(&status.report().conditions, "Ready")
+        let ready = conditions::find(&status.report().conditions, ConditionType::Ready)
             .is_some_and(|ready| ready.status == "True");
         let metrics = &self.state.context.metrics;
         metrics
@@ -327,8 +328,8 @@ impl<K: Asset> Reconciler<'_, K> {
 }
 
 /// Whether a `Healthy` reason is expected to clear by itself, so that cached listings are too old for it.
-pub(super) fn is_converging(reason: &str) -> bool {
-    matches!(reason, "ReplicasLagging" | "NoLeader")
+pub(super) fn is_converging(reason: Reason) -> bool {
+    matches!(reason, Reason::ReplicasLagging | Reason::NoLeader)
 }
 
 /// Pause while servers or a stream are waited for: the backoff of the object, up to a bound, so that an outage of whatever length is

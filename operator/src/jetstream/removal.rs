@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crd::annotation;
+use crd::conditions::Reason;
 use crd::jetstream::FIELD_MANAGER;
 use crd::jetstream::metadata::OWNER;
 use crd::jetstream::options::{AccountRef, DeletionPolicy, DeletionProtection};
@@ -31,7 +32,6 @@ const NAMESPACE_PATIENCE: Duration = Duration::from_secs(1800);
 /// How long the end waits for a server on which nothing is to be deleted, only to take off the mark.
 const RETAIN_PATIENCE: Duration = Duration::from_secs(30);
 /// Reason of an end that its own policy forbids.
-const PROTECTED: &str = "Protected";
 /// Longest pause between tries.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 
@@ -59,7 +59,10 @@ pub async fn run<K: Asset>(pass: &Reconciler<'_, K>) -> Result<Action, Error> {
             "mode is Observe: the server was left unchanged".to_owned(),
         )
     } else if pass.brakes.any() {
-        End::Waits(Problem::transient("Paused", "deletion is blocked by the paused or dry-run annotation"))
+        End::Waits(Problem::transient(
+            Reason::Paused,
+            "deletion is blocked by the paused or dry-run annotation",
+        ))
     } else {
         match end(pass).await {
             Ok(end) => end,
@@ -79,7 +82,7 @@ pub async fn run<K: Asset>(pass: &Reconciler<'_, K>) -> Result<Action, Error> {
         }
         End::Waits(problem) => {
             let in_the_way =
-                problem.is_unreachable() || problem.stalled_reason().is_some_and(|r| r != PROTECTED);
+                problem.is_unreachable() || problem.stalled_reason().is_some_and(|r| r != Reason::Protected);
             let hint = "; set deletionPolicy Retain to delete the resource without changing the server";
             wait(pass, &if in_the_way { problem.and(hint) } else { problem }).await
         }
@@ -128,7 +131,7 @@ async fn end<K: Asset>(pass: &Reconciler<'_, K>) -> Result<End, Problem> {
             Ok(End::Released(EventType::Normal, "Retained", format!("{what} stays on the server")))
         }
         Removal::Protected => Ok(End::Waits(Problem::stalled(
-            PROTECTED,
+            Reason::Protected,
             format!(
                 "{what} is not empty and deletionProtection is NonEmpty: empty it, or annotate the resource with {}: {}",
                 annotation::DELETION_OVERRIDE,
@@ -140,7 +143,9 @@ async fn end<K: Asset>(pass: &Reconciler<'_, K>) -> Result<End, Problem> {
             delete(&js, &shared, &target).await?;
             match look(&js, &target).await? {
                 None => Ok(End::Released(EventType::Normal, "Deleted", format!("{what} was deleted"))),
-                Some(_) => Ok(End::Waits(Problem::transient("NatsError", format!("{what} still exists")))),
+                Some(_) => {
+                    Ok(End::Waits(Problem::transient(Reason::NatsError, format!("{what} still exists"))))
+                }
             }
         }
     }
@@ -158,7 +163,12 @@ async fn connect<K: Asset>(
     // A grant that was withdrawn counts at once.
     let missing = matches!(
         problem.stalled_reason(),
-        Some("SecretMissing" | "ConfigMapMissing" | "AccountMissing" | "ClusterMissing")
+        Some(
+            Reason::SecretMissing
+                | Reason::ConfigMapMissing
+                | Reason::AccountMissing
+                | Reason::ClusterMissing
+        )
     );
     let leftover = pass.state.index.session_of(&pass.key).and_then(|key| pass.state.pool.find(key));
     match leftover.filter(|_| missing) {
@@ -226,13 +236,15 @@ async fn give_up<K: Asset>(pass: &Reconciler<'_, K>, problem: Problem) -> Result
     }
     let account = pass.object.options().account_ref.as_ref();
     match problem.stalled_reason() {
-        Some("GrantMissing") => return release(format!("the server was left unchanged: {problem}")),
-        Some("ClusterMissing") => return release(format!("the NatsCluster no longer exists: {problem}")),
+        Some(Reason::GrantMissing) => return release(format!("the server was left unchanged: {problem}")),
+        Some(Reason::ClusterMissing) => {
+            return release(format!("the NatsCluster no longer exists: {problem}"));
+        }
         // A NatsAccount goes only when it has no streams or was told to leave them on disk.
-        Some("AccountMissing") if account.is_some_and(AccountRef::is_nats_account) => {
+        Some(Reason::AccountMissing) if account.is_some_and(AccountRef::is_nats_account) => {
             return release(format!("the NatsAccount no longer exists: {problem}"));
         }
-        Some("SecretMissing" | "ConfigMapMissing" | "AccountMissing")
+        Some(Reason::SecretMissing | Reason::ConfigMapMissing | Reason::AccountMissing)
             if namespace_is_ending(pass).await? =>
         {
             return release(format!(

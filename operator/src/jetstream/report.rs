@@ -1,6 +1,6 @@
 //! What a pass found out, as conditions, a status and events. Pure apart from the writing at the end.
 
-use crd::conditions::{self, Finding, Status as Holds, finding};
+use crd::conditions::{self, ConditionType, Finding, Reason, Status as Holds, finding};
 use crd::jetstream::options::Mode;
 use crd::jetstream::status::{Plan as Shown, Server};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
@@ -36,7 +36,7 @@ pub struct Decision {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Did {
     /// What it is called: `Created`, `Updated` and the like.
-    pub name: &'static str,
+    pub name: Reason,
     /// Why, and what differed.
     pub note: String,
 }
@@ -47,13 +47,13 @@ pub enum Outcome {
     /// It is as it should be.
     InSync,
     /// It was written to the server.
-    Done(&'static str),
+    Done(Reason),
     /// It would be written, and something stands against that.
-    Held(&'static str),
+    Held(Reason),
     /// It differs and is left so; false when it is not there at all.
     Left(bool),
     /// Somebody has to change something.
-    Refused(&'static str),
+    Refused(Reason),
 }
 
 impl Decision {
@@ -64,7 +64,7 @@ impl Decision {
             Step::Nothing => Outcome::InSync,
             Step::Leave => Outcome::Left(exists),
             Step::Refuse(reason) => Outcome::Refused(reason),
-            _ => Outcome::Held("WouldChange"),
+            _ => Outcome::Held(Reason::WouldChange),
         };
         Self {
             action: plan.action(),
@@ -77,7 +77,7 @@ impl Decision {
 
     /// What a plan says whose step was taken.
     #[must_use]
-    pub fn done<C>(plan: &super::plan::Plan<C>, name: &'static str) -> Self {
+    pub fn done<C>(plan: &super::plan::Plan<C>, name: Reason) -> Self {
         let planned = Self::of(plan, true);
         let did = Did { name, note: planned.text() };
         Self { outcome: Outcome::Done(name), did: Some(did), ..planned }
@@ -103,7 +103,7 @@ impl Decision {
     #[must_use]
     pub fn event(&self) -> Option<Event> {
         let did = self.did.as_ref()?;
-        Some(events::event(EventType::Normal, did.name, "Synced", did.note.clone()))
+        Some(events::event(EventType::Normal, did.name, ConditionType::Synced, did.note.clone()))
     }
 
     /// As the status shows it; nothing when there is nothing to do.
@@ -177,13 +177,13 @@ pub fn findings(
     ];
     if holds.paused {
         all.push(finding(
-            "Paused",
+            ConditionType::Paused,
             true,
-            "Paused",
+            Reason::Paused,
             "the annotation myelin.dev/paused is set: no changes are made",
         ));
     } else if was_paused {
-        all.push(finding("Paused", false, "Active", "reconciliation is active"));
+        all.push(finding(ConditionType::Paused, false, Reason::Active, "reconciliation is active"));
     }
     all
 }
@@ -191,60 +191,72 @@ pub fn findings(
 /// The one that other controllers of these kinds have: its reason is what lists show.
 fn ready(result: &Result<Decision, Problem>, found: Option<&Found>) -> Finding {
     match result {
-        Err(problem) => finding("Ready", false, "Errored", problem.to_string()),
+        Err(problem) => finding(ConditionType::Ready, false, Reason::Errored, problem.to_string()),
         Ok(decision) => match &decision.outcome {
             Outcome::Refused(_) | Outcome::Left(false) => {
-                finding("Ready", false, "Errored", decision.reason.clone())
+                finding(ConditionType::Ready, false, Reason::Errored, decision.reason.clone())
             }
             Outcome::Held(_) if found.is_none() => finding(
-                "Ready",
+                ConditionType::Ready,
                 false,
-                "Pending",
+                Reason::Pending,
                 format!("{}: not applied because of pause, dry run or Observe mode", decision.reason),
             ),
-            Outcome::Done("Recreated") => finding("Ready", false, "Progressing", decision.reason.clone()),
-            Outcome::Held(_) => {
-                finding("Ready", true, "Ready", "exists on the server; see status.plan for pending changes")
+            Outcome::Done(Reason::Recreated) => {
+                finding(ConditionType::Ready, false, Reason::Progressing, decision.reason.clone())
             }
-            Outcome::Left(true) => finding("Ready", true, "Ready", decision.reason.clone()),
-            Outcome::InSync | Outcome::Done(_) => {
-                finding("Ready", true, "Ready", "exists on the server and matches the spec")
+            Outcome::Held(_) => finding(
+                ConditionType::Ready,
+                true,
+                Reason::Ready,
+                "exists on the server; see status.plan for pending changes",
+            ),
+            Outcome::Left(true) => {
+                finding(ConditionType::Ready, true, Reason::Ready, decision.reason.clone())
             }
+            Outcome::InSync | Outcome::Done(_) => finding(
+                ConditionType::Ready,
+                true,
+                Reason::Ready,
+                "exists on the server and matches the spec",
+            ),
         },
     }
 }
 
 fn reconciled(result: &Result<Decision, Problem>) -> Finding {
     match result {
-        Err(problem) => finding("Reconciled", false, problem.reason(), problem.to_string()),
+        Err(problem) => finding(ConditionType::Reconciled, false, problem.reason(), problem.to_string()),
         Ok(Decision { outcome: Outcome::Refused(reason), reason: text, .. }) => {
-            finding("Reconciled", false, reason, text.clone())
+            finding(ConditionType::Reconciled, false, *reason, text.clone())
         }
-        Ok(_) => finding("Reconciled", true, "Success", "the last reconcile succeeded"),
+        Ok(_) => finding(ConditionType::Reconciled, true, Reason::Success, "the last reconcile succeeded"),
     }
 }
 
 fn stalled(result: &Result<Decision, Problem>) -> Finding {
     match result {
         Err(problem) => match problem.stalled_reason() {
-            Some(reason) => finding("Stalled", true, reason, problem.to_string()),
-            None => finding("Stalled", false, "Progressing", format!("{problem}; retrying")),
+            Some(reason) => finding(ConditionType::Stalled, true, reason, problem.to_string()),
+            None => {
+                finding(ConditionType::Stalled, false, Reason::Progressing, format!("{problem}; retrying"))
+            }
         },
         Ok(Decision { outcome: Outcome::Refused(reason), reason: text, .. }) => {
-            finding("Stalled", true, reason, text.clone())
+            finding(ConditionType::Stalled, true, *reason, text.clone())
         }
-        Ok(_) => finding("Stalled", false, "Progressing", "reconciliation is not blocked"),
+        Ok(_) => finding(ConditionType::Stalled, false, Reason::Progressing, "reconciliation is not blocked"),
     }
 }
 
 fn synced(result: &Result<Decision, Problem>) -> Finding {
     let Ok(decision) = result else {
         let reason = match result {
-            Err(Problem::Transient { reason: "StreamNotFound", .. }) => "StreamNotFound",
-            _ => "Unknown",
+            Err(Problem::Transient { reason: Reason::StreamNotFound, .. }) => Reason::StreamNotFound,
+            _ => Reason::Unknown,
         };
         return finding(
-            "Synced",
+            ConditionType::Synced,
             Holds::Unknown,
             reason,
             "the last reconcile could not compare the server with the spec",
@@ -252,11 +264,13 @@ fn synced(result: &Result<Decision, Problem>) -> Finding {
     };
     let text = decision.text();
     match &decision.outcome {
-        Outcome::InSync => finding("Synced", true, "InSync", text),
-        Outcome::Done("Recreated") => finding("Synced", false, "Recreated", text),
-        Outcome::Done(reason) => finding("Synced", true, reason, text),
-        Outcome::Held(reason) | Outcome::Refused(reason) => finding("Synced", false, reason, text),
-        Outcome::Left(_) => finding("Synced", false, "DriftIgnored", text),
+        Outcome::InSync => finding(ConditionType::Synced, true, Reason::InSync, text),
+        Outcome::Done(Reason::Recreated) => finding(ConditionType::Synced, false, Reason::Recreated, text),
+        Outcome::Done(reason) => finding(ConditionType::Synced, true, *reason, text),
+        Outcome::Held(reason) | Outcome::Refused(reason) => {
+            finding(ConditionType::Synced, false, *reason, text)
+        }
+        Outcome::Left(_) => finding(ConditionType::Synced, false, Reason::DriftIgnored, text),
     }
 }
 
@@ -264,10 +278,15 @@ fn healthy(result: &Result<Decision, Problem>, found: Option<&Found>) -> Finding
     let cluster = match found {
         None => {
             let reason = match result {
-                Err(Problem::Transient { reason: "StreamNotFound", .. }) => "StreamNotFound",
-                _ => "Unknown",
+                Err(Problem::Transient { reason: Reason::StreamNotFound, .. }) => Reason::StreamNotFound,
+                _ => Reason::Unknown,
             };
-            return finding("Healthy", Holds::Unknown, reason, "not observed in the last reconcile");
+            return finding(
+                ConditionType::Healthy,
+                Holds::Unknown,
+                reason,
+                "not observed in the last reconcile",
+            );
         }
         Some(Found::Stream(info)) => {
             let origins = info.mirror.iter().chain(&info.sources);
@@ -278,48 +297,63 @@ fn healthy(result: &Result<Decision, Problem>, found: Option<&Found>) -> Finding
                     |error| error.description.clone(),
                 );
                 let name: String = late.name.chars().take(100).collect();
-                return finding("Healthy", false, "MirrorLagging", format!("from `{name}`: {why}"));
+                return finding(
+                    ConditionType::Healthy,
+                    false,
+                    Reason::MirrorLagging,
+                    format!("from `{name}`: {why}"),
+                );
             }
             info.cluster.as_ref()
         }
         Some(Found::Consumer(info)) => {
             if info.paused {
-                return finding("Healthy", true, "Paused", "delivery is paused until pauseUntil");
+                return finding(
+                    ConditionType::Healthy,
+                    true,
+                    Reason::Paused,
+                    "delivery is paused until pauseUntil",
+                );
             }
             info.cluster.as_ref()
         }
     };
     if cluster.is_some_and(|cluster| cluster.desired.is_some()) {
-        return finding("Healthy", false, "ReplicasLagging", "replicas are being added, removed or moved");
+        return finding(
+            ConditionType::Healthy,
+            false,
+            Reason::ReplicasLagging,
+            "replicas are being added, removed or moved",
+        );
     }
     let Some(cluster) = cluster.filter(|cluster| !cluster.replicas.is_empty()) else {
-        return finding("Healthy", true, "Healthy", "available");
+        return finding(ConditionType::Healthy, true, Reason::Healthy, "available");
     };
     if cluster.leader.is_empty() {
-        return finding("Healthy", false, "NoLeader", "the Raft group has no leader");
+        return finding(ConditionType::Healthy, false, Reason::NoLeader, "the Raft group has no leader");
     }
     let late = cluster.replicas.iter().filter(|peer| peer.offline || peer.pending || !peer.current);
     let late: Vec<String> = late.take(CHANGES_MAX).map(|peer| format!("{:.100}", peer.name)).collect();
     if !late.is_empty() {
         return finding(
-            "Healthy",
+            ConditionType::Healthy,
             false,
-            "ReplicasLagging",
+            Reason::ReplicasLagging,
             format!("replicas offline or catching up: {}", late.join(", ")),
         );
     }
-    finding("Healthy", true, "Healthy", "all replicas are current")
+    finding(ConditionType::Healthy, true, Reason::Healthy, "all replicas are current")
 }
 
 /// Conditions of an object that is being deleted and cannot go yet.
 #[must_use]
 pub fn leaving(problem: &Problem) -> Vec<Finding> {
     vec![
-        finding("Ready", false, "Deleting", problem.to_string()),
-        finding("Reconciled", false, problem.reason(), problem.to_string()),
+        finding(ConditionType::Ready, false, Reason::Deleting, problem.to_string()),
+        finding(ConditionType::Reconciled, false, problem.reason(), problem.to_string()),
         match problem.stalled_reason() {
-            Some(reason) => finding("Stalled", true, reason, problem.to_string()),
-            None => finding("Stalled", false, "Progressing", "deletion is in progress"),
+            Some(reason) => finding(ConditionType::Stalled, true, reason, problem.to_string()),
+            None => finding(ConditionType::Stalled, false, Reason::Progressing, "deletion is in progress"),
         },
     ]
 }
@@ -327,20 +361,25 @@ pub fn leaving(problem: &Problem) -> Vec<Finding> {
 /// What to tell people when a condition changed.
 #[must_use]
 pub fn event_of(old: Option<&Condition>, changed: &Finding) -> Option<Event> {
-    let was = old.map_or("", |condition| condition.reason.as_str());
     let holds = changed.status == Holds::True;
     let event =
-        |type_, reason: &str| Some(events::event(type_, reason, changed.type_, changed.message.clone()));
+        |type_, reason: Reason| Some(events::event(type_, reason, changed.type_, changed.message.clone()));
     match (changed.type_, changed.reason) {
-        ("Stalled", reason) if holds => event(EventType::Warning, reason),
-        ("Reconciled", reason @ ("Unreachable" | "Timeout" | "NatsError" | "StreamNotFound")) => {
-            event(EventType::Warning, reason)
+        (ConditionType::Stalled, reason) if holds => event(EventType::Warning, reason),
+        (
+            ConditionType::Reconciled,
+            reason @ (Reason::Unreachable | Reason::Timeout | Reason::NatsError | Reason::StreamNotFound),
+        ) => event(EventType::Warning, reason),
+        (ConditionType::Synced, reason @ (Reason::DriftIgnored | Reason::WouldChange)) => {
+            event(EventType::Normal, reason)
         }
-        ("Synced", reason @ ("DriftIgnored" | "WouldChange")) => event(EventType::Normal, reason),
-        ("Healthy", reason @ ("NoLeader" | "ReplicasLagging" | "MirrorLagging")) => {
-            event(EventType::Warning, reason)
+        (
+            ConditionType::Healthy,
+            reason @ (Reason::NoLeader | Reason::ReplicasLagging | Reason::MirrorLagging),
+        ) => event(EventType::Warning, reason),
+        (ConditionType::Connected, Reason::LoginOk) if old.is_some() => {
+            event(EventType::Normal, Reason::Connected)
         }
-        ("Connected", "LoginOk") if !was.is_empty() => event(EventType::Normal, "Connected"),
         _ => None,
     }
 }
@@ -349,10 +388,10 @@ pub fn event_of(old: Option<&Condition>, changed: &Finding) -> Option<Event> {
 /// by hand.
 #[must_use]
 pub fn drift_of(event: &str, existed: bool) -> Option<&'static str> {
-    match event {
-        "DriftCorrected" => Some("corrected"),
-        "Created" if existed => Some("corrected"),
-        "DriftIgnored" => Some("ignored"),
+    match Reason::parse(event)? {
+        Reason::DriftCorrected => Some("corrected"),
+        Reason::Created if existed => Some("corrected"),
+        Reason::DriftIgnored => Some("ignored"),
         _ => None,
     }
 }
@@ -407,7 +446,9 @@ mod tests {
     fn words(result: &Result<Decision, Problem>, found: Option<&Found>) -> Vec<String> {
         findings(result, found, Brakes::default(), false)
             .iter()
-            .map(|finding| format!("{} {} {}", finding.type_, finding.status.as_str(), finding.reason))
+            .map(|finding| {
+                format!("{} {} {}", finding.type_.as_str(), finding.status.as_str(), finding.reason.as_str())
+            })
             .collect()
     }
 
@@ -432,40 +473,40 @@ mod tests {
         let fine = &["Ready True Ready", "Reconciled True Success", "Stalled False Progressing"];
         for (outcome, synced) in [
             (Outcome::InSync, "Synced True InSync"),
-            (Outcome::Done("Created"), "Synced True Created"),
-            (Outcome::Held("WouldChange"), "Synced False WouldChange"),
+            (Outcome::Done(Reason::Created), "Synced True Created"),
+            (Outcome::Held(Reason::WouldChange), "Synced False WouldChange"),
             (Outcome::Left(true), "Synced False DriftIgnored"),
         ] {
             expect(decision(outcome.clone()), some, fine);
             expect(decision(outcome), some, &[synced, "Healthy True Healthy"]);
         }
         expect(
-            decision(Outcome::Held("WouldChange")),
+            decision(Outcome::Held(Reason::WouldChange)),
             None,
             &["Ready False Pending", "Healthy Unknown Unknown"],
         );
         expect(decision(Outcome::Left(false)), None, &["Ready False Errored", "Synced False DriftIgnored"]);
         expect(
-            decision(Outcome::Done("Recreated")),
+            decision(Outcome::Done(Reason::Recreated)),
             None,
             &["Ready False Progressing", "Synced False Recreated"],
         );
         let refused =
             &["Ready False Errored", "Stalled True ImmutableChange", "Reconciled False ImmutableChange"];
-        expect(decision(Outcome::Refused("ImmutableChange")), some, refused);
+        expect(decision(Outcome::Refused(Reason::ImmutableChange)), some, refused);
     }
 
     #[test]
     fn the_status_tells_why_a_pass_ended_early() {
         let problem = |problem: Problem| Err(problem);
         let away = &["Ready False Errored", "Reconciled False Unreachable", "Stalled False Progressing"];
-        expect(problem(Problem::transient("Unreachable", "x")), None, away);
-        expect(problem(Problem::transient("Unreachable", "x")), None, &["Synced Unknown Unknown"]);
+        expect(problem(Problem::transient(Reason::Unreachable, "x")), None, away);
+        expect(problem(Problem::transient(Reason::Unreachable, "x")), None, &["Synced Unknown Unknown"]);
         let wrong = &["Ready False Errored", "Stalled True InvalidSpec", "Reconciled False InvalidSpec"];
-        expect(problem(Problem::stalled("InvalidSpec", "x")), None, wrong);
+        expect(problem(Problem::stalled(Reason::InvalidSpec, "x")), None, wrong);
         let waits =
             &["Synced Unknown StreamNotFound", "Healthy Unknown StreamNotFound", "Stalled False Progressing"];
-        expect(problem(Problem::transient("StreamNotFound", "x")), None, waits);
+        expect(problem(Problem::transient(Reason::StreamNotFound, "x")), None, waits);
     }
 
     #[test]
@@ -475,19 +516,25 @@ mod tests {
         let cluster = |leader: &str, peers: Vec<PeerInfo>| {
             Some(ClusterInfo { leader: leader.to_owned(), replicas: peers, ..ClusterInfo::default() })
         };
-        assert_eq!(reason(stream(|_| {})), "Healthy");
-        assert_eq!(reason(stream(|info| info.cluster = cluster("a", vec![peer(true, false)]))), "Healthy");
-        assert_eq!(reason(stream(|info| info.cluster = cluster("", vec![peer(true, false)]))), "NoLeader");
+        assert_eq!(reason(stream(|_| {})), Reason::Healthy);
+        assert_eq!(
+            reason(stream(|info| info.cluster = cluster("a", vec![peer(true, false)]))),
+            Reason::Healthy
+        );
+        assert_eq!(
+            reason(stream(|info| info.cluster = cluster("", vec![peer(true, false)]))),
+            Reason::NoLeader
+        );
         assert_eq!(
             reason(stream(|info| info.cluster = cluster("a", vec![peer(true, true)]))),
-            "ReplicasLagging"
+            Reason::ReplicasLagging
         );
         assert_eq!(
             reason(stream(|info| info.cluster = cluster("a", vec![peer(false, false)]))),
-            "ReplicasLagging"
+            Reason::ReplicasLagging
         );
         let late = StreamSourceInfo { lag: LAG_MAX + 1, ..StreamSourceInfo::default() };
-        assert_eq!(reason(stream(|info| info.mirror = Some(late))), "MirrorLagging");
+        assert_eq!(reason(stream(|info| info.mirror = Some(late))), Reason::MirrorLagging);
     }
 
     #[test]
@@ -499,10 +546,10 @@ mod tests {
             merge(&mut conditions, &findings, 1, now).into_iter().map(|event| event.reason).collect()
         };
         assert!(pass(&decision(Outcome::InSync)).is_empty());
-        assert_eq!(pass(&decision(Outcome::Held("WouldChange"))), ["WouldChange"]);
-        assert_eq!(pass(&Err(Problem::stalled("GrantMissing", "x"))), ["GrantMissing"]);
-        assert!(pass(&Err(Problem::stalled("GrantMissing", "x"))).is_empty());
-        assert_eq!(pass(&Err(Problem::transient("Unreachable", "x"))), ["Unreachable"]);
+        assert_eq!(pass(&decision(Outcome::Held(Reason::WouldChange))), ["WouldChange"]);
+        assert_eq!(pass(&Err(Problem::stalled(Reason::GrantMissing, "x"))), ["GrantMissing"]);
+        assert!(pass(&Err(Problem::stalled(Reason::GrantMissing, "x"))).is_empty());
+        assert_eq!(pass(&Err(Problem::transient(Reason::Unreachable, "x"))), ["Unreachable"]);
     }
 
     #[test]
@@ -516,7 +563,7 @@ mod tests {
             Plan { step, reason: reason.to_owned(), changes: changes.collect(), adopts: false }
         };
         let update = plan(Step::Update(Box::new(())), "the spec changed", &["a"]);
-        let mut decision = Decision::done(&update, "Updated");
+        let mut decision = Decision::done(&update, Reason::Updated);
         let event = decision.event().unwrap();
         assert_eq!(
             (event.reason.as_str(), event.note.as_deref()),
@@ -524,7 +571,7 @@ mod tests {
         );
 
         decision.settle(&plan(Step::Update(Box::new(())), "more", &["b"]));
-        assert_eq!((&decision.outcome, decision.changes.len()), (&Outcome::Done("Updated"), 1));
+        assert_eq!((&decision.outcome, decision.changes.len()), (&Outcome::Done(Reason::Updated), 1));
         decision.settle(&plan(Step::Nothing, "the server matches the spec", &[]));
         let settled = Decision::of(&plan(Step::Nothing, "the server matches the spec", &[]), true);
         assert_eq!(Decision { did: None, ..decision.clone() }, settled, "as a later pass would report it");
@@ -535,8 +582,8 @@ mod tests {
     #[test]
     fn plans_are_shown_while_they_are_not_carried_out() {
         assert!(decision(Outcome::InSync).unwrap().shown().is_none());
-        assert!(decision(Outcome::Done("Updated")).unwrap().shown().is_none());
-        let shown = decision(Outcome::Held("WouldChange")).unwrap().shown().unwrap();
+        assert!(decision(Outcome::Done(Reason::Updated)).unwrap().shown().is_none());
+        let shown = decision(Outcome::Held(Reason::WouldChange)).unwrap().shown().unwrap();
         assert_eq!((shown.action.as_str(), shown.changes.len()), ("Update", 1));
     }
 

@@ -7,6 +7,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use crd::conditions::Reason;
 use k8s_openapi::jiff::Timestamp;
 use parking_lot::Mutex;
 
@@ -100,7 +101,7 @@ async fn read(
     let mut offset = 0;
     let mut read = 0;
     loop {
-        let missing = || Problem::transient("SourceMissing", format!("stream {stream} not found"));
+        let missing = || Problem::transient(Reason::SourceMissing, format!("stream {stream} not found"));
         let page = js.consumers_from(stream, offset).await?.ok_or_else(missing)?;
         let count = page.consumers.len();
         read += 1;

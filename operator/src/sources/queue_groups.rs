@@ -10,6 +10,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use api::monitor::SubDetail;
+use crd::conditions::Reason;
 use crd::nats_autoscaler::source::QueueGroupSource;
 use futures::future::try_join_all;
 use k8s_openapi::jiff::Timestamp;
@@ -105,7 +106,7 @@ impl Account {
         };
         if members.is_empty() && slow.is_empty() && source.activation.is_none() {
             let text = format!("queue group {} of {} has no members", group.queue, group.subject);
-            return Err(Problem::transient("SourceMissing", text));
+            return Err(Problem::transient(Reason::SourceMissing, text));
         }
         Ok(Reading { at, sample: Sample::Group { members, slow, published } })
     }
@@ -125,7 +126,7 @@ impl Account {
             let read = async |wanted: &Wanted<String>| published(targets, &self.name, wanted).await;
             let (_, heard) = self.published.find(subject, Duration::ZERO, interval, read).await?;
             if let Some(error) = heard.error {
-                return Err(Problem::transient("NatsError", format!("{subject}: {error}")));
+                return Err(Problem::transient(Reason::NatsError, format!("{subject}: {error}")));
             }
             all.extend(heard.counts);
         }
@@ -192,7 +193,7 @@ enum Last<K, T> {
     /// When it was known that no answer came, and why.
     Failed {
         known: Instant,
-        reason: &'static str,
+        reason: Reason,
         message: String,
     },
 }
@@ -218,7 +219,7 @@ impl<K: Clone + Eq + Hash, T: Clone + Default> Board<K, T> {
                 return Ok((*at, told.get(key).cloned().unwrap_or_default()));
             }
             Last::Failed { known, reason, message } if *known >= came => {
-                return Err(Problem::transient(reason, message.clone()));
+                return Err(Problem::transient(*reason, message.clone()));
             }
             _ => {}
         }
@@ -319,7 +320,7 @@ async fn published(
     let ask = targets.iter().map(|target| system::demand(target, account, &subjects));
     let answers = try_join_all(ask).await.map_err(|error| match error {
         Error::NoResponders(_) => Problem::transient(
-            "ActivationUnsupported",
+            Reason::ActivationUnsupported,
             "activation requires Myelin servers: remove activation",
         ),
         error => error.into(),
@@ -362,7 +363,7 @@ mod tests {
             *asked.lock() += 1;
             tokio::task::yield_now().await;
             if wanted.contains_key(&group("broken")) {
-                return Err(Problem::transient("Unreachable", "no server"));
+                return Err(Problem::transient(Reason::Unreachable, "no server"));
             }
             let known = wanted.iter().map(|(group, back)| (group.clone(), back.as_secs()));
             // A server tells of others too.
@@ -415,7 +416,7 @@ mod tests {
         let all = join_all((0..9).map(|_| find(&board, &asked, ("broken", BACK, INTERVAL)))).await;
         for found in all {
             let problem = found.unwrap_err();
-            assert_eq!((problem.reason(), problem.to_string().as_str()), ("Unreachable", "no server"));
+            assert_eq!((problem.reason(), problem.to_string().as_str()), (Reason::Unreachable, "no server"));
         }
         assert_eq!(*asked.lock(), 1);
         find(&board, &asked, ("broken", BACK, INTERVAL)).await.unwrap_err();

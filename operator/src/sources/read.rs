@@ -7,11 +7,12 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use crd::NatsCluster;
+use crd::conditions::Reason;
 use crd::jetstream::options::{AssetOptions, ClusterRef};
 use crd::nats_autoscaler::source::{ServiceSource, Source, WorkqueueSource};
 use crd::nats_cluster::auth::AuthMode;
 use k8s_openapi::jiff::Timestamp;
-use kube::Api;
+use kube::{Api, Client};
 use parking_lot::Mutex;
 use serde::Deserialize;
 
@@ -21,13 +22,15 @@ use super::queue_groups::{self, Account, Accounts, Pending};
 use crate::connection::jetstream::Js;
 use crate::connection::problem::Problem;
 use crate::connection::resolver::{Connection, Key, Resolver};
-use crate::context::Context;
+use crate::live::access::Access;
 use crate::live::jwts;
-use crate::live::resources::{self, Access};
+use crate::live::resources::{self};
+use crate::metrics::Metrics;
 use crate::nats::client::Target;
 use crate::nats::document;
 use crate::nats::session::{Listener, Session};
 use crate::objects::identity::Identity;
+use crate::settings::Settings;
 
 /// How long it is believed where the servers of a source are.
 const LINK_AGE_MAX: Duration = Duration::from_secs(30);
@@ -41,6 +44,18 @@ const GLOBAL_ACCOUNT: &str = "$G";
 const SESSIONS_MAX: usize = 16;
 /// Subjects of a stream that are counted at most, in answers of 100,000 each.
 const SUBJECT_PAGES_MAX: u64 = 20;
+
+/// The clients and shared connections that reading a source needs.
+pub struct Reader<'a> {
+    /// The Kubernetes client.
+    pub client: &'a Client,
+    /// The operator's settings.
+    pub settings: &'a Settings,
+    /// The operator's metrics.
+    pub metrics: &'a Metrics,
+    /// The open connections.
+    pub sessions: &'a Sessions,
+}
 
 /// How a source is reached.
 pub enum Link {
@@ -106,7 +121,7 @@ impl Sessions {
                 "namespace {} has reached the limit of {SESSIONS_MAX} autoscaler connections",
                 connection.home
             );
-            return Err(Problem::transient("TooManyConnections", text));
+            return Err(Problem::transient(Reason::TooManyConnections, text));
         }
         let session = Session::new(connection.options.clone(), Arc::new(Deaf));
         let shared = Arc::new(Shared { session, lists: Lists::default() });
@@ -130,20 +145,20 @@ impl Listener for Deaf {
 /// # Errors
 /// When it is not known what the source would say.
 pub async fn read(
-    context: &Context,
+    reader: &Reader<'_>,
     namespace: &str,
     source: &Source,
     link: &mut Option<Link>,
     interval: Duration,
 ) -> Result<Reading, Problem> {
     if link.as_ref().is_none_or(|link| link.at().elapsed() >= LINK_AGE_MAX) {
-        let fresh = Box::pin(reach(context, namespace, source)).await?;
+        let fresh = Box::pin(reach(reader, namespace, source)).await?;
         *link = Some(fresh);
     }
     let Some(usable) = link.as_ref() else {
-        return Err(Problem::transient("Unreachable", "not connected"));
+        return Err(Problem::transient(Reason::Unreachable, "not connected"));
     };
-    let result = ask(context, source, usable, interval).await;
+    let result = ask(reader, source, usable, interval).await;
     // The servers may be elsewhere by now.
     if result.as_ref().is_err_and(Problem::is_unreachable) {
         *link = None;
@@ -155,16 +170,20 @@ pub async fn read(
 ///
 /// # Errors
 /// When the namespace may not see the account, or a server does not answer.
-pub async fn pending(context: &Context, namespace: &str, reference: &ClusterRef) -> Result<Pending, Problem> {
+pub async fn pending(
+    reader: &Reader<'_>,
+    namespace: &str,
+    reference: &ClusterRef,
+) -> Result<Pending, Problem> {
     let options = AssetOptions { cluster_ref: Some(reference.clone()), ..AssetOptions::default() };
     // Says whether this namespace may see the account at all.
-    Resolver::new(&context.client, &context.settings, namespace).resolve(&options).await?;
-    let (targets, account) = Box::pin(system(context, namespace, reference)).await?;
+    Resolver::new(reader.client, reader.settings, namespace).resolve(&options).await?;
+    let (targets, account) = Box::pin(system(reader, namespace, reference)).await?;
     queue_groups::pending(&targets, &account).await
 }
 
 /// Finds out how a source is reached. A connection stays when everything about it is still so.
-async fn reach(context: &Context, namespace: &str, source: &Source) -> Result<Link, Problem> {
+async fn reach(reader: &Reader<'_>, namespace: &str, source: &Source) -> Result<Link, Problem> {
     let options = AssetOptions {
         account: source.account.clone().unwrap_or_default(),
         account_ref: source.account_ref.clone(),
@@ -172,16 +191,16 @@ async fn reach(context: &Context, namespace: &str, source: &Source) -> Result<Li
         ..AssetOptions::default()
     };
     // For a queue group too: it says whether this namespace may see the account at all.
-    let connection = Resolver::new(&context.client, &context.settings, namespace).resolve(&options).await?;
+    let connection = Resolver::new(reader.client, reader.settings, namespace).resolve(&options).await?;
     let at = Instant::now();
     if let (Some(_), Some(reference)) = (&source.queue_group, &source.cluster_ref) {
-        let (targets, account) = Box::pin(system(context, namespace, reference)).await?;
+        let (targets, account) = Box::pin(system(reader, namespace, reference)).await?;
         return Ok(Link::System { at, targets, account });
     }
-    let shared = context.sources.of(&connection)?;
+    let shared = reader.sessions.of(&connection)?;
     let system = match &source.cluster_ref {
         Some(reference) if !source.activation_subjects().is_empty() => {
-            Some(Box::pin(system(context, namespace, reference)).await?)
+            Some(Box::pin(system(reader, namespace, reference)).await?)
         }
         _ => None,
     };
@@ -190,22 +209,20 @@ async fn reach(context: &Context, namespace: &str, source: &Source) -> Result<Li
 
 /// The servers of a cluster, and the account that is meant.
 async fn system(
-    context: &Context,
+    reader: &Reader<'_>,
     namespace: &str,
     reference: &ClusterRef,
 ) -> Result<(Vec<Target>, Arc<Account>), Problem> {
     let namespace = if reference.namespace.is_empty() { namespace } else { &reference.namespace };
-    let clusters: Api<NatsCluster> = Api::namespaced(context.client.clone(), namespace);
+    let clusters: Api<NatsCluster> = Api::namespaced(reader.client.clone(), namespace);
     let cluster = clusters.get(&reference.name).await?;
     let identity = Identity::of(&cluster).map_err(Problem::Operator)?;
-    let observed = Box::pin(resources::objects(&context.client, &identity, &cluster))
-        .await
-        .map_err(Problem::Operator)?;
-    let starting = || Problem::transient("Unreachable", "the cluster has no ready server");
-    let access =
-        Access::new(&identity, &cluster, &observed).map_err(Problem::Operator)?.ok_or_else(starting)?;
+    let live =
+        Box::pin(resources::read(reader.client, &identity, &cluster)).await.map_err(Problem::Operator)?;
+    let starting = || Problem::transient(Reason::Unreachable, "the cluster has no ready server");
+    let access = Access::new(&identity, &cluster, &live).map_err(Problem::Operator)?.ok_or_else(starting)?;
     // A server that is not ready has members too; without its answer the group is not known.
-    let staying = observed.servers.iter().filter(|server| !server.stopping);
+    let staying = live.servers.iter().filter(|server| !server.stopping);
     let targets: Vec<Target> =
         staying.map(|server| access.target(server).ok_or_else(starting)).collect::<Result<_, _>>()?;
     if targets.is_empty() {
@@ -214,15 +231,15 @@ async fn system(
     let auth = &cluster.spec.auth;
     let account = match (&auth.jwt, reference.account.as_str()) {
         _ if auth.mode == AuthMode::None => GLOBAL_ACCOUNT.to_owned(),
-        (Some(jwt), named) => jwts::user(jwt, observed.jwts.as_ref(), named)?.account,
+        (Some(jwt), named) => jwts::user(jwt, live.jwts.as_ref(), named)?.account,
         (None, "") => auth.managed_accounts().next().unwrap_or_default().to_owned(),
         (None, named) => named.to_owned(),
     };
-    Ok((targets, context.sources.accounts.of(&identity.uid, &account)))
+    Ok((targets, reader.sessions.accounts.of(&identity.uid, &account)))
 }
 
 async fn ask(
-    context: &Context,
+    reader: &Reader<'_>,
     source: &Source,
     link: &Link,
     interval: Duration,
@@ -231,7 +248,7 @@ async fn ask(
         Link::System { targets, account, .. } => {
             return match &source.queue_group {
                 Some(group) => account.read(targets, group, interval).await,
-                None => Err(Problem::stalled("InvalidSpec", "the source is empty")),
+                None => Err(Problem::stalled(Reason::InvalidSpec, "the source is empty")),
             };
         }
         Link::Account { connection, shared, system, .. } => {
@@ -240,7 +257,7 @@ async fn ask(
                 session,
                 prefix: &connection.prefix,
                 timeout: connection.request_timeout.min(REQUEST_TIMEOUT),
-                metrics: &context.metrics,
+                metrics: reader.metrics,
             };
             if let Some(consumer) = &source.consumer {
                 let (stream, name) = (&consumer.stream, &consumer.consumer);
@@ -258,7 +275,7 @@ async fn ask(
                 };
                 Sample::Service { instances: instances(session, service).await?, published }
             } else {
-                return Err(Problem::stalled("InvalidSpec", "the source is empty"));
+                return Err(Problem::stalled(Reason::InvalidSpec, "the source is empty"));
             }
         }
     };
@@ -268,7 +285,7 @@ async fn ask(
 async fn consumer(js: &Js<'_>, stream: &str, name: &str) -> Result<Sample, Problem> {
     let info = js.consumer(stream, name).await?.ok_or_else(|| {
         Problem::transient(
-            "SourceMissing",
+            Reason::SourceMissing,
             format!("stream {stream} has no consumer {name}, or there is no such stream"),
         )
     })?;
@@ -292,7 +309,7 @@ async fn messages(js: &Js<'_>, source: &WorkqueueSource) -> Result<Sample, Probl
             return Err(if error.code == 404 {
                 missing(&source.stream)
             } else {
-                Problem::transient("NatsError", error.description)
+                Problem::transient(Reason::NatsError, error.description)
             });
         }
         let page = answer.state.unwrap_or_default().subjects.unwrap_or_default();
@@ -309,11 +326,11 @@ async fn messages(js: &Js<'_>, source: &WorkqueueSource) -> Result<Sample, Probl
 
 fn subjects(answer: &[u8]) -> Result<Subjects, Problem> {
     document::parse(answer)
-        .map_err(|_| Problem::transient("NatsError", "the reply is not a valid JetStream API response"))
+        .map_err(|_| Problem::transient(Reason::NatsError, "the reply is not a valid JetStream API response"))
 }
 
 fn missing(stream: &str) -> Problem {
-    Problem::transient("SourceMissing", format!("stream {stream} not found"))
+    Problem::transient(Reason::SourceMissing, format!("stream {stream} not found"))
 }
 
 /// The parts of an answer about a stream that say how many messages each subject has.
@@ -355,7 +372,7 @@ async fn instances(session: &Session, source: &ServiceSource) -> Result<Counts, 
     }
     if instances.is_empty() && source.activation.is_none() {
         let text = format!("no instance of service {} answers", source.name);
-        return Err(Problem::transient("SourceMissing", text));
+        return Err(Problem::transient(Reason::SourceMissing, text));
     }
     Ok(instances)
 }

@@ -31,8 +31,47 @@ const STREAM_LAYERS: &[&[&str]] = &[
     &["backup"],
 ];
 
+/// The operator's layers, lowest first.
+const OPERATOR_LAYERS: &[&[&str]] = &[
+    &["digest", "error", "listener", "settings"],
+    &["credentials", "objects", "x509"],
+    &["kubernetes", "metrics", "nats"],
+    &["live", "telemetry"],
+    &["connection"],
+    &["sources"],
+    &["context"],
+    &["events", "undecodable"],
+    &["autoscaler", "cluster", "external_metrics", "jetstream", "uninstall"],
+];
+
+/// The layers of the NatsCluster controller, lowest first. No area can see the summary conditions or the status.
+const CLUSTER_LAYERS: &[&[&str]] = &[
+    &["observed"],
+    &["links", "membership", "pki", "rollout", "storage"],
+    &["config", "workload"],
+    &["tenancy"],
+    &["outcome"],
+    &["conditions"],
+    &["deletion", "observe", "status", "transitions"],
+    &["reconcile"],
+    &["controller"],
+];
+
 /// Source directories whose top-level modules must not form a cycle.
-const ACYCLIC: &[&str] = &["crates/engine/src/", "crates/jetstream/src/"];
+const ACYCLIC: &[&str] = &[
+    "crates/engine/src/",
+    "crates/jetstream/src/",
+    "operator/src/autoscaler/",
+    "operator/src/cluster/config/",
+    "operator/src/cluster/tenancy/",
+    "operator/src/connection/",
+    "operator/src/external_metrics/",
+    "operator/src/jetstream/",
+    "operator/src/live/",
+    "operator/src/nats/",
+    "operator/src/objects/",
+    "operator/src/sources/",
+];
 
 /// For each top-level module, the modules it imports and the place of the first such import.
 type Graph<'a> = BTreeMap<&'a str, BTreeMap<&'a str, String>>;
@@ -43,6 +82,8 @@ type Token<'a> = (&'a str, usize);
 pub(crate) fn check(files: &Files) -> Vec<Finding> {
     let mut findings = check_layers(files, "broker/src/", BROKER_LAYERS);
     findings.extend(check_layers(files, "crates/jetstream/src/stream/", STREAM_LAYERS));
+    findings.extend(check_layers(files, "operator/src/", OPERATOR_LAYERS));
+    findings.extend(check_layers(files, "operator/src/cluster/", CLUSTER_LAYERS));
     findings.extend(ACYCLIC.iter().flat_map(|root| check_cycles(&graph(files, root))));
     findings
 }

@@ -7,9 +7,10 @@ use crd::nats_cluster::jetstream::JetStream;
 use crd::nats_cluster::sizes::{Sizes, sizes};
 
 use super::check;
-use crate::cluster::storage::expansion::{self, Claim};
+use crate::cluster::storage::expansion;
 use crate::error::Error;
-use crate::live::resources::Observed;
+use crate::live::pvc::Claim;
+use crate::live::resources::Resources;
 use crate::live::server;
 use crate::objects::stateful_set;
 
@@ -19,13 +20,13 @@ mod stored_default;
 ///
 /// # Errors
 /// If the spec's sizes are invalid.
-pub fn current(cluster: &NatsCluster, settings: &JetStream, observed: &Observed) -> Result<Sizes, Error> {
+pub fn current(cluster: &NatsCluster, settings: &JetStream, live: &Resources) -> Result<Sizes, Error> {
     let mut settings = settings.clone();
     settings.memory_store.max_size.take_if(|_| stored_default::is_memory_store_defaulted(cluster));
-    let claims = observed.claims_in_use(cluster.spec.replicas);
+    let claims = live.claims_in_use(cluster.spec.replicas);
     let mut limits = sizes(&cluster.spec, &settings, expansion::capacity(&claims))?;
-    let Some(before) = stored(observed) else { return Ok(limits) };
-    if has_pods_with_less_memory(cluster, observed) {
+    let Some(before) = stored(live) else { return Ok(limits) };
+    if has_pods_with_less_memory(cluster, live) {
         limits.memory = limits.memory.min(before.memory);
         limits.working_memory = limits.working_memory.into_iter().chain(before.working_memory).min();
     }
@@ -41,8 +42,8 @@ pub fn current(cluster: &NatsCluster, settings: &JetStream, observed: &Observed)
 }
 
 /// The limits in the configuration that was last written.
-fn stored(observed: &Observed) -> Option<Sizes> {
-    let options = check::load(&observed.config.as_ref()?.text).ok()?.jetstream;
+fn stored(live: &Resources) -> Option<Sizes> {
+    let options = check::load(&live.config.as_ref()?.text).ok()?.jetstream;
     let signed = |bytes: Option<u64>| i64::try_from(bytes?).ok();
     Some(Sizes {
         memory: signed(options.max_memory_store)?,
@@ -53,12 +54,12 @@ fn stored(observed: &Observed) -> Option<Sizes> {
 
 /// Whether a rollout has yet to give some pod the spec's memory limit. An up-to-date pod does not count even if an
 /// admission controller lowered its limit, because it would hold the old values forever.
-fn has_pods_with_less_memory(cluster: &NatsCluster, observed: &Observed) -> bool {
+fn has_pods_with_less_memory(cluster: &NatsCluster, live: &Resources) -> bool {
     let wanted = server::memory_limit(&stateful_set::resources(cluster));
-    let template = observed.stateful_set.as_ref().and_then(|set| set.spec.as_ref()?.template.spec.as_ref());
+    let template = live.stateful_set.as_ref().and_then(|set| set.spec.as_ref()?.template.spec.as_ref());
     let resources = template.and_then(|pod| server::server_container(pod)?.resources.as_ref());
-    let revision = observed.revision().filter(|_| resources.and_then(server::memory_limit) == wanted);
-    observed.servers.iter().any(|server| {
+    let revision = live.revision().filter(|_| resources.and_then(server::memory_limit) == wanted);
+    live.servers.iter().any(|server| {
         !server.stopping
             && revision.as_ref() != Some(&server.revision)
             && server.memory_limit.is_some_and(|limit| limit < wanted.unwrap_or(i64::MAX))
@@ -77,20 +78,20 @@ mod tests {
     const GI: i64 = 1 << 30;
 
     /// The limits of a cluster whose spec asks for 4Gi of memory and 200Gi of storage.
-    fn limits(replicas: i32, observed: &Observed) -> Sizes {
+    fn limits(replicas: i32, live: &Resources) -> Sizes {
         let spec = json!({
             "replicas": replicas, "jetstream": {}, "storage": {"volume": {"size": "200Gi"}},
             "resources": {"limits": {"memory": "4Gi"}},
         });
         let cluster = NatsCluster::new("c", serde_json::from_value(spec).unwrap());
-        current(&cluster, cluster.jetstream().unwrap(), observed).unwrap()
+        current(&cluster, cluster.jetstream().unwrap(), live).unwrap()
     }
 
-    fn configured(file: i64) -> Observed {
+    fn configured(file: i64) -> Resources {
         let text =
             format!("jetstream {{max_memory_store: 64MB, max_working_memory: 32MB, max_file_store: {file}}}");
         let config = Stored { text, ..Stored::default() };
-        Observed { config: Some(config), ..Observed::default() }
+        Resources { config: Some(config), ..Resources::default() }
     }
 
     #[test]
@@ -106,12 +107,12 @@ mod tests {
                 memory_limit: Some(*limit),
                 ..Server::default()
             };
-            let observed = Observed {
+            let live = Resources {
                 stateful_set: serde_json::from_value(set).unwrap(),
                 servers: pods.iter().map(server).collect(),
                 ..configured(GI)
             };
-            let limits = limits(2, &observed);
+            let limits = limits(2, &live);
             (limits.memory / MI, limits.working_memory.unwrap() / MI)
         };
         let (small, large) = (("256Mi", 256 * MI), ("4Gi", 4 * GI));
@@ -132,7 +133,7 @@ mod tests {
         };
         let file = |replicas, before| {
             let claims = vec![claim(0, "200Gi"), claim(1, "100Gi")];
-            limits(replicas, &Observed { claims, ..configured(before * GI) }).file.unwrap() / GI
+            limits(replicas, &Resources { claims, ..configured(before * GI) }).file.unwrap() / GI
         };
         assert_eq!(file(1, 85), 170, "the second PVC is unused");
         assert_eq!(file(2, 170), 170, "a scale-up is about to resize it");

@@ -5,13 +5,12 @@ use std::sync::Arc;
 
 use crd::NatsCluster;
 use k8s_openapi::api::core::v1::Secret;
-use k8s_openapi::jiff::Timestamp;
 use kube::{Api, ResourceExt};
 
 use super::render::{Login, RouteLogin};
 use super::{auth, token_keys};
 use crate::cluster::links;
-use crate::cluster::pki::certificates;
+use crate::cluster::observed::Observed;
 use crate::context::Context;
 use crate::credentials::{
     self, GENERATED_COST, OPERATOR_USER, Seeds, manager_password, manager_user, without_line_end,
@@ -20,7 +19,6 @@ use crate::digest;
 use crate::error::Error;
 use crate::kubernetes::secrets::{missing, named};
 use crate::live::jwts;
-use crate::live::resources::Observed;
 use crate::nats::trust;
 use crate::objects::files::{self, TlsFiles};
 use crate::objects::identity::{Identity, prune_protection};
@@ -46,26 +44,44 @@ pub struct Material {
     pub tls: Vec<TlsFiles>,
     /// Hash of the certificates and token keys.
     pub certificates_hash: String,
-    /// The certificates of the built-in CA, if a listener uses it.
-    pub authority: Option<String>,
     /// Keys of encryption at rest: the present one and the one before.
     pub store_keys: (Option<String>, Option<String>),
 }
 
-/// Makes what is missing and reads what is named. Updates `observed` with what it made.
+impl Material {
+    /// Leaves out the leafnode remotes that the servers would reject, and records why in `observed`. Needs the
+    /// NatsAccounts.
+    ///
+    /// # Errors
+    /// If a new cluster has to wait for its hub.
+    pub fn check_remotes(&mut self, observed: &mut Observed<'_>) -> Result<(), Error> {
+        let (spec, auth) = (&observed.cluster.spec, &observed.cluster.spec.auth);
+        observed.remotes.check_leafnodes(|name| match auth.jwt {
+            Some(_) => name.starts_with('A') && nkeys::KeyPair::from_public_key(name).is_ok(),
+            None => {
+                name == auth.system_account
+                    || auth.accounts.iter().any(|account| account.name == name)
+                    || self.auth.accounts.contains_key(name)
+            }
+        });
+        self.links.remotes.leafnodes.clone_from(&observed.remotes.leafnodes);
+        let live = &observed.live;
+        if live.stateful_set.is_some() || !live.servers.is_empty() || !live.claims.is_empty() {
+            return Ok(());
+        }
+        let system = self.auth.jwt.as_ref().map_or(&auth.system_account, |jwt| &jwt.system_account);
+        observed.remotes.check_first_start(spec, system)
+    }
+}
+
+/// Reads the Secrets that the spec names and hashes the passwords.
 ///
 /// # Errors
 /// When a named Secret is not there, or the API server does not answer.
-pub async fn gather(
-    context: &Context,
-    identity: &Identity,
-    cluster: &NatsCluster,
-    observed: &mut Observed,
-    now: Timestamp,
-) -> Result<Material, Error> {
-    let operator = operator_secret(context, identity, observed).await?;
-    let authority = certificates::issue(context, identity, cluster, observed, now).await?;
-    let field = |key: &str| text(&operator, key).ok_or_else(|| missing(&operator.name_any(), key));
+pub async fn gather(context: &Context, observed: &Observed<'_>) -> Result<Material, Error> {
+    let Observed { cluster, identity, .. } = *observed;
+    let operator = observed.live.operator.as_ref().ok_or(Error::Incomplete("operator Secret"))?;
+    let field = |key: &str| text(operator, key).ok_or_else(|| missing(&operator.name_any(), key));
     let (user, password, seed) = (field("username")?, field("password")?, field("salt")?);
     let mut plain = user_passwords(context, identity, cluster).await?;
     for account in auth::inline_accounts(cluster) {
@@ -80,7 +96,7 @@ pub async fn gather(
     let keys = token_keys::current(context, cluster, observed).await?;
     let certificates_hash = files_hash(observed, keys.as_ref().map(|keys| keys.text.as_str()))?;
     let auth = auth::Sources {
-        jwt: jwts::trust(cluster, observed.jwts.as_ref())?,
+        jwt: jwts::trust(cluster, observed.live.jwts.as_ref())?,
         issuer: keys.as_ref().map(|keys| keys.issuer.clone()),
         ..auth::Sources::default()
     };
@@ -92,9 +108,8 @@ pub async fn gather(
         token_keys: keys.map(|keys| keys.text),
         routes: route_login(context, identity, cluster).await?,
         links: link_inputs(context, cluster, observed).await?,
-        tls: observed.certificates.iter().map(|(files, _)| files.clone()).collect(),
+        tls: observed.live.certificates.iter().map(|(files, _)| files.clone()).collect(),
         certificates_hash,
-        authority,
         store_keys: store_keys(context, identity, cluster).await?,
     })
 }
@@ -102,18 +117,18 @@ pub async fn gather(
 async fn link_inputs(
     context: &Context,
     cluster: &NatsCluster,
-    observed: &Observed,
+    observed: &Observed<'_>,
 ) -> Result<links::render::Inputs, Error> {
     let mut remotes = observed.remotes.clone();
     let gateway_login = links::resolve::gateway_passwords(context, cluster, &mut remotes).await?;
-    let gateway = observed.certificates.iter().find(|(files, _)| files.listener == files::GATEWAY);
+    let gateway = observed.live.certificates.iter().find(|(files, _)| files.listener == files::GATEWAY);
     let gateway_ca = gateway.and_then(|(files, secret)| text(secret.as_ref()?, files.ca_key.as_ref()?));
     Ok(links::render::Inputs { remotes, gateway_login, gateway_ca: gateway_ca.unwrap_or_default() })
 }
 
-fn check_operator_certificate(cluster: &NatsCluster, observed: &Observed) -> Result<(), Error> {
+fn check_operator_certificate(cluster: &NatsCluster, observed: &Observed<'_>) -> Result<(), Error> {
     let Some(name) = cluster.operator_certificate() else { return Ok(()) };
-    let secret = observed.operator_certificate.as_ref().ok_or_else(|| Error::Secret {
+    let secret = observed.live.operator_certificate.as_ref().ok_or_else(|| Error::Secret {
         name: name.to_owned(),
         problem: "does not exist: create it or correct the name".to_owned(),
     })?;
@@ -124,8 +139,12 @@ fn check_operator_certificate(cluster: &NatsCluster, observed: &Observed) -> Res
 }
 
 /// Keeps Argo CD from pruning generated Secrets that have no owner reference.
-async fn protect_retained(context: &Context, identity: &Identity, observed: &Observed) -> Result<(), Error> {
-    for secret in observed.operator.iter().chain(&observed.authority) {
+async fn protect_retained(
+    context: &Context,
+    identity: &Identity,
+    observed: &Observed<'_>,
+) -> Result<(), Error> {
+    for secret in observed.live.operator.iter().chain(&observed.live.authority) {
         let missing = prune_protection(secret.annotations());
         if secret.owner_references().is_empty() && !missing.is_empty() {
             let change = serde_json::json!({ "metadata": { "annotations": missing } });
@@ -135,20 +154,18 @@ async fn protect_retained(context: &Context, identity: &Identity, observed: &Obs
     Ok(())
 }
 
-/// The operator's own password and the seed of all salts, made at the first pass.
-async fn operator_secret(
-    context: &Context,
-    identity: &Identity,
-    observed: &mut Observed,
-) -> Result<Secret, Error> {
-    if let Some(secret) = &observed.operator {
-        return Ok(secret.clone());
+/// Creates the Secret with the operator's password and the seed of all salts, unless it exists.
+///
+/// # Errors
+/// If the write fails.
+pub async fn create_operator_secret(context: &Context, observed: &mut Observed<'_>) -> Result<(), Error> {
+    if observed.live.operator.is_none() {
+        let identity = observed.identity;
+        let fresh =
+            secrets::operator(identity, OPERATOR_USER, &credentials::generate(), &credentials::generate());
+        observed.live.operator = Some(context.writer.create(&identity.namespace, &fresh).await?);
     }
-    let fresh =
-        secrets::operator(identity, OPERATOR_USER, &credentials::generate(), &credentials::generate());
-    let created = context.writer.create(&identity.namespace, &fresh).await?;
-    observed.operator = Some(created.clone());
-    Ok(created)
+    Ok(())
 }
 
 /// The passwords of all users, as they lie in their Secrets.
@@ -244,9 +261,9 @@ async fn store_keys(
 }
 
 /// Hash of every file that servers read beside the configuration itself.
-fn files_hash(observed: &Observed, token_keys: Option<&str>) -> Result<String, Error> {
+fn files_hash(observed: &Observed<'_>, token_keys: Option<&str>) -> Result<String, Error> {
     let mut parts = Vec::new();
-    for (files, secret) in &observed.certificates {
+    for (files, secret) in &observed.live.certificates {
         let Some(secret) = secret else {
             return Err(Error::Secret {
                 name: files.secret.clone(),

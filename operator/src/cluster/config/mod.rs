@@ -3,6 +3,7 @@
 pub mod additional;
 pub mod auth;
 pub mod check;
+pub mod conditions;
 pub mod entries;
 pub mod jetstream;
 pub mod limits;
@@ -12,3 +13,145 @@ pub mod reload;
 pub mod render;
 pub mod token_keys;
 pub mod zones;
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::core::v1::Secret;
+use material::Material;
+
+use super::observed::Observed;
+use crate::context::Context;
+use crate::digest;
+use crate::error::Error;
+use crate::nats::trust;
+use crate::objects::{files, secrets};
+
+/// The configuration that the servers should run.
+#[derive(Clone, Debug, Default)]
+pub struct Wanted {
+    /// The hash of the whole configuration.
+    pub hash: String,
+    /// Changes when the servers need a restart.
+    pub restart_hash: String,
+    /// The options that changed `restart_hash` in this reconcile.
+    pub restart_fields: Vec<String>,
+    /// The server tags that all servers share.
+    pub tags: Vec<String>,
+}
+
+/// A rendered and validated configuration.
+pub struct Plan {
+    /// Its hashes.
+    pub wanted: Wanted,
+    /// The Secret that the pods mount.
+    secret: Box<Secret>,
+}
+
+/// What a reconcile did about the configuration.
+#[derive(Default)]
+pub struct Outcome {
+    /// The planned configuration.
+    pub wanted: Option<Wanted>,
+    /// Why a server has no zone tag.
+    pub zone_problem: Option<String>,
+    /// The progress of the reload.
+    pub reload: Option<reload::Progress>,
+    /// The pod that rejected the reload, and its error.
+    pub refused: Option<(String, String)>,
+    /// Whether a server reloaded its configuration.
+    pub reloaded: bool,
+}
+
+/// Renders the configuration with routes to this many `servers`, and decides whether it needs a restart.
+///
+/// # Errors
+/// If the spec is invalid, or a server would reject the result.
+pub fn plan(
+    observed: &Observed<'_>,
+    material: &Material,
+    servers: i32,
+    cluster_domain: &str,
+) -> Result<Plan, Error> {
+    let jetstream = jetstream_inputs(observed, material)?;
+    let inputs = render::Inputs {
+        jetstream: jetstream.as_ref(),
+        servers,
+        cluster_domain,
+        operator: &material.operator,
+        passwords: &material.passwords,
+        auth: &material.auth,
+        routes: material.routes.as_ref(),
+        tls: &material.tls,
+        certificates_hash: &material.certificates_hash,
+        links: &material.links,
+    };
+    let rendered = render::render(observed.identity, observed.cluster, &inputs)?;
+    let options = check::load(&rendered.text)?;
+    let mut layout = files::layout(&material.tls);
+    layout.extend(observed.cluster.zone_tag().map(|_| files::SERVER_CONFIG));
+    layout.extend(material.token_keys.as_ref().map(|_| files::TOKEN_KEYS));
+    layout.extend(observed.cluster.spec.is_linked().then_some("links"));
+    let (restart_fields, base) = match &observed.live.config {
+        // Stored next to the text it belongs to, so that a pass that dies in between loses nothing.
+        Some(stored) => {
+            let fields = check::restart_fields(&stored.text, &options);
+            let base = stored.restart_hash.split_once('-').map(|(base, _)| base.to_owned());
+            (fields, base)
+        }
+        None => (Vec::new(), None),
+    };
+    let base = base.filter(|_| restart_fields.is_empty()).unwrap_or_else(|| rendered.hash.clone());
+    let restart_hash = format!("{base}-{}", digest::hash(&[&layout]));
+    let wanted = Wanted { hash: rendered.hash, restart_hash, restart_fields, tags: options.server_tags };
+    let secret = secret(observed, material, (&rendered.text, rendered.files), &wanted)?;
+    Ok(Plan { wanted, secret: Box::new(secret) })
+}
+
+/// Writes the configuration Secret. Running servers read it at their next [`reload`].
+///
+/// # Errors
+/// If the write fails.
+pub async fn apply(context: &Context, observed: &Observed<'_>, plan: &Plan) -> Result<(), Error> {
+    context.writer.apply(&observed.identity.namespace, plan.secret.as_ref()).await.map(drop)
+}
+
+fn secret(
+    observed: &Observed<'_>,
+    material: &Material,
+    (text, mut files): (&str, BTreeMap<String, String>),
+    wanted: &Wanted,
+) -> Result<Secret, Error> {
+    let live = &observed.live;
+    let known = live.config.as_ref().map_or("", |stored| stored.known.as_str());
+    let known = live
+        .client_certificate()
+        .map(|chain| trust::remember(&chain, known))
+        .transpose()?
+        .unwrap_or_default();
+    // Outdated pods still mount the keys after ServiceAccount login is turned off.
+    let token_keys = material.token_keys.as_ref().or(live.token_keys.as_ref());
+    files.extend(token_keys.map(|keys| (files::TOKEN_KEYS.to_owned(), keys.clone())));
+    files.extend(observed.remotes.gateway_cas().map(|(name, ca)| (name, ca.to_owned())));
+    let mut secret = secrets::config(observed.identity, text, &known, (&wanted.hash, &wanted.restart_hash));
+    for (name, text) in &files {
+        secret.data.get_or_insert_default().extend(secrets::data([(name, text)]));
+    }
+    Ok(secret)
+}
+
+/// What streams may use of the volumes that are there, and the keys they are stored under.
+fn jetstream_inputs(
+    observed: &Observed<'_>,
+    material: &Material,
+) -> Result<Option<jetstream::Inputs>, Error> {
+    let Some(settings) = observed.cluster.jetstream() else {
+        return Ok(None);
+    };
+    let (key, previous_key) = material.store_keys.clone();
+    Ok(Some(jetstream::Inputs {
+        sizes: limits::current(observed.cluster, settings, &observed.live)?,
+        key,
+        previous_key,
+        cluster_id: observed.raft.as_ref().and_then(|health| health.meta.cluster_id.clone()),
+    }))
+}

@@ -1,6 +1,13 @@
 //! Bringing a changed configuration into running servers, one after another, with proof from each.
 
+use crd::annotation;
+
+use super::{Outcome, Wanted};
+use crate::cluster::observed::Observed;
+use crate::context::Context;
+use crate::error::Error;
 use crate::live::server::Server;
+use crate::nats::system::{self, Reloaded, Report};
 
 /// What the servers say about the configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,10 +55,91 @@ pub fn next(servers: &[Server], hash: &str, restart_hash: &str) -> Progress {
     if silent.is_empty() { Progress::Applied } else { Progress::Silent { pods: silent } }
 }
 
+/// Writes the hash on the pods, which makes their kubelets refresh the mounted files.
+///
+/// # Errors
+/// If a write fails.
+pub async fn annotate_pods(
+    context: &Context,
+    observed: &mut Observed<'_>,
+    wanted: &Wanted,
+) -> Result<(), Error> {
+    for server in observed.live.servers.iter_mut().filter(|server| !server.stopping) {
+        if server.annotated_hash.as_deref() == Some(wanted.hash.as_str()) {
+            continue;
+        }
+        let writer = &context.writer;
+        let namespace = &observed.identity.namespace;
+        writer.annotate_pod(namespace, &server.pod, annotation::CONFIG_HASH, &wanted.hash).await?;
+        server.annotated_hash = Some(wanted.hash.clone());
+    }
+    Ok(())
+}
+
+/// Reloads the servers that run another configuration, one after another, and stops at the first that does not prove it.
+///
+/// # Errors
+/// If a certificate is invalid.
+pub async fn apply(
+    context: &Context,
+    observed: &mut Observed<'_>,
+    wanted: &Wanted,
+    outcome: &mut Outcome,
+) -> Result<(), Error> {
+    let Some(access) = observed.access()? else {
+        return Ok(());
+    };
+    loop {
+        let progress = next(&observed.live.servers, &wanted.hash, &wanted.restart_hash);
+        outcome.reload = Some(progress.clone());
+        let Progress::Reload { pod } = progress else {
+            return Ok(());
+        };
+        let Some(server) = observed.live.servers.iter_mut().find(|server| server.pod == pod) else {
+            return Ok(());
+        };
+        let Some(target) = access.target(server) else {
+            return Ok(());
+        };
+        let answer = system::reload(&target).await;
+        if let Ok(Reloaded::Done(report)) = &answer {
+            server.report = Some(Report::clone(report));
+        }
+        let proved = server.runs(&wanted.hash);
+        let word = match &answer {
+            Ok(Reloaded::Refused(_)) => "refused",
+            _ if proved => "applied",
+            _ => "failed",
+        };
+        let labels = [observed.identity.namespace.as_str(), observed.identity.name.as_str(), word];
+        context.metrics.reloads.with_label_values(&labels).inc();
+        match answer {
+            Ok(Reloaded::Done(_)) if proved => {
+                tracing::info!(
+                    cluster = observed.identity.name,
+                    pod,
+                    hash = wanted.hash,
+                    "server reloaded its configuration"
+                );
+                outcome.reloaded = true;
+            }
+            // The file has not reached the pod yet.
+            Ok(Reloaded::Done(_)) => return Ok(()),
+            Ok(Reloaded::Refused(text)) => {
+                outcome.refused = Some((pod, text));
+                return Ok(());
+            }
+            Err(error) => {
+                tracing::debug!(pod, %error, "a server did not answer the reload");
+                return Ok(());
+            }
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::nats::system::Report;
 
     fn server(pod: &str, hash: Option<&str>, restart_hash: &str) -> Server {
         Server {

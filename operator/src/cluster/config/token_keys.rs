@@ -7,9 +7,9 @@ use crd::NatsCluster;
 use kube::Client;
 use serde_json::{Value, json};
 
+use crate::cluster::observed::Observed;
 use crate::context::Context;
 use crate::error::{Error, describe};
-use crate::live::resources::Observed;
 
 /// The issuer and its keys.
 pub struct Keys {
@@ -26,7 +26,7 @@ pub struct Keys {
 pub async fn current(
     context: &Context,
     cluster: &NatsCluster,
-    observed: &Observed,
+    observed: &Observed<'_>,
 ) -> Result<Option<Keys>, Error> {
     if cluster.spec.auth.service_accounts.is_none() {
         return Ok(None);
@@ -35,7 +35,7 @@ pub async fn current(
         Ok(keys) => return Ok(Some(keys)),
         Err(problem) => Error::TokenKeys(problem),
     };
-    let stored = observed.token_keys.as_ref().and_then(|text| serde_json::from_str::<Value>(text).ok());
+    let stored = observed.live.token_keys.as_ref().and_then(|text| serde_json::from_str::<Value>(text).ok());
     let Some(keys) = stored.and_then(|stored| combine(&stored, &stored)) else { return Err(error) };
     tracing::warn!(%error, "using the stored ServiceAccount token keys");
     Ok(Some(keys))

@@ -8,21 +8,21 @@ use crd::annotation;
 use k8s_openapi::api::core::v1::Node;
 use kube::{Api, ResourceExt};
 
-use crate::cluster::pass::Pass;
+use crate::cluster::observed::Observed;
+use crate::context::Context;
 use crate::error::Error;
-use crate::live::server::Server;
 
 /// Annotates every scheduled pod with `shared_tags` plus its zone tag. Returns a message if a zone is unknown.
 pub async fn tag(
-    pass: &Pass<'_>,
-    servers: &mut [Server],
+    context: &Context,
+    observed: &mut Observed<'_>,
     shared_tags: &[String],
 ) -> Result<Option<String>, Error> {
-    let Some(settings) = pass.cluster.zone_tag() else { return Ok(None) };
-    let nodes: Api<Node> = Api::all(pass.context.client.clone());
+    let Some(settings) = observed.cluster.zone_tag() else { return Ok(None) };
+    let nodes: Api<Node> = Api::all(context.client.clone());
     let key = &settings.topology_key;
     let mut problem = None;
-    for server in servers.iter_mut().filter(|server| !server.stopping) {
+    for server in observed.live.servers.iter_mut().filter(|server| !server.stopping) {
         let Some(node) = &server.node else { continue };
         server.zone = match nodes.get_metadata_opt(node).await {
             Ok(found) => found.and_then(|found| found.labels().get(key).cloned()),
@@ -42,9 +42,9 @@ pub async fn tag(
         tags.push(format!("{}{zone}", settings.prefix));
         let text = lang::render(&Value::from([("server_tags", tags.clone())]));
         if server.own_config.as_ref() != Some(&text) {
-            let writer = &pass.context.writer;
+            let writer = &context.writer;
             writer
-                .annotate_pod(&pass.identity.namespace, &server.pod, annotation::SERVER_CONFIG, &text)
+                .annotate_pod(&observed.identity.namespace, &server.pod, annotation::SERVER_CONFIG, &text)
                 .await?;
         }
         server.wanted_tags = Some(tags);

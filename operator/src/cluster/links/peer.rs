@@ -1,6 +1,7 @@
 //! The NatsCluster behind a `clusterRef`. A [`Peer`] exists only for a cluster that has allowed the reference.
 
 use crd::NatsCluster;
+use crd::conditions::Reason;
 use crd::jetstream::account::{AllowedNamespaces, NamespaceFacts};
 use crd::nats_account::Key;
 use k8s_openapi::api::core::v1::Namespace;
@@ -109,7 +110,7 @@ impl Peer {
                      connect by urls if a public CA signs it",
                     Key::of(&self.0)
                 );
-                Err(Problem::new("ClusterNotReady", message).into())
+                Err(Problem::new(Reason::ClusterNotReady, message).into())
             }
             Err(error) => Err(error.into()),
         }
@@ -129,7 +130,7 @@ impl Peer {
     }
 
     pub(super) fn incompatible(&self, problem: &str) -> Problem {
-        Problem::new("Incompatible", format!("NatsCluster `{}` {problem}", Key::of(&self.0)))
+        Problem::new(Reason::Incompatible, format!("NatsCluster `{}` {problem}", Key::of(&self.0)))
     }
 }
 
@@ -158,12 +159,15 @@ async fn find(context: &Context, key: &Key) -> Result<Option<NatsCluster>, Error
 fn denied(own: &Key, target: &Key, exists: bool, remedy: &str) -> Problem {
     if own.namespace != target.namespace {
         let message = format!("NatsCluster `{target}` does not exist or does not allow this link: {remedy}");
-        Problem::new("GrantMissing", message)
+        Problem::new(Reason::GrantMissing, message)
     } else if exists {
-        Problem::new("GrantMissing", format!("NatsCluster `{target}` does not allow this link: {remedy}"))
+        Problem::new(
+            Reason::GrantMissing,
+            format!("NatsCluster `{target}` does not allow this link: {remedy}"),
+        )
     } else {
         Problem::new(
-            "ClusterMissing",
+            Reason::ClusterMissing,
             format!("NatsCluster `{target}` not found: create it or correct the name"),
         )
     }

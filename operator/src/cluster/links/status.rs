@@ -1,7 +1,7 @@
 //! The state of each link, from what the servers report. Pure. No other decision depends on it, so a link that is
 //! down delays neither rollouts nor readiness.
 
-use crd::conditions::{Finding, Status, finding};
+use crd::conditions::{ConditionType, Finding, Reason, Status, finding};
 use crd::nats_cluster::status::{Link, LinkType};
 use kube::runtime::events::{Event, EventType};
 
@@ -10,18 +10,11 @@ use crate::events;
 use crate::live::server::{Server, count};
 use crate::nats::links::Connections;
 
-/// The type of the condition.
-pub const CONDITION: &str = "LinksConnected";
-const CONNECTED: &str = "Connected";
-const PARTIAL: &str = "PartiallyConnected";
-const DISCONNECTED: &str = "Disconnected";
-const NO_SERVERS: &str = "NoServers";
-
 /// One link, with a reason that can go into a condition.
 struct State<'a> {
     type_: LinkType,
     name: &'a str,
-    reason: &'static str,
+    reason: Reason,
     connected: i32,
     message: String,
 }
@@ -43,7 +36,7 @@ pub fn assess(remotes: &Remotes, servers: &[Server]) -> (Vec<Link>, Finding) {
     let entry = |state: &State<'_>| Link {
         type_: state.type_,
         name: state.name.to_owned(),
-        state: state.reason.to_owned(),
+        state: state.reason.as_str().to_owned(),
         connected_servers: state.connected,
         message: state.message.clone(),
     };
@@ -60,32 +53,41 @@ fn state<'a>(
     let connected = count(servers, |server| server.links.as_ref().is_some_and(&is_connected));
     let (reason, message) = match target {
         Err(problem) => (problem.reason, problem.message.clone()),
-        Ok(_) if answering == 0 => (NO_SERVERS, "no server answers".to_owned()),
-        Ok(urls) if connected == 0 => {
-            (DISCONNECTED, format!("no server is connected to {urls}; the servers' logs give the cause"))
-        }
-        Ok(urls) if connected < answering => {
-            (PARTIAL, format!("{connected} of {answering} servers are connected to {urls}"))
-        }
-        Ok(urls) => (CONNECTED, format!("connected to {urls}")),
+        Ok(_) if answering == 0 => (Reason::NoServers, "no server answers".to_owned()),
+        Ok(urls) if connected == 0 => (
+            Reason::Disconnected,
+            format!("no server is connected to {urls}; the servers' logs give the cause"),
+        ),
+        Ok(urls) if connected < answering => (
+            Reason::PartiallyConnected,
+            format!("{connected} of {answering} servers are connected to {urls}"),
+        ),
+        Ok(urls) => (Reason::Connected, format!("connected to {urls}")),
     };
     State { type_, name, reason, connected, message }
 }
 
 /// Takes the reason of the worst link, and lists all that are not connected.
 fn condition(states: &[State<'_>]) -> Finding {
-    let ranks = [DISCONNECTED, PARTIAL, NO_SERVERS, CONNECTED];
+    let ranks = [Reason::Disconnected, Reason::PartiallyConnected, Reason::NoServers, Reason::Connected];
     let Some(worst) = states.iter().min_by_key(|it| ranks.iter().position(|rank| *rank == it.reason)) else {
-        return finding(CONDITION, true, "NoLinks", "the cluster has no remotes");
+        return finding(ConditionType::LinksConnected, true, Reason::NoLinks, "the cluster has no remotes");
     };
     let status = match worst.reason {
-        CONNECTED => return finding(CONDITION, true, CONNECTED, "every link is connected"),
-        NO_SERVERS => Status::Unknown,
+        Reason::Connected => {
+            return finding(
+                ConditionType::LinksConnected,
+                true,
+                Reason::Connected,
+                "every link is connected",
+            );
+        }
+        Reason::NoServers => Status::Unknown,
         _ => Status::False,
     };
-    let down = states.iter().filter(|state| state.reason != CONNECTED);
+    let down = states.iter().filter(|state| state.reason != Reason::Connected);
     let messages: Vec<String> = down.map(|state| describe(state.type_, state.name, &state.message)).collect();
-    finding(CONDITION, status, worst.reason, messages.join("; "))
+    finding(ConditionType::LinksConnected, status, worst.reason, messages.join("; "))
 }
 
 fn describe(type_: LinkType, name: &str, message: &str) -> String {
@@ -99,15 +101,15 @@ fn describe(type_: LinkType, name: &str, message: &str) -> String {
 /// after its start causes none.
 #[must_use]
 pub fn transitions(old: &[Link], new: &[Link]) -> Vec<Event> {
-    let is_up = |state: &str| matches!(state, CONNECTED | PARTIAL);
+    let is_up = |state: Reason| matches!(state, Reason::Connected | Reason::PartiallyConnected);
     let event = |link: &Link| {
         let before = old.iter().find(|old| (old.type_, &old.name) == (link.type_, &link.name));
-        let before = before.map_or(NO_SERVERS, |old| old.state.as_str());
-        let (type_, reason) = match link.state.as_str() {
-            now if now == before || now == NO_SERVERS => return None,
+        let before = before.and_then(|old| Reason::parse(&old.state)).unwrap_or(Reason::NoServers);
+        let (type_, reason) = match Reason::parse(&link.state)? {
+            now if now == before || now == Reason::NoServers => return None,
             now if is_up(now) && is_up(before) => return None,
             now if is_up(now) => (EventType::Normal, "LinkUp"),
-            DISCONNECTED if !is_up(before) => return None,
+            Reason::Disconnected if !is_up(before) => return None,
             _ => (EventType::Warning, "LinkDown"),
         };
         // Events with the same action are merged into one series, which keeps only the first note.
@@ -125,7 +127,7 @@ mod tests {
     use crate::cluster::observed::remote::{Gateway, Hub, Leafnode};
 
     /// Each server is silent, or connected to the gateway `west` or not.
-    fn gateway(problem: Option<&'static str>, servers: &[Option<bool>]) -> (Vec<Link>, Finding) {
+    fn gateway(problem: Option<Reason>, servers: &[Option<bool>]) -> (Vec<Link>, Finding) {
         let problem = problem.map(|reason| Problem::new(reason, "why".to_owned()));
         let gateways = vec![Gateway { name: "west".to_owned(), problem, ..Gateway::default() }];
         let connections = |is_up: bool| Connections {
@@ -139,18 +141,18 @@ mod tests {
     #[test]
     fn only_servers_that_answer_count() {
         for (servers, status, reason) in [
-            (&[Some(true), None][..], Status::True, CONNECTED),
-            (&[Some(true), Some(false)], Status::False, PARTIAL),
-            (&[Some(false), None], Status::False, DISCONNECTED),
-            (&[None], Status::Unknown, NO_SERVERS),
+            (&[Some(true), None][..], Status::True, Reason::Connected),
+            (&[Some(true), Some(false)], Status::False, Reason::PartiallyConnected),
+            (&[Some(false), None], Status::False, Reason::Disconnected),
+            (&[None], Status::Unknown, Reason::NoServers),
         ] {
             let (links, condition) = gateway(None, servers);
             assert_eq!(
-                (condition.status, condition.reason, links[0].state.as_str()),
-                (status, reason, reason)
+                (condition.status, condition.reason, Reason::parse(&links[0].state)),
+                (status, reason, Some(reason))
             );
         }
-        assert_eq!(gateway(Some("GrantMissing"), &[None]).1.message, "gateway `west`: why");
+        assert_eq!(gateway(Some(Reason::GrantMissing), &[None]).1.message, "gateway `west`: why");
     }
 
     #[test]
@@ -163,7 +165,7 @@ mod tests {
         let links =
             Connections { hubs: [("$G".to_owned(), "b:7422".to_owned())].into(), ..Connections::default() };
         let (links, condition) = assess(&remotes, &[Server { links: Some(links), ..Server::default() }]);
-        assert_eq!([&links[0].state, &links[1].state], [DISCONNECTED, CONNECTED]);
+        assert_eq!([&links[0].state, &links[1].state], ["Disconnected", "Connected"]);
         assert!(condition.message.starts_with("leafnode remote `a`: no server is connected to tls://a;"));
     }
 
@@ -171,7 +173,8 @@ mod tests {
     fn events_mark_changes_but_not_starting_servers() {
         let links = |problem, servers: &[Option<bool>]| gateway(problem, servers).0;
         let (up, down) = (links(None, &[Some(true)]), links(None, &[Some(false)]));
-        let (partial, denied) = (links(None, &[Some(true), Some(false)]), links(Some("GrantMissing"), &[]));
+        let (partial, denied) =
+            (links(None, &[Some(true), Some(false)]), links(Some(Reason::GrantMissing), &[]));
         let reason = |old: &[Link], new: &[Link]| transitions(old, new).pop().map(|event| event.reason);
         assert_eq!(reason(&down, &up).as_deref(), Some("LinkUp"));
         assert_eq!(reason(&up, &down).as_deref(), Some("LinkDown"));

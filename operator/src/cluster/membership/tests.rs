@@ -10,8 +10,8 @@ use super::capacity::misfits;
 use super::changes::{self, Change};
 use crate::cluster::observed::health::{self, Health, State};
 use crate::cluster::rollout::plan::{self, Rollout, Step};
-use crate::cluster::storage::expansion::Claim;
 use crate::cluster::storage::recovery::{self, Recovery};
+use crate::live::pvc::Claim;
 use crate::live::server::Server;
 use crate::nats::system::{Group, JetStreamReport, Replica, Report};
 

@@ -1,5 +1,64 @@
-//! Everything that a reconcile knows about a cluster.
+//! Everything that a reconcile knows about a cluster: the input of every plan.
 
 pub mod health;
 pub mod rejection;
 pub mod remote;
+
+use crd::NatsCluster;
+use crd::conditions::{self, ConditionType, Reason};
+use crd::nats_cluster::jetstream::Volume;
+use health::Health;
+use k8s_openapi::jiff::Timestamp;
+use remote::Remotes;
+
+use crate::error::Error;
+use crate::live::access::Access;
+use crate::live::resources::Resources;
+use crate::objects::identity::Identity;
+
+/// The spec and the state of a cluster.
+pub struct Observed<'a> {
+    /// The NatsCluster, with the status of the previous reconcile.
+    pub cluster: &'a NatsCluster,
+    /// The names and labels of its objects.
+    pub identity: &'a Identity,
+    /// When the reconcile began.
+    pub now: Timestamp,
+    /// Its objects and servers. An `apply` records the responses to its writes here, for the plans that follow.
+    pub live: Resources,
+    /// Raft health; `None` without JetStream, and for a cluster that is and stays a single server.
+    pub raft: Option<Health>,
+    /// The resolved gateways and leafnode remotes.
+    pub remotes: Remotes,
+    /// Why the StatefulSet controller cannot create a missing pod.
+    pub rejection: Option<String>,
+}
+
+impl<'a> Observed<'a> {
+    /// A cluster of which only the Kubernetes objects are known.
+    #[must_use]
+    pub fn new(cluster: &'a NatsCluster, identity: &'a Identity, live: Resources, now: Timestamp) -> Self {
+        Self { cluster, identity, now, live, raft: None, remotes: Remotes::default(), rejection: None }
+    }
+
+    /// The PVC settings, if the servers use PVCs.
+    #[must_use]
+    pub fn volume(&self) -> Option<Volume> {
+        self.cluster.jetstream()?;
+        self.cluster.spec.storage.wanted_volume()
+    }
+
+    /// Access to the servers; `None` before the operator's login and the certificates exist.
+    ///
+    /// # Errors
+    /// If a certificate is invalid.
+    pub fn access(&self) -> Result<Option<Access>, Error> {
+        Access::new(self.identity, self.cluster, &self.live)
+    }
+
+    /// The reason that the previous reconcile gave a condition.
+    #[must_use]
+    pub fn previous(&self, type_: ConditionType) -> Option<Reason> {
+        conditions::reason(&self.cluster.status.as_ref()?.conditions, type_)
+    }
+}

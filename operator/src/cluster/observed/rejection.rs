@@ -11,8 +11,7 @@ use kube::{Api, Client, ResourceExt};
 use crate::error::describe;
 use crate::live::server::Server;
 
-/// The reason of the event, which also serves as the NatsCluster's phase.
-pub const FAILED_CREATE: &str = "FailedCreate";
+const FAILED_CREATE: &str = "FailedCreate";
 const SUCCESSFUL_CREATE: &str = "SuccessfulCreate";
 
 /// The controller's error, if a pod is missing because of it. Events are best effort, so a failure to read them

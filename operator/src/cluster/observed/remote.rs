@@ -1,5 +1,6 @@
 //! A remote with its references resolved.
 
+use crd::conditions::Reason;
 use crd::nats_cluster::NatsClusterSpec;
 use crd::nats_cluster::links::{LEAFNODE_PORT, LeafnodeRemote};
 
@@ -10,7 +11,7 @@ use crate::objects::files::GATEWAY;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
     /// The condition reason.
-    pub reason: &'static str,
+    pub reason: Reason,
     /// The cause and the remedy.
     pub message: String,
 }
@@ -18,7 +19,7 @@ pub struct Problem {
 impl Problem {
     /// A problem with this reason.
     #[must_use]
-    pub const fn new(reason: &'static str, message: String) -> Self {
+    pub const fn new(reason: Reason, message: String) -> Self {
         Self { reason, message }
     }
 }
@@ -164,11 +165,11 @@ impl Remotes {
             if leafnode.spec.account.is_some() && !has_account(&account) {
                 let message =
                     format!("the cluster has no account `{account}`: create it or correct the name");
-                leafnode.hub = Err(Problem::new("AccountMissing", message));
+                leafnode.hub = Err(Problem::new(Reason::AccountMissing, message));
             } else if let Some((name, ..)) = seen.iter().find(|it| it.1 == account && it.2 == address) {
                 let message =
                     format!("remote `{name}` already connects this account to {address}: remove one");
-                leafnode.hub = Err(Problem::new("Conflict", message));
+                leafnode.hub = Err(Problem::new(Reason::Conflict, message));
             } else {
                 seen.push((leafnode.spec.name.clone(), account, address));
             }
@@ -208,6 +209,9 @@ mod tests {
         let mut remotes = Remotes { leafnodes, ..Remotes::default() };
         remotes.check_leafnodes(|account| account == "A");
         let reasons = remotes.leafnodes.iter().map(|it| it.hub.as_ref().err().map(|problem| problem.reason));
-        assert_eq!(reasons.collect::<Vec<_>>(), [None, Some("AccountMissing"), Some("Conflict"), None]);
+        assert_eq!(
+            reasons.collect::<Vec<_>>(),
+            [None, Some(Reason::AccountMissing), Some(Reason::Conflict), None]
+        );
     }
 }

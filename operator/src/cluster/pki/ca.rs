@@ -11,14 +11,12 @@ use kube::ResourceExt;
 use kube::runtime::events::EventType;
 use serde_json::{Value, json};
 
-use crate::cluster::pass::Pass;
+use crate::cluster::observed::Observed;
 use crate::context::Context;
 use crate::error::Error;
 use crate::events;
-use crate::live::resources::Observed;
 use crate::live::server::count;
 use crate::objects::files;
-use crate::objects::identity::Identity;
 use crate::objects::secrets::{self, text};
 use crate::x509::{self, KeyedCertificate};
 
@@ -62,9 +60,9 @@ impl Step {
 
 /// The step of the running rotation.
 #[must_use]
-pub fn step(observed: &Observed) -> Option<Step> {
-    observed.certificates.iter().find(|(files, _)| files.builtin)?;
-    let data = observed.authority.as_ref()?.data.as_ref()?;
+pub fn step(observed: &Observed<'_>) -> Option<Step> {
+    observed.live.certificates.iter().find(|(files, _)| files.builtin)?;
+    let data = observed.live.authority.as_ref()?.data.as_ref()?;
     [(NEXT_CERTIFICATE, Step::Announcing), (PREVIOUS_CERTIFICATE, Step::Switching)]
         .into_iter()
         .find_map(|(key, step)| data.contains_key(key).then_some(step))
@@ -74,15 +72,10 @@ pub fn step(observed: &Observed) -> Option<Step> {
 ///
 /// # Errors
 /// If the Secret is incomplete or cannot be written.
-pub async fn load(
-    context: &Context,
-    identity: &Identity,
-    cluster: &NatsCluster,
-    observed: &mut Observed,
-    now: Timestamp,
-) -> Result<Authority, Error> {
+pub async fn load(context: &Context, observed: &mut Observed<'_>) -> Result<Authority, Error> {
+    let Observed { cluster, identity, now, .. } = *observed;
     let requested = cluster.annotation(annotation::ROTATE_CA_AT);
-    let mut secret = match observed.authority.clone() {
+    let mut secret = match observed.live.authority.clone() {
         Some(secret) => secret,
         None => {
             let made = x509::new_authority(&identity.name, now)?;
@@ -95,12 +88,7 @@ pub async fn load(
     };
     let signer =
         KeyedCertificate { certificate: field(&secret, "tls.crt")?, key: field(&secret, "tls.key")? };
-    let handled = secret.annotations().get(annotation::ROTATE_CA_AT).map(String::as_str);
-    // A CA that was put there by something else is also renewed by it.
-    let is_generated = secret.labels().contains_key(crd::CLUSTER_LABEL);
-    let is_due = (requested.is_some() && requested != handled)
-        || (is_generated && x509::read(&signer.certificate)?.not_after < now + RENEW_BEFORE);
-    if is_due && step(observed).is_none() {
+    if is_rotation_due(&secret, &signer, requested, now)? && step(observed).is_none() {
         let next = x509::new_authority(&identity.name, now)?;
         let mut change = json!({ "stringData": { NEXT_CERTIFICATE: next.certificate, NEXT_KEY: next.key } });
         change["metadata"]["annotations"][annotation::ROTATE_CA_AT] = json!(requested);
@@ -109,25 +97,49 @@ pub async fn load(
     }
     let others = [NEXT_CERTIFICATE, PREVIOUS_CERTIFICATE].into_iter().filter_map(|key| text(&secret, key));
     let bundle = [signer.certificate.clone()].into_iter().chain(others).collect();
-    observed.authority = Some(secret);
+    observed.live.authority = Some(secret);
     Ok(Authority { signer, bundle })
 }
 
-/// Ends the current step if it is complete. `hash` is that of the configuration with this step's certificates.
+/// Whether the user has `requested` a rotation that was not handled yet, or the CA expires soon.
+fn is_rotation_due(
+    secret: &Secret,
+    signer: &KeyedCertificate,
+    requested: Option<&str>,
+    now: Timestamp,
+) -> Result<bool, Error> {
+    let handled = secret.annotations().get(annotation::ROTATE_CA_AT).map(String::as_str);
+    // A CA that was put there by something else is also renewed by it.
+    let is_generated = secret.labels().contains_key(crd::CLUSTER_LABEL);
+    Ok((requested.is_some() && requested != handled)
+        || (is_generated && x509::read(&signer.certificate)?.not_after < now + RENEW_BEFORE))
+}
+
+/// The end of a rotation step.
+pub struct Transition {
+    /// The merge patch for the CA's Secret.
+    change: Value,
+    reason: &'static str,
+    note: &'static str,
+}
+
+/// Plans the end of the current step, if it is complete. `hash` is that of the configuration with this step's certificates.
 ///
 /// # Errors
-/// If the Secret is incomplete or cannot be written.
-pub async fn advance(pass: &Pass<'_>, observed: &Observed, hash: &str) -> Result<(), Error> {
-    let (Some(step), Some(secret)) = (step(observed), &observed.authority) else { return Ok(()) };
+/// If the Secret is incomplete.
+pub fn plan(observed: &Observed<'_>, hash: &str) -> Result<Option<Transition>, Error> {
+    let (Some(step), Some(secret)) = (step(observed), &observed.live.authority) else { return Ok(None) };
     let since = secret.annotations().get(STEP_SINCE).and_then(|text| text.parse::<Timestamp>().ok());
     let current = field(secret, "tls.crt")?;
     // Nobody can connect with an expired CA, so waiting would only prolong the outage.
-    let has_expired = x509::read(&current)?.not_after < pass.now;
+    let has_expired = x509::read(&current)?.not_after < observed.now;
     let is_waiting =
-        since.is_some_and(|since| pass.now.duration_since(since) < overlap(pass.cluster, observed));
-    let running = count(&observed.servers, |server| server.runs(hash));
-    if (is_waiting && !has_expired) || running < count(&observed.servers, |_| true).max(observed.size()) {
-        return Ok(());
+        since.is_some_and(|since| observed.now.duration_since(since) < overlap(observed.cluster, observed));
+    let running = count(&observed.live.servers, |server| server.runs(hash));
+    if (is_waiting && !has_expired)
+        || running < count(&observed.live.servers, |_| true).max(observed.live.size())
+    {
+        return Ok(None);
     }
     let (change, reason, note) = match step {
         Step::Announcing => {
@@ -143,16 +155,32 @@ pub async fn advance(pass: &Pass<'_>, observed: &Observed, hash: &str) -> Result
             (change, "CaRotationFinished", "removed the old CA from the trust bundle")
         }
     };
-    write(pass.context, secret, change, pass.now).await?;
-    announce(pass.context, pass.cluster, reason, note).await;
+    Ok(Some(Transition { change, reason, note }))
+}
+
+/// Ends a rotation step.
+///
+/// # Errors
+/// If the Secret cannot be written.
+pub async fn apply(
+    context: &Context,
+    observed: &Observed<'_>,
+    transition: Option<Transition>,
+) -> Result<(), Error> {
+    let (Some(Transition { change, reason, note }), Some(secret)) = (transition, &observed.live.authority)
+    else {
+        return Ok(());
+    };
+    write(context, secret, change, observed.now).await?;
+    announce(context, observed.cluster, reason, note).await;
     Ok(())
 }
 
-fn overlap(cluster: &NatsCluster, observed: &Observed) -> SignedDuration {
+fn overlap(cluster: &NatsCluster, observed: &Observed<'_>) -> SignedDuration {
     let configured =
         cluster.spec.ca_rotation.as_ref().and_then(|rotation| rotation.overlap.as_ref()?.parse().ok());
     let has_clients =
-        observed.certificates.iter().any(|(files, _)| files.builtin && files.listener != files::ROUTES);
+        observed.live.certificates.iter().any(|(files, _)| files.builtin && files.listener != files::ROUTES);
     match configured {
         Some(overlap) => SignedDuration::try_from(overlap).unwrap_or(SignedDuration::MAX),
         None if has_clients => CLIENT_OVERLAP,

@@ -3,83 +3,121 @@
 use crd::NatsCluster;
 use crd::nats_cluster::links::advertised_name;
 use crd::nats_cluster::listeners::CertificateSource;
-use k8s_openapi::jiff::Timestamp;
 
 use super::ca;
+use crate::cluster::observed::Observed;
 use crate::context::Context;
 use crate::error::Error;
-use crate::live::resources::Observed;
 use crate::objects::certificate::{self, Certificate};
 use crate::objects::identity::Identity;
 use crate::objects::secrets::{self, text};
 use crate::objects::{files, services};
 use crate::x509;
 
-/// Issues or requests the certificates and records them in `observed`. Returns the built-in CA's trust bundle, if
-/// a listener uses that CA.
+/// The certificates that the listeners need.
+#[derive(Default)]
+pub struct Plan {
+    /// The cert-manager Certificates to apply.
+    requests: Vec<Certificate>,
+    /// The Certificates that the last status used and the spec does not.
+    obsolete: Vec<String>,
+    /// The first Certificate whose Secret does not exist yet.
+    pending: Option<String>,
+    /// The DNS names of each listener that uses the built-in CA.
+    builtin: Vec<(&'static str, Vec<String>)>,
+}
+
+/// Plans the certificates. `domain` is the DNS domain of the Kubernetes cluster.
+#[must_use]
+pub fn plan(observed: &Observed<'_>, domain: &str) -> Plan {
+    let Observed { cluster, identity, .. } = *observed;
+    let certificates = &observed.live.certificates;
+    let mut plan = Plan::default();
+    for ((listener, source), (files, secret)) in files::sources(cluster).zip(certificates) {
+        let names = names(identity, cluster, (listener, source), domain);
+        if let Some(settings) = source.cert_manager {
+            // The operator and routes present this certificate to a listener that verifies its peers.
+            let is_client = files.ca_key.is_some();
+            plan.requests.push(certificate::build(
+                identity,
+                listener,
+                &settings.issuer_ref,
+                names,
+                is_client,
+            ));
+            if secret.is_none() {
+                plan.pending.get_or_insert_with(|| files.secret.clone());
+            }
+        } else if files.builtin {
+            plan.builtin.push((listener, names));
+        }
+    }
+    for used in cluster.status.iter().flat_map(|status| &status.certificates) {
+        let is_wanted = certificates.iter().any(|(files, _)| files.secret == used.secret);
+        if !is_wanted && used.secret == identity.managed_certificate(&used.listener) {
+            plan.obsolete.push(used.secret.clone());
+        }
+    }
+    plan
+}
+
+/// Requests or issues the certificates. Returns the built-in CA's trust bundle, if a listener uses that CA.
 ///
 /// # Errors
 /// If a write fails, or cert-manager has not issued a certificate yet.
-pub async fn issue(
+pub async fn apply(
     context: &Context,
-    identity: &Identity,
-    cluster: &NatsCluster,
-    observed: &mut Observed,
-    now: Timestamp,
+    observed: &mut Observed<'_>,
+    plan: Plan,
 ) -> Result<Option<String>, Error> {
-    request(context, identity, cluster, observed).await?;
-    if !observed.certificates.iter().any(|(files, _)| files.builtin) {
-        return Ok(None);
-    }
-    let authority = ca::load(context, identity, cluster, observed, now).await?;
-    let listeners = files::sources(cluster).zip(&mut observed.certificates);
-    for ((listener, source), (files, secret)) in listeners.collect::<Vec<_>>() {
-        let names = names(identity, cluster, (listener, source), &context.settings.cluster_domain);
-        let field = |key| text(secret.as_ref()?, key);
-        let is_current = field("tls.crt").is_some_and(|pem| !x509::needs_renewal(&pem, &names, now))
-            && field("ca.crt").as_ref() == Some(&authority.bundle);
-        if !files.builtin || is_current {
-            continue;
-        }
-        let issued = x509::issue(&authority.signer, &names, now)?;
-        let wanted =
-            secrets::certificate(identity, listener, &issued.certificate, &issued.key, &authority.bundle);
-        *secret = Some(context.writer.apply(&identity.namespace, &wanted).await?);
-    }
-    Ok(Some(authority.bundle))
-}
-
-/// Applies the cert-manager Certificates, and deletes those that the last status used and the spec does not.
-async fn request(
-    context: &Context,
-    identity: &Identity,
-    cluster: &NatsCluster,
-    observed: &Observed,
-) -> Result<(), Error> {
-    let mut pending = None;
-    for ((listener, source), (files, secret)) in files::sources(cluster).zip(&observed.certificates) {
-        let Some(settings) = source.cert_manager else { continue };
-        let names = names(identity, cluster, (listener, source), &context.settings.cluster_domain);
-        // The operator and routes present this certificate to a listener that verifies its peers.
-        let wanted =
-            certificate::build(identity, listener, &settings.issuer_ref, names, files.ca_key.is_some());
-        match context.writer.apply(&identity.namespace, &wanted).await {
+    let Observed { identity, now, .. } = *observed;
+    for request in &plan.requests {
+        match context.writer.apply(&identity.namespace, request).await {
             Err(Error::Kube(kube::Error::Api(status))) if status.code == 404 => {
                 return Err(Error::CertManagerMissing);
             }
             result => result?,
         };
-        if secret.is_none() {
-            pending.get_or_insert_with(|| files.secret.clone());
+    }
+    for name in &plan.obsolete {
+        context.writer.delete::<Certificate>(identity, name).await?;
+    }
+    if let Some(name) = plan.pending {
+        return Err(Error::CertificatePending(name));
+    }
+    if plan.builtin.is_empty() {
+        return Ok(None);
+    }
+    let authority = ca::load(context, observed).await?;
+    for (files, secret) in &mut observed.live.certificates {
+        let Some((listener, names)) = plan.builtin.iter().find(|(listener, _)| *listener == files.listener)
+        else {
+            continue;
+        };
+        let field = |key| text(secret.as_ref()?, key);
+        let is_current = field("tls.crt").is_some_and(|pem| !x509::needs_renewal(&pem, names, now))
+            && field("ca.crt").as_ref() == Some(&authority.bundle);
+        if !is_current {
+            let issued = x509::issue(&authority.signer, names, now)?;
+            let wanted =
+                secrets::certificate(identity, listener, &issued.certificate, &issued.key, &authority.bundle);
+            *secret = Some(context.writer.apply(&identity.namespace, &wanted).await?);
         }
     }
-    for used in cluster.status.iter().flat_map(|status| &status.certificates) {
-        let is_wanted = observed.certificates.iter().any(|(files, _)| files.secret == used.secret);
-        if !is_wanted && used.secret == identity.managed_certificate(&used.listener) {
-            context.writer.delete::<Certificate>(identity, &used.secret).await?;
-        }
-    }
-    pending.map_or(Ok(()), |name| Err(Error::CertificatePending(name)))
+    Ok(Some(authority.bundle))
+}
+
+/// Writes the ConfigMap from which clients take the built-in CA.
+///
+/// # Errors
+/// If the write fails.
+pub async fn publish_bundle(
+    context: &Context,
+    identity: &Identity,
+    bundle: Option<&str>,
+) -> Result<(), Error> {
+    let Some(bundle) = bundle else { return Ok(()) };
+    context.writer.apply(&identity.namespace, &secrets::authority_bundle(identity, bundle)).await.map(drop)
 }
 
 /// The DNS names in a listener's certificate.

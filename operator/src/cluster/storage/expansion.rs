@@ -1,153 +1,89 @@
-//! Volumes of a cluster: what there is, what has to grow, and when the StatefulSet must be made anew for it. Pure.
+//! Expands PVCs, and keeps their labels and annotations up to date.
 //!
-//! The templates of claims in a StatefulSet never change, so a change of them replaces the StatefulSet and leaves its pods running: the new
-//! one finds them by their labels. Claims grow first. Whether a volume can grow is known to the class of the volume, and Kubernetes
-//! says so when a claim is changed; asking it needs no right on classes.
+//! The API server rejects the patch if the storage class does not allow expansion, so the operator needs no access to
+//! StorageClasses.
 
 use std::collections::BTreeMap;
 
 use crd::annotation;
 use crd::common::quantity_bytes;
 use crd::nats_cluster::jetstream::Volume;
-use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::PersistentVolumeClaim;
-use kube::ResourceExt;
 use serde_json::{Value, json};
 
+use crate::cluster::observed::Observed;
+use crate::context::Context;
+use crate::error::Error;
+use crate::live::pvc::Claim;
 use crate::objects::identity::prune_protection;
 
-/// One claim.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Claim {
-    /// Name of the claim.
-    pub name: String,
-    /// Size that is asked for, as written.
-    pub requested: String,
-    /// Size that there is, as written.
-    pub capacity: Option<String>,
-    /// `Pending`, `Bound` or `Lost`.
-    pub phase: String,
-    /// The volume has grown and the file system on it has not.
-    pub file_system_pending: bool,
-    /// Labels.
-    pub labels: BTreeMap<String, String>,
-    /// Annotations.
-    pub annotations: BTreeMap<String, String>,
-    /// The resource version.
-    pub version: String,
-    /// Whether the PVC is terminating.
-    pub deleting: bool,
-    /// Whether a PersistentVolume or a data source is assigned to it.
-    pub has_volume: bool,
-    /// The storage class, which Kubernetes may have filled in with the default.
-    pub class: Option<String>,
-    /// The storage class that the spec named while this PVC was unbound.
-    pub requested_class: Option<String>,
+/// The merge patch for each PVC that differs from the spec, by PVC name.
+#[must_use]
+pub fn plan(observed: &Observed<'_>) -> BTreeMap<String, Value> {
+    let Some(volume) = observed.volume() else { return BTreeMap::new() };
+    observed
+        .live
+        .claims
+        .iter()
+        .filter_map(|claim| Some((claim.name.clone(), patch(claim, &volume)?)))
+        .collect()
 }
 
-impl Claim {
-    /// Facts of a claim.
-    #[must_use]
-    pub fn of(claim: &PersistentVolumeClaim) -> Self {
-        let status = claim.status.as_ref();
-        let conditions = status.and_then(|status| status.conditions.as_ref());
-        let requests = claim.spec.as_ref().and_then(|spec| spec.resources.as_ref()?.requests.as_ref());
-        let amount = |amounts: &BTreeMap<String, _>| -> Option<String> {
-            amounts
-                .get("storage")
-                .map(|quantity: &k8s_openapi::apimachinery::pkg::api::resource::Quantity| quantity.0.clone())
-        };
-        Self {
-            name: claim.metadata.name.clone().unwrap_or_default(),
-            requested: requests.and_then(amount).unwrap_or_default(),
-            capacity: status.and_then(|status| status.capacity.as_ref()).and_then(amount),
-            phase: status.and_then(|status| status.phase.clone()).unwrap_or_default(),
-            file_system_pending: conditions
-                .into_iter()
-                .flatten()
-                .any(|condition| condition.type_ == "FileSystemResizePending" && condition.status == "True"),
-            labels: claim.metadata.labels.clone().unwrap_or_default(),
-            annotations: claim.metadata.annotations.clone().unwrap_or_default(),
-            version: claim.metadata.resource_version.clone().unwrap_or_default(),
-            deleting: claim.metadata.deletion_timestamp.is_some(),
-            has_volume: claim.spec.as_ref().is_some_and(|spec| {
-                spec.volume_name.is_some() || spec.data_source.is_some() || spec.data_source_ref.is_some()
-            }),
-            class: claim.spec.as_ref().and_then(|spec| spec.storage_class_name.clone()),
-            requested_class: claim.annotations().get(annotation::STORAGE_CLASS).cloned(),
+/// Patches the PVCs and returns the progress of the expansion; `None` for a cluster without PVCs.
+///
+/// # Errors
+/// If a request fails. A refused expansion is progress to report, not an error.
+pub async fn apply(
+    context: &Context,
+    observed: &mut Observed<'_>,
+    patches: &BTreeMap<String, Value>,
+) -> Result<Option<Growth>, Error> {
+    let Some(volume) = observed.volume() else { return Ok(None) };
+    let mut refusals = Vec::new();
+    for claim in &mut observed.live.claims {
+        let Some(patch) = patches.get(&claim.name) else { continue };
+        match context.writer.merge(&observed.identity.namespace, &claim.name, patch).await {
+            Ok(changed) => *claim = Claim::of(&changed),
+            Err(Error::Kube(kube::Error::Api(status))) if matches!(status.code, 403 | 422) => {
+                refusals.push((claim.name.clone(), status.message.clone()));
+            }
+            Err(error) => return Err(error),
         }
     }
+    let claims = observed.live.claims_in_use(observed.cluster.spec.replicas);
+    let refused = refusals.into_iter().find(|(name, _)| claims.iter().any(|claim| claim.name == *name));
+    Ok(Some(growth(&claims, &volume, refused)))
+}
 
-    /// The ordinal of the pod that uses this PVC.
-    #[must_use]
-    pub fn ordinal(&self) -> Option<i32> {
-        self.name.rsplit_once('-')?.1.parse::<u8>().ok().map(i32::from)
+/// The change that makes the claim what the spec says; `None` when it is that.
+fn patch(claim: &Claim, volume: &Volume) -> Option<Value> {
+    let mut change = json!({});
+    let missing = |wanted: &BTreeMap<String, String>, there: &BTreeMap<String, String>| {
+        let missing: BTreeMap<String, String> =
+            wanted.iter().filter(|(key, value)| there.get(*key) != Some(value)).map(owned).collect();
+        (!missing.is_empty()).then_some(missing)
+    };
+    // What the operator's own labels say wins, as in the template.
+    let wanted = volume.labels.iter().filter(|(key, _)| !is_ours(key)).map(owned).collect();
+    if let Some(labels) = missing(&wanted, &claim.labels) {
+        change["metadata"]["labels"] = json!(labels);
     }
-
-    /// Whether the PVC has never had a volume, and so holds no data.
-    #[must_use]
-    pub fn is_unbound(&self) -> bool {
-        self.state() == "Pending" && !self.has_volume
+    let mut wanted = prune_protection(&claim.annotations);
+    wanted.extend(volume.annotations.clone());
+    // Distinguishes a class that the spec named from a defaulted one, in case the spec drops it later.
+    if let Some(class) = volume
+        .storage_class_name
+        .as_ref()
+        .filter(|class| claim.is_unbound() && claim.class.as_ref() == Some(class))
+    {
+        wanted.insert(annotation::STORAGE_CLASS.to_owned(), class.clone());
     }
-
-    /// How it is, in a word.
-    #[must_use]
-    pub fn state(&self) -> &str {
-        if self.phase != "Bound" {
-            return if self.phase.is_empty() { "Pending" } else { &self.phase };
-        }
-        if self.file_system_pending {
-            return "FileSystemPending";
-        }
-        if self.is_growing() { "Resizing" } else { "Bound" }
+    if let Some(annotations) = missing(&wanted, &claim.annotations) {
+        change["metadata"]["annotations"] = json!(annotations);
     }
-
-    fn is_growing(&self) -> bool {
-        match (quantity_bytes(&self.requested), self.capacity.as_deref().and_then(quantity_bytes)) {
-            (Some(requested), Some(capacity)) => capacity < requested,
-            _ => false,
-        }
+    if claim.phase == "Bound" && claim.is_smaller_than(volume) {
+        change["spec"]["resources"]["requests"]["storage"] = json!(volume.size);
     }
-
-    /// The change that makes the claim what the spec says; `None` when it is that.
-    #[must_use]
-    pub fn change(&self, volume: &Volume) -> Option<Value> {
-        let mut change = json!({});
-        let missing = |wanted: &BTreeMap<String, String>, there: &BTreeMap<String, String>| {
-            let missing: BTreeMap<String, String> =
-                wanted.iter().filter(|(key, value)| there.get(*key) != Some(value)).map(owned).collect();
-            (!missing.is_empty()).then_some(missing)
-        };
-        // What the operator's own labels say wins, as in the template.
-        let wanted = volume.labels.iter().filter(|(key, _)| !is_ours(key)).map(owned).collect();
-        if let Some(labels) = missing(&wanted, &self.labels) {
-            change["metadata"]["labels"] = json!(labels);
-        }
-        let mut wanted = prune_protection(&self.annotations);
-        wanted.extend(volume.annotations.clone());
-        // Distinguishes a class that the spec named from a defaulted one, in case the spec drops it later.
-        if let Some(class) = volume
-            .storage_class_name
-            .as_ref()
-            .filter(|class| self.is_unbound() && self.class.as_ref() == Some(class))
-        {
-            wanted.insert(annotation::STORAGE_CLASS.to_owned(), class.clone());
-        }
-        if let Some(annotations) = missing(&wanted, &self.annotations) {
-            change["metadata"]["annotations"] = json!(annotations);
-        }
-        if self.phase == "Bound" && self.is_smaller_than(volume) {
-            change["spec"]["resources"]["requests"]["storage"] = json!(volume.size);
-        }
-        (change != json!({})).then_some(change)
-    }
-
-    fn is_smaller_than(&self, volume: &Volume) -> bool {
-        match (quantity_bytes(&self.requested), quantity_bytes(&volume.size)) {
-            (Some(requested), Some(wanted)) => requested < wanted,
-            _ => false,
-        }
-    }
+    (change != json!({})).then_some(change)
 }
 
 fn owned((key, value): (&String, &String)) -> (String, String) {
@@ -176,30 +112,6 @@ pub fn template_size(claims: &[Claim], volume: &Volume) -> String {
         (Some((bytes, text)), Some(wanted)) if bytes < wanted => text.clone(),
         _ => volume.size.clone(),
     }
-}
-
-/// Whether the templates of claims in a StatefulSet differ from those that are wanted.
-#[must_use]
-pub fn needs_new_stateful_set(live: &StatefulSet, wanted: &StatefulSet) -> bool {
-    templates(live) != templates(wanted)
-}
-
-/// What counts in the templates of claims, without what the API server fills in.
-fn templates(set: &StatefulSet) -> Vec<Value> {
-    let templates = set.spec.as_ref().and_then(|spec| spec.volume_claim_templates.as_ref());
-    let reduced = |template: &PersistentVolumeClaim| {
-        let claim = Claim::of(template);
-        let spec = template.spec.as_ref();
-        json!([
-            claim.name,
-            quantity_bytes(&claim.requested),
-            spec.and_then(|spec| spec.storage_class_name.as_ref()),
-            spec.and_then(|spec| spec.access_modes.as_ref()),
-            claim.labels,
-            claim.annotations,
-        ])
-    };
-    templates.into_iter().flatten().map(reduced).collect()
 }
 
 /// What is to be said about the growth of volumes.
@@ -271,7 +183,7 @@ mod tests {
 
     #[test]
     fn a_claim_grows_when_it_is_bound_and_never_shrinks() {
-        let change = |claim: &Claim, size: &str| claim.change(&volume(size));
+        let change = |claim: &Claim, size: &str| patch(&claim, &volume(size));
         let grown = change(&claim("1Gi", "1Gi"), "2Gi").unwrap();
         assert_eq!(grown, json!({"spec": {"resources": {"requests": {"storage": "2Gi"}}}}));
         assert_eq!(change(&claim("2Gi", "2Gi"), "2048Mi"), None);
@@ -287,12 +199,12 @@ mod tests {
         wanted.labels.insert(crd::CLUSTER_LABEL.to_owned(), "not-mine".to_owned());
         let mut there = claim("1Gi", "1Gi");
         assert_eq!(
-            there.change(&wanted).unwrap(),
+            patch(&there, &wanted).unwrap(),
             json!({"metadata": {"annotations": {"backup": "daily"}, "labels": {"team": "blue"}}})
         );
         there.annotations.extend(wanted.annotations.clone());
         there.labels.insert("team".to_owned(), "blue".to_owned());
-        assert_eq!(there.change(&wanted), None);
+        assert_eq!(patch(&there, &wanted), None);
     }
 
     #[test]

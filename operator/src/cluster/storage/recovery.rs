@@ -1,7 +1,13 @@
-//! Decides when a pod must be recreated with a new PVC.
+//! Recreates a pod with a new PVC when the old one cannot be used any more.
 
-use super::expansion::Claim;
+use kube::runtime::events::EventType;
+
+use crate::cluster::observed::Observed;
 use crate::cluster::observed::health::Health;
+use crate::context::Context;
+use crate::error::Error;
+use crate::events;
+use crate::live::pvc::Claim;
 use crate::live::server::Server;
 
 /// The next step for a PVC that cannot be used any more.
@@ -11,6 +17,32 @@ pub enum Recovery<'a> {
     Replace(&'a Server, &'a Claim, &'static str),
     /// Replacement is not safe yet. The text completes "waiting for ...".
     Wait(String),
+}
+
+/// The next step, if a PVC has to be replaced.
+#[must_use]
+pub fn plan<'a>(observed: &'a Observed<'_>) -> Option<Recovery<'a>> {
+    let class = observed.volume()?.storage_class_name;
+    next(&observed.live.servers, &observed.live.claims, class.as_deref(), observed.raft.as_ref())
+}
+
+/// Takes the step and returns its description for the status.
+///
+/// # Errors
+/// If a deletion fails.
+pub async fn apply(context: &Context, observed: &Observed<'_>, step: &Recovery<'_>) -> Result<String, Error> {
+    match step {
+        Recovery::Wait(waiting_for) => Ok(format!("waiting for {waiting_for}")),
+        Recovery::Replace(Server { pod, uid, .. }, claim, reason) => {
+            let (writer, namespace) = (&context.writer, &observed.identity.namespace);
+            writer.delete_claim(namespace, &claim.name, &claim.version).await?;
+            writer.delete_pod(namespace, pod, uid).await?;
+            let note = format!("replacing PVC {} and pod {pod}: {reason}", claim.name);
+            let kind = (EventType::Warning, "VolumeReplaced");
+            events::publish_for_pod(context, observed.cluster, pod, kind, note.clone()).await;
+            Ok(note)
+        }
+    }
 }
 
 /// Finds the next PVC to replace. `class` is the storage class in the spec; `health` is `None` for a single

@@ -2,6 +2,7 @@
 
 use config::lang::{self, Value};
 use crd::NatsUser;
+use crd::conditions::Reason;
 use crd::nats_account::{Export, Import, NatsAccountSpec, RateLimit, ResponseType};
 use crd::nats_cluster::auth::Permissions;
 use crd::nats_cluster::sizes::bytes;
@@ -173,7 +174,7 @@ pub fn size(block: &Value) -> usize {
 fn permissions(field: &str, granted: &Permissions) -> Result<Value, Failure> {
     if let Some(subject) = invalid_subject(granted) {
         let message = format!("{field}: `{subject}` is not a valid subject: correct it");
-        return Err(Failure::new("InvalidSpec", message));
+        return Err(Failure::new(Reason::InvalidSpec, message));
     }
     Ok(entries::permissions(granted)?)
 }

@@ -1,5 +1,6 @@
 //! Why one account or user is not configured as its spec says.
 
+use crd::conditions::Reason;
 use crd::nats_account::Key;
 use crd::nats_cluster::validate::SpecError;
 
@@ -9,14 +10,14 @@ use crate::error::Error;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
     /// The reason.
-    pub reason: &'static str,
+    pub reason: Reason,
     /// The cause and the remedy.
     pub message: String,
 }
 
 impl Failure {
     /// A failure with this reason.
-    pub fn new(reason: &'static str, message: impl Into<String>) -> Self {
+    pub fn new(reason: Reason, message: impl Into<String>) -> Self {
         Self { reason, message: message.into() }
     }
 
@@ -25,7 +26,7 @@ impl Failure {
     #[must_use]
     pub fn unavailable(kind: &str, target: &Key, namespace: &str) -> Self {
         if target.namespace == namespace {
-            let reason = if kind == "NatsCluster" { "ClusterMissing" } else { "AccountMissing" };
+            let reason = if kind == "NatsCluster" { Reason::ClusterMissing } else { Reason::AccountMissing };
             return Self::new(
                 reason,
                 format!("{kind} `{}` not found: create it or correct the name", target.name),
@@ -34,14 +35,14 @@ impl Failure {
         let message = format!(
             "{kind} `{target}` does not exist or does not allow namespace `{namespace}`: list it in allowedNamespaces there"
         );
-        Self::new("GrantMissing", message)
+        Self::new(Reason::GrantMissing, message)
     }
 
     /// A user's account is not configured.
     #[must_use]
     pub fn account_not_ready(account: &Key) -> Self {
         Self::new(
-            "AccountNotReady",
+            Reason::AccountNotReady,
             format!("NatsAccount `{account}` is not configured: see its Ready condition"),
         )
     }
@@ -49,16 +50,19 @@ impl Failure {
     /// Whether somebody has to change something.
     #[must_use]
     pub fn is_stalled(&self) -> bool {
-        !matches!(self.reason, "Progressing" | "ClusterNotReady" | "AccountNotReady" | "ApiError")
+        !matches!(
+            self.reason,
+            Reason::Progressing | Reason::ClusterNotReady | Reason::AccountNotReady | Reason::ApiError
+        )
     }
 }
 
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         match error {
-            Error::Kube(_) => Self::new("ApiError", error.to_string()),
+            Error::Kube(_) => Self::new(Reason::ApiError, error.to_string()),
             // The field paths of shared types are those of an inline account.
-            _ => Self::new("InvalidSpec", error.to_string().replace("auth.accounts.", "")),
+            _ => Self::new(Reason::InvalidSpec, error.to_string().replace("auth.accounts.", "")),
         }
     }
 }

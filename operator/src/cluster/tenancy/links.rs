@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use config::lang::Value;
 use crd::NatsAccount;
+use crd::conditions::Reason;
 use crd::nats_account::{Import, Key, NatsAccountSpec};
 
 use super::blocks;
@@ -100,7 +101,7 @@ fn not_granted(import: &Import, source: &Key) -> Failure {
         import.type_.as_str(),
         import.subject
     );
-    Failure::new("GrantMissing", message)
+    Failure::new(Reason::GrantMissing, message)
 }
 
 /// Adds the candidates that a server accepts. Bisects, so that the usual case takes one validation.

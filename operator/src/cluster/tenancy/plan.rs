@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use config::lang::Value;
+use crd::conditions::Reason;
 use crd::jetstream::account::{AllowedNamespaces, NamespaceFacts};
 use crd::nats_account::{Key, NatsAccountSpec};
 use crd::nats_user::{AuthType, Credentials, NatsUserSpec};
@@ -245,20 +246,20 @@ impl Planner<'_> {
                 "NatsCluster `{}` needs auth.mode Config or Callout for NatsAccounts",
                 cluster.name_any()
             );
-            return Err(Failure::new("UnsupportedAuthMode", message));
+            return Err(Failure::new(Reason::UnsupportedAuthMode, message));
         }
         // Streams are stored by account name, so a free choice would let a tenant take over retained ones.
         if cluster.namespace().as_ref() != Some(&namespace) && !name.starts_with(&format!("{namespace}_")) {
             let message = format!(
                 "accountName `{name}` must start with `{namespace}_` outside the cluster's namespace: recreate the NatsAccount without it"
             );
-            return Err(Failure::new("InvalidSpec", message));
+            return Err(Failure::new(Reason::InvalidSpec, message));
         }
         if self.account_names.contains(name) {
             let message = format!(
                 "the cluster already has an account `{name}`: recreate the NatsAccount with another accountName"
             );
-            return Err(Failure::new("Conflict", message));
+            return Err(Failure::new(Reason::Conflict, message));
         }
         Ok(())
     }
@@ -320,7 +321,7 @@ impl Planner<'_> {
                 "set auth.serviceAccounts: {{}} on NatsCluster `{}` to allow this login",
                 Key::of(cluster)
             );
-            return Err(Failure::new("UnsupportedAuthMode", message));
+            return Err(Failure::new(Reason::UnsupportedAuthMode, message));
         }
         Ok(&account.name)
     }
@@ -352,7 +353,7 @@ impl Planner<'_> {
         let mut names = identities.iter().filter_map(|entry| entry.get("user")?.as_str());
         if let Some(name) = names.find(|name| self.user_names.contains(*name)) {
             return Err(Failure::new(
-                "Conflict",
+                Reason::Conflict,
                 format!("the cluster already has a user `{name}`: rename this NatsUser"),
             ));
         }
@@ -373,7 +374,7 @@ impl Planner<'_> {
             let message = format!(
                 "NatsUser `{other}` already uses this ServiceAccount on the cluster: choose another one"
             );
-            return Err(Failure::new("Conflict", message));
+            return Err(Failure::new(Reason::Conflict, message));
         }
         let mut entry = Value::from([("user", blocks::user_name(object, "token"))]);
         entry.insert("oidc", Value::from([("subject", subject)]));
@@ -417,7 +418,7 @@ impl Planner<'_> {
             let message = format!(
                 "this needs {bytes} bytes of the server configuration, and {limit} are available: shorten the spec, or delete other {kind} of the cluster"
             );
-            return Err(Failure::new("LimitsExceeded", message));
+            return Err(Failure::new(Reason::LimitsExceeded, message));
         }
         self.free_bytes -= bytes;
         Ok(())

@@ -2,17 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crd::conditions::Reason;
 use crd::nats_account::{DeletionPolicy, FINALIZER, Key};
 use crd::{FIELD_MANAGER, NatsAccount};
 use kube::ResourceExt;
 use kube::runtime::events::EventType;
 
 use super::failure::Failure;
-use crate::cluster::pass::Pass;
+use crate::cluster::observed::Observed;
 use crate::context::Context;
 use crate::error::Error;
 use crate::events;
-use crate::live::resources::{Access, Observed};
 use crate::nats::system;
 
 /// Streams that a message names.
@@ -26,8 +26,8 @@ type Streams = BTreeMap<String, BTreeSet<String>>;
 /// # Errors
 /// If a test stopped the operator.
 pub async fn release(
-    pass: &Pass<'_>,
-    observed: &Observed,
+    context: &Context,
+    observed: &Observed<'_>,
     accounts: &mut Vec<NatsAccount>,
 ) -> Result<BTreeMap<Key, Failure>, Error> {
     let mut blocked = BTreeMap::new();
@@ -38,9 +38,9 @@ pub async fn release(
         let name = account.status.as_ref().and_then(|status| status.account_name.as_ref());
         let protected = name.filter(|_| is_held && account.spec.deletion_policy == DeletionPolicy::Protect);
         let mut is_empty = false;
-        if let Some(name) = protected.filter(|_| pass.cluster.jetstream().is_some()) {
+        if let Some(name) = protected.filter(|_| observed.cluster.jetstream().is_some()) {
             if listed.is_none() {
-                listed = Some(streams(pass, observed).await);
+                listed = Some(streams(observed).await);
             }
             if let Some(failure) = obstacle(listed.as_ref().and_then(Option::as_ref), name) {
                 blocked.insert(Key::of(account), failure);
@@ -48,7 +48,7 @@ pub async fn release(
             }
             is_empty = true;
         }
-        match let_go(pass.context, account, is_empty).await {
+        match let_go(context, account, is_empty).await {
             Ok(()) => {}
             Err(error @ Error::Stopped(_)) => return Err(error),
             // An admission policy may refuse this one object, which must not stop the cluster.
@@ -76,11 +76,12 @@ pub async fn let_go(context: &Context, account: &NatsAccount, is_empty: bool) ->
 }
 
 /// The streams on all servers; `None` unless every server answered.
-async fn streams(pass: &Pass<'_>, observed: &Observed) -> Option<Streams> {
-    let access = Access::new(pass.identity, pass.cluster, observed).ok()??;
+async fn streams(observed: &Observed<'_>) -> Option<Streams> {
+    let access = observed.access().ok()??;
     let mut streams = Streams::new();
-    for ordinal in 0..observed.size().max(1) {
-        let server = observed.servers.iter().find(|server| server.ordinal == ordinal && server.is_ready())?;
+    for ordinal in 0..observed.live.size().max(1) {
+        let server =
+            observed.live.servers.iter().find(|server| server.ordinal == ordinal && server.is_ready())?;
         let names = system::stream_names(&access.target(server)?).await;
         let names =
             names.inspect_err(|error| tracing::warn!(pod = server.pod, %error, "cannot list streams"));
@@ -102,5 +103,5 @@ fn obstacle(streams: Option<&Streams>, account: &str) -> Option<Failure> {
     };
     let message =
         format!("deletion is blocked because {cause}, or set deletionPolicy to Retain to leave them on disk");
-    Some(Failure::new("Protected", message))
+    Some(Failure::new(Reason::Protected, message))
 }

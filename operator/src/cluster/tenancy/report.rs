@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use config::lang;
+use crd::conditions::Reason;
 use crd::nats_account::{FINALIZER, Key, NatsAccountStatus};
 use crd::nats_user::{AuthType, Credentials, NatsUserStatus, USER_LABEL};
 use crd::{FIELD_MANAGER, NatsAccount, NatsUser};
@@ -14,16 +15,18 @@ use kube::runtime::events::{Event, EventType};
 use kube::{Api, Resource, ResourceExt};
 use serde::Serialize;
 
+use super::Outcome;
 use super::blocks::Credential;
 use super::failure::Failure;
 use super::plan::{self, Account, Decision, Plan, User};
 use super::{listing, rotation, status};
-use crate::cluster::pass::{Outcome, Pass};
+use crate::cluster::config::Wanted;
+use crate::cluster::observed::Observed;
+use crate::context::Context;
 use crate::digest::hash;
 use crate::error::Error;
 use crate::events;
 use crate::kubernetes::writer::Object;
-use crate::live::resources::Observed;
 use crate::objects::secrets;
 
 /// Users that are written concurrently.
@@ -31,29 +34,30 @@ const CONCURRENCY: usize = 8;
 /// Every key that a user's Secret can have.
 const SECRET_KEYS: [&str; 5] = ["url", "ca.crt", "username", "password", "user.nk"];
 
-/// Reports on the tenants and fills in their part of `outcome`. `plan` is `None` if no configuration was written.
+/// Reports on the tenants. `written` is their plan with the configuration that contains it, if one was written.
 ///
 /// # Errors
 /// If a test stopped the operator. Other errors concern one object and do not fail the cluster.
 pub async fn publish(
-    pass: &Pass<'_>,
-    observed: &Observed,
-    plan: Option<Plan>,
-    outcome: &mut Outcome,
-) -> Result<(), Error> {
-    let Some((plan, wanted)) = plan.zip(outcome.config.as_ref()) else {
-        let is_lasting = outcome.error.as_ref().is_none_or(|error| error.stalled_reason().is_some());
-        return status::contain(waiting(pass, is_lasting).await);
+    context: &Context,
+    observed: &Observed<'_>,
+    written: Option<(Plan, &Wanted)>,
+    error: Option<&Error>,
+) -> Result<Outcome, Error> {
+    let Some((plan, wanted)) = written else {
+        let is_lasting = error.is_none_or(|error| error.stalled_reason().is_some());
+        return status::contain(waiting(context, observed, is_lasting).await).map(|()| Outcome::default());
     };
     // A server that is not ready takes no clients, and reads the new file when it starts.
-    let ready: Vec<_> = observed.servers.iter().filter(|server| server.is_ready()).collect();
+    let ready: Vec<_> = observed.live.servers.iter().filter(|server| server.is_ready()).collect();
     let reporter = Reporter {
-        pass,
+        context,
+        observed,
         is_applied: !ready.is_empty() && ready.iter().all(|server| server.runs(&wanted.hash)),
-        ca: observed.client_ca(pass.cluster),
-        secrets: user_secrets(pass, &plan).await,
+        ca: observed.live.client_ca(observed.cluster),
+        secrets: user_secrets(context, &plan).await,
     };
-    outcome.accounts = Some(plan.owners());
+    let mut outcome = Outcome { accounts: Some(plan.owners()), wake_at: None };
     for account in &plan.accounts {
         status::contain(reporter.account(account).await)?;
     }
@@ -62,38 +66,39 @@ pub async fn publish(
             status::contain(result.map(|at| outcome.wake_at = outcome.wake_at.into_iter().chain(at).min()))?;
         }
     }
-    Ok(())
+    Ok(outcome)
 }
 
 /// Tells new and changed tenants that their cluster is paused or failing. If that state lasts, it also replaces
 /// the outdated reasons of tenants that are not running.
-async fn waiting(pass: &Pass<'_>, is_lasting: bool) -> Result<(), Error> {
-    let tenants = listing::of_cluster(pass.context, pass.cluster).await?;
-    let failure = Failure::new("ClusterNotReady", "the NatsCluster is paused or failing: see its conditions");
+async fn waiting(context: &Context, observed: &Observed<'_>, is_lasting: bool) -> Result<(), Error> {
+    let tenants = listing::of_cluster(context, observed.cluster).await?;
+    let failure =
+        Failure::new(Reason::ClusterNotReady, "the NatsCluster is paused or failing: see its conditions");
     for account in &tenants.accounts {
         let old = account.status.clone().unwrap_or_default();
         if old.observed_generation != account.metadata.generation
             || (is_lasting && old.applied_hash.is_none())
         {
-            status::contain(status::fail(pass.context, account, &old.conditions, &failure).await)?;
+            status::contain(status::fail(context, account, &old.conditions, &failure).await)?;
         }
     }
     for user in &tenants.users {
         let old = user.status.clone().unwrap_or_default();
         if old.observed_generation != user.metadata.generation || (is_lasting && old.applied_hash.is_none()) {
-            status::contain(status::fail(pass.context, user, &old.conditions, &failure).await)?;
+            status::contain(status::fail(context, user, &old.conditions, &failure).await)?;
         }
     }
     Ok(())
 }
 
 /// The users' existing Secrets, with one request per namespace. They serve only to skip needless writes.
-async fn user_secrets(pass: &Pass<'_>, plan: &Plan) -> BTreeMap<Key, Secret> {
+async fn user_secrets(context: &Context, plan: &Plan) -> BTreeMap<Key, Secret> {
     let admitted = plan.users.iter().filter(|user| user.admitted.is_some());
     let namespaces: BTreeSet<String> = admitted.filter_map(|user| user.object.namespace()).collect();
     let mut secrets = BTreeMap::new();
     for namespace in namespaces {
-        let api: Api<Secret> = Api::namespaced(pass.context.client.clone(), &namespace);
+        let api: Api<Secret> = Api::namespaced(context.client.clone(), &namespace);
         match api.list(&ListParams::default().labels(USER_LABEL)).await {
             Ok(list) => secrets.extend(list.into_iter().map(|secret| (Key::of(&secret), secret))),
             Err(error) => {
@@ -105,7 +110,8 @@ async fn user_secrets(pass: &Pass<'_>, plan: &Plan) -> BTreeMap<Key, Secret> {
 }
 
 struct Reporter<'a> {
-    pass: &'a Pass<'a>,
+    context: &'a Context,
+    observed: &'a Observed<'a>,
     /// Whether the servers run the planned configuration.
     is_applied: bool,
     ca: Option<String>,
@@ -117,7 +123,7 @@ impl Reporter<'_> {
         let (object, admitted) = (&decision.object, decision.admitted.as_ref());
         let mut failure = decision.failure.clone();
         if admitted.is_some() && object.metadata.deletion_timestamp.is_none() {
-            match self.pass.context.writer.set_finalizer_of(object, FINALIZER, FIELD_MANAGER, true).await {
+            match self.context.writer.set_finalizer_of(object, FINALIZER, FIELD_MANAGER, true).await {
                 Ok(_) => {}
                 Err(error @ Error::Stopped(_)) => return Err(error),
                 Err(error) => failure = Some(error.into()),
@@ -135,13 +141,13 @@ impl Reporter<'_> {
             applied_hash,
         };
         let generation = object.metadata.generation.unwrap_or_default();
-        let events = status::merge(&mut status.conditions, failure.as_ref(), generation, self.pass.now);
+        let events = status::merge(&mut status.conditions, failure.as_ref(), generation, self.observed.now);
         self.write(object, (&old, &status), &events).await
     }
 
     /// Returns when the user's credentials next need attention.
     async fn user(&self, decision: &Decision<NatsUser, User>) -> Result<Option<Timestamp>, Error> {
-        let (object, cluster, now) = (&decision.object, self.pass.cluster, self.pass.now);
+        let (object, cluster, now) = (&decision.object, self.observed.cluster, self.observed.now);
         let old = object.status.clone().unwrap_or_default();
         let mut status = NatsUserStatus {
             observed_generation: object.metadata.generation,
@@ -190,7 +196,7 @@ impl Reporter<'_> {
     /// The hash of an object's configuration if the servers run it. An earlier confirmation still counts, so that
     /// one tenant's pending change does not make the others unready.
     fn confirm(&self, text: &str, confirmed: Option<&String>) -> Option<String> {
-        let hash = hash(&[&self.pass.identity.uid, text]);
+        let hash = hash(&[&self.observed.identity.uid, text]);
         (self.is_applied || confirmed == Some(&hash)).then_some(hash)
     }
 
@@ -202,7 +208,7 @@ impl Reporter<'_> {
         credentials: &Credentials,
     ) -> Result<Result<Option<String>, Failure>, Error> {
         let Some(name) = object.secret_name() else { return Ok(Ok(None)) };
-        let mut data = secrets::data([("url", &self.pass.cluster.client_url())]);
+        let mut data = secrets::data([("url", &self.observed.cluster.client_url())]);
         data.extend(self.ca.iter().flat_map(|ca| secrets::data([("ca.crt", ca)])));
         match credentials
             .current
@@ -234,13 +240,13 @@ impl Reporter<'_> {
             ..ObjectMeta::default()
         };
         let secret = Secret { metadata, data: Some(data), ..Secret::default() };
-        match self.pass.context.writer.apply_user_secret(&key.namespace, secret).await {
+        match self.context.writer.apply_user_secret(&key.namespace, secret).await {
             Ok(true) => Ok(Ok(Some(name))),
             Ok(false) => {
                 let message = format!(
                     "Secret `{name}` exists and belongs to something else: delete it, or recreate the NatsUser with another secretName"
                 );
-                Ok(Err(Failure::new("OwnedByOther", message)))
+                Ok(Err(Failure::new(Reason::OwnedByOther, message)))
             }
             Err(error @ Error::Stopped(_)) => Err(error),
             Err(error) => Ok(Err(error.into())),
@@ -254,15 +260,15 @@ impl Reporter<'_> {
         events: &[Event],
     ) -> Result<(), Error> {
         if old != new {
-            self.pass.context.writer.status_of(object, FIELD_MANAGER, new).await?;
+            self.context.writer.status_of(object, FIELD_MANAGER, new).await?;
         }
         for event in events {
-            events::publish(self.pass.context, object, event).await;
+            events::publish(self.context, object, event).await;
         }
         Ok(())
     }
 }
 
 fn progressing() -> Failure {
-    Failure::new("Progressing", "waiting for the servers to load the configuration")
+    Failure::new(Reason::Progressing, "waiting for the servers to load the configuration")
 }

@@ -5,6 +5,7 @@
 //! until the overlap ends. At most two sets are valid at a time.
 
 use crd::common::Duration;
+use crd::conditions::Reason;
 use crd::nats_cluster::validate::SpecError;
 use crd::nats_user::{Credentials, Rotation};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -37,7 +38,10 @@ impl Schedule {
         let settings = settings.cloned().unwrap_or_default();
         let every = settings.every.as_ref().map(|text| parse("rotation.every", text)).transpose()?;
         if every.is_some_and(|every| every < INTERVAL_MIN) {
-            return Err(Failure::new("InvalidSpec", "rotation.every is too short: set it to at least 1m"));
+            return Err(Failure::new(
+                Reason::InvalidSpec,
+                "rotation.every is too short: set it to at least 1m",
+            ));
         }
         let overlap = settings.overlap.as_ref().map(|text| parse("rotation.overlap", text)).transpose()?;
         Ok(Self { every, overlap: overlap.unwrap_or(OVERLAP_DEFAULT) })

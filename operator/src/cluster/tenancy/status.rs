@@ -1,12 +1,12 @@
 //! The conditions of accounts and users.
 
-use crd::conditions::{self, finding};
+use crd::conditions::{self, ConditionType, Finding, Reason, Status, finding};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use k8s_openapi::jiff::Timestamp;
 use kube::Api;
 use kube::ResourceExt;
 use kube::api::{ApiResource, DynamicObject};
-use kube::runtime::events::Event;
+use kube::runtime::events::{Event, EventType};
 use serde_json::json;
 
 use super::failure::Failure;
@@ -23,15 +23,20 @@ pub fn merge(
     now: Timestamp,
 ) -> Vec<Event> {
     let ready = match failure {
-        None => finding("Ready", true, "Ready", "the servers run this configuration"),
-        Some(failure) => finding("Ready", false, failure.reason, &failure.message),
+        None => finding(ConditionType::Ready, true, Reason::Ready, "the servers run this configuration"),
+        Some(failure) => finding(ConditionType::Ready, false, failure.reason, &failure.message),
     };
     let stalled = match failure.filter(|failure| failure.is_stalled()) {
-        None => finding("Stalled", false, "Progressing", "reconciliation is not blocked"),
-        Some(failure) => finding("Stalled", true, failure.reason, &failure.message),
+        None => finding(ConditionType::Stalled, false, Reason::Progressing, "reconciliation is not blocked"),
+        Some(failure) => finding(ConditionType::Stalled, true, failure.reason, &failure.message),
     };
     let changed = conditions::merge(conditions, &[ready, stalled], generation, &Time(now));
-    changed.iter().filter_map(|finding| events::of_transition(None, finding)).collect()
+    let event = |finding: &Finding| {
+        let type_ =
+            if finding.type_ == ConditionType::Ready { EventType::Normal } else { EventType::Warning };
+        events::event(type_, finding.reason, finding.type_, finding.message.clone())
+    };
+    changed.iter().filter(|finding| finding.status == Status::True).map(event).collect()
 }
 
 /// Reports a failure and leaves the rest of the status alone. Writes nothing if the object has changed since it

@@ -73,7 +73,7 @@ fn load(plan: &Plan) -> Options {
 fn outcomes<K, A>(decisions: &[Decision<K, A>]) -> Vec<(bool, &str)> {
     decisions
         .iter()
-        .map(|it| (it.admitted.is_some(), it.failure.as_ref().map_or("", |failure| failure.reason)))
+        .map(|it| (it.admitted.is_some(), it.failure.as_ref().map_or("", |failure| failure.reason.as_str())))
         .collect()
 }
 

@@ -1,3 +1,136 @@
-//! The StatefulSet and the objects around it.
+//! The StatefulSet, with the ServiceAccount and the Services that its pods need.
+//!
+//! A StatefulSet's PVC templates are immutable. To change them, the operator deletes the StatefulSet but not its pods,
+//! and a new StatefulSet adopts them.
 
 pub mod network;
+
+use crd::NatsCluster;
+use crd::common::quantity_bytes;
+use crd::conditions::{ConditionType, Finding, Reason, finding};
+use crd::nats_cluster::pod::Image;
+use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Service, ServiceAccount};
+use serde_json::{Value, json};
+
+use super::observed::Observed;
+use super::storage::expansion;
+use crate::context::Context;
+use crate::error::Error;
+use crate::live::pvc::Claim;
+use crate::live::resources::current_revision;
+use crate::objects::{files, services, stateful_set};
+use crate::settings::Settings;
+
+/// The objects to write.
+pub struct Plan {
+    service_account: Option<ServiceAccount>,
+    services: [Service; 2],
+    stateful_set: Step,
+}
+
+/// What to do with the StatefulSet.
+enum Step {
+    Apply(StatefulSet),
+    /// Delete this one and keep its pods.
+    Orphan(StatefulSet),
+    /// The old one is still being deleted.
+    Wait,
+}
+
+/// The StatefulSet after a reconcile.
+#[derive(Default)]
+pub struct Outcome {
+    /// The revision that pods should have; `None` until the StatefulSet controller has seen the last change.
+    pub revision: Option<String>,
+    /// Whether it is being recreated.
+    pub is_recreating: bool,
+}
+
+/// The image that the servers should run.
+#[must_use]
+pub fn image(cluster: &NatsCluster, settings: &Settings) -> String {
+    cluster.spec.image.as_ref().and_then(Image::reference).unwrap_or_else(|| settings.nats_image.clone())
+}
+
+/// Plans the objects for `replicas` pods. A new `restart_hash` starts a rollout.
+#[must_use]
+pub fn plan(observed: &Observed<'_>, settings: &Settings, replicas: i32, restart_hash: &str) -> Box<Plan> {
+    let Observed { cluster, identity, .. } = *observed;
+    let claims = observed.live.claims_in_use(cluster.spec.replicas);
+    let claim_size = observed.volume().map(|volume| expansion::template_size(&claims, &volume));
+    let inputs = stateful_set::Inputs {
+        replicas,
+        image: &image(cluster, settings),
+        restart_hash,
+        tls: &files::tls(identity, cluster),
+        claim_size: claim_size.as_deref(),
+        openshift: settings.openshift == Some(true),
+    };
+    let wanted = stateful_set::build(identity, cluster, &inputs);
+    Box::new(Plan {
+        service_account: services::service_account(identity, cluster),
+        services: [services::headless(identity, cluster), services::client(identity, cluster)],
+        stateful_set: match &observed.live.stateful_set {
+            Some(live) if live.metadata.deletion_timestamp.is_some() => Step::Wait,
+            Some(live) if templates(live) != templates(&wanted) => Step::Orphan(live.clone()),
+            _ => Step::Apply(wanted),
+        },
+    })
+}
+
+/// Writes the objects.
+///
+/// # Errors
+/// If a request fails.
+pub async fn apply(context: &Context, observed: &Observed<'_>, plan: &Plan) -> Result<Outcome, Error> {
+    let (writer, namespace) = (&context.writer, &observed.identity.namespace);
+    if let Some(account) = &plan.service_account {
+        writer.apply(namespace, account).await?;
+    }
+    for service in &plan.services {
+        writer.apply(namespace, service).await?;
+    }
+    match &plan.stateful_set {
+        Step::Apply(wanted) => {
+            let applied = writer.apply(namespace, wanted).await?;
+            return Ok(Outcome { revision: current_revision(&applied), is_recreating: false });
+        }
+        Step::Orphan(live) => {
+            tracing::info!(
+                cluster = observed.identity.name,
+                "recreating the StatefulSet without restarting its pods"
+            );
+            writer.replace_stateful_set(namespace, live).await?;
+        }
+        Step::Wait => {}
+    }
+    Ok(Outcome { revision: None, is_recreating: true })
+}
+
+/// `Progressing`, while the StatefulSet is being recreated.
+#[must_use]
+pub fn progressing(outcome: &Outcome) -> Option<Finding> {
+    let message = "recreating the StatefulSet with a new PVC template; servers keep running";
+    outcome
+        .is_recreating
+        .then(|| finding(ConditionType::Progressing, true, Reason::RecreatingStatefulSet, message))
+}
+
+/// What counts in the templates of claims, without what the API server fills in.
+fn templates(set: &StatefulSet) -> Vec<Value> {
+    let templates = set.spec.as_ref().and_then(|spec| spec.volume_claim_templates.as_ref());
+    let reduced = |template: &PersistentVolumeClaim| {
+        let claim = Claim::of(template);
+        let spec = template.spec.as_ref();
+        json!([
+            claim.name,
+            quantity_bytes(&claim.requested),
+            spec.and_then(|spec| spec.storage_class_name.as_ref()),
+            spec.and_then(|spec| spec.access_modes.as_ref()),
+            claim.labels,
+            claim.annotations,
+        ])
+    };
+    templates.into_iter().flatten().map(reduced).collect()
+}

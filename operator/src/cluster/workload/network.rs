@@ -1,28 +1,43 @@
-//! Applies the per-server and per-listener Services and the NetworkPolicy, and deletes those that are no longer wanted.
+//! The per-server and per-listener Services, and the NetworkPolicy.
 
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use kube::api::ListParams;
 use kube::{Api, ResourceExt};
 
-use crate::cluster::pass::Pass;
+use crate::cluster::observed::Observed;
+use crate::context::Context;
 use crate::error::Error;
 use crate::objects::network_policy;
 use crate::objects::services::{self, EXTERNAL_LABEL, LISTENER_LABEL};
 
-/// Brings the objects in line with the spec, for this many servers.
+/// The optional network objects that should exist.
+pub struct Plan {
+    services: Vec<Service>,
+    policy: Option<NetworkPolicy>,
+}
+
+/// Plans the objects for a StatefulSet of `replicas` pods.
+#[must_use]
+pub fn plan(observed: &Observed<'_>, replicas: i32, operator_namespace: &str) -> Plan {
+    let Observed { cluster, identity, .. } = *observed;
+    let external = services::external(identity, cluster, cluster.spec.replicas.max(replicas));
+    Plan {
+        services: [external, services::listeners(identity, cluster)].concat(),
+        policy: network_policy::build(identity, cluster, operator_namespace),
+    }
+}
+
+/// Writes the planned objects and deletes the others.
 ///
 /// # Errors
-/// If the API server refuses a request.
-pub async fn apply(pass: &Pass<'_>, servers: i32) -> Result<(), Error> {
-    let (writer, identity) = (&pass.context.writer, pass.identity);
-    let wanted =
-        [services::external(identity, pass.cluster, servers), services::listeners(identity, pass.cluster)]
-            .concat();
-    for service in &wanted {
+/// If a request fails.
+pub async fn apply(context: &Context, observed: &Observed<'_>, plan: &Plan) -> Result<(), Error> {
+    let (writer, identity, wanted) = (&context.writer, observed.identity, &plan.services);
+    for service in wanted {
         writer.apply(&identity.namespace, service).await?;
     }
-    let api: Api<Service> = Api::namespaced(pass.context.client.clone(), &identity.namespace);
+    let api: Api<Service> = Api::namespaced(context.client.clone(), &identity.namespace);
     let selector = format!("{}={}", crd::CLUSTER_LABEL, identity.name);
     for live in api.list_metadata(&ListParams::default().labels(&selector)).await? {
         let is_optional = [EXTERNAL_LABEL, LISTENER_LABEL].iter().any(|key| live.labels().contains_key(*key));
@@ -30,8 +45,8 @@ pub async fn apply(pass: &Pass<'_>, servers: i32) -> Result<(), Error> {
             writer.delete::<Service>(identity, &live.name_any()).await?;
         }
     }
-    match network_policy::build(identity, pass.cluster, &pass.context.settings.pod_namespace) {
-        Some(policy) => writer.apply(&identity.namespace, &policy).await.map(drop),
+    match &plan.policy {
+        Some(policy) => writer.apply(&identity.namespace, policy).await.map(drop),
         None => match writer.delete::<NetworkPolicy>(identity, &identity.name).await {
             // With a custom role that does not cover NetworkPolicies, the operator cannot have created one.
             Err(Error::Kube(kube::Error::Api(status))) if status.code == 403 => Ok(()),

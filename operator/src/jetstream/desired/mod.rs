@@ -13,6 +13,7 @@ use api::jetstream::limits::{AccountLimits, ServerLimits};
 use api::jetstream::name;
 use api::jetstream::stream::StreamConfig;
 use crd::common::DurationError;
+use crd::conditions::Reason;
 use crd::jetstream::parts::{Placement, Republish, Source, Storage};
 use crd::jetstream::span::Span;
 
@@ -45,7 +46,10 @@ impl Desired {
 impl From<SpecProblem> for Problem {
     fn from(problem: SpecProblem) -> Self {
         // A server's words may hold what the spec says, and that may be long.
-        Self::stalled("InvalidSpec", problem.to_string().chars().take(TEXT_LENGTH_MAX).collect::<String>())
+        Self::stalled(
+            Reason::InvalidSpec,
+            problem.to_string().chars().take(TEXT_LENGTH_MAX).collect::<String>(),
+        )
     }
 }
 

@@ -30,7 +30,7 @@ async fn streams_and_autoscalers_work(world: &World, account: &str, client: &mut
     let sample = async |mut source: serde_json::Value| {
         source["clusterRef"] = reference.clone();
         let source = serde_json::from_value(source).unwrap();
-        Box::pin(read::read(&context, &world.namespace, &source, &mut None, Duration::ZERO))
+        Box::pin(read::read(&context.sources(), &world.namespace, &source, &mut None, Duration::ZERO))
             .await
             .unwrap()
             .sample

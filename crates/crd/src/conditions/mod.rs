@@ -1,16 +1,19 @@
 //! Conditions of a status: set by type, with a transition time that moves only when the status does.
 
+mod names;
+
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
+pub use names::{ConditionType, Reason};
 
 /// What a pass found out about one condition type.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
     /// Condition type, such as `Ready`.
-    pub type_: &'static str,
+    pub type_: ConditionType,
     /// `True`, `False` or `Unknown`.
     pub status: Status,
     /// Stable word in PascalCase.
-    pub reason: &'static str,
+    pub reason: Reason,
     /// One sentence for a person.
     pub message: String,
 }
@@ -18,9 +21,9 @@ pub struct Finding {
 /// A finding of these parts.
 #[must_use]
 pub fn finding(
-    type_: &'static str,
+    type_: ConditionType,
     status: impl Into<Status>,
-    reason: &'static str,
+    reason: Reason,
     message: impl Into<String>,
 ) -> Finding {
     Finding { type_, status: status.into(), reason, message: message.into() }
@@ -73,14 +76,14 @@ pub fn merge(
             message.truncate(cut);
         }
         let fresh = Condition {
-            type_: finding.type_.to_owned(),
+            type_: finding.type_.as_str().to_owned(),
             status: finding.status.as_str().to_owned(),
-            reason: finding.reason.to_owned(),
+            reason: finding.reason.as_str().to_owned(),
             message,
             last_transition_time: now.clone(),
             observed_generation: Some(generation),
         };
-        let Some(old) = conditions.iter_mut().find(|c| c.type_ == finding.type_) else {
+        let Some(old) = conditions.iter_mut().find(|c| c.type_ == fresh.type_) else {
             conditions.push(fresh);
             changed.push(finding.clone());
             continue;
@@ -97,8 +100,14 @@ pub fn merge(
 
 /// The condition of a type, if it was ever set.
 #[must_use]
-pub fn find<'a>(conditions: &'a [Condition], type_: &str) -> Option<&'a Condition> {
-    conditions.iter().find(|c| c.type_ == type_)
+pub fn find(conditions: &[Condition], type_: impl AsRef<str>) -> Option<&Condition> {
+    conditions.iter().find(|c| c.type_ == type_.as_ref())
+}
+
+/// The reason of the condition of a type, if it was ever set.
+#[must_use]
+pub fn reason(conditions: &[Condition], type_: ConditionType) -> Option<Reason> {
+    Reason::parse(&find(conditions, type_)?.reason)
 }
 
 #[cfg(test)]
@@ -111,28 +120,29 @@ mod tests {
         Time(Timestamp::from_second(second).unwrap())
     }
 
-    fn ready(status: Status, reason: &'static str) -> Finding {
-        Finding { type_: "Ready", status, reason, message: "m".to_owned() }
+    fn ready(status: Status, reason: Reason) -> Finding {
+        Finding { type_: ConditionType::Ready, status, reason, message: "m".to_owned() }
     }
 
     #[test]
     fn transition_time_moves_with_the_status_only() {
         let mut conditions = Vec::new();
-        assert_eq!(merge(&mut conditions, &[ready(Status::False, "Progressing")], 1, &at(1)).len(), 1);
-        assert_eq!(merge(&mut conditions, &[ready(Status::False, "Progressing")], 2, &at(2)).len(), 0);
+        assert_eq!(merge(&mut conditions, &[ready(Status::False, Reason::Progressing)], 1, &at(1)).len(), 1);
+        assert_eq!(merge(&mut conditions, &[ready(Status::False, Reason::Progressing)], 2, &at(2)).len(), 0);
         assert_eq!(conditions[0].last_transition_time, at(1));
         assert_eq!(conditions[0].observed_generation, Some(2));
 
-        assert_eq!(merge(&mut conditions, &[ready(Status::False, "Degraded")], 2, &at(3)).len(), 1);
+        assert_eq!(merge(&mut conditions, &[ready(Status::False, Reason::Degraded)], 2, &at(3)).len(), 1);
         assert_eq!(conditions[0].last_transition_time, at(1));
-        assert_eq!(merge(&mut conditions, &[ready(Status::True, "Ready")], 2, &at(4)).len(), 1);
+        assert_eq!(merge(&mut conditions, &[ready(Status::True, Reason::Ready)], 2, &at(4)).len(), 1);
         assert_eq!(conditions[0].last_transition_time, at(4));
     }
 
     #[test]
     fn a_long_message_is_cut_at_a_character() {
         let mut conditions = Vec::new();
-        let finding = Finding { message: "ä".repeat(MESSAGE_LENGTH_MAX), ..ready(Status::True, "Ready") };
+        let finding =
+            Finding { message: "ä".repeat(MESSAGE_LENGTH_MAX), ..ready(Status::True, Reason::Ready) };
         merge(&mut conditions, &[finding], 1, &at(1));
         assert_eq!(conditions[0].message.len(), MESSAGE_LENGTH_MAX);
     }

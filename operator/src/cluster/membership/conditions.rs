@@ -1,0 +1,202 @@
+//! `JetStreamHealthy`, and the conditions that depend on the meta group or on scaling. Pure.
+
+use crd::annotation;
+use crd::conditions::{ConditionType, Finding, Reason, Status, finding};
+
+use super::Outcome;
+use super::changes::Change;
+use crate::cluster::observed::Observed;
+use crate::cluster::observed::health::{Health, NAMES_MAX, State};
+
+/// Percent of the bytes for streams in files from which on there is too little left.
+const STORAGE_LOW_PERCENT: i64 = 95;
+
+/// `JetStreamHealthy`; `None` for a cluster that never had JetStream.
+#[must_use]
+pub fn jetstream_healthy(observed: &Observed<'_>, outcome: &Outcome) -> Option<Finding> {
+    degraded(observed, outcome).or_else(|| healthy(observed))
+}
+
+/// Whether every server holds its streams; `None` for a cluster that never had any.
+fn healthy(observed: &Observed<'_>) -> Option<Finding> {
+    let verdict = |status: Status, reason, message: String| {
+        Some(finding(ConditionType::JetStreamHealthy, status, reason, message))
+    };
+    if observed.cluster.jetstream().is_none() {
+        observed.previous(ConditionType::JetStreamHealthy)?;
+        return verdict(Status::Unknown, Reason::Disabled, "JetStream is disabled".to_owned());
+    }
+    if observed.live.servers.is_empty() {
+        return verdict(Status::Unknown, Reason::NoServers, "no server is running".to_owned());
+    }
+    let mut low = None;
+    for server in &observed.live.servers {
+        let pod = &server.pod;
+        let Some(report) = &server.report else {
+            return verdict(Status::Unknown, Reason::Unreachable, format!("{pod} does not answer"));
+        };
+        let Some(jetstream) = &report.jetstream else {
+            let message = format!("{pod} runs without JetStream until it is replaced");
+            return verdict(Status::False, Reason::NotEnabled, message);
+        };
+        if let Some(trouble) = &jetstream.trouble {
+            return verdict(Status::False, Reason::Unhealthy, format!("{pod}: {trouble}"));
+        }
+        let (used, limit) = jetstream.storage;
+        if limit > 0 && used >= limit / 100 * STORAGE_LOW_PERCENT {
+            low = low.or(Some((pod, used, limit)));
+        }
+    }
+    if let Some((pod, used, limit)) = low {
+        let message = format!(
+            "file streams on {pod} use {used} of {limit} bytes: make storage.volume.size larger, or remove messages"
+        );
+        return verdict(Status::False, Reason::StorageLow, message);
+    }
+    let message = "all streams and consumers are available and up to date".to_owned();
+    verdict(Status::True, Reason::AllCurrent, message)
+}
+
+/// `JetStreamHealthy`, if a Raft group is degraded.
+fn degraded(observed: &Observed<'_>, outcome: &Outcome) -> Option<Finding> {
+    let health = observed.raft.as_ref()?;
+    let waiting = format!("waiting for {}", health.obstacle(None)?);
+    let (reason, message) = match health.state {
+        State::Unknown | State::AllCurrent => return None,
+        State::DataLost => (Reason::DataLost, data_lost(observed, health)),
+        State::QuorumLost => (Reason::QuorumLost, with_error(quorum_lost(observed, health), outcome)),
+        State::MetaLeaderMissing if health.is_shared => (
+            Reason::MetaLeaderMissing,
+            format!("{waiting}; the meta group spans other clusters, so check the links to them"),
+        ),
+        State::MetaLeaderMissing => (Reason::MetaLeaderMissing, waiting),
+        State::MetaGroupDrift => {
+            let names = health.strangers.join(", ");
+            (
+                Reason::MetaGroupDrift,
+                format!(
+                    "offline meta group members are not pods of this cluster: {names}; start or remove them"
+                ),
+            )
+        }
+        State::QuorumAtRisk => {
+            let names = health.meta.groups_at_risk.join(", ");
+            (Reason::QuorumAtRisk, format!("{waiting}; one more failure would stop: {names}"))
+        }
+        State::GroupsLagging => (Reason::GroupsLagging, waiting),
+    };
+    Some(finding(ConditionType::JetStreamHealthy, false, reason, message))
+}
+
+fn annotate_command(observed: &Observed<'_>, key: &str, value: &str) -> String {
+    format!(
+        "kubectl -n {} annotate --overwrite natscluster {} {key}={value}",
+        observed.identity.namespace, observed.identity.name
+    )
+}
+
+fn quorum_lost(observed: &Observed<'_>, health: &Health) -> String {
+    format!(
+        "only {} of {} meta group members are running and can vote ({}). The cluster recovers when the others \
+         return with their latest data. If their volumes are lost for good or were restored from snapshots, \
+         continue from the survivors, which can lose acknowledged messages: {}",
+        health.voters.len(),
+        health.meta.size,
+        if health.voters.is_empty() { "none".to_owned() } else { health.voters.join(", ") },
+        annotate_command(
+            observed,
+            annotation::UNSAFE_META_RESCUE,
+            &health.rescue_token().unwrap_or_default()
+        ),
+    )
+}
+
+fn data_lost(observed: &Observed<'_>, health: &Health) -> String {
+    let id = health.meta.cluster_id.as_deref().unwrap_or_default();
+    let command = annotate_command(observed, annotation::RESET_JETSTREAM, id);
+    format!(
+        "no server has the data of JetStream cluster {id}. Restore the volumes, or start empty: {command}"
+    )
+}
+
+fn blocked(observed: &Observed<'_>, streams: &[String]) -> String {
+    let (named, more) = streams.split_at(streams.len().min(NAMES_MAX));
+    let more = if more.is_empty() { String::new() } else { format!(" and {} more", more.len()) };
+    format!(
+        "cannot scale down to {}, because these streams would not fit: {}{more}. Change or delete them, or \
+         restore spec.replicas",
+        observed.cluster.spec.replicas,
+        named.join(", ")
+    )
+}
+
+fn with_error(message: String, outcome: &Outcome) -> String {
+    match &outcome.request_error {
+        Some(error) => format!("{error}; {message}"),
+        None => message,
+    }
+}
+
+/// `Stalled`, if replication needs the user to act.
+#[must_use]
+pub fn stalled(observed: &Observed<'_>, outcome: &Outcome, revision: Option<&String>) -> Option<Finding> {
+    let health = observed.raft.as_ref()?;
+    if health.state == State::DataLost {
+        return Some(finding(ConditionType::Stalled, true, Reason::DataLost, data_lost(observed, health)));
+    }
+    if let Some(Change::Blocked(streams)) = &outcome.change {
+        return Some(finding(
+            ConditionType::Stalled,
+            true,
+            Reason::ScaleDownBlocked,
+            blocked(observed, streams),
+        ));
+    }
+    let mut updated = observed.live.servers.iter().filter(|server| revision == Some(&server.revision));
+    let image = &updated.find(|server| server.lacks_replication())?.image;
+    let message = format!(
+        "image {image} does not support JetStream replication: upgrade spec.image, or set replicas to 1"
+    );
+    Some(finding(ConditionType::Stalled, true, Reason::ReplicationUnsupported, message))
+}
+
+/// `Progressing`, during a membership change.
+#[must_use]
+pub fn progressing(observed: &Observed<'_>, outcome: &Outcome) -> Option<Finding> {
+    let message = match outcome.change.as_ref()? {
+        Change::Bootstrap => {
+            let reason = match observed.previous(ConditionType::Progressing) {
+                None | Some(Reason::Creating) => Reason::Creating,
+                Some(_) => Reason::ScalingUp,
+            };
+            let first = observed.identity.pod(0);
+            let mut message = format!("waiting for {first} to start JetStream before adding servers");
+            if observed.cluster.gateway_remotes().next().is_some() {
+                message.push_str("; it starts once every gateway is connected");
+            }
+            return Some(finding(ConditionType::Progressing, true, reason, message));
+        }
+        Change::Blocked(streams) => {
+            return Some(finding(
+                ConditionType::Progressing,
+                false,
+                Reason::ScaleDownBlocked,
+                blocked(observed, streams),
+            ));
+        }
+        Change::Wait(waiting_for) => format!("waiting for {waiting_for}"),
+        Change::Evacuate { server, remaining } => format!("evacuating {server}: {remaining} streams left"),
+        Change::StepDown(to) => format!("transferring meta leadership to {to}"),
+        Change::Remove(server) => format!("removing {server} from the meta group"),
+    };
+    Some(finding(ConditionType::Progressing, true, Reason::ScalingDown, with_error(message, outcome)))
+}
+
+/// `Progressing`, while a pod above the desired size still exists.
+#[must_use]
+pub fn stopping(observed: &Observed<'_>, outcome: &Outcome) -> Option<Finding> {
+    let (existing, desired) = (observed.live.servers.len(), observed.cluster.desired_replicas());
+    let message =
+        format!("stopping {}; {existing} servers exist, {desired} desired", outcome.leaving.as_ref()?);
+    Some(finding(ConditionType::Progressing, true, Reason::ScalingDown, message))
+}

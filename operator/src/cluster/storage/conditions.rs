@@ -1,0 +1,62 @@
+//! The conditions that depend on the PVCs. Pure.
+
+use crd::conditions::{ConditionType, Finding, Reason, Status, finding};
+
+use super::Outcome;
+use super::expansion::Growth;
+use crate::cluster::observed::Observed;
+
+/// `Progressing`, during a PVC replacement.
+#[must_use]
+pub fn progressing(outcome: &Outcome) -> Option<Finding> {
+    Some(finding(ConditionType::Progressing, true, Reason::Recovering, outcome.recovering.as_ref()?))
+}
+
+/// Whether volumes have their size; `None` for a cluster that never had any.
+#[must_use]
+pub fn expanded(observed: &Observed<'_>, outcome: &Outcome, has_failed: bool) -> Option<Finding> {
+    let verdict = |status: bool, reason, message: String| {
+        Some(finding(ConditionType::StorageExpanded, status, reason, message))
+    };
+    let Some(growth) = &outcome.growth else {
+        observed.previous(ConditionType::StorageExpanded)?;
+        // A pass that ended early has found nothing out.
+        if has_failed || observed.cluster.paused() {
+            return None;
+        }
+        return verdict(true, Reason::UpToDate, "the cluster has no volumes".to_owned());
+    };
+    let size = observed.cluster.spec.storage.wanted_volume().unwrap_or_default().size;
+    match growth {
+        Growth::Done => verdict(true, Reason::UpToDate, format!("every volume has {size}")),
+        Growth::Unbound(claims) => Some(finding(
+            ConditionType::StorageExpanded,
+            Status::Unknown,
+            Reason::VolumePending,
+            format!("PVCs not bound: {}", claims.join(", ")),
+        )),
+        Growth::Resizing(claims) => {
+            verdict(false, Reason::Resizing, format!("expanding to {size}: {}", claims.join(", ")))
+        }
+        Growth::FileSystemPending(claims) => verdict(
+            false,
+            Reason::FileSystemPending,
+            format!("waiting for the file system to be resized: {}", claims.join(", ")),
+        ),
+        Growth::Refused { claim, problem } => verdict(
+            false,
+            Reason::NotSupported,
+            format!(
+                "{claim} cannot grow to {size}: {problem}; set allowVolumeExpansion on the storage class"
+            ),
+        ),
+        Growth::Larger(claims) => verdict(
+            false,
+            Reason::ShrinkRefused,
+            format!(
+                "PVCs are larger than {size} and cannot shrink: {}; raise storage.volume.size",
+                claims.join(", ")
+            ),
+        ),
+    }
+}

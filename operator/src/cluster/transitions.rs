@@ -1,0 +1,116 @@
+//! The events that follow from a change of a NatsCluster's status. Pure.
+
+use crd::NatsClusterStatus;
+use crd::conditions::{self, ConditionType, Finding, Reason, Status};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use kube::runtime::events::{Event, EventType};
+
+use super::links;
+use crate::events;
+
+/// The events for the conditions that `changed` between two statuses, and for the links.
+#[must_use]
+pub fn events(old: &NatsClusterStatus, new: &NatsClusterStatus, changed: &[Finding]) -> Vec<Event> {
+    let progressing = conditions::reason(&new.conditions, ConditionType::Progressing);
+    // The first configuration comes with the first start, not with a reload.
+    let is_first_config = old.config.as_ref().is_none_or(|config| config.applied_hash.is_none());
+    let is_quiet = |finding: &Finding| {
+        is_part_of_creation(finding, progressing) || (finding.reason == Reason::Applied && is_first_config)
+    };
+    let changed = changed.iter().filter(|finding| !is_quiet(finding));
+    let events =
+        changed.filter_map(|finding| event(conditions::find(&old.conditions, finding.type_), finding));
+    events.chain(links::status::transitions(&old.links, &new.links)).collect()
+}
+
+/// The event for a condition that changed from `old` to `finding`, if it deserves one.
+fn event(old: Option<&Condition>, finding: &Finding) -> Option<Event> {
+    let was = old.and_then(|condition| Reason::parse(&condition.reason));
+    let warning = (EventType::Warning, finding.reason.as_str());
+    let normal = |reason| (EventType::Normal, reason);
+    let (type_, reason) = match (finding.type_, finding.status) {
+        (ConditionType::Ready, Status::True) => normal("Ready"),
+        (ConditionType::Stalled, Status::True)
+        | (ConditionType::CertificatesValid | ConditionType::JetStreamHealthy, Status::False) => warning,
+        (ConditionType::JetStreamHealthy, Status::True) if old.is_some_and(|old| old.status == "False") => {
+            normal("JetStreamHealthy")
+        }
+        (ConditionType::StorageExpanded, _) => match (was, finding.reason) {
+            (_, Reason::NotSupported | Reason::ShrinkRefused) => warning,
+            (Some(Reason::Resizing | Reason::FileSystemPending), Reason::UpToDate) => {
+                normal("VolumeExpanded")
+            }
+            _ => return None,
+        },
+        (ConditionType::ConfigApplied, _) => match finding.reason {
+            Reason::Applied if old.is_some() => normal("ConfigReloaded"),
+            Reason::ReloadRejected => warning,
+            _ => return None,
+        },
+        (ConditionType::Progressing, _) => match (was, finding.reason) {
+            (None, Reason::Creating) => normal("Created"),
+            (_, Reason::RollingUpdate) => normal("RolloutStarted"),
+            (Some(Reason::RollingUpdate | Reason::RolloutStalled), Reason::Idle) => normal("RolloutFinished"),
+            (Some(Reason::ScalingUp), Reason::Idle) => normal("ScaledUp"),
+            (Some(Reason::ScalingDown), Reason::Idle) => normal("ScaledDown"),
+            (_, Reason::AwaitingApproval) => normal("AwaitingApproval"),
+            _ => return None,
+        },
+        _ => return None,
+    };
+    Some(events::event(type_, reason, finding.type_, finding.message.clone()))
+}
+
+/// Whether a finding is a normal stage of a new cluster's first start, which deserves no warning.
+fn is_part_of_creation(finding: &Finding, progressing: Option<Reason>) -> bool {
+    progressing == Some(Reason::Creating)
+        && matches!(
+            finding.reason,
+            Reason::Unhealthy | Reason::MetaLeaderMissing | Reason::GroupsLagging | Reason::QuorumAtRisk
+        )
+}
+
+#[cfg(test)]
+mod tests {
+    use crd::conditions::ConditionType::{ConfigApplied, JetStreamHealthy, Progressing, Stalled};
+    use crd::conditions::finding;
+    use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+    use k8s_openapi::jiff::Timestamp;
+
+    use super::*;
+
+    #[test]
+    fn servers_that_are_still_joining_cause_no_warning_during_creation() {
+        let is_quiet = |reason, progressing| {
+            is_part_of_creation(&finding(JetStreamHealthy, false, reason, ""), Some(progressing))
+        };
+        assert!(
+            is_quiet(Reason::Unhealthy, Reason::Creating)
+                && is_quiet(Reason::GroupsLagging, Reason::Creating)
+        );
+        assert!(
+            !is_quiet(Reason::QuorumLost, Reason::Creating)
+                && !is_quiet(Reason::GroupsLagging, Reason::Recovering)
+        );
+    }
+
+    #[test]
+    fn each_transition_has_its_event() {
+        for (type_, old, status, reason, expected) in [
+            (Progressing, Some(Reason::RollingUpdate), false, Reason::Idle, Some("RolloutFinished")),
+            (Progressing, Some(Reason::ScalingDown), false, Reason::Idle, Some("ScaledDown")),
+            (Progressing, Some(Reason::Creating), false, Reason::Idle, None),
+            (Progressing, None, true, Reason::Creating, Some("Created")),
+            (Stalled, None, true, Reason::InvalidSpec, Some("InvalidSpec")),
+            (Stalled, Some(Reason::InvalidSpec), false, Reason::Progressing, None),
+            (ConfigApplied, None, true, Reason::Applied, None),
+            (ConfigApplied, Some(Reason::ReloadPending), true, Reason::Applied, Some("ConfigReloaded")),
+        ] {
+            let mut before = Vec::new();
+            let old = old.map(|reason| finding(type_, true, reason, ""));
+            conditions::merge(&mut before, old.as_slice(), 1, &Time(Timestamp::UNIX_EPOCH));
+            let event = event(before.first(), &finding(type_, status, reason, ""));
+            assert_eq!(event.map(|event| event.reason).as_deref(), expected, "{old:?} to {reason:?}");
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! The state of a server's PersistentVolumeClaim.
+
+use std::collections::BTreeMap;
+
+use crd::annotation;
+use crd::common::quantity_bytes;
+use crd::nats_cluster::jetstream::Volume;
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use kube::ResourceExt;
+
+/// One claim.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Claim {
+    /// Name of the claim.
+    pub name: String,
+    /// Size that is asked for, as written.
+    pub requested: String,
+    /// Size that there is, as written.
+    pub capacity: Option<String>,
+    /// `Pending`, `Bound` or `Lost`.
+    pub phase: String,
+    /// The volume has grown and the file system on it has not.
+    pub file_system_pending: bool,
+    /// Labels.
+    pub labels: BTreeMap<String, String>,
+    /// Annotations.
+    pub annotations: BTreeMap<String, String>,
+    /// The resource version.
+    pub version: String,
+    /// Whether the PVC is terminating.
+    pub deleting: bool,
+    /// Whether a PersistentVolume or a data source is assigned to it.
+    pub has_volume: bool,
+    /// The storage class, which Kubernetes may have filled in with the default.
+    pub class: Option<String>,
+    /// The storage class that the spec named while this PVC was unbound.
+    pub requested_class: Option<String>,
+}
+
+impl Claim {
+    /// Facts of a claim.
+    #[must_use]
+    pub fn of(claim: &PersistentVolumeClaim) -> Self {
+        let status = claim.status.as_ref();
+        let conditions = status.and_then(|status| status.conditions.as_ref());
+        let requests = claim.spec.as_ref().and_then(|spec| spec.resources.as_ref()?.requests.as_ref());
+        let amount = |amounts: &BTreeMap<String, _>| -> Option<String> {
+            amounts
+                .get("storage")
+                .map(|quantity: &k8s_openapi::apimachinery::pkg::api::resource::Quantity| quantity.0.clone())
+        };
+        Self {
+            name: claim.metadata.name.clone().unwrap_or_default(),
+            requested: requests.and_then(amount).unwrap_or_default(),
+            capacity: status.and_then(|status| status.capacity.as_ref()).and_then(amount),
+            phase: status.and_then(|status| status.phase.clone()).unwrap_or_default(),
+            file_system_pending: conditions
+                .into_iter()
+                .flatten()
+                .any(|condition| condition.type_ == "FileSystemResizePending" && condition.status == "True"),
+            labels: claim.metadata.labels.clone().unwrap_or_default(),
+            annotations: claim.metadata.annotations.clone().unwrap_or_default(),
+            version: claim.metadata.resource_version.clone().unwrap_or_default(),
+            deleting: claim.metadata.deletion_timestamp.is_some(),
+            has_volume: claim.spec.as_ref().is_some_and(|spec| {
+                spec.volume_name.is_some() || spec.data_source.is_some() || spec.data_source_ref.is_some()
+            }),
+            class: claim.spec.as_ref().and_then(|spec| spec.storage_class_name.clone()),
+            requested_class: claim.annotations().get(annotation::STORAGE_CLASS).cloned(),
+        }
+    }
+
+    /// The ordinal of the pod that uses this PVC.
+    #[must_use]
+    pub fn ordinal(&self) -> Option<i32> {
+        self.name.rsplit_once('-')?.1.parse::<u8>().ok().map(i32::from)
+    }
+
+    /// Whether the PVC has never had a volume, and so holds no data.
+    #[must_use]
+    pub fn is_unbound(&self) -> bool {
+        self.state() == "Pending" && !self.has_volume
+    }
+
+    /// How it is, in a word.
+    #[must_use]
+    pub fn state(&self) -> &str {
+        if self.phase != "Bound" {
+            return if self.phase.is_empty() { "Pending" } else { &self.phase };
+        }
+        if self.file_system_pending {
+            return "FileSystemPending";
+        }
+        if self.is_growing() { "Resizing" } else { "Bound" }
+    }
+
+    fn is_growing(&self) -> bool {
+        match (quantity_bytes(&self.requested), self.capacity.as_deref().and_then(quantity_bytes)) {
+            (Some(requested), Some(capacity)) => capacity < requested,
+            _ => false,
+        }
+    }
+
+    /// Whether the PVC requests less than the spec.
+    #[must_use]
+    pub fn is_smaller_than(&self, volume: &Volume) -> bool {
+        match (quantity_bytes(&self.requested), quantity_bytes(&volume.size)) {
+            (Some(requested), Some(wanted)) => requested < wanted,
+            _ => false,
+        }
+    }
+}
