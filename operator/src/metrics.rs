@@ -178,7 +178,7 @@ impl Metrics {
     }
 
     /// Counts a pass of a controller that began then.
-    pub fn passed(&self, controller: &str, started: Instant, is_ok: bool) {
+    pub fn record_reconcile(&self, controller: &str, started: Instant, is_ok: bool) {
         let word = if is_ok { "success" } else { "error" };
         self.reconciles.with_label_values(&[controller, word]).inc();
         self.reconcile_seconds.with_label_values(&[controller]).observe(started.elapsed().as_secs_f64());

@@ -50,19 +50,19 @@ fn unknown() -> Known {
 }
 
 /// Looks one after another, with each decision carried out at once.
-struct Looks {
+struct Polls {
     plan: Plan,
     memory: Memory,
     second: i64,
     replicas: i32,
 }
 
-impl Looks {
+impl Polls {
     fn new(plan: Plan, replicas: i32) -> Self {
         Self { plan, memory: Memory::new(at(0), replicas, None), second: 0, replicas }
     }
 
-    fn look(&mut self, sources: &[Known]) -> Decision {
+    fn poll(&mut self, sources: &[Known]) -> Decision {
         let now = at(self.second);
         let decision = decide(&self.plan, now, self.replicas, sources, &mut self.memory);
         if decision.desired != self.replicas {
@@ -74,15 +74,15 @@ impl Looks {
     }
 
     fn repeat(&mut self, seconds: i64, source: &Known) -> Vec<i32> {
-        (0..seconds / POLL).map(|_| self.look(std::slice::from_ref(source)).desired).collect()
+        (0..seconds / POLL).map(|_| self.poll(std::slice::from_ref(source)).desired).collect()
     }
 }
 
 #[test]
 fn grows_at_once_by_the_larger_step_and_shrinks_after_the_window_by_half() {
-    let mut looks = Looks::new(plan(json!({})), 1);
-    assert_eq!(looks.repeat(35, &asks(18.0)), [5, 5, 5, 10, 10, 10, 18]);
-    let shrinking = looks.repeat(600, &asks(2.0));
+    let mut polls = Polls::new(plan(json!({})), 1);
+    assert_eq!(polls.repeat(35, &asks(18.0)), [5, 5, 5, 10, 10, 10, 18]);
+    let shrinking = polls.repeat(600, &asks(2.0));
     let steps: Vec<i32> = shrinking.iter().copied().fold(Vec::new(), |mut steps, replicas| {
         if steps.last() != Some(&replicas) {
             steps.push(replicas);
@@ -97,31 +97,31 @@ fn grows_at_once_by_the_larger_step_and_shrinks_after_the_window_by_half() {
 #[test]
 fn from_nothing_to_some_and_back_after_the_cooldown() {
     let idle = json!({"minReplicas": 2, "idleReplicas": 0, "cooldown": "60s"});
-    let mut looks = Looks::new(plan(idle), 0);
-    assert_eq!(looks.repeat(300, &asks(0.0)), [0; 60], "nobody is woken up for nothing");
-    assert_eq!(looks.look(&[asks(0.1)]).desired, 2, "the minimum at once");
-    let after = looks.repeat(100, &asks(0.0));
+    let mut polls = Polls::new(plan(idle), 0);
+    assert_eq!(polls.repeat(300, &asks(0.0)), [0; 60], "nobody is woken up for nothing");
+    assert_eq!(polls.poll(&[asks(0.1)]).desired, 2, "the minimum at once");
+    let after = polls.repeat(100, &asks(0.0));
     assert_eq!(after[..11], [2; 11], "within the cooldown: {after:?}");
     assert_eq!(after.last(), Some(&0));
-    assert_eq!(looks.look(&[asks(0.0)]).reason, Cause::Idle);
+    assert_eq!(polls.poll(&[asks(0.0)]).reason, Cause::Idle);
 }
 
 #[test]
 fn percentages_lead_out_of_nothing_too() {
     let percent = json!({"type": "Percent", "value": 100, "period": "15s"});
     let behavior = json!({"scaleUp": {"policies": [percent]}});
-    let mut looks = Looks::new(plan(json!({"minReplicas": 0, "behavior": behavior})), 0);
-    assert_eq!(looks.look(&[asks(9.0)]).desired, 1);
+    let mut polls = Polls::new(plan(json!({"minReplicas": 0, "behavior": behavior})), 0);
+    assert_eq!(polls.poll(&[asks(9.0)]).desired, 1);
 }
 
 #[test]
 fn near_is_near_enough() {
-    let mut looks = Looks::new(plan(json!({})), 10);
+    let mut polls = Polls::new(plan(json!({})), 10);
     assert_eq!(
-        looks.look(&[asks(10.9)]),
+        polls.poll(&[asks(10.9)]),
         Decision { desired: 10, wanted: 10, active: true, reason: Cause::WithinTolerance }
     );
-    assert_eq!(looks.look(&[asks(11.1)]).desired, 12);
+    assert_eq!(polls.poll(&[asks(11.1)]).desired, 12);
 }
 
 #[test]
@@ -130,80 +130,80 @@ fn a_step_counts_from_what_there_is_and_however_small_it_is() {
         let Known::Need(need) = asks(1.0) else { unreachable!() };
         Known::Need(Need { step: Some(step), ..need })
     };
-    let mut looks = Looks::new(plan(json!({"maxReplicas": 50})), 20);
-    assert_eq!(looks.look(&[step(1)]).desired, 21, "5 percent, which is less than the tolerance");
-    assert_eq!(looks.look(&[step(0)]).desired, 21);
-    assert_eq!(looks.look(&[step(-1)]).wanted, 20);
+    let mut polls = Polls::new(plan(json!({"maxReplicas": 50})), 20);
+    assert_eq!(polls.poll(&[step(1)]).desired, 21, "5 percent, which is less than the tolerance");
+    assert_eq!(polls.poll(&[step(0)]).desired, 21);
+    assert_eq!(polls.poll(&[step(-1)]).wanted, 20);
 }
 
 #[test]
 fn several_sources_count_as_the_largest_or_as_their_sum() {
     let both = [asks(3.0), asks(4.5)];
-    assert_eq!(Looks::new(plan(json!({})), 2).look(&both).wanted, 5);
-    assert_eq!(Looks::new(plan(json!({"combine": "Sum"})), 2).look(&both).wanted, 8);
+    assert_eq!(Polls::new(plan(json!({})), 2).poll(&both).wanted, 5);
+    assert_eq!(Polls::new(plan(json!({"combine": "Sum"})), 2).poll(&both).wanted, 8);
 }
 
 #[test]
 fn what_is_not_known_is_not_zero_and_not_everything() {
-    let mut looks = Looks::new(plan(json!({"minReplicas": 0, "cooldown": "10s"})), 7);
+    let mut polls = Polls::new(plan(json!({"minReplicas": 0, "cooldown": "10s"})), 7);
     for _ in 0..500 {
-        let decision = looks.look(&[unknown()]);
+        let decision = polls.poll(&[unknown()]);
         assert_eq!((decision.desired, decision.reason), (7, Cause::Hold));
     }
-    assert_eq!(looks.look(&[unknown(), asks(9.0)]).desired, 9, "what is known may ask for more");
-    assert_eq!(looks.look(&[unknown(), asks(1.0)]).desired, 9, "and not for less");
+    assert_eq!(polls.poll(&[unknown(), asks(9.0)]).desired, 9, "what is known may ask for more");
+    assert_eq!(polls.poll(&[unknown(), asks(1.0)]).desired, 9, "and not for less");
     // Known again, and idle: a whole cooldown and the steps, as if work had just ended.
-    assert_eq!(looks.look(&[asks(0.0)]).desired, 9);
-    let mut asleep = Looks::new(plan(json!({"minReplicas": 0})), 0);
+    assert_eq!(polls.poll(&[asks(0.0)]).desired, 9);
+    let mut asleep = Polls::new(plan(json!({"minReplicas": 0})), 0);
     assert_eq!(asleep.repeat(600, &unknown()), [0; 120]);
 }
 
 #[test]
 fn a_lowered_maximum_is_obeyed_while_nothing_is_known() {
-    let mut looks = Looks::new(plan(json!({"maxReplicas": 5, "fallback": {"replicas": 9}})), 8);
-    assert_eq!(looks.repeat(60, &unknown()), [5; 12]);
+    let mut polls = Polls::new(plan(json!({"maxReplicas": 5, "fallback": {"replicas": 9}})), 8);
+    assert_eq!(polls.repeat(60, &unknown()), [5; 12]);
 }
 
 #[test]
 fn a_fallback_counts_after_so_many_failures_and_only_upwards() {
     let fallback = json!({"fallback": {"afterFailures": 3, "replicas": 4}});
-    let mut looks = Looks::new(plan(fallback.clone()), 2);
-    assert_eq!(looks.repeat(20, &unknown()), [2, 2, 4, 4]);
-    assert_eq!(looks.look(&[unknown()]).reason, Cause::Fallback);
-    let mut looks = Looks::new(plan(fallback), 9);
-    assert_eq!(looks.repeat(30, &unknown()), [9; 6]);
+    let mut polls = Polls::new(plan(fallback.clone()), 2);
+    assert_eq!(polls.repeat(20, &unknown()), [2, 2, 4, 4]);
+    assert_eq!(polls.poll(&[unknown()]).reason, Cause::Fallback);
+    let mut polls = Polls::new(plan(fallback), 9);
+    assert_eq!(polls.repeat(30, &unknown()), [9; 6]);
 }
 
 #[test]
 fn a_pause_leaves_everything_or_sets_one_number() {
-    let mut looks = Looks::new(plan(json!({"paused": true})), 3);
+    let mut polls = Polls::new(plan(json!({"paused": true})), 3);
     assert_eq!(
-        looks.look(&[asks(9.0)]),
+        polls.poll(&[asks(9.0)]),
         Decision { desired: 3, wanted: 3, active: true, reason: Cause::Paused }
     );
-    let mut looks = Looks::new(plan(json!({"paused": true, "pausedReplicas": 0})), 3);
-    assert_eq!(looks.look(&[asks(9.0)]).desired, 0);
+    let mut polls = Polls::new(plan(json!({"paused": true, "pausedReplicas": 0})), 3);
+    assert_eq!(polls.poll(&[asks(9.0)]).desired, 0);
 }
 
 #[test]
 fn limits_of_the_hour_count_at_once() {
     // The tests begin on a Friday at 08:00 UTC.
     let schedule = json!([{"cron": "1 8 * * *", "duration": "2m", "minReplicas": 6, "maxReplicas": 8}]);
-    let mut looks = Looks::new(plan(json!({"schedule": schedule, "minReplicas": 0})), 0);
-    assert_eq!(looks.repeat(60, &asks(0.0)), [0; 12]);
-    assert_eq!(looks.look(&[asks(0.0)]).desired, 6, "without any work");
-    looks.repeat(25, &asks(20.0));
-    assert_eq!(looks.replicas, 8);
-    looks.replicas = 12;
-    assert_eq!(looks.look(&[asks(20.0)]).desired, 8, "above the limit");
-    looks.repeat(150, &asks(20.0));
-    assert_eq!(looks.replicas, 20, "its own limits again");
+    let mut polls = Polls::new(plan(json!({"schedule": schedule, "minReplicas": 0})), 0);
+    assert_eq!(polls.repeat(60, &asks(0.0)), [0; 12]);
+    assert_eq!(polls.poll(&[asks(0.0)]).desired, 6, "without any work");
+    polls.repeat(25, &asks(20.0));
+    assert_eq!(polls.replicas, 8);
+    polls.replicas = 12;
+    assert_eq!(polls.poll(&[asks(20.0)]).desired, 8, "above the limit");
+    polls.repeat(150, &asks(20.0));
+    assert_eq!(polls.replicas, 20, "its own limits again");
 }
 
 #[test]
 fn a_new_operator_takes_nothing_away_before_its_window_is_full() {
-    let mut looks = Looks::new(plan(json!({})), 12);
-    let first = looks.repeat(400, &asks(1.0));
+    let mut polls = Polls::new(plan(json!({})), 12);
+    let first = polls.repeat(400, &asks(1.0));
     assert_eq!(first[..60], [12; 60]);
     assert!(first[61] < 12);
 }
@@ -211,21 +211,21 @@ fn a_new_operator_takes_nothing_away_before_its_window_is_full() {
 #[test]
 fn a_new_operator_takes_no_step_twice() {
     let policies = json!([{"type": "Pods", "value": 4, "period": "60s"}]);
-    let mut looks = Looks::new(plan(json!({"behavior": {"scaleUp": {"policies": policies}}})), 1);
-    assert_eq!(looks.look(&[asks(20.0)]).desired, 5);
-    let before: Vec<_> = looks.memory.recent(at(looks.second)).collect();
-    looks.memory = Memory::new(at(looks.second), 5, None).recalled(before);
-    assert_eq!(looks.repeat(55, &asks(20.0)), [5; 11]);
-    assert_eq!(looks.look(&[asks(20.0)]).desired, 9);
-    assert_eq!(looks.memory.recent(at(60 * 30)).count(), 1, "the first one is too old to count");
+    let mut polls = Polls::new(plan(json!({"behavior": {"scaleUp": {"policies": policies}}})), 1);
+    assert_eq!(polls.poll(&[asks(20.0)]).desired, 5);
+    let before: Vec<_> = polls.memory.recent(at(polls.second)).collect();
+    polls.memory = Memory::new(at(polls.second), 5, None).recalled(before);
+    assert_eq!(polls.repeat(55, &asks(20.0)), [5; 11]);
+    assert_eq!(polls.poll(&[asks(20.0)]).desired, 9);
+    assert_eq!(polls.memory.recent(at(60 * 30)).count(), 1, "the first one is too old to count");
 }
 
 #[test]
 fn a_direction_can_be_closed() {
-    let mut looks = Looks::new(plan(json!({"behavior": {"scaleDown": {"select": "Disabled"}}})), 9);
-    assert_eq!(looks.repeat(900, &asks(1.0)), [9; 180]);
-    let mut looks = Looks::new(plan(json!({"behavior": {"scaleUp": {"select": "Disabled"}}})), 1);
-    assert_eq!(looks.repeat(60, &asks(9.0)), [1; 12]);
+    let mut polls = Polls::new(plan(json!({"behavior": {"scaleDown": {"select": "Disabled"}}})), 9);
+    assert_eq!(polls.repeat(900, &asks(1.0)), [9; 180]);
+    let mut polls = Polls::new(plan(json!({"behavior": {"scaleUp": {"select": "Disabled"}}})), 1);
+    assert_eq!(polls.repeat(60, &asks(9.0)), [1; 12]);
 }
 
 /// Work that comes and workers that do it.
@@ -325,7 +325,7 @@ struct Seen {
     decision: Decision,
 }
 
-fn simulate(seed: u64, looks: i64) -> (NatsAutoscalerSpec, Vec<(Seen, bool)>) {
+fn simulate(seed: u64, polls: i64) -> (NatsAutoscalerSpec, Vec<(Seen, bool)>) {
     let mut random = StdRng::seed_from_u64(seed ^ 0x5eed);
     let spec = drawn(&mut random);
     let source: Source = spec.sources[0].clone();
@@ -335,8 +335,8 @@ fn simulate(seed: u64, looks: i64) -> (NatsAutoscalerSpec, Vec<(Seen, bool)>) {
     let mut replicas = spec.idle_replicas.unwrap();
     let mut memory = Memory::new(at(0), replicas, None);
     let (mut seen, mut blind) = (Vec::new(), 0);
-    for look in 0..looks {
-        let second = look * POLL;
+    for poll in 0..polls {
+        let second = poll * POLL;
         let reading = traffic.pass(replicas, second);
         if blind == 0 && random.random_bool(0.01) {
             blind = random.random_range(1..100);
@@ -370,8 +370,8 @@ fn whatever_the_traffic_three_things_hold() {
         let (spec, seen) = simulate(seed, 1500);
         let plan = Plan::of(&spec).unwrap();
         let least = spec.idle_replicas.unwrap();
-        for (at, (look, known)) in seen.iter().enumerate() {
-            let Seen { second, before, decision } = look;
+        for (at, (poll, known)) in seen.iter().enumerate() {
+            let Seen { second, before, decision } = poll;
             assert!(
                 decision.desired >= least && decision.desired <= spec.max_replicas,
                 "seed {seed} at {second}: {decision:?}"
@@ -395,7 +395,7 @@ fn whatever_the_traffic_three_things_hold() {
                 );
             }
         }
-        let moved = seen.iter().filter(|(look, _)| look.decision.desired != look.before).count();
+        let moved = seen.iter().filter(|(poll, _)| poll.decision.desired != poll.before).count();
         assert!(moved > 0, "seed {seed} shows nothing");
     }
 }
@@ -404,12 +404,12 @@ fn whatever_the_traffic_three_things_hold() {
 fn no_step_is_larger_than_its_policies_allow() {
     for seed in 0..40 {
         let (spec, seen) = simulate(seed, 600);
-        for (look, _) in &seen {
+        for (poll, _) in &seen {
             let earlier = |seconds: i64| {
-                let first = seen.iter().find(|(other, _)| other.second > look.second - seconds);
-                first.map_or(look.before, |(other, _)| other.before)
+                let first = seen.iter().find(|(other, _)| other.second > poll.second - seconds);
+                first.map_or(poll.before, |(other, _)| other.before)
             };
-            let (from, to) = (look.before, look.decision.desired);
+            let (from, to) = (poll.before, poll.decision.desired);
             if to > from {
                 // Replicas at the beginning of each period are at least those of now without what was added since.
                 let most = spec.behavior.scale_up.policies.iter().map(|policy| {
@@ -421,14 +421,14 @@ fn no_step_is_larger_than_its_policies_allow() {
                     }
                 });
                 let most = most.max().unwrap().max(spec.min_replicas).max(1);
-                assert!(to <= most, "seed {seed} at {}: from {from} to {to}, at most {most}", look.second);
+                assert!(to <= most, "seed {seed} at {}: from {from} to {to}, at most {most}", poll.second);
             }
-            if to < from && look.decision.reason != Cause::Idle {
+            if to < from && poll.decision.reason != Cause::Idle {
                 let least = spec.behavior.scale_down.policies.iter().map(|policy| match policy.type_ {
                     PolicyType::Pods => from - policy.value,
                     PolicyType::Percent => percent(from, 100 - policy.value, false),
                 });
-                assert!(to >= least.min().unwrap(), "seed {seed} at {}: from {from} to {to}", look.second);
+                assert!(to >= least.min().unwrap(), "seed {seed} at {}: from {from} to {to}", poll.second);
             }
         }
     }
@@ -446,18 +446,18 @@ fn steady_traffic_ends_in_a_steady_number() {
         let (mut track, mut replicas) = (Track::default(), 1);
         let mut memory = Memory::new(at(0), replicas, None);
         let mut changes = Vec::new();
-        for look in 0..1400_i64 {
-            let reading = traffic.pass(replicas, look * POLL);
+        for poll in 0..1400_i64 {
+            let reading = traffic.pass(replicas, poll * POLL);
             let known = need::need(&spec.sources[0], &mut track, &reading, replicas)
                 .map_or_else(unknown, Known::Need);
-            let decision = decide(&plan, at(look * POLL), replicas, &[known], &mut memory);
+            let decision = decide(&plan, at(poll * POLL), replicas, &[known], &mut memory);
             if decision.desired != replicas {
-                memory.changed(at(look * POLL), decision.desired - replicas);
-                changes.push((look, replicas, decision.desired));
+                memory.changed(at(poll * POLL), decision.desired - replicas);
+                changes.push((poll, replicas, decision.desired));
             }
             replicas = decision.desired;
         }
-        let late: Vec<_> = changes.iter().filter(|(look, _, _)| *look > 800).collect();
+        let late: Vec<_> = changes.iter().filter(|(poll, _, _)| *poll > 800).collect();
         assert!(late.len() <= 1, "seed {seed}: still moving after 4000 seconds: {late:?}");
         assert!(
             traffic.backlog < traffic.rate * 120.0,

@@ -177,10 +177,10 @@ mod tests {
     /// What a replica does in a second, as far as it is known after one more look at each source.
     fn rates(memory: &mut Memory, sources: &[Source]) -> Vec<Option<f64>> {
         let followed = memory.follow(at(20), sources);
-        let look = |(source, followed): (&Source, &mut Followed)| {
+        let poll = |(source, followed): (&Source, &mut Followed)| {
             need::need(source, &mut followed.track, &worked(20), 2)?.service_rate
         };
-        sources.iter().zip(followed).map(look).collect()
+        sources.iter().zip(followed).map(poll).collect()
     }
 
     #[test]
@@ -207,14 +207,14 @@ mod tests {
         let slow = |window: &str| group(json!({ "slowConsumers": { "window": window } }));
         let step = |before: &[Source], after: &[Source]| {
             let mut memory = Memory::new(at(0), 2, None);
-            let mut look = |second, sources: &[Source], slow: SlowMembers| {
+            let mut poll = |second, sources: &[Source], slow: SlowMembers| {
                 let sample = Sample::Group { members: Counts::new(), slow, published: Published::new() };
                 let reading = Reading { at: at(second), sample };
                 let track = &mut memory.follow(at(second), sources)[0].track;
                 need::need(&sources[0], track, &reading, 2).unwrap().step
             };
-            look(0, before, SlowMembers::new());
-            look(5, after, SlowMembers::from([("1".to_owned(), 100)]))
+            poll(0, before, SlowMembers::new());
+            poll(5, after, SlowMembers::from([("1".to_owned(), 100)]))
         };
         assert_eq!(step(&slow("300s"), &slow("300s")), Some(1));
         assert_eq!(step(&slow("60s"), &slow("300s")), Some(0));

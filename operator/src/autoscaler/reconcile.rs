@@ -38,12 +38,12 @@ pub struct State {
     /// Clients and settings.
     pub context: Arc<Context>,
     kinds: Kinds,
-    looks: Mutex<HashMap<String, Arc<tokio::sync::Mutex<Look>>>>,
+    polls: Mutex<HashMap<String, Arc<tokio::sync::Mutex<PollState>>>>,
 }
 
 /// What is remembered of one autoscaler. It may be lost at any time: the next operator is careful instead.
 #[derive(Default)]
-struct Look {
+struct PollState {
     memory: Option<Memory>,
     links: Vec<Option<Link>>,
     /// Generation and annotation of the object at the last look.
@@ -60,15 +60,15 @@ impl State {
     /// A state with nothing remembered.
     #[must_use]
     pub fn new(context: Arc<Context>) -> Arc<Self> {
-        Arc::new(Self { context, kinds: Kinds::default(), looks: Mutex::default() })
+        Arc::new(Self { context, kinds: Kinds::default(), polls: Mutex::default() })
     }
 
-    fn look(&self, uid: &str) -> Arc<tokio::sync::Mutex<Look>> {
-        Arc::clone(self.looks.lock().entry(uid.to_owned()).or_default())
+    fn poll(&self, uid: &str) -> Arc<tokio::sync::Mutex<PollState>> {
+        Arc::clone(self.polls.lock().entry(uid.to_owned()).or_default())
     }
 
-    fn forget(&self, look: &Look) {
-        let Some((namespace, name, sources)) = &look.figures else { return };
+    fn forget(&self, poll: &PollState) {
+        let Some((namespace, name, sources)) = &poll.figures else { return };
         let metrics = &self.context.metrics;
         metrics.autoscaling.forget(namespace, name, sources.iter().map(String::as_str));
         let _ = metrics.ready.remove_label_values(&["NatsAutoscaler", namespace, name]);
@@ -76,12 +76,12 @@ impl State {
 
     /// Forgets autoscalers that are gone.
     pub fn prune(&self, present: &[Arc<impl Resource>]) {
-        let mut looks = self.looks.lock();
-        if looks.len() > present.len() {
-            looks.retain(|uid, look| {
+        let mut polls = self.polls.lock();
+        if polls.len() > present.len() {
+            polls.retain(|uid, poll| {
                 let stays = present.iter().any(|object| object.meta().uid.as_deref() == Some(uid));
-                if !stays && let Ok(look) = look.try_lock() {
-                    self.forget(&look);
+                if !stays && let Ok(poll) = poll.try_lock() {
+                    self.forget(&poll);
                 }
                 stays
             });
@@ -128,13 +128,13 @@ async fn run(cached: &NatsAutoscaler, state: &State) -> Result<Action, Error> {
         return Ok(Action::await_change());
     }
     let uid = cached.uid().ok_or(Error::Incomplete("uid"))?;
-    let look = state.look(&uid);
-    let mut look = look.lock().await;
+    let poll = state.poll(&uid);
+    let mut poll = poll.lock().await;
     // Its own status wakes a look too; sources are asked when it is time, unless a person changed something.
     let seen =
         (cached.metadata.generation, cached.annotation(crd::annotation::RECONCILE_AT).map(str::to_owned));
-    let left = look.next.map(|next| next.saturating_duration_since(Instant::now()));
-    if look.seen.as_ref() == Some(&seen)
+    let left = poll.next.map(|next| next.saturating_duration_since(Instant::now()));
+    if poll.seen.as_ref() == Some(&seen)
         && let Some(left) = left.filter(|left| !left.is_zero())
     {
         return Ok(Action::requeue(left));
@@ -147,15 +147,15 @@ async fn run(cached: &NatsAutoscaler, state: &State) -> Result<Action, Error> {
     if object.metadata.deletion_timestamp.is_some() || object.uid() != Some(uid) {
         return Ok(Action::await_change());
     }
-    if look.seen.as_ref().is_none_or(|before| before.0 != seen.0) {
+    if poll.seen.as_ref().is_none_or(|before| before.0 != seen.0) {
         // Sources and rules may be others.
-        state.forget(&look);
+        state.forget(&poll);
         let sources = object.spec.sources.iter().map(|source| source.describe()).collect();
-        look.figures = Some((namespace.clone(), object.name_any(), sources));
-        look.links.clear();
-        look.conflict = None;
+        poll.figures = Some((namespace.clone(), object.name_any(), sources));
+        poll.links.clear();
+        poll.conflict = None;
     }
-    look.seen = Some(seen);
+    poll.seen = Some(seen);
     let now = Timestamp::now();
     let plan = Plan::of(&object.spec);
     let (outcome, pause) = match &plan {
@@ -165,14 +165,14 @@ async fn run(cached: &NatsAutoscaler, state: &State) -> Result<Action, Error> {
             (outcome, STALLED_INTERVAL)
         }
         Ok(plan) => {
-            let outcome = act(state, &object, plan, &mut look, now).await?;
+            let outcome = act(state, &object, plan, &mut poll, now).await?;
             // Nobody works: the first message is to be noticed soon.
             let asleep = outcome.decision.is_some_and(|decision| decision.desired == 0);
             (outcome, span(if asleep { plan.activation } else { plan.poll }))
         }
     };
-    look.next = Some(Instant::now() + pause);
-    publish(context, &object, &outcome, &mut look, now).await?;
+    poll.next = Some(Instant::now() + pause);
+    publish(context, &object, &outcome, &mut poll, now).await?;
     Ok(Action::requeue(pause))
 }
 
@@ -185,11 +185,11 @@ async fn act(
     state: &State,
     object: &NatsAutoscaler,
     plan: &Plan,
-    look: &mut Look,
+    poll: &mut PollState,
     now: Timestamp,
 ) -> Result<Outcome, Error> {
     let mut outcome = Outcome::default();
-    if let Err(error) = look_and_write(state, object, plan, look, (now, &mut outcome)).await {
+    if let Err(error) = poll_and_write(state, object, plan, poll, (now, &mut outcome)).await {
         if matches!(error, Error::Stopped(_)) {
             return Err(error);
         }
@@ -198,11 +198,11 @@ async fn act(
     Ok(outcome)
 }
 
-async fn look_and_write(
+async fn poll_and_write(
     state: &State,
     object: &NatsAutoscaler,
     plan: &Plan,
-    look: &mut Look,
+    poll: &mut PollState,
     (now, outcome): (Timestamp, &mut Outcome),
 ) -> Result<(), Error> {
     let context = &*state.context;
@@ -216,20 +216,20 @@ async fn look_and_write(
         }
     };
     outcome.current = Some(found.wanted);
-    if look.conflict.as_ref().is_none_or(|(at, _)| at.elapsed() >= CONFLICT_AGE_MAX) {
-        look.conflict = Some((Instant::now(), conflict::find(context, object).await?));
+    if poll.conflict.as_ref().is_none_or(|(at, _)| at.elapsed() >= CONFLICT_AGE_MAX) {
+        poll.conflict = Some((Instant::now(), conflict::find(context, object).await?));
     }
-    outcome.conflict = look.conflict.as_ref().and_then(|(_, other)| other.clone());
+    outcome.conflict = poll.conflict.as_ref().and_then(|(_, other)| other.clone());
 
-    let memory = look.memory.get_or_insert_with(|| recall(object, now, found.wanted));
-    look.links.resize_with(object.spec.sources.len(), || None);
+    let memory = poll.memory.get_or_insert_with(|| recall(object, now, found.wanted));
+    poll.links.resize_with(object.spec.sources.len(), || None);
     let interval = if found.wanted == 0 { plan.activation } else { plan.poll };
     let reader = context.sources();
     let read = object
         .spec
         .sources
         .iter()
-        .zip(&mut look.links)
+        .zip(&mut poll.links)
         .map(|(source, link)| Box::pin(read::read(&reader, &namespace, source, link, span(interval))));
     let readings = join_all(read).await;
     let sources = &object.spec.sources;
@@ -254,8 +254,8 @@ async fn look_and_write(
         return Ok(());
     }
     // Somebody may have come since the last look for others, and a write would begin a fight with them.
-    look.conflict = Some((Instant::now(), conflict::find(context, object).await?));
-    outcome.conflict = look.conflict.as_ref().and_then(|(_, other)| other.clone());
+    poll.conflict = Some((Instant::now(), conflict::find(context, object).await?));
+    outcome.conflict = poll.conflict.as_ref().and_then(|(_, other)| other.clone());
     if outcome.conflict.is_some() {
         return Ok(());
     }
@@ -302,16 +302,16 @@ async fn publish(
     context: &Context,
     object: &NatsAutoscaler,
     outcome: &Outcome,
-    look: &mut Look,
+    poll: &mut PollState,
     now: Timestamp,
 ) -> Result<(), Error> {
-    let (status, transitions) = report::build(object, outcome, look.memory.as_ref(), now);
-    let due = look.reported.is_none_or(|at| at.elapsed() >= NUMBERS_INTERVAL);
+    let (status, transitions) = report::build(object, outcome, poll.memory.as_ref(), now);
+    let due = poll.reported.is_none_or(|at| at.elapsed() >= NUMBERS_INTERVAL);
     let old = object.status.as_ref();
     let urgent = outcome.scaled || !transitions.is_empty() || differs(old, &status);
     if urgent || due && !report::says_the_same(old, &status) {
         context.writer.status_of(object, crd::AUTOSCALER_MANAGER, &status).await?;
-        look.reported = Some(Instant::now());
+        poll.reported = Some(Instant::now());
     }
     let mut told: Vec<Event> = Vec::new();
     let old = old.map(|status| status.conditions.as_slice()).unwrap_or_default();

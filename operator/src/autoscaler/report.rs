@@ -189,23 +189,23 @@ fn ready(
 
 /// Whether the target is scaled, and why it has the number that it has.
 fn scaling(object: &NatsAutoscaler, outcome: &Outcome) -> Finding {
-    let verdict = |status: bool, reason, message: String| {
+    let condition = |status: bool, reason, message: String| {
         finding(ConditionType::ScalingActive, status, reason, message)
     };
     let target = &object.spec.scale_target_ref;
     let name = format!("{} `{}`", target.kind, target.name);
     if let Some((reason, message)) = &outcome.unscalable {
-        return verdict(false, *reason, message.clone());
+        return condition(false, *reason, message.clone());
     }
     if let Some(other) = &outcome.conflict {
-        return verdict(
+        return condition(
             false,
             Reason::Conflicted,
             format!("{other} also scales {name}: remove one of the two"),
         );
     }
     if object.paused() {
-        return verdict(
+        return condition(
             false,
             Reason::Paused,
             "the annotation myelin.dev/paused is set: no changes are made".to_owned(),
@@ -213,11 +213,15 @@ fn scaling(object: &NatsAutoscaler, outcome: &Outcome) -> Finding {
     }
     let Some(decision) = outcome.decision else {
         let why = outcome.stalled.as_ref().or(outcome.failed.as_ref());
-        return verdict(false, Reason::Failed, why.map_or_else(String::new, |(_, message)| message.clone()));
+        return condition(
+            false,
+            Reason::Failed,
+            why.map_or_else(String::new, |(_, message)| message.clone()),
+        );
     };
     let current = outcome.current.unwrap_or(0);
     let (reason, text) = match decision.reason {
-        Cause::Paused => return verdict(false, Reason::Paused, "spec.paused is set".to_owned()),
+        Cause::Paused => return condition(false, Reason::Paused, "spec.paused is set".to_owned()),
         Cause::Hold => (Reason::Hold, "a source cannot be read, so scale-down is suspended"),
         Cause::Fallback => (Reason::Fallback, "a source keeps failing, so fallback.replicas is the minimum"),
         Cause::AboveTarget => (Reason::AboveTarget, "load is above the target"),
@@ -226,7 +230,7 @@ fn scaling(object: &NatsAutoscaler, outcome: &Outcome) -> Finding {
         Cause::Idle if decision.desired == 0 => (Reason::ScaledToZero, "there is no work"),
         Cause::Idle => (Reason::Idle, "there is no work"),
     };
-    verdict(
+    condition(
         true,
         reason,
         format!("{text}: current {current}, recommended {}, desired {}", decision.wanted, decision.desired),

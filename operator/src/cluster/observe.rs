@@ -52,7 +52,7 @@ async fn query_servers(servers: &mut [Server], wanted: i32, access: &Access, met
     let requests = servers.iter_mut().filter(|server| !server.stopping).map(|server| async move {
         let Some(target) = access.target(server) else { return };
         let timer = metrics.request_seconds.with_label_values(&["varz"]).start_timer();
-        let mut result = system::look(&target).await.map(|report| server.report = Some(report));
+        let mut result = system::query(&target).await.map(|report| server.report = Some(report));
         timer.observe_duration();
         if server.ordinal >= wanted && server.meta().is_some() {
             result = system::replicas(&target).await.map(|replicas| server.replicas = Some(replicas));

@@ -47,7 +47,7 @@ const LINK_DOWN: Duration = Duration::from_secs(5);
 pub async fn reconcile(cluster: Arc<NatsCluster>, context: Arc<Context>) -> Result<Action, Error> {
     let started = std::time::Instant::now();
     let result = with_deadline(Box::pin(run(&cluster, &context))).await;
-    context.metrics.passed("natscluster", started, result.is_ok());
+    context.metrics.record_reconcile("natscluster", started, result.is_ok());
     if result.is_ok() {
         context.succeeded(&key(&cluster));
     }

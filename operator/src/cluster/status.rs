@@ -13,7 +13,7 @@ use super::observed::Observed;
 use super::outcome::Outcome;
 use super::rollout::plan::Step;
 use super::{links, pki};
-use crate::live::pvc::Claim;
+use crate::live::pvc::Pvc;
 use crate::live::server::{Server, count};
 use crate::metrics::Metrics;
 use crate::nats::system::JetStreamReport;
@@ -338,7 +338,7 @@ fn volumes(observed: &Observed<'_>) -> Vec<report::Volume> {
     if observed.cluster.jetstream().is_none() {
         return Vec::new();
     }
-    let volume = |claim: &Claim| report::Volume {
+    let volume = |claim: &Pvc| report::Volume {
         claim: claim.name.clone(),
         requested: claim.requested.clone(),
         capacity: claim.capacity.clone(),

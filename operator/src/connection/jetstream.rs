@@ -44,7 +44,7 @@ struct Envelope {
     error: Option<ApiError>,
 }
 
-fn nonsense() -> Problem {
+fn invalid_reply() -> Problem {
     Problem::transient(Reason::NatsError, "the reply is not a valid JetStream API response")
 }
 
@@ -54,14 +54,14 @@ fn assert_token(name: &str) {
 }
 
 impl Js<'_> {
-    async fn ask<T: DeserializeOwned>(
+    async fn call<T: DeserializeOwned>(
         &self,
         op: &'static str,
         subject: &str,
         body: &[u8],
     ) -> Result<T, Problem> {
         let bytes = self.raw(op, subject, body).await?;
-        serde_json::from_slice(&bytes).map_err(|_| nonsense())
+        serde_json::from_slice(&bytes).map_err(|_| invalid_reply())
     }
 
     /// The bytes of an answer that is no error and not nested too deep.
@@ -73,7 +73,7 @@ impl Js<'_> {
             self.metrics.request_errors.with_label_values(&[op]).inc();
             Problem::from(error)
         })?;
-        let envelope: Envelope = document::parse(&bytes).map_err(|_| nonsense())?;
+        let envelope: Envelope = document::parse(&bytes).map_err(|_| invalid_reply())?;
         match envelope.error {
             Some(error) => Err(ApiProblem(error).into()),
             None => Ok(bytes),
@@ -85,7 +85,7 @@ impl Js<'_> {
     /// # Errors
     /// When the server does not answer, or refuses.
     pub async fn account(&self) -> Result<AccountStats, Problem> {
-        self.ask("account_info", "INFO", b"").await
+        self.call("account_info", "INFO", b"").await
     }
 
     /// Everything about a stream; `None` when there is none.
@@ -95,10 +95,11 @@ impl Js<'_> {
     pub async fn stream(&self, name: &str) -> Result<Option<StreamInfo>, Problem> {
         assert_token(name);
         let found: Result<StreamInfo, Problem> =
-            self.ask("stream_info", &format!("STREAM.INFO.{name}"), b"").await;
+            self.call("stream_info", &format!("STREAM.INFO.{name}"), b"").await;
         // A hostile server may answer with another stream.
-        absent_is_none(found)?
-            .map_or(Ok(None), |info| if info.config.name == name { Ok(Some(info)) } else { Err(nonsense()) })
+        absent_is_none(found)?.map_or(Ok(None), |info| {
+            if info.config.name == name { Ok(Some(info)) } else { Err(invalid_reply()) }
+        })
     }
 
     /// The configuration of a stream as the server wrote it, with fields that this version does not know.
@@ -119,9 +120,9 @@ impl Js<'_> {
         assert_token(stream);
         assert_token(name);
         let found: Result<ConsumerInfo, Problem> =
-            self.ask("consumer_info", &format!("CONSUMER.INFO.{stream}.{name}"), b"").await;
+            self.call("consumer_info", &format!("CONSUMER.INFO.{stream}.{name}"), b"").await;
         absent_is_none(found)?.map_or(Ok(None), |info| {
-            if info.name == name && info.config.is_some() { Ok(Some(info)) } else { Err(nonsense()) }
+            if info.name == name && info.config.is_some() { Ok(Some(info)) } else { Err(invalid_reply()) }
         })
     }
 
@@ -147,7 +148,7 @@ impl Js<'_> {
         config: &impl Serialize,
     ) -> Result<StreamInfo, Problem> {
         assert_token(name);
-        self.ask("stream_put", &format!("STREAM.{verb}.{name}"), &body(config)?).await
+        self.call("stream_put", &format!("STREAM.{verb}.{name}"), &body(config)?).await
     }
 
     /// Makes or changes a consumer.
@@ -169,9 +170,9 @@ impl Js<'_> {
             action,
             pedantic: false,
         };
-        let mut request = serde_json::to_value(request).map_err(|_| nonsense())?;
+        let mut request = serde_json::to_value(request).map_err(|_| invalid_reply())?;
         request["config"] = Value::Object(config);
-        self.ask("consumer_put", &format!("CONSUMER.CREATE.{stream}.{name}"), &body(&request)?).await
+        self.call("consumer_put", &format!("CONSUMER.CREATE.{stream}.{name}"), &body(&request)?).await
     }
 
     /// Stops deliveries, or with the zero time lets them go on.
@@ -214,7 +215,7 @@ impl Js<'_> {
         let mut offset = 0;
         for _ in 0..PAGES_MAX {
             let request = body(&request::StreamList { offset, subject: String::new() })?;
-            let page: response::StreamList = self.ask("stream_list", "STREAM.LIST", &request).await?;
+            let page: response::StreamList = self.call("stream_list", "STREAM.LIST", &request).await?;
             let count = i64::try_from(page.streams.len()).unwrap_or(i64::MAX);
             all.extend(page.streams.into_iter().filter(|info| wanted(&info.config.name)));
             offset += count;
@@ -260,7 +261,7 @@ impl Js<'_> {
         assert_token(stream);
         let request = body(&request::Consumers { offset })?;
         let subject = format!("CONSUMER.LIST.{stream}");
-        absent_is_none(self.ask("consumer_list", &subject, &request).await)
+        absent_is_none(self.call("consumer_list", &subject, &request).await)
     }
 }
 
@@ -269,12 +270,12 @@ fn config_fields(bytes: &[u8]) -> Result<Map<String, Value>, Problem> {
     struct Info {
         config: Map<String, Value>,
     }
-    let info: Info = serde_json::from_slice(bytes).map_err(|_| nonsense())?;
+    let info: Info = serde_json::from_slice(bytes).map_err(|_| invalid_reply())?;
     Ok(info.config)
 }
 
 fn body(value: &impl Serialize) -> Result<Vec<u8>, Problem> {
-    serde_json::to_vec(value).map_err(|_| nonsense())
+    serde_json::to_vec(value).map_err(|_| invalid_reply())
 }
 
 /// An error of the API on its way to a [`Problem`].

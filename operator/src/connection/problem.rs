@@ -124,7 +124,7 @@ impl From<NatsError> for Problem {
 }
 
 /// Errors that come and go with the state of the servers and not with the request.
-const PASSING: [ErrorCode; 12] = [
+const TRANSIENT: [ErrorCode; 12] = [
     ErrorCode::STREAM_OFFLINE,
     ErrorCode::CONSUMER_OFFLINE,
     ErrorCode::STREAM_MOVE_IN_PROGRESS,
@@ -168,7 +168,8 @@ impl From<ApiError> for Problem {
             return Self::stalled(Reason::LimitsExceeded, message + remedy);
         }
         // A consumer whose receiver listens cannot move; the receiver may go.
-        let known = PASSING.iter().any(|known| known.is(&error)) || ErrorCode::CONSUMER_NAME_EXIST.is(&error);
+        let known =
+            TRANSIENT.iter().any(|known| known.is(&error)) || ErrorCode::CONSUMER_NAME_EXIST.is(&error);
         // Many refusals of a configuration have code 500 as well, so the code says nothing where there is a number.
         let unknown = error.err_code == 0 && error.code >= 500;
         if known || unknown || matches!(error.code, 408 | 503 | 504) {

@@ -10,7 +10,7 @@ use k8s_openapi::jiff::Timestamp;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
-use super::front_proxy::{self, Front};
+use super::front_proxy::{self, FrontProxy};
 use super::query::{GROUP, Metric, Query, VERSION};
 use crate::connection::problem::Problem;
 use crate::context::Context;
@@ -23,9 +23,9 @@ const SLOTS_MAX: (usize, usize) = (4096, 128);
 /// say nothing about now either.
 const SLOT_AGE_MAX: Duration = Duration::from_secs(300);
 /// Within this time an answer is given again: a rate needs time to be one, and servers are not asked for each who asks.
-const LOOK_INTERVAL_MIN: Duration = Duration::from_secs(1);
+const POLL_INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// How often a HorizontalPodAutoscaler asks unless its controller was told otherwise.
-const ASK_INTERVAL: Duration = Duration::from_secs(15);
+const POLL_INTERVAL: Duration = Duration::from_secs(15);
 
 /// What all requests share.
 pub struct State {
@@ -40,12 +40,12 @@ type SlotKey = (String, Metric, String);
 /// What is remembered of a value.
 struct Slot {
     used: Instant,
-    look: Arc<tokio::sync::Mutex<Look>>,
+    poll: Arc<tokio::sync::Mutex<PollState>>,
 }
 
 /// How a value is reached, what a rate needs, and what was answered last.
 #[derive(Default)]
-struct Look {
+struct PollState {
     link: Option<Link>,
     track: Track,
     last: Option<(Instant, Result<Answer, Refusal>)>,
@@ -91,7 +91,7 @@ impl State {
     }
 
     /// The place of a value; `None` when there is no room for another one.
-    fn look(&self, query: &Query) -> Option<Arc<tokio::sync::Mutex<Look>>> {
+    fn poll(&self, query: &Query) -> Option<Arc<tokio::sync::Mutex<PollState>>> {
         self.prune();
         let labels: Vec<String> =
             query.labels.iter().map(|(name, value)| format!("{name}={value}")).collect();
@@ -103,16 +103,16 @@ impl State {
                 return None;
             }
         }
-        let slot = slots.entry(key).or_insert_with(|| Slot { used: Instant::now(), look: Arc::default() });
+        let slot = slots.entry(key).or_insert_with(|| Slot { used: Instant::now(), poll: Arc::default() });
         slot.used = Instant::now();
-        Some(Arc::clone(&slot.look))
+        Some(Arc::clone(&slot.poll))
     }
 }
 
 /// Answers a request of the API server.
 pub async fn answer(
     state: &State,
-    front: &Front,
+    front: &FrontProxy,
     (method, path, query): (&Method, &str, Option<&str>),
     headers: &HeaderMap,
 ) -> (StatusCode, Value) {
@@ -176,7 +176,7 @@ fn asked(path: &str) -> Option<(&str, &str)> {
 
 async fn value(
     state: &State,
-    front: &Front,
+    front: &FrontProxy,
     (namespace, metric, query): (&str, &str, Option<&str>),
     headers: &HeaderMap,
 ) -> Result<Value, Refusal> {
@@ -199,11 +199,11 @@ async fn value(
         let text = format!("{} may not list {} in namespace {namespace}", caller.user, metric.name());
         return Err(Refusal::new(StatusCode::FORBIDDEN, "Forbidden", text));
     }
-    let look = state.look(&query).ok_or_else(|| {
+    let poll = state.poll(&query).ok_or_else(|| {
         let text = format!("namespace {namespace} has reached the limit of {} distinct queries", SLOTS_MAX.1);
         Refusal::new(StatusCode::TOO_MANY_REQUESTS, "TooManyRequests", text)
     })?;
-    let Answer { quantity, at } = Box::pin(read(state, &query, &mut *look.lock().await)).await?;
+    let Answer { quantity, at } = Box::pin(read(state, &query, &mut *poll.lock().await)).await?;
     let item = json!({ "metricName": metric.name(), "metricLabels": query.labels, "timestamp": at.to_string(),
                        "value": quantity });
     Ok(json!({ "kind": "ExternalMetricValueList", "apiVersion": format!("{GROUP}/{VERSION}"), "metadata": {},
@@ -211,22 +211,22 @@ async fn value(
 }
 
 /// Reads a value, unless it was read a moment ago.
-async fn read(state: &State, query: &Query, look: &mut Look) -> Result<Answer, Refusal> {
-    if let Some((at, last)) = &look.last
-        && at.elapsed() < LOOK_INTERVAL_MIN
+async fn read(state: &State, query: &Query, poll: &mut PollState) -> Result<Answer, Refusal> {
+    if let Some((at, last)) = &poll.last
+        && at.elapsed() < POLL_INTERVAL_MIN
     {
         return last.clone();
     }
     let (context, namespace, source) = (&state.context, &query.namespace, &query.source);
     let reading =
-        Box::pin(read::read(&context.sources(), namespace, source, &mut look.link, ASK_INTERVAL)).await;
+        Box::pin(read::read(&context.sources(), namespace, source, &mut poll.link, POLL_INTERVAL)).await;
     let answer = reading.map_err(|problem| refused(&problem)).and_then(|reading| {
         let at = reading.at;
-        let quantity = quantity(query, &mut look.track, reading)
+        let quantity = quantity(query, &mut poll.track, reading)
             .ok_or_else(|| unavailable("a rate needs two polls: retry shortly"))?;
         Ok(Answer { quantity, at })
     });
-    look.last = Some((Instant::now(), answer.clone()));
+    poll.last = Some((Instant::now(), answer.clone()));
     answer
 }
 

@@ -18,7 +18,7 @@ const GROUPS_MAX: usize = 1024;
 
 /// What the API server publishes about itself in the ConfigMap `extension-apiserver-authentication`.
 #[derive(Clone, Debug)]
-pub struct Front {
+pub struct FrontProxy {
     /// Authorities that sign its certificate.
     pub authorities: Vec<CertificateDer<'static>>,
     /// Names that the certificate may have; any when empty.
@@ -39,7 +39,7 @@ pub struct Caller {
     pub extra: BTreeMap<String, Vec<String>>,
 }
 
-impl Front {
+impl FrontProxy {
     /// Reads the ConfigMap.
     ///
     /// # Errors
@@ -165,17 +165,17 @@ mod tests {
         };
         // What our authority issues has this common name.
         let (entries, authority) = data(r#"["front-proxy", "nats"]"#);
-        assert!(Front::of(&entries).unwrap().admits(&certificate(&authority)));
+        assert!(FrontProxy::of(&entries).unwrap().admits(&certificate(&authority)));
         let (entries, authority) = data(r#"["front-proxy"]"#);
-        assert!(!Front::of(&entries).unwrap().admits(&certificate(&authority)));
+        assert!(!FrontProxy::of(&entries).unwrap().admits(&certificate(&authority)));
         let (entries, authority) = data("[]");
-        assert!(Front::of(&entries).unwrap().admits(&certificate(&authority)));
-        assert!(!Front::of(&entries).unwrap().admits(b"nonsense"));
+        assert!(FrontProxy::of(&entries).unwrap().admits(&certificate(&authority)));
+        assert!(!FrontProxy::of(&entries).unwrap().admits(b"nonsense"));
     }
 
     #[test]
     fn headers_name_the_caller() {
-        let front = Front::of(&data("[]").0).unwrap();
+        let front = FrontProxy::of(&data("[]").0).unwrap();
         let mut headers = HeaderMap::new();
         assert_eq!(front.caller(&headers), None);
         for (name, value) in [
@@ -197,10 +197,10 @@ mod tests {
         for key in full.keys() {
             let mut entries = full.clone();
             entries.remove(key);
-            assert!(Front::of(&entries).is_err(), "without {key}");
+            assert!(FrontProxy::of(&entries).is_err(), "without {key}");
         }
         let mut entries = full;
         entries.insert("requestheader-client-ca-file".to_owned(), String::new());
-        assert!(Front::of(&entries).is_err());
+        assert!(FrontProxy::of(&entries).is_err());
     }
 }

@@ -13,7 +13,7 @@ use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
 use kube::Api;
 use kube::api::ObjectMeta;
 
-use super::front_proxy::Front;
+use super::front_proxy::FrontProxy;
 use crate::context::Context;
 use crate::error::Error;
 use crate::objects::secrets;
@@ -36,9 +36,9 @@ pub struct Keys {
 ///
 /// # Errors
 /// When it does not answer, or does not say.
-pub async fn front(context: &Context) -> Result<Front, Error> {
+pub async fn front(context: &Context) -> Result<FrontProxy, Error> {
     let maps: Api<ConfigMap> = Api::namespaced(context.client.clone(), FRONT.0);
-    Front::of(&maps.get(FRONT.1).await?.data.unwrap_or_default())
+    FrontProxy::of(&maps.get(FRONT.1).await?.data.unwrap_or_default())
 }
 
 /// The keys of the Secret, which is made, or made again, when there is none or its certificate ends soon.

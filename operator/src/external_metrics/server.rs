@@ -25,7 +25,7 @@ use tokio::sync::Semaphore;
 use tokio_rustls::TlsAcceptor;
 
 use super::answer::{self, State};
-use super::front_proxy::Front;
+use super::front_proxy::FrontProxy;
 use super::keys::{self, Keys};
 use crate::context::Context;
 use crate::error::Error;
@@ -40,7 +40,7 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(300);
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// What connections are answered by: encryption, and who is believed.
-type Door = Arc<(Arc<ServerConfig>, Front)>;
+type Door = Arc<(Arc<ServerConfig>, FrontProxy)>;
 
 /// Serves until the process ends. Returns the address in use. Before the keys are there nobody is let in.
 ///
@@ -74,7 +74,7 @@ async fn refresh(state: Arc<State>, door: Arc<Mutex<Option<Door>>>) {
     }
 }
 
-async fn open(context: &Context) -> Result<(Arc<ServerConfig>, Front), Error> {
+async fn open(context: &Context) -> Result<(Arc<ServerConfig>, FrontProxy), Error> {
     let keys = keys::ensure(context, Timestamp::now()).await?;
     let front = keys::front(context).await?;
     let opened = (encryption(&keys, &front)?, front);
@@ -87,7 +87,7 @@ async fn open(context: &Context) -> Result<(Arc<ServerConfig>, Front), Error> {
     Ok(opened)
 }
 
-fn encryption(keys: &Keys, front: &Front) -> Result<Arc<ServerConfig>, Error> {
+fn encryption(keys: &Keys, front: &FrontProxy) -> Result<Arc<ServerConfig>, Error> {
     let failed = |error: String| Error::Certificate(error);
     let mut roots = RootCertStore::empty();
     for authority in &front.authorities {
@@ -164,7 +164,7 @@ async fn serve(socket: TcpStream, state: Arc<State>, door: Door) {
     }
 }
 
-async fn respond(request: &Request<Incoming>, state: &State, front: &Front) -> Response<Full<Bytes>> {
+async fn respond(request: &Request<Incoming>, state: &State, front: &FrontProxy) -> Response<Full<Bytes>> {
     let uri = request.uri();
     let what = (request.method(), uri.path(), uri.query());
     let (code, document) = answer::answer(state, front, what, request.headers()).await;

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use api::jetstream::account::AccountStats;
 use crd::annotation;
-use crd::conditions::{self, ConditionType, Finding, Reason, Status as Holds};
+use crd::conditions::{self, ConditionType, Finding, Reason, Status as ConditionStatus};
 use crd::jetstream::status::{AccountStatus, AccountUsage, LIST_MAX, Server};
 use crd::jetstream::{Account, FIELD_MANAGER, finalizer};
 use k8s_openapi::jiff::Timestamp;
@@ -33,7 +33,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(60);
 pub async fn reconcile(account: Arc<Account>, state: Arc<State>) -> Result<Action, Error> {
     let started = Instant::now();
     let result = Box::pin(run(&account, &state)).await;
-    state.context.metrics.passed(KIND, started, result.is_ok());
+    state.context.metrics.record_reconcile(KIND, started, result.is_ok());
     result
 }
 
@@ -89,7 +89,7 @@ async fn run(account: &Account, state: &State) -> Result<Action, Error> {
     status.report.observed_generation = Some(generation);
     status.report.last_handled_reconcile_at = account.annotations().get(annotation::RECONCILE_AT).cloned();
     let mut events = report::merge(&mut status.report.conditions, &findings, generation, Timestamp::now());
-    events.extend(state.take_other_writer(&uid).as_deref().map(report::disturbance));
+    events.extend(state.take_other_writer(&uid).as_deref().map(report::other_controller_event));
     let important = status.report != before.report || status.dependants != before.dependants;
     if status != before && (important || state.may_write_numbers(false)) {
         state.context.writer.status_of(account, FIELD_MANAGER, &status).await?;
@@ -127,7 +127,7 @@ async fn log_in(account: &Account, key: &ObjectKey, state: &State) -> Result<Log
     let js = shared.js(connection.request_timeout, &state.context.metrics);
     let server = shared.server().await?;
     let stats = shared.account(&js).await?;
-    let server = report::introduced(&server, stats.api.level);
+    let server = report::server_status(&server, stats.api.level);
     Ok(Login { server, stats })
 }
 
@@ -152,12 +152,13 @@ fn fill(status: &mut AccountStatus, result: &Result<Login, Problem>) {
     }
 }
 
-fn findings(result: &Result<Login, Problem>, leaving: Option<usize>) -> Vec<Finding> {
-    let finding = |type_, status: Holds, reason, message: String| Finding { type_, status, reason, message };
+fn findings(result: &Result<Login, Problem>, deleting: Option<usize>) -> Vec<Finding> {
+    let finding =
+        |type_, status: ConditionStatus, reason, message: String| Finding { type_, status, reason, message };
     let connected = match result {
         Ok(login) => finding(
             ConditionType::Connected,
-            Holds::True,
+            ConditionStatus::True,
             Reason::LoginOk,
             format!("logged in to {}", login.server.name),
         ),
@@ -166,39 +167,43 @@ fn findings(result: &Result<Login, Problem>, leaving: Option<usize>) -> Vec<Find
                 Reason::Unreachable if problem.to_string().contains("uthorization") => Reason::LoginRefused,
                 reason => reason,
             };
-            finding(ConditionType::Connected, Holds::False, reason, problem.to_string())
+            finding(ConditionType::Connected, ConditionStatus::False, reason, problem.to_string())
         }
     };
     let stalled = match result.as_ref().err().and_then(Problem::stalled_reason) {
-        Some(reason) => finding(ConditionType::Stalled, Holds::True, reason, connected.message.clone()),
+        Some(reason) => {
+            finding(ConditionType::Stalled, ConditionStatus::True, reason, connected.message.clone())
+        }
         None => finding(
             ConditionType::Stalled,
-            Holds::False,
+            ConditionStatus::False,
             Reason::Progressing,
             "reconciliation is not blocked".to_owned(),
         ),
     };
-    let ready = match (leaving, result) {
+    let ready = match (deleting, result) {
         (Some(count), _) => {
             let text = format!(
                 "{count} resource(s) still use this Account: delete them, or point them to another Account"
             );
-            finding(ConditionType::Ready, Holds::False, Reason::Deleting, text)
+            finding(ConditionType::Ready, ConditionStatus::False, Reason::Deleting, text)
         }
-        (None, Ok(_)) => finding(ConditionType::Ready, Holds::True, Reason::Ready, connected.message.clone()),
+        (None, Ok(_)) => {
+            finding(ConditionType::Ready, ConditionStatus::True, Reason::Ready, connected.message.clone())
+        }
         (None, Err(problem)) => {
-            finding(ConditionType::Ready, Holds::False, Reason::Errored, problem.to_string())
+            finding(ConditionType::Ready, ConditionStatus::False, Reason::Errored, problem.to_string())
         }
     };
     let reconciled = match result {
         Ok(_) => finding(
             ConditionType::Reconciled,
-            Holds::True,
+            ConditionStatus::True,
             Reason::Success,
             "the last reconcile succeeded".to_owned(),
         ),
         Err(problem) => {
-            finding(ConditionType::Reconciled, Holds::False, problem.reason(), problem.to_string())
+            finding(ConditionType::Reconciled, ConditionStatus::False, problem.reason(), problem.to_string())
         }
     };
     vec![ready, reconciled, stalled, connected]

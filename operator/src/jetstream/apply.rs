@@ -37,8 +37,8 @@ fn done<C>(plan: &Plan<C>, spec_changed: bool) -> Reason {
 }
 
 /// Whether the step may be taken at all; the decision as it stands when it may not.
-fn held<C, K: Asset>(pass: &Reconciler<'_, K>, plan: &Plan<C>, exists: bool) -> Option<Decision> {
-    (!plan.writes() || pass.brakes.any()).then(|| Decision::of(plan, exists))
+fn held<C, K: Asset>(reconciler: &Reconciler<'_, K>, plan: &Plan<C>, exists: bool) -> Option<Decision> {
+    (!plan.writes() || reconciler.read_only.any()).then(|| Decision::of(plan, exists))
 }
 
 /// Notes which configuration is on the server.
@@ -51,29 +51,29 @@ fn applied<K: Asset>(status: &mut K::Status, hash: &str) {
 /// # Errors
 /// When the server does not answer or refuses, or the object changed.
 pub async fn stream<K: Asset>(
-    pass: &Reconciler<'_, K>,
+    reconciler: &Reconciler<'_, K>,
     site: &Site<'_>,
     (target, plan): (&Target, Plan<StreamConfig>),
     (found, status): (&mut Option<Found>, &mut K::Status),
     hash: &str,
 ) -> Result<Decision, Problem> {
     let spec_changed = status.report().last_applied_hash != hash;
-    if let Some(decision) = held(pass, &plan, found.is_some()) {
+    if let Some(decision) = held(reconciler, &plan, found.is_some()) {
         if plan.step == Step::Nothing {
             applied::<K>(status, hash);
         }
         return Ok(decision);
     }
-    pass.confirm().await?;
+    reconciler.confirm().await?;
     let name = target.stream.as_str();
     site.shared.wrote(target);
     match &plan.step {
         Step::Create(config) => {
             let info = site.js.put_stream("CREATE", name, config.as_ref()).await?;
-            keep(pass, hash, &normal_stream(&info.config), config.as_ref());
+            keep(reconciler, hash, &normal_stream(&info.config), config.as_ref());
             *found = Some(Found::Stream(Box::new(info)));
             // Who may not read advisories is not told by the server.
-            pass.state.wake(pass.state.index.consumers_of(site.shared.key, name));
+            reconciler.state.wake(reconciler.state.index.consumers_of(site.shared.key, name));
         }
         Step::Update(config) => {
             let present = site.js.stream_fields(name).await?;
@@ -83,7 +83,7 @@ pub async fn stream<K: Asset>(
             };
             let body = overlay(&present, &known, &fields(config.as_ref()));
             let info = site.js.put_stream("UPDATE", name, &body).await?;
-            keep(pass, hash, &normal_stream(&info.config), config.as_ref());
+            keep(reconciler, hash, &normal_stream(&info.config), config.as_ref());
             *found = Some(Found::Stream(Box::new(info)));
         }
         Step::Recreate => {
@@ -97,8 +97,8 @@ pub async fn stream<K: Asset>(
     }
     tracing::info!(
         kind = K::KIND,
-        namespace = pass.key.namespace,
-        name = pass.key.name,
+        namespace = reconciler.key.namespace,
+        name = reconciler.key.name,
         stream = name,
         action = plan.action(),
         reason = plan.reason,
@@ -108,12 +108,12 @@ pub async fn stream<K: Asset>(
 }
 
 /// Notes what a server made of a request, so that it is not asked for the same again and again: fields that are not as they were asked for.
-fn keep<K: Asset, C: Config>(pass: &Reconciler<'_, K>, hash: &str, after: &C, wanted: &C) {
+fn keep<K: Asset, C: Config>(reconciler: &Reconciler<'_, K>, hash: &str, after: &C, wanted: &C) {
     // Marks are compared apart, placement comes after replicas, and a pause has a request of its own.
     let apart = ["metadata", "placement", "pause_until"];
     let kept: Vec<_> =
         changes(after, wanted).into_iter().filter(|change| !apart.contains(&change.field.as_str())).collect();
-    pass.state.remember(&pass.uid, |memory| {
+    reconciler.state.remember(&reconciler.uid, |memory| {
         memory.kept = kept;
         hash.clone_into(&mut memory.kept_for);
     });
@@ -124,28 +124,28 @@ fn keep<K: Asset, C: Config>(pass: &Reconciler<'_, K>, hash: &str, after: &C, wa
 /// # Errors
 /// When the server does not answer or refuses, or the object changed.
 pub async fn consumer<K: Asset>(
-    pass: &Reconciler<'_, K>,
+    reconciler: &Reconciler<'_, K>,
     site: &Site<'_>,
     (target, plan, resume): (&Target, Plan<ConsumerConfig>, Option<u64>),
     (found, status): (&mut Option<Found>, &mut K::Status),
     hash: &str,
 ) -> Result<Decision, Problem> {
     let spec_changed = status.report().last_applied_hash != hash;
-    if let Some(decision) = held(pass, &plan, found.is_some()) {
+    if let Some(decision) = held(reconciler, &plan, found.is_some()) {
         if plan.step == Step::Nothing {
             applied::<K>(status, hash);
             status.set_resume_at(None);
         }
         return Ok(decision);
     }
-    pass.confirm().await?;
+    reconciler.confirm().await?;
     let (stream, name) = (target.stream.as_str(), target.consumer.as_deref().unwrap_or_default());
     site.shared.wrote(target);
     match &plan.step {
         Step::Create(config) => {
             let info =
                 site.js.put_consumer(stream, name, fields(config.as_ref()), ConsumerAction::Create).await?;
-            keep_consumer(pass, hash, &info, config);
+            keep_consumer(reconciler, hash, &info, config);
             *found = Some(Found::Consumer(Box::new(info)));
         }
         Step::Update(config) => {
@@ -158,7 +158,7 @@ pub async fn consumer<K: Asset>(
             known.remove("pause_until");
             let body = overlay(&present, &known, &fields(config.as_ref()));
             let info = site.js.put_consumer(stream, name, body, ConsumerAction::Update).await?;
-            keep_consumer(pass, hash, &info, config);
+            keep_consumer(reconciler, hash, &info, config);
             *found = Some(Found::Consumer(Box::new(info)));
         }
         Step::Recreate => {
@@ -166,7 +166,7 @@ pub async fn consumer<K: Asset>(
             if status.resume_at() != resume {
                 let before = status.clone();
                 status.set_resume_at(resume);
-                pass.write(&before, status).await?;
+                reconciler.write(&before, status).await?;
             }
             site.js.delete_consumer(stream, name).await?;
             *found = None;
@@ -183,8 +183,8 @@ pub async fn consumer<K: Asset>(
     }
     tracing::info!(
         kind = K::KIND,
-        namespace = pass.key.namespace,
-        name = pass.key.name,
+        namespace = reconciler.key.namespace,
+        name = reconciler.key.name,
         stream,
         consumer = name,
         action = plan.action(),
@@ -195,13 +195,13 @@ pub async fn consumer<K: Asset>(
 }
 
 fn keep_consumer<K: Asset>(
-    pass: &Reconciler<'_, K>,
+    reconciler: &Reconciler<'_, K>,
     hash: &str,
     info: &ConsumerInfo,
     wanted: &ConsumerConfig,
 ) {
     if let Some(after) = &info.config {
         // Whatever its stream would fill in, the server has filled in.
-        keep(pass, hash, &normal_consumer(after, &StreamConfig::default()), wanted);
+        keep(reconciler, hash, &normal_consumer(after, &StreamConfig::default()), wanted);
     }
 }

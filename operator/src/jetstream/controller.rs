@@ -23,7 +23,7 @@ use tokio::time::MissedTickBehavior;
 
 use super::asset::Asset;
 use super::index::ObjectKey;
-use super::pool::Told;
+use super::pool::Notification;
 use super::state::State;
 use super::versions::Versions;
 use super::{accounts, reconcile};
@@ -51,7 +51,7 @@ where
     F::Output: Clone + Send + Sync,
 {
     let scopes = scopes(&context.settings);
-    let (state, told) = State::new(context);
+    let (state, notifications) = State::new(context);
     let mut tasks: Vec<BoxFuture<'static, ()>> = Vec::new();
     for scope in scopes {
         tasks.push(assets::<Stream, _>(Arc::clone(&state), scope.clone(), stop.clone()).boxed());
@@ -61,7 +61,7 @@ where
         tasks.push(logins(Arc::clone(&state), scope.clone(), stop.clone()).boxed());
         tasks.push(until(dependencies(Arc::clone(&state), scope), stop.clone()).boxed());
     }
-    tasks.push(until(listen(state, told), stop).boxed());
+    tasks.push(until(listen(state, notifications), stop).boxed());
     join_all(tasks).await;
 }
 
@@ -199,9 +199,9 @@ impl<T> Drop for Running<T> {
 
 /// Runs a pass as a task of its own, so that passes run beside each other and one that panics ends alone.
 fn apart(
-    pass: impl Future<Output = Result<Action, Error>> + Send + 'static,
+    run: impl Future<Output = Result<Action, Error>> + Send + 'static,
 ) -> BoxFuture<'static, Result<Action, Error>> {
-    let mut task = Running(tokio::spawn(with_deadline(pass)));
+    let mut task = Running(tokio::spawn(with_deadline(run)));
     async move { (&mut task.0).await.unwrap_or(Err(Error::Panicked)) }.boxed()
 }
 
@@ -215,8 +215,8 @@ where
         let users = store.clone();
         state.add_dependants(Box::new(move |namespace, name| users_of(&users, namespace, name)));
     };
-    let pass = |object: Arc<K>, state: Arc<State>| apart(reconcile::reconcile::<K>(object, state));
-    work(&state, (K::KIND, scope), dependants, (pass, reconcile::after_error::<K>), stop).await;
+    let run = |object: Arc<K>, state: Arc<State>| apart(reconcile::reconcile::<K>(object, state));
+    work(&state, (K::KIND, scope), dependants, (run, reconcile::after_error::<K>), stop).await;
 }
 
 /// Watches the objects of a kind and runs passes over them until `stop` completes. `begin` sees the store before anything is in it.
@@ -224,7 +224,7 @@ async fn work<K, F>(
     state: &Arc<State>,
     (kind, scope): (&'static str, Option<String>),
     begin: impl FnOnce(&Store<DeserializeGuard<K>>),
-    (pass, after_error): (
+    (run, after_error): (
         impl Fn(Arc<K>, Arc<State>) -> BoxFuture<'static, Result<Action, Error>> + Copy + Send + 'static,
         impl Fn(Arc<K>, &Error, Arc<State>) -> Action,
     ),
@@ -239,13 +239,13 @@ async fn work<K, F>(
     begin(&store);
     let queue = stream::select(requests, wake_ups(receiver)).take_until(stop);
     let config = Config::default().concurrency(CONCURRENCY).debounce(DEBOUNCE);
-    let pass = |object, state: Arc<State>| {
-        undecodable::reconcile(object, Arc::clone(&state.context), move |object| pass(object, state)).boxed()
+    let run = |object, state: Arc<State>| {
+        undecodable::reconcile(object, Arc::clone(&state.context), move |object| run(object, state)).boxed()
     };
     let after_error = |object: Arc<DeserializeGuard<K>>, error: &Error, state| {
         undecodable::after_error(&object, |object| after_error(object, error, state))
     };
-    applier(pass, after_error, Arc::clone(state), store, queue, config)
+    applier(run, after_error, Arc::clone(state), store, queue, config)
         .for_each(|result| async move {
             if let Err(error) = result {
                 tracing::debug!(%error, kind, "controller error");
@@ -280,8 +280,8 @@ where
     F: Future<Output = ()> + Send + Sync + 'static,
     F::Output: Clone + Send + Sync,
 {
-    let pass = |account: Arc<Account>, state: Arc<State>| apart(accounts::reconcile(account, state));
-    work(&state, (accounts::KIND, scope), |_| (), (pass, accounts::after_error), stop).await;
+    let run = |account: Arc<Account>, state: Arc<State>| apart(accounts::reconcile(account, state));
+    work(&state, (accounts::KIND, scope), |_| (), (run, accounts::after_error), stop).await;
 }
 
 /// Watches what connections are made from. Contents stay at the API server until somebody needs them.
@@ -357,7 +357,7 @@ async fn changes<K>(
 
 /// Passes on what connections tell, and wakes whose statuses somebody else wrote. Numbers of consumers wait until there may be more of them:
 /// clients that come and go, each with a consumer of its own, or thousands that are made, wake the object of a stream no more often than that.
-async fn listen(state: Arc<State>, mut told: mpsc::Receiver<(Key, Told)>) {
+async fn listen(state: Arc<State>, mut notifications: mpsc::Receiver<(Key, Notification)>) {
     let mut counted = HashSet::new();
     let mut turns = tokio::time::interval(COUNT_PAUSE);
     turns.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -365,17 +365,17 @@ async fn listen(state: Arc<State>, mut told: mpsc::Receiver<(Key, Told)>) {
     repairs.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
-            event = told.recv() => match event {
+            event = notifications.recv() => match event {
                 None => return,
-                Some((key, Told::Counted(stream))) => {
+                Some((key, Notification::Counted(stream))) => {
                     counted.insert((key, stream));
                 }
-                Some((key, event)) => state.told(key, &event),
+                Some((key, event)) => state.notify(key, &event),
             },
             _ = repairs.tick() => state.wake_disturbed(),
             _ = turns.tick(), if !counted.is_empty() => {
                 for (key, stream) in counted.drain() {
-                    state.told(key, &Told::Counted(stream));
+                    state.notify(key, &Notification::Counted(stream));
                 }
             }
         }

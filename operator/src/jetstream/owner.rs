@@ -61,7 +61,7 @@ impl Mark {
     /// Another object of this Kubernetes cluster whose mark the metadata has.
     #[must_use]
     pub fn other_here<'a>(&self, metadata: &'a BTreeMap<String, String>) -> Option<Owner<'a>> {
-        let Ownership::Other(_) = self.judge(metadata) else { return None };
+        let Ownership::Other(_) = self.ownership(metadata) else { return None };
         let parts: Vec<&str> = metadata.get(OWNER)?.splitn(5, '/').collect();
         let [cluster, namespace, kind, name, uid] = parts[..] else { return None };
         let is_here = cluster == self.cluster && is_object_name(namespace) && is_object_name(name);
@@ -70,7 +70,7 @@ impl Mark {
 
     /// Reads who manages something from its metadata.
     #[must_use]
-    pub fn judge(&self, metadata: &BTreeMap<String, String>) -> Ownership {
+    pub fn ownership(&self, metadata: &BTreeMap<String, String>) -> Ownership {
         let Some(text) = metadata.get(OWNER) else { return Ownership::Unmarked };
         if *text == self.to_string() {
             return Ownership::Ours;
@@ -112,24 +112,24 @@ mod tests {
     #[test]
     fn the_mark_says_who_manages_it() {
         let own = mark("c", "ns", "Stream", "a", "u1");
-        let judge = |text: String| own.judge(&BTreeMap::from([(OWNER.to_owned(), text)]));
-        assert_eq!(own.judge(&BTreeMap::new()), Ownership::Unmarked);
-        assert_eq!(judge(own.to_string()), Ownership::Ours);
-        assert_eq!(judge(mark("c", "ns", "Stream", "a", "u2").to_string()), Ownership::Former);
+        let ownership = |text: String| own.ownership(&BTreeMap::from([(OWNER.to_owned(), text)]));
+        assert_eq!(own.ownership(&BTreeMap::new()), Ownership::Unmarked);
+        assert_eq!(ownership(own.to_string()), Ownership::Ours);
+        assert_eq!(ownership(mark("c", "ns", "Stream", "a", "u2").to_string()), Ownership::Former);
         assert_eq!(
-            judge(mark("c", "ns", "Stream", "b", "u1").to_string()),
+            ownership(mark("c", "ns", "Stream", "b", "u1").to_string()),
             Ownership::Other("Stream `b`".to_owned())
         );
         assert_eq!(
-            judge(mark("c", "ns", "KeyValue", "a", "u2").to_string()),
+            ownership(mark("c", "ns", "KeyValue", "a", "u2").to_string()),
             Ownership::Other("KeyValue `a`".to_owned())
         );
         // Names of other namespaces are nobody's business here.
-        let far = judge(mark("c", "secret-ns", "Stream", "a", "u1").to_string());
+        let far = ownership(mark("c", "secret-ns", "Stream", "a", "u1").to_string());
         assert!(matches!(&far, Ownership::Other(text) if !text.contains("secret-ns")), "{far:?}");
-        let elsewhere = judge(mark("d", "ns", "Stream", "a", "u1").to_string());
+        let elsewhere = ownership(mark("d", "ns", "Stream", "a", "u1").to_string());
         assert_eq!(elsewhere, Ownership::Elsewhere("d".to_owned()));
-        assert!(matches!(judge("by hand".to_owned()), Ownership::Other(_)));
+        assert!(matches!(ownership("by hand".to_owned()), Ownership::Other(_)));
     }
 
     #[test]

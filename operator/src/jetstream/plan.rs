@@ -163,7 +163,7 @@ pub fn stream(desired: &StreamConfig, observed: Option<&StreamInfo>, rules: &Rul
     }
     let (streams, limits) = (BTreeMap::new(), any_account());
     let account = AccountView { streams: &streams, limits: &limits };
-    let judge = |wanted: &StreamConfig| {
+    let validate = |wanted: &StreamConfig| {
         let judged = stream::validate_update(&present, wanted, &any_server(), &account, false);
         judged.map_err(|error| error.description)
     };
@@ -171,12 +171,12 @@ pub fn stream(desired: &StreamConfig, observed: Option<&StreamInfo>, rules: &Rul
     if wanted.sealed {
         wanted.deny_delete |= present.deny_delete;
         wanted.deny_purge |= present.deny_purge;
-        if let Ok(sealed) = judge(&wanted) {
+        if let Ok(sealed) = validate(&wanted) {
             wanted = StreamConfig { metadata: wanted.metadata, ..sealed };
         }
     }
     let found = Found { present: &present, wanted, is_empty: info.state.messages == 0 };
-    let mut plan = existing(found, rules, judge);
+    let mut plan = existing(found, rules, validate);
     if let Step::Update(next) = &mut plan.step
         && next.num_replicas != present.num_replicas
         && next.placement != present.placement
@@ -260,14 +260,14 @@ pub fn consumer(facts: &ConsumerFacts<'_>, rules: &Rules) -> Plan<ConsumerConfig
         (wanted.opt_start_seq, wanted.opt_start_time) = (present.opt_start_seq, present.opt_start_time);
         wanted.metadata.insert(START.to_owned(), asked_start(&present));
     }
-    let judge = |wanted: &ConsumerConfig| {
+    let validate = |wanted: &ConsumerConfig| {
         // Whether somebody listens to where it delivers is known to the server only.
         consumer::validate_update(&present, wanted, |_| false)
             .map(|()| wanted.clone())
             .map_err(|error| error.description)
     };
     let is_empty = info.num_pending == 0 && info.num_ack_pending == 0;
-    let plan = existing(Found { present: &present, wanted, is_empty }, rules, judge);
+    let plan = existing(Found { present: &present, wanted, is_empty }, rules, validate);
     if plan.step != Step::Nothing {
         return plan;
     }
@@ -281,8 +281,8 @@ fn pause(
     is_paused: bool,
     rules: &Rules,
 ) -> Option<Plan<ConsumerConfig>> {
-    let is_wish = rules.spec_changed && !rules.prevent_update;
-    if rules.drift != DriftPolicy::Correct && !is_wish {
+    let is_spec_change = rules.spec_changed && !rules.prevent_update;
+    if rules.drift != DriftPolicy::Correct && !is_spec_change {
         return None;
     }
     match facts.pause_until.filter(|until| *until > facts.now) {
@@ -323,10 +323,10 @@ struct Found<'a, C> {
 fn existing<C: Config>(
     found: Found<'_, C>,
     rules: &Rules,
-    judge: impl Fn(&C) -> Result<C, String>,
+    validate: impl Fn(&C) -> Result<C, String>,
 ) -> Plan<C> {
     let Found { present, wanted, is_empty } = found;
-    let ownership = match rules.mark.as_ref().map(|mark| mark.judge(present.metadata())) {
+    let ownership = match rules.mark.as_ref().map(|mark| mark.ownership(present.metadata())) {
         None if rules.applied => Ownership::Ours,
         None => Ownership::Unmarked,
         Some(Ownership::Other(_)) if rules.abandoned => Ownership::Unmarked,
@@ -356,7 +356,7 @@ fn existing<C: Config>(
         return Plan::new(Step::Leave, format!("the server differs from the spec, and {why}"), changes);
     }
     let next = marked(&wanted, rules);
-    match judge(&next) {
+    match validate(&next) {
         Ok(_) => {
             let reason = match (unmarked, changes.is_empty()) {
                 (true, true) => "adopting the existing configuration".to_owned(),
@@ -366,7 +366,7 @@ fn existing<C: Config>(
             };
             Plan { adopts: unmarked, ..Plan::new(Step::Update(Box::new(next)), reason, changes) }
         }
-        Err(text) => anew(&text, &ownership, rules, is_empty, changes),
+        Err(text) => immutable_change(&text, &ownership, rules, is_empty, changes),
     }
 }
 
@@ -402,7 +402,7 @@ fn foreign<C>(ownership: &Ownership, rules: &Rules, changes: &[Change]) -> Optio
 }
 
 /// A change that cannot be made in place.
-fn anew<C>(
+fn immutable_change<C>(
     text: &str,
     ownership: &Ownership,
     rules: &Rules,
@@ -453,7 +453,7 @@ pub enum Removal {
 
 /// What an object that is being deleted says about what it managed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Wishes {
+pub struct DeletionRules {
     /// It stays.
     pub retain: bool,
     /// It stays while it is not empty.
@@ -468,26 +468,26 @@ pub fn removal(
     observed: Option<(&BTreeMap<String, String>, bool)>,
     mark: Option<&Mark>,
     adoption: AdoptionPolicy,
-    wishes: Wishes,
+    rules: DeletionRules,
 ) -> Removal {
     let Some((metadata, is_empty)) = observed else { return Removal::Gone };
-    let ownership = mark.map_or(Ownership::Unmarked, |mark| mark.judge(metadata));
-    let adopted = wishes.managed && (mark.is_none() || adoption == AdoptionPolicy::Adopt);
+    let ownership = mark.map_or(Ownership::Unmarked, |mark| mark.ownership(metadata));
+    let adopted = rules.managed && (mark.is_none() || adoption == AdoptionPolicy::Adopt);
     match ownership {
         Ownership::Other(other) => return Removal::Foreign(other),
         Ownership::Elsewhere(_) => {
             return Removal::Foreign("a resource in another Kubernetes cluster".to_owned());
         }
         Ownership::Unmarked if !adopted => return Removal::Foreign("no resource".to_owned()),
-        Ownership::Former if !wishes.managed => {
+        Ownership::Former if !rules.managed => {
             return Removal::Foreign("an earlier resource of this name".to_owned());
         }
         _ => {}
     }
-    if wishes.retain {
+    if rules.retain {
         return Removal::Retain { marked: ownership != Ownership::Unmarked };
     }
-    if wishes.protected && !is_empty { Removal::Protected } else { Removal::Delete }
+    if rules.protected && !is_empty { Removal::Protected } else { Removal::Delete }
 }
 
 #[cfg(test)]

@@ -37,7 +37,7 @@ fn rules() -> Rules {
 }
 
 /// The end of an object that managed something and says nothing about it.
-const MANAGED: Wishes = Wishes { retain: false, protected: false, managed: true };
+const MANAGED: DeletionRules = DeletionRules { retain: false, protected: false, managed: true };
 
 fn desired_stream(changes: Value) -> StreamConfig {
     let mut spec = json!({ "name": "orders", "subjects": ["orders.>"], "storage": "file" });
@@ -303,8 +303,9 @@ fn the_end_of_an_object_follows_its_policies() {
     };
     let (ours, unmarked) = (metadata(Some(mark())), metadata(None));
     let adopt = AdoptionPolicy::Adopt;
-    let end = |observed, wishes| removal(observed, Some(&mark()), adopt, wishes);
-    let (retain, protected) = (Wishes { retain: true, ..MANAGED }, Wishes { protected: true, ..MANAGED });
+    let end = |observed, rules| removal(observed, Some(&mark()), adopt, rules);
+    let (retain, protected) =
+        (DeletionRules { retain: true, ..MANAGED }, DeletionRules { protected: true, ..MANAGED });
     assert_eq!(end(None, MANAGED), Removal::Gone);
     assert_eq!(end(Some((&ours, false)), MANAGED), Removal::Delete);
     assert_eq!(end(Some((&ours, false)), protected), Removal::Protected);
@@ -323,7 +324,7 @@ fn the_end_of_an_object_follows_its_policies() {
 
 #[test]
 fn an_object_that_never_managed_anything_takes_nothing_with_it() {
-    let never = Wishes::default();
+    let never = DeletionRules::default();
     let former = Mark { uid: "u0".to_owned(), ..mark() };
     let metadata = |mark: Option<Mark>| -> BTreeMap<String, String> {
         mark.iter().map(|mark| (OWNER.to_owned(), mark.to_string())).collect()
@@ -461,12 +462,16 @@ fn a_consumer_that_is_made_anew_goes_on_where_it_was_and_then_stays() {
 
     let config = created(to.clone(), at);
     assert_eq!((config.deliver_policy, config.opt_start_seq), (DeliverPolicy::ByStartSequence, 42));
-    let anew = info_of(config, 50);
-    assert_eq!(plan_consumer(to, Some(&anew), None, &rules()).step, Step::Nothing);
+    let immutable_change = info_of(config, 50);
+    assert_eq!(plan_consumer(to, Some(&immutable_change), None, &rules()).step, Step::Nothing);
     // The same once more.
-    assert_eq!(resume_at(&completed(json!({ "ackPolicy": "explicit" })), &anew, true), Some(51));
-    let moved =
-        plan_consumer(json!({ "ackPolicy": "all", "deliverPolicy": "new" }), Some(&anew), None, &rules());
+    assert_eq!(resume_at(&completed(json!({ "ackPolicy": "explicit" })), &immutable_change, true), Some(51));
+    let moved = plan_consumer(
+        json!({ "ackPolicy": "all", "deliverPolicy": "new" }),
+        Some(&immutable_change),
+        None,
+        &rules(),
+    );
     assert_eq!(moved.step, Step::Refuse(Reason::ImmutableChange));
 }
 

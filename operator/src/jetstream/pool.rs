@@ -40,7 +40,7 @@ const CHANGED_MAX: usize = 4096;
 
 /// What a connection told.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Told {
+pub enum Notification {
     /// It is there, again or for the first time.
     Up,
     /// A stream or consumer came, went or changed.
@@ -86,7 +86,7 @@ impl Changed {
     }
 
     /// The same for one of them.
-    fn looked(&mut self, target: &Target, asked: Instant) {
+    fn mark_fetched(&mut self, target: &Target, asked: Instant) {
         if self.names.get(target).is_some_and(|at| *at < asked) {
             self.names.remove(target);
         }
@@ -115,35 +115,35 @@ impl Seen {
 struct Ears {
     key: Key,
     index: Arc<Index>,
-    events: mpsc::Sender<(Key, Told)>,
+    events: mpsc::Sender<(Key, Notification)>,
     changed: Arc<Mutex<Changed>>,
 }
 
 impl Ears {
     /// A full queue loses the event; what it would have told is found by the next look.
-    fn tell(&self, told: Told) {
-        let _ = self.events.try_send((self.key, told));
+    fn notify(&self, notification: Notification) {
+        let _ = self.events.try_send((self.key, notification));
     }
 }
 
 impl Listener for Ears {
     fn up(&self) {
         self.changed.lock().everything = Some(Instant::now());
-        self.tell(Told::Up);
+        self.notify(Notification::Up);
     }
 
     fn changed(&self, stream: &str, consumer: Option<&str>) {
         let target = Target::new(stream, consumer);
         if !self.index.of(self.key, &target).is_empty() {
             self.changed.lock().note(target.clone());
-            self.tell(Told::Changed(target));
+            self.notify(Notification::Changed(target));
         }
     }
 
     fn counted(&self, stream: &str) {
         if !self.index.managers_of(self.key, stream).is_empty() {
             self.changed.lock().note(Target::new(stream, None));
-            self.tell(Told::Counted(stream.to_owned()));
+            self.notify(Notification::Counted(stream.to_owned()));
         }
     }
 }
@@ -152,13 +152,13 @@ impl Listener for Ears {
 pub struct Pool {
     entries: Mutex<HashMap<Key, Arc<Shared>>>,
     index: Arc<Index>,
-    events: mpsc::Sender<(Key, Told)>,
+    events: mpsc::Sender<(Key, Notification)>,
 }
 
 impl Pool {
     /// A pool without connections. What they tell of the objects of `index` goes to `events`.
     #[must_use]
-    pub fn new(index: Arc<Index>, events: mpsc::Sender<(Key, Told)>) -> Self {
+    pub fn new(index: Arc<Index>, events: mpsc::Sender<(Key, Notification)>) -> Self {
         Self { entries: Mutex::default(), index, events }
     }
 
@@ -275,7 +275,7 @@ impl Shared {
     ///
     /// # Errors
     /// When the server does not answer, or refuses.
-    pub async fn look(
+    pub async fn fetch(
         self: &Arc<Self>,
         js: &Js<'_>,
         index: &Index,
@@ -296,7 +296,7 @@ impl Shared {
         match (&found, self.seen.try_lock()) {
             (Ok(found), Ok(mut seen)) => {
                 seen.note(target, found.as_ref());
-                self.changed.lock().looked(target, asked);
+                self.changed.lock().mark_fetched(target, asked);
             }
             // Of it there is only what a list had before.
             _ => self.wrote(target),

@@ -27,16 +27,16 @@ impl Server {
     async fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
-        let (tell, asked) = mpsc::unbounded_channel();
+        let (notify, asked) = mpsc::unbounded_channel();
         let (say, said) = mpsc::unbounded_channel();
-        tokio::spawn(serve(listener, tell, said));
+        tokio::spawn(serve(listener, notify, said));
         Self { port, asked, say }
     }
 }
 
 async fn serve(
     listener: TcpListener,
-    tell: mpsc::UnboundedSender<String>,
+    notify: mpsc::UnboundedSender<String>,
     mut said: mpsc::UnboundedReceiver<String>,
 ) {
     let (socket, _) = listener.accept().await.unwrap();
@@ -53,7 +53,7 @@ async fn serve(
                     ["PING"] => "PONG\r\n".to_owned(),
                     ["PUB", subject, reply, _] => {
                         lines.next_line().await.unwrap();
-                        tell.send(subject.to_owned()).unwrap();
+                        notify.send(subject.to_owned()).unwrap();
                         match subject.strip_prefix("$JS.API.STREAM.INFO.") {
                             Some(name) => message(reply, "1", &INFO.replace("NAME", name)),
                             None => {
@@ -125,54 +125,54 @@ async fn what_is_told_of_waits_for_no_list_and_is_not_forgotten_because_of_one()
     let index = streams();
     let shared = Pool::new(Arc::clone(&index), events).get(&connection(port)).unwrap();
     let metrics = Metrics::new().unwrap();
-    let look = async |number: usize, now: bool| {
+    let fetch = async |number: usize, now: bool| {
         let target = Target::new(&name(number), None);
         let js = shared.js(PATIENCE, &metrics);
-        let found = timeout(PATIENCE, shared.look(&js, &index, &target, now)).await;
+        let found = timeout(PATIENCE, shared.fetch(&js, &index, &target, now)).await;
         assert!(found.unwrap().unwrap().is_some());
     };
-    let mut heard = async |expected: Told| {
+    let mut heard = async |expected: Notification| {
         assert_eq!(timeout(PATIENCE, told.recv()).await.unwrap().unwrap(), (KEY, expected));
     };
     let mut next = async || timeout(PATIENCE, asked.recv()).await.unwrap().unwrap();
     let say = |subject: &str| say.send(subject.to_owned()).unwrap();
     let changed = |number: usize| say(&format!("$JS.EVENT.ADVISORY.STREAM.DELETED.{}", name(number)));
     let info = |number: usize| format!("$JS.API.STREAM.INFO.{}", name(number));
-    let update = |number: usize| Told::Changed(Target::new(&name(number), None));
+    let update = |number: usize| Notification::Changed(Target::new(&name(number), None));
 
     shared.server().await.unwrap();
-    heard(Told::Up).await;
+    heard(Notification::Up).await;
     changed(1);
     heard(update(1)).await;
     // The pass that asked for the list ends before it is there.
-    let mut first = Box::pin(look(0, false));
+    let mut first = Box::pin(fetch(0, false));
     tokio::select! {
         () = &mut first => panic!("without a list"),
         subject = next() => assert_eq!(subject, "$JS.API.STREAM.LIST"),
     }
     drop(first);
-    look(1, false).await;
+    fetch(1, false).await;
     assert_eq!(next().await, info(1), "told before the list began");
     say("$JS.EVENT.ADVISORY.STREAM.DELETED.of-nobody");
     changed(2);
     heard(update(2)).await;
-    look(2, false).await;
+    fetch(2, false).await;
     assert_eq!(next().await, info(2), "told while it is read");
-    look(3, true).await;
+    fetch(3, true).await;
     assert_eq!(next().await, info(3), "asked for at once");
 
     say("");
-    look(0, false).await;
-    look(4, false).await;
+    fetch(0, false).await;
+    fetch(4, false).await;
     // What the list has of those is older than what was seen meanwhile.
     for number in [1, 2, 3] {
-        look(number, false).await;
+        fetch(number, false).await;
         assert_eq!(next().await, info(number));
-        look(number, false).await;
+        fetch(number, false).await;
     }
     changed(5);
     heard(update(5)).await;
-    look(5, false).await;
+    fetch(5, false).await;
     assert_eq!(next().await, info(5));
     assert!(asked.try_recv().is_err(), "more was asked for than had to be");
 }

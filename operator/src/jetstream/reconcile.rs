@@ -26,13 +26,13 @@ use super::index::ObjectKey;
 use super::plan::{self, ConsumerFacts, Rules};
 use super::reconciler::{NEXT_STEP, RECREATED, Reconciler, is_converging};
 use super::removal;
-use super::report::{self, Brakes, Decision};
+use super::report::{self, Decision, ReadOnly};
 use super::state::{State, label};
 use crate::connection::problem::Problem;
 use crate::error::Error;
 
 /// Longest time of a pass.
-const PASS_MAX: Duration = Duration::from_secs(30);
+const RECONCILE_DEADLINE: Duration = Duration::from_secs(30);
 /// Longest wait for a turn when too many passes over objects of one namespace are under way; whose turn it is is woken, so this is for
 /// wake-ups that were lost.
 const CROWDED_PAUSE: Duration = Duration::from_secs(60);
@@ -43,7 +43,7 @@ const CROWDED_PAUSE: Duration = Duration::from_secs(60);
 pub async fn reconcile<K: Asset>(object: Arc<K>, state: Arc<State>) -> Result<Action, Error> {
     let started = Instant::now();
     let result = Box::pin(run(object.as_ref(), &state)).await;
-    state.context.metrics.passed(K::KIND, started, result.is_ok());
+    state.context.metrics.record_reconcile(K::KIND, started, result.is_ok());
     result
 }
 
@@ -67,42 +67,43 @@ async fn run<K: Asset>(object: &K, state: &State) -> Result<Action, Error> {
     if class != state.context.settings.controller_class {
         return Ok(Action::await_change());
     }
-    let mut pass = Reconciler {
+    let mut reconciler = Reconciler {
         object,
         key: object_key(object),
         uid: object.uid().ok_or(Error::Incomplete("uid"))?,
         state,
-        brakes: Brakes::of(|key| annotations.get(key).cloned(), object.options().mode),
+        read_only: ReadOnly::of(|key| annotations.get(key).cloned(), object.options().mode),
         now: Timestamp::now(),
         confirmed: None,
-        told: false,
+        bypass_cache: false,
     };
     if object.meta().deletion_timestamp.is_some() {
-        return removal::run(&pass).await;
+        return removal::run(&reconciler).await;
     }
-    let mut status = pass.status();
-    let Some(mut entered) = state.enter(&pass.key, !status.existed()) else {
+    let mut status = reconciler.status();
+    let Some(mut entered) = state.enter(&reconciler.key, !status.existed()) else {
         return Ok(Action::requeue(CROWDED_PAUSE.mul_f64(rand::random_range(0.5..1.5))));
     };
     let health = conditions::reason(&status.report().conditions, ConditionType::Healthy);
     // Recreating depends on the current message count and ack floor, which a cached listing lacks.
     let may_recreate = object.options().update_strategy != UpdateStrategy::InPlace;
-    pass.told = entered.is_told() || may_recreate || health.is_some_and(is_converging);
-    if !pass.brakes.any() {
+    reconciler.bypass_cache = entered.is_notified() || may_recreate || health.is_some_and(is_converging);
+    if !reconciler.read_only.any() {
         let writer = &state.context.writer;
         match writer.set_finalizer_of(object, K::FINALIZER, FIELD_MANAGER, true).await {
-            Ok(is_new) => pass.confirmed = is_new.then(Instant::now),
+            Ok(is_new) => reconciler.confirmed = is_new.then(Instant::now),
             // The watch has not brought the newest object yet; it will.
             Err(error) if is_conflict(&error) => return Ok(Action::requeue(NEXT_STEP)),
             Err(error) => return Err(error),
         }
     }
     let mut found = None;
-    let result = tokio::time::timeout(PASS_MAX, advance(&pass, &mut status, &mut found)).await;
+    let result =
+        tokio::time::timeout(RECONCILE_DEADLINE, advance(&reconciler, &mut status, &mut found)).await;
     let result = result.unwrap_or_else(|_| {
         Err(Problem::transient(
             Reason::Timeout,
-            format!("the servers took longer than {} s", PASS_MAX.as_secs()),
+            format!("the servers took longer than {} s", RECONCILE_DEADLINE.as_secs()),
         ))
     });
     match result {
@@ -110,9 +111,9 @@ async fn run<K: Asset>(object: &K, state: &State) -> Result<Action, Error> {
         Err(Problem::Outdated) => Ok(Action::requeue(NEXT_STEP)),
         result => {
             if !is_unfinished(&result) {
-                entered.looked();
+                entered.mark_fetched();
             }
-            pass.report(status, &result, found.as_ref()).await
+            reconciler.report(status, &result, found.as_ref()).await
         }
     }
 }
@@ -131,19 +132,19 @@ fn is_conflict(error: &Error) -> bool {
 
 /// Looks, decides and takes one step.
 async fn advance<K: Asset>(
-    pass: &Reconciler<'_, K>,
+    reconciler: &Reconciler<'_, K>,
     status: &mut K::Status,
     found: &mut Option<Found>,
 ) -> Result<Decision, Problem> {
-    let desired = pass.object.desired()?;
-    let target = pass.target()?;
-    let (shared, timeout) = pass.connect(&target).await?;
-    let js = shared.js(timeout, &pass.state.context.metrics);
+    let desired = reconciler.object.desired()?;
+    let target = reconciler.target()?;
+    let (shared, timeout) = reconciler.connect(&target).await?;
+    let js = shared.js(timeout, &reconciler.state.context.metrics);
     let site = Site { shared: &shared, js };
     let account = shared.account(&js).await?;
     let server = shared.server().await?;
-    status.report_mut().server = Some(report::introduced(&server, account.api.level));
-    let result = compare(pass, &site, (&target, &desired), &account, (&mut *found, status)).await;
+    status.report_mut().server = Some(report::server_status(&server, account.api.level));
+    let result = compare(reconciler, &site, (&target, &desired), &account, (&mut *found, status)).await;
     if let Some(found) = found {
         found.settle_leader(shared.answering(&server));
     }
@@ -152,20 +153,22 @@ async fn advance<K: Asset>(
 
 /// Looks at what is there and takes a step towards what should be.
 async fn compare<K: Asset>(
-    pass: &Reconciler<'_, K>,
+    reconciler: &Reconciler<'_, K>,
     site: &Site<'_>,
     (target, desired): (&Target, &Desired),
     account: &AccountStats,
     (found, status): (&mut Option<Found>, &mut K::Status),
 ) -> Result<Decision, Problem> {
-    let look = async |target| site.shared.look(&site.js, &pass.state.index, target, pass.told).await;
+    let fetch = async |target| {
+        site.shared.fetch(&site.js, &reconciler.state.index, target, reconciler.bypass_cache).await
+    };
     let of = Target::new(&target.stream, None);
-    let stream = look(&of).await?;
+    let stream = fetch(&of).await?;
     match desired {
         Desired::Stream(config) => {
             check_level(level::stream_level(config), account.api.level)?;
             *found = stream;
-            advance_stream(pass, site, (target, config), (found, status)).await
+            advance_stream(reconciler, site, (target, config), (found, status)).await
         }
         Desired::Consumer(consumer) => {
             check_level(level::consumer_level(&consumer.config), account.api.level)?;
@@ -173,27 +176,28 @@ async fn compare<K: Asset>(
                 let text = format!("waiting for stream `{}` to be created", target.stream);
                 Problem::transient(Reason::StreamNotFound, text)
             })?;
-            *found = look(target).await?;
+            *found = fetch(target).await?;
             let completed = consumer.complete(&stream.config, &account.limits)?;
-            let wish = Wish { asked: consumer, completed: &completed, stream: &stream.config };
-            advance_consumer(pass, site, (target, &wish), (found, status)).await
+            let goal = ConsumerGoal { asked: consumer, completed: &completed, stream: &stream.config };
+            advance_consumer(reconciler, site, (target, &goal), (found, status)).await
         }
     }
 }
 
 /// Decides about a stream, takes one step, and sees whether the server's answer leaves anything to do.
 async fn advance_stream<K: Asset>(
-    pass: &Reconciler<'_, K>,
+    reconciler: &Reconciler<'_, K>,
     site: &Site<'_>,
     (target, config): (&Target, &StreamConfig),
     (found, status): (&mut Option<Found>, &mut K::Status),
 ) -> Result<Decision, Problem> {
     let hash = hash(config);
     let decide = |found: Option<&Found>, rules: &Rules| plan::stream(config, stream_of(found), rules);
-    let plan = decide(found.as_ref(), &pass.rules(status, &hash, found.as_ref()).await?);
-    let mut decision = apply::stream(pass, site, (target, plan), (&mut *found, &mut *status), &hash).await?;
-    if decision.did.is_some() && found.is_some() {
-        decision.settle(&decide(found.as_ref(), &pass.rules(status, &hash, found.as_ref()).await?));
+    let plan = decide(found.as_ref(), &reconciler.rules(status, &hash, found.as_ref()).await?);
+    let mut decision =
+        apply::stream(reconciler, site, (target, plan), (&mut *found, &mut *status), &hash).await?;
+    if decision.applied.is_some() && found.is_some() {
+        decision.settle(&decide(found.as_ref(), &reconciler.rules(status, &hash, found.as_ref()).await?));
     }
     Ok(decision)
 }
@@ -206,14 +210,14 @@ fn stream_of(found: Option<&Found>) -> Option<&StreamInfo> {
 }
 
 /// What a consumer should be.
-struct Wish<'a> {
+struct ConsumerGoal<'a> {
     asked: &'a DesiredConsumer,
     /// With what its stream fills in.
     completed: &'a ConsumerConfig,
     stream: &'a StreamConfig,
 }
 
-impl Wish<'_> {
+impl ConsumerGoal<'_> {
     fn facts<'a>(
         &'a self,
         found: Option<&'a Found>,
@@ -236,26 +240,26 @@ impl Wish<'_> {
 
 /// The same for a consumer.
 async fn advance_consumer<K: Asset>(
-    pass: &Reconciler<'_, K>,
+    reconciler: &Reconciler<'_, K>,
     site: &Site<'_>,
-    (target, wish): (&Target, &Wish<'_>),
+    (target, goal): (&Target, &ConsumerGoal<'_>),
     (found, status): (&mut Option<Found>, &mut K::Status),
 ) -> Result<Decision, Problem> {
-    let hash = consumer_hash(wish.asked);
-    let rules = pass.rules(status, &hash, found.as_ref()).await?;
+    let hash = consumer_hash(goal.asked);
+    let rules = reconciler.rules(status, &hash, found.as_ref()).await?;
     check_kept(&rules.kept)?;
-    let facts = wish.facts(found.as_ref(), status.resume_at(), pass.now);
+    let facts = goal.facts(found.as_ref(), status.resume_at(), reconciler.now);
     let plan = plan::consumer(&facts, &rules);
     let resume = match facts.observed {
-        Some(info) => plan::resume_at(wish.completed, info, wish.asked.preserve_position),
+        Some(info) => plan::resume_at(goal.completed, info, goal.asked.preserve_position),
         None => None,
     };
     let mut decision =
-        apply::consumer(pass, site, (target, plan, resume), (&mut *found, &mut *status), &hash).await?;
-    if decision.did.is_some() && found.is_some() {
-        let rules = pass.rules(status, &hash, found.as_ref()).await?;
+        apply::consumer(reconciler, site, (target, plan, resume), (&mut *found, &mut *status), &hash).await?;
+    if decision.applied.is_some() && found.is_some() {
+        let rules = reconciler.rules(status, &hash, found.as_ref()).await?;
         check_kept(&rules.kept)?;
-        let facts = wish.facts(found.as_ref(), status.resume_at(), pass.now);
+        let facts = goal.facts(found.as_ref(), status.resume_at(), reconciler.now);
         decision.settle(&plan::consumer(&facts, &rules));
     }
     Ok(decision)

@@ -17,7 +17,7 @@ use super::index::{Entry, ObjectKey};
 use super::owner::Mark;
 use super::plan::Rules;
 use super::pool::Shared;
-use super::report::{self, Brakes, Decision, Outcome};
+use super::report::{self, Decision, Outcome, ReadOnly};
 use super::state::{State, label};
 use crate::connection::dependency::Dependency;
 use crate::connection::problem::Problem;
@@ -47,13 +47,13 @@ pub struct Reconciler<'a, K: Asset> {
     /// Shared by all passes.
     pub state: &'a State,
     /// What stands against writing.
-    pub brakes: Brakes,
+    pub read_only: ReadOnly,
     /// When the pass began.
     pub now: Timestamp,
     /// When the API server last confirmed that the object is as it is here.
     pub confirmed: Option<Instant>,
     /// Whether to query the server instead of using a cached listing.
-    pub told: bool,
+    pub bypass_cache: bool,
 }
 
 impl<K: Asset> Reconciler<'_, K> {
@@ -230,7 +230,7 @@ impl<K: Asset> Reconciler<'_, K> {
             }
         }
         let was_paused = conditions::find(&before.report().conditions, ConditionType::Paused).is_some();
-        let findings = report::findings(result, found, self.brakes, was_paused);
+        let findings = report::findings(result, found, self.read_only, was_paused);
         let generation = self.object.meta().generation.unwrap_or_default();
         let inner = status.report_mut();
         inner.observed_generation = Some(generation);
@@ -244,11 +244,11 @@ impl<K: Asset> Reconciler<'_, K> {
         }
         let mut events = report::merge(&mut inner.conditions, &findings, generation, self.now);
         events.extend(result.as_ref().ok().and_then(Decision::event));
-        events.extend(self.state.take_other_writer(&self.uid).as_deref().map(report::disturbance));
+        events.extend(self.state.take_other_writer(&self.uid).as_deref().map(report::other_controller_event));
         self.write(&before, &status).await?;
-        let made_anew =
+        let was_recreated =
             conditions::reason(&before.report().conditions, ConditionType::Synced) == Some(Reason::Recreated);
-        let existed = before.existed() && !made_anew;
+        let existed = before.existed() && !was_recreated;
         let drift = events.iter().find_map(|event| report::drift_of(&event.reason, existed));
         if let Some(result) = drift {
             self.state.context.metrics.drift.with_label_values(&[K::KIND, result]).inc();
@@ -322,7 +322,7 @@ impl<K: Asset> Reconciler<'_, K> {
 
     /// Whether the object asks for nothing but looks.
     #[must_use]
-    pub fn only_looks(&self) -> bool {
+    pub fn is_observe_only(&self) -> bool {
         self.object.options().mode == Mode::Observe
     }
 }

@@ -15,7 +15,7 @@ use kube::{Api, ResourceExt};
 use serde_json::Value;
 
 use super::asset::{Asset, Found, Status, Target};
-use super::plan::{self, Removal, Wishes};
+use super::plan::{self, DeletionRules, Removal};
 use super::pool::Shared;
 use super::reconciler::Reconciler;
 use super::report;
@@ -47,77 +47,79 @@ enum End {
 ///
 /// # Errors
 /// When the API server is in the way, or a test stops the operator.
-pub async fn run<K: Asset>(pass: &Reconciler<'_, K>) -> Result<Action, Error> {
-    if !pass.object.finalizers().iter().any(|finalizer| finalizer == K::FINALIZER) {
-        pass.state.forget(&pass.key, &pass.uid);
+pub async fn run<K: Asset>(reconciler: &Reconciler<'_, K>) -> Result<Action, Error> {
+    if !reconciler.object.finalizers().iter().any(|finalizer| finalizer == K::FINALIZER) {
+        reconciler.state.forget(&reconciler.key, &reconciler.uid);
         return Ok(Action::await_change());
     }
-    let end = if pass.only_looks() {
+    let end = if reconciler.is_observe_only() {
         End::Released(
             EventType::Normal,
             "Retained",
             "mode is Observe: the server was left unchanged".to_owned(),
         )
-    } else if pass.brakes.any() {
+    } else if reconciler.read_only.any() {
         End::Waits(Problem::transient(
             Reason::Paused,
             "deletion is blocked by the paused or dry-run annotation",
         ))
     } else {
-        match end(pass).await {
+        match end(reconciler).await {
             Ok(end) => end,
             Err(Problem::Operator(error)) => return Err(error),
-            Err(problem) => give_up(pass, problem).await?,
+            Err(problem) => give_up(reconciler, problem).await?,
         }
     };
     match end {
         End::Released(type_, reason, note) => {
-            let writer = &pass.state.context.writer;
-            writer.set_finalizer_of(pass.object, K::FINALIZER, FIELD_MANAGER, false).await?;
-            tracing::info!(object = label(&pass.key), reason, note, "removed the finalizer");
+            let writer = &reconciler.state.context.writer;
+            writer.set_finalizer_of(reconciler.object, K::FINALIZER, FIELD_MANAGER, false).await?;
+            tracing::info!(object = label(&reconciler.key), reason, note, "removed the finalizer");
             let event = events::event(type_, reason, "Finalize", note);
-            pass.state.publish(&pass.object.object_ref(&()), &event).await;
-            pass.state.forget(&pass.key, &pass.uid);
+            reconciler.state.publish(&reconciler.object.object_ref(&()), &event).await;
+            reconciler.state.forget(&reconciler.key, &reconciler.uid);
             Ok(Action::await_change())
         }
         End::Waits(problem) => {
             let in_the_way =
                 problem.is_unreachable() || problem.stalled_reason().is_some_and(|r| r != Reason::Protected);
             let hint = "; set deletionPolicy Retain to delete the resource without changing the server";
-            wait(pass, &if in_the_way { problem.and(hint) } else { problem }).await
+            wait(reconciler, &if in_the_way { problem.and(hint) } else { problem }).await
         }
     }
 }
 
 /// Decides and acts. An error says why it could not.
-async fn end<K: Asset>(pass: &Reconciler<'_, K>) -> Result<End, Problem> {
-    let Some(target) = pass.object.target() else {
+async fn end<K: Asset>(reconciler: &Reconciler<'_, K>) -> Result<End, Problem> {
+    let Some(target) = reconciler.object.target() else {
         return Ok(End::Released(
             EventType::Normal,
             "Deleted",
             "the resource never had a valid name".to_owned(),
         ));
     };
-    let (shared, timeout, missing) = connect(pass, &target).await?;
-    let js = shared.js(timeout, &pass.state.context.metrics);
-    let (metadata, is_empty) = match (look(&js, &target).await, missing) {
+    let (shared, timeout, missing) = connect(reconciler, &target).await?;
+    let js = shared.js(timeout, &reconciler.state.context.metrics);
+    let (metadata, is_empty) = match (fetch(&js, &target).await, missing) {
         (Ok(Some((metadata, is_empty))), _) => (Some(metadata), is_empty),
         (Ok(None), _) => (None, true),
         // What was left over leads nowhere: what counts is why it was needed.
         (Err(_), Some(missing)) => return Err(missing),
         (Err(problem), None) => return Err(problem),
     };
-    let options = pass.object.options();
-    let mark = pass.mark().await?;
-    let overridden = pass.object.annotations().get(annotation::DELETION_OVERRIDE) == Some(&pass.key.name);
+    let options = reconciler.object.options();
+    let mark = reconciler.mark().await?;
+    let overridden =
+        reconciler.object.annotations().get(annotation::DELETION_OVERRIDE) == Some(&reconciler.key.name);
     let protected = options.deletion_protection == DeletionProtection::NonEmpty && !overridden;
     let observed = metadata.as_ref().map(|metadata| (metadata, is_empty));
     let what = target.consumer.as_ref().map_or_else(
         || format!("stream `{}`", target.stream),
         |name| format!("consumer `{name}` of stream `{}`", target.stream),
     );
-    let wishes = Wishes { retain: is_retained(pass), protected, managed: pass.status().managed() };
-    match plan::removal(observed, mark.as_ref(), options.adoption_policy, wishes) {
+    let rules =
+        DeletionRules { retain: is_retained(reconciler), protected, managed: reconciler.status().managed() };
+    match plan::removal(observed, mark.as_ref(), options.adoption_policy, rules) {
         Removal::Gone => Ok(End::Released(EventType::Normal, "Deleted", format!("{what} no longer exists"))),
         Removal::Foreign(other) => {
             let text = format!("{what} was not deleted, because it belongs to {other}");
@@ -125,7 +127,7 @@ async fn end<K: Asset>(pass: &Reconciler<'_, K>) -> Result<End, Problem> {
         }
         Removal::Retain { marked } => {
             if marked {
-                pass.state.context.writer.checkpoint()?;
+                reconciler.state.context.writer.checkpoint()?;
                 unmark(&js, &target).await?;
             }
             Ok(End::Released(EventType::Normal, "Retained", format!("{what} stays on the server")))
@@ -135,13 +137,13 @@ async fn end<K: Asset>(pass: &Reconciler<'_, K>) -> Result<End, Problem> {
             format!(
                 "{what} is not empty and deletionProtection is NonEmpty: empty it, or annotate the resource with {}: {}",
                 annotation::DELETION_OVERRIDE,
-                pass.key.name
+                reconciler.key.name
             ),
         ))),
         Removal::Delete => {
-            pass.state.context.writer.checkpoint()?;
+            reconciler.state.context.writer.checkpoint()?;
             delete(&js, &shared, &target).await?;
-            match look(&js, &target).await? {
+            match fetch(&js, &target).await? {
                 None => Ok(End::Released(EventType::Normal, "Deleted", format!("{what} was deleted"))),
                 Some(_) => {
                     Ok(End::Waits(Problem::transient(Reason::NatsError, format!("{what} still exists"))))
@@ -153,10 +155,10 @@ async fn end<K: Asset>(pass: &Reconciler<'_, K>) -> Result<End, Problem> {
 
 /// The connection of the object. When what it was made from is gone, the one that is left over, and what is missing.
 async fn connect<K: Asset>(
-    pass: &Reconciler<'_, K>,
+    reconciler: &Reconciler<'_, K>,
     target: &Target,
 ) -> Result<(Arc<Shared>, Duration, Option<Problem>), Problem> {
-    let problem = match pass.connect(target).await {
+    let problem = match reconciler.connect(target).await {
         Ok((shared, timeout)) => return Ok((shared, timeout, None)),
         Err(problem) => problem,
     };
@@ -170,7 +172,8 @@ async fn connect<K: Asset>(
                 | Reason::ClusterMissing
         )
     );
-    let leftover = pass.state.index.session_of(&pass.key).and_then(|key| pass.state.pool.find(key));
+    let leftover =
+        reconciler.state.index.session_of(&reconciler.key).and_then(|key| reconciler.state.pool.find(key));
     match leftover.filter(|_| missing) {
         Some(shared) => Ok((shared, LEFTOVER_TIMEOUT, Some(problem))),
         None => Err(problem),
@@ -178,15 +181,15 @@ async fn connect<K: Asset>(
 }
 
 /// Whether what is managed stays when the object goes.
-fn is_retained<K: Asset>(pass: &Reconciler<'_, K>) -> bool {
-    let default = pass.state.context.settings.default_deletion_policy;
-    pass.object.options().deletion(default) == DeletionPolicy::Retain
+fn is_retained<K: Asset>(reconciler: &Reconciler<'_, K>) -> bool {
+    let default = reconciler.state.context.settings.default_deletion_policy;
+    reconciler.object.options().deletion(default) == DeletionPolicy::Retain
 }
 
 type Metadata = std::collections::BTreeMap<String, String>;
 
 /// What is there: its metadata, and whether it is empty.
-async fn look(js: &Js<'_>, target: &Target) -> Result<Option<(Metadata, bool)>, Problem> {
+async fn fetch(js: &Js<'_>, target: &Target) -> Result<Option<(Metadata, bool)>, Problem> {
     Ok(target.fetch(js).await?.map(|found| match found {
         Found::Stream(info) => (info.config.metadata, info.state.messages == 0),
         Found::Consumer(info) => {
@@ -226,15 +229,15 @@ async fn delete(js: &Js<'_>, shared: &Shared, target: &Target) -> Result<(), Pro
 }
 
 /// What cannot be reached any more must not hold up the end for ever.
-async fn give_up<K: Asset>(pass: &Reconciler<'_, K>, problem: Problem) -> Result<End, Error> {
+async fn give_up<K: Asset>(reconciler: &Reconciler<'_, K>, problem: Problem) -> Result<End, Error> {
     let release = |note: String| Ok(End::Released(EventType::Warning, "Retained", note));
-    let status = pass.status();
+    let status = reconciler.status();
     if !status.existed()
         && (problem.stalled_reason().is_some() || (problem.is_unreachable() && !status.managed()))
     {
         return release(format!("this resource never created anything: {problem}"));
     }
-    let account = pass.object.options().account_ref.as_ref();
+    let account = reconciler.object.options().account_ref.as_ref();
     match problem.stalled_reason() {
         Some(Reason::GrantMissing) => return release(format!("the server was left unchanged: {problem}")),
         Some(Reason::ClusterMissing) => {
@@ -245,7 +248,7 @@ async fn give_up<K: Asset>(pass: &Reconciler<'_, K>, problem: Problem) -> Result
             return release(format!("the NatsAccount no longer exists: {problem}"));
         }
         Some(Reason::SecretMissing | Reason::ConfigMapMissing | Reason::AccountMissing)
-            if namespace_is_ending(pass).await? =>
+            if namespace_is_ending(reconciler).await? =>
         {
             return release(format!(
                 "the credentials were deleted with the namespace, so the server was left unchanged: {problem}"
@@ -253,14 +256,14 @@ async fn give_up<K: Asset>(pass: &Reconciler<'_, K>, problem: Problem) -> Result
         }
         _ => {}
     }
-    let since = pass.object.meta().deletion_timestamp.as_ref();
-    let waited = since.map(|since| pass.now.duration_since(since.0).unsigned_abs()).unwrap_or_default();
-    let patience = pass.state.context.settings.finalizer_timeout;
-    if is_retained(pass) && (problem.stalled_reason().is_some() || waited >= RETAIN_PATIENCE) {
+    let since = reconciler.object.meta().deletion_timestamp.as_ref();
+    let waited = since.map(|since| reconciler.now.duration_since(since.0).unsigned_abs()).unwrap_or_default();
+    let patience = reconciler.state.context.settings.finalizer_timeout;
+    if is_retained(reconciler) && (problem.stalled_reason().is_some() || waited >= RETAIN_PATIENCE) {
         return release(format!("the server was left unchanged, including the owner metadata: {problem}"));
     }
     let impatient = !patience.is_zero() && waited >= patience;
-    if impatient || (waited >= NAMESPACE_PATIENCE && namespace_is_ending(pass).await?) {
+    if impatient || (waited >= NAMESPACE_PATIENCE && namespace_is_ending(reconciler).await?) {
         return release(format!(
             "gave up after {} s and left the server unchanged: {problem}",
             waited.as_secs()
@@ -269,31 +272,31 @@ async fn give_up<K: Asset>(pass: &Reconciler<'_, K>, problem: Problem) -> Result
     Ok(End::Waits(problem))
 }
 
-async fn namespace_is_ending<K: Asset>(pass: &Reconciler<'_, K>) -> Result<bool, Error> {
-    let api: Api<Namespace> = Api::all(pass.state.context.client.clone());
-    match api.get_metadata_opt(&pass.key.namespace).await {
+async fn namespace_is_ending<K: Asset>(reconciler: &Reconciler<'_, K>) -> Result<bool, Error> {
+    let api: Api<Namespace> = Api::all(reconciler.state.context.client.clone());
+    match api.get_metadata_opt(&reconciler.key.namespace).await {
         Ok(found) => Ok(found.is_none_or(|namespace| namespace.metadata.deletion_timestamp.is_some())),
         Err(error) => Err(error.into()),
     }
 }
 
 /// Says what the end waits for.
-async fn wait<K: Asset>(pass: &Reconciler<'_, K>, problem: &Problem) -> Result<Action, Error> {
-    let before = pass.status();
+async fn wait<K: Asset>(reconciler: &Reconciler<'_, K>, problem: &Problem) -> Result<Action, Error> {
+    let before = reconciler.status();
     let mut status = before.clone();
-    let generation = pass.object.meta().generation.unwrap_or_default();
+    let generation = reconciler.object.meta().generation.unwrap_or_default();
     let inner = status.report_mut();
     inner.observed_generation = Some(generation);
     inner.last_error = problem.to_string();
-    let events = report::merge(&mut inner.conditions, &report::leaving(problem), generation, pass.now);
-    pass.write(&before, &status).await?;
+    let events = report::merge(&mut inner.conditions, &report::deleting(problem), generation, reconciler.now);
+    reconciler.write(&before, &status).await?;
     for event in events {
-        pass.state.publish(&pass.object.object_ref(&()), &event).await;
+        reconciler.state.publish(&reconciler.object.object_ref(&()), &event).await;
     }
     if problem.is_unreachable()
-        && let Some(key) = pass.state.index.session_of(&pass.key)
+        && let Some(key) = reconciler.state.index.session_of(&reconciler.key)
     {
-        pass.state.doubt(key);
+        reconciler.state.doubt(key);
     }
-    Ok(Action::requeue(pass.state.context.backoff(&label(&pass.key)).min(PAUSE_MAX)))
+    Ok(Action::requeue(reconciler.state.context.backoff(&label(&reconciler.key)).min(PAUSE_MAX)))
 }

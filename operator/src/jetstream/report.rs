@@ -1,6 +1,6 @@
 //! What a pass found out, as conditions, a status and events. Pure apart from the writing at the end.
 
-use crd::conditions::{self, ConditionType, Finding, Reason, Status as Holds, finding};
+use crd::conditions::{self, ConditionType, Finding, Reason, Status as ConditionStatus, finding};
 use crd::jetstream::options::Mode;
 use crd::jetstream::status::{Plan as Shown, Server};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
@@ -29,12 +29,12 @@ pub struct Decision {
     /// What came of it.
     pub outcome: Outcome,
     /// The step that was taken, for an event of its own: the conditions may say at once that nothing is left to do.
-    pub did: Option<Did>,
+    pub applied: Option<Applied>,
 }
 
 /// A step that was taken.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Did {
+pub struct Applied {
     /// What it is called: `Created`, `Updated` and the like.
     pub name: Reason,
     /// Why, and what differed.
@@ -71,7 +71,7 @@ impl Decision {
             reason: plan.reason.clone(),
             changes: plan.changes.iter().take(CHANGES_MAX).map(ToString::to_string).collect(),
             outcome,
-            did: None,
+            applied: None,
         }
     }
 
@@ -79,15 +79,15 @@ impl Decision {
     #[must_use]
     pub fn done<C>(plan: &super::plan::Plan<C>, name: Reason) -> Self {
         let planned = Self::of(plan, true);
-        let did = Did { name, note: planned.text() };
-        Self { outcome: Outcome::Done(name), did: Some(did), ..planned }
+        let applied = Applied { name, note: planned.text() };
+        Self { outcome: Outcome::Done(name), applied: Some(applied), ..planned }
     }
 
     /// Compares once more after a step, with what the server answered. When nothing is left to do that is reported at once, and not by
     /// another pass with another write.
     pub fn settle<C>(&mut self, next: &super::plan::Plan<C>) {
         if matches!(next.step, Step::Nothing) {
-            *self = Self { did: self.did.take(), ..Self::of(next, true) };
+            *self = Self { applied: self.applied.take(), ..Self::of(next, true) };
         }
     }
 
@@ -102,8 +102,8 @@ impl Decision {
     /// What to tell people about the step that was taken.
     #[must_use]
     pub fn event(&self) -> Option<Event> {
-        let did = self.did.as_ref()?;
-        Some(events::event(EventType::Normal, did.name, ConditionType::Synced, did.note.clone()))
+        let applied = self.applied.as_ref()?;
+        Some(events::event(EventType::Normal, applied.name, ConditionType::Synced, applied.note.clone()))
     }
 
     /// As the status shows it; nothing when there is nothing to do.
@@ -120,7 +120,7 @@ impl Decision {
 
 /// What stands against writing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Brakes {
+pub struct ReadOnly {
     /// The annotation that pauses.
     pub paused: bool,
     /// The annotation for a dry run.
@@ -129,7 +129,7 @@ pub struct Brakes {
     pub observe: bool,
 }
 
-impl Brakes {
+impl ReadOnly {
     /// Nothing is written.
     #[must_use]
     pub const fn any(self) -> bool {
@@ -150,7 +150,7 @@ impl Brakes {
 
 /// A server as statuses show it.
 #[must_use]
-pub fn introduced(server: &session::Server, api_level: i64) -> Server {
+pub fn server_status(server: &session::Server, api_level: i64) -> Server {
     let short = |text: &str| text.chars().filter(|c| !c.is_control()).take(100).collect();
     Server {
         name: short(&server.name),
@@ -165,7 +165,7 @@ pub fn introduced(server: &session::Server, api_level: i64) -> Server {
 pub fn findings(
     result: &Result<Decision, Problem>,
     found: Option<&Found>,
-    holds: Brakes,
+    holds: ReadOnly,
     was_paused: bool,
 ) -> Vec<Finding> {
     let mut all = vec![
@@ -257,7 +257,7 @@ fn synced(result: &Result<Decision, Problem>) -> Finding {
         };
         return finding(
             ConditionType::Synced,
-            Holds::Unknown,
+            ConditionStatus::Unknown,
             reason,
             "the last reconcile could not compare the server with the spec",
         );
@@ -283,7 +283,7 @@ fn healthy(result: &Result<Decision, Problem>, found: Option<&Found>) -> Finding
             };
             return finding(
                 ConditionType::Healthy,
-                Holds::Unknown,
+                ConditionStatus::Unknown,
                 reason,
                 "not observed in the last reconcile",
             );
@@ -347,7 +347,7 @@ fn healthy(result: &Result<Decision, Problem>, found: Option<&Found>) -> Finding
 
 /// Conditions of an object that is being deleted and cannot go yet.
 #[must_use]
-pub fn leaving(problem: &Problem) -> Vec<Finding> {
+pub fn deleting(problem: &Problem) -> Vec<Finding> {
     vec![
         finding(ConditionType::Ready, false, Reason::Deleting, problem.to_string()),
         finding(ConditionType::Reconciled, false, problem.reason(), problem.to_string()),
@@ -361,7 +361,7 @@ pub fn leaving(problem: &Problem) -> Vec<Finding> {
 /// What to tell people when a condition changed.
 #[must_use]
 pub fn event_of(old: Option<&Condition>, changed: &Finding) -> Option<Event> {
-    let holds = changed.status == Holds::True;
+    let holds = changed.status == ConditionStatus::True;
     let event =
         |type_, reason: Reason| Some(events::event(type_, reason, changed.type_, changed.message.clone()));
     match (changed.type_, changed.reason) {
@@ -398,7 +398,7 @@ pub fn drift_of(event: &str, existed: bool) -> Option<&'static str> {
 
 /// What to tell people when somebody else writes the status of an object.
 #[must_use]
-pub fn disturbance(other: &str) -> Event {
+pub fn other_controller_event(other: &str) -> Event {
     let text = format!(
         "`{other}` also writes the status of this resource: scale one of the two controllers to zero"
     );
@@ -439,12 +439,12 @@ mod tests {
             reason: "why".to_owned(),
             changes: vec!["a: 1 -> 2".to_owned()],
             outcome,
-            did: None,
+            applied: None,
         })
     }
 
     fn words(result: &Result<Decision, Problem>, found: Option<&Found>) -> Vec<String> {
-        findings(result, found, Brakes::default(), false)
+        findings(result, found, ReadOnly::default(), false)
             .iter()
             .map(|finding| {
                 format!("{} {} {}", finding.type_.as_str(), finding.status.as_str(), finding.reason.as_str())
@@ -541,15 +541,15 @@ mod tests {
     fn one_event_for_each_transition() {
         let mut conditions = Vec::new();
         let now = k8s_openapi::jiff::Timestamp::UNIX_EPOCH;
-        let mut pass = |result: &Result<Decision, Problem>| -> Vec<String> {
-            let findings = findings(result, None, Brakes::default(), false);
+        let mut reconcile = |result: &Result<Decision, Problem>| -> Vec<String> {
+            let findings = findings(result, None, ReadOnly::default(), false);
             merge(&mut conditions, &findings, 1, now).into_iter().map(|event| event.reason).collect()
         };
-        assert!(pass(&decision(Outcome::InSync)).is_empty());
-        assert_eq!(pass(&decision(Outcome::Held(Reason::WouldChange))), ["WouldChange"]);
-        assert_eq!(pass(&Err(Problem::stalled(Reason::GrantMissing, "x"))), ["GrantMissing"]);
-        assert!(pass(&Err(Problem::stalled(Reason::GrantMissing, "x"))).is_empty());
-        assert_eq!(pass(&Err(Problem::transient(Reason::Unreachable, "x"))), ["Unreachable"]);
+        assert!(reconcile(&decision(Outcome::InSync)).is_empty());
+        assert_eq!(reconcile(&decision(Outcome::Held(Reason::WouldChange))), ["WouldChange"]);
+        assert_eq!(reconcile(&Err(Problem::stalled(Reason::GrantMissing, "x"))), ["GrantMissing"]);
+        assert!(reconcile(&Err(Problem::stalled(Reason::GrantMissing, "x"))).is_empty());
+        assert_eq!(reconcile(&Err(Problem::transient(Reason::Unreachable, "x"))), ["Unreachable"]);
     }
 
     #[test]
@@ -574,7 +574,11 @@ mod tests {
         assert_eq!((&decision.outcome, decision.changes.len()), (&Outcome::Done(Reason::Updated), 1));
         decision.settle(&plan(Step::Nothing, "the server matches the spec", &[]));
         let settled = Decision::of(&plan(Step::Nothing, "the server matches the spec", &[]), true);
-        assert_eq!(Decision { did: None, ..decision.clone() }, settled, "as a later pass would report it");
+        assert_eq!(
+            Decision { applied: None, ..decision.clone() },
+            settled,
+            "as a later pass would report it"
+        );
         assert_eq!(decision.event().unwrap().note, event.note);
         assert!(settled.event().is_none());
     }
@@ -590,9 +594,9 @@ mod tests {
     #[test]
     fn annotations_and_mode_hold_writes_up() {
         let with =
-            |key: &'static str| Brakes::of(|asked| (asked == key).then(|| "true".to_owned()), Mode::Manage);
+            |key: &'static str| ReadOnly::of(|asked| (asked == key).then(|| "true".to_owned()), Mode::Manage);
         assert!(with(crd::annotation::PAUSED).paused && with(crd::annotation::DRY_RUN).dry_run);
         assert!(!with("other").any());
-        assert!(Brakes::of(|_| None, Mode::Observe).any());
+        assert!(ReadOnly::of(|_| None, Mode::Observe).any());
     }
 }

@@ -19,7 +19,7 @@ use tokio::sync::{OnceCell, mpsc};
 use super::asset::Asset;
 use super::compare::Change;
 use super::index::{Index, ObjectKey};
-use super::pool::{Pool, Told};
+use super::pool::{Notification, Pool};
 use crate::connection::dependency::Dependency;
 use crate::connection::problem::Problem;
 use crate::connection::resolver::{Connection, Key, Resolver};
@@ -37,9 +37,9 @@ const WAKE_UPS_MAX: usize = 16_384;
 /// What connections tell that may wait.
 const EVENTS_MAX: usize = 4_096;
 /// Passes of one kind over objects of one namespace at a time.
-const PASSES_PER_NAMESPACE_MAX: usize = 8;
+const RECONCILES_PER_NAMESPACE_MAX: usize = 8;
 /// The same for objects of which a server told something: they do not stand behind thousands that are looked at in their turn.
-const PASSES_TOLD_MAX: usize = 2 * PASSES_PER_NAMESPACE_MAX;
+const NOTIFIED_RECONCILES_MAX: usize = 2 * RECONCILES_PER_NAMESPACE_MAX;
 /// Objects that are woken when a place is free again. A wake-up takes a moment, in which the place would be empty; who comes too late
 /// waits again.
 const WOKEN_PER_PLACE: usize = 3;
@@ -111,7 +111,7 @@ type Place = (&'static str, String);
 struct Places {
     taken: usize,
     /// Of whom a server told something since their last pass.
-    told: HashSet<String>,
+    notified: HashSet<String>,
     /// For a place.
     waiting: Line,
     /// For the streams of the namespace to have had theirs.
@@ -121,18 +121,18 @@ struct Places {
 impl Places {
     fn is_unused(&self) -> bool {
         self.taken == 0
-            && self.told.is_empty()
+            && self.notified.is_empty()
             && self.waiting.names.is_empty()
             && self.behind.names.is_empty()
     }
 
     /// Who may find a place now that one is free.
     fn next(&mut self) -> Vec<String> {
-        if self.taken < PASSES_PER_NAMESPACE_MAX {
+        if self.taken < RECONCILES_PER_NAMESPACE_MAX {
             return self.waiting.next(WOKEN_PER_PLACE);
         }
-        let told = self.waiting.names.front().is_some_and(|first| self.told.contains(first));
-        self.waiting.next(usize::from(told))
+        let notified = self.waiting.names.front().is_some_and(|first| self.notified.contains(first));
+        self.waiting.next(usize::from(notified))
     }
 }
 
@@ -180,12 +180,12 @@ pub struct Entered<'a> {
 impl Entered<'_> {
     /// Whether a server told something of the object.
     #[must_use]
-    pub const fn is_told(&self) -> bool {
+    pub const fn is_notified(&self) -> bool {
         self.owed.is_some()
     }
 
     /// The server was looked at and nothing has to follow at once. Without this the next pass over the object comes before the others too.
-    pub fn looked(&mut self) {
+    pub fn mark_fetched(&mut self) {
         self.owed = None;
     }
 }
@@ -209,7 +209,7 @@ impl Drop for Entered<'_> {
             places.taken -= 1;
             let object = |name| ObjectKey { kind, namespace: namespace.clone(), name };
             let owed = self.owed.take().map(object).filter(|object| self.state.index.knows(object));
-            places.told.extend(owed.map(|object| object.name));
+            places.notified.extend(owed.map(|object| object.name));
             next.extend(keys(kind, places.next()));
             let consumers = (Consumer::KIND, namespace.clone());
             if *kind == Stream::KIND
@@ -219,7 +219,7 @@ impl Drop for Entered<'_> {
                 for name in std::mem::take(&mut places.behind).names {
                     places.waiting.push(name);
                 }
-                let free = PASSES_PER_NAMESPACE_MAX.saturating_sub(places.taken);
+                let free = RECONCILES_PER_NAMESPACE_MAX.saturating_sub(places.taken);
                 next.extend(keys(Consumer::KIND, places.waiting.next(WOKEN_PER_PLACE * free)));
             }
             for place in [&self.place, &consumers] {
@@ -233,8 +233,8 @@ impl Drop for Entered<'_> {
 impl State {
     /// A state with nothing remembered, and what its connections will tell.
     #[must_use]
-    pub fn new(context: Arc<Context>) -> (Arc<Self>, mpsc::Receiver<(Key, Told)>) {
-        let (events, told) = mpsc::channel(EVENTS_MAX);
+    pub fn new(context: Arc<Context>) -> (Arc<Self>, mpsc::Receiver<(Key, Notification)>) {
+        let (events, notifications) = mpsc::channel(EVENTS_MAX);
         let reporter = Reporter {
             controller: crd::jetstream::FIELD_MANAGER.to_owned(),
             instance: Some(context.settings.pod_name.clone()),
@@ -254,7 +254,7 @@ impl State {
             entered: Mutex::default(),
             disturbed: Mutex::default(),
         };
-        (Arc::new(state), told)
+        (Arc::new(state), notifications)
     }
 
     /// A place for wake-ups of a kind in a namespace, or in all of them.
@@ -299,18 +299,18 @@ impl State {
     }
 
     /// A connection told something.
-    pub fn told(&self, key: Key, told: &Told) {
-        let objects = match told {
-            Told::Up => return self.wake(self.index.of_session(key)),
+    pub fn notify(&self, key: Key, notification: &Notification) {
+        let objects = match notification {
+            Notification::Up => return self.wake(self.index.of_session(key)),
             // A number and no more: it comes in its turn.
-            Told::Counted(stream) => return self.wake(self.index.managers_of(key, stream)),
-            Told::Changed(target) => self.index.of(key, target),
+            Notification::Counted(stream) => return self.wake(self.index.managers_of(key, stream)),
+            Notification::Changed(target) => self.index.of(key, target),
         };
         {
             let mut entered = self.entered.lock();
             for object in &objects {
                 let places = entered.entry((object.kind, object.namespace.clone())).or_default();
-                places.told.insert(object.name.clone());
+                places.notified.insert(object.name.clone());
             }
         }
         self.wake(objects);
@@ -362,10 +362,10 @@ impl State {
             places.behind.push(object.name.clone());
             return None;
         }
-        let told = places.told.contains(&object.name);
-        let bound = if told { PASSES_TOLD_MAX } else { PASSES_PER_NAMESPACE_MAX };
+        let notified = places.notified.contains(&object.name);
+        let bound = if notified { NOTIFIED_RECONCILES_MAX } else { RECONCILES_PER_NAMESPACE_MAX };
         if places.taken >= bound {
-            if told {
+            if notified {
                 places.waiting.push_front(object.name.clone());
             } else {
                 places.waiting.push(object.name.clone());
@@ -373,7 +373,7 @@ impl State {
             return None;
         }
         places.taken += 1;
-        Some(Entered { state: self, place, owed: places.told.take(&object.name) })
+        Some(Entered { state: self, place, owed: places.notified.take(&object.name) })
     }
 
     /// Forgets how objects connect that use a connection: its servers may be elsewhere now.
@@ -432,7 +432,7 @@ impl State {
         let place = (object.kind, object.namespace.clone());
         let mut entered = self.entered.lock();
         if let Some(places) = entered.get_mut(&place) {
-            places.told.remove(&object.name);
+            places.notified.remove(&object.name);
             drop_unused(&mut entered, &place);
         }
         drop(entered);
@@ -443,14 +443,14 @@ impl State {
 
     /// Whether a status that only has new numbers may be written now. One that a server told of may take what others have to leave.
     #[must_use]
-    pub fn may_write_numbers(&self, told: bool) -> bool {
+    pub fn may_write_numbers(&self, notified: bool) -> bool {
         let mut bucket = self.numbers.lock();
         let (last, tokens) = &mut *bucket;
         let now = Instant::now();
         *tokens =
             (*tokens + now.duration_since(*last).as_secs_f64() * NUMBERS_PER_SECOND).min(NUMBERS_AT_ONCE);
         *last = now;
-        let left = if told { 0.0 } else { NUMBERS_AT_ONCE / 2.0 };
+        let left = if notified { 0.0 } else { NUMBERS_AT_ONCE / 2.0 };
         if *tokens - 1.0 < left {
             return false;
         }
@@ -536,7 +536,8 @@ mod tests {
         let mut woken = state.register("Consumer", None);
         let consumer = |name| object("Consumer", "a", name);
         let stream = |name| state.enter(&object("Stream", "a", name), true);
-        let mut places: Vec<_> = (0..PASSES_PER_NAMESPACE_MAX).map(|name| stream(name).unwrap()).collect();
+        let mut places: Vec<_> =
+            (0..RECONCILES_PER_NAMESPACE_MAX).map(|name| stream(name).unwrap()).collect();
         // No stream waits for its turn: those under way are all there are.
         assert!(state.enter(&consumer(0), true).is_some());
         assert!(stream(100).is_none() && stream(101).is_none());
@@ -560,7 +561,7 @@ mod tests {
         let mut woken = state.register("Stream", None);
         let of_a = |name| object("Stream", "a", name);
         let mut places: Vec<_> =
-            (0..PASSES_PER_NAMESPACE_MAX).map(|name| state.enter(&of_a(name), true).unwrap()).collect();
+            (0..RECONCILES_PER_NAMESPACE_MAX).map(|name| state.enter(&of_a(name), true).unwrap()).collect();
         assert!(state.enter(&object("Stream", "b", 0), true).is_some());
         assert!(state.enter(&object("Consumer", "a", 0), true).is_some());
         let late = 100..100 + WOKEN_PER_PLACE + 1;
@@ -597,32 +598,33 @@ mod tests {
             };
             state.index.record(&of_a(name), entry);
         }
-        let tell = |name: usize| state.told(session, &Told::Changed(Target::new(&name.to_string(), None)));
+        let notify =
+            |name: usize| state.notify(session, &Notification::Changed(Target::new(&name.to_string(), None)));
         let mut places: Vec<_> =
-            (0..PASSES_PER_NAMESPACE_MAX).map(|name| state.enter(&of_a(name), true).unwrap()).collect();
+            (0..RECONCILES_PER_NAMESPACE_MAX).map(|name| state.enter(&of_a(name), true).unwrap()).collect();
         assert!(state.enter(&of_a(100), true).is_none() && state.enter(&of_a(50), true).is_none());
-        tell(50);
+        notify(50);
         assert_eq!(woken.try_recv().unwrap(), of_a(50));
         let again = state.enter(&of_a(50), true).unwrap();
-        assert!(again.is_told());
+        assert!(again.is_notified());
         drop(again);
         // That pass did not come to its end, so the next one owes the same.
         let mut place = state.enter(&of_a(50), true).unwrap();
-        place.looked();
+        place.mark_fetched();
         places.push(place);
         assert!(state.enter(&of_a(50), true).is_none(), "it was looked at");
-        while places.len() < PASSES_TOLD_MAX {
-            tell(51);
+        while places.len() < NOTIFIED_RECONCILES_MAX {
+            notify(51);
             assert_eq!(woken.try_recv().unwrap(), of_a(51));
             places.push(state.enter(&of_a(51), true).unwrap());
         }
-        tell(51);
+        notify(51);
         assert_eq!(woken.try_recv().unwrap(), of_a(51));
         assert!(state.enter(&of_a(51), true).is_none());
         places.pop();
         assert_eq!(woken.try_recv().unwrap(), of_a(51), "before those that came first");
         assert!(state.enter(&of_a(51), true).is_some());
-        tell(200);
+        notify(200);
         state.forget(&of_a(200), "uid");
         while woken.try_recv().is_ok() {}
         // One of them is gone while a pass over it is under way.
@@ -638,7 +640,7 @@ mod tests {
     #[tokio::test]
     async fn numbers_that_a_server_tells_of_find_a_place_when_others_have_taken_theirs() {
         let state = state();
-        let written = |told| (0..100).filter(|_| state.may_write_numbers(told)).count();
+        let written = |notified| (0..100).filter(|_| state.may_write_numbers(notified)).count();
         assert_eq!([written(false), written(true), written(false)], [10, 10, 0]);
         // Told ones alone may have all of it, and no more.
         state.numbers.lock().1 = NUMBERS_AT_ONCE * 5.0;

@@ -44,7 +44,7 @@ impl Failpoint {
         self.writes.load(Ordering::SeqCst)
     }
 
-    fn pass(&self) -> Result<(), Error> {
+    fn checkpoint(&self) -> Result<(), Error> {
         let number = self.writes.fetch_add(1, Ordering::SeqCst) + 1;
         if number >= self.stop_before { Err(Error::Stopped(number)) } else { Ok(()) }
     }
@@ -87,17 +87,13 @@ impl Writer {
         Self { client, failpoint }
     }
 
-    fn pass(&self) -> Result<(), Error> {
-        self.failpoint.as_ref().map_or(Ok(()), |failpoint| failpoint.pass())
-    }
-
     fn api<K: Object>(&self, namespace: &str) -> Api<K> {
         Api::namespaced(self.client.clone(), namespace)
     }
 
     /// Server-side applies `object`, unless the live object belongs to another owner or has just been orphaned.
     pub async fn apply<K: Object>(&self, namespace: &str, object: &K) -> Result<K, Error> {
-        self.pass()?;
+        self.checkpoint()?;
         let (api, name) = (self.api::<K>(namespace), object.name_any());
         let parameters = PatchParams::apply(FIELD_MANAGER).force();
         let mut object = Box::new(object.clone());
@@ -126,7 +122,7 @@ impl Writer {
     /// Server-side applies a NatsUser's Secret. Returns false, and writes nothing, if a Secret of that name belongs
     /// to something else. One with the user's label and no owner, as a restore leaves it, is adopted.
     pub async fn apply_user_secret(&self, namespace: &str, mut secret: Secret) -> Result<bool, Error> {
-        self.pass()?;
+        self.checkpoint()?;
         let (api, name) = (self.api::<Secret>(namespace), secret.name_any());
         if let Some(live) = api.get_metadata_opt(&name).await? {
             let is_ours = match live.owner_references() {
@@ -144,7 +140,7 @@ impl Writer {
 
     /// Writes an object only if there is none: generated secrets are never generated twice.
     pub async fn create<K: Object>(&self, namespace: &str, object: &K) -> Result<K, Error> {
-        self.pass()?;
+        self.checkpoint()?;
         let parameters =
             PostParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PostParams::default() };
         Ok(self.api(namespace).create(&parameters, object).await?)
@@ -152,7 +148,7 @@ impl Writer {
 
     /// Changes an APIService that leads to us.
     pub async fn api_service(&self, name: &str, change: &serde_json::Value) -> Result<(), Error> {
-        self.pass()?;
+        self.checkpoint()?;
         let services: Api<APIService> = Api::all(self.client.clone());
         let parameters =
             PatchParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PatchParams::default() };
@@ -187,7 +183,7 @@ impl Writer {
         {
             return Ok(());
         }
-        self.pass()?;
+        self.checkpoint()?;
         let parameters = DeleteParams {
             propagation_policy: Some(PropagationPolicy::Background),
             preconditions: Some(Preconditions { uid: live.metadata.uid, resource_version: None }),
@@ -198,7 +194,7 @@ impl Writer {
 
     /// Removes exactly the StatefulSet that was looked at and leaves its pods and claims, which a new one of the name takes over.
     pub async fn replace_stateful_set(&self, namespace: &str, live: &StatefulSet) -> Result<(), Error> {
-        self.pass()?;
+        self.checkpoint()?;
         let parameters = DeleteParams {
             propagation_policy: Some(PropagationPolicy::Orphan),
             preconditions: Some(Preconditions { uid: live.uid(), resource_version: None }),
@@ -209,7 +205,7 @@ impl Writer {
 
     /// Deletes a PVC unless it changed, for example by binding, since `version` was read.
     pub async fn delete_claim(&self, namespace: &str, name: &str, version: &str) -> Result<(), Error> {
-        self.pass()?;
+        self.checkpoint()?;
         let preconditions = Some(Preconditions { uid: None, resource_version: Some(version.to_owned()) });
         let parameters = DeleteParams { preconditions, ..DeleteParams::default() };
         ignore_absence(self.api::<PersistentVolumeClaim>(namespace).delete(name, &parameters).await)
@@ -222,7 +218,7 @@ impl Writer {
         name: &str,
         change: &serde_json::Value,
     ) -> Result<K, Error> {
-        self.pass()?;
+        self.checkpoint()?;
         let parameters =
             PatchParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PatchParams::default() };
         Ok(self.api(namespace).patch(name, &parameters, &Patch::Merge(change)).await?)
@@ -236,7 +232,7 @@ impl Writer {
         name: &str,
         change: &serde_json::Value,
     ) -> Result<(), Error> {
-        self.pass()?;
+        self.checkpoint()?;
         let parameters =
             PatchParams { field_manager: Some(crd::AUTOSCALER_MANAGER.to_owned()), ..PatchParams::default() };
         let api: Api<DynamicObject> = Api::namespaced_with(self.client.clone(), namespace, resource);
@@ -246,7 +242,7 @@ impl Writer {
 
     /// Removes exactly the pod that was looked at, never a successor of the same name.
     pub async fn delete_pod(&self, namespace: &str, name: &str, uid: &str) -> Result<(), Error> {
-        self.pass()?;
+        self.checkpoint()?;
         let parameters = DeleteParams {
             preconditions: Some(Preconditions { uid: Some(uid.to_owned()), resource_version: None }),
             ..DeleteParams::default()
@@ -262,7 +258,7 @@ impl Writer {
         key: &str,
         value: &str,
     ) -> Result<(), Error> {
-        self.pass()?;
+        self.checkpoint()?;
         let patch = json!({ "metadata": { "annotations": { key: value } } });
         let parameters =
             PatchParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PatchParams::default() };
@@ -290,7 +286,7 @@ impl Writer {
         if finalizers.iter().any(|f| f == finalizer) == wanted {
             return Ok(false);
         }
-        self.pass()?;
+        self.checkpoint()?;
         if wanted {
             finalizers.push(finalizer.to_owned());
         } else {
@@ -319,7 +315,7 @@ impl Writer {
         manager: &str,
         status: &impl Serialize,
     ) -> Result<(), Error> {
-        self.pass()?;
+        self.checkpoint()?;
         // A JSON patch since the API server ignores the uid that server-side apply brings to a status.
         let patch = json!([
             { "op": "test", "path": "/metadata/uid", "value": object.uid() },
@@ -348,7 +344,7 @@ impl Writer {
         name: &str,
         change: &serde_json::Value,
     ) -> Result<(), Error> {
-        self.pass()?;
+        self.checkpoint()?;
         // The JetStream controller takes any other manager of a status for a competing controller.
         let field_manager = Some(crd::jetstream::FIELD_MANAGER.to_owned());
         let parameters = PatchParams { field_manager, ..PatchParams::default() };
@@ -360,7 +356,7 @@ impl Writer {
     /// # Errors
     /// When a test stops here.
     pub fn checkpoint(&self) -> Result<(), Error> {
-        self.pass()
+        self.failpoint.as_ref().map_or(Ok(()), |failpoint| failpoint.checkpoint())
     }
 }
 
@@ -428,9 +424,9 @@ mod tests {
     #[test]
     fn a_failpoint_stops_every_write_from_its_number_on() {
         let failpoint = Failpoint::new(2);
-        assert!(failpoint.pass().is_ok());
-        assert!(matches!(failpoint.pass(), Err(Error::Stopped(2))));
-        assert!(matches!(failpoint.pass(), Err(Error::Stopped(3))));
+        assert!(failpoint.checkpoint().is_ok());
+        assert!(matches!(failpoint.checkpoint(), Err(Error::Stopped(2))));
+        assert!(matches!(failpoint.checkpoint(), Err(Error::Stopped(3))));
         assert_eq!(failpoint.writes(), 3);
     }
 }

@@ -10,7 +10,7 @@ use kube::ResourceExt;
 
 /// One claim.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Claim {
+pub struct Pvc {
     /// Name of the claim.
     pub name: String,
     /// Size that is asked for, as written.
@@ -37,7 +37,7 @@ pub struct Claim {
     pub requested_class: Option<String>,
 }
 
-impl Claim {
+impl Pvc {
     /// Facts of a claim.
     #[must_use]
     pub fn of(claim: &PersistentVolumeClaim) -> Self {

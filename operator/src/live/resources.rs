@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Secret, Service};
 use kube::api::ListParams;
 use kube::{Api, Client};
 
-use super::pvc::Claim;
+use super::pvc::Pvc;
 use super::server::Server;
 use crate::error::Error;
 use crate::objects::files::{self, TlsFiles};
@@ -18,7 +18,7 @@ use crate::objects::storage::VOLUME;
 
 /// The configuration as it was last written.
 #[derive(Clone, Debug, Default)]
-pub struct Stored {
+pub struct StoredConfig {
     /// Text of the file.
     pub text: String,
     /// Hash of everything.
@@ -39,7 +39,7 @@ pub struct Resources {
     /// The StatefulSet.
     pub stateful_set: Option<StatefulSet>,
     /// The configuration.
-    pub config: Option<Stored>,
+    pub config: Option<StoredConfig>,
     /// The operator's own password.
     pub operator: Option<Secret>,
     /// The certificate authority.
@@ -51,7 +51,7 @@ pub struct Resources {
     /// The client Service.
     pub service: Option<Service>,
     /// Claims of the servers' volumes.
-    pub claims: Vec<Claim>,
+    pub claims: Vec<Pvc>,
     /// The Secret with the operator's own client certificate, if the spec names one and it exists.
     pub operator_certificate: Option<Secret>,
     /// The Secret that `auth.jwt` names, if it exists.
@@ -82,8 +82,8 @@ impl Resources {
 
     /// The PVCs of the servers that exist or are wanted. PVCs retained after a scale-down are left out.
     #[must_use]
-    pub fn claims_in_use(&self, wanted: i32) -> Vec<Claim> {
-        let is_used = |claim: &&Claim| claim.ordinal().is_some_and(|at| at < wanted.max(self.size()));
+    pub fn claims_in_use(&self, wanted: i32) -> Vec<Pvc> {
+        let is_used = |claim: &&Pvc| claim.ordinal().is_some_and(|at| at < wanted.max(self.size()));
         self.claims.iter().filter(is_used).cloned().collect()
     }
 
@@ -176,10 +176,10 @@ pub async fn read(client: &Client, identity: &Identity, cluster: &NatsCluster) -
     })
 }
 
-fn claims_of(identity: &Identity, listed: &[PersistentVolumeClaim]) -> Vec<Claim> {
+fn claims_of(identity: &Identity, listed: &[PersistentVolumeClaim]) -> Vec<Pvc> {
     let prefix = format!("{VOLUME}-{}-", identity.name);
-    let mut claims: Vec<Claim> =
-        listed.iter().map(Claim::of).filter(|claim| claim.name.starts_with(&prefix)).collect();
+    let mut claims: Vec<Pvc> =
+        listed.iter().map(Pvc::of).filter(|claim| claim.name.starts_with(&prefix)).collect();
     claims.sort_by(|one, other| one.name.cmp(&other.name));
     claims
 }
@@ -204,10 +204,10 @@ async fn retired_certificates(
     Ok(retired)
 }
 
-fn stored(secret: &Secret) -> Option<Stored> {
+fn stored(secret: &Secret) -> Option<StoredConfig> {
     let annotation = |key: &str| secret.metadata.annotations.as_ref()?.get(key).cloned();
     let keys = secret.data.iter().flat_map(BTreeMap::keys).filter(|key| key.ends_with(".ca.crt"));
-    Some(Stored {
+    Some(StoredConfig {
         remote_cas: keys.filter_map(|key| Some((key.clone(), text(secret, key)?))).collect(),
         text: text(secret, CONFIG_KEY)?,
         known: text(secret, KNOWN_KEY).unwrap_or_default(),

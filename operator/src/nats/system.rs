@@ -62,7 +62,7 @@ pub struct JetStreamReport {
     /// Bytes of streams in memory: in use, and allowed.
     pub memory: (i64, i64),
     /// What its health check found, in its own words; `None` when it is well.
-    pub trouble: Option<String>,
+    pub health_error: Option<String>,
     /// Bytes reserved by the `max_bytes` of file streams.
     pub reserved_storage: i64,
     /// Bytes reserved by the `max_bytes` of memory streams.
@@ -164,7 +164,7 @@ async fn streams<T>(
     convert: fn(&str, &StreamDetail) -> T,
 ) -> Result<Vec<T>, Error> {
     let request = serde_json::to_vec(&JszOptions { accounts: true, streams: true, ..options })?;
-    let answer = ask_with::<Jsz>(connection, "JSZ", &request).await?;
+    let answer = send_with::<Jsz>(connection, "JSZ", &request).await?;
     let jsz = answer.data.document().ok_or_else(|| Error::Protocol("JSZ without data".to_owned()))?;
     let accounts = jsz.account_details.iter();
     Ok(accounts
@@ -208,18 +208,18 @@ pub enum Reloaded {
 ///
 /// # Errors
 /// When it does not answer.
-pub async fn look(target: &Target) -> Result<Report, Error> {
+pub async fn query(target: &Target) -> Result<Report, Error> {
     let mut connection = Connection::open(target, INBOX_PREFIX).await?;
     report(&mut connection).await
 }
 
 /// Asks a server about its JetStream; `None` when it has none.
 async fn jetstream(connection: &mut Connection) -> Result<Option<JetStreamReport>, Error> {
-    let answer = ask::<Jsz>(connection, "JSZ").await?;
+    let answer = send::<Jsz>(connection, "JSZ").await?;
     let Some(jsz) = answer.data.document().filter(|jsz| !jsz.disabled) else {
         return Ok(None);
     };
-    let answer = ask::<HealthStatus>(connection, "HEALTHZ").await?;
+    let answer = send::<HealthStatus>(connection, "HEALTHZ").await?;
     let Some(health) = answer.data.document() else {
         return Err(Error::Protocol("HEALTHZ without data".to_owned()));
     };
@@ -244,7 +244,7 @@ async fn jetstream(connection: &mut Connection) -> Result<Option<JetStreamReport
         consumers: jsz.consumers,
         storage: (signed(jsz.stats.storage), jsz.config.max_storage),
         memory: (signed(jsz.stats.memory), jsz.config.max_memory),
-        trouble: (health.status_code != 200)
+        health_error: (health.status_code != 200)
             .then(|| if health.error.is_empty() { health.status.clone() } else { health.error.clone() }),
     }))
 }
@@ -255,7 +255,7 @@ async fn jetstream(connection: &mut Connection) -> Result<Option<JetStreamReport
 /// When it does not answer. A refusal is not an error.
 pub async fn reload(target: &Target) -> Result<Reloaded, Error> {
     let mut connection = Connection::open(target, INBOX_PREFIX).await?;
-    match ask::<Empty>(&mut connection, "RELOAD").await {
+    match send::<Empty>(&mut connection, "RELOAD").await {
         Ok(_) => {}
         Err(Error::Refused(text)) => return Ok(Reloaded::Refused(text)),
         Err(error) => return Err(error),
@@ -263,12 +263,12 @@ pub async fn reload(target: &Target) -> Result<Reloaded, Error> {
     // The reload may have closed this connection: the login can have changed with it.
     match report(&mut connection).await {
         Ok(report) => Ok(Reloaded::Done(Box::new(report))),
-        Err(_) => look(target).await.map(|report| Reloaded::Done(Box::new(report))),
+        Err(_) => query(target).await.map(|report| Reloaded::Done(Box::new(report))),
     }
 }
 
 async fn report(connection: &mut Connection) -> Result<Report, Error> {
-    let answer = ask::<Varz>(connection, "VARZ").await?;
+    let answer = send::<Varz>(connection, "VARZ").await?;
     let Some(varz) = answer.data.document() else {
         return Err(Error::Protocol("VARZ without data".to_owned()));
     };
@@ -361,7 +361,7 @@ pub async fn demand(
     let mut connection = Connection::open(target, INBOX_PREFIX).await?;
     let options = DemandzOptions { acc: account.to_owned(), subjects: subjects.to_vec() };
     let request = serde_json::to_vec(&options)?;
-    let answer = ask_with::<Demandz>(&mut connection, "DEMANDZ", &request).await?;
+    let answer = send_with::<Demandz>(&mut connection, "DEMANDZ", &request).await?;
     let Some(demand) = answer.data.document() else {
         return Err(Error::Protocol("DEMANDZ without data".to_owned()));
     };
@@ -371,18 +371,18 @@ pub async fn demand(
 /// One page of connections.
 async fn page(connection: &mut Connection, options: &ConnzOptions) -> Result<Connz, Error> {
     let request = serde_json::to_vec(options)?;
-    let answer = ask_with::<Connz>(connection, "CONNZ", &request).await?;
+    let answer = send_with::<Connz>(connection, "CONNZ", &request).await?;
     answer.data.document().ok_or_else(|| Error::Protocol("CONNZ without data".to_owned()))
 }
 
-pub(super) async fn ask<T: Default + DeserializeOwned>(
+pub(super) async fn send<T: Default + DeserializeOwned>(
     connection: &mut Connection,
     what: &str,
 ) -> Result<ServerApiResponse<T>, Error> {
-    ask_with(connection, what, b"").await
+    send_with(connection, what, b"").await
 }
 
-async fn ask_with<T: Default + DeserializeOwned>(
+async fn send_with<T: Default + DeserializeOwned>(
     connection: &mut Connection,
     what: &str,
     request: &[u8],

@@ -123,7 +123,7 @@ impl Sessions {
             );
             return Err(Problem::transient(Reason::TooManyConnections, text));
         }
-        let session = Session::new(connection.options.clone(), Arc::new(Deaf));
+        let session = Session::new(connection.options.clone(), Arc::new(IgnoreAdvisories));
         let shared = Arc::new(Shared { session, lists: Lists::default() });
         let held = Held { home: connection.home.clone(), shared: Arc::downgrade(&shared) };
         sessions.insert(connection.key, held);
@@ -132,9 +132,9 @@ impl Sessions {
 }
 
 /// Nobody has to hear what a server tells by itself: sources are looked at again in a moment.
-struct Deaf;
+struct IgnoreAdvisories;
 
-impl Listener for Deaf {
+impl Listener for IgnoreAdvisories {
     fn up(&self) {}
     fn changed(&self, _: &str, _: Option<&str>) {}
     fn counted(&self, _: &str) {}

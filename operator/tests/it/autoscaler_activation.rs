@@ -106,7 +106,7 @@ async fn a_group_without_members_is_one_where_the_server_counts() {
     let (accounts, targets) = (Accounts::default(), [broker.system_target()]);
     let account = accounts.of("uid", "A");
     let look = async |activation| account.read(&targets, &source(activation), Duration::ZERO).await;
-    assert_eq!(look(None).await.unwrap_err().reason(), "SourceMissing");
+    assert_eq!(look(None).await.unwrap_err().reason().as_str(), "SourceMissing");
     let published = async || match look(Some(Activation::NoResponders)).await.unwrap().sample {
         Sample::Group { members, published, .. } if members.is_empty() => {
             published.into_values().sum::<i64>()
@@ -126,7 +126,7 @@ async fn the_reference_server_counts_nothing_and_that_is_said() {
     let account = Accounts::default().of("uid", "A");
     let source = source(Some(Activation::NoResponders));
     let problem = account.read(&[broker.system_target()], &source, Duration::ZERO).await.unwrap_err();
-    assert_eq!(problem.reason(), "ActivationUnsupported");
+    assert_eq!(problem.reason().as_str(), "ActivationUnsupported");
     assert!(problem.to_string().contains("remove activation"), "{problem}");
 }
 

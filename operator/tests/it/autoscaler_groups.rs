@@ -63,7 +63,7 @@ async fn all_who_look_are_told_by_one_answer(broker: Broker) {
     }
     assert_eq!(counts(&read[1]), [30]);
     let missing = read[3].as_ref().unwrap_err();
-    assert_eq!(missing.reason(), "SourceMissing");
+    assert_eq!(missing.reason().as_str(), "SourceMissing");
     assert_eq!(missing.to_string(), "queue group nobody of work.* has no members");
     assert_eq!(requests().await, 2, "the first, and one for all who came meanwhile");
 

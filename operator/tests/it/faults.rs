@@ -171,7 +171,7 @@ async fn a_write_on_an_outdated_object_is_refused_and_a_pass_looks_again() {
     world.apply("demo", spec(3)).await.unwrap();
     let context = context(&world.namespace, None).await;
     match context.writer.set_finalizer(&outdated, true).await {
-        Err(error @ Error::Kube(_)) => assert_eq!(error.reconciled_reason(), "Conflict"),
+        Err(error @ Error::Kube(_)) => assert_eq!(error.reconciled_reason().as_str(), "Conflict"),
         other => panic!("{other:?}"),
     }
     reconcile(Arc::new(outdated), context).await.unwrap();

@@ -9,7 +9,7 @@ use crd::nats_cluster::sizes::{Sizes, sizes};
 use super::check;
 use crate::cluster::storage::expansion;
 use crate::error::Error;
-use crate::live::pvc::Claim;
+use crate::live::pvc::Pvc;
 use crate::live::resources::Resources;
 use crate::live::server;
 use crate::objects::stateful_set;
@@ -31,11 +31,11 @@ pub fn current(cluster: &NatsCluster, settings: &JetStream, live: &Resources) ->
         limits.working_memory = limits.working_memory.into_iter().chain(before.working_memory).min();
     }
     // A retained PVC is resized when a scale-up mounts it. Lowering the limit meanwhile would restart every server.
-    let resized = |claim: Claim| match claim.file_system_pending {
-        true => Claim { capacity: Some(claim.requested.clone()), ..claim },
+    let resized = |claim: Pvc| match claim.file_system_pending {
+        true => Pvc { capacity: Some(claim.requested.clone()), ..claim },
         false => claim,
     };
-    let claims: Vec<Claim> = claims.into_iter().map(resized).collect();
+    let claims: Vec<Pvc> = claims.into_iter().map(resized).collect();
     let after_resize = sizes(&cluster.spec, &settings, expansion::capacity(&claims))?;
     limits.file = limits.file.max(before.file.min(after_resize.file));
     Ok(limits)
@@ -71,7 +71,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::live::resources::Stored;
+    use crate::live::resources::StoredConfig;
     use crate::live::server::Server;
 
     const MI: i64 = 1 << 20;
@@ -90,7 +90,7 @@ mod tests {
     fn configured(file: i64) -> Resources {
         let text =
             format!("jetstream {{max_memory_store: 64MB, max_working_memory: 32MB, max_file_store: {file}}}");
-        let config = Stored { text, ..Stored::default() };
+        let config = StoredConfig { text, ..StoredConfig::default() };
         Resources { config: Some(config), ..Resources::default() }
     }
 
@@ -124,12 +124,12 @@ mod tests {
 
     #[test]
     fn a_retained_pvc_neither_holds_back_nor_lowers_the_storage_limit() {
-        let claim = |ordinal: i32, capacity: &str| Claim {
+        let claim = |ordinal: i32, capacity: &str| Pvc {
             name: format!("js-c-{ordinal}"),
             requested: "200Gi".to_owned(),
             capacity: Some(capacity.to_owned()),
             file_system_pending: capacity != "200Gi",
-            ..Claim::default()
+            ..Pvc::default()
         };
         let file = |replicas, before| {
             let claims = vec![claim(0, "200Gi"), claim(1, "100Gi")];

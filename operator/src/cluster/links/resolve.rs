@@ -11,7 +11,7 @@ use super::secrets;
 use crate::cluster::observed::remote::{Credentials, Gateway, Hub, Leafnode, Problem, Remotes, ca_file};
 use crate::context::Context;
 use crate::error::Error;
-use crate::live::resources::Stored;
+use crate::live::resources::StoredConfig;
 use crate::nats::login::Login;
 use crate::nats::trust;
 use crate::objects::files::{GATEWAY, LEAFNODES};
@@ -24,7 +24,7 @@ use crate::objects::services;
 pub async fn remotes(
     context: &Context,
     cluster: &NatsCluster,
-    stored: Option<&Stored>,
+    stored: Option<&StoredConfig>,
 ) -> Result<Remotes, Error> {
     let api = Api::namespaced(context.client.clone(), &cluster.namespace().unwrap_or_default());
     let resolver = Resolver { context, cluster, stored, api };
@@ -77,7 +77,7 @@ struct Resolver<'a> {
     context: &'a Context,
     cluster: &'a NatsCluster,
     /// The configuration that was last written.
-    stored: Option<&'a Stored>,
+    stored: Option<&'a StoredConfig>,
     /// The Secrets of the cluster's own namespace.
     api: Api<Secret>,
 }

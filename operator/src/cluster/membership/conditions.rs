@@ -19,28 +19,28 @@ pub fn jetstream_healthy(observed: &Observed<'_>, outcome: &Outcome) -> Option<F
 
 /// Whether every server holds its streams; `None` for a cluster that never had any.
 fn healthy(observed: &Observed<'_>) -> Option<Finding> {
-    let verdict = |status: Status, reason, message: String| {
+    let condition = |status: Status, reason, message: String| {
         Some(finding(ConditionType::JetStreamHealthy, status, reason, message))
     };
     if observed.cluster.jetstream().is_none() {
         observed.previous(ConditionType::JetStreamHealthy)?;
-        return verdict(Status::Unknown, Reason::Disabled, "JetStream is disabled".to_owned());
+        return condition(Status::Unknown, Reason::Disabled, "JetStream is disabled".to_owned());
     }
     if observed.live.servers.is_empty() {
-        return verdict(Status::Unknown, Reason::NoServers, "no server is running".to_owned());
+        return condition(Status::Unknown, Reason::NoServers, "no server is running".to_owned());
     }
     let mut low = None;
     for server in &observed.live.servers {
         let pod = &server.pod;
         let Some(report) = &server.report else {
-            return verdict(Status::Unknown, Reason::Unreachable, format!("{pod} does not answer"));
+            return condition(Status::Unknown, Reason::Unreachable, format!("{pod} does not answer"));
         };
         let Some(jetstream) = &report.jetstream else {
             let message = format!("{pod} runs without JetStream until it is replaced");
-            return verdict(Status::False, Reason::NotEnabled, message);
+            return condition(Status::False, Reason::NotEnabled, message);
         };
-        if let Some(trouble) = &jetstream.trouble {
-            return verdict(Status::False, Reason::Unhealthy, format!("{pod}: {trouble}"));
+        if let Some(health_error) = &jetstream.health_error {
+            return condition(Status::False, Reason::Unhealthy, format!("{pod}: {health_error}"));
         }
         let (used, limit) = jetstream.storage;
         if limit > 0 && used >= limit / 100 * STORAGE_LOW_PERCENT {
@@ -51,10 +51,10 @@ fn healthy(observed: &Observed<'_>) -> Option<Finding> {
         let message = format!(
             "file streams on {pod} use {used} of {limit} bytes: make storage.volume.size larger, or remove messages"
         );
-        return verdict(Status::False, Reason::StorageLow, message);
+        return condition(Status::False, Reason::StorageLow, message);
     }
     let message = "all streams and consumers are available and up to date".to_owned();
-    verdict(Status::True, Reason::AllCurrent, message)
+    condition(Status::True, Reason::AllCurrent, message)
 }
 
 /// `JetStreamHealthy`, if a Raft group is degraded.

@@ -14,7 +14,7 @@ use scale::Scale;
 use super::observed::Observed;
 use crate::context::Context;
 use crate::error::Error;
-use crate::live::pvc::Claim;
+use crate::live::pvc::Pvc;
 
 /// The next step towards the desired size.
 pub struct Plan {
@@ -43,7 +43,7 @@ pub fn plan(observed: &Observed<'_>) -> Plan {
     let (size, change) = changes::next(&changes::Input {
         wanted,
         current: live.size(),
-        volumes: live.claims.iter().filter_map(Claim::ordinal).max().map_or(0, |highest| highest + 1),
+        volumes: live.claims.iter().filter_map(Pvc::ordinal).max().map_or(0, |highest| highest + 1),
         servers: &live.servers,
         health,
         unique_tag: observed.cluster.jetstream().and_then(|jetstream| jetstream.effective_unique_tag()),

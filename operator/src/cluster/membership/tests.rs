@@ -11,7 +11,7 @@ use super::changes::{self, Change};
 use crate::cluster::observed::health::{self, Health, State};
 use crate::cluster::rollout::plan::{self, Rollout, Step};
 use crate::cluster::storage::recovery::{self, Recovery};
-use crate::live::pvc::Claim;
+use crate::live::pvc::Pvc;
 use crate::live::server::Server;
 use crate::nats::system::{Group, JetStreamReport, Replica, Report};
 
@@ -162,7 +162,7 @@ impl Cluster {
         }
     }
 
-    fn recover(&self, claim: &Claim, class: Option<&str>) -> Option<Result<(), String>> {
+    fn recover(&self, claim: &Pvc, class: Option<&str>) -> Option<Result<(), String>> {
         let step = recovery::next(&self.servers, std::slice::from_ref(claim), class, Some(&self.health()))?;
         Some(match step {
             Recovery::Replace(..) => Ok(()),
@@ -243,7 +243,7 @@ fn no_healthy_server_restarts_while_another_has_any_fault() {
         |cluster| cluster.meta(0).replicas[0].current = false,
         |cluster| cluster.meta(0).replicas[0].pending = true,
         |cluster| cluster.meta(0).replicas.retain(|peer| peer.name != "c-1"),
-        |cluster| cluster.jetstream(1).trouble = Some("catching up".to_owned()),
+        |cluster| cluster.jetstream(1).health_error = Some("catching up".to_owned()),
         |cluster| cluster.jetstream(1).groups = None,
         |cluster| cluster.stream("A/s", &[0, 1], |stream| stream.group.behind = [name(1)].into()),
     ];
@@ -390,12 +390,12 @@ fn replicas_need_distinct_zones() {
 
 #[test]
 fn a_lost_pvc_needs_only_a_meta_leader() {
-    let lost = Claim { name: "js-c-0".to_owned(), phase: "Lost".to_owned(), ..Claim::default() };
+    let lost = Pvc { name: "js-c-0".to_owned(), phase: "Lost".to_owned(), ..Pvc::default() };
     let mut cluster = Cluster::new(5, 2);
     for server in &mut cluster.servers[..2] {
         (server.report, server.ready_since) = (None, None);
     }
-    cluster.jetstream(3).trouble = Some("an R2 stream has no leader".to_owned());
+    cluster.jetstream(3).health_error = Some("an R2 stream has no leader".to_owned());
     assert_eq!(cluster.recover(&lost, None), Some(Ok(())));
     cluster.meta(2).leader.clear();
     assert!(cluster.recover(&lost, None).unwrap().unwrap_err().starts_with("a meta leader"));
@@ -403,9 +403,9 @@ fn a_lost_pvc_needs_only_a_meta_leader() {
 
 #[test]
 fn a_pvc_is_replaced_only_if_no_readable_data_is_lost() {
-    let bound = Claim { name: "js-c-0".to_owned(), phase: "Bound".to_owned(), ..Claim::default() };
-    let deleted = Claim { deleting: true, ..bound.clone() };
-    let lost = Claim { phase: "Lost".to_owned(), ..bound.clone() };
+    let bound = Pvc { name: "js-c-0".to_owned(), phase: "Bound".to_owned(), ..Pvc::default() };
+    let deleted = Pvc { deleting: true, ..bound.clone() };
+    let lost = Pvc { phase: "Lost".to_owned(), ..bound.clone() };
     let mut single = Cluster::new(1, 0);
     single.servers[0].volume_deleted = true;
     assert!(single.recover(&deleted, None).unwrap().unwrap_err().contains("back up the streams"));
@@ -420,7 +420,7 @@ fn a_pvc_is_replaced_only_if_no_readable_data_is_lost() {
     cluster.wipe(2);
     assert!(cluster.recover(&deleted, None).unwrap().unwrap_err().starts_with("c-2 to"));
 
-    let mut pending = Claim { phase: "Pending".to_owned(), class: Some("a".to_owned()), ..bound };
+    let mut pending = Pvc { phase: "Pending".to_owned(), class: Some("a".to_owned()), ..bound };
     assert_eq!(cluster.recover(&pending, Some("a")), None);
     assert_eq!(cluster.recover(&pending, None), None, "the class is the default one");
     assert_eq!(cluster.recover(&pending, Some("b")), Some(Ok(())));
@@ -511,7 +511,7 @@ fn a_cluster_that_is_cut_off_rolls_by_its_streams_and_offers_no_rescue() {
         for at in 0..3 {
             cluster.meta(at).leader.clear();
             cluster.meta(at).non_voter = at > 0;
-            cluster.jetstream(at).trouble = Some("no meta leader".to_owned());
+            cluster.jetstream(at).health_error = Some("no meta leader".to_owned());
         }
         cluster
     };
@@ -536,7 +536,7 @@ fn a_rollout_that_repairs_a_link_continues_after_the_first_server_has_reconnecte
         cluster.servers[2].revision = "new".to_owned();
         for at in 0..2 {
             take_offline(&mut cluster, &name(at));
-            cluster.jetstream(usize::try_from(at).unwrap()).trouble = Some("no meta leader".to_owned());
+            cluster.jetstream(usize::try_from(at).unwrap()).health_error = Some("no meta leader".to_owned());
         }
         cluster.meta(0).leader.clear();
         cluster

@@ -341,8 +341,8 @@ fn unmet(server: Option<&Server>, meta: &MetaGroup, is_cut_off: bool) -> Option<
         return Some(format!("join the meta group ({hint})"));
     }
     // Without a meta leader the health check always fails. The streams' leaders still report who is behind.
-    if let Some(trouble) = jetstream.trouble.as_ref().filter(|_| !is_cut_off) {
-        return Some(format!("become healthy ({trouble})"));
+    if let Some(health_error) = jetstream.health_error.as_ref().filter(|_| !is_cut_off) {
+        return Some(format!("become healthy ({health_error})"));
     }
     jetstream.groups.is_none().then(|| "list its Raft groups".to_owned())
 }

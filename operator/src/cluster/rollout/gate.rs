@@ -64,7 +64,7 @@ mod tests {
         }
     }
 
-    fn verdict(servers: &[Server]) -> Result<(), String> {
+    fn condition(servers: &[Server]) -> Result<(), String> {
         let expected = ["c-0", "c-1", "c-2"].map(str::to_owned);
         check("c-2", &expected, servers, SignedDuration::from_secs(10), now())
             .map_err(|closed| closed.waiting_for)
@@ -72,15 +72,15 @@ mod tests {
 
     #[test]
     fn opens_when_all_others_are_well_whatever_the_candidate_is_like() {
-        assert_eq!(verdict(&[server("c-0"), server("c-1")]), Ok(()));
+        assert_eq!(condition(&[server("c-0"), server("c-1")]), Ok(()));
         let ill = Server { ready_since: None, report: None, ..server("c-2") };
-        assert_eq!(verdict(&[server("c-0"), server("c-1"), ill]), Ok(()));
+        assert_eq!(condition(&[server("c-0"), server("c-1"), ill]), Ok(()));
     }
 
     #[test]
     fn stays_closed_for_each_single_reason() {
-        let with = |other: Server| verdict(&[server("c-0"), other]);
-        assert_eq!(verdict(&[server("c-0")]), Err("c-1 to be created".to_owned()));
+        let with = |other: Server| condition(&[server("c-0"), other]);
+        assert_eq!(condition(&[server("c-0")]), Err("c-1 to be created".to_owned()));
         assert_eq!(
             with(Server { stopping: true, ..server("c-1") }),
             Err("c-1 to stop and come back".to_owned())
@@ -109,7 +109,7 @@ mod tests {
                 ..server(name)
             };
             let servers = [make("c-0", bits & 3), make("c-1", bits >> 2)];
-            assert_eq!(verdict(&servers).is_ok(), bits == 15, "{bits:04b}");
+            assert_eq!(condition(&servers).is_ok(), bits == 15, "{bits:04b}");
         }
     }
 }

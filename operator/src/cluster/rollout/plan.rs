@@ -142,8 +142,8 @@ fn unrecovered(server: &Server, others_wait: bool) -> Option<String> {
     let Some(jetstream) = server.report.as_ref().and_then(|report| report.jetstream.as_ref()) else {
         return Some(format!("{} to recover its streams", server.pod));
     };
-    let trouble = jetstream.trouble.as_ref().filter(|_| others_wait)?;
-    Some(format!("the streams of {}: {trouble}", server.pod))
+    let health_error = jetstream.health_error.as_ref().filter(|_| others_wait)?;
+    Some(format!("the streams of {}: {health_error}", server.pod))
 }
 
 /// What a pod that is missing or on its way out makes everybody wait for.
@@ -342,7 +342,7 @@ mod tests {
         let well = || Some(JetStreamReport::default());
         let ill = || {
             Some(JetStreamReport {
-                trouble: Some("a stream is ill".to_owned()),
+                health_error: Some("a stream is ill".to_owned()),
                 ..JetStreamReport::default()
             })
         };

@@ -15,7 +15,7 @@ pub fn progressing(outcome: &Outcome) -> Option<Finding> {
 /// Whether volumes have their size; `None` for a cluster that never had any.
 #[must_use]
 pub fn expanded(observed: &Observed<'_>, outcome: &Outcome, has_failed: bool) -> Option<Finding> {
-    let verdict = |status: bool, reason, message: String| {
+    let condition = |status: bool, reason, message: String| {
         Some(finding(ConditionType::StorageExpanded, status, reason, message))
     };
     let Some(growth) = &outcome.growth else {
@@ -24,11 +24,11 @@ pub fn expanded(observed: &Observed<'_>, outcome: &Outcome, has_failed: bool) ->
         if has_failed || observed.cluster.paused() {
             return None;
         }
-        return verdict(true, Reason::UpToDate, "the cluster has no volumes".to_owned());
+        return condition(true, Reason::UpToDate, "the cluster has no volumes".to_owned());
     };
     let size = observed.cluster.spec.storage.wanted_volume().unwrap_or_default().size;
     match growth {
-        Growth::Done => verdict(true, Reason::UpToDate, format!("every volume has {size}")),
+        Growth::Done => condition(true, Reason::UpToDate, format!("every volume has {size}")),
         Growth::Unbound(claims) => Some(finding(
             ConditionType::StorageExpanded,
             Status::Unknown,
@@ -36,21 +36,21 @@ pub fn expanded(observed: &Observed<'_>, outcome: &Outcome, has_failed: bool) ->
             format!("PVCs not bound: {}", claims.join(", ")),
         )),
         Growth::Resizing(claims) => {
-            verdict(false, Reason::Resizing, format!("expanding to {size}: {}", claims.join(", ")))
+            condition(false, Reason::Resizing, format!("expanding to {size}: {}", claims.join(", ")))
         }
-        Growth::FileSystemPending(claims) => verdict(
+        Growth::FileSystemPending(claims) => condition(
             false,
             Reason::FileSystemPending,
             format!("waiting for the file system to be resized: {}", claims.join(", ")),
         ),
-        Growth::Refused { claim, problem } => verdict(
+        Growth::Refused { claim, problem } => condition(
             false,
             Reason::NotSupported,
             format!(
                 "{claim} cannot grow to {size}: {problem}; set allowVolumeExpansion on the storage class"
             ),
         ),
-        Growth::Larger(claims) => verdict(
+        Growth::Larger(claims) => condition(
             false,
             Reason::ShrinkRefused,
             format!(

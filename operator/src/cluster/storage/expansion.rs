@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use crate::cluster::observed::Observed;
 use crate::context::Context;
 use crate::error::Error;
-use crate::live::pvc::Claim;
+use crate::live::pvc::Pvc;
 use crate::objects::identity::prune_protection;
 
 /// The merge patch for each PVC that differs from the spec, by PVC name.
@@ -42,7 +42,7 @@ pub async fn apply(
     for claim in &mut observed.live.claims {
         let Some(patch) = patches.get(&claim.name) else { continue };
         match context.writer.merge(&observed.identity.namespace, &claim.name, patch).await {
-            Ok(changed) => *claim = Claim::of(&changed),
+            Ok(changed) => *claim = Pvc::of(&changed),
             Err(Error::Kube(kube::Error::Api(status))) if matches!(status.code, 403 | 422) => {
                 refusals.push((claim.name.clone(), status.message.clone()));
             }
@@ -55,7 +55,7 @@ pub async fn apply(
 }
 
 /// The change that makes the claim what the spec says; `None` when it is that.
-fn patch(claim: &Claim, volume: &Volume) -> Option<Value> {
+fn patch(claim: &Pvc, volume: &Volume) -> Option<Value> {
     let mut change = json!({});
     let missing = |wanted: &BTreeMap<String, String>, there: &BTreeMap<String, String>| {
         let missing: BTreeMap<String, String> =
@@ -96,14 +96,14 @@ fn is_ours(label: &str) -> bool {
 
 /// Bytes of the smallest volume that is there; `None` before there is one.
 #[must_use]
-pub fn capacity(claims: &[Claim]) -> Option<i64> {
+pub fn capacity(claims: &[Pvc]) -> Option<i64> {
     claims.iter().filter_map(|claim| claim.capacity.as_deref().and_then(quantity_bytes)).min()
 }
 
 /// Size for the template of claims: that of the claims as far as they have come, so that a size that no volume can have is never written
 /// into it.
 #[must_use]
-pub fn template_size(claims: &[Claim], volume: &Volume) -> String {
+pub fn template_size(claims: &[Pvc], volume: &Volume) -> String {
     let smallest = claims
         .iter()
         .filter_map(|claim| Some((quantity_bytes(&claim.requested)?, &claim.requested)))
@@ -138,11 +138,11 @@ pub enum Growth {
 
 /// How far the volumes are. `refused` is a claim that Kubernetes did not let grow, and its words.
 #[must_use]
-pub fn growth(claims: &[Claim], volume: &Volume, refused: Option<(String, String)>) -> Growth {
+pub fn growth(claims: &[Pvc], volume: &Volume, refused: Option<(String, String)>) -> Growth {
     if let Some((claim, problem)) = refused {
         return Growth::Refused { claim, problem };
     }
-    let names = |wanted: &dyn Fn(&Claim) -> bool| -> Vec<String> {
+    let names = |wanted: &dyn Fn(&Pvc) -> bool| -> Vec<String> {
         claims.iter().filter(|claim| wanted(claim)).map(|claim| claim.name.clone()).collect()
     };
     let wanted = quantity_bytes(&volume.size);
@@ -166,14 +166,14 @@ pub fn growth(claims: &[Claim], volume: &Volume, refused: Option<(String, String
 mod tests {
     use super::*;
 
-    fn claim(requested: &str, capacity: &str) -> Claim {
-        Claim {
+    fn claim(requested: &str, capacity: &str) -> Pvc {
+        Pvc {
             name: "js-demo-0".to_owned(),
             requested: requested.to_owned(),
             capacity: Some(capacity.to_owned()),
             phase: "Bound".to_owned(),
             annotations: prune_protection(&BTreeMap::new()),
-            ..Claim::default()
+            ..Pvc::default()
         }
     }
 
@@ -183,12 +183,12 @@ mod tests {
 
     #[test]
     fn a_claim_grows_when_it_is_bound_and_never_shrinks() {
-        let change = |claim: &Claim, size: &str| patch(&claim, &volume(size));
+        let change = |claim: &Pvc, size: &str| patch(claim, &volume(size));
         let grown = change(&claim("1Gi", "1Gi"), "2Gi").unwrap();
         assert_eq!(grown, json!({"spec": {"resources": {"requests": {"storage": "2Gi"}}}}));
         assert_eq!(change(&claim("2Gi", "2Gi"), "2048Mi"), None);
         assert_eq!(change(&claim("2Gi", "2Gi"), "1Gi"), None);
-        assert_eq!(change(&Claim { phase: "Pending".to_owned(), ..claim("1Gi", "1Gi") }, "2Gi"), None);
+        assert_eq!(change(&Pvc { phase: "Pending".to_owned(), ..claim("1Gi", "1Gi") }, "2Gi"), None);
     }
 
     #[test]
@@ -217,13 +217,13 @@ mod tests {
 
     #[test]
     fn growth_has_a_name_at_each_point() {
-        let at = |claim: Claim| growth(&[claim], &volume("2Gi"), None);
+        let at = |claim: Pvc| growth(&[claim], &volume("2Gi"), None);
         let name = || vec!["js-demo-0".to_owned()];
         assert_eq!(at(claim("2Gi", "2Gi")), Growth::Done);
         assert_eq!(at(claim("1Gi", "1Gi")), Growth::Resizing(name()));
         assert_eq!(at(claim("2Gi", "1Gi")), Growth::Resizing(name()));
         assert_eq!(
-            at(Claim { file_system_pending: true, ..claim("2Gi", "1Gi") }),
+            at(Pvc { file_system_pending: true, ..claim("2Gi", "1Gi") }),
             Growth::FileSystemPending(name())
         );
         assert_eq!(at(claim("3Gi", "3Gi")), Growth::Larger(name()));

@@ -7,14 +7,14 @@ use crate::cluster::observed::health::Health;
 use crate::context::Context;
 use crate::error::Error;
 use crate::events;
-use crate::live::pvc::Claim;
+use crate::live::pvc::Pvc;
 use crate::live::server::Server;
 
 /// The next step for a PVC that cannot be used any more.
 #[derive(Debug)]
 pub enum Recovery<'a> {
     /// Delete the PVC and the pod, for the given reason. The StatefulSet recreates both.
-    Replace(&'a Server, &'a Claim, &'static str),
+    Replace(&'a Server, &'a Pvc, &'static str),
     /// Replacement is not safe yet. The text completes "waiting for ...".
     Wait(String),
 }
@@ -50,7 +50,7 @@ pub async fn apply(context: &Context, observed: &Observed<'_>, step: &Recovery<'
 #[must_use]
 pub fn next<'a>(
     servers: &'a [Server],
-    claims: &'a [Claim],
+    claims: &'a [Pvc],
     class: Option<&str>,
     health: Option<&Health>,
 ) -> Option<Recovery<'a>> {
@@ -81,7 +81,7 @@ pub fn next<'a>(
     steps.min_by_key(|step| matches!(step, Recovery::Wait(_)))
 }
 
-fn bound<'a>(server: &'a Server, claim: &'a Claim, health: &Health) -> Option<Recovery<'a>> {
+fn bound<'a>(server: &'a Server, claim: &'a Pvc, health: &Health) -> Option<Recovery<'a>> {
     let is_gone = claim.phase == "Lost" && !server.is_ready();
     let reason = if claim.deleting {
         "it was deleted"

@@ -17,7 +17,7 @@ use super::observed::Observed;
 use super::storage::expansion;
 use crate::context::Context;
 use crate::error::Error;
-use crate::live::pvc::Claim;
+use crate::live::pvc::Pvc;
 use crate::live::resources::current_revision;
 use crate::objects::{files, services, stateful_set};
 use crate::settings::Settings;
@@ -121,7 +121,7 @@ pub fn progressing(outcome: &Outcome) -> Option<Finding> {
 fn templates(set: &StatefulSet) -> Vec<Value> {
     let templates = set.spec.as_ref().and_then(|spec| spec.volume_claim_templates.as_ref());
     let reduced = |template: &PersistentVolumeClaim| {
-        let claim = Claim::of(template);
+        let claim = Pvc::of(template);
         let spec = template.spec.as_ref();
         json!([
             claim.name,

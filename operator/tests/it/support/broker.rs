@@ -49,9 +49,9 @@ struct More {
     identity: Option<Identity>,
 }
 
-struct Deaf;
+struct IgnoreAdvisories;
 
-impl Listener for Deaf {
+impl Listener for IgnoreAdvisories {
     fn up(&self) {}
     fn changed(&self, _: &str, _: Option<&str>) {}
     fn counted(&self, _: &str) {}
@@ -238,6 +238,9 @@ impl Broker {
             inbox_prefix: "_INBOX".to_owned(),
             connect_timeout: Duration::from_secs(5),
         };
-        Person { session: Session::new(options, Arc::new(Deaf)), metrics: Metrics::new().unwrap() }
+        Person {
+            session: Session::new(options, Arc::new(IgnoreAdvisories)),
+            metrics: Metrics::new().unwrap(),
+        }
     }
 }
