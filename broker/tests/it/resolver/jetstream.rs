@@ -285,3 +285,22 @@ async fn a_server_without_jetstream_reaches_a_peer_that_has_not_loaded_the_accou
     let mut client = requester(&edge, &key).await;
     client.stream(json!({"name": "S"})).await;
 }
+
+#[tokio::test]
+async fn a_tier_limits_the_consumers_with_its_replicas() {
+    let (issuer, key) = (Issuer::new(), Key::account());
+    let tier = |consumers: u8| json!({"disk_storage": 1 << 20, "consumer": consumers});
+    let token = issuer.account(&key, json!({"limits": {"tiered_limits": {"R1": tier(1), "R3": tier(2)}}}));
+    let config = |_| format!("{CONFIG}{}", issuer.config("MEMORY", &[&token]));
+    let cluster = JetStreamCluster::start_with(&target(), 3, config).await;
+    let mut client = requester(&cluster[0], &key).await;
+    client.stream(json!({"name": "S", "num_replicas": 3})).await;
+    let mut errors = Vec::new();
+    for (name, replicas) in [("a", 3), ("b", 1), ("c", 3), ("d", 1), ("e", 3)] {
+        let body = json!({"stream_name": "S", "config": {"durable_name": name, "num_replicas": replicas}});
+        errors.push(
+            client.api(&format!("CONSUMER.CREATE.S.{name}"), &body).await["error"]["err_code"].as_u64(),
+        );
+    }
+    assert_eq!(errors, [None, None, None, Some(10026), Some(10026)]);
+}

@@ -223,7 +223,7 @@ pub fn admit(
         return Err(ErrorCode::CONSUMER_DOES_NOT_EXIST.into());
     }
     if !config.is_internal() {
-        check_count(stream, limits)?;
+        check_count(&config, stream, limits)?;
         check_queue(&config, stream)?;
     }
     if config.durable_name.len() > NAME_BYTES_MAX {
@@ -248,15 +248,21 @@ fn keep_present(config: &mut ConsumerConfig, present: &ConsumerConfig) {
     }
 }
 
-fn check_count(stream: StreamView<'_>, limits: &Limits) -> Result<(), ApiError> {
-    let mut max = stream.config.max_consumers;
-    if max <= 0 || (limits.max_consumers > 0 && limits.max_consumers < max) {
-        max = limits.max_consumers;
+/// Checks the stream's limit against all its consumers, and a tier's against those with the same replicas.
+fn check_count(config: &ConsumerConfig, stream: StreamView<'_>, limits: &Limits) -> Result<(), ApiError> {
+    let (mut stream_max, account_max) = (stream.config.max_consumers, limits.max_consumers);
+    if stream_max <= 0 && account_max <= 0 {
+        stream_max = stream.server.default_max_consumers;
     }
-    if max <= 0 {
-        max = stream.server.default_max_consumers;
+    let total = stream.consumers.count();
+    let mut in_tier = total;
+    if (1..=total).contains(&account_max) && matches!(stream.limits, AccountLimits::Tiered(_)) {
+        let replicas = config.replicas(stream.config);
+        stream.consumers.visit(&mut |_, other| {
+            in_tier -= i64::from(!other.is_internal() && other.replicas(stream.config) != replicas);
+        });
     }
-    if max > 0 && stream.consumers.count() >= max {
+    if (1..=total).contains(&stream_max) || (1..=in_tier).contains(&account_max) {
         return Err(ErrorCode::MAXIMUM_CONSUMERS_LIMIT.into());
     }
     Ok(())
