@@ -63,3 +63,22 @@ async fn a_mirror_answers_while_its_origin_is_down() {
         }
     }
 }
+
+#[tokio::test]
+async fn a_mirror_answers_as_soon_as_its_origin_is_deleted() {
+    let cluster = start().await;
+    let origin =
+        json!({"name": "S", "subjects": ["key"], "allow_direct": true, "placement": {"tags": ["n0"]}});
+    cluster.api(0, "STREAM.CREATE.S", &origin).await;
+    request(&cluster[0], "key", "7").await.unwrap();
+    let mirror =
+        json!({"name": "M", "mirror": {"name": "S"}, "mirror_direct": true, "placement": {"tags": ["n1"]}});
+    cluster.api(1, "STREAM.CREATE.M", &mirror).await;
+    let read_mirror = async || cluster.try_api(1, "STREAM.MSG.GET.M", &json!({"seq": 1})).await;
+    recovers("the mirror has the key", read_mirror).await;
+    cluster.api(1, "STREAM.DELETE.S", &serde_json::Value::Null).await;
+    // The answer to a later change shows that the mirror has seen the deletion.
+    cluster.api(1, "STREAM.CREATE.T", &json!({"name": "T", "placement": {"tags": ["n1"]}})).await;
+    recovers("the mirror answers a later request", read_mirror).await;
+    assert_eq!(request(&cluster[1], "$JS.API.DIRECT.GET.S.key", "").await, Ok(7.into()));
+}

@@ -241,6 +241,10 @@ impl Streams {
     fn remove_stream(&mut self, desired: &Desired<'_>, group: GroupId) {
         let Some(KnownStream { account, entry, is_hosted, .. }) = self.known.remove(&group) else { return };
         account.remove_stream(&entry);
+        // Its mirrors now answer its direct gets.
+        for mirror in account.mirrors(&entry.name).iter().filter(|mirror| mirror.is_local()) {
+            desired.shared.post(mirror.group, StreamInput::Reconfigure);
+        }
         desired.shared.health.forget(&account.name, &entry.name);
         if !is_hosted {
             self.is_usage_stale = true;
