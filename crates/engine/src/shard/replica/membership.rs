@@ -251,7 +251,7 @@ impl Replica {
             }
             self.publish_leader(cx);
             // For nats-server's clients, a restore or a scale-up from one replica ends with an election.
-            if is_replicated && self.stream.is_leading() {
+            if is_replicated && self.stage() == Stage::Leading {
                 self.announce_leader(cx);
             }
             self.touch(cx);
