@@ -10,6 +10,8 @@
 //!
 //! An open flow control request is not carried. Its response may arrive while no leader is subscribed, which would
 //! stall the consumer until its next heartbeat.
+//!
+//! The stream's open fast batches travel in the same handover.
 
 use std::time::Duration;
 
@@ -39,6 +41,8 @@ const PIN: u8 = 2;
 const PUSH: u8 = 3;
 const PULL: u8 = 4;
 const REDELIVERY: u8 = 5;
+/// This record belongs to the stream.
+const FAST_BATCH: u8 = 6;
 
 /// The bytes are not a handover that this server can read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -72,9 +76,21 @@ impl HandoverWriter {
         Self { header_bytes: bytes.len(), bytes }
     }
 
-    /// The encoded handover, of at most [`HANDOVER_BYTES_MAX`]. It is empty if no consumer was exported.
+    /// The encoded handover, of at most [`HANDOVER_BYTES_MAX`]. It is empty if nothing was exported.
     pub fn finish(self) -> Bytes {
         if self.bytes.len() == self.header_bytes { Bytes::new() } else { self.bytes.into() }
+    }
+
+    /// Adds a fast batch, if it fits.
+    pub(crate) fn add_batch(&mut self, id: &[u8], progress: &BatchProgress) {
+        let BatchProgress { received, acknowledged, stored, fails_on_gap, flow, group } = *progress;
+        self.record(FAST_BATCH, |out| {
+            out.put_string(id);
+            out.put_byte(fails_on_gap.into());
+            [received, acknowledged, stored, flow, group]
+                .into_iter()
+                .for_each(|number| out.put_number(number));
+        });
     }
 
     /// Appends a record. Returns false if it does not fit.
@@ -126,9 +142,24 @@ impl Clients {
     }
 }
 
-/// A decoded handover: the clients of each consumer, with its id.
+/// The counters of a fast batch whose messages are all committed.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct BatchProgress {
+    pub(crate) received: u64,
+    pub(crate) acknowledged: u64,
+    pub(crate) stored: u64,
+    pub(crate) fails_on_gap: bool,
+    pub(crate) flow: u64,
+    pub(crate) group: u64,
+}
+
+/// A decoded handover. It iterates over the clients of each consumer, with its id.
 #[derive(Debug, Default)]
-pub struct Handover(Vec<(u64, Clients)>);
+pub struct Handover {
+    consumers: Vec<(u64, Clients)>,
+    /// The fast batches, with their ids.
+    pub(crate) batches: Vec<(Bytes, BatchProgress)>,
+}
 
 impl Handover {
     /// Decodes a handover at the stream's time `now`. Empty bytes are an empty handover.
@@ -148,7 +179,11 @@ impl Handover {
         let mut decoder = Decoder { reader, skew };
         let mut handover = Self::default();
         while let Some(tag) = decoder.reader.byte() {
-            decoder.record(tag, &mut handover.0).ok_or(damaged)?;
+            if tag == FAST_BATCH {
+                handover.batches.push(decoder.batch().ok_or(damaged)?);
+            } else {
+                decoder.record(tag, &mut handover.consumers).ok_or(damaged)?;
+            }
         }
         Ok(handover)
     }
@@ -159,7 +194,7 @@ impl IntoIterator for Handover {
     type IntoIter = std::vec::IntoIter<Self::Item>;
 
     fn into_iter(self) -> Self::IntoIter {
-        self.0.into_iter()
+        self.consumers.into_iter()
     }
 }
 
@@ -307,6 +342,20 @@ impl Decoder<'_> {
         };
         // A heartbeat without an interval would be due for ever.
         (!pull.reply.is_empty() && pull.heartbeat_at.is_some() == (pull.heartbeat > 0)).then_some(pull)
+    }
+
+    fn batch(&mut self) -> Option<(Bytes, BatchProgress)> {
+        let id = Bytes::copy_from_slice(self.reader.string()?);
+        let progress = BatchProgress {
+            fails_on_gap: self.flag()?,
+            received: self.reader.number()?,
+            acknowledged: self.reader.number()?,
+            stored: self.reader.number()?,
+            flow: self.reader.number()?,
+            group: self.reader.number()?,
+        };
+        let is_sound = progress.received < u64::MAX && (1..=u64::from(u16::MAX)).contains(&progress.group);
+        is_sound.then_some((id, progress))
     }
 
     fn flag(&mut self) -> Option<bool> {

@@ -55,6 +55,7 @@ pub use ack::Acknowledgement;
 pub use backup::DocumentError;
 pub use checkpoint::StateError;
 pub use command::CommandError;
+pub(crate) use handover::BatchProgress;
 pub use handover::{Clients, HANDOVER_BYTES_MAX, Handover, HandoverError, HandoverWriter, cancel_handover};
 pub use leader::LEADERSHIP_CHANGE;
 pub use start::Start;

@@ -6,7 +6,7 @@ use store::Timestamp;
 use super::Stream;
 use super::leader::Leader;
 use crate::clock::Clock;
-use crate::consumer::{HandoverError, cancel_handover};
+use crate::consumer::{Handover, HandoverError, cancel_handover};
 use crate::effect::Effects;
 use crate::outside::Outside;
 
@@ -53,7 +53,7 @@ impl Stream {
         *clock = Clock::showing(clock.stream_time(before), now);
     }
 
-    /// Takes the waiting pull requests and activity times for the next leader. The driver calls [`Self::follow`]
+    /// Takes the waiting pull requests, activity times and fast batches for the next leader. The driver calls [`Self::follow`]
     /// directly afterwards. Empty on a follower.
     pub fn export_handover(&mut self, outside: &mut dyn Outside, effects: &mut Effects) -> Bytes {
         self.as_leader(outside, effects)
@@ -68,11 +68,12 @@ impl Stream {
         effects: &mut Effects,
         handover: &[u8],
     ) -> Result<(), HandoverError> {
-        let Some((_, mut ctx)) = self.as_leader(outside, effects) else {
+        let Some((leader, mut ctx)) = self.as_leader(outside, effects) else {
             return cancel_handover(effects, handover);
         };
-        let (consumers, mut ctx) = ctx.consumers();
-        consumers.import_handover(&mut ctx, handover)
+        let handover = Handover::decode(handover, ctx.now())?;
+        leader.import_handover(&mut ctx, handover);
+        Ok(())
     }
 
     /// Whether any proposal is not applied yet, or any input waits for one.

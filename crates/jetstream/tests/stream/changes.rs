@@ -169,3 +169,24 @@ fn stream_info_does_not_count_a_message_whose_timer_is_late() {
     });
     assert_eq!(messages, Some(0));
 }
+
+#[test]
+fn a_fast_batch_survives_a_handover_if_its_messages_are_committed() {
+    for is_committed in [true, false] {
+        let mut bench = Bench::with(r#""allow_batched":true"#);
+        bench.publish("s.a", Bytes::new(), Bytes::new(), Some("r.id.10.fail.1.0.$FI"));
+        bench.settle();
+        bench.publish("s.a", Bytes::new(), Bytes::new(), Some("r.id.10.fail.2.1.$FI"));
+        if is_committed {
+            bench.settle();
+        }
+        let handover = bench.stream.export_handover(&mut bench.world, &mut bench.effects);
+        bench.stream.follow(&mut bench.world, &mut bench.effects);
+        bench.effects.proposal.clear();
+        bench.stream.lead(&mut bench.world, &mut bench.effects);
+        bench.stream.import_handover(&mut bench.world, &mut bench.effects, &handover).unwrap();
+        bench.publish("s.a", Bytes::new(), Bytes::new(), Some("r.id.10.fail.3.2.$FI"));
+        let expected = if is_committed { r#""count":3"# } else { "10208" };
+        assert_eq!(answers_with(&bench.settle(), expected), 1, "{expected}");
+    }
+}

@@ -54,7 +54,7 @@ use super::health::Health;
 use super::read::info;
 use super::state::{Outcome, ReplicatedState};
 use crate::command::Command;
-use crate::consumer::Budget;
+use crate::consumer::{Budget, Handover, HandoverWriter};
 use crate::effect::{Effect, Effects, Send};
 use crate::limits::Limits;
 use crate::outside::Outside;
@@ -225,12 +225,21 @@ impl Leader {
         has_more
     }
 
-    /// Proposes the positions of consumers with unlogged deliveries, and returns their clients.
+    /// Proposes the positions of consumers with unlogged deliveries, and returns their clients and the fast batches.
     pub(super) fn export_handover(&mut self, ctx: &mut Context<'_>) -> Bytes {
+        let mut writer = HandoverWriter::new(ctx.now());
+        self.fast_batches.export(ctx, &mut writer);
         let (consumers, mut consumer_ctx) = ctx.consumers();
-        let handover = consumers.export_handover(&mut consumer_ctx);
+        consumers.export_handover(&mut consumer_ctx, &mut writer);
         self.flush_consumers(ctx);
-        handover
+        writer.finish()
+    }
+
+    /// Takes over the result of [`Self::export_handover`].
+    pub(super) fn import_handover(&mut self, ctx: &mut Context<'_>, mut handover: Handover) {
+        self.fast_batches.import(ctx, std::mem::take(&mut handover.batches));
+        let (consumers, mut consumer_ctx) = ctx.consumers();
+        consumers.import_handover(&mut consumer_ctx, handover);
     }
 
     /// Proposes the consumers' changes, and asks the driver to commit everything pending without delay.

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use api::jetstream::advisory::Action;
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 use hashbrown::HashMap;
 use store::Timestamp;
 use store::stream::{Filter, Removed};
@@ -15,8 +15,7 @@ use subject::{Sublist, Visitor};
 
 use crate::command::encode_consumer;
 use crate::consumer::{
-    Applied, Budget, CommandError, Consumer, Context, Handover, HandoverError, HandoverWriter, RemoveReason,
-    Update,
+    Applied, Budget, CommandError, Consumer, Context, Handover, HandoverWriter, RemoveReason, Update,
 };
 use crate::effect::Effect;
 
@@ -447,28 +446,21 @@ impl Consumers {
     }
 
     /// Moves the clients of all consumers into a handover.
-    pub(crate) fn export_handover(&mut self, ctx: &mut Context<'_>) -> Bytes {
-        let mut writer = HandoverWriter::new(ctx.now());
+    pub(crate) fn export_handover(&mut self, ctx: &mut Context<'_>, writer: &mut HandoverWriter) {
         for id in Vec::from_iter(self.slots.keys().copied()) {
-            self.call(ctx, id, |consumer, ctx| consumer.export(ctx, id, &mut writer));
+            self.call(ctx, id, |consumer, ctx| consumer.export(ctx, id, writer));
         }
-        writer.finish()
     }
 
     /// Takes over the clients in a handover.
-    pub(crate) fn import_handover(
-        &mut self,
-        ctx: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Result<(), HandoverError> {
-        for (id, clients) in Handover::decode(bytes, ctx.now())? {
+    pub(crate) fn import_handover(&mut self, ctx: &mut Context<'_>, handover: Handover) {
+        for (id, clients) in handover {
             if self.slots.contains_key(&id) {
                 self.call(ctx, id, |consumer, ctx| consumer.import(ctx, clients));
             } else {
                 clients.end_deleted(ctx.effects);
             }
         }
-        Ok(())
     }
 
     pub(crate) fn follow(&mut self, ctx: &mut Context<'_>) {

@@ -10,6 +10,7 @@ use hashbrown::HashMap;
 use store::Timestamp;
 
 use super::{ID_BYTES_MAX, Permit, arm, supports_level, without_level};
+use crate::consumer::{BatchProgress, HandoverWriter};
 use crate::headers::Known;
 use crate::stream::context::Context;
 use crate::stream::leader::message::{Publish, PublishRequest, parse_number};
@@ -215,11 +216,16 @@ impl FastBatches {
         Ok(control)
     }
 
-    /// Opens a batch. Returns false if the stream or the server has too many.
-    fn start(&mut self, ctx: &mut Context<'_>, control: &Control) -> bool {
+    /// A place for another batch, unless the stream or the server has too many.
+    fn permit(&self, ctx: &Context<'_>) -> Option<Permit> {
         let limits = &ctx.limits().server.batch;
         let permit = Permit::acquire(ctx.limits(), |usage| &usage.fast_batches, limits.fast_total);
-        let Some(_permit) = permit.filter(|_| self.open.len() < limits.fast_per_stream) else { return false };
+        permit.filter(|_| self.open.len() < limits.fast_per_stream)
+    }
+
+    /// Opens a batch. Returns false if the stream or the server has too many.
+    fn start(&mut self, ctx: &mut Context<'_>, control: &Control) -> bool {
+        let Some(_permit) = self.permit(ctx) else { return false };
         let batch = Batch {
             received: 0,
             acknowledged: 0,
@@ -228,7 +234,7 @@ impl FastBatches {
             fails_on_gap: control.fails_on_gap,
             flow: control.flow,
             group: if self.open.is_empty() { control.flow.min(FLOW_SHARED) } else { 1 },
-            deadline: ctx.now().saturating_add(limits.timeout),
+            deadline: ctx.now().saturating_add(ctx.limits().server.batch.timeout),
             _permit,
         };
         if control.operation == Operation::Start && !ctx.state.config().no_ack {
@@ -378,6 +384,44 @@ impl FastBatches {
         }
         if groups > 0 || ack.is_ping {
             batch.send_ack(ctx, &ack.reply);
+        }
+    }
+
+    /// Writes the open batches for the next leader. One with uncommitted messages ends here, because its count could
+    /// include messages that the leader change loses.
+    pub(in crate::stream::leader) fn export(&self, ctx: &Context<'_>, writer: &mut HandoverWriter) {
+        let applied = ctx.state.store.state().last_sequence;
+        let mut committed = Vec::from_iter(self.open.iter().filter(|(_, batch)| batch.awaited <= applied));
+        committed.sort_unstable_by_key(|(id, _)| *id);
+        for (id, batch) in committed {
+            let Batch { received, acknowledged, stored, fails_on_gap, flow, group, .. } = *batch;
+            writer
+                .add_batch(id, &BatchProgress { received, acknowledged, stored, fails_on_gap, flow, group });
+        }
+    }
+
+    /// Continues the batches of the previous leader, as far as the limits allow.
+    pub(in crate::stream::leader) fn import(
+        &mut self,
+        ctx: &Context<'_>,
+        batches: Vec<(Bytes, BatchProgress)>,
+    ) {
+        let deadline = ctx.now().saturating_add(ctx.limits().server.batch.timeout);
+        for (id, BatchProgress { received, acknowledged, stored, fails_on_gap, flow, group }) in batches {
+            let Some(_permit) = self.permit(ctx) else { return };
+            let batch = Batch {
+                received,
+                acknowledged,
+                stored,
+                awaited: stored,
+                fails_on_gap,
+                flow,
+                group,
+                deadline,
+                _permit,
+            };
+            self.open.entry(id).or_insert(batch);
+            arm(&mut self.timer, deadline);
         }
     }
 
