@@ -157,9 +157,9 @@ fn the_answer_to_an_update_waits_a_limited_time_for_expiry() {
 }
 
 #[test]
-fn stream_info_does_not_count_a_message_whose_timer_is_late() {
+fn stream_info_does_not_count_messages_whose_timer_is_late() {
     let mut bench = Bench::with(r#""max_age":1000000000"#);
-    bench.publish("s.a", Bytes::new(), Bytes::new(), None);
+    (0..2_500).for_each(|_| bench.publish("s.a", Bytes::new(), Bytes::new(), None));
     bench.settle();
     bench.world.now += 1_000_000_001;
     bench.request(Request::StreamInfo(StreamInfoDetails::default()));

@@ -81,6 +81,8 @@ pub(super) struct Leader {
     purged: Vec<u8>,
     /// The stream was updated, and its consumers have not been checked against that.
     must_align_consumers: bool,
+    /// When a stream info first found expired messages that are still stored.
+    info_waits_since: Option<Timestamp>,
     /// `first_seq` was configured when the term began.
     has_first_seq: bool,
 }
@@ -103,6 +105,7 @@ impl Leader {
             released: Vec::new(),
             purged: Vec::new(),
             must_align_consumers: false,
+            info_waits_since: None,
             has_first_seq: ctx.state.config().first_seq > 0,
         });
         // A stream restored from a backup has its configuration in a checkpoint.

@@ -52,6 +52,7 @@ impl Leader {
         // The timer may be late, and the info must not count messages that have expired.
         if matches!(request, Request::StreamInfo(_)) && !ctx.state.rules.is_staged {
             self.expirer.handle_timeout(ctx, &mut self.proposer);
+            self.info_awaits_expiry(ctx);
         }
         if !self.must_wait(ctx, &request) {
             self.execute(ctx, direct_gets, token, request);
@@ -82,6 +83,11 @@ impl Leader {
         while let Some(waiting) = self.proposer.pending.pop_request() {
             match waiting {
                 PendingCommand::UpdateReply(reply) => self.continue_update_reply(ctx, reply),
+                PendingCommand::Request(token, request)
+                    if matches!(*request, Request::StreamInfo(_)) && self.info_awaits_expiry(ctx) =>
+                {
+                    self.proposer.pending.push(PendingCommand::Request(token, request));
+                }
                 PendingCommand::Request(token, request) if !self.proposer.pending.has_consumer_changes() => {
                     self.execute(ctx, direct_gets, token, *request);
                 }

@@ -1,7 +1,8 @@
 //! Answers a stream update once the messages that the new configuration does not keep are removed.
 //!
 //! Applying an update enforces the limits on count and size. Expiry, and the deliveries that a change to interest
-//! retention turns into acks, are commands of their own, which the answer waits for.
+//! retention turns into acks, are commands of their own, which the answer waits for. A stream info waits for
+//! expiry in the same way.
 
 use std::time::Duration;
 
@@ -16,6 +17,15 @@ use crate::stream::context::Context;
 const EXPIRY_WAIT_MAX: Duration = Duration::from_secs(1);
 
 impl Leader {
+    /// Whether a stream info waits for another expiry command. All infos share one time limit, which starts again
+    /// only when the expiry has caught up.
+    pub(super) fn info_awaits_expiry(&mut self, ctx: &mut Context<'_>) -> bool {
+        let since = self.info_waits_since.unwrap_or_else(|| ctx.now());
+        let is_behind = self.expirer.expire_aged(ctx, &mut self.proposer, since);
+        self.info_waits_since = is_behind.then_some(since);
+        is_behind && ctx.now() < since.saturating_add(EXPIRY_WAIT_MAX)
+    }
+
     /// Answers an applied update, or queues the answer behind the commands that the update has caused.
     pub(super) fn answer_update(&mut self, ctx: &mut Context<'_>, token: Token) {
         if ctx.state.config().retention != Retention::Limits {
