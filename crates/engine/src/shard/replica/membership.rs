@@ -251,7 +251,7 @@ impl Replica {
             }
             self.publish_leader(cx);
             // For nats-server's clients, a restore or a scale-up from one replica ends with an election.
-            if is_replicated && self.stage() == Stage::Leading {
+            if is_replicated && self.stage() == Stage::Leading && self.entry.config().num_replicas > 1 {
                 self.announce_leader(cx);
             }
             self.touch(cx);
