@@ -15,12 +15,15 @@ pub(crate) struct Clock {
     pub(crate) now: u64,
     /// The sum of all clock steps so far.
     pub(crate) skew: u64,
+    /// The latest time that a thread has read. A task runs in one piece, so after a slow sync it reads a time that
+    /// lies ahead of `now`, and its server's steady clock shows that time to the other threads too.
+    pub(crate) latest_reading: u64,
 }
 
 impl Clock {
     /// Whether some server may believe that `time` has come.
     pub(crate) fn may_have_reached(self, time: u64) -> bool {
-        self.now + self.skew >= time
+        self.now.max(self.latest_reading) + self.skew >= time
     }
 }
 

@@ -30,8 +30,9 @@ pub(super) struct SimHost {
 
 impl Host for SimHost {
     fn now(&self) -> Now {
-        let world = self.world.lock();
+        let mut world = self.world.lock();
         let time = world.thread_time();
+        world.clock.latest_reading = world.clock.latest_reading.max(time);
         let wall = (EPOCH + time).cast_signed() + world.hardware[self.server].clock_offset;
         Now { monotonic: Duration::from_nanos(time), wall: Timestamp(wall) }
     }
