@@ -343,6 +343,15 @@ spec:
                 format: int64
                 nullable: true
                 type: integer
+              recreatePolicy:
+                description: |-
+                  Whether to create a stream or consumer again after it has vanished from the server: Always (the default) or
+                  Never. A recreated stream is empty.
+                enum:
+                - Always
+                - Never
+                nullable: true
+                type: string
               replayPolicy:
                 default: instant
                 description: instant delivers as fast as possible. original keeps the intervals at which messages were published.

@@ -393,6 +393,15 @@ spec:
                 default: false
                 description: Never updates the stream or consumer after creating it.
                 type: boolean
+              recreatePolicy:
+                description: |-
+                  Whether to create a stream or consumer again after it has vanished from the server: Always (the default) or
+                  Never. A recreated stream is empty.
+                enum:
+                - Always
+                - Never
+                nullable: true
+                type: string
               replicas:
                 default: 1
                 description: Number of replicas, from 1 to 5. Can be changed in place.

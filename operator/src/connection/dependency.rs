@@ -37,6 +37,12 @@ impl Dependency {
         Self::new("NatsAccount", namespace, name)
     }
 
+    /// The namespace and name, if this is a NatsCluster.
+    #[must_use]
+    pub fn as_cluster(&self) -> Option<(&str, &str)> {
+        (self.kind == "NatsCluster").then_some((&self.namespace, &self.name))
+    }
+
     /// A NatsCluster.
     #[must_use]
     pub fn cluster(namespace: &str, name: &str) -> Self {

@@ -87,6 +87,10 @@ pub async fn stream<K: Asset>(
             *found = Some(Found::Stream(Box::new(info)));
         }
         Step::Recreate => {
+            // Written first, so that this deletion is not reported as data loss after a crash.
+            let before = status.clone();
+            status.forget();
+            reconciler.write(&before, status).await?;
             site.js.delete_stream(name).await?;
             *found = None;
         }
@@ -163,11 +167,10 @@ pub async fn consumer<K: Asset>(
         }
         Step::Recreate => {
             // Written before anything is lost: who comes after a crash finds where to go on.
-            if status.resume_at() != resume {
-                let before = status.clone();
-                status.set_resume_at(resume);
-                reconciler.write(&before, status).await?;
-            }
+            let before = status.clone();
+            status.set_resume_at(resume);
+            status.forget();
+            reconciler.write(&before, status).await?;
             site.js.delete_consumer(stream, name).await?;
             *found = None;
         }

@@ -98,6 +98,12 @@ pub trait Status: Clone + Default + PartialEq + Serialize + DeserializeOwned + S
     fn report_mut(&mut self) -> &mut Report;
     /// Whether it was there when this was written.
     fn existed(&self) -> bool;
+    /// Forgets that it existed, before the operator itself deletes it.
+    fn forget(&mut self);
+    /// The last known counters of a stream.
+    fn stream_state(&self) -> Option<&StreamState> {
+        None
+    }
     /// Whether the object did manage something, by this controller or by another that was content with it.
     fn managed(&self) -> bool {
         let report = self.report();
@@ -270,6 +276,14 @@ impl Status for StreamStatus {
         self.created.is_some()
     }
 
+    fn forget(&mut self) {
+        (self.created, self.state) = (None, None);
+    }
+
+    fn stream_state(&self) -> Option<&StreamState> {
+        self.state.as_ref()
+    }
+
     fn consumers(&self) -> Option<i64> {
         self.state.as_ref().map(|state| state.consumers)
     }
@@ -327,6 +341,10 @@ impl Status for ConsumerStatus {
 
     fn existed(&self) -> bool {
         self.created.is_some()
+    }
+
+    fn forget(&mut self) {
+        self.created = None;
     }
 
     fn observe(&mut self, target: &Target, found: Option<&Found>) {

@@ -8,6 +8,7 @@ pub mod apply;
 pub mod asset;
 pub mod compare;
 pub mod controller;
+pub mod data_loss;
 pub mod desired;
 pub mod index;
 pub mod owner;

@@ -9,7 +9,7 @@ use api::jetstream::metadata as level;
 use api::jetstream::stream::{self, StreamConfig, StreamInfo};
 use crd::conditions::Reason;
 use crd::jetstream::metadata::{OWNER, START};
-use crd::jetstream::options::{AdoptionPolicy, DriftPolicy, UpdateStrategy};
+use crd::jetstream::options::{AdoptionPolicy, DriftPolicy, RecreatePolicy, UpdateStrategy};
 use serde::Serialize;
 
 use super::compare::{Change, changes};
@@ -25,6 +25,8 @@ pub struct Rules {
     pub adoption: AdoptionPolicy,
     /// About changes by others.
     pub drift: DriftPolicy,
+    /// Whether to create it again after it has vanished.
+    pub recreate: RecreatePolicy,
     /// Nothing may ever be changed once it exists.
     pub prevent_update: bool,
     /// About changes that cannot be made in place.
@@ -299,6 +301,12 @@ fn pause(
 }
 
 fn absent<C: Config>(desired: &C, rules: &Rules, reason: &str) -> Plan<C> {
+    if rules.existed && rules.recreate == RecreatePolicy::Never {
+        let text = format!(
+            "{reason} any more, and recreatePolicy is Never: restore it, or set recreatePolicy to Always"
+        );
+        return Plan::new(Step::Refuse(Reason::NotRecreated), text, Vec::new());
+    }
     if rules.existed && rules.drift != DriftPolicy::Correct && !rules.prevent_update {
         let text = format!("{reason} any more, and driftPolicy is not Correct");
         return Plan::new(Step::Leave, text, Vec::new());

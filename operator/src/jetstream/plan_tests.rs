@@ -25,6 +25,7 @@ fn rules() -> Rules {
         mark: Some(mark()),
         adoption: AdoptionPolicy::Adopt,
         drift: DriftPolicy::Correct,
+        recreate: RecreatePolicy::Always,
         prevent_update: false,
         strategy: UpdateStrategy::InPlace,
         protected: false,

@@ -21,6 +21,7 @@ use sha2::{Digest, Sha256};
 use super::apply::{self, Site};
 use super::asset::{Asset, Found, Status, Target};
 use super::compare::{Change, fields};
+use super::data_loss;
 use super::desired::{Desired, DesiredConsumer};
 use super::index::ObjectKey;
 use super::plan::{self, ConsumerFacts, Rules};
@@ -168,6 +169,13 @@ async fn compare<K: Asset>(
         Desired::Stream(config) => {
             check_level(level::stream_level(config), account.api.level)?;
             *found = stream;
+            Box::pin(data_loss::check(
+                reconciler,
+                site,
+                (target, config.storage),
+                (&mut *found, &mut *status),
+            ))
+            .await?;
             advance_stream(reconciler, site, (target, config), (found, status)).await
         }
         Desired::Consumer(consumer) => {

@@ -176,6 +176,7 @@ impl<K: Asset> Reconciler<'_, K> {
             abandoned,
             adoption: options.adoption_policy,
             drift: options.drift(),
+            recreate: options.recreate_policy.unwrap_or_default(),
             prevent_update: options.prevent_update && options.drift() != DriftPolicy::Correct,
             strategy: options.update_strategy,
             protected: options.deletion_protection == DeletionProtection::NonEmpty,
@@ -230,7 +231,9 @@ impl<K: Asset> Reconciler<'_, K> {
             }
         }
         let was_paused = conditions::find(&before.report().conditions, ConditionType::Paused).is_some();
-        let findings = report::findings(result, found, self.read_only, was_paused);
+        let mut findings = report::findings(result, found, self.read_only, was_paused);
+        let acknowledged = self.object.annotations().get(annotation::ACKNOWLEDGE_DATA_LOSS);
+        report::keep_data_loss(&mut findings, &status.report().conditions, acknowledged.map(String::as_str));
         let generation = self.object.meta().generation.unwrap_or_default();
         let inner = status.report_mut();
         inner.observed_generation = Some(generation);
@@ -246,10 +249,7 @@ impl<K: Asset> Reconciler<'_, K> {
         events.extend(result.as_ref().ok().and_then(Decision::event));
         events.extend(self.state.take_other_writer(&self.uid).as_deref().map(report::other_controller_event));
         self.write(&before, &status).await?;
-        let was_recreated =
-            conditions::reason(&before.report().conditions, ConditionType::Synced) == Some(Reason::Recreated);
-        let existed = before.existed() && !was_recreated;
-        let drift = events.iter().find_map(|event| report::drift_of(&event.reason, existed));
+        let drift = events.iter().find_map(|event| report::drift_of(&event.reason, before.existed()));
         if let Some(result) = drift {
             self.state.context.metrics.drift.with_label_values(&[K::KIND, result]).inc();
         }
@@ -286,6 +286,11 @@ impl<K: Asset> Reconciler<'_, K> {
         {
             return Ok(());
         }
+        self.write_now(status).await
+    }
+
+    /// Writes the status regardless of the rate limit.
+    pub async fn write_now(&self, status: &K::Status) -> Result<(), Error> {
         let writer = &self.state.context.writer;
         writer.status_of(self.object, FIELD_MANAGER, status).await?;
         self.state.remember(&self.uid, |memory| memory.wrote(status));

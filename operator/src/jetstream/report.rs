@@ -188,6 +188,28 @@ pub fn findings(
     all
 }
 
+/// Carries `DataLost` over from the `old` conditions, until the user has `acknowledged` it with the time at which it
+/// was set. Meanwhile it is also the reason of `Ready`, which `kubectl get` shows.
+pub fn keep_data_loss(findings: &mut Vec<Finding>, old: &[Condition], acknowledged: Option<&str>) {
+    let Some(old) = conditions::find(old, ConditionType::DataLost) else { return };
+    let is_open =
+        old.status == "True" && acknowledged != Some(&old.last_transition_time.0.as_second().to_string());
+    let Some(reason) = Reason::parse(&old.reason).filter(|_| is_open) else {
+        findings.push(finding(
+            ConditionType::DataLost,
+            false,
+            Reason::Acknowledged,
+            "the last loss was acknowledged",
+        ));
+        return;
+    };
+    let is_ready = |it: &&mut Finding| it.type_ == ConditionType::Ready && it.status == ConditionStatus::True;
+    if let Some(ready) = findings.iter_mut().find(is_ready) {
+        *ready = finding(ConditionType::Ready, true, Reason::DataLost, &old.message);
+    }
+    findings.push(finding(ConditionType::DataLost, true, reason, &old.message));
+}
+
 /// The one that other controllers of these kinds have: its reason is what lists show.
 fn ready(result: &Result<Decision, Problem>, found: Option<&Found>) -> Finding {
     match result {

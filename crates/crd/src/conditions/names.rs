@@ -41,7 +41,7 @@ names! {
     ConditionType {
         Ready, Reconciled, Stalled, Paused, Available, Progressing, ConfigApplied, CertificatesValid,
         JetStreamHealthy, StorageExpanded, LinksConnected, Synced, Healthy, Connected, ScalingActive,
-        MetricsAvailable, Active,
+        MetricsAvailable, Active, DataLost,
     }
 }
 
@@ -73,6 +73,7 @@ names! {
         InSync, Created, Adopted, Updated, Recreated, DriftCorrected, DriftIgnored, WouldChange, Pending,
         ImmutableChange, ServerTooOld, StreamNotFound, ConsumerNotFound, Healthy, NoLeader, ReplicasLagging,
         MirrorLagging,
+        StreamVanished, StreamReset, Acknowledged, NotRecreated,
         // NatsAutoscaler
         AboveTarget, BelowTarget, WithinTolerance, ScaledToZero, Hold, Fallback, Read, Measuring, Work,
         NoWork, Conflicted, TargetMissing, TargetNotScalable, TargetForbidden, NoSelector, SourceMissing,

@@ -71,6 +71,10 @@ pub struct AssetOptions {
     /// preventUpdate turns Correct into Report.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drift_policy: Option<DriftPolicy>,
+    /// Whether to create a stream or consumer again after it has vanished from the server: Always (the default) or
+    /// Never. A recreated stream is empty.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recreate_policy: Option<RecreatePolicy>,
     /// How to apply changes to immutable settings. InPlace refuses them. Recreate deletes and recreates the
     /// stream or consumer, losing its data. RecreateIfEmpty does so only if it is empty.
     #[serde(default)]
@@ -208,6 +212,17 @@ choice! {
         Report,
         /// Nothing.
         Ignore,
+    }
+}
+
+choice! {
+    /// Whether to create a stream or consumer again after it has vanished from the server: Always (the default) or
+    /// Never. A recreated stream is empty.
+    RecreatePolicy {
+        /// Create it again.
+        Always,
+        /// Report it and wait for the user.
+        Never,
     }
 }
 

@@ -1,0 +1,157 @@
+//! Detects that a stream has vanished or restarted its sequence, by comparing it with its last status.
+//!
+//! The loss is written to the status before the stream is recreated, so a crash of the operator cannot hide it.
+
+use api::jetstream::stream::Storage;
+use crd::NatsCluster;
+use crd::annotation::ACKNOWLEDGE_DATA_LOSS;
+use crd::conditions::{self, ConditionType, Reason, finding};
+use crd::jetstream::status::StreamState;
+use k8s_openapi::jiff::Timestamp;
+use kube::runtime::events::{Event, EventType};
+use kube::{Api, Resource};
+
+use super::apply::Site;
+use super::asset::{Asset, Found, Status, Target};
+use super::reconciler::Reconciler;
+use super::report;
+use crate::connection::dependency::Dependency;
+use crate::connection::problem::Problem;
+use crate::error::describe;
+use crate::events;
+
+/// Reports a loss, if `found` shows one. A memory stream is expected to lose its messages with its servers, so it
+/// gets the events but no condition that has to be acknowledged.
+///
+/// # Errors
+/// If the server does not answer or the status cannot be written.
+pub async fn check<K: Asset>(
+    reconciler: &Reconciler<'_, K>,
+    site: &Site<'_>,
+    (target, storage): (&Target, Storage),
+    (found, status): (&mut Option<Found>, &mut K::Status),
+) -> Result<(), Problem> {
+    let before = status.clone();
+    let Some(old) = before.stream_state() else { return Ok(()) };
+    let is_durable = storage != Storage::Memory;
+    let detect = |found: Option<&Found>| {
+        let mut current = before.clone();
+        current.observe(target, found);
+        loss(old, current.stream_state()).filter(|_| has_leader(found)).map(|loss| (loss, current))
+    };
+    if (!is_durable && old.messages == 0) || detect(found.as_ref()).is_none() {
+        return Ok(());
+    }
+    // A cached listing can be older than the status.
+    *found = site.shared.fetch(&site.js, &reconciler.state.index, target, true).await?;
+    let Some(((reason, cause), current)) = detect(found.as_ref()) else { return Ok(()) };
+    let note = format!(
+        "stream `{}` {cause}; it last had {} messages, up to sequence {}",
+        target.stream, old.messages, old.last_seq
+    );
+    *status = current;
+    if is_durable {
+        set_condition(reconciler, status, reason, &note);
+    }
+    reconciler.write_now(status).await?;
+    let event = events::event(EventType::Warning, reason, ConditionType::DataLost, note);
+    reconciler.state.publish(&reconciler.object.object_ref(&()), &event).await;
+    Box::pin(notify_cluster(reconciler, event)).await;
+    Ok(())
+}
+
+/// The reason and the description of a loss between two states of a stream.
+fn loss(old: &StreamState, new: Option<&StreamState>) -> Option<(Reason, &'static str)> {
+    let Some(new) = new else { return Some((Reason::StreamVanished, "has vanished from the server")) };
+    // Publishers may already have passed the old last sequence. A sequence then belongs to a later message.
+    let first_time =
+        |state: &StreamState| state.first_time.parse::<Timestamp>().ok().filter(|_| state.messages > 0);
+    let is_reused = new.first_seq <= old.first_seq
+        && first_time(old).zip(first_time(new)).is_some_and(|(old, new)| new > old);
+    (new.last_seq < old.last_seq || is_reused)
+        .then_some((Reason::StreamReset, "has lost messages and reuses their sequences"))
+}
+
+/// A replica that answers without a leader may be behind.
+fn has_leader(found: Option<&Found>) -> bool {
+    let Some(Found::Stream(info)) = found else { return true };
+    info.cluster.as_ref().is_none_or(|cluster| cluster.replicas.is_empty() || !cluster.leader.is_empty())
+}
+
+fn set_condition<K: Asset>(
+    reconciler: &Reconciler<'_, K>,
+    status: &mut K::Status,
+    reason: Reason,
+    note: &str,
+) {
+    let all = &mut status.report_mut().conditions;
+    // Each loss has its own transition time, which is the value that acknowledges it.
+    let previous =
+        conditions::find(all, ConditionType::DataLost).map(|old| old.last_transition_time.0.as_second());
+    let second = reconciler.now.as_second().max(previous.map_or(0, |previous| previous + 1));
+    all.retain(|condition| condition.type_ != ConditionType::DataLost.as_str());
+    let key = &reconciler.key;
+    let message = format!(
+        "{note}. Stop its publishers before you restore a backup. To clear this condition: kubectl -n {} annotate \
+         --overwrite {} {} {ACKNOWLEDGE_DATA_LOSS}={second}",
+        key.namespace,
+        key.kind.to_lowercase(),
+        key.name
+    );
+    let generation = reconciler.object.meta().generation.unwrap_or_default();
+    let time = Timestamp::from_second(second).unwrap_or(reconciler.now);
+    report::merge(all, &[finding(ConditionType::DataLost, true, reason, message)], generation, time);
+}
+
+/// Repeats the event on the NatsCluster that has the stream, if the resource refers to one.
+async fn notify_cluster<K: Asset>(reconciler: &Reconciler<'_, K>, event: Event) {
+    let (state, object) = (reconciler.state, reconciler.object);
+    let (_, dependencies) = state.resolve(&reconciler.key.namespace, object.options()).await;
+    let Some((namespace, name)) = dependencies.iter().find_map(Dependency::as_cluster) else { return };
+    match Api::<NatsCluster>::namespaced(state.context.client.clone(), namespace).get(name).await {
+        Ok(cluster) => {
+            state
+                .publish(
+                    &cluster.object_ref(&()),
+                    &Event { secondary: Some(object.object_ref(&())), ..event },
+                )
+                .await;
+        }
+        Err(error) => tracing::warn!(error = describe(&error), "cannot report data loss on the NatsCluster"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A stream with these sequences whose first message was stored in this minute.
+    fn state(first_seq: i64, last_seq: i64, minute: u8) -> StreamState {
+        let first_time = format!("2026-01-01T00:{minute:02}:00.5Z");
+        StreamState {
+            messages: last_seq + 1 - first_seq,
+            first_seq,
+            last_seq,
+            first_time,
+            ..StreamState::default()
+        }
+    }
+
+    #[test]
+    fn only_a_missing_stream_or_a_reused_sequence_is_a_loss() {
+        let reason =
+            |new: Option<StreamState>| loss(&state(5, 10, 1), new.as_ref()).map(|(reason, _)| reason);
+        assert_eq!(reason(None), Some(Reason::StreamVanished));
+        assert_eq!(reason(Some(state(1, 0, 0))), Some(Reason::StreamReset));
+        assert_eq!(
+            reason(Some(state(1, 50, 2))),
+            Some(Reason::StreamReset),
+            "publishers passed the old sequence"
+        );
+        let (grown, expired, purged, slower_replica) =
+            (state(5, 20, 1), state(8, 10, 2), state(11, 10, 3), state(4, 10, 0));
+        for intact in [grown, expired, purged, slower_replica] {
+            assert_eq!(reason(Some(intact)), None);
+        }
+    }
+}

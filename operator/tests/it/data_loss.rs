@@ -1,0 +1,92 @@
+//! Streams that vanish or come back empty, on the resource and on its NatsCluster.
+
+use ::crd::annotation::RECONCILE_AT;
+use ::crd::jetstream::Stream;
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use k8s_openapi::api::events::v1::Event;
+use kube::api::{DeleteParams, ListParams};
+use serde_json::{Value, json};
+
+use crate::jetstream::{apply, apply_with, message, until_ready, until_says};
+use crate::storage::{ask, connect};
+use crate::support::objects::{spec, with};
+use crate::support::until;
+use crate::support::world::World;
+
+async fn start(replicas: i32) -> World {
+    let world = World::with_servers().await;
+    world.secret("users", &[("app", "x")]).await;
+    world.apply("demo", with(spec(replicas), json!({ "jetstream": {} }))).await.unwrap();
+    world.until_ready("demo").await;
+    world
+}
+
+fn orders(changes: Value) -> Value {
+    with(json!({ "clusterRef": { "name": "demo" }, "name": "orders", "storage": "file" }), changes)
+}
+
+async fn until_warning(world: &World, object: &str, reason: &str) {
+    until(&format!("the warning {reason} on {object}"), async || {
+        let events = world.api::<Event>().list(&ListParams::default()).await.unwrap();
+        let mut summaries = events.iter().map(|it| {
+            (it.regarding.as_ref().unwrap().name.as_deref(), it.type_.as_deref(), it.reason.as_deref())
+        });
+        summaries.any(|summary| summary == (Some(object), Some("Warning"), Some(reason))).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_deleted_stream_is_reported_until_acknowledged_and_recreated_only_if_the_policy_allows() {
+    let world = start(1).await;
+    apply::<Stream>(&world, "orders", orders(json!({}))).await.unwrap();
+    until_ready::<Stream>(&world, "orders").await;
+    // The operator's own deletion is no loss.
+    let recreated = json!({ "retention": "workqueue", "updateStrategy": "Recreate" });
+    apply::<Stream>(&world, "orders", orders(recreated.clone())).await.unwrap();
+    until_ready::<Stream>(&world, "orders").await;
+
+    let mut connection = connect(&world).await;
+    assert_eq!(ask(&mut connection, "$JS.API.STREAM.DELETE.orders", Value::Null).await["success"], true);
+    let stream: Stream = until_says(&world, "orders", ("Ready", "True", "DataLost")).await;
+    until_warning(&world, "orders", "StreamVanished").await;
+    until_warning(&world, "demo", "StreamVanished").await;
+    let advice = message(&stream, "DataLost");
+    let (key, value) = advice.rsplit(' ').next().unwrap().split_once('=').unwrap();
+    let strict = orders(with(recreated, json!({ "recreatePolicy": "Never" })));
+    apply_with::<Stream>(&world, "orders", strict, json!({ key: value })).await.unwrap();
+    until_ready::<Stream>(&world, "orders").await;
+
+    assert_eq!(ask(&mut connection, "$JS.API.STREAM.DELETE.orders", Value::Null).await["success"], true);
+    until_says::<Stream>(&world, "orders", ("Stalled", "True", "NotRecreated")).await;
+    until_says::<Stream>(&world, "orders", ("DataLost", "True", "StreamVanished")).await;
+    assert_eq!(ask(&mut connection, "$JS.API.STREAM.INFO.orders", Value::Null).await["error"]["code"], 404);
+}
+
+#[tokio::test]
+async fn an_unreplicated_stream_that_comes_back_empty_with_a_new_volume_is_reported() {
+    let world = start(3).await;
+    // With this strategy, every reconcile reads current counters.
+    let spec = orders(json!({ "updateStrategy": "RecreateIfEmpty" }));
+    apply::<Stream>(&world, "orders", spec.clone()).await.unwrap();
+    until_ready::<Stream>(&world, "orders").await;
+    until("the publish", async || {
+        let reply = connect(&world).await.request("orders", b"lost").await.ok()?;
+        serde_json::from_slice::<Value>(&reply).unwrap()["seq"].as_i64()
+    })
+    .await;
+    apply_with::<Stream>(&world, "orders", spec, json!({ RECONCILE_AT: "now" })).await.unwrap();
+    let pod = until("the message in the status", async || {
+        let status = world.api::<Stream>().get("orders").await.unwrap().status?;
+        (status.state?.last_seq > 0).then_some(status.cluster?.leader)
+    })
+    .await;
+    world
+        .api::<PersistentVolumeClaim>()
+        .delete(&format!("js-{pod}"), &DeleteParams::default())
+        .await
+        .unwrap();
+    world.api::<Pod>().delete(&pod, &DeleteParams::default()).await.unwrap();
+    until_says::<Stream>(&world, "orders", ("DataLost", "True", "StreamReset")).await;
+    until_warning(&world, "demo", "StreamReset").await;
+}
