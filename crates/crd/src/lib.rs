@@ -77,6 +77,8 @@ pub mod annotation {
     pub const CONTROLLER_CLASS: &str = "myelin.dev/controller-class";
     /// On the configuration Secret and on pods: hash of the whole configuration.
     pub const CONFIG_HASH: &str = "myelin.dev/config-hash";
+    /// On the configuration Secret: the configuration that a server rejected, as JSON.
+    pub const REJECTED_CONFIG: &str = "myelin.dev/rejected-config";
     /// On the configuration Secret and in the pod template: changes when a new process is needed.
     pub const RESTART_HASH: &str = "myelin.dev/restart-hash";
 }

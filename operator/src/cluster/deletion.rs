@@ -78,7 +78,7 @@ async fn delete_children(context: &Context, observed: &Observed<'_>) -> Result<(
         writer.delete::<ServiceAccount>(identity, &account.name_any()).await?;
     }
     writer.delete::<ConfigMap>(identity, &identity.authority_bundle()).await?;
-    let mut names = vec![identity.config()];
+    let mut names = vec![identity.config(), identity.accepted_config()];
     names.extend(files::LISTENERS.map(|listener| identity.certificate(listener)));
     if !identity.retains() {
         names.extend([identity.authority(), identity.operator()]);

@@ -3,7 +3,9 @@
 use api::monitor::MetaClusterInfo;
 use crd::{NatsCluster, annotation};
 use futures::future::join_all;
+use k8s_openapi::api::core::v1::Secret;
 use k8s_openapi::jiff::Timestamp;
+use kube::{Api, ResourceExt};
 
 use super::links::resolve;
 use super::observed::health::{self, Health};
@@ -31,6 +33,12 @@ pub async fn observe<'a>(
     let rejection = rejection::cause(&context.client, live.stateful_set.as_ref(), &live.servers).await;
     let remotes = Box::pin(resolve::remotes(context, cluster, live.config.as_ref())).await?;
     let mut observed = Observed { rejection, remotes, ..Observed::new(cluster, identity, live, now) };
+    let stored = observed.live.config.as_ref();
+    if stored.is_some_and(|stored| stored.secret.annotations().contains_key(annotation::REJECTED_CONFIG)) {
+        let secrets: Api<Secret> = Api::namespaced(context.client.clone(), &identity.namespace);
+        observed.accepted_config =
+            secrets.get_opt(&identity.accepted_config()).await?.as_ref().and_then(resources::stored);
+    }
     let mut foreign_leader = None;
     match observed.access() {
         Ok(Some(access)) => {

@@ -13,7 +13,7 @@ use kube::runtime::controller::Action;
 use kube::runtime::events::EventType;
 use kube::{Api, ResourceExt};
 
-use super::config::{self, material, reload, zones};
+use super::config::{self, material, reload, rollback, zones};
 use super::membership::{self, changes::Change};
 use super::observe::observe;
 use super::observed::Observed;
@@ -136,7 +136,7 @@ async fn advance(
     let wanted = &config.wanted;
     let members = members.once_pinned(observed, &wanted.hash);
     let (scale, is_shrinking) = (members.scale(observed), members.is_shrinking(observed));
-    outcome.config.wanted = Some(wanted.clone());
+    outcome.config = config.outcome();
     outcome.membership.change = members.change;
 
     budget::apply(context, observed, budget::plan(observed, members.size, is_shrinking).as_ref()).await?;
@@ -149,8 +149,8 @@ async fn advance(
         .await?;
     outcome.workload = workload;
     outcome.membership.leaving = scale.leaving;
-    outcome.config.zone_problem = zones::tag(context, observed, &wanted.tags).await?;
-    reload::annotate_pods(context, observed, wanted).await?;
+    outcome.config.zone_problem = zones::tag(context, observed, &config.mounted.tags).await?;
+    reload::annotate_pods(context, observed, &config.mounted).await?;
     membership::apply(context, observed, &mut outcome.membership).await?;
 
     // Only one server is disrupted at a time.
@@ -158,7 +158,8 @@ async fn advance(
     if may_disrupt && replace_pod(context, observed, members.size, outcome).await? {
         return Ok(());
     }
-    reload::apply(context, observed, wanted, &mut outcome.config).await?;
+    reload::apply(context, observed, &config.mounted, &mut outcome.config).await?;
+    rollback::record(context, observed, &config, &outcome.config).await?;
     ca::apply(context, observed, ca::plan(observed, &wanted.hash)?).await
 }
 
@@ -218,7 +219,9 @@ fn next_action(
         Duration::try_from(at.duration_since(observed.now)).unwrap_or_default().clamp(ROTATION_STEP, longest)
     });
     // The user has to act, and a watch reports that.
-    let needs_user = outcome.config.refused.is_some() || outcome.is_rollout_blocked();
+    let is_rolling_back =
+        outcome.config.is_rolled_back && outcome.config.reload != Some(reload::Progress::Applied);
+    let needs_user = (outcome.config.refused.is_some() && !is_rolling_back) || outcome.is_rollout_blocked();
     Ok(Action::requeue(match (outcome.error, outcome.membership.change) {
         (Some(error), _) if error.stalled_reason().is_none() => return Err(error),
         (Some(_), _) => IDLE,

@@ -27,6 +27,8 @@ pub struct StoredConfig {
     pub restart_hash: String,
     /// Certificates that servers may show, the newest first.
     pub known: String,
+    /// The Secret itself.
+    pub secret: Secret,
     /// The CA certificates of remotes, by key in the Secret.
     pub remote_cas: BTreeMap<String, String>,
 }
@@ -204,10 +206,13 @@ async fn retired_certificates(
     Ok(retired)
 }
 
-fn stored(secret: &Secret) -> Option<StoredConfig> {
+/// The configuration in a Secret; `None` if a part is missing.
+#[must_use]
+pub fn stored(secret: &Secret) -> Option<StoredConfig> {
     let annotation = |key: &str| secret.metadata.annotations.as_ref()?.get(key).cloned();
     let keys = secret.data.iter().flat_map(BTreeMap::keys).filter(|key| key.ends_with(".ca.crt"));
     Some(StoredConfig {
+        secret: secret.clone(),
         remote_cas: keys.filter_map(|key| Some((key.clone(), text(secret, key)?))).collect(),
         text: text(secret, CONFIG_KEY)?,
         known: text(secret, KNOWN_KEY).unwrap_or_default(),

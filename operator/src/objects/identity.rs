@@ -62,6 +62,12 @@ impl Identity {
         format!("{}-config", self.name)
     }
 
+    /// The Secret with the last accepted configuration, while a change is pending.
+    #[must_use]
+    pub fn accepted_config(&self) -> String {
+        format!("{}-config-accepted", self.name)
+    }
+
     /// Name of the Secret of the certificate authority.
     #[must_use]
     pub fn authority(&self) -> String {

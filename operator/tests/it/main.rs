@@ -29,6 +29,7 @@ mod links;
 mod monitoring;
 mod production;
 mod readable;
+mod rejected_reload;
 mod replication;
 mod rights;
 mod security;

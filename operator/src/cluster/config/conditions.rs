@@ -23,8 +23,11 @@ pub fn applied(observed: &Observed<'_>, outcome: &Outcome, error: Option<&Error>
         return Some(finding(ConditionType::ConfigApplied, false, Reason::RenderFailed, error.to_string()));
     }
     if let Some((pod, text)) = &outcome.refused {
-        let message =
-            format!("{pod} refused its configuration: {text}; the remaining servers were not reloaded");
+        let consequence = match outcome.is_rolled_back {
+            true => "the servers and new pods use the last accepted one",
+            false => "the remaining servers were not reloaded",
+        };
+        let message = format!("{pod} refused its configuration: {text}; {consequence}");
         return Some(finding(ConditionType::ConfigApplied, false, Reason::ReloadRejected, message));
     }
     if let Some(problem) = &outcome.zone_problem {

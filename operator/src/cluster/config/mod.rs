@@ -11,6 +11,7 @@ pub mod material;
 pub mod mqtt;
 pub mod reload;
 pub mod render;
+pub mod rollback;
 pub mod token_keys;
 pub mod zones;
 
@@ -43,8 +44,32 @@ pub struct Wanted {
 pub struct Plan {
     /// Its hashes.
     pub wanted: Wanted,
+    /// The configuration in the Secret: the wanted one, or the last accepted one after a rejection.
+    pub mounted: Wanted,
     /// The Secret that the pods mount.
     secret: Box<Secret>,
+    /// An earlier rejection of the wanted configuration.
+    rejection: Option<rollback::Rejection>,
+}
+
+impl Plan {
+    /// Whether the pods mount the last accepted configuration instead of the wanted one.
+    #[must_use]
+    pub fn is_rolled_back(&self) -> bool {
+        self.mounted.hash != self.wanted.hash
+    }
+
+    /// The outcome before any server is reloaded.
+    #[must_use]
+    pub fn outcome(&self) -> Outcome {
+        let rejection = self.rejection.as_ref().filter(|_| self.is_rolled_back());
+        Outcome {
+            wanted: Some(self.wanted.clone()),
+            refused: rejection.map(|it| (it.pod.clone(), it.error.clone())),
+            is_rolled_back: self.is_rolled_back(),
+            ..Outcome::default()
+        }
+    }
 }
 
 /// What a reconcile did about the configuration.
@@ -58,6 +83,8 @@ pub struct Outcome {
     pub reload: Option<reload::Progress>,
     /// The pod that rejected the reload, and its error.
     pub refused: Option<(String, String)>,
+    /// Whether the pods mount the last accepted configuration again.
+    pub is_rolled_back: bool,
     /// Whether a server reloaded its configuration.
     pub reloaded: bool,
 }
@@ -104,7 +131,10 @@ pub fn plan(
     let restart_hash = format!("{base}-{}", digest::hash(&[&layout]));
     let wanted = Wanted { hash: rendered.hash, restart_hash, restart_fields, tags: options.server_tags };
     let secret = secret(observed, material, (&rendered.text, rendered.files), &wanted)?;
-    Ok(Plan { wanted, secret: Box::new(secret) })
+    Ok(rollback::plan(
+        observed,
+        Plan { mounted: wanted.clone(), wanted, secret: Box::new(secret), rejection: None },
+    ))
 }
 
 /// Writes the configuration Secret. Running servers read it at their next [`reload`].
@@ -112,6 +142,7 @@ pub fn plan(
 /// # Errors
 /// If the write fails.
 pub async fn apply(context: &Context, observed: &Observed<'_>, plan: &Plan) -> Result<(), Error> {
+    rollback::save(context, observed, plan).await?;
     context.writer.apply(&observed.identity.namespace, plan.secret.as_ref()).await.map(drop)
 }
 

@@ -13,7 +13,7 @@ use remote::Remotes;
 
 use crate::error::Error;
 use crate::live::access::Access;
-use crate::live::resources::Resources;
+use crate::live::resources::{Resources, StoredConfig};
 use crate::objects::identity::Identity;
 
 /// The spec and the state of a cluster.
@@ -28,6 +28,8 @@ pub struct Observed<'a> {
     pub live: Resources,
     /// Raft health; `None` without JetStream, and for a cluster that is and stays a single server.
     pub raft: Option<Health>,
+    /// The last accepted configuration. Read only after a server has rejected a newer one.
+    pub accepted_config: Option<StoredConfig>,
     /// The resolved gateways and leafnode remotes.
     pub remotes: Remotes,
     /// Why the StatefulSet controller cannot create a missing pod.
@@ -38,7 +40,16 @@ impl<'a> Observed<'a> {
     /// A cluster of which only the Kubernetes objects are known.
     #[must_use]
     pub fn new(cluster: &'a NatsCluster, identity: &'a Identity, live: Resources, now: Timestamp) -> Self {
-        Self { cluster, identity, now, live, raft: None, remotes: Remotes::default(), rejection: None }
+        Self {
+            cluster,
+            identity,
+            now,
+            live,
+            raft: None,
+            accepted_config: None,
+            remotes: Remotes::default(),
+            rejection: None,
+        }
     }
 
     /// The PVC settings, if the servers use PVCs.
