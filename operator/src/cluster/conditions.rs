@@ -120,6 +120,7 @@ fn interrupted(previous: Option<Reason>) -> Finding {
             | Reason::ScalingDown
             | Reason::RecreatingStatefulSet),
         ) => finding(ConditionType::Progressing, true, reason, message),
+        None | Some(Reason::Creating) => finding(ConditionType::Progressing, true, Reason::Creating, message),
         Some(Reason::RolloutStalled) => {
             finding(ConditionType::Progressing, false, Reason::RolloutStalled, message)
         }

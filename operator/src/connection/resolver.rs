@@ -468,6 +468,12 @@ impl<'a> Resolver<'a> {
 
     /// The ready servers of a cluster, and the operator's login to an account that the object may use.
     async fn connect_to(&mut self, cluster: &NatsCluster, account: Option<&str>) -> Result<Source, Problem> {
+        // The first server runs alone for a while, and would get every unreplicated stream.
+        if cluster.is_forming() {
+            let text =
+                format!("waiting for all servers of the new NatsCluster `{}` to join", cluster.name_any());
+            return Err(Problem::transient(Reason::ClusterNotReady, text));
+        }
         let identity = Identity::of(cluster).map_err(Problem::Operator)?;
         let operator = identity.operator();
         let jwts = cluster.spec.auth.jwt.as_ref().map(|jwt| jwt.secret_name.as_str());

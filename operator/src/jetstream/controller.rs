@@ -323,7 +323,9 @@ fn servers(cluster: &DeserializeGuard<NatsCluster>) -> Option<String> {
     let meta = status.and_then(|status| status.meta_group.as_ref()).map(|meta| (&meta.leader, meta.size));
     let ready = cluster.status.iter().flat_map(|status| &status.servers).filter(|server| server.ready);
     let ready: Vec<_> = ready.map(|server| (&server.pod, &server.server_id)).collect();
-    generation(cluster).map(|generation| format!("{generation} {ready:?} {applied:?} {meta:?} {accounts:?}"))
+    let is_forming = cluster.is_forming();
+    generation(cluster)
+        .map(|generation| format!("{generation} {is_forming} {ready:?} {applied:?} {meta:?} {accounts:?}"))
 }
 
 /// Passes on what changed, once for each version.

@@ -198,6 +198,26 @@ async fn zone_tags_place_a_stream_and_scale_down_evacuates_it() {
 }
 
 #[tokio::test]
+async fn streams_that_precede_their_cluster_are_spread_over_all_its_servers() {
+    let world = World::with_servers().await;
+    let names = ["a", "b", "c"];
+    for name in names {
+        let spec = json!({ "clusterRef": { "name": "demo" }, "name": name, "storage": "file" });
+        apply::<Stream>(&world, name, spec).await.unwrap();
+    }
+    // A failed first reconcile must not end the creation.
+    world.apply("demo", servers(3)).await.unwrap();
+    world.until_condition("demo", "Stalled", "True", "SecretMissing").await;
+    world.secret("users", &[("app", "x")]).await;
+    let mut leaders = BTreeSet::new();
+    for name in names {
+        let stream: Stream = until_says(&world, name, ("Healthy", "True", "Healthy")).await;
+        leaders.insert(stream.status.unwrap().cluster.unwrap().leader);
+    }
+    assert_eq!(leaders.len(), 3, "{leaders:?}");
+}
+
+#[tokio::test]
 async fn jetstream_can_be_enabled_on_a_running_cluster() {
     let (world, _) = start(spec(3)).await;
     assert_eq!(converge(&world, servers(3)).await.size, 3);

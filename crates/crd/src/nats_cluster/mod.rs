@@ -391,6 +391,17 @@ impl NatsClusterSpec {
 }
 
 impl NatsCluster {
+    /// Whether this is a new JetStream cluster that some of its servers have yet to join.
+    #[must_use]
+    pub fn is_forming(&self) -> bool {
+        use crate::conditions::{ConditionType, Reason, reason};
+        let progressing =
+            self.status.as_ref().and_then(|status| reason(&status.conditions, ConditionType::Progressing));
+        self.jetstream().is_some()
+            && self.spec.replicas > 1
+            && matches!(progressing, None | Some(Reason::Creating))
+    }
+
     /// The gateway remotes, without an entry for the cluster itself.
     pub fn gateway_remotes(&self) -> impl Iterator<Item = &GatewayRemote> {
         let own = crate::nats_account::Key::of(self);
