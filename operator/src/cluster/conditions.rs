@@ -35,6 +35,7 @@ pub fn findings(
     all.extend(applied);
     all.push(pki::conditions::certificates_valid(certificates, observed.now));
     all.extend(jetstream);
+    all.extend(membership::conditions::fault_tolerant(observed));
     all.extend(storage::conditions::expanded(observed, &outcome.storage, outcome.error.is_some()));
     all.extend(paused(observed));
     all
@@ -173,10 +174,10 @@ fn ready(
     if count(&observed.live.servers, Server::is_ready) != wanted {
         return finding(ConditionType::Ready, false, Reason::Degraded, available.message.clone());
     }
-    // A store that is nearly full still works; what to do about it stands in its own condition.
-    if let Some(unhealthy) =
-        jetstream.filter(|found| found.status == Status::False && found.reason != Reason::StorageLow)
-    {
+    // These servers still work with a nearly full store, or while those of a linked cluster are down.
+    if let Some(unhealthy) = jetstream.filter(|found| {
+        found.status == Status::False && !matches!(found.reason, Reason::StorageLow | Reason::QuorumAtRisk)
+    }) {
         return finding(ConditionType::Ready, false, Reason::Degraded, unhealthy.message.clone());
     }
     finding(

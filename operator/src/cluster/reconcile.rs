@@ -202,6 +202,13 @@ async fn report(context: &Context, observed: &Observed<'_>, outcome: Outcome) ->
                 .await;
         }
     }
+    let was_reported =
+        |note: &String| old.conditions.iter().any(|condition| condition.message.contains(note));
+    if let Some(note) = membership::outage::ignored_annotation(observed).filter(|note| !was_reported(note)) {
+        let event =
+            events::event(EventType::Warning, "AnnotationIgnored", ConditionType::JetStreamHealthy, note);
+        events::publish(context, cluster, &event).await;
+    }
     for event in transitions::events(&old, &status, &changed) {
         events::publish(context, cluster, &event).await;
     }

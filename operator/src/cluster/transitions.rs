@@ -15,7 +15,7 @@ pub fn events(old: &NatsClusterStatus, new: &NatsClusterStatus, changed: &[Findi
     // The first configuration comes with the first start, not with a reload.
     let is_first_config = old.config.as_ref().is_none_or(|config| config.applied_hash.is_none());
     let is_quiet = |finding: &Finding| {
-        is_part_of_creation(finding, progressing) || (finding.reason == Reason::Applied && is_first_config)
+        is_expected(finding, progressing) || (finding.reason == Reason::Applied && is_first_config)
     };
     let changed = changed.iter().filter(|finding| !is_quiet(finding));
     let events =
@@ -31,7 +31,10 @@ fn event(old: Option<&Condition>, finding: &Finding) -> Option<Event> {
     let (type_, reason) = match (finding.type_, finding.status) {
         (ConditionType::Ready, Status::True) => normal("Ready"),
         (ConditionType::Stalled, Status::True)
-        | (ConditionType::CertificatesValid | ConditionType::JetStreamHealthy, Status::False) => warning,
+        | (
+            ConditionType::CertificatesValid | ConditionType::JetStreamHealthy | ConditionType::FaultTolerant,
+            Status::False,
+        ) => warning,
         (ConditionType::JetStreamHealthy, Status::True) if old.is_some_and(|old| old.status == "False") => {
             normal("JetStreamHealthy")
         }
@@ -61,13 +64,20 @@ fn event(old: Option<&Condition>, finding: &Finding) -> Option<Event> {
     Some(events::event(type_, reason, finding.type_, finding.message.clone()))
 }
 
-/// Whether a finding is a normal stage of a new cluster's first start, which deserves no warning.
-fn is_part_of_creation(finding: &Finding, progressing: Option<Reason>) -> bool {
-    progressing == Some(Reason::Creating)
-        && matches!(
-            finding.reason,
-            Reason::Unhealthy | Reason::MetaLeaderMissing | Reason::GroupsLagging | Reason::QuorumAtRisk
-        )
+/// Whether a finding is a normal stage of a planned operation, which deserves no warning. An operation that does not
+/// finish sets `Stalled`.
+fn is_expected(finding: &Finding, progressing: Option<Reason>) -> bool {
+    let is_planned = matches!(
+        progressing,
+        Some(Reason::Creating | Reason::RollingUpdate | Reason::ScalingUp | Reason::ScalingDown)
+    );
+    match finding.reason {
+        Reason::MetaLeaderMissing | Reason::GroupsLagging | Reason::QuorumAtRisk | Reason::NotEnabled => {
+            is_planned
+        }
+        Reason::Unhealthy => progressing == Some(Reason::Creating),
+        _ => false,
+    }
 }
 
 #[cfg(test)]
@@ -80,9 +90,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn servers_that_are_still_joining_cause_no_warning_during_creation() {
+    fn servers_that_are_still_joining_cause_no_warning_during_planned_operations() {
         let is_quiet = |reason, progressing| {
-            is_part_of_creation(&finding(JetStreamHealthy, false, reason, ""), Some(progressing))
+            is_expected(&finding(JetStreamHealthy, false, reason, ""), Some(progressing))
         };
         assert!(
             is_quiet(Reason::Unhealthy, Reason::Creating)
@@ -92,6 +102,8 @@ mod tests {
             !is_quiet(Reason::QuorumLost, Reason::Creating)
                 && !is_quiet(Reason::GroupsLagging, Reason::Recovering)
         );
+        assert!(is_quiet(Reason::QuorumAtRisk, Reason::RollingUpdate));
+        assert!(!is_quiet(Reason::Unhealthy, Reason::RollingUpdate));
     }
 
     #[test]

@@ -272,6 +272,24 @@ async fn until_members(world: &World, cluster: &str, expected: &[&str]) {
 }
 
 #[tokio::test]
+async fn a_deleted_cluster_puts_the_shared_meta_group_at_risk() {
+    let world = World::with_servers().await;
+    world.secret("users", &[("app", "x")]).await;
+    for (name, replicas, other) in [("east", 2, "west"), ("west", 1, "east")] {
+        let member = with(spec(replicas), json!({ "jetstream": {}, "gateway": gateway_to(&world, other) }));
+        world.apply(name, member).await.unwrap();
+    }
+    until_members(&world, "east", &["east-0", "east-1", "west-0"]).await;
+    world.until_condition("east", "JetStreamHealthy", "True", "AllCurrent").await;
+    world.api::<NatsCluster>().delete("west", &DeleteParams::default()).await.unwrap();
+    until("the risk to show on a cluster that is otherwise ready", async || {
+        let status = world.until_ready("east").await.status?;
+        (status.phase == "QuorumAtRisk").then_some(())
+    })
+    .await;
+}
+
+#[tokio::test]
 #[ignore = "long"]
 async fn long_clusters_that_share_a_meta_group_scale_and_roll_only_their_own_servers() {
     let world = World::with_servers().await;

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use ::crd::NatsCluster;
+use ::crd::annotation::{RESET_JETSTREAM, RESTART_AT, UNSAFE_META_RESCUE};
 use ::crd::jetstream::Stream;
 use ::crd::nats_cluster::status::MetaGroup;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
@@ -12,6 +13,7 @@ use kube::api::DeleteParams;
 use serde_json::{Value, json};
 
 use crate::jetstream::{apply, until_says};
+use crate::lifecycle::event_reasons;
 use crate::storage::connect;
 use crate::support::objects::{spec, with};
 use crate::support::until;
@@ -151,9 +153,20 @@ async fn lose_volumes(world: &World, ordinals: &[i32]) {
     world.apply("demo", servers(3)).await.unwrap();
 }
 
-/// Waits for `reason` and sets the annotation that its message ends with.
+/// Waits for `reason`, tries a wrong annotation, and sets the annotation that its message ends with.
 async fn follow_advice(world: &World, reason: &str) -> MetaGroup {
-    let cluster = world.until_condition("demo", "JetStreamHealthy", "False", reason).await;
+    world.until_condition("demo", "Stalled", "True", reason).await;
+    let wrong = json!({ UNSAFE_META_RESCUE: reason, RESET_JETSTREAM: reason });
+    world.apply_with("demo", servers(3), wrong).await.unwrap();
+    let cluster = until("the wrong value to be reported", async || {
+        let cluster = world.until_condition("demo", "Stalled", "True", reason).await;
+        message(&cluster, "Stalled").contains(&format!("`{reason}` does not match")).then_some(cluster)
+    })
+    .await;
+    until("its event", async || {
+        event_reasons(world, "demo").await.iter().any(|it| it == "AnnotationIgnored").then_some(())
+    })
+    .await;
     assert_eq!(evictions_allowed(world).await, 0);
     let advice = message(&cluster, "JetStreamHealthy");
     let (key, value) = advice.rsplit(' ').next().unwrap().split_once('=').unwrap();
@@ -173,6 +186,24 @@ async fn the_status_gives_the_way_out_of_losing_most_or_all_volumes() {
     lose_volumes(&world, &[0, 1, 2]).await;
     let after = follow_advice(&world, "DataLost").await;
     assert!(after.cluster_id.is_some() && after.cluster_id != before.cluster_id);
+}
+
+#[tokio::test]
+async fn two_servers_get_a_warning_but_their_rollout_suggests_no_rescue() {
+    let (world, _) = start(servers(2)).await;
+    world.until_condition("demo", "FaultTolerant", "False", "TwoServers").await;
+    world.apply_with("demo", servers(2), json!({ RESTART_AT: "now" })).await.unwrap();
+    until("the end of the rollout", async || {
+        let status = json!(world.cluster("demo").await.status).to_string();
+        assert!(!status.contains(UNSAFE_META_RESCUE) && !status.contains("QuorumLost"), "{status}");
+        event_reasons(&world, "demo").await.iter().any(|reason| reason == "RolloutFinished").then_some(())
+    })
+    .await;
+    let reasons = event_reasons(&world, "demo").await;
+    assert!(
+        reasons.iter().any(|it| it == "TwoServers") && reasons.iter().all(|it| it != "QuorumLost"),
+        "{reasons:?}"
+    );
 }
 
 #[tokio::test]

@@ -41,7 +41,7 @@ names! {
     ConditionType {
         Ready, Reconciled, Stalled, Paused, Available, Progressing, ConfigApplied, CertificatesValid,
         JetStreamHealthy, StorageExpanded, LinksConnected, Synced, Healthy, Connected, ScalingActive,
-        MetricsAvailable, Active, DataLost,
+        MetricsAvailable, Active, DataLost, FaultTolerant,
     }
 }
 
@@ -64,6 +64,7 @@ names! {
         // NatsCluster JetStream
         AllCurrent, Disabled, NotEnabled, Unhealthy, StorageLow, GroupsLagging, QuorumAtRisk,
         MetaGroupDrift, MetaLeaderMissing, QuorumLost, DataLost, ScaleDownBlocked, ReplicationUnsupported,
+        TwoServers, EnoughServers,
         // NatsCluster links
         Connected, PartiallyConnected, Disconnected, Incompatible, NoLinks,
         // Connections to NATS

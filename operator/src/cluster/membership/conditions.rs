@@ -1,12 +1,12 @@
 //! `JetStreamHealthy`, and the conditions that depend on the meta group or on scaling. Pure.
 
-use crd::annotation;
 use crd::conditions::{ConditionType, Finding, Reason, Status, finding};
 
 use super::Outcome;
 use super::changes::Change;
+use super::outage::{self, data_lost};
 use crate::cluster::observed::Observed;
-use crate::cluster::observed::health::{Health, NAMES_MAX, State};
+use crate::cluster::observed::health::{NAMES_MAX, State};
 
 /// Percent of the bytes for streams in files from which on there is too little left.
 const STORAGE_LOW_PERCENT: i64 = 95;
@@ -15,6 +15,23 @@ const STORAGE_LOW_PERCENT: i64 = 95;
 #[must_use]
 pub fn jetstream_healthy(observed: &Observed<'_>, outcome: &Outcome) -> Option<Finding> {
     degraded(observed, outcome).or_else(|| healthy(observed))
+}
+
+/// `FaultTolerant`, for a cluster that has or had two JetStream servers. A single server makes no claim to be.
+#[must_use]
+pub fn fault_tolerant(observed: &Observed<'_>) -> Option<Finding> {
+    let (cluster, type_) = (observed.cluster, ConditionType::FaultTolerant);
+    let is_shared = observed.raft.as_ref().is_some_and(|health| health.is_shared);
+    if cluster.jetstream().is_some() && cluster.spec.replicas == 2 && !is_shared {
+        let message = "two servers need each other for a quorum, so JetStream pauses whenever one fails, restarts or is \
+                       evicted: set spec.replicas to 3";
+        return Some(finding(type_, false, Reason::TwoServers, message));
+    }
+    observed.previous(type_)?;
+    Some(match cluster.spec.replicas > 2 || is_shared {
+        true => finding(type_, true, Reason::EnoughServers, "the cluster has more than two servers"),
+        false => finding(type_, Status::Unknown, Reason::Disabled, "JetStream is not replicated"),
+    })
 }
 
 /// Whether every server holds its streams; `None` for a cluster that never had any.
@@ -47,6 +64,17 @@ fn healthy(observed: &Observed<'_>) -> Option<Finding> {
             low = low.or(Some((pod, used, limit)));
         }
     }
+    // This cluster's servers are current, so the missing members belong to linked clusters.
+    if let Some(health) =
+        observed.raft.as_ref().filter(|health| health.is_shared && !health.meta.groups_at_risk.is_empty())
+    {
+        let message = format!(
+            "members in other clusters are offline or behind, and one more failure would stop: {}. Restore them, or remove \
+             those of a deleted cluster from the meta group",
+            health.meta.groups_at_risk.join(", ")
+        );
+        return condition(Status::False, Reason::QuorumAtRisk, message);
+    }
     if let Some((pod, used, limit)) = low {
         let message = format!(
             "file streams on {pod} use {used} of {limit} bytes: make storage.volume.size larger, or remove messages"
@@ -64,7 +92,10 @@ fn degraded(observed: &Observed<'_>, outcome: &Outcome) -> Option<Finding> {
     let (reason, message) = match health.state {
         State::Unknown | State::AllCurrent => return None,
         State::DataLost => (Reason::DataLost, data_lost(observed, health)),
-        State::QuorumLost => (Reason::QuorumLost, with_error(quorum_lost(observed, health), outcome)),
+        State::QuorumLost => {
+            let (reason, message) = outage::quorum_lost(observed, health);
+            (reason, with_error(message, outcome))
+        }
         State::MetaLeaderMissing if health.is_shared => (
             Reason::MetaLeaderMissing,
             format!("{waiting}; the meta group spans other clusters, so check the links to them"),
@@ -86,37 +117,6 @@ fn degraded(observed: &Observed<'_>, outcome: &Outcome) -> Option<Finding> {
         State::GroupsLagging => (Reason::GroupsLagging, waiting),
     };
     Some(finding(ConditionType::JetStreamHealthy, false, reason, message))
-}
-
-fn annotate_command(observed: &Observed<'_>, key: &str, value: &str) -> String {
-    format!(
-        "kubectl -n {} annotate --overwrite natscluster {} {key}={value}",
-        observed.identity.namespace, observed.identity.name
-    )
-}
-
-fn quorum_lost(observed: &Observed<'_>, health: &Health) -> String {
-    format!(
-        "only {} of {} meta group members are running and can vote ({}). The cluster recovers when the others \
-         return with their latest data. If their volumes are lost for good or were restored from snapshots, \
-         continue from the survivors, which can lose acknowledged messages: {}",
-        health.voters.len(),
-        health.meta.size,
-        if health.voters.is_empty() { "none".to_owned() } else { health.voters.join(", ") },
-        annotate_command(
-            observed,
-            annotation::UNSAFE_META_RESCUE,
-            &health.rescue_token().unwrap_or_default()
-        ),
-    )
-}
-
-fn data_lost(observed: &Observed<'_>, health: &Health) -> String {
-    let id = health.meta.cluster_id.as_deref().unwrap_or_default();
-    let command = annotate_command(observed, annotation::RESET_JETSTREAM, id);
-    format!(
-        "no server has the data of JetStream cluster {id}. Restore the volumes, or start empty: {command}"
-    )
 }
 
 fn blocked(observed: &Observed<'_>, streams: &[String]) -> String {
@@ -143,6 +143,10 @@ pub fn stalled(observed: &Observed<'_>, outcome: &Outcome, revision: Option<&Str
     let health = observed.raft.as_ref()?;
     if health.state == State::DataLost {
         return Some(finding(ConditionType::Stalled, true, Reason::DataLost, data_lost(observed, health)));
+    }
+    if outage::needs_rescue(observed, health) {
+        let (reason, message) = outage::quorum_lost(observed, health);
+        return Some(finding(ConditionType::Stalled, true, reason, message));
     }
     if let Some(Change::Blocked(streams)) = &outcome.change {
         return Some(finding(

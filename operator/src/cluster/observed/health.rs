@@ -82,6 +82,8 @@ pub struct Health {
     pub span: i32,
     /// Whether the meta group has members in linked clusters. They are never waited for or removed.
     pub is_shared: bool,
+    /// Whether the meta group has a quorum once every pod answers.
+    pub can_regain_quorum: bool,
     /// Whether one more failure would stop the meta group.
     has_weak_meta: bool,
     faults: Vec<Fault>,
@@ -137,12 +139,8 @@ impl Health {
         let cut_off = if is_shared { cut_off(&survivors, leader) } else { Vec::new() };
         let (faults, local_faults) =
             (faults(input, &meta, &groups, &[]), faults(input, &meta, &groups, &cut_off));
-        let offline = leader.iter().flat_map(|view| &view.replicas).filter(|peer| peer.offline);
-        let is_stranger =
-            |name: &String| ordinal(input.prefix, name).is_none() && !meta.linked_members.contains(name);
-        let strangers: Vec<String> = offline.map(|peer| peer.name.clone()).filter(is_stranger).collect();
-        let quorum = views().map(|(_, view)| view.quorum_needed).max().filter(|needed| *needed > 0);
-        let quorum = usize::try_from(quorum.unwrap_or(meta.size / 2 + 1)).unwrap_or(usize::MAX);
+        let strangers = strangers(input, &meta, leader);
+        let quorum = quorum(views().map(|(_, view)| view), &meta);
         let voters: Vec<String> =
             views().filter(|(_, view)| !view.non_voter).map(|(name, _)| name.clone()).collect();
         let state = match leader {
@@ -159,9 +157,12 @@ impl Health {
             Some(_) if !faults.is_empty() => State::GroupsLagging,
             Some(_) => State::AllCurrent,
         };
+        let silent =
+            (0..input.replicas).filter(|n| server(*n).is_none_or(|server| server.meta().is_none())).count();
         let survivors = survivors.iter().map(|server| server.name.clone()).collect();
         let span = span(input.prefix, &meta.members);
         Self {
+            can_regain_quorum: voters.len() + silent >= quorum,
             meta,
             state,
             survivors,
@@ -229,6 +230,20 @@ impl Health {
         let since = self.meta.leaderless_since.as_ref().filter(|_| self.state == State::QuorumLost)?;
         Some(format!("{}@{}", self.rescue_quorum(), since.0.as_second()))
     }
+}
+
+/// The offline members that belong to neither this cluster nor a linked one.
+fn strangers(input: &Input<'_>, meta: &MetaGroup, leader: Option<&MetaClusterInfo>) -> Vec<String> {
+    let offline = leader.iter().flat_map(|view| &view.replicas).filter(|peer| peer.offline);
+    let is_stranger =
+        |name: &String| ordinal(input.prefix, name).is_none() && !meta.linked_members.contains(name);
+    offline.map(|peer| peer.name.clone()).filter(is_stranger).collect()
+}
+
+/// The votes that elect a meta leader. A rescue lowers the number that the servers report.
+fn quorum<'a>(views: impl Iterator<Item = &'a MetaClusterInfo>, meta: &MetaGroup) -> usize {
+    let reported = views.map(|view| view.quorum_needed).max().filter(|needed| *needed > 0);
+    usize::try_from(reported.unwrap_or(meta.size / 2 + 1)).unwrap_or(usize::MAX)
 }
 
 /// Updates the status from the leader's view, or else from the largest size reported. Returns the meta group.
