@@ -146,8 +146,16 @@ delete_leader_while_publishing() {
 
 # Prints the number of workers whenever it changes, until it has scaled up and back to zero.
 scale_workers() {
-  local started=$SECONDS numbers previous="" most=0 replicas desired
+  local started numbers previous="" most=0 replicas desired
+  # On a slow machine, one worker would keep up with the publisher and no backlog would form.
+  "${kubectl[@]}" patch natsautoscaler orders-worker --type=merge \
+    --patch='{"spec": {"paused": true, "pausedReplicas": 0}}' > /dev/null
+  "${kubectl[@]}" wait natsautoscaler/orders-worker --timeout=${wait_seconds_max}s \
+    --for=jsonpath='{.status.conditions[?(@.type=="Ready")].reason}'=Paused > /dev/null
   publish orders.new $orders
+  "${kubectl[@]}" patch natsautoscaler orders-worker --type=merge \
+    --patch='{"spec": {"paused": null, "pausedReplicas": null}}' > /dev/null
+  started=$SECONDS
   while [ $((SECONDS - started)) -lt "$wait_seconds_max" ]; do
     numbers=$("${kubectl[@]}" get natsautoscaler orders-worker \
       --output=jsonpath='{.status.currentReplicas} {.status.desiredReplicas}')
