@@ -1,4 +1,4 @@
-//! What every pass is given: clients, settings, memory that may be lost at any time.
+//! The context that all controllers share: clients, settings and caches.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -14,30 +14,30 @@ use crate::metrics::Metrics;
 use crate::settings::Settings;
 use crate::sources::read::{Reader, Sessions};
 
-/// First and longest pause after a failed pass.
+/// The first and the longest backoff after a failed reconcile.
 const BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(300));
 
-/// Handed to every pass.
+/// The context of every reconcile.
 pub struct Context {
-    /// Reads.
+    /// The Kubernetes client.
     pub client: Client,
-    /// Writes.
+    /// All writes to the API server.
     pub writer: Writer,
-    /// Events.
+    /// The event recorder.
     pub recorder: Recorder,
-    /// What the installer chose.
+    /// The operator's settings.
     pub settings: Settings,
-    /// Figures.
+    /// The operator's metrics.
     pub metrics: Metrics,
     /// Password hashes already computed.
     pub hasher: Arc<Hasher>,
-    /// Connections to what work is judged by.
+    /// The connections of autoscaler sources.
     sessions: Sessions,
     failures: Mutex<HashMap<String, u32>>,
 }
 
 impl Context {
-    /// A context with nothing remembered.
+    /// A context with empty caches.
     #[must_use]
     pub fn new(
         client: Client,
@@ -70,7 +70,7 @@ impl Context {
         }
     }
 
-    /// Pause before the next try after a failure of `object`: doubles each time, and differs between objects.
+    /// The delay before retrying `object`: exponential, with jitter.
     #[must_use]
     pub fn backoff(&self, object: &str) -> Duration {
         let mut failures = self.failures.lock();
@@ -80,7 +80,7 @@ impl Context {
         doubled.min(BACKOFF.1).mul_f64(rand::random_range(0.8..1.2))
     }
 
-    /// Forgets the failures of an object after a success or its end.
+    /// Resets an object's backoff.
     pub fn succeeded(&self, object: &str) {
         self.failures.lock().remove(object);
     }

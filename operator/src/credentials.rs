@@ -1,7 +1,7 @@
-//! Passwords: from Secrets to bcrypt, the same bytes at every pass.
+//! Generates, derives and hashes passwords.
 //!
-//! A salt is derived from a secret seed of the cluster instead of drawn at random: a random one would change the
-//! configuration, and with it reload every server, at every pass.
+//! Salts are derived from the cluster's seed. A random salt would change the configuration, and reload every server, at
+//! each reconcile.
 
 use std::collections::HashMap;
 
@@ -20,9 +20,9 @@ pub const OPERATOR_USER: &str = "myelin-operator";
 pub const GENERATED_COST: u32 = 4;
 /// Characters of a generated password: more than 190 bits.
 const GENERATED_LENGTH: usize = 32;
-/// bcrypt looks at no more bytes than these.
+/// bcrypt ignores the bytes after these.
 const PASSWORD_LENGTH_MAX: usize = 72;
-/// Hashes remembered. Above it the memory is dropped and built again.
+/// The size of the hash cache, which is cleared when full.
 const REMEMBERED_MAX: usize = 20_000;
 
 /// Name of the operator's user in an account of the cluster.
@@ -31,7 +31,8 @@ pub fn manager_user(account: &str) -> String {
     format!("{OPERATOR_USER}.{account}")
 }
 
-/// Its password, which follows from the operator's own one: nothing more has to be kept, and one account's says nothing of another's.
+/// The password of that user. It is derived from the operator's own, so it needs no storage and reveals no other
+/// account's.
 #[must_use]
 pub fn manager_password(operator_password: &str, account: &str) -> String {
     hex(&digest(&["manager", operator_password, account]))
@@ -40,7 +41,7 @@ pub fn manager_password(operator_password: &str, account: &str) -> String {
 /// The cluster's secrets from which all generated credentials are derived.
 #[derive(Clone)]
 pub struct Seeds {
-    /// The operator's own password.
+    /// The Secret with the operator's password.
     pub password: String,
     /// The seed of bcrypt salts.
     pub salt: String,
@@ -61,7 +62,7 @@ pub fn generate() -> String {
     rand::rng().sample_iter(Alphanumeric).take(GENERATED_LENGTH).map(char::from).collect()
 }
 
-/// Turns passwords into bcrypt, and remembers the results because each costs a tenth of a second.
+/// Hashes passwords with bcrypt, and caches the results because each takes about 100 ms.
 #[derive(Default)]
 pub struct Hasher {
     remembered: Mutex<HashMap<[u8; 32], String>>,
@@ -112,7 +113,7 @@ fn is_bcrypt(text: &str) -> bool {
     matches!(version, "2a" | "2b" | "2x" | "2y") && cost.len() == 2 && rest.len() == 53
 }
 
-/// A password as people put it into a Secret: a line end at the end is not part of it.
+/// Removes a trailing newline, which a Secret created from a file often has.
 #[must_use]
 pub fn without_line_end(text: &str) -> &str {
     let text = text.strip_suffix('\n').unwrap_or(text);

@@ -1,4 +1,4 @@
-//! What can go wrong in a pass, and what it means for the cluster.
+//! The errors of a reconcile, and their condition reasons.
 
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ pub fn describe(error: &kube::Error) -> String {
     }
 }
 
-/// Why a pass over a cluster did not finish.
+/// Why a reconcile failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The API server answered with an error, or not at all.
@@ -34,7 +34,7 @@ pub enum Error {
     /// The reconcile exceeded its deadline.
     #[error("the reconcile did not finish within {} s", RECONCILE_DEADLINE.as_secs())]
     Timeout,
-    /// The spec cannot be acted on until somebody changes it.
+    /// The spec is invalid.
     #[error(transparent)]
     Spec(#[from] SpecError),
     /// The rendered configuration would be refused by a server.
@@ -62,7 +62,7 @@ pub enum Error {
         /// What is wrong with it.
         problem: String,
     },
-    /// A Secret that the spec names holds something else than it should.
+    /// A referenced Secret has invalid content.
     #[error("secret `{name}` cannot be used: {problem}: correct its content")]
     BadSecret {
         /// Name of the Secret.
@@ -70,7 +70,7 @@ pub enum Error {
         /// What is wrong with it.
         problem: String,
     },
-    /// An object with the name of one of ours belongs to somebody else.
+    /// An object with a required name has another owner.
     #[error("{kind} `{name}` exists and belongs to {owner}: rename the cluster or remove that object")]
     OwnedByOther {
         /// Kind of the object.
@@ -115,7 +115,7 @@ pub enum Error {
     /// An object came without a field that the API server always sets.
     #[error("the object has no {0}")]
     Incomplete(&'static str),
-    /// A bug ended the pass.
+    /// The reconcile panicked.
     #[error("the reconcile panicked")]
     Panicked,
     /// A test stopped the operator here.
@@ -130,7 +130,7 @@ impl From<kube::Error> for Error {
 }
 
 impl Error {
-    /// The reason of `Stalled`, when retrying will not help until somebody changes something.
+    /// The reason of `Stalled`, if a retry cannot help.
     #[must_use]
     pub const fn stalled_reason(&self) -> Option<Reason> {
         match self {
@@ -155,7 +155,7 @@ impl Error {
         }
     }
 
-    /// The reason of `Reconciled` when the pass ended with this error.
+    /// The reason of `Reconciled` when the reconcile ended with this error.
     #[must_use]
     pub fn reconciled_reason(&self) -> Reason {
         match self {

@@ -1,7 +1,7 @@
-//! The Kubernetes operator: watches `NatsCluster` objects and makes real what they say.
+//! The Kubernetes operator: controllers for NatsClusters, JetStream resources and autoscalers.
 //!
-//! A pass is observe, decide, apply, report. Decisions are pure functions over observed facts; everything that
-//! changes the world goes through [`apply`]; long waits are states of the status, not sleeps.
+//! A reconcile observes, plans in pure functions, applies the plan and reports. It never sleeps: a wait is recorded in
+//! the status and ends with a requeue. `docs/architecture.md` describes the layers.
 
 pub mod autoscaler;
 pub mod cluster;

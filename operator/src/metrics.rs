@@ -1,4 +1,4 @@
-//! Figures about the operator and its clusters, in Prometheus text.
+//! The operator's Prometheus metrics.
 
 use std::time::Instant;
 
@@ -12,16 +12,16 @@ use prometheus::{
 /// Prefix of every name.
 const PREFIX: &str = "natsop";
 
-/// All figures of one process.
+/// All metrics of one process.
 #[derive(Clone)]
 pub struct Metrics {
     build: IntGaugeVec,
     registry: Registry,
     /// Passes by result.
     pub reconciles: IntCounterVec,
-    /// Seconds that a pass took.
+    /// Seconds that a reconcile took.
     pub reconcile_seconds: HistogramVec,
-    /// When the last pass without error ended.
+    /// When the last reconcile without error ended.
     pub last_success: GaugeVec,
     /// 1 for a cluster that is ready.
     pub ready: IntGaugeVec,
@@ -29,30 +29,30 @@ pub struct Metrics {
     pub request_seconds: HistogramVec,
     /// Requests to servers that failed.
     pub request_errors: IntCounterVec,
-    /// Changes that somebody made on a server to what an object manages.
+    /// Drift that was detected on a server.
     pub drift: IntCounterVec,
     /// Connections that streams, consumers and buckets share.
     pub connections: IntGauge,
     /// Reloads by result.
     pub reloads: IntCounterVec,
-    /// Seconds until a certificate ends.
+    /// Seconds until a certificate expires.
     pub certificate_seconds: GaugeVec,
     /// Seconds since a rollout began.
     pub rollout_seconds: GaugeVec,
-    /// Figures of autoscalers.
+    /// Metrics of autoscalers.
     pub autoscaling: Autoscaling,
     /// 1 while this process holds the lease.
     pub leader: IntGauge,
 }
 
-/// Figures of autoscalers.
+/// Metrics of autoscalers.
 #[derive(Clone)]
 pub struct Autoscaling {
-    /// Replicas that targets ask for.
+    /// The current replicas of each target.
     pub current: IntGaugeVec,
-    /// Replicas that they should ask for.
+    /// The desired replicas of each target.
     pub desired: IntGaugeVec,
-    /// What the sources count.
+    /// The value of each source.
     pub value: IntGaugeVec,
     /// Decisions by direction.
     pub decisions: IntCounterVec,
@@ -81,7 +81,7 @@ impl Autoscaling {
         })
     }
 
-    /// Drops the figures of an autoscaler that is gone. A missing one is what is wanted.
+    /// Removes the series of a deleted autoscaler. Missing series are ignored.
     pub fn forget<'a>(&self, namespace: &str, name: &str, sources: impl Iterator<Item = &'a str>) {
         let _ = self.current.remove_label_values(&[namespace, name]);
         let _ = self.desired.remove_label_values(&[namespace, name]);
@@ -96,10 +96,10 @@ fn counters(name: &str, help: &str, labels: &[&str]) -> Result<IntCounterVec, pr
 }
 
 impl Metrics {
-    /// Registers every figure.
+    /// Registers every metric.
     ///
     /// # Errors
-    /// When two figures have one name.
+    /// When two metrics have one name.
     pub fn new() -> Result<Self, prometheus::Error> {
         let registry = Registry::new_custom(Some(PREFIX.to_owned()), None)?;
         let cluster = &["namespace", "name"];
@@ -177,7 +177,7 @@ impl Metrics {
         ]
     }
 
-    /// Counts a pass of a controller that began then.
+    /// Records the result and duration of a reconcile.
     pub fn record_reconcile(&self, controller: &str, started: Instant, is_ok: bool) {
         let word = if is_ok { "success" } else { "error" };
         self.reconciles.with_label_values(&[controller, word]).inc();
@@ -195,14 +195,14 @@ impl Metrics {
     /// Everything as Prometheus text.
     ///
     /// # Errors
-    /// When a figure cannot be written.
+    /// When a metric cannot be written.
     pub fn text(&self) -> Result<Vec<u8>, prometheus::Error> {
         let mut text = Vec::new();
         TextEncoder::new().encode(&self.registry.gather(), &mut text)?;
         Ok(text)
     }
 
-    /// Drops the figures of a cluster that is gone. A missing one is what is wanted.
+    /// Removes the series of a deleted cluster. Missing series are ignored.
     pub fn forget(&self, namespace: &str, name: &str) {
         let _ = self.ready.remove_label_values(&["NatsCluster", namespace, name]);
         let _ = self.rollout_seconds.remove_label_values(&[namespace, name]);

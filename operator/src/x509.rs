@@ -1,4 +1,4 @@
-//! The built-in certificate authority: makes certificates, and tells when they need to be made again.
+//! Issues and inspects X.509 certificates for the built-in CA.
 
 use k8s_openapi::jiff::{SignedDuration, Timestamp, tz::TimeZone};
 use rcgen::{
@@ -11,13 +11,13 @@ use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
 use crate::error::Error;
 
-/// How long an authority lives. Its replacement means new trust everywhere, so it outlives most clusters.
+/// The validity of a CA.
 const AUTHORITY_DAYS: i64 = 3650;
-/// How long a certificate lives.
+/// The validity of a certificate.
 const CERTIFICATE_DAYS: i64 = 90;
-/// Remaining life at which a certificate is made again.
+/// The remaining validity at which a certificate is renewed.
 const RENEW_DAYS: i64 = 30;
-/// Days before now at which a certificate begins, against clocks that disagree.
+/// How far a certificate is backdated, to allow for clock skew.
 const BACKDATE_DAYS: i64 = 1;
 
 /// A certificate and its private key, as PEM.
@@ -44,10 +44,10 @@ fn validity(parameters: &mut CertificateParams, now: Timestamp, days: i64) {
     parameters.not_after = date(days);
 }
 
-/// A new authority for a cluster.
+/// Creates a CA for a cluster.
 ///
 /// # Errors
-/// When no key can be made.
+/// If key generation fails.
 pub fn new_authority(cluster: &str, now: Timestamp) -> Result<KeyedCertificate, Error> {
     let mut parameters = CertificateParams::default();
     parameters.distinguished_name.push(DnType::CommonName, format!("{cluster} certificate authority"));
@@ -59,10 +59,10 @@ pub fn new_authority(cluster: &str, now: Timestamp) -> Result<KeyedCertificate, 
     Ok(KeyedCertificate { certificate: certificate.pem(), key: key.serialize_pem() })
 }
 
-/// A certificate for some names, good for servers and for clients: a route is both.
+/// Issues a certificate for server and client authentication, both of which a route needs.
 ///
 /// # Errors
-/// When the authority cannot be read or a name is not one.
+/// If the CA or a DNS name is invalid.
 pub fn issue(
     authority: &KeyedCertificate,
     names: &[String],
@@ -71,7 +71,7 @@ pub fn issue(
     let authority_key = KeyPair::from_pem(&authority.key).map_err(failed)?;
     let issuer = Issuer::from_ca_cert_pem(&authority.certificate, authority_key).map_err(failed)?;
     let mut parameters = CertificateParams::new(names.to_vec()).map_err(failed)?;
-    // Names stand in the extension; the common name may have 64 characters only, which a host name can exceed.
+    // The names go into the SAN extension, because a common name is limited to 64 characters.
     parameters.distinguished_name.push(DnType::CommonName, "nats");
     parameters.use_authority_key_identifier_extension = true;
     parameters.key_usages = vec![KeyUsagePurpose::DigitalSignature, KeyUsagePurpose::KeyEncipherment];
@@ -83,14 +83,14 @@ pub fn issue(
     Ok(KeyedCertificate { certificate: certificate.pem(), key: key.serialize_pem() })
 }
 
-/// What can be read in a certificate.
+/// The relevant fields of a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reading {
-    /// When it ends.
+    /// The expiry time.
     pub not_after: Timestamp,
     /// DNS names that it is for.
     pub names: Vec<String>,
-    /// Who signed it.
+    /// The issuer's distinguished name, as DER.
     pub issuer_key: Vec<u8>,
 }
 
@@ -118,7 +118,7 @@ pub fn read(pem: &str) -> Result<Reading, Error> {
     })
 }
 
-/// Whether a built-in certificate must be made again: unreadable, ending soon, or for other names.
+/// Whether a built-in certificate is invalid, expires soon or has other names.
 #[must_use]
 pub fn needs_renewal(pem: &str, names: &[String], now: Timestamp) -> bool {
     let Ok(reading) = read(pem) else {
@@ -127,7 +127,7 @@ pub fn needs_renewal(pem: &str, names: &[String], now: Timestamp) -> bool {
     ends_soon(reading.not_after, now) || reading.names != names
 }
 
-/// Whether a certificate is in the last part of its life.
+/// Whether a certificate is within its renewal period.
 #[must_use]
 pub fn ends_soon(not_after: Timestamp, now: Timestamp) -> bool {
     not_after < now + SignedDuration::from_hours(24 * RENEW_DAYS)

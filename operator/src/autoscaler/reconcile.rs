@@ -52,7 +52,7 @@ struct PollState {
     next: Option<Instant>,
     conflict: Option<(Instant, Option<String>)>,
     reported: Option<Instant>,
-    /// Namespace, name and sources, for the figures.
+    /// Namespace, name and sources, for the metrics.
     figures: Option<(String, String, Vec<String>)>,
 }
 
@@ -297,7 +297,7 @@ fn recall(object: &NatsAutoscaler, now: Timestamp, replicas: i32) -> Memory {
     Memory::new(now, replicas, last_active).recalled(before.iter().map(|change| (change.time.0, change.by)))
 }
 
-/// Writes the status, the events of what changed, and the figures.
+/// Writes the status, the events of what changed, and the metrics.
 async fn publish(
     context: &Context,
     object: &NatsAutoscaler,

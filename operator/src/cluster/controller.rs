@@ -1,4 +1,4 @@
-//! What wakes a pass: the cluster itself, its children, its pods, and the Secrets that it names.
+//! The controller and its watches: the NatsCluster, its owned objects and pods, and the Secrets that it names.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,12 +26,12 @@ use crate::undecodable;
 
 type Guarded = DeserializeGuard<NatsCluster>;
 
-/// Passes at a time.
+/// The most concurrent reconciles.
 const CONCURRENCY: u16 = 16;
-/// Changes within this time wake one pass.
+/// Changes within this time trigger one reconcile.
 const DEBOUNCE: Duration = Duration::from_millis(300);
 
-/// Runs the controller until `stop` completes and the passes under way have ended.
+/// Runs the controller until `stop` completes and the running reconciles have finished.
 pub async fn run<F>(context: Arc<Context>, stop: Shared<F>)
 where
     F: Future<Output = ()> + Send + Sync + 'static,

@@ -29,9 +29,9 @@ use crate::error::{Error, with_deadline};
 use crate::events;
 use crate::objects::identity::Identity;
 
-/// Pause between passes when nothing is under way.
+/// The requeue interval of a settled cluster.
 const IDLE: Duration = Duration::from_secs(30);
-/// Pause between passes while something is under way that no watch reports.
+/// The requeue interval during an operation whose progress no watch reports.
 const BUSY: Duration = Duration::from_secs(2);
 /// The shortest pause between two steps of a credential rotation.
 const ROTATION_STEP: Duration = Duration::from_millis(500);
@@ -40,10 +40,10 @@ const BLOCKED: Duration = Duration::from_secs(10);
 /// Interval at which a link that is down is checked. No watch reports that a server has connected.
 const LINK_DOWN: Duration = Duration::from_secs(5);
 
-/// Entry from the controller.
+/// Reconciles one object.
 ///
 /// # Errors
-/// When retrying may help; the reason stands in the status as well.
+/// If a retry may help. The error is in the status too.
 pub async fn reconcile(cluster: Arc<NatsCluster>, context: Arc<Context>) -> Result<Action, Error> {
     let started = std::time::Instant::now();
     let result = with_deadline(Box::pin(run(&cluster, &context))).await;
@@ -54,7 +54,7 @@ pub async fn reconcile(cluster: Arc<NatsCluster>, context: Arc<Context>) -> Resu
     result
 }
 
-/// What to do after a failed pass.
+/// The controller's error policy: requeue with backoff.
 #[must_use]
 #[expect(clippy::needless_pass_by_value, reason = "the controller hands over its own reference")]
 pub fn after_error(cluster: Arc<NatsCluster>, error: &Error, context: Arc<Context>) -> Action {
@@ -68,7 +68,7 @@ fn key(cluster: &NatsCluster) -> String {
 }
 
 async fn run(cached: &NatsCluster, context: &Context) -> Result<Action, Error> {
-    // What the watch delivered can be older than our own last status, and transitions are told from that.
+    // The cached object can be older than the last status write, and events are derived from that status.
     let namespace = cached.namespace().ok_or(Error::Incomplete("namespace"))?;
     let clusters: Api<NatsCluster> = Api::namespaced(context.client.clone(), &namespace);
     let Some(cluster) = &clusters.get_opt(&cached.name_any()).await? else {

@@ -19,17 +19,17 @@ use crate::metrics::Metrics;
 use crate::nats::system::JetStreamReport;
 use crate::objects::{files, services};
 
-/// Servers reported at most: twice the largest cluster, for one that shrinks.
+/// The most servers in a status: twice the largest cluster, to allow for a scale-down.
 const SERVERS_MAX: usize = 70;
-/// Other lists.
+/// The most entries in other lists.
 const LIST_MAX: usize = 35;
-/// A number is reported again when it moved by more than one part in this many.
+/// A count is updated only when it changes by more than one part in this many, to limit status writes.
 const NOISE: i64 = 20;
 
-/// Bytes in use are reported in this many steps.
+/// Usage is rounded down to this fraction of the limit, to limit status writes.
 const STEPS: i64 = 100;
 
-/// The status after a pass, and the conditions that changed.
+/// The status after a reconcile, and the conditions that changed.
 #[must_use]
 pub fn build(observed: &Observed<'_>, outcome: &Outcome, image: &str) -> (NatsClusterStatus, Vec<Finding>) {
     let old = observed.cluster.status.clone().unwrap_or_default();
@@ -84,7 +84,7 @@ pub fn build(observed: &Observed<'_>, outcome: &Outcome, image: &str) -> (NatsCl
     (status, transitions)
 }
 
-/// Whether nothing is under way that has to be looked at again soon.
+/// Whether no operation needs an early requeue.
 #[must_use]
 pub fn is_settled(status: &NatsClusterStatus) -> bool {
     let holds = |type_: ConditionType, wanted: &str| {
@@ -93,7 +93,7 @@ pub fn is_settled(status: &NatsClusterStatus) -> bool {
     holds(ConditionType::Progressing, "False") && holds(ConditionType::ConfigApplied, "True")
 }
 
-/// Figures that follow from a status.
+/// Updates the cluster's gauges from its status.
 pub fn record_metrics(metrics: &Metrics, observed: &Observed<'_>, status: &NatsClusterStatus) {
     let (namespace, name) = (&observed.identity.namespace, &observed.identity.name);
     let ready = conditions::find(&status.conditions, ConditionType::Ready)
@@ -219,7 +219,7 @@ fn rollout(observed: &Observed<'_>, outcome: &Outcome, old: &NatsClusterStatus) 
     let revision = outcome.workload.revision.clone()?;
     let step = outcome.rollout.as_ref()?;
     let updated = count(&observed.live.servers, |server| server.revision == revision);
-    // The first pods of a cluster are no rollout.
+    // Starting a new cluster is not a rollout.
     let outdated = observed.live.servers.iter().any(|server| server.revision != revision);
     if !outdated && old.rollout.is_none() {
         return None;
@@ -303,7 +303,7 @@ fn config(
     })
 }
 
-/// What all servers hold; `None` without JetStream, and what was known before while none answers.
+/// The usage of all servers; `None` without JetStream. Keeps the old values while no server answers.
 fn jetstream(observed: &Observed<'_>, servers: &[Server]) -> Option<report::JetStreamStatus> {
     observed.cluster.jetstream()?;
     let answers: Vec<&JetStreamReport> = servers

@@ -1,6 +1,6 @@
 //! The Kubernetes objects that a connection was resolved from. A change to one of them triggers a reconcile.
 
-/// Something in Kubernetes that a connection is made from.
+/// A Kubernetes object that a connection is resolved from.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Dependency {
     kind: &'static str,

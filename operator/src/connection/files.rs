@@ -1,4 +1,4 @@
-//! Files of the operator's pod that objects may name: only those below the folder of their own namespace.
+//! Reads credential files in the operator's pod. A resource may read only below its namespace's directory.
 
 use std::path::{Path, PathBuf};
 
@@ -7,7 +7,7 @@ use crate::nats::login::CREDENTIALS_LENGTH_MAX;
 /// Why a file is not read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FileProblem {
-    /// It is not below a folder that the object may read from. Whether it exists is not told.
+    /// The file is outside the allowed directories. The error does not reveal whether it exists.
     #[error(
         "`{path}` is outside the directory of namespace `{namespace}` in a credential root of the operator: put the file there, or use an Account with a Secret"
     )]
@@ -30,7 +30,7 @@ pub enum FileProblem {
 /// Reads a file that an object of `namespace` names.
 ///
 /// # Errors
-/// When it is elsewhere, too large, or no text.
+/// If the file is not allowed, too large or not UTF-8.
 pub async fn read(roots: &[PathBuf], namespace: &str, path: &str) -> Result<String, FileProblem> {
     let (roots, namespace, path) = (roots.to_vec(), namespace.to_owned(), path.to_owned());
     let shown: String = path.chars().filter(|c| !c.is_control()).take(200).collect();
@@ -54,7 +54,7 @@ fn read_now(roots: &[PathBuf], namespace: &str, path: &str) -> Result<String, Fi
     std::fs::read_to_string(&found).map_err(|_| unreadable("is not UTF-8 text"))
 }
 
-/// The real path of a file, links followed, if it is below the namespace's folder in one of the roots.
+/// The canonical path of a file, if it is below the namespace's directory in one of the roots.
 fn allowed(roots: &[PathBuf], namespace: &str, path: &Path) -> Option<PathBuf> {
     // A namespace is a DNS label; anything else never came from Kubernetes.
     let is_label = !namespace.is_empty()
@@ -65,7 +65,7 @@ fn allowed(roots: &[PathBuf], namespace: &str, path: &Path) -> Option<PathBuf> {
     let real = path.canonicalize().ok()?;
     roots.iter().find_map(|root| {
         let folder = root.join(namespace).canonicalize().ok()?;
-        // The folder itself may be a link of the operator's own making, but not one that leads to another namespace.
+        // The directory may be a symlink, but not one to another namespace's.
         let inside = folder.starts_with(root.canonicalize().ok()?) && folder.ends_with(namespace);
         (inside && real.starts_with(&folder)).then(|| real.clone())
     })

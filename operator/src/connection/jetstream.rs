@@ -21,7 +21,7 @@ use crate::nats::client::Error;
 use crate::nats::document;
 use crate::nats::session::Session;
 
-/// Pages of a list at most: 65,536 entries, far above what one account should have.
+/// The most pages of a listing, which is 65,536 entries.
 const PAGES_MAX: usize = 256;
 
 /// The API of one account or domain.
@@ -29,15 +29,15 @@ const PAGES_MAX: usize = 256;
 pub struct Js<'a> {
     /// The connection.
     pub session: &'a Session,
-    /// Beginning of the subjects.
+    /// The API's subject prefix.
     pub prefix: &'a str,
-    /// Longest time to wait for an answer.
+    /// The request timeout.
     pub timeout: Duration,
-    /// Figures.
+    /// The operator's metrics.
     pub metrics: &'a Metrics,
 }
 
-/// A response before it is known whether it is one.
+/// The error field that every API response may have.
 #[derive(serde::Deserialize)]
 struct Envelope {
     #[serde(default)]
@@ -64,7 +64,7 @@ impl Js<'_> {
         serde_json::from_slice(&bytes).map_err(|_| invalid_reply())
     }
 
-    /// The bytes of an answer that is no error and not nested too deep.
+    /// Sends a request and returns the response, unless it is an error or nested too deeply.
     async fn raw(&self, op: &'static str, subject: &str, body: &[u8]) -> Result<Vec<u8>, Problem> {
         let timer = self.metrics.request_seconds.with_label_values(&[op]).start_timer();
         let answer = self.session.request(&format!("{}.{subject}", self.prefix), body, self.timeout).await;
@@ -80,18 +80,18 @@ impl Js<'_> {
         }
     }
 
-    /// What the account uses and may use, and the level of the API.
+    /// The account's usage, limits and API level.
     ///
     /// # Errors
-    /// When the server does not answer, or refuses.
+    /// If the request fails.
     pub async fn account(&self) -> Result<AccountStats, Problem> {
         self.call("account_info", "INFO", b"").await
     }
 
-    /// Everything about a stream; `None` when there is none.
+    /// The stream's info; `None` if it does not exist.
     ///
     /// # Errors
-    /// When the server does not answer, or refuses.
+    /// If the request fails.
     pub async fn stream(&self, name: &str) -> Result<Option<StreamInfo>, Problem> {
         assert_token(name);
         let found: Result<StreamInfo, Problem> =
@@ -102,20 +102,20 @@ impl Js<'_> {
         })
     }
 
-    /// The configuration of a stream as the server wrote it, with fields that this version does not know.
+    /// The stream's raw configuration, including fields that this version does not know.
     ///
     /// # Errors
-    /// When the server does not answer, or refuses.
+    /// If the request fails.
     pub async fn stream_fields(&self, name: &str) -> Result<Map<String, Value>, Problem> {
         assert_token(name);
         let bytes = self.raw("stream_info", &format!("STREAM.INFO.{name}"), b"").await?;
         config_fields(&bytes)
     }
 
-    /// Everything about a consumer; `None` when it or its stream is not there.
+    /// The consumer's info; `None` if it or its stream does not exist.
     ///
     /// # Errors
-    /// When the server does not answer, or refuses.
+    /// If the request fails.
     pub async fn consumer(&self, stream: &str, name: &str) -> Result<Option<ConsumerInfo>, Problem> {
         assert_token(stream);
         assert_token(name);
@@ -126,10 +126,10 @@ impl Js<'_> {
         })
     }
 
-    /// The configuration of a consumer as the server wrote it.
+    /// The consumer's raw configuration.
     ///
     /// # Errors
-    /// When the server does not answer, or refuses.
+    /// If the request fails.
     pub async fn consumer_fields(&self, stream: &str, name: &str) -> Result<Map<String, Value>, Problem> {
         assert_token(stream);
         assert_token(name);
@@ -137,10 +137,10 @@ impl Js<'_> {
         config_fields(&bytes)
     }
 
-    /// Makes or changes a stream; `verb` is CREATE or UPDATE.
+    /// Creates or updates a stream; `verb` is CREATE or UPDATE.
     ///
     /// # Errors
-    /// When the server does not answer, or refuses.
+    /// If the request fails.
     pub async fn put_stream(
         &self,
         verb: &str,
@@ -151,10 +151,10 @@ impl Js<'_> {
         self.call("stream_put", &format!("STREAM.{verb}.{name}"), &body(config)?).await
     }
 
-    /// Makes or changes a consumer.
+    /// Creates or updates a consumer.
     ///
     /// # Errors
-    /// When the server does not answer, or refuses.
+    /// If the request fails.
     pub async fn put_consumer(
         &self,
         stream: &str,
@@ -175,10 +175,10 @@ impl Js<'_> {
         self.call("consumer_put", &format!("CONSUMER.CREATE.{stream}.{name}"), &body(&request)?).await
     }
 
-    /// Stops deliveries, or with the zero time lets them go on.
+    /// Pauses delivery. The zero time resumes it.
     ///
     /// # Errors
-    /// When the server does not answer, or refuses.
+    /// If the request fails.
     pub async fn pause(&self, stream: &str, name: &str, until: Time) -> Result<(), Problem> {
         assert_token(stream);
         assert_token(name);
@@ -186,19 +186,19 @@ impl Js<'_> {
         self.raw("consumer_pause", &format!("CONSUMER.PAUSE.{stream}.{name}"), &request).await.map(|_| ())
     }
 
-    /// Deletes a stream. Absence is success.
+    /// Deletes a stream, if it exists.
     ///
     /// # Errors
-    /// When the server does not answer, or refuses.
+    /// If the request fails.
     pub async fn delete_stream(&self, name: &str) -> Result<(), Problem> {
         assert_token(name);
         absent_is_none(self.raw("stream_delete", &format!("STREAM.DELETE.{name}"), b"").await).map(|_| ())
     }
 
-    /// Deletes a consumer. Absence is success.
+    /// Deletes a consumer, if it exists.
     ///
     /// # Errors
-    /// When the server does not answer, or refuses.
+    /// If the request fails.
     pub async fn delete_consumer(&self, stream: &str, name: &str) -> Result<(), Problem> {
         assert_token(stream);
         assert_token(name);
@@ -209,7 +209,7 @@ impl Js<'_> {
     /// Streams of the account that `wanted` names, page by page.
     ///
     /// # Errors
-    /// When the server does not answer, or refuses.
+    /// If the request fails.
     pub async fn streams(&self, wanted: impl Fn(&str) -> bool) -> Result<Vec<StreamInfo>, Problem> {
         let mut all = Vec::new();
         let mut offset = 0;
@@ -229,7 +229,7 @@ impl Js<'_> {
     /// Consumers of a stream that `wanted` names, page by page.
     ///
     /// # Errors
-    /// When the server does not answer, or refuses.
+    /// If the request fails.
     pub async fn consumers(
         &self,
         stream: &str,
@@ -252,7 +252,7 @@ impl Js<'_> {
     /// One page of the consumers of a stream, from the one at `offset` on; `None` when there is no such stream.
     ///
     /// # Errors
-    /// When the server does not answer, or refuses.
+    /// If the request fails.
     pub async fn consumers_from(
         &self,
         stream: &str,
@@ -278,7 +278,7 @@ fn body(value: &impl Serialize) -> Result<Vec<u8>, Problem> {
     serde_json::to_vec(value).map_err(|_| invalid_reply())
 }
 
-/// An error of the API on its way to a [`Problem`].
+/// Converts an API error into a [`Problem`], with a reason for a missing consumer.
 struct ApiProblem(ApiError);
 
 impl From<ApiProblem> for Problem {

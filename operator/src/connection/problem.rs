@@ -1,4 +1,4 @@
-//! Why a pass did not reach its end, and what that means for the object.
+//! The errors of requests to NATS accounts, classified by whether a retry helps.
 
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
@@ -9,48 +9,48 @@ use crate::error::Error as OperatorError;
 use crate::nats::address::AddressError;
 use crate::nats::client::Error as NatsError;
 
-/// Longest text that a spec or a server brings into a message, in characters.
+/// The most characters from a spec or a server that go into a message.
 pub const TEXT_LENGTH_MAX: usize = 500;
 
-/// Why a pass ended early.
+/// Why a reconcile or a poll ended early.
 #[derive(Debug, thiserror::Error)]
 pub enum Problem {
-    /// The API server, or a test that stops the operator.
+    /// A Kubernetes request failed, or a test stopped the operator.
     #[error(transparent)]
     Operator(#[from] OperatorError),
-    /// Nothing helps until somebody changes something.
+    /// The user has to change something.
     #[error("{message}")]
     Stalled {
         /// Reason of `Stalled`.
         reason: Reason,
-        /// What to change.
+        /// The cause and the remedy.
         message: String,
     },
-    /// It may be better the next time.
+    /// A retry may succeed.
     #[error("{message}")]
     Transient {
         /// Reason of `Reconciled`.
         reason: Reason,
-        /// What is in the way.
+        /// The cause.
         message: String,
     },
-    /// The object changed while the pass was under way; the next one sees how.
+    /// The resource changed during the reconcile.
     #[error("the resource changed during the reconcile")]
     Outdated,
 }
 
 impl Problem {
-    /// Something that somebody has to change.
+    /// A problem that needs the user.
     pub fn stalled(reason: Reason, message: impl Into<String>) -> Self {
         Self::Stalled { reason, message: message.into() }
     }
 
-    /// Something that may pass.
+    /// A problem that a retry may solve.
     pub fn transient(reason: Reason, message: impl Into<String>) -> Self {
         Self::Transient { reason, message: message.into() }
     }
 
-    /// The same with more to say.
+    /// Appends to the message.
     #[must_use]
     pub fn and(self, more: &str) -> Self {
         match self {
@@ -60,7 +60,7 @@ impl Problem {
         }
     }
 
-    /// The reason of `Stalled`, if it is.
+    /// The reason of `Stalled`, if the problem needs the user.
     #[must_use]
     pub const fn stalled_reason(&self) -> Option<Reason> {
         match self {
@@ -79,7 +79,7 @@ impl Problem {
         }
     }
 
-    /// Whether the servers, and not the object, are in the way.
+    /// Whether the servers cannot be reached or do not answer in time.
     #[must_use]
     pub fn is_unreachable(&self) -> bool {
         matches!(self, Self::Transient { reason: Reason::Unreachable | Reason::Timeout, .. })
@@ -123,7 +123,7 @@ impl From<NatsError> for Problem {
     }
 }
 
-/// Errors that come and go with the state of the servers and not with the request.
+/// Errors that depend on the servers' state rather than on the request.
 const TRANSIENT: [ErrorCode; 12] = [
     ErrorCode::STREAM_OFFLINE,
     ErrorCode::CONSUMER_OFFLINE,
@@ -139,7 +139,7 @@ const TRANSIENT: [ErrorCode; 12] = [
     ErrorCode::NOT_ENABLED,
 ];
 
-/// Errors of accounts and servers that are full.
+/// Errors about an account or server limit.
 const LIMITS: [ErrorCode; 6] = [
     ErrorCode::MAXIMUM_STREAMS_LIMIT,
     ErrorCode::MAXIMUM_CONSUMERS_LIMIT,
@@ -167,10 +167,10 @@ impl From<ApiError> for Problem {
             };
             return Self::stalled(Reason::LimitsExceeded, message + remedy);
         }
-        // A consumer whose receiver listens cannot move; the receiver may go.
+        // A push consumer cannot be changed while a subscriber is bound, which may end.
         let known =
             TRANSIENT.iter().any(|known| known.is(&error)) || ErrorCode::CONSUMER_NAME_EXIST.is(&error);
-        // Many refusals of a configuration have code 500 as well, so the code says nothing where there is a number.
+        // Many configuration errors have status 500 too, so the status counts only without an error code.
         let unknown = error.err_code == 0 && error.code >= 500;
         if known || unknown || matches!(error.code, 408 | 503 | 504) {
             return Self::transient(Reason::NatsError, message);

@@ -1,7 +1,7 @@
-//! How an object connects: from its spec, an Account or a NatsCluster to addresses, trust and a login.
+//! Resolves a resource's spec, Account or NatsCluster into addresses, TLS settings and a login.
 //!
-//! A login goes only to servers that its own owner named: what an Account holds is used with the servers of that Account and with no others,
-//! whatever the object that names the Account says beside it. Who may name what is decided by the one that is named.
+//! An Account's credentials are sent only to that Account's servers, whatever the referring resource sets. The target
+//! of a cross-namespace reference decides who may use it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,14 +36,14 @@ use crate::objects::identity::Identity;
 use crate::objects::secrets::text;
 use crate::settings::Settings;
 
-/// Longest time to connect, and to wait for an answer, when nothing is said.
+/// The default connect and request timeouts.
 const TIMEOUTS: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(10));
-/// Longest that anybody may ask for; a pass takes no longer than this either way.
+/// The longest timeout that a spec can set, which is also the deadline of a reconcile.
 const TIMEOUT_MAX: Duration = Duration::from_secs(30);
-/// Beginning of the subjects that answers come on when nothing is said.
+/// The default prefix of reply subjects.
 const INBOX_PREFIX: &str = "_INBOX";
 
-/// Identity of a connection: equal ones may be shared. Only a digest, so that no secret is kept or shown.
+/// A digest of a connection's settings and credentials. Resources with equal keys share a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Key([u8; 32]);
 
@@ -58,33 +58,33 @@ impl Key {
 /// Everything that is needed to connect.
 #[derive(Clone)]
 pub struct Connection {
-    /// Identity.
+    /// The key by which it is shared.
     pub key: Key,
-    /// Namespace that the login comes from, and that the connection counts for.
+    /// The namespace that provides the login, and whose connection limit applies.
     pub home: String,
-    /// Where to and as whom.
+    /// The addresses, TLS settings and login.
     pub options: session::Options,
-    /// Beginning of the subjects of the API.
+    /// The API's subject prefix.
     pub prefix: String,
-    /// Longest time to wait for an answer.
+    /// The request timeout.
     pub request_timeout: Duration,
-    /// What it was made from.
+    /// The objects that it was resolved from.
     pub depends: Vec<Dependency>,
 }
 
-/// What resolving needs.
+/// Resolves connections for one namespace.
 pub struct Resolver<'a> {
-    /// Reads.
+    /// The Kubernetes client.
     pub client: &'a Client,
-    /// What the installer chose.
+    /// The operator's settings.
     pub settings: &'a Settings,
     /// Namespace of the object that connects.
     pub namespace: &'a str,
-    /// What was looked at so far. When resolving failed, one of them is what will help.
+    /// The objects read so far. After a failure, a change to one of them triggers the retry.
     pub depends: Vec<Dependency>,
 }
 
-/// A part of a connection: where to, and what proves who this is there.
+/// The addresses and credentials from one spec, Account or NatsCluster.
 struct Source {
     home: String,
     uid: String,
@@ -97,12 +97,12 @@ struct Source {
     domain: String,
 }
 
-/// Trust in servers, and the own certificate.
+/// The trusted CAs and the client certificate.
 #[derive(Default)]
 struct Trust {
     roots: Option<String>,
     pair: Option<(String, String)>,
-    /// Made from the certificates of a cluster; the digest stands for it.
+    /// A NatsCluster's prepared TLS configuration, with the text that identifies it in the key.
     ready: Option<(Arc<ClientConfig>, String)>,
 }
 
@@ -113,10 +113,10 @@ impl<'a> Resolver<'a> {
         Self { client, settings, namespace, depends: Vec::new() }
     }
 
-    /// How a stream, consumer or bucket connects.
+    /// Resolves the connection of a stream, consumer or bucket.
     ///
     /// # Errors
-    /// When something is missing, not allowed, or cannot be read.
+    /// If a referenced object is missing, invalid or not granted.
     pub async fn resolve(&mut self, options: &AssetOptions) -> Result<Connection, Problem> {
         let source = self.source(options).await?;
         let source = self.with_inline(source, options).await?;
@@ -133,16 +133,16 @@ impl<'a> Resolver<'a> {
         self.finish(source, connect, request)
     }
 
-    /// How an Account itself connects.
+    /// Resolves an Account's own connection.
     ///
     /// # Errors
-    /// When something is missing, not allowed, or cannot be read.
+    /// If a referenced object is missing, invalid or not granted.
     pub async fn resolve_account(&mut self, account: &Account) -> Result<Connection, Problem> {
         let source = self.of_account(account).await?;
         self.finish(source, TIMEOUTS.0, TIMEOUTS.1)
     }
 
-    /// What the object names: a cluster, an Account, or nothing.
+    /// Resolves the resource's reference to a NatsCluster or an account, if it has one.
     async fn source(&mut self, options: &AssetOptions) -> Result<Option<Source>, Problem> {
         let named =
             [options.cluster_ref.is_some(), options.account_ref.is_some(), !options.account.is_empty()];
@@ -186,11 +186,11 @@ impl<'a> Resolver<'a> {
         }
     }
 
-    /// What the object says itself, over what it named.
+    /// Applies the resource's inline settings over the referenced ones.
     async fn with_inline(&self, source: Option<Source>, options: &AssetOptions) -> Result<Source, Problem> {
         let inline = self.inline_login(options).await?;
         let mut source = match source {
-            // A login never meets servers that somebody else named.
+            // Inline servers replace the whole source, so that its credentials are not sent to them.
             Some(source) if options.servers.is_empty() => source,
             _ => Source {
                 home: self.namespace.to_owned(),
@@ -242,7 +242,7 @@ impl<'a> Resolver<'a> {
         Ok(None)
     }
 
-    /// An Account, if the object may use it. Who may not learns nothing about it.
+    /// An Account, if the namespace may use it. A refusal does not reveal whether it exists.
     async fn account(&mut self, namespace: &str, name: &str) -> Result<Account, Problem> {
         check_name("Account", namespace, name)?;
         self.depends.push(Dependency::account(namespace, name));
@@ -298,7 +298,7 @@ impl<'a> Resolver<'a> {
         Ok(Source { home: self.namespace.to_owned(), ..source })
     }
 
-    /// Whether the namespace of the object is among those that a grant names.
+    /// Checks that a grant includes the resource's namespace.
     async fn admit(&self, grant: Option<&AllowedNamespaces>, home: &str, what: &str) -> Result<(), Problem> {
         let refused = || {
             Problem::stalled(
@@ -345,7 +345,7 @@ impl<'a> Resolver<'a> {
         Ok(source)
     }
 
-    /// The login of an Account. Of several the first counts, as it always has: credentials, nkey, token, user.
+    /// The login of an Account. As in NACK, the precedence is credentials, nkey, token, user.
     async fn account_login(&mut self, spec: &AccountSpec, home: &str) -> Result<Login, Problem> {
         if let Some(creds) = &spec.creds {
             let secret = creds.secret.as_ref().map(|secret| secret.name.as_str());
@@ -410,7 +410,7 @@ impl<'a> Resolver<'a> {
         })
     }
 
-    /// What an Account needs is not there. Names of objects of another namespace are nobody's business here.
+    /// The error for an Account's missing Secret or ConfigMap. It names no object of another namespace.
     fn missing(&self, home: &str, reason: Reason, problem: String) -> Problem {
         if home == self.namespace {
             return Problem::stalled(reason, problem);
@@ -439,7 +439,7 @@ impl<'a> Resolver<'a> {
         })
     }
 
-    /// A NatsCluster by the operator's own user in one of its accounts.
+    /// Connects to a NatsCluster as the operator's user in one of its accounts.
     async fn of_cluster(&mut self, reference: &ClusterRef, asking: &str) -> Result<Source, Problem> {
         let cluster = self.cluster(namespace_or(&reference.namespace, asking), &reference.name).await?;
         if let Some((namespace, name)) = resource_of(&cluster, &reference.account) {
@@ -578,13 +578,13 @@ impl<'a> Resolver<'a> {
     }
 }
 
-/// Beginning of the subjects of the API, of a domain if one is named.
+/// The JetStream API prefix, for a domain if one is given.
 #[must_use]
 pub fn api_prefix(domain: &str) -> String {
     if domain.is_empty() { "$JS.API".to_owned() } else { format!("$JS.{domain}.API") }
 }
 
-/// Names become parts of a path, which must lead to nothing else.
+/// Validates names, because they become part of a request path.
 fn check_name(kind: &str, namespace: &str, name: &str) -> Result<(), Problem> {
     match [namespace, name].into_iter().find(|text| !is_object_name(text)) {
         None => Ok(()),
@@ -596,7 +596,7 @@ fn check_name(kind: &str, namespace: &str, name: &str) -> Result<(), Problem> {
     }
 }
 
-/// What another namespace forbids to read looks as if it were not there.
+/// Reports a forbidden read in another namespace as a missing grant.
 fn found<T>(result: kube::Result<Option<T>>, elsewhere: bool) -> Result<Option<T>, Problem> {
     match result {
         Ok(object) => Ok(object),
@@ -613,7 +613,7 @@ fn namespace_or<'t>(named: &'t str, own: &'t str) -> &'t str {
 }
 
 fn addresses(servers: &[String]) -> Result<Vec<Address>, Problem> {
-    // One entry may hold several with commas between.
+    // An entry may be a comma-separated list.
     let all: Vec<&str> = servers
         .iter()
         .flat_map(|entry| entry.split(','))
@@ -667,7 +667,7 @@ fn login(
     })
 }
 
-/// The account of a cluster that is meant; `None` when the cluster asks nobody who they are.
+/// The account that a `clusterRef` selects; `None` for a cluster without authentication.
 fn account_of(cluster: &NatsCluster, named: &str) -> Result<Option<String>, Problem> {
     let auth = &cluster.spec.auth;
     if auth.mode == AuthMode::None {
@@ -693,7 +693,7 @@ fn account_of(cluster: &NatsCluster, named: &str) -> Result<Option<String>, Prob
     Err(Problem::stalled(Reason::InvalidSpec, message))
 }
 
-/// A digest of everything that makes a connection what it is.
+/// A digest of all settings and credentials of a connection.
 fn key(source: &Source) -> Key {
     let mut hasher = Sha256::new();
     let mut add = |part: &str| {

@@ -1,4 +1,5 @@
-//! Who stands in front: the certificate that the API server shows when it passes a request on, and the headers in which it names the caller.
+//! Front-proxy authentication for the aggregated API: the API server's client certificate, and the headers that name
+//! the caller.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +20,7 @@ const GROUPS_MAX: usize = 1024;
 /// What the API server publishes about itself in the ConfigMap `extension-apiserver-authentication`.
 #[derive(Clone, Debug)]
 pub struct FrontProxy {
-    /// Authorities that sign its certificate.
+    /// The CAs that sign its client certificate.
     pub authorities: Vec<CertificateDer<'static>>,
     /// Names that the certificate may have; any when empty.
     names: Vec<String>,
@@ -28,14 +29,14 @@ pub struct FrontProxy {
     extra_prefixes: Vec<String>,
 }
 
-/// Who asks.
+/// The user on whose behalf the API server calls.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Caller {
     /// Name of the user.
     pub user: String,
     /// Groups of the user.
     pub groups: Vec<String>,
-    /// What else is known of the user.
+    /// The user's extra attributes.
     pub extra: BTreeMap<String, Vec<String>>,
 }
 
@@ -43,7 +44,7 @@ impl FrontProxy {
     /// Reads the ConfigMap.
     ///
     /// # Errors
-    /// When it does not say how to know the API server: then nobody is believed.
+    /// If it has no front-proxy CA. No request is trusted then.
     pub fn of(data: &BTreeMap<String, String>) -> Result<Self, Error> {
         let text = |key: &str| {
             data.get(key)
@@ -71,7 +72,7 @@ impl FrontProxy {
         Ok(front)
     }
 
-    /// Whether a certificate, which one of the authorities signed, is that of the API server.
+    /// Whether a verified client certificate has one of the API server's names.
     #[must_use]
     pub fn admits(&self, certificate: &[u8]) -> bool {
         let Ok((_, certificate)) = X509Certificate::from_der(certificate) else { return false };
@@ -85,7 +86,7 @@ impl FrontProxy {
             .any(|name| self.names.iter().any(|allowed| allowed == name))
     }
 
-    /// Who asks; `None` when the headers name nobody.
+    /// The caller; `None` if the headers name no user.
     #[must_use]
     pub fn caller(&self, headers: &HeaderMap) -> Option<Caller> {
         let all = |name: &str| {
@@ -116,7 +117,7 @@ impl FrontProxy {
 pub async fn is_allowed(client: &Client, caller: &Caller, query: &Query) -> Result<bool, Error> {
     let attributes = ResourceAttributes {
         namespace: Some(query.namespace.clone()),
-        // A request without a name of an object lists, whatever comes back.
+        // A request without an object name has the verb `list`.
         verb: Some("list".to_owned()),
         group: Some(GROUP.to_owned()),
         version: Some(VERSION.to_owned()),

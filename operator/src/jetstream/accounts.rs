@@ -37,7 +37,7 @@ pub async fn reconcile(account: Arc<Account>, state: Arc<State>) -> Result<Actio
     result
 }
 
-/// What to do after a pass that the API server ended.
+/// What to do after a reconcile that the API server ended.
 #[must_use]
 #[expect(clippy::needless_pass_by_value, reason = "the controller hands over its own reference")]
 pub fn after_error(account: Arc<Account>, error: &Error, state: Arc<State>) -> Action {

@@ -1,4 +1,4 @@
-//! Takes the one step that was decided.
+//! Applies the planned step to the server.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use super::report::Decision;
 use crate::connection::jetstream::Js;
 use crate::connection::problem::Problem;
 
-/// Where a step is taken.
+/// The connection on which a step is applied.
 #[derive(Clone, Copy)]
 pub struct Site<'a> {
     /// The connection.
@@ -24,7 +24,7 @@ pub struct Site<'a> {
     pub js: Js<'a>,
 }
 
-/// What a step is called when it is done.
+/// The reason that reports an applied step.
 fn done<C>(plan: &Plan<C>, spec_changed: bool) -> Reason {
     match &plan.step {
         Step::Create(_) => Reason::Created,
@@ -36,12 +36,12 @@ fn done<C>(plan: &Plan<C>, spec_changed: bool) -> Reason {
     }
 }
 
-/// Whether the step may be taken at all; the decision as it stands when it may not.
+/// The decision, if the step writes nothing or the resource is read-only.
 fn held<C, K: Asset>(reconciler: &Reconciler<'_, K>, plan: &Plan<C>, exists: bool) -> Option<Decision> {
     (!plan.writes() || reconciler.read_only.any()).then(|| Decision::of(plan, exists))
 }
 
-/// Notes which configuration is on the server.
+/// Records the hash of the applied configuration.
 fn applied<K: Asset>(status: &mut K::Status, hash: &str) {
     hash.clone_into(&mut status.report_mut().last_applied_hash);
 }
@@ -49,7 +49,7 @@ fn applied<K: Asset>(status: &mut K::Status, hash: &str) {
 /// Takes a step for a stream.
 ///
 /// # Errors
-/// When the server does not answer or refuses, or the object changed.
+/// If a request fails, or the resource has changed.
 pub async fn stream<K: Asset>(
     reconciler: &Reconciler<'_, K>,
     site: &Site<'_>,
@@ -72,7 +72,7 @@ pub async fn stream<K: Asset>(
             let info = site.js.put_stream("CREATE", name, config.as_ref()).await?;
             keep(reconciler, hash, &normal_stream(&info.config), config.as_ref());
             *found = Some(Found::Stream(Box::new(info)));
-            // Who may not read advisories is not told by the server.
+            // The user may lack the permission to receive advisories.
             reconciler.state.wake(reconciler.state.index.consumers_of(site.shared.key, name));
         }
         Step::Update(config) => {
@@ -111,9 +111,9 @@ pub async fn stream<K: Asset>(
     Ok(Decision::done(&plan, done(&plan, spec_changed)))
 }
 
-/// Notes what a server made of a request, so that it is not asked for the same again and again: fields that are not as they were asked for.
+/// Records the fields that the server did not set as requested, so that the update is not repeated forever.
 fn keep<K: Asset, C: Config>(reconciler: &Reconciler<'_, K>, hash: &str, after: &C, wanted: &C) {
-    // Marks are compared apart, placement comes after replicas, and a pause has a request of its own.
+    // Metadata is compared separately, placement changes after replicas, and a pause has its own request.
     let apart = ["metadata", "placement", "pause_until"];
     let kept: Vec<_> =
         changes(after, wanted).into_iter().filter(|change| !apart.contains(&change.field.as_str())).collect();
@@ -123,10 +123,10 @@ fn keep<K: Asset, C: Config>(reconciler: &Reconciler<'_, K>, hash: &str, after: 
     });
 }
 
-/// Takes a step for a consumer. `resume` is where it would go on if it were made anew now.
+/// Applies a step for a consumer. `resume` is the sequence at which it would resume if it were recreated now.
 ///
 /// # Errors
-/// When the server does not answer or refuses, or the object changed.
+/// If a request fails, or the resource has changed.
 pub async fn consumer<K: Asset>(
     reconciler: &Reconciler<'_, K>,
     site: &Site<'_>,
@@ -158,7 +158,7 @@ pub async fn consumer<K: Asset>(
                 Some(Found::Consumer(info)) => info.config.as_ref().map(fields).unwrap_or_default(),
                 _ => serde_json::Map::new(),
             };
-            // Servers keep the pause they have.
+            // An update does not change the pause.
             known.remove("pause_until");
             let body = overlay(&present, &known, &fields(config.as_ref()));
             let info = site.js.put_consumer(stream, name, body, ConsumerAction::Update).await?;
@@ -166,7 +166,7 @@ pub async fn consumer<K: Asset>(
             *found = Some(Found::Consumer(Box::new(info)));
         }
         Step::Recreate => {
-            // Written before anything is lost: who comes after a crash finds where to go on.
+            // Written before the deletion, so that the position survives a crash.
             let before = status.clone();
             status.set_resume_at(resume);
             status.forget();
@@ -204,7 +204,7 @@ fn keep_consumer<K: Asset>(
     wanted: &ConsumerConfig,
 ) {
     if let Some(after) = &info.config {
-        // Whatever its stream would fill in, the server has filled in.
+        // The server has already applied the stream's defaults.
         keep(reconciler, hash, &normal_consumer(after, &StreamConfig::default()), wanted);
     }
 }

@@ -1,4 +1,4 @@
-//! What the four kinds that live on a server have in common for the reconciler.
+//! The traits that let one reconciler handle Streams, Consumers, KeyValues and ObjectStores.
 
 use std::collections::BTreeMap;
 
@@ -33,7 +33,7 @@ pub enum Found {
 }
 
 impl Found {
-    /// Names and values that it carries.
+    /// Its metadata.
     #[must_use]
     pub fn metadata(&self) -> Option<&BTreeMap<String, String>> {
         match self {
@@ -42,8 +42,8 @@ impl Found {
         }
     }
 
-    /// A server whose JetStream is not clustered, which has no name of a cluster then, names itself as the leader of a stream when it is asked
-    /// for that one, and nobody in lists, in answers to changes, and of a consumer: so it is the one that answers, if that is known, in any case.
+    /// Without clustering, a server names a leader only in some responses. Sets the leader to the `answering` server in
+    /// all of them, so the status is stable.
     pub fn settle_leader(&mut self, answering: Option<&str>) {
         let cluster = match self {
             Self::Stream(info) => &mut info.cluster,
@@ -59,7 +59,7 @@ impl Found {
 /// Names on the server.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Target {
-    /// The stream that is managed, or whose consumer is.
+    /// The stream, or the consumer's stream.
     pub stream: String,
     /// The consumer.
     pub consumer: Option<String>,
@@ -83,7 +83,7 @@ impl Target {
         })
     }
 
-    /// Both names, if they may stand in subjects.
+    /// The target, if both names are valid subject tokens.
     fn checked(stream: String, consumer: Option<String>) -> Option<Self> {
         let valid = is_token(&stream) && consumer.as_deref().is_none_or(is_token);
         valid.then_some(Self { stream, consumer })
@@ -92,11 +92,11 @@ impl Target {
 
 /// A status of one of the kinds.
 pub trait Status: Clone + Default + PartialEq + Serialize + DeserializeOwned + Send + Sync {
-    /// What every status has.
+    /// The common fields.
     fn report(&self) -> &Report;
-    /// What every status has, to change.
+    /// The common fields, mutably.
     fn report_mut(&mut self) -> &mut Report;
-    /// Whether it was there when this was written.
+    /// Whether the stream or consumer has been seen on the server.
     fn existed(&self) -> bool;
     /// Forgets that it existed, before the operator itself deletes it.
     fn forget(&mut self);
@@ -104,7 +104,7 @@ pub trait Status: Clone + Default + PartialEq + Serialize + DeserializeOwned + S
     fn stream_state(&self) -> Option<&StreamState> {
         None
     }
-    /// Whether the object did manage something, by this controller or by another that was content with it.
+    /// Whether the resource was ever applied or Ready, under this controller or another.
     fn managed(&self) -> bool {
         let report = self.report();
         let ready = conditions::find(&report.conditions, ConditionType::Ready);
@@ -112,17 +112,17 @@ pub trait Status: Clone + Default + PartialEq + Serialize + DeserializeOwned + S
     }
     /// The name of the Raft leader.
     fn leader(&self) -> Option<&str>;
-    /// Takes over what was found.
+    /// Updates the status from the server's info.
     fn observe(&mut self, target: &Target, found: Option<&Found>);
-    /// How many consumers there are, which a server tells of.
+    /// The number of consumers, whose changes advisories announce.
     fn consumers(&self) -> Option<i64> {
         None
     }
-    /// Where a consumer goes on when it is made anew.
+    /// The sequence at which a recreated consumer resumes.
     fn resume_at(&self) -> Option<u64> {
         None
     }
-    /// Notes where a consumer goes on.
+    /// Sets that sequence.
     fn set_resume_at(&mut self, _: Option<u64>) {}
 }
 
@@ -135,14 +135,14 @@ pub trait Asset: Object + 'static {
     /// Its status.
     type Status: Status;
 
-    /// How to connect and what may be done.
+    /// The connection settings and policies.
     fn options(&self) -> &AssetOptions;
-    /// What it asks for.
+    /// The desired configuration.
     ///
     /// # Errors
-    /// When no server would take it.
+    /// If the spec is invalid.
     fn desired(&self) -> Result<Desired, SpecProblem>;
-    /// Names on the server; `None` when they are no names.
+    /// The names on the server; `None` if they are invalid.
     fn target(&self) -> Option<Target>;
     /// Its status.
     fn status(&self) -> Option<&Self::Status>;
@@ -214,19 +214,19 @@ fn count(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }
 
-/// A time in whole seconds, as statuses keep it: one with more would differ from itself once it was written, at every look.
+/// Truncates a time to seconds, as the API server stores it. Otherwise the status would differ at every reconcile.
 fn instant(time: api::Time) -> Option<Time> {
     const SECOND: i128 = 1_000_000_000;
     let seconds = i64::try_from(time.unix_nanos().div_euclid(SECOND)).ok()?;
     Timestamp::from_second(seconds).ok().map(Time)
 }
 
-/// A time that is none, such as that of the first message of an empty stream, is left out.
+/// Formats a time. The zero time, as of an empty stream, gives an empty string.
 fn time_text(time: api::Time) -> String {
     if time.is_zero() { String::new() } else { time.to_string() }
 }
 
-/// Texts of a server, without what does not belong into a status.
+/// Shortens a server's text and removes control characters.
 fn text(text: &str) -> String {
     text.chars().filter(|c| !c.is_control()).take(256).collect()
 }
@@ -248,7 +248,7 @@ fn replication(cluster: &ClusterInfo) -> Replication {
     }
 }
 
-/// A source that said something lately is active.
+/// A source counts as active if it was heard from recently.
 fn source(info: &api::jetstream::stream::StreamSourceInfo) -> SourceState {
     const LATELY: i64 = 60_000_000_000;
     SourceState {
@@ -389,7 +389,7 @@ mod tests {
 
     use super::*;
 
-    /// Whether a status that was written and read again is what the same look shows once more.
+    /// Whether a status is unchanged after a round trip and the same observation.
     fn rests<S: Status + std::fmt::Debug>(target: &Target, found: &Found) {
         let mut first = S::default();
         first.observe(target, Some(found));

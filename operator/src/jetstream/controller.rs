@@ -37,7 +37,7 @@ use crate::undecodable;
 
 /// Passes of one kind at a time.
 const CONCURRENCY: u16 = 32;
-/// Changes within this time wake one pass.
+/// Changes within this time wake one reconcile.
 const DEBOUNCE: Duration = Duration::from_millis(200);
 /// How often at most the object of a stream is woken because its number of consumers changed.
 const COUNT_PAUSE: Duration = Duration::from_secs(2);
@@ -90,10 +90,10 @@ where
     .boxed()
 }
 
-/// A request for a pass, or what became of the watch.
+/// A request for a reconcile, or what became of the watch.
 type Trigger<K> = Result<ReconcileRequest<K>, watcher::Error>;
 
-/// What `kubectl apply` notes about an object: nothing that a pass asks for, and as long as the object itself.
+/// What `kubectl apply` notes about an object: nothing that a reconcile asks for, and as long as the object itself.
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
 /// An object of a kind, and which one of its name.
@@ -197,7 +197,7 @@ impl<T> Drop for Running<T> {
     }
 }
 
-/// Runs a pass as a task of its own, so that passes run beside each other and one that panics ends alone.
+/// Runs a reconcile as a task of its own, so that passes run beside each other and one that panics ends alone.
 fn apart(
     run: impl Future<Output = Result<Action, Error>> + Send + 'static,
 ) -> BoxFuture<'static, Result<Action, Error>> {

@@ -1,7 +1,7 @@
-//! The controllers of `jetstream.nats.io`: streams, consumers and buckets on NATS servers, and logins to them.
+//! The controllers for `jetstream.nats.io`: Streams, Consumers, KeyValues, ObjectStores and Accounts.
 //!
-//! A pass resolves how to connect ([`connection`]), looks through a shared connection ([`pool`]), compares what is there with what the spec
-//! asks for, takes one step ([`act`]), and reports. [`plan`] decides and is pure. What may wake a pass is in [`controller`] and [`index`].
+//! A [`reconcile`] reads the server through a shared connection ([`pool`]), chooses one step ([`plan`], which is pure),
+//! takes it ([`apply`]) and writes the status ([`report`]). [`controller`] and [`index`] decide what triggers it.
 
 pub mod accounts;
 pub mod apply;

@@ -1,4 +1,4 @@
-//! The next single step for a stream or consumer, with its reason. Pure: facts and rules in, one step out.
+//! Chooses the next step for a stream or consumer. Pure.
 
 use std::collections::BTreeMap;
 
@@ -16,32 +16,32 @@ use super::compare::{Change, changes};
 use super::desired::{any_account, any_server};
 use super::owner::{Mark, Ownership};
 
-/// How an object wants what is there to be treated.
+/// The resource's policies and history.
 #[derive(Clone, Debug)]
 pub struct Rules {
-    /// The mark of the object; `None` when marks are switched off.
+    /// The resource's owner mark; `None` if marks are disabled.
     pub mark: Option<Mark>,
-    /// About something that nobody manages.
+    /// Whether to adopt an unmanaged stream or consumer.
     pub adoption: AdoptionPolicy,
-    /// About changes by others.
+    /// How to handle changes made on the server.
     pub drift: DriftPolicy,
     /// Whether to create it again after it has vanished.
     pub recreate: RecreatePolicy,
-    /// Nothing may ever be changed once it exists.
+    /// Whether updates are forbidden.
     pub prevent_update: bool,
-    /// About changes that cannot be made in place.
+    /// How to handle changes to immutable fields.
     pub strategy: UpdateStrategy,
-    /// What holds messages must not be deleted.
+    /// Whether deletion is forbidden while messages remain.
     pub protected: bool,
-    /// The spec is not the one that was applied last, so a difference may be its author's wish.
+    /// Whether the spec has changed since it was last applied.
     pub spec_changed: bool,
-    /// It was there before, as far as the status knows.
+    /// Whether the status records that it existed.
     pub existed: bool,
-    /// The object whose mark it carries is gone, so nobody manages it.
+    /// Whether the resource in its owner mark is gone.
     pub abandoned: bool,
-    /// The object was content with it before: where there are no marks that says whose it is.
+    /// Whether the resource was ever applied. Without owner marks, this decides ownership.
     pub applied: bool,
-    /// Fields that a server did not make as they were asked for although it took the request; asking again changes nothing.
+    /// The fields that the server overrode in an accepted update.
     pub kept: Vec<Change>,
 }
 
@@ -49,7 +49,7 @@ pub struct Rules {
 pub trait Config: Serialize + Clone {
     /// Its metadata.
     fn metadata(&self) -> &BTreeMap<String, String>;
-    /// Its metadata, to change.
+    /// Its metadata, mutably.
     fn metadata_mut(&mut self) -> &mut BTreeMap<String, String>;
 }
 
@@ -76,23 +76,23 @@ impl Config for ConsumerConfig {
 /// What to do next.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step<C> {
-    /// It is as it should be.
+    /// The server matches the spec.
     Nothing,
-    /// Make it.
+    /// Create it.
     Create(Box<C>),
-    /// Change it to this.
+    /// Update it.
     Update(Box<C>),
-    /// Delete it, to make it anew in the next pass.
+    /// Delete it, so that the next reconcile creates it.
     Recreate,
-    /// It differs and is left so, as the policy says.
+    /// Leave the drift, as the policy says.
     Leave,
-    /// Nothing can be done until somebody changes something; the reason of `Stalled`.
+    /// The user has to act. This is the reason of `Stalled`.
     Refuse(Reason),
-    /// Stop deliveries until then; the zero time resumes them.
+    /// Pause delivery until then. The zero time resumes it.
     Pause(Time),
 }
 
-/// A step, what would change by it, and why.
+/// A step with its explanation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan<C> {
     /// What to do.
@@ -101,7 +101,7 @@ pub struct Plan<C> {
     pub reason: String,
     /// Fields that differ.
     pub changes: Vec<Change>,
-    /// It is managed from now on.
+    /// Whether the step adopts an unmanaged stream or consumer.
     pub adopts: bool,
 }
 
@@ -131,13 +131,13 @@ impl<C> Plan<C> {
     }
 }
 
-/// Takes out of metadata what servers put in.
+/// Removes the metadata that servers add.
 fn without_server_entries(metadata: &mut BTreeMap<String, String>) {
     level::remove_all(metadata);
     metadata.retain(|key, _| !key.starts_with("_nats."));
 }
 
-/// What is there, in the form that specs are brought into.
+/// The server's configuration, normalized for comparison with a spec.
 #[must_use]
 pub fn normal_stream(config: &StreamConfig) -> StreamConfig {
     let mut config = stream::with_defaults(config, &any_server());
@@ -157,10 +157,10 @@ pub fn stream(desired: &StreamConfig, observed: Option<&StreamInfo>, rules: &Rul
     };
     let present = normal_stream(&info.config);
     let mut wanted = desired.clone();
-    // Given once, at the beginning.
+    // This field applies only at creation.
     wanted.first_seq = present.first_seq;
     if wanted.mirror.is_some() && !wanted.mirror_direct {
-        // Servers set it as the origin has it.
+        // Servers copy it from the origin.
         wanted.mirror_direct = present.mirror_direct;
     }
     let (streams, limits) = (BTreeMap::new(), any_account());
@@ -169,7 +169,7 @@ pub fn stream(desired: &StreamConfig, observed: Option<&StreamInfo>, rules: &Rul
         let judged = stream::validate_update(&present, wanted, &any_server(), &account, false);
         judged.map_err(|error| error.description)
     };
-    // Sealing changes other fields as well; the comparison must be with what a server makes of it.
+    // Sealing changes other fields too, so the comparison uses the server's result.
     if wanted.sealed {
         wanted.deny_delete |= present.deny_delete;
         wanted.deny_purge |= present.deny_purge;
@@ -190,7 +190,7 @@ pub fn stream(desired: &StreamConfig, observed: Option<&StreamInfo>, rules: &Rul
     plan
 }
 
-/// The text by which a consumer that was made anew remembers where it was to begin.
+/// The start position as text, which a recreated consumer keeps in its metadata.
 #[must_use]
 pub fn start_text(config: &ConsumerConfig) -> String {
     match (config.opt_start_seq, config.opt_start_time) {
@@ -200,12 +200,12 @@ pub fn start_text(config: &ConsumerConfig) -> String {
     }
 }
 
-/// Where a consumer was to begin, whatever became of it since.
+/// The start position from the spec that first created the consumer.
 fn asked_start(present: &ConsumerConfig) -> String {
     present.metadata.get(START).cloned().unwrap_or_else(|| start_text(present))
 }
 
-/// Where a consumer should go on when it is made anew; `None` when it should begin as its spec says.
+/// The sequence at which a recreated consumer resumes; `None` to start as the spec says.
 #[must_use]
 pub fn resume_at(wanted: &ConsumerConfig, info: &ConsumerInfo, preserve: bool) -> Option<u64> {
     let present = info.config.as_ref()?;
@@ -213,7 +213,7 @@ pub fn resume_at(wanted: &ConsumerConfig, info: &ConsumerInfo, preserve: bool) -
     (preserve && moved && asked_start(present) == start_text(wanted)).then(|| info.ack_floor.stream_seq + 1)
 }
 
-/// What is there, in the form that specs are brought into.
+/// The server's configuration, normalized for comparison with a spec.
 #[must_use]
 pub fn normal_consumer(config: &ConsumerConfig, of: &StreamConfig) -> ConsumerConfig {
     let limits = api::jetstream::account::Limits::UNLIMITED;
@@ -226,17 +226,17 @@ pub fn normal_consumer(config: &ConsumerConfig, of: &StreamConfig) -> ConsumerCo
     config
 }
 
-/// What a consumer should be and in which stream.
+/// The input of a consumer's plan.
 pub struct ConsumerFacts<'a> {
-    /// What it should be, completed by its stream.
+    /// The desired configuration, with the stream's defaults.
     pub desired: &'a ConsumerConfig,
-    /// Until when nothing is to be delivered.
+    /// The desired end of a pause.
     pub pause_until: Option<Time>,
     /// Its stream.
     pub stream: &'a StreamConfig,
-    /// What is there.
+    /// The consumer on the server.
     pub observed: Option<&'a ConsumerInfo>,
-    /// Where it goes on if it has to be made.
+    /// The sequence at which to resume, if it has to be created.
     pub resume_at: Option<u64>,
     /// The present.
     pub now: Time,
@@ -263,7 +263,7 @@ pub fn consumer(facts: &ConsumerFacts<'_>, rules: &Rules) -> Plan<ConsumerConfig
         wanted.metadata.insert(START.to_owned(), asked_start(&present));
     }
     let validate = |wanted: &ConsumerConfig| {
-        // Whether somebody listens to where it delivers is known to the server only.
+        // Only the server knows whether a push consumer has a subscriber.
         consumer::validate_update(&present, wanted, |_| false)
             .map(|()| wanted.clone())
             .map_err(|error| error.description)
@@ -276,7 +276,7 @@ pub fn consumer(facts: &ConsumerFacts<'_>, rules: &Rules) -> Plan<ConsumerConfig
     pause(facts, config, info.paused, rules).unwrap_or(plan)
 }
 
-/// Deliveries are stopped and resumed by a request of their own.
+/// Pausing and resuming have their own request.
 fn pause(
     facts: &ConsumerFacts<'_>,
     present: &ConsumerConfig,
@@ -378,7 +378,7 @@ fn existing<C: Config>(
     }
 }
 
-/// Differences without our own mark and without what a server insists on.
+/// The changed fields, without the owner mark and the fields that the server overrides.
 fn differences<C: Config>(present: &C, wanted: &C, rules: &Rules) -> Vec<Change> {
     let mut present = present.clone();
     present.metadata_mut().remove(OWNER);
@@ -387,7 +387,7 @@ fn differences<C: Config>(present: &C, wanted: &C, rules: &Rules) -> Vec<Change>
     found
 }
 
-/// What belongs to somebody else is not touched.
+/// Refuses to touch a stream or consumer that has another owner or may not be adopted.
 fn foreign<C>(ownership: &Ownership, rules: &Rules, changes: &[Change]) -> Option<Plan<C>> {
     let refuse = |text: String| Some(Plan::new(Step::Refuse(Reason::OwnedByOther), text, changes.to_vec()));
     match (ownership, rules.adoption) {
@@ -441,36 +441,36 @@ fn immutable_change<C>(
     }
 }
 
-/// What is to be done on the server for an object that is being deleted.
+/// The step for a resource that is being deleted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Removal {
-    /// There is nothing any more.
+    /// It no longer exists.
     Gone,
     /// Delete it.
     Delete,
-    /// Leave it and take off the mark, if there is one of ours.
+    /// Keep it, and remove the owner mark.
     Retain {
-        /// It carries our mark.
+        /// Whether it has the mark.
         marked: bool,
     },
-    /// It belongs to somebody else: leave it.
+    /// Keep it, because it has this other owner.
     Foreign(String),
     /// It is not empty and protected.
     Protected,
 }
 
-/// What an object that is being deleted says about what it managed.
+/// The deletion policies of a resource.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DeletionRules {
-    /// It stays.
+    /// Whether to keep the stream or consumer.
     pub retain: bool,
-    /// It stays while it is not empty.
+    /// Whether to keep it while it is not empty.
     pub protected: bool,
-    /// The object did manage something, by this controller or another: one that was never content has no right to what was there before.
+    /// Whether the resource was ever applied. Deleting one that never was leaves an existing stream alone.
     pub managed: bool,
 }
 
-/// Decides about the end of an object. `observed` is what is there, with whether it is empty.
+/// Plans a deletion. `observed` is the metadata on the server, with whether the stream or consumer is empty.
 #[must_use]
 pub fn removal(
     observed: Option<(&BTreeMap<String, String>, bool)>,

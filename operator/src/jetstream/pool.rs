@@ -1,7 +1,7 @@
-//! Connections that objects share, and what was last seen through each of them.
+//! The pool of shared connections, each with a cached listing of streams and consumers.
 //!
-//! Two objects share a connection only when everything about it is equal, where its login comes from included. A connection that nobody
-//! used for a while is closed; a namespace can keep only so many.
+//! Resources share a connection only if all its settings and its credential source are equal. Idle connections are
+//! closed, and each namespace has a limit.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -22,28 +22,28 @@ use crate::error::Error;
 use crate::metrics::Metrics;
 use crate::nats::session::{Listener, Server, Session};
 
-/// How long a connection stays that nobody uses.
+/// How long an unused connection stays open.
 const IDLE_MAX: Duration = Duration::from_secs(300);
 /// Connections that come from one namespace.
 const PER_NAMESPACE_MAX: usize = 16;
-/// How long facts about an account are believed.
+/// How long an account's usage and limits are cached.
 const ACCOUNT_AGE_MAX: Duration = Duration::from_secs(60);
-/// How long a list is believed, apart from what is told meanwhile.
+/// How long a listing is cached. Advisories invalidate single entries sooner.
 const LIST_AGE_MAX: Duration = Duration::from_secs(30);
-/// With fewer objects than this each asks for itself.
+/// With fewer resources than this, each is fetched on its own.
 const LIST_OBJECTS_MIN: usize = 8;
-/// Streams whose consumers are asked for at the same time. All passes of a connection wait for its list, which takes a round trip for each
-/// stream.
+/// The most concurrent consumer listings. Every reconcile on the connection waits for the listing, which takes a round
+/// trip per stream.
 const LISTS_AT_A_TIME: usize = 16;
-/// Names told to have changed at most; beyond, the whole list counts as old.
+/// The most invalidated entries. Beyond that, the whole listing is invalid.
 const CHANGED_MAX: usize = 4096;
 
-/// What a connection told.
+/// A notification from a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Notification {
-    /// It is there, again or for the first time.
+    /// It has connected or reconnected.
     Up,
-    /// A stream or consumer came, went or changed.
+    /// A stream or consumer was created, updated or deleted.
     Changed(Target),
     /// A stream has more or fewer consumers.
     Counted(String),
@@ -51,7 +51,7 @@ pub enum Notification {
 
 /// A shared connection.
 pub struct Shared {
-    /// Identity.
+    /// The key by which it is shared.
     pub key: Key,
     home: String,
     prefix: String,
@@ -62,7 +62,7 @@ pub struct Shared {
     seen: Arc<tokio::sync::Mutex<Seen>>,
 }
 
-/// When what was told to have changed, and neither looked at nor in a list that began later.
+/// When each entry was invalidated, until it is fetched or listed again.
 #[derive(Default)]
 struct Changed {
     names: HashMap<Target, Instant>,
@@ -79,13 +79,13 @@ impl Changed {
         }
     }
 
-    /// Drops what somebody has seen who asked at that time.
+    /// Clears the invalidations that a request sent at this time has covered.
     fn listed(&mut self, asked: Instant) {
         self.names.retain(|_, at| *at >= asked);
         self.everything = self.everything.filter(|at| *at >= asked);
     }
 
-    /// The same for one of them.
+    /// The same for one entry.
     fn mark_fetched(&mut self, target: &Target, asked: Instant) {
         if self.names.get(target).is_some_and(|at| *at < asked) {
             self.names.remove(target);
@@ -93,7 +93,7 @@ impl Changed {
     }
 }
 
-/// What the last list showed of streams and consumers that objects manage.
+/// The managed streams and consumers from the last listing.
 #[derive(Default)]
 struct Seen {
     at: Option<Instant>,
@@ -102,7 +102,7 @@ struct Seen {
 }
 
 impl Seen {
-    /// Notes a newer look, if there is a list at all: without one everything is asked for each time.
+    /// Updates an entry of the listing, if there is one.
     fn note(&mut self, target: &Target, found: Option<&Found>) {
         match found.filter(|_| self.at.is_some()) {
             Some(found) => self.found.insert(target.clone(), found.clone()),
@@ -111,7 +111,8 @@ impl Seen {
     }
 }
 
-/// Takes note of what concerns somebody. Of streams and consumers that nobody manages there may be any number.
+/// Forwards the advisories about managed streams and consumers. Unmanaged ones are ignored, because their number is
+/// unbounded.
 struct Ears {
     key: Key,
     index: Arc<Index>,
@@ -120,7 +121,7 @@ struct Ears {
 }
 
 impl Ears {
-    /// A full queue loses the event; what it would have told is found by the next look.
+    /// A full queue drops the notification, and the next periodic reconcile finds the change.
     fn notify(&self, notification: Notification) {
         let _ = self.events.try_send((self.key, notification));
     }
@@ -156,7 +157,7 @@ pub struct Pool {
 }
 
 impl Pool {
-    /// A pool without connections. What they tell of the objects of `index` goes to `events`.
+    /// An empty pool. Notifications about the resources in `index` go to `events`.
     #[must_use]
     pub fn new(index: Arc<Index>, events: mpsc::Sender<(Key, Notification)>) -> Self {
         Self { entries: Mutex::default(), index, events }
@@ -248,7 +249,7 @@ impl Shared {
         Ok(self.session.server().await?)
     }
 
-    /// The name of the server whose own JetStream answers here, if it is the one at the other end.
+    /// The connected server's name, if its own JetStream answers the requests.
     #[must_use]
     pub fn answering<'a>(&self, server: &'a Server) -> Option<&'a str> {
         let own = [api_prefix(""), api_prefix(&server.domain)].contains(&self.prefix);
@@ -258,7 +259,7 @@ impl Shared {
     /// Use and limits of the account, not older than a minute.
     ///
     /// # Errors
-    /// When the server does not answer, or refuses.
+    /// If the request fails.
     pub async fn account(&self, js: &Js<'_>) -> Result<AccountStats, Problem> {
         if let Some((at, stats)) = &*self.account.lock()
             && at.elapsed() < ACCOUNT_AGE_MAX
@@ -270,11 +271,11 @@ impl Shared {
         Ok(stats)
     }
 
-    /// A stream or consumer as it was seen lately; asked for when it was told to have changed, or was not seen, or is to be looked at `now`.
-    /// Then it does not wait for a list that is being read.
+    /// A stream or consumer from the cached listing. It is fetched instead, without waiting for a listing, if `now` is
+    /// set or its entry is missing or invalid.
     ///
     /// # Errors
-    /// When the server does not answer, or refuses.
+    /// If the request fails.
     pub async fn fetch(
         self: &Arc<Self>,
         js: &Js<'_>,
@@ -298,18 +299,18 @@ impl Shared {
                 seen.note(target, found.as_ref());
                 self.changed.lock().mark_fetched(target, asked);
             }
-            // Of it there is only what a list had before.
+            // The cached entry is outdated.
             _ => self.wrote(target),
         }
         found
     }
 
-    /// What this operator just wrote is no longer as it was seen.
+    /// Invalidates the entry after the operator has changed it.
     pub fn wrote(&self, target: &Target) {
         self.changed.lock().note(target.clone());
     }
 
-    /// The last list; when it is old, a new one of what objects manage. A user who may not list is asked one by one.
+    /// The cached listing, refreshed if it is old. For a user who may not list, it stays empty.
     async fn refreshed(
         self: &Arc<Self>,
         js: &Js<'_>,
@@ -328,7 +329,7 @@ impl Shared {
         }
         let (shared, metrics, timeout) = (Arc::clone(self), js.metrics.clone(), js.timeout);
         let assets = index.assets(self.key);
-        // A task of its own: it takes a round trip for each stream, which may be longer than the pass lasts that happens to need it.
+        // A separate task, because the listing can take longer than the reconcile that needs it.
         let task =
             tokio::spawn(async move { shared.read(seen, &shared.js(timeout, &metrics), &assets).await });
         task.await.unwrap_or(Err(Problem::Operator(Error::Panicked)))

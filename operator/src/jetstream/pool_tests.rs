@@ -144,7 +144,7 @@ async fn what_is_told_of_waits_for_no_list_and_is_not_forgotten_because_of_one()
     heard(Notification::Up).await;
     changed(1);
     heard(update(1)).await;
-    // The pass that asked for the list ends before it is there.
+    // The reconcile that asked for the list ends before it is there.
     let mut first = Box::pin(fetch(0, false));
     tokio::select! {
         () = &mut first => panic!("without a list"),

@@ -1,4 +1,4 @@
-//! One pass over a stream, consumer or bucket: observe, decide, take one step, report.
+//! One reconcile of a stream, consumer or bucket: observe, plan, apply one step, report.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -32,15 +32,15 @@ use super::state::{State, label};
 use crate::connection::problem::Problem;
 use crate::error::Error;
 
-/// Longest time of a pass.
+/// The deadline of a reconcile.
 const RECONCILE_DEADLINE: Duration = Duration::from_secs(30);
-/// Longest wait for a turn when too many passes over objects of one namespace are under way; whose turn it is is woken, so this is for
-/// wake-ups that were lost.
+/// The requeue delay while a namespace has no free slot. A freed slot triggers the next reconcile, so this only covers
+/// lost triggers.
 const CROWDED_PAUSE: Duration = Duration::from_secs(60);
-/// Entry from the controller.
+/// Reconciles one object.
 ///
 /// # Errors
-/// When the API server is in the way, or a test stops the operator.
+/// If a Kubernetes request fails, or a test stops the operator.
 pub async fn reconcile<K: Asset>(object: Arc<K>, state: Arc<State>) -> Result<Action, Error> {
     let started = Instant::now();
     let result = Box::pin(run(object.as_ref(), &state)).await;
@@ -48,7 +48,7 @@ pub async fn reconcile<K: Asset>(object: Arc<K>, state: Arc<State>) -> Result<Ac
     result
 }
 
-/// What to do after a pass that the API server ended.
+/// The controller's error policy: requeue with backoff.
 #[must_use]
 #[expect(clippy::needless_pass_by_value, reason = "the controller hands over its own reference")]
 pub fn after_error<K: Asset>(object: Arc<K>, error: &Error, state: Arc<State>) -> Action {
@@ -93,7 +93,7 @@ async fn run<K: Asset>(object: &K, state: &State) -> Result<Action, Error> {
         let writer = &state.context.writer;
         match writer.set_finalizer_of(object, K::FINALIZER, FIELD_MANAGER, true).await {
             Ok(is_new) => reconciler.confirmed = is_new.then(Instant::now),
-            // The watch has not brought the newest object yet; it will.
+            // The cached object is outdated, and the watch will deliver the new one.
             Err(error) if is_conflict(&error) => return Ok(Action::requeue(NEXT_STEP)),
             Err(error) => return Err(error),
         }
@@ -119,7 +119,7 @@ async fn run<K: Asset>(object: &K, state: &State) -> Result<Action, Error> {
     }
 }
 
-/// Whether the server was not seen, or was brought into a state that cannot stay.
+/// Whether the server was unreachable, or a recreation is half done.
 fn is_unfinished(result: &Result<Decision, Problem>) -> bool {
     match result {
         Ok(decision) => decision.outcome == RECREATED,
@@ -131,7 +131,7 @@ fn is_conflict(error: &Error) -> bool {
     matches!(error, Error::Kube(kube::Error::Api(status)) if status.code == 409)
 }
 
-/// Looks, decides and takes one step.
+/// Connects, plans and applies one step.
 async fn advance<K: Asset>(
     reconciler: &Reconciler<'_, K>,
     status: &mut K::Status,
@@ -152,7 +152,7 @@ async fn advance<K: Asset>(
     result
 }
 
-/// Looks at what is there and takes a step towards what should be.
+/// Compares the server with the spec and applies one step.
 async fn compare<K: Asset>(
     reconciler: &Reconciler<'_, K>,
     site: &Site<'_>,
@@ -192,7 +192,7 @@ async fn compare<K: Asset>(
     }
 }
 
-/// Decides about a stream, takes one step, and sees whether the server's answer leaves anything to do.
+/// Plans and applies one step for a stream, then checks whether the response leaves anything to do.
 async fn advance_stream<K: Asset>(
     reconciler: &Reconciler<'_, K>,
     site: &Site<'_>,
@@ -217,10 +217,10 @@ fn stream_of(found: Option<&Found>) -> Option<&StreamInfo> {
     }
 }
 
-/// What a consumer should be.
+/// The desired state of a consumer.
 struct ConsumerGoal<'a> {
     asked: &'a DesiredConsumer,
-    /// With what its stream fills in.
+    /// The configuration with the stream's defaults.
     completed: &'a ConsumerConfig,
     stream: &'a StreamConfig,
 }
@@ -286,13 +286,13 @@ fn check_level(needed: i64, offered: i64) -> Result<(), Problem> {
     ))
 }
 
-/// Options beyond the reference that other servers drop without a word.
+/// Myelin's extensions, which nats-server silently drops.
 const OWN_OPTIONS: [(&str, &str); 2] = [
     ("dead_letter_subject", "deadLetterSubject"),
     ("max_ack_pending_per_subject", "maxAckPendingPerSubject"),
 ];
 
-/// A consumer without an option that was asked for is not what was asked for.
+/// Fails if the server dropped one of those extensions.
 fn check_kept(kept: &[Change]) -> Result<(), Problem> {
     let dropped = OWN_OPTIONS.iter().find(|(wire, _)| kept.iter().any(|change| change.field == *wire));
     match dropped {
@@ -304,7 +304,7 @@ fn check_kept(kept: &[Change]) -> Result<(), Problem> {
     }
 }
 
-/// A hash of what is asked for, to tell a changed spec from a change by others.
+/// The hash of the desired configuration, which tells a spec change from drift.
 fn hash(config: &impl serde::Serialize) -> String {
     let text = serde_json::to_vec(&fields(config)).unwrap_or_default();
     crate::digest::hex(&Sha256::digest(text)[..8])

@@ -24,19 +24,19 @@ use crate::connection::problem::Problem;
 use crate::connection::resolver::Key;
 use crate::error::Error;
 
-/// Pause after a pass that only somebody's change can help.
+/// The requeue delay of a stalled resource.
 const STALLED_PAUSE: Duration = Duration::from_secs(300);
-/// Longest pause while servers or a stream are waited for; what is waited for wakes the pass as well.
+/// The longest requeue delay while waiting for servers or a stream. Their arrival triggers a reconcile too.
 const WAITING_PAUSE: Duration = Duration::from_secs(60);
-/// How long it is believed that the object is as the API server confirmed it.
+/// How long a confirmation that the object is current lasts.
 const CONFIRMED_AGE_MAX: Duration = Duration::from_secs(2);
 /// Pause before the next step when there is one.
 pub(super) const NEXT_STEP: Duration = Duration::from_millis(200);
 
-/// Something was deleted and has to be made anew.
+/// The outcome after the deletion that begins a recreation.
 pub(super) const RECREATED: Outcome = Outcome::Done(Reason::Recreated);
 
-/// What a pass works on.
+/// The input of one reconcile.
 pub struct Reconciler<'a, K: Asset> {
     /// The object.
     pub object: &'a K,
@@ -44,13 +44,13 @@ pub struct Reconciler<'a, K: Asset> {
     pub key: ObjectKey,
     /// Its uid.
     pub uid: String,
-    /// Shared by all passes.
+    /// Shared by all reconciles.
     pub state: &'a State,
-    /// What stands against writing.
+    /// The reasons not to write to the server.
     pub read_only: ReadOnly,
-    /// When the pass began.
+    /// When the reconcile began.
     pub now: Timestamp,
-    /// When the API server last confirmed that the object is as it is here.
+    /// When the API server last confirmed that the object is current.
     pub confirmed: Option<Instant>,
     /// Whether to query the server instead of using a cached listing.
     pub bypass_cache: bool,
@@ -66,14 +66,14 @@ impl<K: Asset> Reconciler<'_, K> {
     /// Names on the server.
     ///
     /// # Errors
-    /// When they are no names.
+    /// If a name is missing or invalid.
     pub fn target(&self) -> Result<Target, Problem> {
         self.object.target().ok_or_else(|| {
             Problem::stalled(Reason::InvalidSpec, "the stream or consumer name is missing or invalid")
         })
     }
 
-    /// The connection of the object, and how long its answers are waited for. Notes what the object depends on.
+    /// The resource's connection and request timeout. Records its dependencies in the index.
     ///
     /// # Errors
     /// When something is missing or not allowed.
@@ -87,7 +87,7 @@ impl<K: Asset> Reconciler<'_, K> {
         Ok((shared, connection.request_timeout))
     }
 
-    /// Keeps the index up to date. The connection of before stays known when there is none now: its end may still need it.
+    /// Updates the index. If resolving failed, the previous connection is kept, because the finalizer may need it.
     fn note(&self, target: &Target, session: Option<Key>, depends: Vec<Dependency>) {
         let named = self.named();
         let mut all = depends;
@@ -98,7 +98,7 @@ impl<K: Asset> Reconciler<'_, K> {
         self.state.index.record(&self.key, entry);
     }
 
-    /// What the spec itself names.
+    /// The objects that the spec refers to directly.
     fn named(&self) -> Vec<Dependency> {
         use crate::connection::dependency::Dependency;
         let (options, own) = (self.object.options(), &self.key.namespace);
@@ -117,7 +117,7 @@ impl<K: Asset> Reconciler<'_, K> {
         named
     }
 
-    /// The mark of the object; `None` when marks are switched off.
+    /// The resource's owner mark; `None` if marks are disabled.
     ///
     /// # Errors
     /// When the API server does not answer.
@@ -134,8 +134,8 @@ impl<K: Asset> Reconciler<'_, K> {
         }))
     }
 
-    /// Whether the object is gone whose mark was found. Only who is named with its uid counts, so a server that makes marks up learns nothing
-    /// about other namespaces; who may not be asked for counts as being there.
+    /// Whether the resource named in the stream's owner mark is gone. The uid must match, so a forged mark reveals
+    /// nothing about other namespaces. An owner that cannot be read counts as existing.
     async fn is_abandoned(&self, mark: &Mark, found: &Found) -> Result<bool, Problem> {
         let Some(owner) = found.metadata().and_then(|metadata| mark.other_here(metadata)) else {
             return Ok(false);
@@ -187,11 +187,11 @@ impl<K: Asset> Reconciler<'_, K> {
         })
     }
 
-    /// Looks once more at the object before something is written to a server, unless it was confirmed a moment ago: what was decided on
-    /// must still be what is asked for.
+    /// Checks, before a write to a server, that the resource has not changed since the plan was made. A recent
+    /// confirmation is reused.
     ///
     /// # Errors
-    /// [`Problem::Outdated`] when it is not.
+    /// [`Problem::Outdated`] if it has changed.
     pub async fn confirm(&self) -> Result<(), Problem> {
         if self.confirmed.is_none_or(|at| at.elapsed() > CONFIRMED_AGE_MAX) {
             self.compare_with_live().await?;
@@ -216,7 +216,7 @@ impl<K: Asset> Reconciler<'_, K> {
         Ok(())
     }
 
-    /// Writes the status if it changed, publishes events, and says when to look again.
+    /// Writes the status if it changed, publishes events, and schedules the next reconcile.
     pub(super) async fn report(
         &self,
         mut status: K::Status,
@@ -225,7 +225,7 @@ impl<K: Asset> Reconciler<'_, K> {
     ) -> Result<Action, Error> {
         let before = self.status();
         if let Some(target) = self.object.target() {
-            // What could not be seen stays as it was last seen.
+            // After a failure, the status keeps its last known values.
             if result.is_ok() || found.is_some() {
                 status.observe(&target, found);
             }
@@ -271,7 +271,7 @@ impl<K: Asset> Reconciler<'_, K> {
         Ok(self.next(result))
     }
 
-    /// Writes a status that differs from the last one. One that differs in numbers only has to wait for its turn.
+    /// Writes a changed status. A change of counters alone is rate-limited.
     pub async fn write(&self, before: &K::Status, status: &K::Status) -> Result<(), Error> {
         if before == status {
             return Ok(());
@@ -297,7 +297,7 @@ impl<K: Asset> Reconciler<'_, K> {
         Ok(())
     }
 
-    /// When to look again.
+    /// Schedules the next reconcile.
     fn next(&self, result: &Result<Decision, Problem>) -> Action {
         let name = label(&self.key);
         let interval = self.state.context.settings.sync_interval.mul_f64(rand::random_range(0.8..1.2));
@@ -325,7 +325,7 @@ impl<K: Asset> Reconciler<'_, K> {
         }
     }
 
-    /// Whether the object asks for nothing but looks.
+    /// Whether the resource has `mode: Observe`.
     #[must_use]
     pub fn is_observe_only(&self) -> bool {
         self.object.options().mode == Mode::Observe
@@ -337,8 +337,7 @@ pub(super) fn is_converging(reason: Reason) -> bool {
     matches!(reason, Reason::ReplicasLagging | Reason::NoLeader)
 }
 
-/// Pause while servers or a stream are waited for: the backoff of the object, up to a bound, so that an outage of whatever length is
-/// over soon after it ended.
+/// Caps the backoff while waiting for servers or a stream, so that recovery is prompt after a long outage.
 fn waiting(backoff: Duration) -> Duration {
     backoff.min(WAITING_PAUSE)
 }

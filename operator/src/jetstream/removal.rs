@@ -1,4 +1,4 @@
-//! The end of an object: what becomes of what it managed, and when its finalizer goes.
+//! The finalizer: deletes or retains the stream or consumer of a deleted resource.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,28 +25,27 @@ use crate::connection::problem::Problem;
 use crate::error::Error;
 use crate::events;
 
-/// Longest time to wait for an answer of a connection that was left over.
+/// The request timeout on a connection whose Account or Secret is gone.
 const LEFTOVER_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a namespace that ends waits for a server that does not answer.
+/// How long a terminating namespace waits for an unreachable server.
 const NAMESPACE_PATIENCE: Duration = Duration::from_secs(1800);
-/// How long the end waits for a server on which nothing is to be deleted, only to take off the mark.
+/// How long to wait for an unreachable server just to remove the owner mark.
 const RETAIN_PATIENCE: Duration = Duration::from_secs(30);
-/// Reason of an end that its own policy forbids.
-/// Longest pause between tries.
+/// The longest pause between attempts.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 
-/// What became of the end.
+/// The result of one attempt.
 enum End {
-    /// The finalizer may go; what to tell about it.
+    /// The finalizer can be removed, with this event.
     Released(EventType, &'static str, String),
-    /// Not yet.
+    /// The deletion has to wait.
     Waits(Problem),
 }
 
-/// A pass over an object that is being deleted.
+/// Reconciles a resource that is being deleted.
 ///
 /// # Errors
-/// When the API server is in the way, or a test stops the operator.
+/// If a Kubernetes request fails, or a test stops the operator.
 pub async fn run<K: Asset>(reconciler: &Reconciler<'_, K>) -> Result<Action, Error> {
     if !reconciler.object.finalizers().iter().any(|finalizer| finalizer == K::FINALIZER) {
         reconciler.state.forget(&reconciler.key, &reconciler.uid);
@@ -89,7 +88,7 @@ pub async fn run<K: Asset>(reconciler: &Reconciler<'_, K>) -> Result<Action, Err
     }
 }
 
-/// Decides and acts. An error says why it could not.
+/// Plans and applies the deletion.
 async fn end<K: Asset>(reconciler: &Reconciler<'_, K>) -> Result<End, Problem> {
     let Some(target) = reconciler.object.target() else {
         return Ok(End::Released(
@@ -103,7 +102,7 @@ async fn end<K: Asset>(reconciler: &Reconciler<'_, K>) -> Result<End, Problem> {
     let (metadata, is_empty) = match (fetch(&js, &target).await, missing) {
         (Ok(Some((metadata, is_empty))), _) => (Some(metadata), is_empty),
         (Ok(None), _) => (None, true),
-        // What was left over leads nowhere: what counts is why it was needed.
+        // If the leftover connection fails too, the missing object is the cause to report.
         (Err(_), Some(missing)) => return Err(missing),
         (Err(problem), None) => return Err(problem),
     };
@@ -153,7 +152,7 @@ async fn end<K: Asset>(reconciler: &Reconciler<'_, K>) -> Result<End, Problem> {
     }
 }
 
-/// The connection of the object. When what it was made from is gone, the one that is left over, and what is missing.
+/// The resource's connection. If its Account or Secret is gone, the connection that is still open, with that problem.
 async fn connect<K: Asset>(
     reconciler: &Reconciler<'_, K>,
     target: &Target,
@@ -180,7 +179,7 @@ async fn connect<K: Asset>(
     }
 }
 
-/// Whether what is managed stays when the object goes.
+/// Whether the stream or consumer outlives the resource.
 fn is_retained<K: Asset>(reconciler: &Reconciler<'_, K>) -> bool {
     let default = reconciler.state.context.settings.default_deletion_policy;
     reconciler.object.options().deletion(default) == DeletionPolicy::Retain
@@ -188,7 +187,7 @@ fn is_retained<K: Asset>(reconciler: &Reconciler<'_, K>) -> bool {
 
 type Metadata = std::collections::BTreeMap<String, String>;
 
-/// What is there: its metadata, and whether it is empty.
+/// The metadata on the server, and whether the stream or consumer is empty.
 async fn fetch(js: &Js<'_>, target: &Target) -> Result<Option<(Metadata, bool)>, Problem> {
     Ok(target.fetch(js).await?.map(|found| match found {
         Found::Stream(info) => (info.config.metadata, info.state.messages == 0),
@@ -199,7 +198,7 @@ async fn fetch(js: &Js<'_>, target: &Target) -> Result<Option<(Metadata, bool)>,
     }))
 }
 
-/// Takes off the mark, and nothing else.
+/// Removes the owner mark and changes nothing else.
 async fn unmark(js: &Js<'_>, target: &Target) -> Result<(), Problem> {
     let without_mark = |mut config: serde_json::Map<String, Value>| {
         if let Some(Value::Object(metadata)) = config.get_mut("metadata") {
@@ -228,7 +227,7 @@ async fn delete(js: &Js<'_>, shared: &Shared, target: &Target) -> Result<(), Pro
     }
 }
 
-/// What cannot be reached any more must not hold up the end for ever.
+/// Releases the finalizer if the server can no longer be reached for a lasting reason.
 async fn give_up<K: Asset>(reconciler: &Reconciler<'_, K>, problem: Problem) -> Result<End, Error> {
     let release = |note: String| Ok(End::Released(EventType::Warning, "Retained", note));
     let status = reconciler.status();
@@ -280,7 +279,7 @@ async fn namespace_is_ending<K: Asset>(reconciler: &Reconciler<'_, K>) -> Result
     }
 }
 
-/// Says what the end waits for.
+/// Reports why the deletion waits.
 async fn wait<K: Asset>(reconciler: &Reconciler<'_, K>, problem: &Problem) -> Result<Action, Error> {
     let before = reconciler.status();
     let mut status = before.clone();

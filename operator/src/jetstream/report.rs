@@ -1,4 +1,4 @@
-//! What a pass found out, as conditions, a status and events. Pure apart from the writing at the end.
+//! The conditions and events of JetStream resources. Pure.
 
 use crd::conditions::{self, ConditionType, Finding, Reason, Status as ConditionStatus, finding};
 use crd::jetstream::options::Mode;
@@ -17,47 +17,47 @@ const CHANGES_MAX: usize = 32;
 /// A mirror or source is behind when it lacks more messages than this.
 const LAG_MAX: u64 = 10_000;
 
-/// What a pass decided, without the configurations.
+/// The summary of a plan, for the status.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Decision {
     /// One word for the status.
     pub action: &'static str,
-    /// Why.
+    /// Its failure.
     pub reason: String,
     /// Fields that differ.
     pub changes: Vec<String>,
-    /// What came of it.
+    /// Its result.
     pub outcome: Outcome,
-    /// The step that was taken, for an event of its own: the conditions may say at once that nothing is left to do.
+    /// The applied step. It gets its own event, because the conditions may already say `InSync`.
     pub applied: Option<Applied>,
 }
 
 /// A step that was taken.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Applied {
-    /// What it is called: `Created`, `Updated` and the like.
+    /// Its reason, such as `Created` or `Updated`.
     pub name: Reason,
     /// Why, and what differed.
     pub note: String,
 }
 
-/// What came of a decision.
+/// The result of a plan.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// It is as it should be.
+    /// The server matches the spec.
     InSync,
     /// It was written to the server.
     Done(Reason),
-    /// It would be written, and something stands against that.
+    /// A step is pending, but the resource is read-only.
     Held(Reason),
-    /// It differs and is left so; false when it is not there at all.
+    /// The drift was left. False if the stream or consumer is missing.
     Left(bool),
-    /// Somebody has to change something.
+    /// The user has to change something.
     Refused(Reason),
 }
 
 impl Decision {
-    /// What a plan says, before anything came of it.
+    /// The decision for a plan that has not been applied.
     #[must_use]
     pub fn of<C>(plan: &super::plan::Plan<C>, exists: bool) -> Self {
         let outcome = match plan.step {
@@ -75,7 +75,7 @@ impl Decision {
         }
     }
 
-    /// What a plan says whose step was taken.
+    /// The decision for a plan that was applied.
     #[must_use]
     pub fn done<C>(plan: &super::plan::Plan<C>, name: Reason) -> Self {
         let planned = Self::of(plan, true);
@@ -83,15 +83,14 @@ impl Decision {
         Self { outcome: Outcome::Done(name), applied: Some(applied), ..planned }
     }
 
-    /// Compares once more after a step, with what the server answered. When nothing is left to do that is reported at once, and not by
-    /// another pass with another write.
+    /// Takes over the plan for the server's response. If that is in sync, the status says so without another reconcile.
     pub fn settle<C>(&mut self, next: &super::plan::Plan<C>) {
         if matches!(next.step, Step::Nothing) {
             *self = Self { applied: self.applied.take(), ..Self::of(next, true) };
         }
     }
 
-    /// Why, and what differs.
+    /// The reason and the changed fields.
     fn text(&self) -> String {
         if self.changes.is_empty() {
             return self.reason.clone();
@@ -99,14 +98,14 @@ impl Decision {
         format!("{}: {}", self.reason, self.changes.join(", "))
     }
 
-    /// What to tell people about the step that was taken.
+    /// The event for the applied step.
     #[must_use]
     pub fn event(&self) -> Option<Event> {
         let applied = self.applied.as_ref()?;
         Some(events::event(EventType::Normal, applied.name, ConditionType::Synced, applied.note.clone()))
     }
 
-    /// As the status shows it; nothing when there is nothing to do.
+    /// The value of `status.plan`; `None` if nothing is pending.
     #[must_use]
     pub fn shown(&self) -> Option<Shown> {
         let nothing = matches!(self.outcome, Outcome::InSync | Outcome::Done(_));
@@ -118,19 +117,19 @@ impl Decision {
     }
 }
 
-/// What stands against writing.
+/// The reasons not to write to the server.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ReadOnly {
     /// The annotation that pauses.
     pub paused: bool,
     /// The annotation for a dry run.
     pub dry_run: bool,
-    /// The mode that only looks.
+    /// `mode: Observe`.
     pub observe: bool,
 }
 
 impl ReadOnly {
-    /// Nothing is written.
+    /// Whether any of them applies.
     #[must_use]
     pub const fn any(self) -> bool {
         self.paused || self.dry_run || self.observe
@@ -148,7 +147,7 @@ impl ReadOnly {
     }
 }
 
-/// A server as statuses show it.
+/// The value of `status.server`.
 #[must_use]
 pub fn server_status(server: &session::Server, api_level: i64) -> Server {
     let short = |text: &str| text.chars().filter(|c| !c.is_control()).take(100).collect();
@@ -160,7 +159,7 @@ pub fn server_status(server: &session::Server, api_level: i64) -> Server {
     }
 }
 
-/// All conditions after a pass over an object that is not being deleted.
+/// All conditions after a reconcile of an object that is not being deleted.
 #[must_use]
 pub fn findings(
     result: &Result<Decision, Problem>,
@@ -210,7 +209,7 @@ pub fn keep_data_loss(findings: &mut Vec<Finding>, old: &[Condition], acknowledg
     findings.push(finding(ConditionType::DataLost, true, reason, &old.message));
 }
 
-/// The one that other controllers of these kinds have: its reason is what lists show.
+/// `Ready`, as in NACK. Its reason is the `STATE` column.
 fn ready(result: &Result<Decision, Problem>, found: Option<&Found>) -> Finding {
     match result {
         Err(problem) => finding(ConditionType::Ready, false, Reason::Errored, problem.to_string()),
@@ -367,7 +366,7 @@ fn healthy(result: &Result<Decision, Problem>, found: Option<&Found>) -> Finding
     finding(ConditionType::Healthy, true, Reason::Healthy, "all replicas are current")
 }
 
-/// Conditions of an object that is being deleted and cannot go yet.
+/// The conditions of a resource whose deletion is blocked.
 #[must_use]
 pub fn deleting(problem: &Problem) -> Vec<Finding> {
     vec![
@@ -380,7 +379,7 @@ pub fn deleting(problem: &Problem) -> Vec<Finding> {
     ]
 }
 
-/// What to tell people when a condition changed.
+/// The event for a changed condition, if it deserves one.
 #[must_use]
 pub fn event_of(old: Option<&Condition>, changed: &Finding) -> Option<Event> {
     let holds = changed.status == ConditionStatus::True;
@@ -406,8 +405,7 @@ pub fn event_of(old: Option<&Condition>, changed: &Finding) -> Option<Event> {
     }
 }
 
-/// What became of a change that somebody made on the server, if an event is about one. What an object had and has to be made again was deleted
-/// by hand.
+/// The result label of the drift metric for an event. Creating a stream that existed before counts as corrected drift.
 #[must_use]
 pub fn drift_of(event: &str, existed: bool) -> Option<&'static str> {
     match Reason::parse(event)? {
@@ -418,7 +416,7 @@ pub fn drift_of(event: &str, existed: bool) -> Option<&'static str> {
     }
 }
 
-/// What to tell people when somebody else writes the status of an object.
+/// The warning that another controller writes the same status.
 #[must_use]
 pub fn other_controller_event(other: &str) -> Event {
     let text = format!(
@@ -435,7 +433,7 @@ pub fn merge(
     now: k8s_openapi::jiff::Timestamp,
 ) -> Vec<Event> {
     let old = conditions.clone();
-    // To whole seconds, as the API server keeps it: else what is remembered would never equal what is read.
+    // The API server stores whole seconds, and the cached status must equal the stored one.
     let now = k8s_openapi::jiff::Timestamp::from_second(now.as_second()).unwrap_or(now);
     let changed = conditions::merge(
         conditions,
@@ -480,7 +478,7 @@ mod tests {
         Found::Stream(Box::new(info))
     }
 
-    /// The conditions of a pass must contain all of these.
+    /// The conditions of a reconcile must contain all of these.
     fn expect(result: Result<Decision, Problem>, found: Option<&Found>, expected: &[&str]) {
         let found = words(&result, found);
         for word in expected {

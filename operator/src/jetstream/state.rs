@@ -1,4 +1,5 @@
-//! What all passes share: connections, what depends on what, and memory that may be lost at any time.
+//! The state that the JetStream controllers share: connections, the dependency index, caches and the per-namespace
+//! queues.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
@@ -26,38 +27,39 @@ use crate::connection::resolver::{Connection, Key, Resolver};
 use crate::context::Context;
 use crate::kubernetes::writer::Object;
 
-/// How long a resolved connection is believed while nothing that it was made from changes. Labels of namespaces are not watched.
+/// How long a resolved connection is cached if no dependency changes. Namespace labels are not watched.
 const RESOLVED_AGE_MAX: Duration = Duration::from_secs(60);
-/// Resolved connections remembered. Above it the memory is dropped and built again.
+/// The size of the cache of resolved connections, which is cleared when full.
 const RESOLVED_MAX: usize = 10_000;
-/// Objects whose last status is remembered. Above it the memory is dropped and built again.
+/// The size of the status cache, which is cleared when full.
 const MEMORIES_MAX: usize = 100_000;
-/// Wake-ups of one controller that may wait; one that finds no place is made up for by the next regular pass.
+/// The most queued triggers per controller. The next periodic reconcile makes up for a dropped one.
 const WAKE_UPS_MAX: usize = 16_384;
-/// What connections tell that may wait.
+/// The most queued notifications from connections.
 const EVENTS_MAX: usize = 4_096;
-/// Passes of one kind over objects of one namespace at a time.
+/// The most concurrent reconciles per kind and namespace.
 const RECONCILES_PER_NAMESPACE_MAX: usize = 8;
-/// The same for objects of which a server told something: they do not stand behind thousands that are looked at in their turn.
+/// The higher limit for resources named by an advisory, so that they overtake periodic reconciles.
 const NOTIFIED_RECONCILES_MAX: usize = 2 * RECONCILES_PER_NAMESPACE_MAX;
-/// Objects that are woken when a place is free again. A wake-up takes a moment, in which the place would be empty; who comes too late
-/// waits again.
+/// How many waiting resources a freed slot triggers. More than one keeps the slot from staying empty; the others wait
+/// again.
 const WOKEN_PER_PLACE: usize = 3;
-/// Writes of statuses that only have new numbers, in a second.
+/// Status writes per second that change only counters.
 const NUMBERS_PER_SECOND: f64 = 2.0;
-/// The same after a while without any.
+/// The burst of such writes.
 const NUMBERS_AT_ONCE: f64 = 20.0;
 
-/// What is remembered about an object between passes.
+/// The cached state of one resource.
 #[derive(Clone, Debug, Default)]
 pub struct Memory {
-    /// The status as it was last written, which a watch may not have brought yet. As text: a tree takes many times as much.
+    /// The last written status, which the watch may not have delivered yet. JSON text takes far less memory than a
+    /// tree.
     status: Option<Box<str>>,
-    /// What a server left as it was although it took an update, and for which configuration that holds.
+    /// The fields that the server did not change as requested.
     pub kept: Vec<Change>,
     /// Hash of that configuration.
     pub kept_for: String,
-    /// Who else wrote the status.
+    /// Another field manager that wrote the status.
     other: Option<String>,
 }
 
@@ -77,20 +79,20 @@ impl Memory {
 /// Lists objects that use an Account, as `Kind namespace/name`.
 pub type Dependants = Box<dyn Fn(&str, &str) -> Vec<String> + Send + Sync>;
 
-/// Where wake-ups of a kind in a scope go.
+/// The trigger channel of one kind in one scope.
 struct Waker {
     kind: &'static str,
     scope: Option<String>,
     sender: mpsc::Sender<ObjectKey>,
 }
 
-/// Shared by all passes.
+/// Shared by all reconciles.
 pub struct State {
     /// Clients and settings.
     pub context: Arc<Context>,
     /// Connections.
     pub pool: Pool,
-    /// What depends on what.
+    /// The dependency index.
     pub index: Arc<Index>,
     recorder: Recorder,
     resolved: Mutex<HashMap<[u8; 32], (Instant, Connection)>>,
@@ -106,15 +108,15 @@ pub struct State {
 /// A kind and a namespace.
 type Place = (&'static str, String);
 
-/// Passes of one kind over objects of one namespace: how many are under way, and who waits for its turn.
+/// The running and waiting reconciles of one kind in one namespace.
 #[derive(Default)]
 struct Places {
     taken: usize,
-    /// Of whom a server told something since their last pass.
+    /// The resources that an advisory has named since their last reconcile.
     notified: HashSet<String>,
-    /// For a place.
+    /// The resources that wait for a slot.
     waiting: Line,
-    /// For the streams of the namespace to have had theirs.
+    /// The consumers that wait for the namespace's streams.
     behind: Line,
 }
 
@@ -126,7 +128,7 @@ impl Places {
             && self.behind.names.is_empty()
     }
 
-    /// Who may find a place now that one is free.
+    /// The resources to trigger when a slot is freed.
     fn next(&mut self) -> Vec<String> {
         if self.taken < RECONCILES_PER_NAMESPACE_MAX {
             return self.waiting.next(WOKEN_PER_PLACE);
@@ -136,7 +138,7 @@ impl Places {
     }
 }
 
-/// Objects in the order in which they came, each once.
+/// A FIFO queue of distinct resources.
 #[derive(Default)]
 struct Line {
     names: VecDeque<String>,
@@ -151,7 +153,7 @@ impl Line {
         }
     }
 
-    /// Puts one before all others.
+    /// Moves a resource to the front.
     fn push_front(&mut self, name: String) {
         if !self.members.insert(name.clone()) {
             self.names.retain(|waiting| *waiting != name);
@@ -159,7 +161,7 @@ impl Line {
         self.names.push_front(name);
     }
 
-    /// The first ones, so many at most.
+    /// Takes up to this many from the front.
     fn next(&mut self, count: usize) -> Vec<String> {
         let next: Vec<_> = self.names.drain(..count.min(self.names.len())).collect();
         for name in &next {
@@ -169,22 +171,22 @@ impl Line {
     }
 }
 
-/// A place that a pass has; given back when it ends.
+/// A running reconcile's slot, which is freed on drop.
 pub struct Entered<'a> {
     state: &'a State,
     place: Place,
-    /// Name of the object, while the pass owes a look at something that a server told of.
+    /// The resource's name, until the reconcile has handled its advisory.
     owed: Option<String>,
 }
 
 impl Entered<'_> {
-    /// Whether a server told something of the object.
+    /// Whether an advisory named the resource.
     #[must_use]
     pub const fn is_notified(&self) -> bool {
         self.owed.is_some()
     }
 
-    /// The server was looked at and nothing has to follow at once. Without this the next pass over the object comes before the others too.
+    /// Marks the advisory as handled. Otherwise the resource's next reconcile has priority too.
     pub fn mark_fetched(&mut self) {
         self.owed = None;
     }
@@ -231,7 +233,7 @@ impl Drop for Entered<'_> {
 }
 
 impl State {
-    /// A state with nothing remembered, and what its connections will tell.
+    /// An empty state, and the receiver of its connections' notifications.
     #[must_use]
     pub fn new(context: Arc<Context>) -> (Arc<Self>, mpsc::Receiver<(Key, Notification)>) {
         let (events, notifications) = mpsc::channel(EVENTS_MAX);
@@ -257,7 +259,7 @@ impl State {
         (Arc::new(state), notifications)
     }
 
-    /// A place for wake-ups of a kind in a namespace, or in all of them.
+    /// Registers the trigger channel of a kind, for one namespace or all.
     pub fn register(&self, kind: &'static str, scope: Option<String>) -> mpsc::Receiver<ObjectKey> {
         let (sender, receiver) = mpsc::channel(WAKE_UPS_MAX);
         self.wakers.lock().push(Waker { kind, scope, sender });
@@ -278,7 +280,7 @@ impl State {
         all
     }
 
-    /// Wakes passes over objects.
+    /// Triggers reconciles.
     pub fn wake(&self, objects: impl IntoIterator<Item = ObjectKey>) {
         let wakers = self.wakers.lock();
         for object in objects {
@@ -292,17 +294,17 @@ impl State {
         }
     }
 
-    /// Something that connections are made from changed.
+    /// Handles the change of a dependency.
     pub fn changed(&self, dependency: &Dependency) {
         self.resolved.lock().retain(|_, (_, connection)| !connection.depends.contains(dependency));
         self.wake(self.index.of_dependency(dependency));
     }
 
-    /// A connection told something.
+    /// Handles a connection's notification.
     pub fn notify(&self, key: Key, notification: &Notification) {
         let objects = match notification {
             Notification::Up => return self.wake(self.index.of_session(key)),
-            // A number and no more: it comes in its turn.
+            // Only a counter changed, so the reconcile gets no priority.
             Notification::Counted(stream) => return self.wake(self.index.managers_of(key, stream)),
             Notification::Changed(target) => self.index.of(key, target),
         };
@@ -316,7 +318,7 @@ impl State {
         self.wake(objects);
     }
 
-    /// How an object connects, and what was looked at to find out.
+    /// Resolves a resource's connection, and lists the objects that were read for it.
     pub async fn resolve(
         &self,
         namespace: &str,
@@ -340,14 +342,13 @@ impl State {
         (result, resolver.depends)
     }
 
-    /// A place for a pass over an object; `None` when its namespace has as many passes of the kind as it may have, and then the object is
-    /// woken when it is its turn. So one namespace whose servers answer slowly, or never, does not hold up the others, and thousands of
-    /// objects do not ask again and again.
+    /// Takes a slot for a reconcile; `None` if the namespace has none free, in which case the resource is triggered in
+    /// its turn. A namespace with slow servers thus cannot hold up the others.
     ///
-    /// An object of which a server told something comes before the others.
+    /// A resource named by an advisory has priority.
     ///
-    /// A consumer that was never there (`is_new`) lets the streams of its namespace go first, once: else it would find its own missing, and
-    /// say so.
+    /// A new consumer (`is_new`) yields once to its namespace's streams, so that it does not report its stream as
+    /// missing.
     #[must_use]
     pub fn enter(&self, object: &ObjectKey, is_new: bool) -> Option<Entered<'_>> {
         let place = (object.kind, object.namespace.clone());
@@ -376,18 +377,18 @@ impl State {
         Some(Entered { state: self, place, owed: places.notified.take(&object.name) })
     }
 
-    /// Forgets how objects connect that use a connection: its servers may be elsewhere now.
+    /// Drops the cached resolutions for a connection, because its servers may have new addresses.
     pub fn doubt(&self, key: Key) {
         self.resolved.lock().retain(|_, (_, connection)| connection.key != key);
     }
 
-    /// What is remembered about an object.
+    /// The cached state of a resource.
     #[must_use]
     pub fn memory(&self, uid: &str) -> Memory {
         self.memories.lock().get(uid).cloned().unwrap_or_default()
     }
 
-    /// Remembers something about an object.
+    /// Updates the cached state of a resource.
     pub fn remember(&self, uid: &str, change: impl FnOnce(&mut Memory)) {
         let mut memories = self.memories.lock();
         if memories.len() >= MEMORIES_MAX && !memories.contains_key(uid) {
@@ -396,8 +397,8 @@ impl State {
         change(memories.entry(uid.to_owned()).or_default());
     }
 
-    /// Somebody else wrote the status of an object. If it says something else than what was written last, the next pass puts it right and
-    /// tells who it was.
+    /// Records that another controller wrote a status. If it differs from ours, the next reconcile restores it and
+    /// names that controller.
     pub fn disturbed<K: Object>(&self, key: &ObjectKey, object: &K, by: Option<&str>) {
         let uid = object.uid().unwrap_or_default();
         let Some(written) = self.memory(&uid).status::<Value>() else { return };
@@ -409,18 +410,18 @@ impl State {
         self.disturbed.lock().insert(key.clone());
     }
 
-    /// Who else wrote the status of an object, told once.
+    /// The other controller that wrote the status, returned once.
     pub fn take_other_writer(&self, uid: &str) -> Option<String> {
         self.memories.lock().get_mut(uid)?.other.take()
     }
 
-    /// Wakes passes over objects whose status somebody else wrote.
+    /// Triggers reconciles of the resources whose status another controller wrote.
     pub fn wake_disturbed(&self) {
         let objects = std::mem::take(&mut *self.disturbed.lock());
         self.wake(objects);
     }
 
-    /// Forgets one that is gone and has a successor of its name.
+    /// Forgets a deleted resource that has a successor of the same name.
     pub fn forget_status(&self, uid: &str) {
         self.memories.lock().remove(uid);
     }
@@ -441,7 +442,8 @@ impl State {
             self.context.metrics.ready.remove_label_values(&[object.kind, &object.namespace, &object.name]);
     }
 
-    /// Whether a status that only has new numbers may be written now. One that a server told of may take what others have to leave.
+    /// Whether the rate limit allows a status write that changes only counters. Half of the burst is reserved for
+    /// changes that an advisory announced.
     #[must_use]
     pub fn may_write_numbers(&self, notified: bool) -> bool {
         let mut bucket = self.numbers.lock();
@@ -458,8 +460,8 @@ impl State {
         true
     }
 
-    /// Identity of the Kubernetes cluster: the uid of a namespace that lives as long as it does. Who may not read that one takes the
-    /// operator's own.
+    /// The Kubernetes cluster's id: the uid of a permanent namespace, or of the operator's own if that one cannot be
+    /// read.
     ///
     /// # Errors
     /// When the API server does not answer.
@@ -481,7 +483,7 @@ impl State {
         Ok(id.await?)
     }
 
-    /// Publishes an event. One that is lost changes nothing, so it is only logged.
+    /// Publishes an event, and logs a failure.
     pub async fn publish(&self, object: &ObjectReference, event: &Event) {
         if let Err(error) = self.recorder.publish(event, object).await {
             tracing::warn!(%error, reason = event.reason, "failed to publish an event");
@@ -538,7 +540,7 @@ mod tests {
         let stream = |name| state.enter(&object("Stream", "a", name), true);
         let mut places: Vec<_> =
             (0..RECONCILES_PER_NAMESPACE_MAX).map(|name| stream(name).unwrap()).collect();
-        // No stream waits for its turn: those under way are all there are.
+        // No stream is waiting.
         assert!(state.enter(&consumer(0), true).is_some());
         assert!(stream(100).is_none() && stream(101).is_none());
         for name in [1, 2] {
@@ -571,7 +573,7 @@ mod tests {
             }
         }
         assert!(woken.try_recv().is_err());
-        // In their order, each once however often it came, and no more than may find a place soon.
+        // The queue is ordered, has no duplicates, and triggers only a few at a time.
         places.pop();
         for name in late.clone().take(WOKEN_PER_PLACE) {
             assert_eq!(woken.try_recv().unwrap(), of_a(name));
@@ -608,7 +610,7 @@ mod tests {
         let again = state.enter(&of_a(50), true).unwrap();
         assert!(again.is_notified());
         drop(again);
-        // That pass did not come to its end, so the next one owes the same.
+        // That reconcile did not finish, so the next one keeps the priority.
         let mut place = state.enter(&of_a(50), true).unwrap();
         place.mark_fetched();
         places.push(place);
@@ -627,7 +629,7 @@ mod tests {
         notify(200);
         state.forget(&of_a(200), "uid");
         while woken.try_recv().is_ok() {}
-        // One of them is gone while a pass over it is under way.
+        // One of them is gone while a reconcile of it is under way.
         state.forget(&of_a(51), "uid");
         while places.pop().is_some() {
             while let Ok(object) = woken.try_recv() {
@@ -642,7 +644,7 @@ mod tests {
         let state = state();
         let written = |notified| (0..100).filter(|_| state.may_write_numbers(notified)).count();
         assert_eq!([written(false), written(true), written(false)], [10, 10, 0]);
-        // Told ones alone may have all of it, and no more.
+        // Announced changes may use the whole burst, but no more.
         state.numbers.lock().1 = NUMBERS_AT_ONCE * 5.0;
         assert_eq!([written(true), written(true)], [20, 0]);
     }

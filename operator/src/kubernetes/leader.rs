@@ -1,7 +1,7 @@
-//! Leader election on a Lease: at most one process works, a second one waits ready.
+//! Leader election on a Lease.
 //!
-//! A lease counts as free when nobody has renewed it for its whole duration as seen by this process: clocks of
-//! different nodes are never compared.
+//! A Lease expires when this process has seen no renewal for its whole duration, so clocks of different nodes are never
+//! compared.
 //!
 //! Each scope, a controller class with its watched namespaces, has its own Lease. A candidate takes that Lease, then
 //! lists the others, and gives it back if one with an overlapping scope is held. Of two such candidates, at least one
@@ -25,14 +25,14 @@ use crate::error::describe;
 const LEASE: &str = "myelin-operator";
 /// On a Lease: the namespaces that its holder watches, separated by commas; empty for all.
 const WATCH_NAMESPACES: &str = "myelin.dev/watch-namespaces";
-/// How long a silent leader is believed to live.
+/// The lease duration.
 const DURATION: Duration = Duration::from_secs(15);
-/// How long a leader that cannot renew goes on working; shorter than [`DURATION`], so that two never work at once.
+/// The renew deadline. It is shorter than [`DURATION`], so two leaders never overlap.
 const RENEW_DEADLINE: Duration = Duration::from_secs(10);
 /// Pause between attempts.
 const RETRY: Duration = Duration::from_secs(2);
 
-/// What this process last saw in the lease, and when that was new.
+/// The last observed state of a Lease, and when it changed.
 struct Seen {
     holder: String,
     renewed: Option<MicroTime>,
@@ -91,10 +91,10 @@ pub struct Elector {
 }
 
 impl Elector {
-    /// A candidate under the name of its pod. A random part keeps two processes of one name apart.
+    /// A candidate named after its pod, with a random suffix that keeps two processes apart.
     ///
-    /// A lease that the pod with this uid holds goes with the pod: when the operator is uninstalled its rights end
-    /// before it does, so that it cannot clean up itself.
+    /// Makes the pod with this uid own the Lease. An uninstall removes the operator's RBAC rules first, so it cannot
+    /// delete the Lease itself.
     #[must_use]
     pub fn new(client: Client, namespace: &str, pod: &str, uid: Option<&str>) -> Self {
         let owner = uid.map(|uid| OwnerReference {
@@ -220,8 +220,7 @@ impl Elector {
         }
     }
 
-    /// Gives the lease back by removing it: the next leader need not wait, and nothing stays behind when the operator
-    /// is uninstalled. Failing to only costs that wait.
+    /// Releases the Lease by deleting it, so the next leader need not wait. A failure only costs that wait.
     pub async fn release(&mut self) {
         let Ok(Ok(Some(lease))) = timeout(RENEW_DEADLINE, self.api.get_opt(&self.name)).await else {
             return;
@@ -230,7 +229,7 @@ impl Elector {
         if holder != Some(&self.identity) {
             return;
         }
-        // Exactly what was just seen to be ours, never what another candidate took meanwhile.
+        // The precondition keeps a Lease that another candidate has just taken.
         let preconditions =
             Preconditions { uid: lease.metadata.uid, resource_version: lease.metadata.resource_version };
         let parameters = DeleteParams { preconditions: Some(preconditions), ..DeleteParams::default() };
@@ -239,7 +238,7 @@ impl Elector {
         }
     }
 
-    /// One try to take or renew the lease. True when this process holds it now.
+    /// Tries once to acquire or renew the Lease. Returns whether this process holds it.
     async fn attempt(&mut self) -> kube::Result<bool> {
         let Some(lease) = self.api.get_opt(&self.name).await? else {
             let fresh = Lease {
@@ -256,7 +255,7 @@ impl Elector {
         if self.is_held_by_other(&lease) {
             return Ok(false);
         }
-        // The resource version in the object makes this fail when somebody else was faster.
+        // The resource version makes this fail if another candidate was faster.
         let mut claimed = Lease { spec: Some(self.claim(lease.spec.as_ref())), ..lease };
         claimed.metadata.owner_references = self.owner.clone().map(|owner| vec![owner]);
         claimed.annotations_mut().extend(self.scope.annotations());
@@ -294,7 +293,7 @@ impl Elector {
     }
 }
 
-/// A conflict means that another candidate was faster, which is an answer and not a failure.
+/// A conflict means that another candidate won, which is not an error.
 fn won(result: kube::Result<Lease>) -> kube::Result<bool> {
     match result {
         Ok(_) => Ok(true),

@@ -1,11 +1,11 @@
-//! Where the operator looks: everywhere, or in the namespaces it was given.
+//! The namespaces that the operator watches.
 
 use k8s_openapi::NamespaceResourceScope;
 use kube::{Api, Client, Resource};
 
 use crate::settings::Settings;
 
-/// What to watch apart: each namespace that is to be looked after, or all of them at once, which is `None`.
+/// One scope per watched namespace, or a single `None` for all namespaces.
 #[must_use]
 pub fn scopes(settings: &Settings) -> Vec<Option<String>> {
     let namespaces = &settings.watch_namespaces;

@@ -1,4 +1,4 @@
-//! Every write to the API server goes through here: server-side apply under our field manager, nothing else owned.
+//! All writes to the API server. Owned objects use server-side apply with the operator's field manager.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -24,7 +24,8 @@ use crd::{CLUSTER_FINALIZER, CLUSTER_LABEL, FIELD_MANAGER, NatsCluster, NatsClus
 /// How often an apply is repeated because another controller changed the object in between.
 const CONFLICTS_MAX: u32 = 10;
 
-/// Stops the operator before one of its writes. Tests use it to show that every half-done pass is finished by the next.
+/// Stops the operator before one of its writes. Tests use it to show that the next reconcile finishes an interrupted
+/// one.
 #[derive(Debug)]
 pub struct Failpoint {
     writes: AtomicU64,
@@ -38,7 +39,7 @@ impl Failpoint {
         Arc::new(Self { writes: AtomicU64::new(0), stop_before })
     }
 
-    /// Writes that were asked for so far.
+    /// The number of attempted writes.
     #[must_use]
     pub fn writes(&self) -> u64 {
         self.writes.load(Ordering::SeqCst)
@@ -50,7 +51,7 @@ impl Failpoint {
     }
 }
 
-/// An object of a kind that lives in a namespace.
+/// A namespaced Kubernetes resource.
 pub trait Object:
     Resource<DynamicType = (), Scope = NamespaceResourceScope>
     + Clone
@@ -138,7 +139,7 @@ impl Writer {
         Ok(true)
     }
 
-    /// Writes an object only if there is none: generated secrets are never generated twice.
+    /// Creates an object, and fails if it exists, so that generated secrets are never replaced.
     pub async fn create<K: Object>(&self, namespace: &str, object: &K) -> Result<K, Error> {
         self.checkpoint()?;
         let parameters =
@@ -146,7 +147,7 @@ impl Writer {
         Ok(self.api(namespace).create(&parameters, object).await?)
     }
 
-    /// Changes an APIService that leads to us.
+    /// Patches the operator's APIService.
     pub async fn api_service(&self, name: &str, change: &serde_json::Value) -> Result<(), Error> {
         self.checkpoint()?;
         let services: Api<APIService> = Api::all(self.client.clone());
@@ -192,7 +193,7 @@ impl Writer {
         ignore_absence(api.delete(name, &parameters).await)
     }
 
-    /// Removes exactly the StatefulSet that was looked at and leaves its pods and claims, which a new one of the name takes over.
+    /// Deletes this StatefulSet and orphans its pods and PVCs, which its successor adopts.
     pub async fn replace_stateful_set(&self, namespace: &str, live: &StatefulSet) -> Result<(), Error> {
         self.checkpoint()?;
         let parameters = DeleteParams {
@@ -224,7 +225,7 @@ impl Writer {
         Ok(self.api(namespace).patch(name, &parameters, &Patch::Merge(change)).await?)
     }
 
-    /// Asks an object for another number of replicas, by its `scale` subresource.
+    /// Patches an object's `scale` subresource.
     pub async fn scale(
         &self,
         namespace: &str,
@@ -240,7 +241,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Removes exactly the pod that was looked at, never a successor of the same name.
+    /// Deletes the pod with this uid, never a successor of the same name.
     pub async fn delete_pod(&self, namespace: &str, name: &str, uid: &str) -> Result<(), Error> {
         self.checkpoint()?;
         let parameters = DeleteParams {
@@ -268,13 +269,13 @@ impl Writer {
         }
     }
 
-    /// Puts our finalizer on a cluster, or takes it off. Fails when the object changed since it was read.
+    /// Adds or removes the cluster's finalizer. Fails if the object has changed since it was read.
     pub async fn set_finalizer(&self, cluster: &NatsCluster, wanted: bool) -> Result<(), Error> {
         self.set_finalizer_of(cluster, CLUSTER_FINALIZER, FIELD_MANAGER, wanted).await.map(|_| ())
     }
 
-    /// Puts a finalizer on an object, or takes it off. Fails when the object changed since it was read; true when it had not, as the API
-    /// server confirms by taking the change.
+    /// Adds or removes a finalizer. Fails if the object has changed since it was read, so a result of true also
+    /// confirms that it is current.
     pub async fn set_finalizer_of<K: Object>(
         &self,
         object: &K,
@@ -302,13 +303,13 @@ impl Writer {
         }
     }
 
-    /// Reports the status of a cluster.
+    /// Writes the status of a cluster.
     pub async fn status(&self, cluster: &NatsCluster, status: &NatsClusterStatus) -> Result<(), Error> {
         self.status_of(cluster, FIELD_MANAGER, status).await
     }
 
-    /// Reports the status of exactly the object that was looked at, under a field manager of its own. Nothing is written to a
-    /// successor of the same name: its generation may be the same, and it would seem to be done before anyone looked at it.
+    /// Writes the status of the object with this uid. A successor of the same name can have the same generation, and
+    /// would seem reconciled already.
     pub async fn status_of<K: Object>(
         &self,
         object: &K,
@@ -351,7 +352,7 @@ impl Writer {
         ignore_absence(api.patch_status(name, &parameters, &Patch::Merge(change)).await)
     }
 
-    /// Counts a write that goes to a server and not to Kubernetes, so that tests can stop before it as well.
+    /// Counts a write, so that a test can stop the operator before it. Requests that change a NATS server count too.
     ///
     /// # Errors
     /// When a test stops here.
@@ -368,7 +369,7 @@ fn ignore_absence<T>(result: kube::Result<T>) -> Result<(), Error> {
     }
 }
 
-/// Who owns a live object, if that is not who `wanted` says.
+/// The owner of a live object, if it is not the owner of `wanted`.
 fn foreign_owner(live: &ObjectMeta, wanted: &ObjectMeta) -> Option<String> {
     let controller = |meta: &ObjectMeta| {
         meta.owner_references.iter().flatten().find(|owner| owner.controller == Some(true)).cloned()
@@ -378,7 +379,7 @@ fn foreign_owner(live: &ObjectMeta, wanted: &ObjectMeta) -> Option<String> {
     match (controller(live), controller(wanted)) {
         (Some(live), Some(wanted)) if live.uid == wanted.uid => None,
         (Some(live), _) => Some(format!("{} `{}`", live.kind, live.name)),
-        // Without an owner it may be what an earlier cluster of the same name left on purpose.
+        // An earlier cluster of the same name may have retained it.
         (None, _) if cluster(live) == cluster(wanted) => None,
         (None, _) => Some("an unknown owner".to_owned()),
     }

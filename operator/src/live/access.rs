@@ -20,7 +20,7 @@ use crate::objects::files::{self, TlsFiles};
 use crate::objects::identity::Identity;
 use crate::objects::secrets::text;
 
-/// Longest time for one step of a request to a server.
+/// The timeout of each step of a request to a server.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How to reach the servers of one cluster, and as whom.
@@ -89,7 +89,7 @@ impl Access {
         }))
     }
 
-    /// Where one server is; `None` while its pod has no address, or its certificate is unknown.
+    /// How to connect to a server; `None` while its pod has no address, or its certificate is unknown.
     #[must_use]
     pub fn target(&self, server: &Server) -> Option<Target> {
         let ip: IpAddr = server.ip.as_deref()?.parse().ok()?;
@@ -100,7 +100,7 @@ impl Access {
             Some(config) => Some(Tls {
                 config: Arc::clone(config),
                 server_name: Some(ServerName::try_from(self.identity.pod_host(&server.pod)).ok()?),
-                // A process from before encryption was switched on still speaks plainly until it is replaced.
+                // A server that started before TLS was enabled uses plain text until it is replaced.
                 when: if server.restart_hash == self.restart_hash { When::Required } else { When::Expected },
             }),
         };

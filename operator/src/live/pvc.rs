@@ -8,14 +8,14 @@ use crd::nats_cluster::jetstream::Volume;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt;
 
-/// One claim.
+/// A PVC.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Pvc {
-    /// Name of the claim.
+    /// The PVC's name.
     pub name: String,
-    /// Size that is asked for, as written.
+    /// The requested size, as a quantity.
     pub requested: String,
-    /// Size that there is, as written.
+    /// The capacity, as a quantity.
     pub capacity: Option<String>,
     /// `Pending`, `Bound` or `Lost`.
     pub phase: String,
@@ -38,7 +38,7 @@ pub struct Pvc {
 }
 
 impl Pvc {
-    /// Facts of a claim.
+    /// Extracts the relevant fields.
     #[must_use]
     pub fn of(claim: &PersistentVolumeClaim) -> Self {
         let status = claim.status.as_ref();
@@ -82,7 +82,7 @@ impl Pvc {
         self.state() == "Pending" && !self.has_volume
     }
 
-    /// How it is, in a word.
+    /// The state that the status shows.
     #[must_use]
     pub fn state(&self) -> &str {
         if self.phase != "Bound" {

@@ -21,11 +21,11 @@ use crate::objects::storage::VOLUME;
 pub struct StoredConfig {
     /// Text of the file.
     pub text: String,
-    /// Hash of everything.
+    /// The hash of the whole configuration.
     pub hash: String,
-    /// Changes when a new process is needed.
+    /// Changes when the servers need a restart.
     pub restart_hash: String,
-    /// Certificates that servers may show, the newest first.
+    /// The certificates that servers may present, newest first.
     pub known: String,
     /// The Secret itself.
     pub secret: Secret,
@@ -33,7 +33,7 @@ pub struct StoredConfig {
     pub remote_cas: BTreeMap<String, String>,
 }
 
-/// What there is.
+/// The pods that exist.
 #[derive(Default)]
 pub struct Resources {
     /// Servers by ordinal.
@@ -42,7 +42,7 @@ pub struct Resources {
     pub stateful_set: Option<StatefulSet>,
     /// The configuration.
     pub config: Option<StoredConfig>,
-    /// The operator's own password.
+    /// The Secret with the operator's password.
     pub operator: Option<Secret>,
     /// The certificate authority.
     pub authority: Option<Secret>,
@@ -52,7 +52,7 @@ pub struct Resources {
     pub retired_certificates: Vec<(TlsFiles, Secret)>,
     /// The client Service.
     pub service: Option<Service>,
-    /// Claims of the servers' volumes.
+    /// The servers' PVCs.
     pub claims: Vec<Pvc>,
     /// The Secret with the operator's own client certificate, if the spec names one and it exists.
     pub operator_certificate: Option<Secret>,

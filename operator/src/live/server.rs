@@ -1,4 +1,4 @@
-//! What was observed about a cluster's servers, in the words that decisions need.
+//! The observed state of one server and its pod.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ use crate::objects::files::{self, TlsFiles};
 use crate::objects::services::CLIENT_PORT;
 use crate::objects::stateful_set::CONTAINER;
 
-/// Waiting reasons of a container that do not pass by waiting.
+/// The waiting reasons of a container that indicate a failure.
 const FAILURES: [&str; 8] = [
     "ErrImageNeverPull",
     "RunContainerError",
@@ -26,18 +26,18 @@ const FAILURES: [&str; 8] = [
     "CreateContainerError",
 ];
 
-/// One server: its pod, and what the process said about itself.
+/// A pod, and its server's report.
 #[derive(Clone, Debug, Default)]
 pub struct Server {
     /// Name of the pod.
     pub pod: String,
-    /// Number of the pod.
+    /// The pod's ordinal.
     pub ordinal: i32,
     /// Uid of the pod.
     pub uid: String,
-    /// Revision of the template that the pod was made from.
+    /// The pod's StatefulSet revision.
     pub revision: String,
-    /// Restart hash of the template that the pod was made from.
+    /// The restart hash in the pod's template.
     pub restart_hash: String,
     /// Configuration hash last written on the pod.
     pub annotated_hash: Option<String>,
@@ -49,17 +49,17 @@ pub struct Server {
     pub image: String,
     /// When the pod started.
     pub started: Option<Timestamp>,
-    /// When the pod was made.
+    /// When the pod was created.
     pub created: Option<Timestamp>,
-    /// Since when Kubernetes holds it ready; `None` when it does not.
+    /// Since when the pod is ready.
     pub ready_since: Option<Timestamp>,
-    /// Whether it was told to stop.
+    /// Whether the pod is terminating.
     pub stopping: bool,
-    /// Whether no StatefulSet owns the pod: the old one is gone and the new one has not found it yet.
+    /// Whether the pod has no owner, as while the StatefulSet is recreated.
     pub orphan: bool,
-    /// Why it cannot start, when waiting does not help.
+    /// Why the container fails to start.
     pub failure: Option<String>,
-    /// What the process answered; `None` when it did not.
+    /// The server's report; `None` if it did not answer.
     pub report: Option<Report>,
     /// Its connected gateways and hubs; `None` if it did not answer or the cluster has no remotes.
     pub links: Option<Connections>,
@@ -90,13 +90,13 @@ pub struct Server {
 }
 
 impl Server {
-    /// Whether Kubernetes holds it ready and it is to stay.
+    /// Whether the pod is ready and not terminating.
     #[must_use]
     pub const fn is_ready(&self) -> bool {
         self.ready_since.is_some() && !self.stopping
     }
 
-    /// The configuration that the process proved to run.
+    /// The configuration hash that the server reports.
     #[must_use]
     pub fn config_hash(&self) -> Option<&str> {
         self.report.as_ref()?.config_hash.as_deref()
@@ -137,7 +137,7 @@ impl Server {
         self.jetstream().is_some_and(|jetstream| jetstream.meta.is_none())
     }
 
-    /// Facts of a pod of the StatefulSet `owner`; `None` for a pod with another kind of name.
+    /// Reads a pod of the StatefulSet `owner`; `None` if its name does not match.
     #[must_use]
     pub fn of(pod: &Pod, owner: &str) -> Option<Self> {
         let name = pod.metadata.name.clone()?;
@@ -210,7 +210,7 @@ fn client_port(container: &Container) -> Option<u16> {
 fn ready_since(pod: &Pod) -> Option<Timestamp> {
     let conditions = pod.status.as_ref()?.conditions.as_ref()?;
     let ready = conditions.iter().find(|c| c.type_ == "Ready" && c.status == "True")?;
-    // A pod that is ready without saying since when has been so for as long as anybody can tell.
+    // Without a transition time, the pod counts as ready for long enough.
     Some(ready.last_transition_time.as_ref().map_or(Timestamp::UNIX_EPOCH, |time| time.0))
 }
 

@@ -1,4 +1,4 @@
-//! Requests to one server through the system account: what it is, and to read its configuration again.
+//! Requests to one server through the system account: monitoring, reload and membership.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 use super::client::{Connection, Error, Target};
 use super::document;
 
-/// Pages of connections that are asked for at most: some 65,000 connections.
+/// The most pages of a connection listing, which is about 65,000 connections.
 const PAGES_MAX: usize = 64;
 
 /// Moves all streams off a server.
@@ -31,7 +31,7 @@ pub const HASH_KEY: &str = "k8s-config-hash";
 /// Prefix of the operator's reply subjects.
 pub const INBOX_PREFIX: &str = "_INBOX_MYELIN_OPERATOR";
 
-/// What a server said about itself.
+/// A server's report on itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Report {
     /// Identity of the process; a new one at every start.
@@ -46,11 +46,11 @@ pub struct Report {
     pub routes: i64,
     /// Server tags.
     pub tags: Vec<String>,
-    /// What it said about JetStream; `None` when it has none or was not asked.
+    /// The JetStream report; `None` if JetStream is disabled.
     pub jetstream: Option<JetStreamReport>,
 }
 
-/// What a server said about JetStream.
+/// A server's JetStream usage and health.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct JetStreamReport {
     /// Streams of all accounts.
@@ -61,7 +61,7 @@ pub struct JetStreamReport {
     pub storage: (i64, i64),
     /// Bytes of streams in memory: in use, and allowed.
     pub memory: (i64, i64),
-    /// What its health check found, in its own words; `None` when it is well.
+    /// The error of its health check; `None` if it is healthy.
     pub health_error: Option<String>,
     /// Bytes reserved by the `max_bytes` of file streams.
     pub reserved_storage: i64,
@@ -195,12 +195,12 @@ pub async fn administer(target: &Target, subject: &str, request: &serde_json::Va
     reply["error"]["description"].as_str().map_or(Ok(()), |text| Err(Error::Refused(text.to_owned())))
 }
 
-/// What came of a reload.
+/// The result of a reload.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reloaded {
-    /// The server read its file; this is what it runs now.
+    /// The server reloaded, and this is its new report.
     Done(Box<Report>),
-    /// The server refused its file, in its own words, and runs on as before.
+    /// The server rejected the file with this error, and keeps its old configuration.
     Refused(String),
 }
 
@@ -249,7 +249,7 @@ async fn jetstream(connection: &mut Connection) -> Result<Option<JetStreamReport
     }))
 }
 
-/// Lets a server read its configuration again, and asks what it runs then.
+/// Reloads a server and returns its new report.
 ///
 /// # Errors
 /// When it does not answer. A refusal is not an error.
@@ -310,7 +310,7 @@ pub async fn connections(target: &Target, account: &str) -> Result<(String, Vec<
     Ok((connection.server_id().to_owned(), all))
 }
 
-/// Connections of an account that went `within` a time, as far as the server remembers them, and how long ago; and the identity of the server.
+/// The server's id, and the account's connections that closed `within` this time, each with its age.
 ///
 /// # Errors
 /// When it does not answer.
@@ -349,10 +349,10 @@ pub async fn gone(
     Ok((connection.server_id().to_owned(), all))
 }
 
-/// What is published at a server to subjects of an account, in their order; and the identity of the server.
+/// The server's id, and its publish counts for an account's subjects, in the same order.
 ///
 /// # Errors
-/// When it does not answer, as one of the reference does not.
+/// If the server does not answer. nats-server does not support this request.
 pub async fn demand(
     target: &Target,
     account: &str,

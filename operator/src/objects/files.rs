@@ -1,4 +1,4 @@
-//! Where configuration and certificates lie inside a pod, and which Secrets they come from.
+//! The paths of the configuration and certificates in a pod, and the Secrets that they come from.
 
 use config::lang::Value;
 use crd::NatsCluster;
@@ -33,7 +33,7 @@ pub const TOKEN_KEYS: &str = "jwks.json";
 /// The certificate of one listener: which Secret, and which of its keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsFiles {
-    /// Which listener shows it.
+    /// The listener that presents it.
     pub listener: &'static str,
     /// Secret that holds it.
     pub secret: String,
@@ -43,7 +43,7 @@ pub struct TlsFiles {
     pub cert_key: String,
     /// Key of the private key.
     pub key_key: String,
-    /// Key of the authority that peers are checked against; `None` when peers are not checked.
+    /// The key of the CA that verifies peers; `None` without verification.
     pub ca_key: Option<String>,
 }
 
@@ -180,7 +180,7 @@ fn listener(
     }
 }
 
-/// Everything about files that a running process cannot learn by reloading: a change needs a new pod.
+/// Describes the mounted files. A change of this text needs new pods.
 #[must_use]
 pub fn layout(tls: &[TlsFiles]) -> String {
     tls.iter()

@@ -13,7 +13,7 @@ use super::identity::Identity;
 pub const CLIENT_PORT: &str = "client";
 /// Port of routes.
 pub const CLUSTER_PORT: &str = "cluster";
-/// Port of health and figures.
+/// Port of health and metrics.
 pub const MONITOR_PORT: &str = "monitor";
 /// Port of WebSocket clients.
 pub const WEBSOCKET_PORT: &str = "websocket";

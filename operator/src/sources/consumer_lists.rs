@@ -1,7 +1,6 @@
-//! Consumers of one stream, read together: when many of them are asked for, one list tells what else each would be asked for.
+//! Reads many consumers of one stream with one list request.
 //!
-//! Shared by all who read over the same connection. Whatever goes wrong with a list, the consumer is asked for by itself, so that a list
-//! is never the reason why something is not known.
+//! All sources on a connection share the lists. If a list fails, each consumer is read on its own.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -15,29 +14,29 @@ use super::need::{Reading, Sample};
 use crate::connection::jetstream::Js;
 use crate::connection::problem::Problem;
 
-/// Consumers that are asked for one by one at most; and so many pay for one page of a list.
+/// The most consumers that are read one by one. This many also justify one page of a list.
 pub const SINGLE_MAX: usize = 20;
-/// Time without lists after one that did not come, and how long it is believed how many pages a list has.
+/// The pause after a failed list request, and how long a list's page count is cached.
 const PAUSE: Duration = Duration::from_secs(60);
 
 /// Lists of one connection, by stream.
 #[derive(Default)]
 pub struct Lists(Mutex<HashMap<String, Arc<tokio::sync::Mutex<Board>>>>);
 
-/// What is known of the consumers of a stream.
+/// The cached list of one stream's consumers.
 #[derive(Default)]
 struct Board {
-    /// Consumers that are asked for, and until when that counts.
+    /// The consumers that sources have requested, each with its expiry.
     wanted: HashMap<String, Instant>,
     list: Option<List>,
-    /// Pages of a list that did not pay, and when that was found out.
+    /// The page count of a list that was too long to be worth reading, and when it was measured.
     pages: Option<(usize, Instant)>,
-    /// When a list did not come.
+    /// When a list request last failed.
     failed: Option<Instant>,
 }
 
 impl Board {
-    /// Whether those that are wanted pay for a list.
+    /// Whether enough consumers are requested to justify a list.
     fn pays(&self) -> bool {
         let fresh = |at: &Instant| at.elapsed() < PAUSE;
         let pages = self.pages.filter(|(_, at)| fresh(at)).map_or(1, |(pages, _)| pages);
@@ -45,7 +44,7 @@ impl Board {
     }
 }
 
-/// What a list said of those that were wanted.
+/// The requested consumers from one list.
 struct List {
     asked: Instant,
     at: Timestamp,
@@ -53,8 +52,8 @@ struct List {
 }
 
 impl Lists {
-    /// What a list says about a consumer that is read each `interval`; `None` when it is better asked for by itself. A list is good for half
-    /// an interval, so that two looks never see the same one.
+    /// A consumer's reading from the list; `None` if it should be read on its own. A list is cached for half an
+    /// `interval`, so two polls never see the same one.
     pub async fn find(&self, js: &Js<'_>, stream: &str, name: &str, interval: Duration) -> Option<Reading> {
         let board = self.board(stream);
         let mut board = board.lock().await;
@@ -82,7 +81,7 @@ impl Lists {
             return Arc::clone(board);
         }
         let now = Instant::now();
-        // One that is locked is in use.
+        // A locked entry is in use.
         boards.retain(|_, board| {
             board.try_lock().map_or(true, |board| board.wanted.values().any(|until| *until > now))
         });
@@ -90,7 +89,7 @@ impl Lists {
     }
 }
 
-/// Reads a list, or says how many pages it has when the wanted consumers do not pay for so many.
+/// Reads a list, or returns its page count if too few consumers are requested for that many pages.
 async fn read(
     js: &Js<'_>,
     stream: &str,
@@ -114,7 +113,7 @@ async fn read(
         if count == 0 || offset >= page.page.total {
             return Ok(Ok(List { asked, at: Timestamp::now(), samples }));
         }
-        // As many as it would be when each were as long as this one, and one more than there were when they become shorter.
+        // Estimates the page count from this page, allowing for shorter ones.
         let total = usize::try_from(page.page.total).unwrap_or(usize::MAX);
         let pages = total.div_ceil(count).max(read + 1);
         if wanted.len() <= SINGLE_MAX.saturating_mul(pages) {

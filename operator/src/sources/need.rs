@@ -1,4 +1,4 @@
-//! From what a source said to the number of replicas that it takes. Pure.
+//! Computes the replicas that a source's readings call for. Pure.
 
 use std::collections::BTreeMap;
 
@@ -7,47 +7,47 @@ use api::jetstream::consumer::ConsumerInfo;
 use crd::nats_autoscaler::source::{Count, SlowConsumers, Source};
 use k8s_openapi::jiff::Timestamp;
 
-/// Weight of the newest rate among those before it.
+/// The weight of the newest rate in the moving average.
 const NEWEST: f64 = 0.3;
 /// Nanoseconds of a second.
 const NANOS: f64 = 1e9;
 
-/// What a source said at some time.
+/// A sample and its time.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Reading {
-    /// When.
+    /// When it was taken.
     pub at: Timestamp,
-    /// What.
+    /// The sample.
     pub sample: Sample,
 }
 
-/// Two numbers of each that takes a share of the work, by who it is.
+/// Two counters for each worker, by its id.
 pub type Counts = BTreeMap<String, (i64, i64)>;
 
-/// Seconds since each member was cut off for taking too slowly, by its connection.
+/// The seconds since each slow consumer was disconnected, by connection.
 pub type SlowMembers = BTreeMap<String, u64>;
 
-/// Messages that were published, whether anybody heard them or not, by where and since when they are counted.
+/// Counts of published messages, with or without subscribers, by server and start of the count.
 pub type Published = BTreeMap<String, i64>;
 
-/// What a source said.
+/// The raw values of a source.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Sample {
     /// A consumer.
     Consumer {
-        /// When it was made, which tells it from another one of its name.
+        /// The creation time, which tells it from an earlier consumer of the same name.
         created: Time,
         /// Messages that were not delivered.
         pending: i64,
         /// Messages that were delivered and are not acknowledged.
         ack_pending: i64,
-        /// Deliveries up to which everything is acknowledged.
+        /// The ack floor, as a consumer sequence.
         acknowledged: i64,
-        /// Pulls that wait for messages.
+        /// Waiting pull requests.
         waiting: i64,
-        /// Messages that may be delivered and not acknowledged at a time; nothing when there is no bound.
+        /// The consumer's `max_ack_pending`, if it has a limit.
         ack_pending_max: i64,
-        /// It delivers nothing on purpose.
+        /// Whether delivery is paused.
         paused: bool,
     },
     /// Messages of a stream.
@@ -55,26 +55,26 @@ pub enum Sample {
         /// Their number.
         messages: i64,
     },
-    /// Members of a queue group: bytes on their way to each, and messages that each has had.
+    /// A queue group, with each member's pending bytes and delivered messages.
     Group {
         /// By the identity of the subscription.
         members: Counts,
-        /// Members that were cut off.
+        /// Members that were disconnected as slow consumers.
         slow: SlowMembers,
-        /// What was published to the group, if that is to wake it.
+        /// The published messages, if activation is enabled.
         published: Published,
     },
-    /// Instances of a service: requests that each has had, and nanoseconds that it spent on them.
+    /// A service, with each instance's requests and processing time in nanoseconds.
     Service {
         /// By the identity of the instance.
         instances: Counts,
-        /// What was published to the service, if that is to wake it.
+        /// The published requests, if activation is enabled.
         published: Published,
     },
 }
 
 impl Sample {
-    /// What a server said about a consumer.
+    /// The sample for a consumer's info.
     #[must_use]
     pub fn of_consumer(info: &ConsumerInfo) -> Self {
         let signed = |count: u64| i64::try_from(count).unwrap_or(i64::MAX);
@@ -90,7 +90,7 @@ impl Sample {
     }
 }
 
-/// What is remembered of a source.
+/// The history of a source.
 #[derive(Clone, Debug, Default)]
 pub struct Track {
     last: Option<Reading>,
@@ -106,22 +106,22 @@ impl Track {
     }
 }
 
-/// What a source asks for.
+/// The demand of a source.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Need {
     /// Replicas, before they are rounded.
     pub replicas: f64,
-    /// So many more or fewer than are asked for today, from a source that says no more than this.
+    /// A change relative to the current replicas, from a source that gives no absolute number.
     pub step: Option<i32>,
     /// Whether there is work.
     pub active: bool,
-    /// What the source counts: messages, bytes, or percent.
+    /// The source's metric: messages, bytes or percent.
     pub value: i64,
-    /// What comes in a second.
+    /// Arrivals per second.
     pub rate: Option<f64>,
-    /// What a replica does in a second.
+    /// Messages that one replica processes per second.
     pub service_rate: Option<f64>,
-    /// Replicas above which nobody gets anything.
+    /// The most replicas that can receive work.
     pub useful: Option<i32>,
 }
 
@@ -130,7 +130,7 @@ const fn float(count: i64) -> f64 {
     count as f64
 }
 
-/// What a source asks for with so many replicas there; `None` when that takes another look, because it is a rate.
+/// The demand of a source at the current `replicas`; `None` if a rate needs a second poll.
 pub fn need(source: &Source, track: &mut Track, reading: &Reading, replicas: i32) -> Option<Need> {
     let last = track.last.replace(reading.clone()).filter(|last| last.at < reading.at);
     let seconds = last.as_ref().map(|last| reading.at.duration_since(last.at).as_secs_f64());
@@ -175,7 +175,7 @@ fn consumer(
         value: backlog,
         rate: track.arrivals,
         service_rate: track.service_rate,
-        // What each has in its hands is what there is divided by all; more of them only get less each.
+        // The backlog is shared by all members, so the total is compared with the target for one.
         useful: (ack_pending_max > 0 && ack_pending >= ack_pending_max && replicas > 0).then_some(replicas),
     };
     if paused {
@@ -190,7 +190,7 @@ fn consumer(
     }
     if let Some(percent) = settings.pull_utilization_percent {
         let working = (i64::from(replicas) - waiting).max(0);
-        // Work that nobody has taken yet, because nobody is there.
+        // There is work, but no worker yet.
         let wanted = if active { float(working.max(1)) * 100.0 / f64::from(percent.max(1)) } else { 0.0 };
         return Some(Need { replicas: wanted, active, ..idle });
     }
@@ -199,15 +199,15 @@ fn consumer(
     let rate = drain.per_replica_rate.map(float).or(track.service_rate).filter(|rate| *rate > 0.0);
     let wanted = match rate {
         Some(rate) => (track.arrivals.unwrap_or(0.0) + float(backlog) / within) / rate,
-        // Nobody has worked yet, so one begins; from its work the rest is learnt.
+        // No service rate is known yet, so one worker starts and is measured.
         None if active => f64::from(replicas.max(1)),
         None => 0.0,
     };
     Some(Need { replicas: wanted, active, ..idle })
 }
 
-/// Learns what comes and what a replica does, from two looks. True when something was done between them. What was made at
-/// another time is another consumer, of the same name or of what the name of an account means now; a floor that went back is another leader.
+/// Updates the arrival and service rates from two polls, and returns whether any work was done between them. Another
+/// creation time means another consumer, and a lower ack floor means another leader.
 fn learn(
     track: &mut Track,
     last: Option<&Reading>,
@@ -230,7 +230,7 @@ fn learn(
     let backlog_before = pending + ack_pending;
     let arrived = float(backlog - backlog_before + done).max(0.0) / seconds;
     track.arrivals = Some(blend(track.arrivals, arrived));
-    // Workers that wait for work say nothing about how fast they are.
+    // Idle workers do not show their service rate.
     if backlog > 0 && backlog_before > 0 && replicas > 0 && done > 0 {
         track.service_rate = Some(blend(track.service_rate, float(done) / seconds / f64::from(replicas)));
     }
@@ -241,14 +241,14 @@ fn blend(before: Option<f64>, newest: f64) -> f64 {
     before.map_or(newest, |before| before + NEWEST * (newest - before))
 }
 
-/// Growth of the counts of those that were there at both looks.
+/// The increase of the counters of the workers that both polls saw.
 fn growth(before: &Counts, now: &Counts, of: impl Fn(&(i64, i64)) -> i64) -> i64 {
     now.iter()
         .filter_map(|(id, counts)| Some((of(counts) - of(before.get(id)?)).max(0)))
         .fold(0, i64::saturating_add)
 }
 
-/// Messages that were published since. A count that was not there before has begun since.
+/// The messages published since the last poll. A new counter counts in full.
 fn published_since(before: &Published, now: &Published) -> i64 {
     now.iter()
         .map(|(count, published)| (published - before.get(count).copied().unwrap_or(0)).max(0))
@@ -267,15 +267,15 @@ fn group(
     if let (Some(Sample::Group { members: before, published: published_before, .. }), Some(seconds)) =
         (last.map(|last| &last.sample), seconds)
     {
-        // Each message is for one member, and published all the same when there was none.
+        // Each message goes to one member, and counts as published even without one.
         let come =
             growth(before, members, |counts| counts.1).max(published_since(published_before, published));
         track.arrivals = Some(float(come) / seconds);
     }
-    // Who looks again so soon that the answer is the same knows what it knew.
+    // A cached answer gives the previous result.
     let rate = track.arrivals;
     let pending = members.values().map(|counts| counts.0).fold(0, i64::saturating_add);
-    // Members that nothing can bring back stay, work or not.
+    // Without activation, the group never scales to zero.
     let active = settings.activation.is_none() || pending > 0 || rate? > 0.0;
     if let Some(settings) = &settings.slow_consumers {
         return Some(Need { rate, active, ..cut_off(settings, last, slow, replicas) });
@@ -288,8 +288,7 @@ fn group(
     Some(Need { replicas, step: None, active, value: pending, rate, service_rate: None, useful: None })
 }
 
-/// One more for each member that was cut off since the last look, as many as there are while that is not long ago, and one fewer then:
-/// who is fast enough is found out by trying.
+/// Adds one replica for each slow consumer since the last poll, holds while one is recent, and then removes one.
 fn cut_off(settings: &SlowConsumers, last: Option<&Reading>, slow: &SlowMembers, replicas: i32) -> Need {
     let window = settings.window.parse().map_or(u64::MAX, |window| window.as_secs());
     let recent = slow.values().filter(|age| **age <= window).count();
@@ -297,7 +296,7 @@ fn cut_off(settings: &SlowConsumers, last: Option<&Reading>, slow: &SlowMembers,
         Some(Sample::Group { slow: before, .. }) => {
             slow.keys().filter(|member| !before.contains_key(*member)).count()
         }
-        // Before the first look somebody else may have helped them already.
+        // Disconnects before the first poll may have been dealt with already.
         _ => 0,
     };
     let step = match (fresh, recent) {
@@ -338,7 +337,7 @@ fn service(source: &Source, last: Option<&Reading>, reading: &Reading, seconds: 
     Some(Need {
         replicas,
         step: None,
-        // Instances that nothing can bring back stay, work or not.
+        // Without activation, the service never scales to zero.
         active: settings.activation.is_none() || rate > 0.0 || busy > 0.0,
         value: percent,
         rate: Some(rate),
@@ -438,7 +437,7 @@ mod tests {
         let source =
             source(json!({"consumer": {"stream": "S", "consumer": "c", "drainTime": {"target": "10s"}}}));
         let mut track = Track::default();
-        // Nothing learnt: one begins.
+        // Without a service rate, one worker starts.
         assert_eq!(need(&source, &mut track, &of_consumer(0, 1000, 0, 0), 0).unwrap().replicas, 1.0);
         assert_eq!(need(&source, &mut track, &of_consumer(10, 1000, 0, 0), 2).unwrap().replicas, 2.0);
         // Two replicas did 400 in 10 seconds, and 300 came.
@@ -446,10 +445,10 @@ mod tests {
         assert_eq!(wanted.service_rate, Some(20.0));
         assert!((wanted.rate.unwrap() - 9.0).abs() < 1e-9, "0 at first, then 30: {:?}", wanted.rate);
         assert!((wanted.replicas - (9.0 + 90.0) / 20.0).abs() < 1e-9);
-        // A floor that goes back is another leader, which may not know the newest acknowledgements.
+        // A new leader may not know the newest acknowledgements.
         let fresh = need(&source, &mut track.clone(), &of_consumer(30, 900, 0, 10), 3).unwrap();
         assert_eq!((fresh.service_rate, fresh.replicas), (None, 3.0));
-        // What was made later is another consumer, however far it is.
+        // A later creation time means another consumer.
         let mut later = of_consumer(30, 900, 0, 800);
         if let Sample::Consumer { created, .. } = &mut later.sample {
             *created = Time::from_unix_nanos(1);
@@ -581,7 +580,7 @@ mod tests {
         let asked = ask(json!({"name": "s", "utilizationPercent": 50}), sample(100, 57));
         assert!((asked.replicas - 1.4).abs() < 1e-9);
         assert_eq!(asked.value, 70);
-        // An instance that began anew did not do less than nothing.
+        // A restarted instance must not give a negative rate.
         assert_eq!(ask(json!({"name": "s", "requestsPerSecond": 5}), sample(1, 0)).replicas, 0.0);
     }
 }

@@ -1,7 +1,7 @@
-//! What the system account tells of an account: members of its queue groups, and what is published to them. It is read together: what each
-//! server tells once is what all who look at the account want to know.
+//! Reads queue group members and publish counts through the system account. All sources in an account share each
+//! request.
 //!
-//! Of an answer only what somebody wants is kept, for as long as somebody wants it.
+//! Only the requested parts of an answer are cached, and only while a source uses them.
 
 use std::collections::{HashMap, HashSet};
 use std::hash::Hash;
@@ -21,15 +21,15 @@ use crate::connection::problem::Problem;
 use crate::nats::client::{Error, Target};
 use crate::nats::system;
 
-/// How long an answer is good at most; otherwise it is for half an interval.
+/// The longest time that an answer is cached. Otherwise it lasts half an interval.
 const ANSWER_AGE_MAX: Duration = Duration::from_secs(10);
-/// How a server begins to say that it closed a connection because it took too slowly.
+/// The start of a server's close reason for a slow consumer.
 const SLOW_REASON: &str = "Slow Consumer";
 
-/// Bytes on their way to each address.
+/// Pending bytes by client address.
 pub type Pending = HashMap<IpAddr, i64>;
 
-/// Accounts by their cluster and name. One that nobody looks at is gone.
+/// The accounts that sources use, by cluster and name.
 #[derive(Default)]
 pub struct Accounts(Mutex<HashMap<(String, String), Weak<Account>>>);
 
@@ -48,7 +48,7 @@ impl Accounts {
     }
 }
 
-/// An account, and what was read of it.
+/// An account and its cached answers.
 pub struct Account {
     name: String,
     members: Board<Group, Counts>,
@@ -56,7 +56,7 @@ pub struct Account {
     published: Board<String, Heard>,
 }
 
-/// What is published to a subject.
+/// The publish counts of a subject.
 #[derive(Clone, Default)]
 struct Heard {
     counts: Published,
@@ -94,7 +94,7 @@ impl Account {
                 let window = settings.window.parse().unwrap_or(Duration::MAX);
                 let read = async |wanted: &Wanted<Group>| cut_off(targets, &self.name, wanted).await;
                 let (_, mut slow) = self.slow.find(&group, window, interval, read).await?;
-                // Somebody else may look further back.
+                // Another source may have requested a longer period.
                 slow.retain(|_, ago| *ago <= window.as_secs());
                 slow
             }
@@ -134,7 +134,7 @@ impl Account {
     }
 }
 
-/// Bytes on their way to each address that connections of an account come from.
+/// The pending bytes of an account's connections, by client address.
 ///
 /// # Errors
 /// When a server does not answer.
@@ -152,7 +152,7 @@ pub async fn pending(targets: &[Target], account: &Account) -> Result<Pending, P
     Ok(pending)
 }
 
-/// What members subscribe to, and in which group.
+/// A subject and a queue group name.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Group {
     subject: String,
@@ -165,12 +165,12 @@ impl Group {
     }
 }
 
-/// What is wanted, and how far back.
+/// The requested keys, each with its look-back period.
 type Wanted<K> = HashMap<K, Duration>;
 
-/// One kind of answers, by what they are about.
+/// A cache for one kind of request.
 struct Board<K, T> {
-    /// How far back each is wanted, and until when that counts.
+    /// Each key's look-back period and expiry.
     wanted: Mutex<HashMap<K, (Duration, Instant)>>,
     last: tokio::sync::Mutex<Last<K, T>>,
 }
@@ -181,7 +181,7 @@ impl<K, T> Default for Board<K, T> {
     }
 }
 
-/// What came of the last question.
+/// The result of the last request.
 enum Last<K, T> {
     None,
     Answer {
@@ -190,7 +190,7 @@ enum Last<K, T> {
         wanted: Wanted<K>,
         told: HashMap<K, T>,
     },
-    /// When it was known that no answer came, and why.
+    /// When the last request failed, and why.
     Failed {
         known: Instant,
         reason: Reason,
@@ -199,8 +199,8 @@ enum Last<K, T> {
 }
 
 impl<K: Clone + Eq + Hash, T: Clone + Default> Board<K, T> {
-    /// What is known of a key, and since when. Who comes while others ask waits for their answer, or their failure, and is in the next
-    /// question otherwise.
+    /// The value for a key, and its time. A caller that arrives during a request waits for that result, and joins the
+    /// next request if its key was not part of it.
     async fn find(
         &self,
         key: &K,
@@ -223,11 +223,11 @@ impl<K: Clone + Eq + Hash, T: Clone + Default> Board<K, T> {
             }
             _ => {}
         }
-        // Whoever stops waiting for it leaves nothing behind that is half true.
+        // Cancellation must not leave a partial result.
         *last = Last::None;
         let asked = Instant::now();
         let mut wanted = self.wanted(asked);
-        // Whoever waited here for longer than its wish counts still wants it: without a question there is no answer, and that is not zero.
+        // A caller that waited beyond its expiry still needs a value, and a missing one must not read as zero.
         wanted.entry(key.clone()).or_insert(back);
         match read(&wanted).await {
             Ok(mut told) => {
@@ -250,7 +250,7 @@ impl<K: Clone + Eq + Hash, T: Clone + Default> Board<K, T> {
         *wish = (wish.0.max(back), wish.1.max(until));
     }
 
-    /// What is wanted now.
+    /// The keys that are requested now.
     fn wanted(&self, now: Instant) -> Wanted<K> {
         let mut wanted = self.wanted.lock();
         wanted.retain(|_, (_, until)| *until > now);
@@ -275,7 +275,7 @@ async fn members(
                 if !wanted.contains_key(&group) {
                     continue;
                 }
-                // What waits for a connection waits for all of its subscriptions together.
+                // Pending bytes are per connection, not per subscription.
                 let pending = if counted.insert(group.clone()) { connection.pending_bytes } else { 0 };
                 let member = format!("{server}/{}/{}", connection.cid, sub.sid);
                 groups.entry(group).or_default().insert(member, (pending, sub.msgs));
@@ -285,7 +285,7 @@ async fn members(
     Ok(groups)
 }
 
-/// Members that servers cut off for taking too slowly, and how many seconds ago.
+/// The members that were disconnected as slow consumers, and how many seconds ago.
 async fn cut_off(
     targets: &[Target],
     account: &str,
@@ -353,7 +353,7 @@ mod tests {
         Group { subject: "work".to_owned(), queue: queue.to_owned() }
     }
 
-    /// Asks for a group; `asked` counts questions, and the answer tells how far back each went.
+    /// Reads a group. `asked` counts the requests, and the result shows each one's look-back period.
     async fn find(
         board: &Board<Group, u64>,
         asked: &Mutex<usize>,
@@ -366,7 +366,7 @@ mod tests {
                 return Err(Problem::transient(Reason::Unreachable, "no server"));
             }
             let known = wanted.iter().map(|(group, back)| (group.clone(), back.as_secs()));
-            // A server tells of others too.
+            // A server also reports groups that were not requested.
             Ok(std::iter::once((group("stranger"), 1)).chain(known).collect())
         };
         Ok(board.find(&group(queue), back, interval, read).await?.1)

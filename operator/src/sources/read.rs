@@ -1,6 +1,6 @@
 //! Reads a source: through the account's own API for consumers, streams and services, through the system account for queue groups.
 //!
-//! Streams and consumers are asked for by the API, which the server that leads them answers; figures of some other server are never taken.
+//! Streams and consumers are read through the JetStream API, so the values always come from their leader.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Weak};
@@ -32,17 +32,17 @@ use crate::nats::session::{Listener, Session};
 use crate::objects::identity::Identity;
 use crate::settings::Settings;
 
-/// How long it is believed where the servers of a source are.
+/// How long a source's resolved addresses are cached.
 const LINK_AGE_MAX: Duration = Duration::from_secs(30);
-/// Longest time to wait for an answer.
+/// The request timeout.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long instances of a service may take to tell their figures.
+/// How long to collect the statistics of a service's instances.
 const GATHER_WINDOW: Duration = Duration::from_millis(500);
-/// The account of a cluster that asks nobody who they are.
+/// The account of a cluster without authentication.
 const GLOBAL_ACCOUNT: &str = "$G";
-/// Connections of autoscalers that come from one namespace at most.
+/// The most autoscaler connections per namespace.
 const SESSIONS_MAX: usize = 16;
-/// Subjects of a stream that are counted at most, in answers of 100,000 each.
+/// The most pages of subject counts, with 100,000 subjects each.
 const SUBJECT_PAGES_MAX: u64 = 20;
 
 /// The clients and shared connections that reading a source needs.
@@ -61,22 +61,22 @@ pub struct Reader<'a> {
 pub enum Link {
     /// By a connection to its account.
     Account {
-        /// When that was found out.
+        /// When it was resolved.
         at: Instant,
-        /// Prefix and identity.
+        /// The resolved settings.
         connection: Box<Connection>,
         /// The connection.
         shared: Arc<Shared>,
-        /// The servers, and the account as they have it, of a service that is woken by what is published to it.
+        /// The servers and the account, for a service with activation.
         system: Option<(Vec<Target>, Arc<Account>)>,
     },
-    /// By the servers of a cluster.
+    /// Through the system account of each server.
     System {
-        /// When that was found out.
+        /// When it was resolved.
         at: Instant,
         /// The servers.
         targets: Vec<Target>,
-        /// The account, as all have it who look at it.
+        /// The account's shared cache.
         account: Arc<Account>,
     },
 }
@@ -89,15 +89,15 @@ impl Link {
     }
 }
 
-/// What looks at the same account share, whoever asks.
+/// The connections and caches that all sources share.
 #[derive(Default)]
 pub struct Sessions {
-    /// Connections by their identity. One that nobody has is closed.
+    /// Connections by key. One closes when its last source is dropped.
     connections: Mutex<HashMap<Key, Held>>,
     accounts: Accounts,
 }
 
-/// A connection, and what was read over it for more than one.
+/// A connection and its cached consumer lists.
 pub struct Shared {
     session: Session,
     lists: Lists,
@@ -131,7 +131,7 @@ impl Sessions {
     }
 }
 
-/// Nobody has to hear what a server tells by itself: sources are looked at again in a moment.
+/// Ignores advisories, because sources are polled.
 struct IgnoreAdvisories;
 
 impl Listener for IgnoreAdvisories {
@@ -140,10 +140,10 @@ impl Listener for IgnoreAdvisories {
     fn counted(&self, _: &str) {}
 }
 
-/// Reads a source that is read each `interval`, over `link` if that is still good, which is made otherwise.
+/// Reads a source that is polled every `interval`. Resolves `link` again if it is missing or old.
 ///
 /// # Errors
-/// When it is not known what the source would say.
+/// If the source cannot be read.
 pub async fn read(
     reader: &Reader<'_>,
     namespace: &str,
@@ -159,14 +159,14 @@ pub async fn read(
         return Err(Problem::transient(Reason::Unreachable, "not connected"));
     };
     let result = ask(reader, source, usable, interval).await;
-    // The servers may be elsewhere by now.
+    // The servers may have new addresses.
     if result.as_ref().is_err_and(Problem::is_unreachable) {
         *link = None;
     }
     result
 }
 
-/// Bytes on their way to each address that connects to an account of a cluster.
+/// The pending bytes of an account's connections, by client address.
 ///
 /// # Errors
 /// When the namespace may not see the account, or a server does not answer.
@@ -176,13 +176,13 @@ pub async fn pending(
     reference: &ClusterRef,
 ) -> Result<Pending, Problem> {
     let options = AssetOptions { cluster_ref: Some(reference.clone()), ..AssetOptions::default() };
-    // Says whether this namespace may see the account at all.
+    // Resolving checks that the namespace may use the account.
     Resolver::new(reader.client, reader.settings, namespace).resolve(&options).await?;
     let (targets, account) = Box::pin(system(reader, namespace, reference)).await?;
     queue_groups::pending(&targets, &account).await
 }
 
-/// Finds out how a source is reached. A connection stays when everything about it is still so.
+/// Resolves a source. An existing connection with the same settings is reused.
 async fn reach(reader: &Reader<'_>, namespace: &str, source: &Source) -> Result<Link, Problem> {
     let options = AssetOptions {
         account: source.account.clone().unwrap_or_default(),
@@ -190,7 +190,7 @@ async fn reach(reader: &Reader<'_>, namespace: &str, source: &Source) -> Result<
         cluster_ref: source.cluster_ref.clone(),
         ..AssetOptions::default()
     };
-    // For a queue group too: it says whether this namespace may see the account at all.
+    // Even for a queue group, resolving checks that the namespace may use the account.
     let connection = Resolver::new(reader.client, reader.settings, namespace).resolve(&options).await?;
     let at = Instant::now();
     if let (Some(_), Some(reference)) = (&source.queue_group, &source.cluster_ref) {
@@ -207,7 +207,7 @@ async fn reach(reader: &Reader<'_>, namespace: &str, source: &Source) -> Result<
     Ok(Link::Account { at, connection: Box::new(connection), shared, system })
 }
 
-/// The servers of a cluster, and the account that is meant.
+/// The servers of a cluster, and the referenced account.
 async fn system(
     reader: &Reader<'_>,
     namespace: &str,
@@ -350,7 +350,7 @@ struct SubjectCounts {
     subjects: Option<BTreeMap<String, u64>>,
 }
 
-/// Figures of a service, by instance.
+/// The statistics of a service, by instance.
 async fn instances(session: &Session, source: &ServiceSource) -> Result<Counts, Problem> {
     let subject = format!("$SRV.STATS.{}", source.name);
     let answers = match session.gather(&subject, b"", GATHER_WINDOW).await {
@@ -359,7 +359,7 @@ async fn instances(session: &Session, source: &ServiceSource) -> Result<Counts, 
     };
     let mut instances = Counts::new();
     for answer in answers {
-        // One instance that answers nonsense does not hide the others.
+        // One invalid reply must not hide the other instances.
         let Ok(stats) = stats(&answer) else { continue };
         let wanted =
             |endpoint: &&Endpoint| source.endpoint.as_ref().is_none_or(|name| endpoint.name == *name);
@@ -381,7 +381,7 @@ fn stats(answer: &[u8]) -> Result<Stats, serde_json::Error> {
     document::parse(answer)
 }
 
-/// What an instance of a service tells of itself.
+/// One instance's reply to a statistics request.
 #[derive(Deserialize)]
 struct Stats {
     #[serde(default)]

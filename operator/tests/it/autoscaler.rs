@@ -258,7 +258,7 @@ impl Plain {
         }
     }
 
-    /// Answers requests for figures of a service, each time as if `busy` seconds and as many requests had passed since the last one.
+    /// Answers requests for metrics of a service, each time as if `busy` seconds and as many requests had passed since the last one.
     pub(super) async fn serve(mut self, id: &str, busy: f64) {
         self.write("SUB $SRV.STATS.billing 1\r\n").await;
         let started = tokio::time::Instant::now();

@@ -1,4 +1,4 @@
-//! Queue groups that several look at, at our server and at the reference server.
+//! Queue groups that several look at, at our server and at nats-server.
 
 use std::time::Duration;
 

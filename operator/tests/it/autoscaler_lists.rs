@@ -1,4 +1,4 @@
-//! Consumers that are read by lists, at our server and at the reference server.
+//! Consumers that are read by lists, at our server and at nats-server.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Members of queue groups that take too slowly: our server and the reference server tell the same of them, and workloads follow.
+//! Members of queue groups that take too slowly: our server and nats-server tell the same of them, and workloads follow.
 
 use std::time::Duration;
 

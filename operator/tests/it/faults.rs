@@ -18,7 +18,7 @@ use crate::support::objects::{spec, with};
 use crate::support::until;
 use crate::support::world::{World, context};
 
-/// Writes of the longest pass; a bound for the loop, checked at its end.
+/// Writes of the longest reconcile; a bound for the loop, checked at its end.
 const WRITES_MAX: u64 = 40;
 
 /// One pass by an operator that has just started. True when it was stopped by its failpoint.

@@ -1,4 +1,4 @@
-//! Streams of a cluster: kept over restarts, on volumes that grow, under a StatefulSet that is made anew around running servers.
+//! Streams of a cluster: kept over restarts, on volumes that grow, under a StatefulSet that is recreated around running servers.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ use crate::support::objects::{spec, with};
 use crate::support::until;
 use crate::support::world::{World, context, message};
 
-/// Writes of the longest pass.
+/// Writes of the longest reconcile.
 const WRITES_MAX: u64 = 40;
 
 /// Classes whose volumes can and cannot grow.

@@ -1,24 +1,24 @@
-//! Conditions of a status: set by type, with a transition time that moves only when the status does.
+//! Status conditions. The transition time changes only with the status.
 
 mod names;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 pub use names::{ConditionType, Reason};
 
-/// What a pass found out about one condition type.
+/// The new value of one condition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
     /// Condition type, such as `Ready`.
     pub type_: ConditionType,
     /// `True`, `False` or `Unknown`.
     pub status: Status,
-    /// Stable word in PascalCase.
+    /// The machine-readable reason.
     pub reason: Reason,
-    /// One sentence for a person.
+    /// The message for the user.
     pub message: String,
 }
 
-/// A finding of these parts.
+/// Builds a finding.
 #[must_use]
 pub fn finding(
     type_: ConditionType,
@@ -61,7 +61,7 @@ impl From<bool> for Status {
 /// Longest message that the API server accepts in a condition.
 const MESSAGE_LENGTH_MAX: usize = 32_768;
 
-/// Merges findings into the conditions of an earlier pass. Returns the findings whose status or reason changed.
+/// Merges findings into the conditions of an earlier reconcile. Returns the findings whose status or reason changed.
 pub fn merge(
     conditions: &mut Vec<Condition>,
     findings: &[Finding],

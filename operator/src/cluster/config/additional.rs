@@ -1,14 +1,13 @@
-//! `additionalConfig`: options of a person, merged last over what the operator renders.
+//! Merges the user's `additionalConfig` over the rendered configuration.
 //!
-//! What the operator sets stays its own, under every name that the server knows for it, unless the person says
-//! `allowOverrides`.
+//! Options that the operator sets, and their aliases, are rejected unless `allowOverrides` is set.
 
 use config::lang::{Kind, Map, Value};
 use serde_json::Value as Json;
 
 use crate::error::Error;
 
-/// Options that the operator sets or that change which process is asked what, with their other names.
+/// The options that the operator sets or depends on, with their aliases.
 const OWNED: &[&str] = &[
     "listen",
     "host",
@@ -128,30 +127,30 @@ const OWNED: &[&str] = &[
     "jetstream.limits",
 ];
 
-/// JetStream itself is the operator's: without a volume there is nothing to switch on, and with one nothing to switch off.
+/// The user cannot enable or disable JetStream here, because that decides whether the pods have a volume.
 const SWITCH: &str = "jetstream";
 
-/// The mark by which a process proves its configuration: nobody overrides it.
+/// The metadata entry in which a server reports its configuration hash. It can never be overridden.
 const MARK: &str = "server_metadata.k8s-config-hash";
 
-/// Lays a person's options over the rendered ones.
+/// Merges the user's options over the rendered ones.
 ///
 /// # Errors
-/// When an option is the operator's, or a value cannot be written.
+/// If an option belongs to the operator, or a value cannot be written.
 pub fn merge(
     root: &mut Value,
     extra: &serde_json::Map<String, Json>,
     allow_overrides: bool,
 ) -> Result<(), Error> {
     refuse_owned("", extra, allow_overrides)?;
-    // Options of JetStream alone would switch it on.
+    // A `jetstream` block alone would enable JetStream.
     let has = |root: &mut Value| root.as_map_mut().is_some_and(|map| map.get(SWITCH).is_some());
     if !allow_overrides && !has(root) && extra.keys().any(|key| key.eq_ignore_ascii_case(SWITCH)) {
         return Err(Error::Owned { path: SWITCH.to_owned() });
     }
     let extra = map("", extra)?;
     if let Some(root) = root.as_map_mut() {
-        // Keys are read without regard to case, so a second spelling must replace, not stand beside.
+        // Keys are case-insensitive, so another spelling must replace the rendered key.
         align_case(root, &extra);
         root.merge(extra);
     }

@@ -16,7 +16,7 @@ use crate::objects::{files, storage};
 /// The account that stands in when a cluster has no inline account. A server whose only users are in the system
 /// account admits anonymous clients, so authentication must not depend on a NatsAccount existing.
 pub const PLACEHOLDER_ACCOUNT: &str = "myelin-operator";
-/// Where the operator's requests go.
+/// The subjects of the operator's system requests.
 const SYSTEM_REQUESTS: &str = "$SYS.REQ.SERVER.>";
 
 /// The inputs that come from other objects than the NatsCluster and its password Secrets.

@@ -1,5 +1,4 @@
-//! The rendered configuration through the server's own reader: what it would refuse never leaves the operator, and
-//! what it would only take from a new process is known before anybody asks it.
+//! Validates a rendered configuration with the server's own parser, and finds the changes that need a restart.
 
 use config::flags::{self, Overrides};
 use config::lang::{self, Source};
@@ -8,9 +7,9 @@ use config::{Options, ReloadClass};
 use crate::error::Error;
 use crate::objects::files::SERVER_CONFIG;
 
-/// Stands for every option when the old configuration cannot be read any more.
+/// Reported in place of option names when the old configuration can no longer be parsed.
 const UNREADABLE: &str = "(the earlier configuration cannot be read)";
-/// Options named in a status.
+/// The most options that a status names.
 const FIELDS_MAX: usize = 64;
 
 /// A source without variables, whose only file is an empty per-server configuration.
@@ -32,20 +31,20 @@ impl Source for Nothing {
 /// Reads a configuration as a server would.
 ///
 /// # Errors
-/// Everything that the server would refuse.
+/// If a server would reject it.
 pub fn load(text: &str) -> Result<Options, Error> {
     let refuse = |problems: Vec<String>| Error::Config(problems.join("; "));
     let tree = lang::parse(text, &Nothing).map_err(|problem| refuse(vec![problem.message]))?;
-    // Each server gets its name on its command line, and JetStream asks for one.
+    // JetStream requires a server name, which each pod gets on its command line.
     let overrides = flags::parse_args(&["--name", "server"])
         .map_or_else(|_| Overrides::default(), |command_line| command_line.overrides);
     config::load_tree(&tree, None, &overrides)
         .map(|loaded| loaded.options)
-        // Places in a rendered text help nobody; the messages name the options.
+        // Line numbers in generated text would not help the user, and the messages name the options.
         .map_err(|problems| refuse(problems.into_iter().map(|problem| problem.message).collect()))
 }
 
-/// Options that changed and that a running server cannot take.
+/// The changed options that cannot be reloaded.
 #[must_use]
 pub fn restart_fields(old: &str, new: &Options) -> Vec<String> {
     let Ok(old) = load(old) else {

@@ -11,7 +11,7 @@ use crate::error::Error;
 /// How long a server may take to see a new file before the message says so.
 const RELOAD_PATIENCE: SignedDuration = SignedDuration::from_mins(3);
 
-/// `None` before there is a configuration to speak of.
+/// `ConfigApplied`; `None` before a configuration has been rendered.
 #[must_use]
 pub fn applied(observed: &Observed<'_>, outcome: &Outcome, error: Option<&Error>) -> Option<Finding> {
     // An earlier failure must not keep its message once the reconcile waits for something else.

@@ -9,7 +9,7 @@ use crate::credentials::manager_user;
 use crate::error::Error;
 use crate::nats::system::INBOX_PREFIX;
 
-/// What the operator's user of an account may ask.
+/// The subjects that the operator's user in an account may publish to.
 const MANAGER_REQUESTS: [&str; 16] = [
     "$JS.API.INFO",
     "$JS.API.STREAM.CREATE.*",
@@ -85,7 +85,7 @@ fn subject_rules(rules: &SubjectRules) -> Value {
 /// A duration in the units that the servers know: no days, no weeks.
 ///
 /// # Errors
-/// When the text is no duration.
+/// If the duration is invalid.
 pub fn duration(field: &'static str, text: &Duration) -> Result<String, Error> {
     let nanos = text.parse().map_err(|source| SpecError::Duration { field, source })?.as_nanos();
     for (unit, size) in [("h", 3_600_000_000_000), ("s", 1_000_000_000), ("ms", 1_000_000), ("us", 1_000)] {

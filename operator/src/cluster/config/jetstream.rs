@@ -13,7 +13,7 @@ use crate::objects::storage::FOLDER;
 /// What the block depends on beside the spec.
 #[derive(Clone)]
 pub struct Inputs {
-    /// Bytes that streams may hold.
+    /// The memory and storage limits.
     pub sizes: Sizes,
     /// Key of encryption at rest.
     pub key: Option<String>,
@@ -145,6 +145,6 @@ pub fn account(settings: Option<&AccountJetStream>) -> Result<Option<Value>, Err
         block.insert("max_bytes_required", true);
     }
     let is_empty = block.as_map_mut().is_none_or(|map| map.iter().next().is_none());
-    // A map without entries and `true` mean the same; the word is what people expect to read.
+    // An empty map and `true` mean the same, and `true` is easier to read.
     Ok(Some(if is_empty { Value::from(true) } else { block }))
 }

@@ -1,4 +1,4 @@
-//! Secrets that a configuration is made of: generated ones are made once, named ones are read.
+//! The secret inputs of the configuration: generated credentials, and the Secrets that the spec names.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -40,11 +40,11 @@ pub struct Material {
     pub routes: Option<RouteLogin>,
     /// The gateways and leafnode remotes.
     pub links: links::render::Inputs,
-    /// Where certificates lie.
+    /// The listeners' certificate files.
     pub tls: Vec<TlsFiles>,
     /// Hash of the certificates and token keys.
     pub certificates_hash: String,
-    /// Keys of encryption at rest: the present one and the one before.
+    /// The current and the previous key for encryption at rest.
     pub store_keys: (Option<String>, Option<String>),
 }
 
@@ -77,7 +77,7 @@ impl Material {
 /// Reads the Secrets that the spec names and hashes the passwords.
 ///
 /// # Errors
-/// When a named Secret is not there, or the API server does not answer.
+/// If a referenced Secret is missing or invalid, or a request fails.
 pub async fn gather(context: &Context, observed: &Observed<'_>) -> Result<Material, Error> {
     let Observed { cluster, identity, .. } = *observed;
     let operator = observed.live.operator.as_ref().ok_or(Error::Incomplete("operator Secret"))?;
@@ -168,7 +168,7 @@ pub async fn create_operator_secret(context: &Context, observed: &mut Observed<'
     Ok(())
 }
 
-/// The passwords of all users, as they lie in their Secrets.
+/// The plain passwords of all inline users.
 async fn user_passwords(
     context: &Context,
     identity: &Identity,
@@ -192,7 +192,7 @@ async fn user_passwords(
     Ok(passwords)
 }
 
-/// bcrypt is slow on purpose, so it runs where it holds up nobody.
+/// Hashes the passwords on a blocking thread, because bcrypt is slow.
 async fn hash_all(
     context: &Context,
     seed: String,
@@ -233,7 +233,7 @@ async fn route_login(
     Ok(Some(RouteLogin { user: field(&reference.username_key)?, password: field(&reference.password_key)? }))
 }
 
-/// The keys of encryption at rest, as they lie in their Secrets.
+/// The current and the previous key for encryption at rest.
 async fn store_keys(
     context: &Context,
     identity: &Identity,
@@ -273,7 +273,7 @@ fn files_hash(observed: &Observed<'_>, token_keys: Option<&str>) -> Result<Strin
         let field = |key: &str| text(secret, key).ok_or_else(|| missing(&files.secret, key));
         let (chain, key) = (field(&files.cert_key)?, field(&files.key_key)?);
         let authority = files.ca_key.as_deref().map(field).transpose()?;
-        // What a server could not load must not reach it: it would not start again.
+        // A server with an unusable certificate could not restart.
         trust::client_config(authority.as_deref(), "", &chain, &key)
             .map_err(|error| Error::BadSecret { name: files.secret.clone(), problem: error.to_string() })?;
         parts.extend([chain, key]);

@@ -119,7 +119,7 @@ pub fn plan(
     layout.extend(material.token_keys.as_ref().map(|_| files::TOKEN_KEYS));
     layout.extend(observed.cluster.spec.is_linked().then_some("links"));
     let (restart_fields, base) = match &observed.live.config {
-        // Stored next to the text it belongs to, so that a pass that dies in between loses nothing.
+        // The restart hash is stored with the text, so a crash between two writes cannot lose a pending restart.
         Some(stored) => {
             let fields = check::restart_fields(&stored.text, &options);
             let base = stored.restart_hash.split_once('-').map(|(base, _)| base.to_owned());
@@ -170,7 +170,7 @@ fn secret(
     Ok(secret)
 }
 
-/// What streams may use of the volumes that are there, and the keys they are stored under.
+/// The storage limits, encryption keys and cluster id for the `jetstream` block.
 fn jetstream_inputs(
     observed: &Observed<'_>,
     material: &Material,

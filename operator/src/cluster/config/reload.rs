@@ -1,4 +1,4 @@
-//! Bringing a changed configuration into running servers, one after another, with proof from each.
+//! Reloads running servers one at a time, and verifies the configuration hash of each.
 
 use crd::annotation;
 
@@ -9,17 +9,17 @@ use crate::error::Error;
 use crate::live::server::Server;
 use crate::nats::system::{self, Reloaded, Report};
 
-/// What the servers say about the configuration.
+/// The progress of a reload.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Progress {
-    /// Every server that can be asked proved that it runs the configuration.
+    /// Every server reports the wanted configuration.
     Applied,
-    /// This server runs another one and can take the new one without a restart.
+    /// This server has to be reloaded next.
     Reload {
         /// Name of its pod.
         pod: String,
     },
-    /// These servers need a new process; the rollout will give them one.
+    /// These servers need a restart, which the rollout does.
     Restart {
         /// Names of their pods.
         pods: Vec<String>,
@@ -33,8 +33,8 @@ pub enum Progress {
 
 /// Compares the servers with the wanted configuration. Pure.
 ///
-/// A server is reloaded only if its process was made for the same restart hash: a server refuses a file whole when
-/// one option in it needs a restart.
+/// Only a server with the same restart hash is reloaded, because a server rejects the whole file if one option needs a
+/// restart.
 #[must_use]
 pub fn next(servers: &[Server], hash: &str, restart_hash: &str) -> Progress {
     let staying = || servers.iter().filter(|server| !server.stopping);
@@ -76,7 +76,7 @@ pub async fn annotate_pods(
     Ok(())
 }
 
-/// Reloads the servers that run another configuration, one after another, and stops at the first that does not prove it.
+/// Reloads the outdated servers in order, and stops at the first that does not report the new hash.
 ///
 /// # Errors
 /// If a certificate is invalid.

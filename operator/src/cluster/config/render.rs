@@ -1,4 +1,4 @@
-//! Spec and facts to the text of the servers' configuration. Pure: the same input gives the same bytes.
+//! Renders `nats.conf`. Pure: the same input gives the same bytes.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ use crate::nats::system::HASH_KEY;
 use crate::objects::files::{CLIENTS, ROUTES, SERVER_CONFIG, TlsFiles, WEBSOCKET, find};
 use crate::objects::identity::Identity;
 
-/// A user name and its password as it may stand in a configuration.
+/// A user name and its password hash.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Login {
     /// User name.
@@ -37,7 +37,7 @@ pub struct RouteLogin {
 
 /// What the configuration depends on beside the cluster object.
 pub struct Inputs<'a> {
-    /// Servers that have a route to them.
+    /// The number of servers to list routes for.
     pub servers: i32,
     /// DNS domain of the Kubernetes cluster.
     pub cluster_domain: &'a str,
@@ -49,11 +49,11 @@ pub struct Inputs<'a> {
     pub auth: &'a auth::Sources,
     /// Login of routes.
     pub routes: Option<&'a RouteLogin>,
-    /// Where each listener's certificate lies.
+    /// The listeners' certificate files.
     pub tls: &'a [TlsFiles],
     /// Hash of the certificates' content, so that a new certificate is a new configuration.
     pub certificates_hash: &'a str,
-    /// What streams may use, and under which key they are stored; `None` without JetStream.
+    /// The JetStream limits and keys; `None` without JetStream.
     pub jetstream: Option<&'a jetstream::Inputs>,
     /// The gateways and leafnode remotes.
     pub links: &'a links::render::Inputs,
@@ -109,7 +109,7 @@ pub fn render(identity: &Identity, cluster: &NatsCluster, inputs: &Inputs<'_>) -
     Ok(Rendered { text, files, hash })
 }
 
-/// Writes the hash where a running server shows it.
+/// Adds the hash to the server metadata, which VARZ reports.
 fn mark(root: &mut Value, hash: &str) {
     let mut metadata =
         root.as_map_mut().and_then(|map| map.remove("server_metadata")).unwrap_or_else(Value::map);
@@ -215,7 +215,7 @@ fn lame_duck(root: &mut Value, cluster: &NatsCluster) -> Result<(), Error> {
     let settings = &cluster.spec.lame_duck;
     root.insert("lame_duck_duration", duration("lameDuck.duration", &settings.duration)?);
     root.insert("lame_duck_grace_period", duration("lameDuck.gracePeriod", &settings.grace_period)?);
-    // Kubernetes ends a pod by SIGTERM; clients are to be sent away first.
+    // Kubernetes stops a pod with SIGTERM, which must drain the clients first.
     root.insert("lame_duck_on_term", true);
     Ok(())
 }

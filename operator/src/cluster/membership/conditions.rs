@@ -8,7 +8,7 @@ use super::outage::{self, data_lost};
 use crate::cluster::observed::Observed;
 use crate::cluster::observed::health::{NAMES_MAX, State};
 
-/// Percent of the bytes for streams in files from which on there is too little left.
+/// The share of the file store limit at which `StorageLow` is reported.
 const STORAGE_LOW_PERCENT: i64 = 95;
 
 /// `JetStreamHealthy`; `None` for a cluster that never had JetStream.
@@ -34,7 +34,7 @@ pub fn fault_tolerant(observed: &Observed<'_>) -> Option<Finding> {
     })
 }
 
-/// Whether every server holds its streams; `None` for a cluster that never had any.
+/// `JetStreamHealthy` from each server's health check and storage usage.
 fn healthy(observed: &Observed<'_>) -> Option<Finding> {
     let condition = |status: Status, reason, message: String| {
         Some(finding(ConditionType::JetStreamHealthy, status, reason, message))

@@ -1,8 +1,8 @@
-//! How many replicas the StatefulSet gets next. Growing happens at once, shrinking one server at a time. Pure.
+//! The next size of the StatefulSet. It grows at once, and shrinks one pod at a time. Pure.
 
 use crate::live::server::Server;
 
-/// The next size, and whether that is not the wanted one yet.
+/// The next size, and the pod that is being removed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Scale {
     /// Replicas to write now.
@@ -13,9 +13,8 @@ pub struct Scale {
 
 /// Decides the next size.
 ///
-/// `current` is what the StatefulSet asks for today; `None` when there is none. A core cluster holds no data, so a
-/// server that leaves only has to send its clients away, which lame duck does. One after another, because the clients
-/// of all of them must find room on those that stay.
+/// `current` is the StatefulSet's size, if it exists. Pods stop one at a time, so that their clients can reconnect to
+/// the remaining servers.
 #[must_use]
 pub fn next(name: &str, wanted: i32, current: Option<i32>, servers: &[Server]) -> Scale {
     let Some(current) = current else {
@@ -23,7 +22,7 @@ pub fn next(name: &str, wanted: i32, current: Option<i32>, servers: &[Server]) -
     };
     let leaving = servers.iter().filter(|server| server.ordinal >= wanted).map(|server| server.ordinal).max();
     let leaving_name = leaving.map(|ordinal| format!("{name}-{ordinal}"));
-    // Sleeping keeps everything but the processes: nobody has to stay reachable.
+    // Hibernation stops all pods at once.
     if wanted == 0 || wanted >= current {
         return Scale { replicas: wanted, leaving: leaving_name };
     }
@@ -32,11 +31,11 @@ pub fn next(name: &str, wanted: i32, current: Option<i32>, servers: &[Server]) -
     Scale { replicas, leaving: leaving_name }
 }
 
-/// Servers that the configuration must know: those that should be there and those that have not left yet.
+/// The number of servers that need routes: the desired ones, and those that are still running.
 #[must_use]
 pub fn known_servers(wanted: i32, current: Option<i32>, servers: &[Server]) -> i32 {
     let highest = servers.iter().map(|server| server.ordinal + 1).max().unwrap_or(0);
-    // While a cluster sleeps its configuration stays as it will be when it wakes.
+    // A hibernating cluster keeps the configuration that it will resume with.
     wanted.max(current.unwrap_or(0)).max(highest)
 }
 

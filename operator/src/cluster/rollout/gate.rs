@@ -1,23 +1,22 @@
-//! May a server restart now? Pure: the facts go in, the answer comes out with its reason.
+//! The health gate that a pod's restart must pass. Pure.
 
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 
 use crate::live::server::Server;
 
-/// What stands against a restart.
+/// Why the gate is closed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Closed {
     /// Which pod is waited for.
     pub pod: String,
-    /// What about it, as the end of "waiting for ...".
+    /// The text that completes "waiting for ...".
     pub waiting_for: String,
 }
 
-/// Checks that every other server can do without `candidate`: all are there, ready, answering, and have been so for
-/// `settle`. A core cluster needs no more; a single server has no others.
+/// Checks that every server but `candidate` exists, answers, and has been ready for `settle`.
 ///
 /// # Errors
-/// The first reason against it, in the order of the pods.
+/// The first obstacle, in pod order.
 pub fn check(
     candidate: &str,
     expected: &[String],
@@ -101,7 +100,7 @@ mod tests {
 
     #[test]
     fn never_two_servers_of_three_at_a_time() {
-        // Every combination of health of the two others: the gate opens for one only.
+        // The gate opens for exactly one combination of the other two servers' states.
         for bits in 0..16_u8 {
             let make = |name: &str, bits: u8| Server {
                 ready_since: (bits & 1 == 1).then(|| Timestamp::from_second(0).unwrap()),

@@ -1,4 +1,4 @@
-//! Which pod is replaced next, and whether now. Pure.
+//! Chooses the next pod to replace. Pure.
 
 use crd::nats_cluster::pod::UpdateStrategy;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
@@ -7,34 +7,34 @@ use super::gate;
 use crate::cluster::observed::health::Health;
 use crate::live::server::Server;
 
-/// What a rollout looks at.
+/// The input of [`next`].
 #[derive(Clone, Debug)]
 pub struct Rollout<'a> {
     /// Revision of the template that every pod should be made from.
     pub revision: &'a str,
     /// Names of the pods that should exist.
     pub expected: &'a [String],
-    /// What there is.
+    /// The pods that exist.
     pub servers: &'a [Server],
-    /// Whether servers keep streams, which have to be there again before a server counts as well.
+    /// Whether a restarted server must recover its streams before it counts as healthy.
     pub jetstream: bool,
     /// Raft health of a replicated JetStream cluster.
     pub raft: Option<&'a Health>,
     /// Whether a server's store is lost with its pod.
     pub ephemeral: bool,
-    /// How a person wants it.
+    /// The update strategy of the spec.
     pub strategy: UpdateStrategy,
-    /// Pod that a person named to be replaced without asking the gate.
+    /// The pod that the `force-rollout` annotation names.
     pub forced: Option<&'a str>,
     /// How long a new pod must have been ready.
     pub settle: SignedDuration,
     /// How long a new pod may take to become ready.
     pub ready_timeout: SignedDuration,
-    /// Now.
+    /// The current time.
     pub now: Timestamp,
 }
 
-/// The single next thing to do.
+/// The next step of a rollout.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Every pod is on the revision and ready.
@@ -45,24 +45,24 @@ pub enum Step {
         pod: String,
         /// Its uid.
         uid: String,
-        /// A person asked for it, against the gate if need be.
+        /// Whether the annotation requested it, bypassing the gate.
         forced: bool,
     },
     /// Nothing to do but wait.
     Wait {
-        /// What for, as the end of "waiting for ...".
+        /// The text that completes "waiting for ...".
         waiting_for: String,
     },
-    /// A person has to name the next pod.
+    /// The user has to approve the next pod.
     Approve {
         /// Which pod it would be.
         pod: String,
     },
     /// Waiting does not help.
     Stalled {
-        /// Which pod is in the way.
+        /// The pod that fails.
         pod: String,
-        /// Why.
+        /// Its failure.
         problem: String,
     },
 }
@@ -77,13 +77,13 @@ pub fn next(rollout: &Rollout<'_>) -> Step {
         .collect();
     let (stale, fresh): (Vec<&Server>, Vec<&Server>) =
         expected.iter().partition(|server| server.revision != rollout.revision);
-    // Only an outdated pod: after its replacement the same annotation asks for nothing more.
+    // Only an outdated pod is forced, so a leftover annotation does not restart it again.
     if let Some(server) =
         stale.iter().find(|server| Some(server.pod.as_str()) == rollout.forced && !server.stopping)
     {
         return restart(server, true);
     }
-    // A failing pod on the wanted revision says that the next one would fail too.
+    // If an updated pod fails, the next one would fail too.
     if let Some(stalled) = fresh.iter().find_map(|server| stalled(server, rollout)) {
         return stalled;
     }
@@ -136,8 +136,8 @@ fn restart(server: &Server, forced: bool) -> Step {
     Step::Restart { pod: server.pod.clone(), uid: server.uid.clone(), forced }
 }
 
-/// Why the streams of a new server are not there yet. A stream that is ill holds up the others' replacement and is told by the health
-/// of JetStream otherwise.
+/// Why an updated server has not recovered its streams. An unhealthy stream counts only while other pods wait for their
+/// restart.
 fn unrecovered(server: &Server, others_wait: bool) -> Option<String> {
     let Some(jetstream) = server.report.as_ref().and_then(|report| report.jetstream.as_ref()) else {
         return Some(format!("{} to recover its streams", server.pod));
@@ -146,7 +146,7 @@ fn unrecovered(server: &Server, others_wait: bool) -> Option<String> {
     Some(format!("the streams of {}: {health_error}", server.pod))
 }
 
-/// What a pod that is missing or on its way out makes everybody wait for.
+/// The first pod that is missing or terminating, as the text that completes "waiting for ...".
 fn absent(rollout: &Rollout<'_>) -> Option<String> {
     rollout.expected.iter().find_map(|name| match rollout.servers.iter().find(|server| server.pod == *name) {
         None => Some(format!("{name} to be created")),
@@ -353,7 +353,7 @@ mod tests {
         assert_eq!(step(with(None)), Step::Wait { waiting_for: "c-2 to recover its streams".to_owned() });
         let waiting_for = "the streams of c-2: a stream is ill".to_owned();
         assert_eq!(step(with(ill())), Step::Wait { waiting_for });
-        // A single server has nobody behind it, and waiting would not heal it.
+        // A single server holds up no other, and waiting would not repair it.
         let alone = |jetstream| {
             let servers = [with(jetstream)];
             decide(&servers, |rollout| {

@@ -12,7 +12,7 @@ pub fn progressing(outcome: &Outcome) -> Option<Finding> {
     Some(finding(ConditionType::Progressing, true, Reason::Recovering, outcome.recovering.as_ref()?))
 }
 
-/// Whether volumes have their size; `None` for a cluster that never had any.
+/// `StorageExpanded`; `None` for a cluster that never had PVCs.
 #[must_use]
 pub fn expanded(observed: &Observed<'_>, outcome: &Outcome, has_failed: bool) -> Option<Finding> {
     let condition = |status: bool, reason, message: String| {
@@ -20,7 +20,7 @@ pub fn expanded(observed: &Observed<'_>, outcome: &Outcome, has_failed: bool) ->
     };
     let Some(growth) = &outcome.growth else {
         observed.previous(ConditionType::StorageExpanded)?;
-        // A pass that ended early has found nothing out.
+        // A failed or paused reconcile leaves the condition unchanged.
         if has_failed || observed.cluster.paused() {
             return None;
         }

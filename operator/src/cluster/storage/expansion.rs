@@ -54,7 +54,7 @@ pub async fn apply(
     Ok(Some(growth(&claims, &volume, refused)))
 }
 
-/// The change that makes the claim what the spec says; `None` when it is that.
+/// The merge patch that brings a PVC in line with the spec, if it differs.
 fn patch(claim: &Pvc, volume: &Volume) -> Option<Value> {
     let mut change = json!({});
     let missing = |wanted: &BTreeMap<String, String>, there: &BTreeMap<String, String>| {
@@ -62,7 +62,7 @@ fn patch(claim: &Pvc, volume: &Volume) -> Option<Value> {
             wanted.iter().filter(|(key, value)| there.get(*key) != Some(value)).map(owned).collect();
         (!missing.is_empty()).then_some(missing)
     };
-    // What the operator's own labels say wins, as in the template.
+    // The operator's own labels win, as in the template.
     let wanted = volume.labels.iter().filter(|(key, _)| !is_ours(key)).map(owned).collect();
     if let Some(labels) = missing(&wanted, &claim.labels) {
         change["metadata"]["labels"] = json!(labels);
@@ -94,14 +94,14 @@ fn is_ours(label: &str) -> bool {
     label.starts_with("app.kubernetes.io/") || label == crd::CLUSTER_LABEL
 }
 
-/// Bytes of the smallest volume that is there; `None` before there is one.
+/// The capacity of the smallest bound volume, in bytes.
 #[must_use]
 pub fn capacity(claims: &[Pvc]) -> Option<i64> {
     claims.iter().filter_map(|claim| claim.capacity.as_deref().and_then(quantity_bytes)).min()
 }
 
-/// Size for the template of claims: that of the claims as far as they have come, so that a size that no volume can have is never written
-/// into it.
+/// The size for the PVC template. It follows the existing PVCs, so it never holds a size that the storage class
+/// refused.
 #[must_use]
 pub fn template_size(claims: &[Pvc], volume: &Volume) -> String {
     let smallest = claims
@@ -114,29 +114,29 @@ pub fn template_size(claims: &[Pvc], volume: &Volume) -> String {
     }
 }
 
-/// What is to be said about the growth of volumes.
+/// The progress of volume expansion.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Growth {
     /// Every volume has its size.
     Done,
     /// PVCs that are not bound to a volume.
     Unbound(Vec<String>),
-    /// Claims whose volumes grow.
+    /// PVCs that are being expanded.
     Resizing(Vec<String>),
-    /// Claims whose volumes have grown, but not the file systems on them.
+    /// PVCs that wait for the file system resize.
     FileSystemPending(Vec<String>),
-    /// Kubernetes refused to let a claim grow.
+    /// The API server refused to expand a PVC.
     Refused {
-        /// Name of the claim.
+        /// The PVC's name.
         claim: String,
-        /// Its words.
+        /// The API server's message.
         problem: String,
     },
-    /// Claims that are larger than what the spec asks for.
+    /// PVCs that are larger than the spec.
     Larger(Vec<String>),
 }
 
-/// How far the volumes are. `refused` is a claim that Kubernetes did not let grow, and its words.
+/// The progress of the expansion. `refused` is a PVC that could not be expanded, with the API server's message.
 #[must_use]
 pub fn growth(claims: &[Pvc], volume: &Volume, refused: Option<(String, String)>) -> Growth {
     if let Some((claim, problem)) = refused {

@@ -24,7 +24,7 @@ pub struct DesiredConsumer {
     pub config: ConsumerConfig,
     /// Until when nothing is to be delivered; kept apart because servers change it by a request of its own.
     pub pause_until: Option<Time>,
-    /// Go on where it was when it is made anew.
+    /// Go on where it was when it is recreated.
     pub preserve_position: bool,
 }
 

@@ -50,7 +50,7 @@ impl Description {
     }
 }
 
-/// Whether the last pass saw the current spec and was content.
+/// Whether the last reconcile saw the current spec and was content.
 fn is_ready<K: Object>(object: &K) -> bool {
     let object = serde_json::to_value(object).unwrap();
     let generation = &object["metadata"]["generation"];

@@ -1,4 +1,4 @@
-//! Manifests of the shapes that NACK's repository has as examples, applied as they are, and what they make on the reference server.
+//! Manifests of the shapes that NACK's repository has as examples, applied as they are, and what they make on nats-server.
 //!
 //! What is expected was recorded from NACK 0.24, which made the same objects on the same server (except `rides`, and `foo` without
 //! `--control-loop`, which follow from the others); where ours differs on purpose, both values stand here. The table of these differences is in `docs/reference/streams.md`.

@@ -178,7 +178,7 @@ async fn a_watch_that_expired_begins_anew_and_what_went_meanwhile_is_seen_to_be_
     let messages = async |name: &str| person.js().stream(name).await.unwrap().unwrap().config.max_msgs;
     assert_eq!((messages("edited").await, messages("again").await), (5, 7));
     assert!(person.js().stream("deleted").await.unwrap().is_none());
-    // Of what nobody saw go nothing is left: no figures, nobody who uses its Account, nobody who makes its stream again.
+    // Of what nobody saw go nothing is left: no metrics, nobody who uses its Account, nobody who makes its stream again.
     until("the figures to be gone", async || {
         let text = String::from_utf8(figures.text().unwrap()).unwrap();
         assert!(text.contains(r#"name="again""#), "{text}");

@@ -200,7 +200,7 @@ fn numbers() -> (usize, usize) {
     })
 }
 
-/// An operator in a process of its own, the folder that it reads how to reach the API server from, and where its figures are.
+/// An operator in a process of its own, the folder that it reads how to reach the API server from, and where its metrics are.
 fn operator_apart(server: &Apiserver, world: &World) -> (Child, tempfile::TempDir, SocketAddr) {
     let figures = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let folder = tempfile::TempDir::new().unwrap();

@@ -51,7 +51,7 @@ pub(crate) fn settings(namespace: &str) -> Settings {
         ["--watch-namespaces", namespace, "--nats-image", "myelin/broker:test"].map(str::to_owned);
     match settings::parse(arguments, |_| None) {
         // The cheapest bcrypt: its strength is not what is tested here. And no regular looks: what happens within the patience of a
-        // test happens because something woke a pass.
+        // test happens because something woke a reconcile.
         Ok(Command::Run(settings)) => {
             Settings { password_cost: 4, sync_interval: Duration::from_secs(3600), ..settings }
         }
