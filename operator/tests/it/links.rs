@@ -279,6 +279,7 @@ async fn a_deleted_cluster_puts_the_shared_meta_group_at_risk() {
         let member = with(spec(replicas), json!({ "jetstream": {}, "gateway": gateway_to(&world, other) }));
         world.apply(name, member).await.unwrap();
     }
+    world.until_ready("east").await;
     until_members(&world, "east", &["east-0", "east-1", "west-0"]).await;
     world.until_condition("east", "JetStreamHealthy", "True", "AllCurrent").await;
     world.api::<NatsCluster>().delete("west", &DeleteParams::default()).await.unwrap();
