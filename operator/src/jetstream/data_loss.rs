@@ -32,7 +32,8 @@ pub async fn check<K: Asset>(
     (found, status): (&mut Option<Found>, &mut K::Status),
 ) -> Result<(), Problem> {
     let before = status.clone();
-    let Some(old) = before.stream_state() else { return Ok(()) };
+    // A resource that never owned the stream has lost nothing.
+    let Some(old) = before.stream_state().filter(|_| before.managed()) else { return Ok(()) };
     let is_durable = storage != Storage::Memory;
     let detect = |found: Option<&Found>| {
         let mut current = before.clone();
