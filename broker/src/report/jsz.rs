@@ -40,6 +40,7 @@ pub fn jsz(reporter: &Reporter, options: &JszOptions) -> Result<Jsz, PageError> 
     page.config = config(engine, &reporter.bus.options());
     page.limits = Some(limits(&reporter.bus.options()));
     page.working_memory = Some(engine.working_memory());
+    (page.volume_low, page.volume_full) = (engine.is_volume_low(), engine.is_volume_full());
     page.streams = entries.iter().map(|entry| streams(entry)).sum();
     page.consumers = entries.iter().map(|entry| consumers(entry)).sum();
     if options.raft {

@@ -223,6 +223,16 @@ impl Engine {
         self.shared.api.backlog().0
     }
 
+    /// Whether the store's file system is nearly full.
+    pub fn is_volume_low(&self) -> bool {
+        self.shared.usage.is_disk_low.load(Relaxed)
+    }
+
+    /// Whether the store's file system is full, so that file streams refuse messages.
+    pub fn is_volume_full(&self) -> bool {
+        self.shared.usage.is_disk_full.load(Relaxed)
+    }
+
     /// How the working memory is used.
     pub fn working_memory(&self) -> api::monitor::WorkingMemory {
         let waiting = &self.shared.usage.waiting;

@@ -174,6 +174,9 @@ fn ready(
     if count(&observed.live.servers, Server::is_ready) != wanted {
         return finding(ConditionType::Ready, false, Reason::Degraded, available.message.clone());
     }
+    if let Some(message) = membership::conditions::full_volume(observed) {
+        return finding(ConditionType::Ready, false, Reason::Degraded, message);
+    }
     // These servers still work with a nearly full store, or while those of a linked cluster are down.
     if let Some(unhealthy) = jetstream.filter(|found| {
         found.status == Status::False && !matches!(found.reason, Reason::StorageLow | Reason::QuorumAtRisk)
@@ -200,7 +203,7 @@ mod tests {
     use crate::cluster::rollout::plan::Step;
     use crate::error::Error;
     use crate::live::resources::Resources;
-    use crate::nats::system::Report;
+    use crate::nats::system::{JetStreamReport, Report};
     use crate::objects::identity::Identity;
 
     fn server(ordinal: i32, revision: &str) -> Server {
@@ -209,7 +212,7 @@ mod tests {
             ordinal,
             revision: revision.to_owned(),
             ready_since: Some(Timestamp::UNIX_EPOCH),
-            report: Some(Report::default()),
+            report: Some(Report { jetstream: Some(JetStreamReport::default()), ..Report::default() }),
             ..Server::default()
         }
     }
@@ -233,7 +236,7 @@ mod tests {
         let previous = before.map(|reason| json!({ "type": "Progressing", "reason": reason }));
         let cluster: NatsCluster = serde_json::from_value(json!({
             "apiVersion": "myelin.dev/v1alpha1", "kind": "NatsCluster",
-            "metadata": { "name": "demo", "namespace": "ns", "uid": "u" }, "spec": { "replicas": 2 },
+            "metadata": { "name": "demo", "namespace": "ns", "uid": "u" }, "spec": { "replicas": 2, "jetstream": {} },
         }))
         .unwrap();
         let conditions = previous.into_iter().map(|mut condition| {
@@ -304,6 +307,32 @@ mod tests {
         let unready = vec![server(0, "new"), Server { ready_since: None, ..server(1, "new") }];
         expect(None, unready, done(), &[("Ready", "False Degraded"), ("Available", "True ServersReady")]);
         expect(None, Vec::new(), waiting(), &[("Available", "False NoServers")]);
+    }
+
+    #[test]
+    fn the_file_system_counts_even_below_the_storage_limit() {
+        let servers = |is_volume_full| {
+            let jetstream = JetStreamReport {
+                storage: (283, 913),
+                is_volume_low: true,
+                is_volume_full,
+                ..Default::default()
+            };
+            let report = Some(Report { jetstream: Some(jetstream), ..Report::default() });
+            vec![server(0, "new"), Server { report, ..server(1, "new") }]
+        };
+        expect(
+            None,
+            servers(false),
+            done(),
+            &[("JetStreamHealthy", "False StorageLow"), ("Ready", "True Ready")],
+        );
+        expect(
+            None,
+            servers(true),
+            done(),
+            &[("JetStreamHealthy", "False StorageLow"), ("Ready", "False Degraded")],
+        );
     }
 
     #[test]

@@ -63,6 +63,10 @@ pub struct JetStreamReport {
     pub memory: (i64, i64),
     /// The error of its health check; `None` if it is healthy.
     pub health_error: Option<String>,
+    /// Whether the volume is nearly full, whatever the limit allows.
+    pub is_volume_low: bool,
+    /// Whether the volume is full, so that file streams refuse messages.
+    pub is_volume_full: bool,
     /// Bytes reserved by the `max_bytes` of file streams.
     pub reserved_storage: i64,
     /// Bytes reserved by the `max_bytes` of memory streams.
@@ -238,6 +242,8 @@ async fn jetstream(connection: &mut Connection) -> Result<Option<JetStreamReport
         free_ha_assets: max_ha_assets.map(|max| max.saturating_sub(replicated)),
         groups,
         meta: jsz.meta,
+        is_volume_low: jsz.volume_low,
+        is_volume_full: jsz.volume_full,
         reserved_storage: signed(jsz.stats.reserved_storage),
         reserved_memory: signed(jsz.stats.reserved_memory),
         streams: jsz.streams,

@@ -252,11 +252,17 @@ async fn a_purge_reaches_a_follower_whose_disk_is_full() {
 
 #[tokio::test]
 async fn publishing_resumes_when_another_program_frees_the_disk() {
-    let Some((volume, _server, mut js)) = on_small_volume("").await else { return };
+    let Some((volume, server, mut js)) = on_small_volume("").await else { return };
     volume.fill();
     let stored = publish_until_refused(&mut js).await;
+    server
+        .await_json("/jsz", "the volume is full", |jsz| {
+            jsz["volume_full"] == true && jsz["volume_low"] == true
+        })
+        .await;
     volume.unfill();
     assert_eq!(publish_when_accepted(&mut js).await, stored + 1);
+    server.await_json("/jsz", "the volume has space", |jsz| jsz["volume_full"].is_null()).await;
     assert_readable(&mut js, stored).await;
 }
 

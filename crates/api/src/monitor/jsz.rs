@@ -58,6 +58,12 @@ pub struct Jsz {
     /// Memory that it works with; only this server tells.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub working_memory: Option<WorkingMemory>,
+    /// The store's file system is nearly full, whatever `max_storage` allows. Myelin only.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub volume_low: bool,
+    /// The store's file system is full, so file streams refuse messages. Myelin only.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub volume_full: bool,
 }
 
 /// Memory for caches and for what waits for clients, in bytes.

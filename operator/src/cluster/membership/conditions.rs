@@ -7,9 +7,12 @@ use super::changes::Change;
 use super::outage::{self, data_lost};
 use crate::cluster::observed::Observed;
 use crate::cluster::observed::health::{NAMES_MAX, State};
+use crate::live::server::Server;
 
 /// The share of the file store limit at which `StorageLow` is reported.
 const STORAGE_LOW_PERCENT: i64 = 95;
+/// A file system can be smaller than its PVC claims, or shared with others.
+const VOLUME_REMEDY: &str = "enlarge it, remove messages, or free the disk that it shares";
 
 /// `JetStreamHealthy`; `None` for a cluster that never had JetStream.
 #[must_use]
@@ -46,7 +49,6 @@ fn healthy(observed: &Observed<'_>) -> Option<Finding> {
     if observed.live.servers.is_empty() {
         return condition(Status::Unknown, Reason::NoServers, "no server is running".to_owned());
     }
-    let mut low = None;
     for server in &observed.live.servers {
         let pod = &server.pod;
         let Some(report) = &server.report else {
@@ -59,10 +61,11 @@ fn healthy(observed: &Observed<'_>) -> Option<Finding> {
         if let Some(health_error) = &jetstream.health_error {
             return condition(Status::False, Reason::Unhealthy, format!("{pod}: {health_error}"));
         }
-        let (used, limit) = jetstream.storage;
-        if limit > 0 && used >= limit / 100 * STORAGE_LOW_PERCENT {
-            low = low.or(Some((pod, used, limit)));
-        }
+    }
+    if let Some(message) =
+        full_volume(observed).or_else(|| observed.live.servers.iter().find_map(low_storage))
+    {
+        return condition(Status::False, Reason::StorageLow, message);
     }
     // This cluster's servers are current, so the missing members belong to linked clusters.
     if let Some(health) =
@@ -75,14 +78,27 @@ fn healthy(observed: &Observed<'_>) -> Option<Finding> {
         );
         return condition(Status::False, Reason::QuorumAtRisk, message);
     }
-    if let Some((pod, used, limit)) = low {
-        let message = format!(
-            "file streams on {pod} use {used} of {limit} bytes: make storage.volume.size larger, or remove messages"
-        );
-        return condition(Status::False, Reason::StorageLow, message);
-    }
     let message = "all streams and consumers are available and up to date".to_owned();
     condition(Status::True, Reason::AllCurrent, message)
+}
+
+/// Describes the first server that refuses messages because its volume is full.
+#[must_use]
+pub fn full_volume(observed: &Observed<'_>) -> Option<String> {
+    let is_full = |server: &&Server| server.jetstream().is_some_and(|jetstream| jetstream.is_volume_full);
+    let pod = &observed.live.servers.iter().find(is_full)?.pod;
+    Some(format!("the volume of {pod} is full, so its file streams refuse messages: {VOLUME_REMEDY}"))
+}
+
+fn low_storage(server: &Server) -> Option<String> {
+    let (pod, jetstream) = (&server.pod, server.jetstream()?);
+    let (used, limit) = jetstream.storage;
+    if limit > 0 && used >= limit / 100 * STORAGE_LOW_PERCENT {
+        return Some(format!(
+            "file streams on {pod} use {used} of {limit} bytes: make storage.volume.size larger, or remove messages"
+        ));
+    }
+    jetstream.is_volume_low.then(|| format!("the volume of {pod} is nearly full: {VOLUME_REMEDY}"))
 }
 
 /// `JetStreamHealthy`, if a Raft group is degraded.
