@@ -36,7 +36,7 @@ fn options(port: u16) -> Options {
         tls_first: false,
         login: Login::Password { user: "u".to_owned(), password: "secret".to_owned() },
         inbox_prefix: "_I".to_owned(),
-        connect_timeout: Duration::from_secs(2),
+        connect_timeout: PATIENCE,
     }
 }
 
@@ -100,16 +100,16 @@ async fn answers_find_their_requests_and_advisories_their_listener() {
     ];
     let (port, _lines) = serve(INFO, script).await;
     let (session, mut told) = session(port);
-    assert_eq!(session.request("a", b"x", SOON).await.unwrap(), b"ok");
+    assert_eq!(session.request("a", b"x", PATIENCE).await.unwrap(), b"ok");
     for expected in
         ["up", "changed S1 ", "changed S1 C1", "counted S1", "changed S2 C2", "changed S3 C3", "counted S3"]
     {
         assert_eq!(next(&mut told).await, expected);
     }
     assert!(
-        matches!(session.request("b", b"", SOON).await, Err(Error::NoResponders(subject)) if subject == "b")
+        matches!(session.request("b", b"", PATIENCE).await, Err(Error::NoResponders(subject)) if subject == "b")
     );
-    assert!(matches!(session.request("c", b"", SOON).await, Err(Error::Denied(_))));
+    assert!(matches!(session.request("c", b"", PATIENCE).await, Err(Error::Denied(_))));
     assert!(matches!(session.request("d", b"", SOON).await, Err(Error::Timeout(_))));
     assert_eq!(session.server().await.unwrap().name, "n1");
     assert_eq!(session.server().await.unwrap().version, "2.12.0");
@@ -120,11 +120,11 @@ async fn a_broken_connection_is_made_again_by_itself() {
     let script: Script = &[LOGIN, ("PUB a", "CLOSE"), ("PUB b", "MSG REPLY 1 2\r\nok\r\n")];
     let (port, _lines) = serve(INFO, script).await;
     let (session, mut told) = session(port);
-    assert!(session.request("a", b"", SOON).await.is_err());
+    assert!(session.request("a", b"", PATIENCE).await.is_err());
     assert_eq!(next(&mut told).await, "up");
     // Nobody asked again.
     assert_eq!(next(&mut told).await, "up");
-    assert_eq!(session.request("b", b"", SOON).await.unwrap(), b"ok");
+    assert_eq!(session.request("b", b"", PATIENCE).await.unwrap(), b"ok");
 }
 
 #[tokio::test]
@@ -156,7 +156,7 @@ async fn a_login_is_not_sent_in_the_open_when_encryption_was_asked_for() {
     let (port, mut lines) = serve(INFO, &[LOGIN]).await;
     let (tell, _told) = mpsc::unbounded_channel();
     let session = Session::new(Options { tls_required: true, ..options(port) }, Arc::new(Ears(tell)));
-    let error = session.request("a", b"", SOON).await.unwrap_err();
+    let error = session.request("a", b"", PATIENCE).await.unwrap_err();
     assert!(matches!(error, Error::Plain), "{error}");
     tokio::time::sleep(Duration::from_millis(100)).await;
     assert!(lines.try_recv().is_err(), "something was said");
