@@ -13,6 +13,8 @@ use file_common::{
     open_replayed, options,
 };
 use store::Timestamp;
+use store::crypt::{Cipher, Keyring, MasterKey, SeededEntropy};
+use store::disk::Disk;
 use store::disk::fault::{EIO, ENOSPC, Effect, FaultDisk, Loss, Operation, Rule};
 use store::stream::{Append, Damage, Error, Expiry, FileOptions, FileStore, Message, StreamStore};
 
@@ -493,7 +495,15 @@ fn keys_rotate_and_a_missing_key_is_named() {
 /// A store with encrypted blocks and no checkpoint. Every sync fails until then.
 fn unsynced() -> (FaultDisk, usize) {
     let disk = FaultDisk::new(1);
-    let (mut store, _) = open(&disk, Form::Sealed).unwrap();
+    // The server makes the directory of all streams durable when it starts.
+    let streams = Path::new(DIR).parent().unwrap();
+    disk.create_dir_all(streams).unwrap();
+    streams.ancestors().for_each(|dir| disk.sync_dir(dir).unwrap());
+    // Its entropy differs from that of later starts, so they cannot create the same key.
+    let entropy = Arc::new(SeededEntropy::new(8));
+    let keyring = Keyring::new(Cipher::ChaCha20Poly1305, MasterKey::new(b"first"), None, entropy);
+    let options = FileOptions { keyring: Some(Arc::new(keyring)), ..options(Form::Sealed) };
+    let (mut store, _) = FileStore::open(Arc::new(disk.clone()), Path::new(DIR), options).unwrap();
     disk.inject(Rule::new(Operation::Sync, Effect::Fail(EIO)));
     (0..200).for_each(|_| append_next(&mut store));
     disk.clear_rules();
