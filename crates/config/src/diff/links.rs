@@ -71,7 +71,7 @@ pub(super) fn maps_users(tls: Option<&Tls>) -> Option<bool> {
 }
 
 /// A random port matches any other, as for the client listener.
-fn is_same_address(old: Option<&Address>, new: Option<&Address>) -> bool {
+pub(super) fn is_same_address(old: Option<&Address>, new: Option<&Address>) -> bool {
     let (Some(old), Some(new)) = (old, new) else { return old == new };
     old.host == new.host && (old.port == new.port || old.port == Port::Random || new.port == Port::Random)
 }

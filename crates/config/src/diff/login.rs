@@ -1,7 +1,7 @@
 //! Changes of operator mode, auth callout, OIDC and the WebSocket listener.
 
 use super::Differ;
-use super::links::maps_users;
+use super::links::{is_same_address, maps_users};
 use crate::options::{AuthCallout, Options, Resolver, WebSocket};
 use crate::reload_class::ReloadClass;
 
@@ -60,8 +60,13 @@ impl Differ {
 
     /// Only the contents of the `tls` block can be reloaded.
     pub(super) fn websocket(&mut self, old: Option<&WebSocket>, new: Option<&WebSocket>) {
+        let same_address =
+            old.zip(new).filter(|(old, new)| is_same_address(Some(&old.listen), Some(&new.listen)));
         let [from, to] = [old, new].map(|block| {
-            block.map(|block| (maps_users(block.tls.as_ref()), WebSocket { tls: None, ..block.clone() }))
+            block.map(|block| {
+                let listen = same_address.map_or(block, |(old, _)| old).listen.clone();
+                (maps_users(block.tls.as_ref()), WebSocket { listen, tls: None, ..block.clone() })
+            })
         });
         self.compare_hidden("websocket", "Websocket", &from, &to);
         if from == to {
