@@ -90,6 +90,7 @@ fn a_snapshot_waits_for_a_purge_instead_of_finishing_it_in_one_turn() {
     let began = bed.now();
     let purge = bed.send_api(0, ACCOUNT, "STREAM.PURGE.S", json!({"filter": "S.>", "keep": 1}));
     bed.start(2);
+    assert!(bed.run_until(30 * SECOND, |bed| !bed.answers(purge).is_empty()));
     assert_eq!(bed.wait(purge)["purged"], 1999);
     assert!(bed.now() - began > 9 * SECOND, "{} ms", (bed.now() - began) / MILLISECOND);
     let has_caught_up = |bed: &mut Testbed| {
