@@ -265,6 +265,10 @@ impl Consumer {
             Some(push) => ctx.effects.push(Effect::Unwatch(push.subject)),
             None => served.into_iter().for_each(|reply| send_status(ctx, reply, status)),
         }
+        if self.state.delivered != leader.committed.delivered {
+            // These positions lie beyond deliveries that are now undone. The log restores them if those commit.
+            (self.activity.skipped, self.activity.purged_floor) = (0, 0);
+        }
         self.state = leader.committed;
         self.floor.limit_to(&self.state);
     }

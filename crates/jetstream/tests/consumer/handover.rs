@@ -346,3 +346,23 @@ fn the_ack_floor_stays_before_an_exhausted_message_on_every_replica() {
     group.elect();
     assert_eq!([follower.ack_floor.stream_seq, group.info().ack_floor.stream_seq], [1, 1]);
 }
+
+#[test]
+fn a_position_beyond_an_uncommitted_delivery_is_undone_with_it() {
+    let mut group = Group::new(json!({"filter_subject": "s", "num_replicas": 3}));
+    group.publish(1, 1);
+    let leader = &mut group.leader;
+    leader.log.push(leader.append_entry("other", b"x"));
+    leader.apply_all();
+    leader.pull("inbox", "5");
+    leader.turn();
+    let position = |leader: &mut Harness| {
+        let info = leader.with(|consumer, ctx| consumer.info(ctx));
+        (info.delivered.stream_seq, info.num_pending)
+    };
+    assert_eq!(position(leader), (2, 0));
+    leader.log.truncate(2);
+    leader.with(|consumer, ctx| consumer.step_down(ctx));
+    leader.with(|consumer, ctx| consumer.lead(ctx));
+    assert_eq!(position(leader), (0, 1));
+}
