@@ -27,7 +27,7 @@ pub(crate) struct Loaded {
     pub(crate) is_usable: bool,
     /// It is usable, and its group has no other member.
     pub(crate) is_alone: bool,
-    /// The files from before the opening, if the catalogue has removed their replica.
+    /// The files from before the opening, if their replica was removed or was being replaced by a snapshot.
     pub(crate) old_files: Option<Vec<String>>,
 }
 
@@ -41,7 +41,7 @@ pub(crate) fn load(storage: &Storage, node: NodeId, source: Source<'_>) -> Loade
     let is_alone = is_usable && descriptor.is_alone();
     let hints = OpenHints { confirmed: log.checkpoint, is_replayed, is_replicated: !is_alone };
     // Opening removes and creates files, so they are listed first.
-    let old_files = (!is_member).then(|| storage.stream_files(asset.group));
+    let old_files = (!is_member || descriptor.is_installing).then(|| storage.stream_files(asset.group));
     let stream = match draft.and_then(|draft| draft.adopt()) {
         Some(stream) => Ok((stream, Vec::new())),
         None if is_alone => open_only_copy(storage, asset, hints, log),

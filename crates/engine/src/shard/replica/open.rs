@@ -84,7 +84,7 @@ impl Replica {
         self.reconcile(cx);
     }
 
-    /// An interrupted deletion explains a missing file, and any damage if the checkpoint is missing. Other damage is
+    /// An interrupted deletion or install explains a missing file, and any damage if the checkpoint is missing. Other damage is
     /// reported.
     fn report_found_damage(&self, cx: &mut Context, found: Vec<Damage>, old_files: Option<&[String]>) {
         let is_deleted = |file: &str| {
