@@ -352,6 +352,7 @@ fn a_position_beyond_an_uncommitted_delivery_is_undone_with_it() {
     let mut group = Group::new(json!({"filter_subject": "s", "num_replicas": 3}));
     group.publish(1, 1);
     let leader = &mut group.leader;
+    std::sync::Arc::make_mut(&mut leader.replica.facts.config).num_replicas = 3;
     leader.log.push(leader.append_entry("other", b"x"));
     leader.apply_all();
     leader.pull("inbox", "5");
