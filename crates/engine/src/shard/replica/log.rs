@@ -98,8 +98,10 @@ impl Replica {
             cx.raft.persisted(self.group, ticket);
         } else {
             wal.batch.receipt.tickets.push((self.group, ticket));
-            wal.batch.must_sync |= has_peers;
-            wal.is_awaited |= has_peers || !self.stream.is_leading();
+            // A stream that has lost all its peers still promises what its configuration says.
+            let must_sync = has_peers || self.asset.config.num_replicas > 1;
+            wal.batch.must_sync |= must_sync;
+            wal.is_awaited |= must_sync || !self.stream.is_leading();
         }
         if self.checkpoints.dirty_bytes() > cx.shared.config.checkpoint_bytes {
             self.begin_checkpoint(cx);
