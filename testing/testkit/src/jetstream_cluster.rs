@@ -115,11 +115,6 @@ impl JetStreamCluster {
         )
     }
 
-    /// The configuration to reload a server that was never restarted, and so still asks for any route port.
-    pub fn config_for_reload(&self, at: usize, config: &str) -> String {
-        self.config(at, config).replace("%CLUSTER_PORT%", "-1")
-    }
-
     /// All servers that were started, running or not.
     pub fn servers(&self) -> &[Server] {
         &self.servers

@@ -144,7 +144,7 @@ async fn streams_replicate_over_compressed_routes() {
     let mut cluster = JetStreamCluster::start(&myelin, 3).await;
     cluster.api(0, "STREAM.CREATE.S", &json!({"name": "S", "num_replicas": 3})).await;
     for (at, mode) in ["s2_fast", "s2_best", "s2_uncompressed"].into_iter().enumerate() {
-        let config = cluster.config_for_reload(at, &format!("{CONFIG}{ACCOUNTS}"));
+        let config = cluster.config(at, &format!("{CONFIG}{ACCOUNTS}"));
         cluster[at]
             .reload(&config.replace("name: c1", &format!("name: c1, compression: {mode}")))
             .await

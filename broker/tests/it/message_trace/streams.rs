@@ -127,7 +127,7 @@ async fn a_message_stored_before_tracing_was_configured_is_not_traced_on_deliver
         .publish_with("s", &[TRACEPARENT, ("Nats-Trace-Hop", "1")], "old")
         .await;
     for at in 0..2 {
-        let text = cluster.config_for_reload(at, &config(at, "msg_trace: { dest: traces }"));
+        let text = cluster.config(at, &config(at, "msg_trace: { dest: traces }"));
         cluster[at].reload(&text).await.unwrap();
     }
     let mut receiver = tracer(&cluster[1]).await;

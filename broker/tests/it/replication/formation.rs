@@ -169,7 +169,7 @@ async fn a_pinned_server_founds_no_cluster() {
     await_health_error(&cluster, 0, "no server of that cluster is connected").await;
     assert!(cluster.try_api(0, "INFO", &Value::Null).await.is_err());
     assert_eq!(cluster[0].get_json("/jsz").await["meta_cluster"]["non_voter"], true);
-    let unpinned = cluster.config_for_reload(0, CONFIG);
+    let unpinned = cluster.config(0, CONFIG);
     cluster[0].reload(&unpinned).await.unwrap();
     cluster.await_healthy().await;
 }

@@ -251,7 +251,7 @@ async fn a_server_that_cannot_load_an_account_does_not_keep_leading_its_streams(
     client.publish("S", "one").await;
     let leader = client.ok("STREAM.INFO.S", Value::Null).await["cluster"]["leader"].take();
     let at = (0..3).find(|at| leader == format!("n{at}")).unwrap();
-    let without = cluster.config_for_reload(at, &config(&[]));
+    let without = cluster.config(at, &config(&[]));
     cluster[at].reload(&without).await.unwrap();
 
     let other = &cluster[(at + 1) % 3];

@@ -82,8 +82,7 @@ async fn stream_leaders_leave_a_server_whose_remote_is_down() {
     create(&network["edge"][0], json!({"name": "S", "num_replicas": 2})).await;
     let info = await_settled(&network["edge"][0], "S", "edge").await;
     let leader = usize::from(info["cluster"]["leader"] == "edge-1");
-    let config =
-        network.config("edge", leader).replace("app:app@", "app:wrong@").replace("%CLUSTER_PORT%", "-1");
+    let config = network.config("edge", leader).replace("app:app@", "app:wrong@");
     network["edge"][leader].reload(&config).await.unwrap();
     let has_moved = |info: &Value| info["cluster"]["leader"] == format!("edge-{}", 1 - leader);
     await_info(&network["edge"][0], "S", "the leader has moved", has_moved).await;

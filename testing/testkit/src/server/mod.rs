@@ -1,6 +1,7 @@
 //! A server process: started with a configuration in its own directory, stopped when dropped.
 
 mod adapter;
+mod ports;
 mod replicated;
 mod translate;
 
@@ -14,6 +15,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tempfile::TempDir;
 
+use self::ports::{Addresses, Ports};
 use crate::certs::Identity;
 use crate::http::{self, Response};
 use crate::target::Target;
@@ -30,7 +32,7 @@ const RELOAD_FAILED: &str = "Failed to reload server configuration: ";
 /// How a server is to be started.
 ///
 /// In the configuration text and the arguments, `%DIR%` stands for the server's directory, `%CLUSTER_PORT%` for its
-/// route port: random at first, the same one again after a restart. `%GATEWAY_PORT%`, `%LEAFNODE_PORT%` and
+/// route port, which is reserved for it and stays the same after a restart. `%GATEWAY_PORT%`, `%LEAFNODE_PORT%` and
 /// `%MQTT_PORT%` work the same way.
 #[derive(Clone)]
 pub struct Builder {
@@ -70,17 +72,6 @@ pub struct Server {
     /// With a replicated topology, the other servers. They start, stop and reload together with this one.
     peers: Vec<Self>,
     adapter: Option<adapter::Adapter>,
-}
-
-#[derive(Clone, Copy, Debug, Default)]
-struct Ports {
-    client: Option<SocketAddr>,
-    monitoring: Option<SocketAddr>,
-    cluster: Option<SocketAddr>,
-    websocket: Option<SocketAddr>,
-    gateway: Option<SocketAddr>,
-    leafnode: Option<SocketAddr>,
-    mqtt: Option<SocketAddr>,
 }
 
 impl Builder {
@@ -169,32 +160,23 @@ impl Builder {
     }
 
     async fn start_process(self) -> Server {
-        let dir = temp_dir();
-        self.write_files(&dir);
-        let child = self.spawn(&dir, &Ports::default(), 0);
-        let mut server = Server {
-            start: self,
-            child,
-            dir,
-            ports: Ports::default(),
-            runs: 1,
-            peers: Vec::new(),
-            adapter: None,
-        };
+        let (dir, ports) = (temp_dir(), Ports::reserve());
+        self.write_files(&dir, &ports);
+        let child = self.spawn(&dir, &ports, 0);
+        let mut server = Server { start: self, child, dir, ports, runs: 1, peers: Vec::new(), adapter: None };
         server.await_ready().await;
         server
     }
 
     /// Runs the program until it ends by itself.
     pub async fn run(self) -> Finished {
-        let dir = temp_dir();
-        self.write_files(&dir);
-        self.run_in(&dir).await
+        let (dir, ports) = (temp_dir(), Ports::reserve());
+        self.write_files(&dir, &ports);
+        self.run_in(&dir, &ports).await
     }
 
-    async fn run_in(&self, dir: &TempDir) -> Finished {
-        let mut command =
-            tokio::process::Command::from(self.command(dir, &Ports::default(), self.client_port));
+    async fn run_in(&self, dir: &TempDir, ports: &Ports) -> Finished {
+        let mut command = tokio::process::Command::from(self.command(dir, ports, self.client_port));
         command.kill_on_drop(true).stdin(Stdio::null());
         match within(EXIT_WITHIN, "the program ends", command.output()).await {
             Ok(output) => Finished {
@@ -206,13 +188,13 @@ impl Builder {
         }
     }
 
-    fn write_files(&self, dir: &TempDir) {
+    fn write_files(&self, dir: &TempDir, ports: &Ports) {
         for (name, text) in &self.files {
-            write(&dir.path().join(name), &fill(text, dir, &Ports::default()));
+            write(&dir.path().join(name), &fill(text, dir, ports));
         }
         if let Some(config) = &self.config {
             let config = format!("{config}{}", self.config_suffix);
-            write(&dir.path().join(CONFIG_FILE), &fill(&config, dir, &Ports::default()));
+            write(&dir.path().join(CONFIG_FILE), &fill(&config, dir, ports));
         }
     }
 
@@ -229,12 +211,10 @@ impl Builder {
             command.arg("-c").arg(dir.path().join(CONFIG_FILE));
         }
         if listen {
-            let port = ports.client.map_or_else(|| "-1".to_owned(), |address| address.port().to_string());
-            command.args(["-a", &self.host.to_string(), "-p", &port]);
+            command.args(["-a", &self.host.to_string(), "-p", &ports.client()]);
         }
         if self.monitoring {
-            let port = ports.monitoring.map_or_else(|| "-1".to_owned(), |address| address.port().to_string());
-            command.args(["-m", &port]);
+            command.args(["-m", &ports.monitoring()]);
         }
         command.args(self.args.iter().map(|arg| fill(arg, dir, ports)));
         for name in ["HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY"] {
@@ -271,37 +251,39 @@ impl Server {
 
     /// Where clients connect.
     pub fn client_addr(&self) -> SocketAddr {
-        self.adapter.as_ref().map_or_else(|| known(self.ports.client, "client"), |adapter| adapter.address)
+        self.adapter
+            .as_ref()
+            .map_or_else(|| known(self.ports.bound.client, "client"), |adapter| adapter.address)
     }
 
     /// Where monitoring answers.
     pub fn monitoring_addr(&self) -> SocketAddr {
-        known(self.ports.monitoring, "monitoring")
+        known(self.ports.bound.monitoring, "monitoring")
     }
 
     /// Where WebSocket clients connect.
     pub fn websocket_addr(&self) -> SocketAddr {
-        known(self.ports.websocket, "websocket")
+        known(self.ports.bound.websocket, "websocket")
     }
 
     /// Where routes connect.
     pub fn cluster_addr(&self) -> SocketAddr {
-        known(self.ports.cluster, "cluster")
+        known(self.ports.bound.cluster, "cluster")
     }
 
     /// Where gateways connect.
     pub fn gateway_addr(&self) -> SocketAddr {
-        known(self.ports.gateway, "gateway")
+        known(self.ports.bound.gateway, "gateway")
     }
 
     /// Where leafnodes connect.
     pub fn leafnode_addr(&self) -> SocketAddr {
-        known(self.ports.leafnode, "leafnode")
+        known(self.ports.bound.leafnode, "leafnode")
     }
 
     /// Where MQTT clients connect.
     pub fn mqtt_addr(&self) -> SocketAddr {
-        known(self.ports.mqtt, "MQTT")
+        known(self.ports.bound.mqtt, "MQTT")
     }
 
     /// The server's own directory.
@@ -475,11 +457,11 @@ impl Server {
     /// Starts a stopped server again that is to end by itself.
     pub async fn restart_in_vain(&mut self) -> Finished {
         assert!(!self.is_running(), "restart of a running server");
-        self.start.run_in(&self.dir).await
+        self.start.run_in(&self.dir, &self.ports).await
     }
 
     async fn await_ready(&mut self) {
-        let ports = eventually_ok("the ports file", async || {
+        let addresses = eventually_ok("the ports file", async || {
             if let Ok(Some(status)) = self.child.try_wait() {
                 panic!("the server ended at start with {status}; log: {}", self.log());
             }
@@ -487,10 +469,10 @@ impl Server {
         })
         .await;
         // No trial connection: it would show in the counters that tests look at. Servers write the ports file when they listen.
-        self.ports = ports;
+        self.ports.bound = addresses;
     }
 
-    fn read_ports(&self) -> Option<Ports> {
+    fn read_ports(&self) -> Option<Addresses> {
         let program = self.start.target.binary.file_name()?.to_str()?;
         let path = self.dir.path().join(format!("{program}_{}.ports", self.child.id()));
         let document: Value = serde_json::from_slice(&fs::read(path).ok()?).ok()?;
@@ -506,7 +488,7 @@ impl Server {
             let line = log.lines().find(|line| line.contains(text))?;
             Some(SocketAddr::from(([127, 0, 0, 1], line.rsplit_once(':')?.1.trim().parse::<u16>().ok()?)))
         };
-        let ports = Ports {
+        let addresses = Addresses {
             client: first("nats"),
             monitoring: first("monitoring"),
             cluster: first("cluster"),
@@ -515,7 +497,7 @@ impl Server {
             leafnode: logged("Listening for leafnode connections on"),
             mqtt: logged("Listening for MQTT clients on"),
         };
-        ports.client.is_some().then_some(ports)
+        addresses.client.is_some().then_some(addresses)
     }
 }
 
@@ -539,13 +521,7 @@ fn outcomes(log: &str) -> Vec<Result<(), String>> {
 }
 
 fn fill(text: &str, dir: &TempDir, ports: &Ports) -> String {
-    let port =
-        |address: Option<SocketAddr>| address.map_or_else(|| "-1".to_owned(), |at| at.port().to_string());
-    text.replace("%DIR%", &dir.path().to_string_lossy())
-        .replace("%CLUSTER_PORT%", &port(ports.cluster))
-        .replace("%GATEWAY_PORT%", &port(ports.gateway))
-        .replace("%LEAFNODE_PORT%", &port(ports.leafnode))
-        .replace("%MQTT_PORT%", &port(ports.mqtt))
+    ports.fill(&text.replace("%DIR%", &dir.path().to_string_lossy()))
 }
 
 fn known(address: Option<SocketAddr>, what: &str) -> SocketAddr {

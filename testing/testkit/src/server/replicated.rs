@@ -29,7 +29,7 @@ impl Builder {
         let name = if is_named { "" } else { "server_name: js" };
         let tags = if holds_replicas { "" } else { "server_tags: [\"!jetstream\"]" };
         let mut server = self.member(&format!("{name}\n{tags}"), &peers).start_process().await;
-        server.adapter = Some(Adapter::start(known(server.ports.client, "client")).await);
+        server.adapter = Some(Adapter::start(known(server.ports.bound.client, "client")).await);
         server.peers = peers;
         server.await_peers().await;
         server
