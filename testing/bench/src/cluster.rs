@@ -1,7 +1,7 @@
 //! Three server processes that form one JetStream cluster on a loopback address.
 
 use std::io::{Read, Write};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 
 use crate::client::{PATIENCE, STORE_PATIENCE};
 use crate::measure::{Processes, Target};
+use crate::ports::free_addresses;
 use crate::server::{Pinning, Server, Setup};
 use crate::session::Session;
 
@@ -18,8 +19,6 @@ use crate::session::Session;
 pub(crate) const NAMES: [&str; 3] = ["n0", "n1", "n2"];
 /// Upper bound for forming the cluster or electing a leader.
 pub(crate) const ELECTION_TIMEOUT: Duration = Duration::from_secs(90);
-/// Outgoing connections use 127.0.0.1, so they cannot take a port here while its server is down.
-const HOST: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
 const POLL: Duration = Duration::from_millis(20);
 
 /// A running cluster. Dropping it kills the processes.
@@ -93,12 +92,6 @@ impl Drop for Cluster {
             let _ = server.kill();
         }
     }
-}
-
-/// Unused loopback addresses for servers to listen on.
-pub(crate) fn free_addresses(count: usize) -> Result<Vec<SocketAddr>> {
-    let listeners = (0..count).map(|_| TcpListener::bind((HOST, 0))).collect::<Result<Vec<_>, _>>()?;
-    Ok(listeners.iter().map(TcpListener::local_addr).collect::<Result<_, _>>()?)
 }
 
 /// Repeats `check` until it succeeds. Returns its last error after `timeout`.

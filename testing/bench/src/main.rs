@@ -10,6 +10,7 @@ mod frames;
 mod measure;
 mod mqtt;
 mod options;
+mod ports;
 mod report;
 mod script;
 mod server;

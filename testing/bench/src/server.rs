@@ -1,7 +1,7 @@
 //! A server process of our own: started on a free port, asked until it answers, ended in every case.
 
 use std::fs::{self, File};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::thread;
@@ -14,11 +14,10 @@ use tempfile::TempDir;
 
 use crate::client::{Client, PATIENCE, STORE_PATIENCE};
 use crate::measure::Target;
+use crate::ports::free_addresses;
 
 /// Between two looks at a process that starts or stops.
 const POLL: Duration = Duration::from_millis(2);
-/// A port that was free may be taken before the server binds it.
-const START_ATTEMPTS: usize = 3;
 /// The end of the log that an error shows.
 const LOG_TAIL_BYTES: usize = 2000;
 
@@ -95,17 +94,8 @@ pub(crate) struct Server {
 impl Server {
     /// Starts the program and waits until it answers PING.
     pub(crate) fn start(program: &Path, setup: Setup, pinning: Option<Pinning>) -> Result<Self> {
-        let mut attempt = 1;
-        loop {
-            let address = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?;
-            match Self::start_at(program, setup, pinning, address, "") {
-                Err(error) if attempt == START_ATTEMPTS => {
-                    return Err(error).with_context(|| format!("cannot start {}", program.display()));
-                }
-                Err(_) => attempt += 1,
-                Ok(server) => return Ok(server),
-            }
-        }
+        Self::start_at(program, setup, pinning, free_addresses(1)?[0], "")
+            .with_context(|| format!("cannot start {}", program.display()))
     }
 
     /// Starts the program on a given address, with `extra` appended to its configuration.

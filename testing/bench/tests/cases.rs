@@ -239,7 +239,8 @@ fn sync_measures_the_disk() {
 
 #[test]
 fn a_case_that_restarts_its_server_needs_one_of_its_own() {
-    let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    let port = testkit::ReservedPort::any();
+    let free = port.address().to_string();
     let output = bench(&["run", "--server", &free, "js-start"]);
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(
@@ -260,7 +261,8 @@ fn a_program_that_is_no_server_is_reported_with_its_words() {
 
 #[test]
 fn run_against_nobody_says_so() {
-    let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    let port = testkit::ReservedPort::any();
+    let free = port.address().to_string();
     let output = bench(&["run", "--server", &free, "publish-16"]);
     assert!(!output.status.success());
     let errors = String::from_utf8_lossy(&output.stderr);

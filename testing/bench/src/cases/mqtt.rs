@@ -10,10 +10,10 @@ use anyhow::{Context, Result, anyhow, ensure};
 use super::deliver::Traffic;
 use super::{Settings, connections};
 use crate::client::{Client, Counter};
-use crate::cluster::free_addresses;
 use crate::frames::{Expected, Load, payload};
 use crate::measure::{Measure, Meter, Target, memory_at_end};
 use crate::mqtt;
+use crate::ports::free_addresses;
 use crate::server::{Launcher, Server, Setup};
 
 const TOPIC: &str = "bench/sensor/42";

@@ -11,8 +11,8 @@ use jwt::{AccountClaims, AccountLimits, KeyPair, OperatorClaims, UserAccess, Use
 
 use super::Settings;
 use crate::client::Client;
-use crate::cluster::free_addresses;
 use crate::measure::{Measure, Meter, memory, memory_at_end, memory_growth};
+use crate::ports::free_addresses;
 use crate::server::{Launcher, Server};
 
 /// Clients that log in at the same time.

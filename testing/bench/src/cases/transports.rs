@@ -14,9 +14,9 @@ use rustls::{ClientConfig, RootCertStore};
 use super::deliver::{self, Audience, Traffic};
 use super::{SUBJECT, Settings, connections};
 use crate::client::{Client, Counter, dial};
-use crate::cluster::free_addresses;
 use crate::frames::{Expected, Load};
 use crate::measure::{Measure, Processes, Target, memory_at_end};
+use crate::ports::free_addresses;
 use crate::server::Launcher;
 use crate::stream::Stream;
 
