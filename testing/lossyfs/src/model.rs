@@ -135,8 +135,14 @@ impl Model {
         }
     }
 
-    /// Pages that are taken and that there are.
-    pub(crate) fn usage(&self) -> (usize, usize) {
+    /// The used and the total pages. Files that are deleted, closed and safe from a crash use none.
+    pub(crate) fn usage(&mut self) -> (usize, usize) {
+        self.sweep();
+        self.pages()
+    }
+
+    /// The pages of all known nodes, reachable or not, and the total pages.
+    fn pages(&self) -> (usize, usize) {
         let taken = self.nodes.values().map(|node| match &node.kind {
             Kind::File(content) => content.pages(),
             Kind::Directory { .. } => 0,
@@ -145,7 +151,7 @@ impl Model {
     }
 
     fn free(&self) -> usize {
-        let (taken, total) = self.usage();
+        let (taken, total) = self.pages();
         total.saturating_sub(taken)
     }
 

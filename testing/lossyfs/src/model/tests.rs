@@ -203,10 +203,8 @@ fn an_open_file_lives_on_without_a_name_and_gives_its_pages_back() {
     model.write(handle, 0, &[1; 8 * PAGE]).unwrap();
     model.remove(ROOT, name("f"), false).unwrap();
     sync(&mut model, ROOT);
-    model.sweep();
     assert_eq!((model.read(handle, 0, 1).unwrap(), model.usage().0), (vec![1], 8));
     model.close(handle);
-    model.sweep();
     assert_eq!(model.usage().0, 0);
 }
 
