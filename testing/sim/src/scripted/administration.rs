@@ -1,8 +1,11 @@
 //! Requests that move leaders, replicas and servers.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
+use engine::SyncPolicy;
 use serde_json::{Value, json};
+use store::disk::fault::Loss;
 
 use super::testbed::Testbed;
 use crate::cluster::{Outage, server_name};
@@ -116,6 +119,26 @@ fn a_rescue_starts_no_epoch_while_a_quorum_can_elect() {
     assert_eq!(bed.leader("S"), None);
     bed.world().repair_links();
     assert!(bed.run_until(20 * SECOND, |bed| bed.leader("S").is_some()));
+}
+
+#[test]
+fn an_r3_stream_on_one_server_syncs_before_it_acknowledges() {
+    let mut bed = Testbed::with(3, 1, |config, _| config.sync = SyncPolicy::Every(Duration::from_secs(3600)));
+    bed.create_stream("S", 3, json!({}));
+    for (path, server) in [("SERVER.EVACUATE", 1), ("SERVER.REMOVE", 2)] {
+        assert_eq!(bed.api(0, SYSTEM_ACCOUNT, path, peer(server))["success"], true);
+        bed.run_for(5 * SECOND);
+    }
+    assert_eq!(holders(&mut bed, "S"), [0]);
+    let ticket = bed.publish(0, "S", 1);
+    assert_eq!(bed.wait(ticket)["seq"], 1);
+    let disk = bed.cluster.servers[0].disk.fork(1);
+    disk.crash(Loss::Everything);
+    bed.kill(0);
+    bed.cluster.servers[0].disk = disk;
+    bed.start(0);
+    bed.run_for(10 * SECOND);
+    assert_eq!(bed.api(0, ACCOUNT, "STREAM.INFO.S", "")["state"]["messages"], 1);
 }
 
 #[test]

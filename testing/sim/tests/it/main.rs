@@ -98,9 +98,3 @@ fn a_seed_determines_the_run() {
         assert_eq!(scenario.run(), scenario.run());
     }
 }
-
-/// In this run an evacuation and a removal leave an R3 stream on one server with a `sync_interval`, which loses power.
-#[test]
-fn a_replicated_stream_without_peers_syncs_before_it_acknowledges() {
-    assert_eq!(Scenario::new(5_004_329).run().violation, None);
-}
