@@ -5,7 +5,7 @@ use bytes::Bytes;
 use jetstream::Request;
 use multiraft::{GroupId, NodeId};
 
-use super::replica::Replica;
+use super::replica::{EARLY_MAX, Replica};
 use super::replicas::Replicas;
 use super::sessions::Fetch;
 use super::tasks::Tasks;
@@ -14,13 +14,10 @@ use crate::directory::AccountEntry;
 use crate::frame::StreamFrame;
 use crate::input::{Join, Respond, StreamInput};
 
-/// Requests that may wait for a stream while its files are opened.
-const HELD_MAX: usize = 4096;
-
 pub(super) fn handle(replicas: &mut Replicas, tasks: &mut Tasks, group: GroupId, input: StreamInput) {
     if let Some(opening) = replicas.opening.get_mut(&group) {
         match input {
-            StreamInput::Request(..) | StreamInput::Task(_) if opening.held.len() >= HELD_MAX => {}
+            StreamInput::Request(..) | StreamInput::Task(_) if opening.held.len() >= EARLY_MAX => {}
             StreamInput::Request(..)
             | StreamInput::Task(_)
             | StreamInput::Assign(_)

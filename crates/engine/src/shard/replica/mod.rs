@@ -58,6 +58,7 @@ use handover::{Courier, Handover};
 use interest::{Interest, Subscriber};
 use leader_watch::LeaderWatch;
 pub(super) use open::Unopened;
+pub(super) use requests::EARLY_MAX;
 use requests::Requests;
 use role::Role;
 pub(super) use role::Stage;

@@ -8,8 +8,8 @@ use jetstream::Token;
 use crate::host::Outgoing;
 use crate::input::{Respond, StreamInput};
 
-/// Requests that may wait for a starting stream.
-const EARLY_MAX: usize = 4096;
+/// Requests that may wait for a stream while its files are opened, and again while it starts.
+pub(in crate::shard) const EARLY_MAX: usize = 4096;
 /// The token of a request whose reply has no receiver.
 pub(super) const NO_REPLY: Token = Token(0);
 
