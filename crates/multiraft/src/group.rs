@@ -365,6 +365,7 @@ impl Group {
             vote,
             is_transferring: self.replica().is_some_and(Replica::is_transferring),
             leader_commit: leader_commit.max(commit),
+            blocks_election: self.replica().is_some_and(Replica::blocks_election),
         }
     }
 }

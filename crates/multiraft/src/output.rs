@@ -158,6 +158,8 @@ pub struct Status {
     pub is_transferring: bool,
     /// The highest commit index known from any leader. It may exceed `last`.
     pub leader_commit: u64,
+    /// Whether this replica is held, and its longer log keeps the only other voter of a set from being elected.
+    pub blocks_election: bool,
 }
 
 /// A leader's view of one member.

@@ -101,14 +101,15 @@ impl Maintenance {
 
 /// A replica that waits for a snapshot cannot campaign, yet refuses its vote to a shorter log. With two voters
 /// that blocks every election. The other one has all committed entries, so this one gives up its id.
+/// During a membership change it does so only after such a refusal, since a new epoch then needs more replicas.
 fn unblock_election(replica: &mut Replica, cx: &mut Context) {
     let view = cx.shared.cluster.load();
-    let is_blocking = cx.raft.membership(replica.group).is_some_and(|members| {
+    let is_one_of_two = cx.raft.membership(replica.group).is_some_and(|members| {
         members.voters.len() == 2
             && !members.is_joint()
             && members.voters.iter().all(|peer| view.is_online(peer.node()))
     });
-    if is_blocking {
+    if is_one_of_two || cx.raft.status(replica.group).is_some_and(|status| status.blocks_election) {
         replica.retire(cx);
     }
 }

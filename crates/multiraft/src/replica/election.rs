@@ -86,8 +86,9 @@ impl Replica {
         if self.has_forgotten || (has_lease && message.term > self.raft.term) {
             return;
         }
-        let can_win = message.term > self.raft.term
-            && self.raft.raft_log.is_up_to_date(message.index, message.log_term);
+        let is_up_to_date = self.raft.raft_log.is_up_to_date(message.index, message.log_term);
+        let can_win = message.term > self.raft.term && is_up_to_date;
+        self.has_refused_partner |= self.is_held && !is_up_to_date && self.is_partner(message.from);
         // Two simultaneous pre-candidates would grant each other's request and then split the vote.
         if can_win
             && self.raft.state == StateRole::PreCandidate
@@ -107,6 +108,18 @@ impl Replica {
             early.ticks = early.ticks.min(1);
         }
         self.step_raft(MessageType::MsgRequestPreVote, message);
+    }
+
+    /// Whether this replica and `peer` are the only two members of a voter set.
+    fn is_partner(&self, peer: PeerId) -> bool {
+        [&self.membership.voters, &self.membership.outgoing]
+            .iter()
+            .any(|set| set.len() == 2 && set.contains(&peer) && set.contains(&self.id()))
+    }
+
+    /// Whether this replica cannot lead and has refused a vote that its partner cannot win without.
+    pub(crate) fn blocks_election(&self) -> bool {
+        self.is_held && self.has_refused_partner
     }
 
     /// The shortest election timeout. Without a leader, it allows for the slowest voter. One failed election is

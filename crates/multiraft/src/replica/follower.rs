@@ -39,6 +39,7 @@ impl Replica {
             self.report_pause = 0;
         }
         (self.raft.election_elapsed, self.failed_elections) = (0, 0);
+        self.has_refused_partner = false;
         // A requested takeover stays scheduled until the leader resumes appending.
         self.early_election.take_if(|early| !early.is_transfer || !message.entries.is_empty());
         self.leader_commit = self.leader_commit.max(message.commit).max(message.hint);

@@ -41,6 +41,8 @@ pub(crate) struct Replica {
     /// Elections that timed out since this replica last knew a leader. Pre-votes do not count.
     pub(super) failed_elections: u32,
     pub(super) is_held: bool,
+    /// Since it last heard a leader, it has refused its partner in a voter set of two for having a shorter log.
+    pub(super) has_refused_partner: bool,
     pub(super) has_forgotten: bool,
     /// Ticks until `NeedSnapshot` or `Forgot` may be reported again.
     pub(super) report_pause: u32,
@@ -184,6 +186,7 @@ impl Replica {
             timeout_seed: mix(shared.config.seed ^ mix(id.0 ^ mix(group.0))),
             failed_elections: 0,
             is_held: false,
+            has_refused_partner: false,
             has_forgotten: false,
             report_pause: 0,
             written: state,

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use serde_json::json;
 use store::disk::fault::{ENOSPC, Effect, Operation, Rule};
 
-use crate::cluster::LinkSpeed;
+use crate::cluster::{LinkSpeed, Outage};
 use crate::message::ACCOUNT;
 use crate::scripted::testbed::{KIB, MIB, Testbed};
 use crate::time::SECOND;
@@ -46,6 +46,60 @@ fn a_replica_that_the_scrub_skipped_is_repaired_after_its_snapshot() {
     assert!(bed.run_until(10 * SECOND, |bed| counts(bed) == (1, 1)), "{:?}", counts(&bed));
     let replicas = bed.replicas("S");
     assert!(replicas[&2].contents.is_some() && replicas[&2].contents == replicas[&0].contents);
+}
+
+/// The leader is cut off at each step of a change from three replicas to two, and returns with the longest log and
+/// a damaged checkpoint. It then cannot lead, and would not vote for the others.
+#[test]
+fn a_shrinking_stream_recovers_when_its_longest_log_needs_a_snapshot() {
+    const LATENCY: u64 = SECOND / 100;
+    for hops in 0..12 {
+        let mut bed = Testbed::with(3, 1, |config, _| config.checkpoint_bytes = KIB as u64);
+        let mut config = bed.create_stream("S", 3, json!({}));
+        bed.move_leader("S", 0);
+        store(&mut bed, 5, 2 * KIB);
+        bed.world().set_links(LinkSpeed { latency: LATENCY, ..LinkSpeed::UNLIMITED });
+        config["num_replicas"] = 2.into();
+        bed.send_api(0, ACCOUNT, "STREAM.UPDATE.S", &config);
+        bed.run_for(hops * LATENCY + LATENCY / 2);
+        // Their answers are lost first, so that the followers learn what has committed but commit nothing more.
+        [1, 2].into_iter().for_each(|peer| bed.world().break_link(peer, 0, Outage::Silent));
+        bed.run_for(2 * LATENCY);
+        [1, 2].into_iter().for_each(|peer| bed.world().break_link(0, peer, Outage::Silent));
+        bed.publish(0, "S", 1);
+        bed.run_for(LATENCY);
+        bed.kill(0);
+        let checkpoint = &files(&bed, 0, "/checkpoint")[0];
+        assert!(bed.cluster.servers[0].disk.alter(checkpoint, |bytes| bytes.fill(0xee)));
+        bed.world().repair_links();
+        bed.start(0);
+        assert!(bed.run_until(20 * SECOND, |bed| bed.leader("S").is_some()), "after {hops} hops");
+        bed.run_for(5 * SECOND);
+        let replicas = bed.replicas("S");
+        assert!(replicas.len() >= 2, "after {hops} hops");
+        for image in replicas.into_values() {
+            assert_eq!(Vec::from_iter(image.contents.unwrap().messages.into_keys()), [1, 2, 3, 4, 5]);
+        }
+    }
+}
+
+/// The replica restarts between the deletion of its damaged files and the first checkpoint of its snapshot.
+#[test]
+fn an_interrupted_install_is_not_reported_as_damage() {
+    let mut bed = Testbed::with(3, 1, |config, _| config.checkpoint_bytes = MIB as u64);
+    bed.create_stream("S", 3, json!({}));
+    bed.move_leader("S", 0);
+    store(&mut bed, 64, 64 * KIB);
+    bed.stop(2);
+    assert!(bed.cluster.servers[2].disk.alter(&files(&bed, 2, "/checkpoint")[0], |bytes| bytes.fill(0xee)));
+    bed.world().set_links(LinkSpeed::megabits(2));
+    bed.start(2);
+    assert!(bed.run_until(10 * SECOND, |bed| files(bed, 2, "/checkpoint").is_empty()));
+    assert!(bed.run_until(20 * SECOND, |bed| !files(bed, 2, ".blk").is_empty()));
+    assert!(files(&bed, 2, "/checkpoint").is_empty());
+    bed.kill(2);
+    bed.start(2);
+    assert_eq!(bed.engine(2).health().faults(), []);
 }
 
 /// The power fails before the WAL records the stream's first checkpoint, which is then destroyed.
