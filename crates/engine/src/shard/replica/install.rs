@@ -43,7 +43,18 @@ impl Replica {
     pub(in crate::shard) fn prepare_install(&mut self, cx: &mut Context) -> bool {
         let epoch = self.asset.assignment.epoch;
         let must_wipe = self.condition.needs_wipe() || self.descriptor.epoch != epoch;
-        if self.is_checkpointing() || must_wipe && (self.begin_deletion(cx) || !self.wipe(cx)) {
+        if self.is_checkpointing() {
+            return false;
+        }
+        let state = self.stream.state();
+        if self.descriptor.epoch != epoch && state.messages > 0 {
+            tracing::warn!(
+                "{self} has continued from another server's copy, so this server discards its own, which ends \
+                 at sequence {}. Messages that only this copy had are lost",
+                state.last_sequence
+            );
+        }
+        if must_wipe && (self.begin_deletion(cx) || !self.wipe(cx)) {
             return false;
         }
         (self.descriptor.is_installing, self.descriptor.epoch) = (true, epoch);
