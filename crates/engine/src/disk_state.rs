@@ -52,7 +52,7 @@ impl SyncTimes {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct DiskState {
-    /// Its leaders refuse messages.
+    /// It lacks space, inodes or file descriptors.
     pub(crate) is_full: bool,
     /// The typical duration of a sync.
     pub(crate) sync_micros: u64,

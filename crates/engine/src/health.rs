@@ -175,6 +175,12 @@ impl Health {
         each.collect()
     }
 
+    /// Whether a stream waits for space, inodes or file descriptors.
+    pub(crate) fn has_shortage(&self) -> bool {
+        let is_shortage = |fault: &Fault| matches!(fault, Fault::Lost(failure) | Fault::Failed(failure) if failure.is_shortage);
+        self.faults.lock().values().flatten().any(is_shortage)
+    }
+
     /// Numbers of failed and of damaged streams. Quarantined ones count as failed.
     pub fn counts(&self) -> (u64, u64) {
         let faults = self.faults.lock();

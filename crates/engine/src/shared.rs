@@ -151,7 +151,10 @@ impl Shared {
     }
 
     pub(crate) fn disk_state(&self) -> DiskState {
-        DiskState::new(self.usage.is_disk_full.load(Relaxed), &self.wal.sync_times)
+        let is_full = self.usage.is_disk_full.load(Relaxed)
+            || self.wal.stall.lock().is_some()
+            || self.health.has_shortage();
+        DiskState::new(is_full, &self.wal.sync_times)
     }
 
     pub(crate) fn domain(&self) -> String {

@@ -82,7 +82,8 @@ pub(super) fn leave_bad_disk(leader: &mut Leader, cx: &Context, meta: &mut MetaG
         && is_better(to.peer())
         && meta.raft.transfer(META_GROUP, Some(to.peer()))
     {
-        let reason = if disk.is_full { "full" } else { "much slower than those of its peers" };
+        let reason =
+            if disk.is_full { "full or cannot open files" } else { "much slower than those of its peers" };
         tracing::warn!(
             "JetStream is handing over the meta leadership, because this server's disk is {reason}"
         );

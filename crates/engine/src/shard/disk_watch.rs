@@ -31,7 +31,11 @@ impl DiskWatch {
             count += usize::from(count < HANDOVERS_PER_ROUND && hand_over(replica, cx, disk));
         });
         if count > 0 {
-            let reason = if disk.is_full { "full" } else { "much slower than those of its peers" };
+            let reason = if disk.is_full {
+                "full or cannot open files"
+            } else {
+                "much slower than those of its peers"
+            };
             tracing::warn!(
                 "JetStream is handing over {count} streams, because this server's disk is {reason}"
             );
