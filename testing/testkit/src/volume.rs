@@ -9,6 +9,8 @@ use std::process::{Child, Command, Stdio};
 
 use tempfile::TempDir;
 
+const INODES: u32 = 20_000;
+
 /// The volume. It lives as long as a helper process, which ends when its standard input closes.
 pub struct Volume {
     holder: Child,
@@ -25,7 +27,9 @@ impl Volume {
             .args([
                 "sh",
                 "-c",
-                &format!("mount -t tmpfs -o size={mebibytes}m tmpfs \"$0\" && echo && exec cat"),
+                &format!(
+                    "mount -t tmpfs -o size={mebibytes}m,nr_inodes={INODES} tmpfs \"$0\" && echo && exec cat"
+                ),
             ])
             .arg(mount_point.path())
             .stdin(Stdio::piped())
@@ -52,6 +56,12 @@ impl Volume {
         let mut file = File::options().append(true).create(true).open(self.path.join("filler")).unwrap();
         let error = std::io::copy(&mut std::io::repeat(1), &mut file).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::StorageFull);
+    }
+
+    /// Takes all free inodes.
+    pub fn fill_inodes(&self) {
+        let create = |number| File::create(self.path.join(format!("filler-{number}"))).err();
+        assert_eq!((0..INODES).find_map(create).map(|error| error.kind()), Some(ErrorKind::StorageFull));
     }
 
     /// Frees the space that [`Self::fill`] took.

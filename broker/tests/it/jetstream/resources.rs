@@ -232,6 +232,18 @@ async fn deleting_a_stream_of_many_blocks_frees_its_space() {
 }
 
 #[tokio::test]
+async fn a_volume_without_free_inodes_starts_reads_and_deletes() {
+    let Some((volume, mut server, mut js)) = on_small_volume("").await else { return };
+    publish(&mut js, "S", 2 * BODY_BYTES).await;
+    server.stop().await;
+    volume.fill_inodes();
+    server.restart().await;
+    let mut js = JetStream::connect(&server).await;
+    assert_readable(&mut js, 2).await;
+    assert_eq!(js.ok("STREAM.DELETE.S", Value::Null).await["success"], true);
+}
+
+#[tokio::test]
 async fn a_purge_reaches_a_follower_whose_disk_is_full() {
     let Some(volume) = target().is_myelin().then(|| Volume::mount(32)).flatten() else { return };
     let small = format!("jetstream {{ store_dir: \"{}\" }}\n", volume.path().display());

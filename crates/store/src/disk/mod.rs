@@ -7,6 +7,7 @@
 pub mod fault;
 pub mod os;
 pub mod reserve;
+mod spare_inodes;
 
 use std::fmt;
 use std::io;

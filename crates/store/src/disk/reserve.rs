@@ -5,11 +5,14 @@
 //! deletion. Checkpoints may use half of that quarter, because blocks are freed only after a checkpoint. The
 //! very end is released only during a start, which has to create a WAL segment. On a file system that cannot
 //! preallocate, the reserve has no effect.
+//!
+//! A few inodes are reserved too, for every file except those that hold messages.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use super::spare_inodes::SpareInodes;
 use super::{Disk, File, Open, Result};
 
 /// The name of a stream's checkpoint file, without the extension of its temporary copy.
@@ -35,6 +38,7 @@ struct Reserve {
     is_in_use: AtomicBool,
     /// There has been no refill yet.
     is_starting: AtomicBool,
+    inodes: SpareInodes,
 }
 
 impl ReserveDisk {
@@ -50,6 +54,7 @@ impl ReserveDisk {
         Ok(Self(Arc::new(Reserve {
             disk,
             file,
+            inodes: SpareInodes::new(path.with_extension("inodes")),
             path,
             wal_dir,
             bytes_max,
@@ -86,6 +91,7 @@ impl ReserveDisk {
             }
             self.0.is_in_use.store(false, Relaxed);
         }
+        self.0.inodes.refill(&**disk);
         true
     }
 }
@@ -135,7 +141,13 @@ impl Disk for ReserveDisk {
             return self.0.disk.open(path, how);
         }
         let floor = self.0.floor(path);
-        let file = self.0.retry(floor, || self.0.disk.open(path, how))?;
+        let may_take_inode = floor < self.0.bytes_max / 4 || path.parent() == self.0.path.parent();
+        let file = loop {
+            match self.0.retry(floor, || self.0.disk.open(path, how)) {
+                Err(error) if error.is_full() && may_take_inode && self.0.inodes.release(&*self.0.disk) => {}
+                result => break result?,
+            }
+        };
         Ok(Arc::new(ReserveFile { file, reserve: Arc::clone(&self.0), floor }))
     }
 
