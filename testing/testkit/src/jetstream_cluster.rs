@@ -26,7 +26,7 @@ pub const CONFIG: &str = "jetstream { store_dir: \"%DIR%/js\" }\n";
 pub const ACCOUNTS: &str = "accounts { $SYS { users: [{user: sys, password: sys}] } }\n";
 
 /// Bound for elections and catch-up on a loaded machine.
-const RECOVERY: Duration = Duration::from_secs(90);
+pub const RECOVERY: Duration = Duration::from_secs(90);
 const POLL_EVERY: Duration = Duration::from_millis(50);
 /// Log lines per server that a failed test prints.
 const LOG_LINES: usize = 40;

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use testkit::jetstream::{self, JetStream};
+use testkit::jetstream_cluster::RECOVERY;
 use testkit::{Client, Server, Target};
 
 use crate::{reference, target};
@@ -76,7 +77,8 @@ pub(crate) async fn send(js: &mut JetStream, subject: &str, piece: &[u8]) -> Str
     bytes.extend_from_slice(piece);
     bytes.extend_from_slice(b"\r\n");
     js.client.send(bytes).await;
-    let answer = js.client.message().await;
+    // In a cluster, the last answer waits until all replicas have copied the stream and vote.
+    let answer = js.client.next_within(RECOVERY).await.expect("the piece is answered").message();
     assert_eq!(answer.subject, inbox);
     if answer.headers.is_empty() { answer.payload } else { answer.headers }
 }
