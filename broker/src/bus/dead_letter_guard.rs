@@ -93,12 +93,14 @@ impl Dispatch<'_> {
         // The API reads each body with the same decoder, and refuses one that fails here.
         match Endpoint::of(to) {
             Some(Endpoint::Create) => match decode::decode::<CreateConsumerRequest>(body, Mode::Lenient) {
-                Ok(request) => self.check::<ConsumerCreate>(&request.config.dead_letter_subject, exporter),
+                Ok(request) => {
+                    self.check::<ConsumerCreate>(request.config.requested_dead_letter_subject(), exporter)
+                }
                 Err(_) => Verdict::Passed,
             },
             Some(Endpoint::Import) => match serde_json::from_slice(body) {
                 Ok(ConsumerImport::Consumer(consumer)) => {
-                    self.check::<Imported>(&consumer.config.dead_letter_subject, exporter)
+                    self.check::<Imported>(consumer.config.requested_dead_letter_subject(), exporter)
                 }
                 Err(_) => Verdict::Passed,
             },

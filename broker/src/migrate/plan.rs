@@ -170,7 +170,7 @@ pub(super) fn warnings(source: &Snapshot, selection: &Selection, target_domain: 
 /// Consumer info does not say which messages are pending, so with any pending the copy resumes at the ack floor.
 /// It may repeat messages that were acknowledged out of order, and skips none.
 fn done(consumer: &ConsumerInfo) -> SequenceInfo {
-    let holds_back = consumer.subjects_ack_pending.is_some_and(|subjects| subjects.held_back > 0);
+    let holds_back = consumer.subjects_ack_pending.as_ref().is_some_and(|subjects| subjects.held_back > 0);
     if consumer.num_ack_pending > 0 || holds_back { consumer.ack_floor } else { consumer.delivered }
 }
 
@@ -327,7 +327,8 @@ mod tests {
             ConsumerInfo { config: Some(ConsumerConfig::default()), ..ConsumerInfo::default() };
         (consumer.delivered.stream_seq, consumer.ack_floor.stream_seq) = (8, 3);
         assert_eq!(position(&consumer, &info), 8);
-        consumer.subjects_ack_pending = Some(SubjectsAckPending { subjects: 0, held_back: 1 });
+        consumer.subjects_ack_pending =
+            Some(SubjectsAckPending { held_back: 1, ..SubjectsAckPending::default() });
         assert_eq!(position(&consumer, &info), 3);
         (consumer.subjects_ack_pending, consumer.num_ack_pending) = (None, 1);
         assert_eq!(position(&consumer, &info), 3);

@@ -108,7 +108,7 @@ impl Drop for StreamEntry {
 
 /// The subject that a consumer sends dead letters to, if any.
 pub(crate) fn dead_letter_subject(config: &ConsumerConfig) -> Option<&str> {
-    let subject = config.dead_letter_subject.as_str();
+    let subject = config.requested_dead_letter_subject();
     (!subject.is_empty() && config.ack_policy == AckPolicy::Explicit).then_some(subject)
 }
 

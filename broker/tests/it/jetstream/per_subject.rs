@@ -48,14 +48,16 @@ async fn a_busy_subject_does_not_hold_up_others() {
     }
     let messages = js.fetch("S", "c", 10).await;
     assert_eq!(payloads(&messages), ["a1", "b1", "c1"]);
-    assert_eq!(state(&mut js).await, (json!(3), json!(2), json!({"subjects": 3, "held_back": 2})));
+    let busiest = json!([{"held_back": 2, "first_seq": 2}]);
+    let keys = json!({"subjects": 3, "held_back": 2, "parallelism": 3, "busiest": busiest});
+    assert_eq!(state(&mut js).await, (json!(3), json!(2), keys.clone()));
     // What was held back is remembered, once it is known to be on stable storage.
     js.request(ack_subject(&messages[2]), "", "+WPI").await;
     server.kill().await;
     server.restart().await;
     js = JetStream::connect(&server).await;
     assert!(js.fetch("S", "c", 10).await.is_empty());
-    assert_eq!(state(&mut js).await, (json!(3), json!(2), json!({"subjects": 3, "held_back": 2})));
+    assert_eq!(state(&mut js).await, (json!(3), json!(2), keys));
     js.ack(&messages[0]).await;
     let second = js.fetch("S", "c", 10).await;
     assert_eq!(payloads(&second), ["a2"]);
@@ -135,5 +137,8 @@ async fn each_subject_is_worked_on_in_order() {
             js = JetStream::connect(&server).await;
         }
     }
-    assert_eq!(state(&mut js).await, (json!(0), json!(0), json!({"subjects": 0, "held_back": 0})));
+    assert_eq!(
+        state(&mut js).await,
+        (json!(0), json!(0), json!({"subjects": 0, "held_back": 0, "parallelism": 0}))
+    );
 }

@@ -3,7 +3,7 @@
 //! A server that does not know an option would drop it silently from what it stores. So a stream takes an option only if every server that may
 //! hold a replica has told that it knows it; else the request is refused by the name of the option.
 
-use super::consumer::ConsumerConfig;
+use super::consumer::{ConsumerConfig, metadata_options};
 
 /// An option beyond the reference.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -12,25 +12,29 @@ pub enum Feature {
     DeadLetterSubject,
     /// `max_ack_pending_per_subject` of a consumer.
     AckPendingPerSubject,
+    /// `ordering_key` of a consumer.
+    OrderingKey,
+    /// These options as metadata. An older server would not check the permission for such a dead-letter subject.
+    MetadataOptions,
 }
 
 impl Feature {
     /// All that this version knows.
-    pub const ALL: [Self; 2] = [Self::DeadLetterSubject, Self::AckPendingPerSubject];
+    pub const ALL: [Self; 4] =
+        [Self::DeadLetterSubject, Self::AckPendingPerSubject, Self::OrderingKey, Self::MetadataOptions];
 
     /// What the option is called, in configurations and between servers.
     pub const fn name(self) -> &'static str {
         match self {
             Self::DeadLetterSubject => "dead_letter_subject",
             Self::AckPendingPerSubject => "max_ack_pending_per_subject",
+            Self::OrderingKey => "ordering_key",
+            Self::MetadataOptions => "myelin.dev metadata",
         }
     }
 
     const fn bit(self) -> u32 {
-        match self {
-            Self::DeadLetterSubject => 1,
-            Self::AckPendingPerSubject => 1 << 1,
-        }
+        1 << self as u32
     }
 
     /// Whether a consumer uses it.
@@ -38,6 +42,8 @@ impl Feature {
         match self {
             Self::DeadLetterSubject => !config.dead_letter_subject.is_empty(),
             Self::AckPendingPerSubject => config.max_ack_pending_per_subject != 0,
+            Self::OrderingKey => !config.ordering_key.is_empty(),
+            Self::MetadataOptions => metadata_options::are_used(config),
         }
     }
 }
@@ -50,7 +56,7 @@ impl Features {
     /// None: what a server knows that has not told.
     pub const NONE: Self = Self(0);
     /// Those of this version.
-    pub const OWN: Self = Self(Feature::DeadLetterSubject.bit() | Feature::AckPendingPerSubject.bit());
+    pub const OWN: Self = Self((1 << Feature::ALL.len()) - 1);
 
     /// The set that a server told by names. Names of later versions are passed over.
     pub fn of_names<'a>(names: impl IntoIterator<Item = &'a str>) -> Self {
@@ -86,7 +92,10 @@ mod tests {
     #[test]
     fn a_group_knows_what_its_oldest_server_knows() {
         let told: Vec<&str> = Features::OWN.names().collect();
-        assert_eq!(told, ["dead_letter_subject", "max_ack_pending_per_subject"]);
+        assert_eq!(
+            told,
+            ["dead_letter_subject", "max_ack_pending_per_subject", "ordering_key", "myelin.dev metadata"]
+        );
         assert_eq!(Features::of_names(told), Features::OWN);
         let older = Features::of_names(["dead_letter_subject", "of a later version"]);
         let group = Features::OWN.common(older);

@@ -20,6 +20,9 @@ pub const SERVER_LEVEL: &str = "_nats.level";
 /// No other server has this name.
 pub const SYNC_INTERVAL: &str = "_myelin.sync_interval";
 
+/// In the metadata of a consumer with an ordering key, so that a client can see that the server applies it.
+pub const ORDERING_KEY: &str = "_myelin.ordering_key";
+
 /// Metadata of a stream or consumer.
 pub type Metadata = BTreeMap<String, String>;
 
@@ -66,6 +69,7 @@ pub fn remove_dynamic(metadata: &mut Metadata) {
     metadata.remove(SERVER_VERSION);
     metadata.remove(SERVER_LEVEL);
     metadata.remove(SYNC_INTERVAL);
+    metadata.remove(ORDERING_KEY);
 }
 
 /// Takes out everything that servers put in.

@@ -232,6 +232,11 @@ impl Ctx {
             Response::Consumer(info) | Response::Reset { info, .. } => {
                 if let Some(consumer) = &mut info.config {
                     consumer.metadata = metadata::with_server(&consumer.metadata, config.version);
+                    if !consumer.ordering_key.is_empty() {
+                        consumer
+                            .metadata
+                            .insert(metadata::ORDERING_KEY.to_owned(), consumer.ordering_key.clone());
+                    }
                 }
             }
             _ => {}

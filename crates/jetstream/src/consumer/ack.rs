@@ -193,7 +193,7 @@ impl Consumer {
         }
         let now = ctx.now();
         if done {
-            self.release_subject(ctx, sequence);
+            self.release_key(sequence);
             self.state.finish(sequence);
         }
         let Some(leader) = &mut self.leader else { return };

@@ -20,7 +20,7 @@ impl Consumer {
             leader.deferred_ack = before.max(sequence);
             sequence > before
         } else {
-            self.finish_up_to(ctx, sequence)
+            self.finish_up_to(sequence)
         };
         if is_new && let Some(leader) = &mut self.leader {
             let now = ctx.now();
@@ -62,28 +62,28 @@ impl Consumer {
         let end = self.committed().ack_step_end(last, count.max(1));
         let applied = self.commit_acks(ctx, end);
         if self.has_deferred_ack() {
-            self.finish_up_to(ctx, end);
+            self.finish_up_to(end);
         }
         (applied, end == last)
     }
 
     /// Lets the working state follow an applied command that has acknowledged all messages up to this one.
-    pub(super) fn complete_deferred_ack(&mut self, ctx: &mut Context<'_>, sequence: u64) {
+    pub(super) fn complete_deferred_ack(&mut self, sequence: u64) {
         if !self.has_deferred_ack() {
             return;
         }
-        self.finish_up_to(ctx, sequence);
+        self.finish_up_to(sequence);
         if let Some(leader) = self.leader.as_mut().filter(|leader| sequence >= leader.deferred_ack) {
             (leader.deferred_ack, leader.ready) = (0, true);
         }
     }
 
     /// Removes the messages up to this one from the working state. Returns false if it had none.
-    fn finish_up_to(&mut self, ctx: &mut Context<'_>, sequence: u64) -> bool {
+    fn finish_up_to(&mut self, sequence: u64) -> bool {
         let mut changed = self.state.exhausted.extract_if(..=sequence, |_, _| true).count() > 0;
         while let Some(first) = self.state.pending.keys().next().copied().filter(|first| *first <= sequence) {
             changed = true;
-            self.release_subject(ctx, first);
+            self.release_key(first);
             self.state.finish(first);
             if let Some(leader) = &mut self.leader {
                 leader.queue.remove(first);

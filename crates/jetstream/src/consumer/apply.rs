@@ -47,7 +47,7 @@ impl Consumer {
         let applied = transition.applied;
         self.dirty = true;
         if let Some(sequence) = acked_up_to {
-            self.complete_deferred_ack(ctx, sequence);
+            self.complete_deferred_ack(sequence);
         }
         if live {
             for sequence in &applied.given_up {

@@ -203,7 +203,7 @@ impl Consumer {
         };
         let message = match ctx.store.load(sequence) {
             Ok(Some(message)) => message,
-            Ok(None) => return self.write_off(ctx, sequence),
+            Ok(None) => return self.exhaust(sequence, ctx.now()),
             Err(error) => {
                 let text = error.to_string();
                 if self.fail_dead_letter(ctx, sequence, (&text, now.saturating_add(RETRY))) {
@@ -274,15 +274,15 @@ impl Consumer {
             None if answer.stream.is_empty() || answer.seq == 0 => {
                 // The response is not from a stream, so keep waiting.
             }
-            None => self.finish_dead_letter(ctx, sequence, now),
+            None => self.finish_dead_letter(sequence, now),
         }
         self.send_dead_letters(ctx, now);
         true
     }
 
     /// Acknowledges a message whose dead letter has been stored.
-    fn finish_dead_letter(&mut self, ctx: &mut Context<'_>, sequence: u64, now: Timestamp) {
-        self.release_subject(ctx, sequence);
+    fn finish_dead_letter(&mut self, sequence: u64, now: Timestamp) {
+        self.release_key(sequence);
         self.state.finish(sequence);
         let Some(leader) = &mut self.leader else { return };
         if let Some(dead_letters) = &mut leader.dead_letters {
@@ -326,7 +326,7 @@ impl Consumer {
         let open: Vec<(u64, Cause)> = open.map(|(sequence, cause)| (*sequence, cause.clone())).collect();
         for (sequence, cause) in open {
             match cause {
-                Cause::MaxDeliver => self.exhaust(ctx, sequence, now),
+                Cause::MaxDeliver => self.exhaust(sequence, now),
                 Cause::Terminated(_) => self.ack_one(ctx, sequence),
             }
         }

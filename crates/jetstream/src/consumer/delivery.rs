@@ -11,7 +11,8 @@ use store::stream::{Error, Message};
 use super::backlog::Backlog;
 use super::command::Operation;
 use super::floor::AckFloor;
-use super::keys::PARKED_MAX;
+use super::key_index::Key;
+use super::keys::key_of;
 use super::leader::{Idle, Leader, POSITION_INTERVAL, put_decimal, send_status};
 use super::pull_queue::{Choice, Receiver};
 use super::redelivery::READ_AGAIN;
@@ -29,6 +30,8 @@ const CONGESTION_PAUSE: Duration = Duration::from_millis(2);
 struct Candidate {
     message: Message,
     delivery: u32,
+    /// The key of a new message, if the consumer indexes keys.
+    key: Option<Key>,
 }
 
 /// Adds a header to the end of a block, which may be empty.
@@ -84,6 +87,7 @@ impl Consumer {
         }
         leader.turn += 1;
         leader.deadlines.trim(&self.state, &self.settings);
+        self.index_keys(ctx, budget);
         let idle = loop {
             if budget.is_spent() {
                 return true;
@@ -114,10 +118,13 @@ impl Consumer {
         false
     }
 
-    /// Delivers one message and returns its size.
+    /// Delivers or parks one message, and returns its size.
     fn step(&mut self, ctx: &mut Context<'_>, now: Timestamp) -> Result<u64, Idle> {
         self.check_receiver()?;
         let mut candidate = self.candidate(ctx)?;
+        if let Some(key) = candidate.key.filter(|key| self.must_park(candidate.message.sequence, *key)) {
+            return self.park(ctx, &candidate.message, key);
+        }
         let pending = self.num_pending(ctx) - u64::from(candidate.delivery == 1);
         let position = self.state.delivered.consumer + 1;
         let Some(leader) = &mut self.leader else { return Err(Idle::NoReceiver) };
@@ -211,7 +218,6 @@ impl Consumer {
         if let Some(candidate) = self.queued(ctx) {
             return Ok(candidate);
         }
-        self.count_subjects(ctx);
         if self.state.pending.len() >= self.settings.pending_max {
             return Err(Idle::Blocked);
         }
@@ -235,13 +241,9 @@ impl Consumer {
                     continue;
                 }
             };
-            if !self.is_subject_full(&message.subject) {
-                return Ok(Candidate { message, delivery: 1 });
-            }
-            if self.state.parked.len() >= PARKED_MAX {
-                return Err(Idle::Blocked);
-            }
-            self.park(ctx, &message);
+            let has_index = self.leader.as_ref().is_some_and(|leader| leader.keys.is_some());
+            let key = has_index.then(|| key_of(self.settings.ordering(), &message.subject, &message.headers));
+            return Ok(Candidate { message, delivery: 1, key });
         }
     }
 
@@ -264,8 +266,11 @@ impl Consumer {
             let count = self.state.pending.get(&sequence).map(|pending| pending.count);
             match (count, ctx.store.load(sequence)) {
                 (Some(count), _) if count >= self.settings.deliver_max => self.give_up(ctx, sequence),
-                (Some(count), Ok(Some(message))) => return Some(Candidate { message, delivery: count + 1 }),
-                (Some(_), Ok(None)) => self.write_off(ctx, sequence),
+                (Some(count), Ok(Some(message))) => {
+                    return Some(Candidate { message, delivery: count + 1, key: None });
+                }
+                // The message was lost to damage.
+                (Some(_), Ok(None)) => self.exhaust(sequence, ctx.now()),
                 (_, Err(error)) => {
                     ctx.effects.push(Effect::Damaged(error.damage()));
                     self.leader.as_mut()?.deadlines.push(ctx.now().saturating_add(READ_AGAIN), sequence);
@@ -280,11 +285,13 @@ impl Consumer {
     /// The next message that has never been delivered.
     fn next_new(&mut self, ctx: &mut Context<'_>) -> Result<Option<Message>, Error> {
         let Some(leader) = &mut self.leader else { return Ok(None) };
-        while let Some(sequence) = leader.subject_limit.freed() {
+        while let Some(index) = &mut leader.keys
+            && let Some(sequence) = index.freed()
+        {
             if let Some(message) = ctx.store.load(sequence)? {
                 return Ok(Some(message));
             }
-            leader.subject_limit.forget_freed(sequence);
+            index.remove(sequence);
         }
         if let Some(initial) = &self.state.initial {
             for sequence in initial.sequences.after(self.state.delivered.stream) {
@@ -316,7 +323,9 @@ impl Consumer {
                 *floor = AckFloor::of(state);
                 state.apply_delivery(sequence);
             }
-            leader.subject_limit.delivered(settings, &candidate.message.subject, sequence);
+            if let (Some(index), Some(key)) = (&mut leader.keys, candidate.key) {
+                index.deliver(sequence, key);
+            }
             Operation::Delivered { first: sequence, count: 1, position }
         } else {
             leader.queue.remove(sequence);

@@ -3,7 +3,7 @@
 use api::Time;
 use api::duration::Nanos;
 use api::jetstream::consumer::{
-    ConsumerInfo, DeadLetterState, PriorityGroupState, PriorityPolicy, SequenceInfo, SubjectsAckPending,
+    ConsumerInfo, DeadLetterState, PriorityGroupState, PriorityPolicy, SequenceInfo,
 };
 use store::Timestamp;
 
@@ -24,7 +24,6 @@ impl Consumer {
         // Dashboards add up the backlog over all servers, so followers report none, like those of nats-server.
         let is_follower = self.leader.is_none() && ctx.facts.replicated;
         let num_pending = if is_follower { 0 } else { self.num_pending(ctx) };
-        self.count_subjects(ctx);
         let paused = self.pause_remaining(now);
         let mut info = ConsumerInfo {
             stream_name: ctx.facts.name().to_owned(),
@@ -40,7 +39,7 @@ impl Consumer {
             ts: time(now),
             priority_groups: self.groups(),
             dead_letters: self.describe_dead_letters(),
-            subjects_ack_pending: self.describe_subject_limit(),
+            subjects_ack_pending: self.describe_keys(ctx, num_pending),
             ..ConsumerInfo::default()
         };
         let describe = |position: Position, at: Option<Timestamp>| SequenceInfo {
@@ -66,15 +65,6 @@ impl Consumer {
         let leader = self.leader.as_ref().and_then(|leader| leader.dead_letters.as_ref());
         let last_error = leader.map_or_else(String::new, |dead_letters| dead_letters.error().to_owned());
         Some(DeadLetterState { stored, pending, last_error })
-    }
-
-    fn describe_subject_limit(&self) -> Option<SubjectsAckPending> {
-        if self.settings.pending_per_subject_max == usize::MAX {
-            return None;
-        }
-        let subjects =
-            self.leader.as_ref().map_or(0, |leader| leader.subject_limit.subjects_pending() as u64);
-        Some(SubjectsAckPending { subjects, held_back: self.state.parked.len() as u64 })
     }
 
     fn groups(&self) -> Vec<PriorityGroupState> {

@@ -10,7 +10,7 @@ use super::backlog::Backlog;
 use super::command::{Batch, Operation};
 use super::dead_letters::DeadLetterQueue;
 use super::deadlines::Deadlines;
-use super::keys::SubjectLimit;
+use super::key_index::KeyIndex;
 use super::priority::Pin;
 use super::pull_queue::Pulls;
 use super::push::{Pace, Push};
@@ -72,7 +72,8 @@ pub(super) struct Leader {
     pub(super) pace: Pace,
     pub(super) pin: Option<Box<Pin>>,
     pub(super) dead_letters: Option<Box<DeadLetterQueue>>,
-    pub(super) subject_limit: SubjectLimit,
+    /// Built on demand, for a consumer with a limit per key.
+    pub(super) keys: Option<Box<KeyIndex>>,
     /// Every delivery is logged. Otherwise only the position is, at `position_due`.
     pub(super) logged: bool,
     pub(super) position_due: Option<Timestamp>,
@@ -116,7 +117,12 @@ impl Leader {
 
     /// Updates the working memory that the consumer is charged for.
     pub(super) fn account(&mut self, state: &State) {
-        self.charge.set(self.pulls.len(), self.pulls.reply_bytes() + self.held_bytes, state.pending.len());
+        let keys = self.keys.as_ref().map_or(0, |index| index.bytes());
+        self.charge.set(
+            self.pulls.len(),
+            self.pulls.reply_bytes() + self.held_bytes + keys,
+            state.pending.len(),
+        );
     }
 
     /// Adds an operation to this turn's command.
@@ -157,7 +163,7 @@ impl Consumer {
             pace: Pace::default(),
             pin: None,
             dead_letters: None,
-            subject_limit: SubjectLimit::default(),
+            keys: None,
             logged: Settings::is_logged(&self.config, ctx),
             position_due: None,
             ready: true,

@@ -21,6 +21,7 @@ mod flow_control;
 mod handover;
 mod inactivity;
 mod info;
+mod key_index;
 mod keys;
 mod leader;
 mod listing;

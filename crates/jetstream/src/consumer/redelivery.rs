@@ -71,22 +71,13 @@ impl Consumer {
         if self.needs_dead_letter(ctx, sequence) {
             self.begin_dead_letter(sequence, None, now);
         } else {
-            self.exhaust(ctx, sequence, now);
-        }
-    }
-
-    /// Gives up a pending message that was lost to damage.
-    pub(super) fn write_off(&mut self, ctx: &mut Context<'_>, sequence: u64) {
-        self.exhaust(ctx, sequence, ctx.now());
-        if let Some(leader) = &mut self.leader {
-            // The store may not know its subject any more.
-            leader.subject_limit.invalidate();
+            self.exhaust(sequence, now);
         }
     }
 
     /// Stops delivering a message, which stays in the stream.
-    pub(super) fn exhaust(&mut self, ctx: &mut Context<'_>, sequence: u64, now: Timestamp) {
-        self.release_subject(ctx, sequence);
+    pub(super) fn exhaust(&mut self, sequence: u64, now: Timestamp) {
+        self.release_key(sequence);
         self.state.exhaust(sequence);
         let Some(leader) = &mut self.leader else { return };
         leader.queue.remove(sequence);

@@ -41,17 +41,14 @@ impl Consumer {
         let parked = self.state.parked.contains(&sequence);
         let exhausted = self.state.exhausted.contains_key(&sequence);
         let pending = self.forget(sequence, reason);
+        self.release_key(sequence);
         let Some(leader) = &mut self.leader else { return };
-        if parked {
-            leader.subject_limit.removed(&self.settings, &removed.subject, sequence);
-            leader.ready = true;
-        }
+        leader.ready |= parked;
         if exhausted && matches!(reason, RemoveReason::Deleted | RemoveReason::SubjectPurged) {
             self.activity.acked_at = Some(ctx.now());
         }
         let Some(pending) = pending else { return };
         leader.queue.remove(sequence);
-        leader.subject_limit.finished(&self.settings, &removed.subject);
         leader.ready = true;
         if reason == RemoveReason::Acked || self.is_ack_deferred(sequence) {
             return;
@@ -110,7 +107,7 @@ impl Consumer {
             self.activity.acked_at = Some(now);
         }
         leader.ready = true;
-        leader.subject_limit.invalidate();
+        leader.keys.iter_mut().for_each(|index| index.remove_up_to(up_to));
         self.recount();
     }
 

@@ -31,7 +31,7 @@ impl Consumer {
         leader.ready = true;
         leader.deadlines.rebuild(&self.state, &self.settings);
         leader.dead_letters = None;
-        leader.subject_limit.invalidate();
+        leader.keys = None;
         self.recount();
     }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use api::jetstream::consumer::{AckPolicy, ConsumerConfig, PriorityPolicy, ReplayPolicy};
+use api::jetstream::consumer::{AckPolicy, ConsumerConfig, OrderingKey, PriorityPolicy, ReplayPolicy};
 use api::jetstream::stream::Retention;
 use store::Timestamp;
 use store::stream::Filter;
@@ -26,7 +26,8 @@ pub(super) struct Settings {
     /// `max_ack_pending`.
     pub(super) pending_max: usize,
     /// `max_ack_pending_per_subject`.
-    pub(super) pending_per_subject_max: usize,
+    pub(super) pending_per_key_max: usize,
+    ordering: Option<Box<OrderingKey>>,
     /// A message that is given up becomes a dead letter.
     pub(super) dead_letters: bool,
     /// The percentage of acknowledgements that are sampled.
@@ -52,11 +53,12 @@ impl Settings {
             backoff: config.backoff.iter().map(|wait| wait.0.max(0)).collect(),
             deliver_max: u32::try_from(config.max_deliver).ok().filter(|max| *max > 0).unwrap_or(u32::MAX),
             pending_max: unlimited(config.max_ack_pending),
-            pending_per_subject_max: if explicit {
+            pending_per_key_max: if explicit {
                 unlimited(config.max_ack_pending_per_subject)
             } else {
                 usize::MAX
             },
+            ordering: config.ordering_key.parse().ok().map(Box::new),
             dead_letters: explicit && !config.dead_letter_subject.is_empty(),
             sample: sample(&config.sample_freq),
             priority: config.priority_policy,
@@ -64,6 +66,10 @@ impl Settings {
             headers_only: config.headers_only,
             rate: config.rate_limit_bps / 8,
         }
+    }
+
+    pub(super) fn ordering(&self) -> &OrderingKey {
+        self.ordering.as_deref().unwrap_or(&OrderingKey::Subject)
     }
 
     /// The ack wait in nanoseconds after the delivery with this count; `None` for no redelivery.

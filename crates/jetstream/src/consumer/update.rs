@@ -80,7 +80,7 @@ impl Consumer {
         let now = ctx.now();
         let Some(leader) = &mut self.leader else { return };
         leader.deadlines.rebuild(&self.state, &self.settings);
-        leader.subject_limit.invalidate();
+        leader.keys = None;
         (leader.refiltering, leader.ready) = (false, true);
         if before.filters() != self.config.filters() {
             // Messages that the old filter skipped after the last delivery may match now. A new leader would find

@@ -48,6 +48,9 @@ impl Run {
             config.ack_policy = AckPolicy::Explicit;
         }
         config.max_deliver = -1;
+        if config.max_ack_pending_per_subject > 0 {
+            config.ordering_key = ["", "tokens:2", "header:Id"][seed as usize % 3].to_owned();
+        }
         let harness = Harness::new(seed, Retention::Limits, &config, Vec::new());
         let filter = harness.replica.consumer.filter().clone();
         let explicit = config.ack_policy == AckPolicy::Explicit;
@@ -62,7 +65,10 @@ impl Run {
         match self.below(100) {
             0..30 => {
                 let subject = SUBJECTS[self.below(4) as usize];
-                let entry = self.harness.append_entry(subject, b"x");
+                let mut entry = self.harness.append_entry(subject, b"x");
+                if let Entry::Append { headers, .. } = &mut entry {
+                    *headers = format!("NATS/1.0\r\nId: {}\r\n\r\n", self.below(3)).into();
+                }
                 self.harness.log.push(entry);
             }
             30..50 => {
@@ -148,15 +154,33 @@ impl Run {
         }
     }
 
+    fn key(&self, sequence: u64) -> Option<Bytes> {
+        let message = self.harness.replica.store.load(sequence).unwrap()?;
+        Some(match self.harness.replica.consumer.config().ordering_key.as_str() {
+            "tokens:2" => message.subject.slice(2..),
+            "header:Id" => message.headers,
+            _ => message.subject,
+        })
+    }
+
     fn check(&mut self) {
         let seed = self.seed;
         let info = self.harness.with(|consumer, ctx| consumer.info(ctx));
-        if let Some(told) = info.subjects_ack_pending {
+        if let Some(told) = &info.subjects_ack_pending {
             let mut open: BTreeMap<Bytes, usize> = BTreeMap::new();
             for sequence in self.model.open.keys() {
-                let subject = self.harness.replica.store.subject_of(*sequence).unwrap().unwrap();
-                *open.entry(subject).or_default() += 1;
+                *open.entry(self.key(*sequence).unwrap()).or_default() += 1;
             }
+            for sequence in self.model.open.keys() {
+                let is_passed = |earlier: &u64| {
+                    let subject = self.harness.replica.store.subject_of(*earlier).unwrap();
+                    subject.is_some_and(|subject| self.filter.matches(&subject))
+                        && !self.model.delivered.contains_key(earlier)
+                        && self.key(*earlier) == self.key(*sequence)
+                };
+                assert_eq!((1..*sequence).find(is_passed), None, "overtaken by {sequence}, seed {seed}");
+            }
+            assert!(told.parallelism >= Some(self.model.open.len() as u64), "{told:?}, seed {seed}");
             assert!(open.values().all(|count| *count <= 2), "{open:?} in flight, seed {seed}");
             assert_eq!(told.subjects, open.len() as u64, "subjects in flight, seed {seed}");
         }

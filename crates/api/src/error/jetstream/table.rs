@@ -467,10 +467,12 @@ impl ErrorCode {
     pub const CONSUMER_ACK_PENDING_PER_SUBJECT_INVALID: Self = Self { err_code: 20004, code: 400, text: "consumer max ack pending per subject {err}" };
     /// `{feature} is not supported by all servers that may hold the stream`
     pub const FEATURE_NOT_SUPPORTED: Self = Self { err_code: 20005, code: 412, text: "{feature} is not supported by all servers that may hold the stream" };
+    /// `consumer ordering key {err}`
+    pub const CONSUMER_ORDERING_KEY_INVALID: Self = Self { err_code: 20006, code: 400, text: "consumer ordering key {err}" };
 }
 
 /// All errors by number.
-pub static ALL: [ErrorCode; 232] = [
+pub static ALL: [ErrorCode; 233] = [
     ErrorCode::ACCOUNT_RESOURCES_EXCEEDED,
     ErrorCode::BAD_REQUEST,
     ErrorCode::CLUSTER_INCOMPLETE,
@@ -703,4 +705,5 @@ pub static ALL: [ErrorCode; 232] = [
     ErrorCode::CONSUMER_DEAD_LETTER_REQUIRES_EXPLICIT_ACK,
     ErrorCode::CONSUMER_ACK_PENDING_PER_SUBJECT_INVALID,
     ErrorCode::FEATURE_NOT_SUPPORTED,
+    ErrorCode::CONSUMER_ORDERING_KEY_INVALID,
 ];

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::validate::fill_inactive_threshold;
-use super::{AckPolicy, ConsumerAction, ConsumerConfig, DeliverPolicy, validate_create};
+use super::{AckPolicy, ConsumerAction, ConsumerConfig, DeliverPolicy, features, validate_create};
 use crate::ApiError;
 use crate::error::jetstream::ErrorCode;
 use crate::jetstream::account::Limits;
@@ -344,5 +344,5 @@ pub fn validate_update(
     if old.max_waiting != new.max_waiting {
         return refused("max waiting can not be updated");
     }
-    Ok(())
+    features::check_update(old, new)
 }

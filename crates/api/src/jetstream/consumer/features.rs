@@ -1,6 +1,6 @@
 //! Checks of the options that the reference does not have.
 
-use super::{AckPolicy, ConsumerConfig};
+use super::{AckPolicy, ConsumerConfig, OrderingKey, metadata_options};
 use crate::ApiError;
 use crate::error::jetstream::ErrorCode;
 use crate::jetstream::limits::ServerLimits;
@@ -9,6 +9,13 @@ use crate::jetstream::subjects;
 
 /// Longest subject for dead letters, in bytes.
 const DEAD_LETTER_SUBJECT_BYTES_MAX: usize = 1024;
+
+pub(super) fn fill(config: &mut ConsumerConfig) {
+    metadata_options::fill(config);
+    if !config.ordering_key.is_empty() && config.max_ack_pending_per_subject == 0 {
+        config.max_ack_pending_per_subject = 1;
+    }
+}
 
 /// What comes after everything that the reference checks, so that its answers stay as they are.
 pub(super) fn check(
@@ -19,8 +26,34 @@ pub(super) fn check(
     if let Some(feature) = server.features.lacks(config) {
         return Err(ErrorCode::FEATURE_NOT_SUPPORTED.because(feature.name()));
     }
+    metadata_options::check(config)?;
     check_dead_letter(config, stream)?;
+    check_ordering_key(config)?;
     check_per_subject(config)
+}
+
+fn check_ordering_key(config: &ConsumerConfig) -> Result<(), ApiError> {
+    let key = &config.ordering_key;
+    let problem = match key.parse::<OrderingKey>() {
+        _ if key.is_empty() => return Ok(()),
+        Ok(_) if config.ack_policy == AckPolicy::Explicit => return Ok(()),
+        Ok(_) => "requires explicit ack policy",
+        Err(problem) => problem,
+    };
+    Err(ErrorCode::CONSUMER_ORDERING_KEY_INVALID.because(format_args!("{key:?} {problem}")))
+}
+
+/// Another key would reorder the messages in flight, and a client that omits it probably does not know the option.
+pub(super) fn check_update(old: &ConsumerConfig, new: &ConsumerConfig) -> Result<(), ApiError> {
+    if old.ordering_key == new.ordering_key {
+        return Ok(());
+    }
+    Err(ErrorCode::CONSUMER_ORDERING_KEY_INVALID.because(format_args!(
+        "can not be updated from {:?} to {:?}; keep it in the field or in metadata myelin.dev/ordering-key, or \
+         recreate the consumer",
+        old.ordering_key,
+        new.ordering_key
+    )))
 }
 
 fn check_dead_letter(config: &ConsumerConfig, stream: &StreamConfig) -> Result<(), ApiError> {

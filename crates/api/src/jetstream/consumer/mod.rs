@@ -2,6 +2,8 @@
 
 mod admit;
 mod features;
+pub(super) mod metadata_options;
+mod ordering_key;
 mod validate;
 
 use std::collections::BTreeMap;
@@ -19,6 +21,7 @@ use crate::time::Time;
 pub use admit::{
     Admission, Consumers, CreateSubject, StreamView, admit, create_request, upgrade_sourcing, validate_update,
 };
+pub use ordering_key::OrderingKey;
 pub use validate::{
     ACK_PENDING_DEFAULT, ACK_WAIT_DEFAULT, FLOW_CONTROL_HEARTBEAT, INACTIVE_THRESHOLD_DEFAULT,
     PRIORITY_TIMEOUT_DEFAULT, WAITING_DEFAULT, validate_create, with_defaults,
@@ -210,6 +213,9 @@ pub struct ConsumerConfig {
     /// Most messages of one subject that may wait for their acknowledgement; zero without limit. Not an option of the reference.
     #[serde(deserialize_with = "go::int", skip_serializing_if = "is_zero")]
     pub max_ack_pending_per_subject: i64,
+    /// An [`OrderingKey`], to which that limit then applies. nats-server does not have this option.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub ordering_key: String,
 }
 
 impl ConsumerConfig {
@@ -319,14 +325,33 @@ pub struct DeadLetterState {
     pub last_error: String,
 }
 
-/// Subjects of a consumer that are limited one by one.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// The keys of a consumer that limits the unacknowledged messages of each. By default, a key is a subject.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SubjectsAckPending {
-    /// Subjects with messages that wait for their acknowledgement.
+    /// Keys with unacknowledged messages.
     pub subjects: u64,
-    /// Messages that were passed over because their subject had no place. They count as pending, not as delivered.
+    /// Messages that wait because their key is at the limit. They count as pending, not as delivered.
     pub held_back: u64,
+    /// An upper bound on the messages that could be in flight now. Followers and older servers omit it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub parallelism: Option<u64>,
+    /// The limit of held-back messages is reached, so new keys wait too.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub is_blocked: bool,
+    /// The keys with the most held-back messages.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub busiest: Vec<BusyKey>,
+}
+
+/// A key with held-back messages.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BusyKey {
+    /// Their number.
+    pub held_back: u64,
+    /// The stream sequence of the oldest.
+    pub first_seq: u64,
 }
 
 /// A point in the deliveries of a consumer.

@@ -56,7 +56,9 @@ pub(super) fn handle(
             Import::Adjust(adjust)
         }
         // The server that checks the requester's permissions has seen only the pieces.
-        Some(Import::Consumer(consumer)) if is_joined && !consumer.config.dead_letter_subject.is_empty() => {
+        Some(Import::Consumer(consumer))
+            if is_joined && !consumer.config.requested_dead_letter_subject().is_empty() =>
+        {
             let problem = "cannot be checked in an import in parts; raise max_payload";
             return Err(ErrorCode::CONSUMER_DEAD_LETTER_SUBJECT_INVALID.because(problem));
         }

@@ -342,7 +342,7 @@ impl Restore {
         if !name::is_valid(name) || config.effective_name() != name {
             return Err(failed("failed to add", &"its name is invalid or does not match its entry"));
         }
-        let subject = &config.dead_letter_subject;
+        let subject = config.requested_dead_letter_subject();
         if !subject.is_empty() && !self.scopes.iter().all(|scope| scope.permits(subject)) {
             let problem = format!(
                 "{subject:?} of consumer {name:?} is not permitted: the requester may not publish to it"

@@ -1,0 +1,147 @@
+//! The pending and parked messages of a consumer, by ordering key.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use api::jetstream::consumer::BusyKey;
+use hashbrown::HashMap;
+
+/// Memory per indexed message, if each has a key of its own.
+const MESSAGE_BYTES: usize = 96;
+/// Keys that consumer info lists.
+const BUSIEST: usize = 5;
+
+/// The hash of an ordering key. A collision only makes two keys wait for each other.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) struct Key(pub(super) u64);
+
+#[derive(Debug, Default)]
+struct Queue {
+    pending: usize,
+    parked: BTreeSet<u64>,
+}
+
+/// Only the leader has it, and builds it from the state.
+#[derive(Debug)]
+pub(super) struct KeyIndex {
+    /// Pending messages per key.
+    limit: usize,
+    /// The headers of a removed message cannot be read, so each key is remembered.
+    keys: BTreeMap<u64, Key>,
+    queues: HashMap<Key, Queue>,
+    /// Parked messages whose key is below the limit again.
+    freed: BTreeSet<u64>,
+    /// While the index is being built, the sequence from which messages are still missing.
+    unread: Option<u64>,
+}
+
+impl KeyIndex {
+    /// An index that has yet to be built.
+    pub(super) fn new(limit: usize) -> Self {
+        Self { limit, keys: BTreeMap::new(), queues: HashMap::new(), freed: BTreeSet::new(), unread: Some(0) }
+    }
+
+    pub(super) fn unread(&self) -> Option<u64> {
+        self.unread
+    }
+
+    /// Adds the next message of the state. One that no longer exists has no key.
+    pub(super) fn build(&mut self, sequence: u64, key: Option<Key>, is_parked: bool) {
+        match key {
+            Some(key) if is_parked => self.park(sequence, key),
+            Some(key) => self.deliver(sequence, key),
+            None => {}
+        }
+        self.unread = Some(sequence.saturating_add(1));
+    }
+
+    pub(super) fn finish_building(&mut self) {
+        self.unread = None;
+        self.freed = self.queues.values().flat_map(|queue| queue.deliverable(self.limit)).collect();
+    }
+
+    /// The first parked message that may be delivered.
+    pub(super) fn freed(&self) -> Option<u64> {
+        self.freed.first().copied()
+    }
+
+    /// Whether a message must be parked. It never overtakes a parked one of its key.
+    pub(super) fn must_park(&self, sequence: u64, key: Key) -> bool {
+        let is_full = |queue: &Queue| queue.pending >= self.limit || !queue.parked.is_empty();
+        !self.freed.contains(&sequence) && self.queues.get(&key).is_some_and(is_full)
+    }
+
+    pub(super) fn park(&mut self, sequence: u64, key: Key) {
+        self.keys.insert(sequence, key);
+        self.queues.entry(key).or_default().parked.insert(sequence);
+    }
+
+    /// A new or a parked message has become pending.
+    pub(super) fn deliver(&mut self, sequence: u64, key: Key) {
+        self.keys.insert(sequence, key);
+        self.freed.remove(&sequence);
+        let queue = self.queues.entry(key).or_default();
+        queue.parked.remove(&sequence);
+        queue.pending += 1;
+    }
+
+    /// A message is neither pending nor parked any more.
+    pub(super) fn remove(&mut self, sequence: u64) {
+        let Some(key) = self.keys.remove(&sequence) else { return };
+        let Some(queue) = self.queues.get_mut(&key) else { return };
+        self.freed.remove(&sequence);
+        if !queue.parked.remove(&sequence) {
+            queue.pending -= 1;
+        }
+        self.freed.extend(queue.deliverable(self.limit));
+        if queue.pending == 0 && queue.parked.is_empty() {
+            self.queues.remove(&key);
+        }
+    }
+
+    pub(super) fn remove_up_to(&mut self, last: u64) {
+        while let Some(first) = self.keys.keys().next().copied().filter(|first| *first <= last) {
+            self.remove(first);
+        }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.keys.len()
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.len() * MESSAGE_BYTES
+    }
+
+    /// The number of keys with pending messages.
+    pub(super) fn keys_pending(&self) -> usize {
+        self.queues.values().filter(|queue| queue.pending > 0).count()
+    }
+
+    /// How many of its messages could be pending at once.
+    pub(super) fn parallelism(&self) -> usize {
+        self.queues.values().map(|queue| (queue.pending + queue.parked.len()).min(self.limit)).sum()
+    }
+
+    /// The keys with the most parked messages.
+    pub(super) fn busiest(&self) -> Vec<BusyKey> {
+        let describe = |queue: &Queue| {
+            Some(BusyKey { held_back: queue.parked.len() as u64, first_seq: *queue.parked.first()? })
+        };
+        let order = |key: &BusyKey| (Reverse(key.held_back), key.first_seq);
+        let mut keys = Vec::from_iter(self.queues.values().filter_map(describe));
+        if keys.len() > BUSIEST {
+            keys.select_nth_unstable_by_key(BUSIEST, order);
+            keys.truncate(BUSIEST);
+        }
+        keys.sort_unstable_by_key(order);
+        keys
+    }
+}
+
+impl Queue {
+    /// The parked messages for which the limit leaves room.
+    fn deliverable(&self, limit: usize) -> impl Iterator<Item = u64> {
+        self.parked.iter().copied().take(limit.saturating_sub(self.pending))
+    }
+}
