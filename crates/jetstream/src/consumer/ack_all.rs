@@ -78,7 +78,8 @@ impl Consumer {
         }
     }
 
-    /// Removes the messages up to this one from the working state. Returns false if it had none.
+    /// Removes the messages up to this one from the working state. Returns false if it had none and the ack floor
+    /// stays. Replicas learn of a floor that passes removed messages only from the logged ack.
     fn finish_up_to(&mut self, sequence: u64) -> bool {
         let mut changed = self.state.exhausted.extract_if(..=sequence, |_, _| true).count() > 0;
         while let Some(first) = self.state.pending.keys().next().copied().filter(|first| *first <= sequence) {
@@ -89,9 +90,10 @@ impl Consumer {
                 leader.queue.remove(first);
             }
         }
-        if changed || sequence > self.floor.position().stream {
+        let before = self.floor.position().stream;
+        if changed || sequence > before {
             self.floor.finished_up_to(&self.state, sequence);
         }
-        changed
+        changed || self.floor.position().stream > before
     }
 }

@@ -243,6 +243,27 @@ fn replicas_agree_on_a_message_that_is_removed_while_it_is_being_parked() {
     assert_eq!(hex(&replica.state()), hex(&harness.replica.state()));
 }
 
+#[test]
+fn an_ack_for_exhausted_and_removed_messages_moves_the_floor_of_replicas() {
+    let config = ConsumerConfig { ack_policy: AckPolicy::All, max_deliver: 1, ..explicit() };
+    let mut harness = filled(&config, 2);
+    let before = harness.log.clone();
+    harness.pull("in", "3");
+    harness.settle();
+    let reply = harness.deliveries().remove(1).reply;
+    harness.advance(Duration::from_secs(2));
+    harness.log.extend([1, 2].map(|sequence| Entry::Remove { sequence, reason: RemoveReason::Limits }));
+    harness.settle();
+    assert_eq!(harness.replica.consumer.ack_floor().stream, 0);
+    harness.ack(&reply, b"+ACK", None);
+    harness.settle();
+    let (mut world, mut replica) = (World::new(0), Replica::new(harness.retention, &config, &before));
+    for entry in &harness.log[before.len()..] {
+        replica.apply(&mut world, entry, false);
+    }
+    assert_eq!([harness.replica.consumer.ack_floor().stream, replica.consumer.ack_floor().stream], [2, 2]);
+}
+
 /// One terminated message whose dead letter is in flight.
 fn given_up() -> (ConsumerConfig, Harness) {
     let config = ConsumerConfig { dead_letter_subject: "dead".into(), ..explicit() };
