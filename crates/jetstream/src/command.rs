@@ -30,6 +30,7 @@ const RESET_CONSUMER: u8 = 11;
 const FORGET_CONSUMER: u8 = 12;
 const UPDATE_VERSIONED: u8 = 13;
 const IMPORT: u8 = 14;
+const REMOVE_UNNEEDED: u8 = 15;
 
 const EXPIRY_MAX_AGE: u8 = 0;
 const EXPIRY_AT: u8 = 1;
@@ -145,6 +146,8 @@ pub enum Command<'a> {
         /// The whole configuration, as JSON.
         config: &'a [u8],
     },
+    /// Remove the messages of an interest stream that no consumer needs. It needs peer protocol 3.
+    RemoveUnneeded,
     /// Remove a consumer that ended with its leader. Its messages stay, so that its client can create it
     /// again.
     ForgetConsumer {
@@ -269,6 +272,7 @@ impl Command<'_> {
                 out.put_i64_le(time.0);
                 out.put_slice(config);
             }
+            Self::RemoveUnneeded => out.put_u8(REMOVE_UNNEEDED),
             Self::ForgetConsumer { id } => {
                 out.put_u8(FORGET_CONSUMER);
                 out.put_u64_le(*id);
@@ -451,6 +455,7 @@ fn decode(bytes: &[u8]) -> Result<Command<'_>, CommandError> {
         UPDATE_CONSUMER => {
             Command::UpdateConsumer { id: reader.u64()?, time: reader.time()?, config: reader.rest }
         }
+        REMOVE_UNNEEDED => Command::RemoveUnneeded,
         FORGET_CONSUMER => Command::ForgetConsumer { id: reader.u64()? },
         DELETE_CONSUMER => Command::DeleteConsumer { id: reader.u64()? },
         RESET_CONSUMER => Command::ResetConsumer { id: reader.u64()?, sequence: reader.u64()? },
@@ -558,6 +563,7 @@ mod tests {
             Command::CreateConsumer { id: 1, created: Timestamp(5), name: "c", config: b"{}" },
             Command::UpdateConsumer { id: 1, time: Timestamp(5), config: b"{}" },
             Command::ForgetConsumer { id: 1 },
+            Command::RemoveUnneeded,
             Command::DeleteConsumer { id: 1 },
             Command::ResetConsumer { id: 1, sequence: 9 },
             Command::Import { change: b"{}" },

@@ -247,6 +247,11 @@ impl Consumer {
         self.state.is_holding() || self.committed().is_holding()
     }
 
+    /// Whether a dead letter is unconfirmed.
+    pub(crate) fn has_dead_letters(&self) -> bool {
+        self.state.has_dead_letters()
+    }
+
     /// Whether the state changed since `clear_dirty`.
     pub fn is_dirty(&self) -> bool {
         self.dirty

@@ -246,7 +246,11 @@ fn a_message_held_under_an_earlier_filter_goes_with_its_consumer() {
         }
         create(&mut bench, &config("s.new"));
         assert_eq!(bench.stream.state().messages, 1);
+        // One entry has to do it, because the leader may fail before it proposes another.
+        bench.holding = true;
         bench.request(request);
+        bench.settle();
+        bench.commit();
         bench.settle();
         assert_eq!(bench.stream.state().messages, 0);
         assert_eq!(bench.replayed().digest(), bench.stream.digest());

@@ -75,8 +75,6 @@ pub(super) struct Leader {
     import_parts: ImportParts,
     /// The paused command, which is answered when it has finished.
     unfinished: Option<(PendingCommand, Outcome)>,
-    /// The messages that a consumer held for dead letters, while its deletion or reset is applied.
-    released: Vec<u64>,
     /// The filter of the purge that is being applied.
     purged: Vec<u8>,
     /// The stream was updated, and its consumers have not been checked against that.
@@ -102,7 +100,6 @@ impl Leader {
             sources: Sources::new(source_ids),
             import_parts: ImportParts::default(),
             unfinished: None,
-            released: Vec::new(),
             purged: Vec::new(),
             must_align_consumers: false,
             info_waits_since: None,

@@ -4,7 +4,7 @@ use api::ApiError;
 use api::duration::Nanos;
 use api::error::jetstream::ErrorCode;
 use api::jetstream::response::ConsumerPause;
-use api::jetstream::stream::{Retention, Storage};
+use api::jetstream::stream::Storage;
 use bytes::Bytes;
 use store::stream::Filter;
 
@@ -31,11 +31,6 @@ impl Leader {
             Command::Store(message) if state.rules.republish.is_some() => {
                 let last = state.store.subject_state(message.subject).map(|subject| subject.last);
                 return last.or_else(|| self.proposer.pending.replaced_by(message.sequence)).unwrap_or(0);
-            }
-            Command::DeleteConsumer { id } | Command::ResetConsumer { id, .. }
-                if state.config().retention == Retention::Interest =>
-            {
-                self.released = state.dead_letters.held_by(id);
             }
             Command::Purge { filter, .. } => self.purged = filter.to_vec(),
             _ => {}
@@ -111,7 +106,6 @@ impl Leader {
     fn complete(&mut self, ctx: &mut Context<'_>, pending: PendingCommand, outcome: Outcome) {
         match outcome {
             Outcome::Expired => self.expirer.command_applied(),
-            Outcome::ConsumerDeleted | Outcome::ConsumerReset { .. } => self.remove_released(ctx),
             Outcome::Purged { .. } => skip_purged(ctx, &std::mem::take(&mut self.purged)),
             Outcome::Imported => self.proposer.reload_last_id(&ctx.state),
             Outcome::Updated => {
@@ -144,21 +138,6 @@ impl Leader {
                 ctx.reply(token, Ok(Response::Paused(pause)));
             }
             _ => {}
-        }
-    }
-
-    /// Proposes to remove the released messages that no consumer needs. Deleting or resetting a consumer removes only
-    /// those that match its current filter, and that result is fixed because older replicas compute it too.
-    fn remove_released(&mut self, ctx: &mut Context<'_>) {
-        for sequence in std::mem::take(&mut self.released) {
-            let subject = ctx.state.store.subject_of(sequence).ok().flatten();
-            if subject.is_some_and(|subject| !ctx.state.is_needed(sequence, &subject, None)) {
-                self.proposer.propose(
-                    ctx,
-                    &Command::Remove { sequence, erase: false },
-                    PendingCommand::Removal(None),
-                );
-            }
         }
     }
 

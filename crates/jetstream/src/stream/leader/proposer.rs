@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
-use api::jetstream::stream::PersistMode;
+use api::jetstream::stream::{PersistMode, Retention};
 use bytes::Bytes;
 
 use super::message::Publish;
@@ -15,6 +15,7 @@ use super::pending::{PendingCommand, PendingCommands, PendingMessage};
 use super::pub_ack::{Ack, FastAck, PubAcks};
 use super::validate::{Accepted, View};
 use crate::command::{Command, Rollup, Store, encode_expire, encode_store};
+use crate::consumer::Consumer;
 use crate::headers;
 use crate::outside::Outside;
 use crate::request::Token;
@@ -130,6 +131,14 @@ impl Proposer {
     ) {
         self.propose_consumer_states(ctx);
         self.propose(ctx, command, PendingCommand::ConsumerChange(token));
+        // These commands remove only messages that match the current filter, which those of dead letters may not.
+        if let Command::DeleteConsumer { id } | Command::ResetConsumer { id, .. } = *command
+            && ctx.state.config().retention == Retention::Interest
+            && ctx.state.consumers.get(id).is_some_and(Consumer::has_dead_letters)
+            && ctx.env.outside.are_peers_current()
+        {
+            self.propose(ctx, &Command::RemoveUnneeded, PendingCommand::Removal(None));
+        }
     }
 
     /// Proposes a message under the next sequence, and returns that. `message` has the subject to store.

@@ -30,6 +30,7 @@ pub(crate) enum Outcome {
         sequence: u64,
     },
     Expired,
+    UnneededRemoved,
     Purged {
         messages_before: u64,
     },
@@ -83,6 +84,10 @@ impl ReplicatedState {
                     }
                 }
                 Outcome::Expired
+            }
+            Command::RemoveUnneeded => {
+                self.remove_unneeded(env, Filter::All, None)?;
+                Outcome::UnneededRemoved
             }
             Command::Purge { filter, below, keep } => {
                 let messages_before = self.store.state().messages;

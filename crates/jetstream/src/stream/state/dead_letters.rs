@@ -88,7 +88,7 @@ impl DeadLetters {
     }
 
     /// The messages that a consumer holds.
-    pub(crate) fn held_by(&self, consumer: u64) -> Vec<u64> {
+    pub(super) fn held_by(&self, consumer: u64) -> Vec<u64> {
         let held = self.messages.iter().filter(|(_, message)| message.consumers.contains(&consumer));
         held.map(|(sequence, _)| *sequence).collect()
     }
