@@ -58,3 +58,19 @@ async fn a_republished_delete_marker_names_the_message_that_it_replaces() {
     assert_eq!(header(&marker, "Nats-Marker-Reason"), Some("MaxAge"));
     assert_eq!(header(&marker, "Nats-Last-Sequence"), Some(&*replaced));
 }
+
+#[tokio::test]
+async fn a_republish_destination_with_whitespace_publishes_nothing() {
+    let server = server(&target()).await;
+    let mut js = JetStream::connect(&server).await;
+    let mut listener = Client::ready(&server).await;
+    listener.subscribe("copy.>", "1").await;
+    listener.flush().await;
+    let destinations = ["copy.a 1 0\r\n\r\nMSG copy.b", "copy.a\nb", "copy.a b", "copy.a\tb", "copy.last"];
+    for (number, destination) in destinations.into_iter().enumerate() {
+        let name = format!("S{number}");
+        js.stream(json!({"name": name, "republish": {"src": name, "dest": destination}})).await;
+        js.publish(&name, "x").await;
+    }
+    assert_eq!(listener.message().await.subject, "copy.last");
+}

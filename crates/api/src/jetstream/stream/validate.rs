@@ -506,8 +506,11 @@ fn check_republish(config: &StreamConfig) -> Result<(), ApiError> {
     if config.subjects.iter().any(|subject| subjects::overlap(destination, subject)) {
         return Err(invalid("stream configuration for republish destination forms a cycle"));
     }
-    // Without a destination nothing is published again.
-    if !destination.is_empty() && subjects::check_transform(source, destination).is_err() {
+    let is_valid = |destination: &str| subjects::check_transform(source, destination).is_ok();
+    // nats-server accepts an empty destination and one with whitespace. Neither makes a transform, so nothing is
+    // republished.
+    let without_whitespace = destination.replace([' ', '\t', '\r', '\n'], "_");
+    if !destination.is_empty() && !is_valid(destination) && !is_valid(&without_whitespace) {
         return Err(invalid(format_args!(
             "stream configuration for republish with transform from '{source}' to '{destination}' not valid"
         )));
