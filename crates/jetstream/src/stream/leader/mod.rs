@@ -110,6 +110,7 @@ impl Leader {
             leader.propose_initial_config(ctx, initial_version);
             leader.proposer.propose_first_sequence(ctx, ctx.state.config().first_seq);
         }
+        leader.fast_batches.resume(ctx, &mut leader.proposer);
         let (consumers, mut consumer_ctx) = ctx.consumers();
         let ended = consumers.lead(&mut consumer_ctx);
         leader.sources.configure(ctx, &leader.proposer);
@@ -203,7 +204,7 @@ impl Leader {
         self.late_ttls.handle_timeout(ctx, &mut self.proposer);
         self.scheduler.handle_timeout(ctx, &mut self.proposer)?;
         self.atomic_batches.handle_timeout(ctx);
-        self.fast_batches.handle_timeout(ctx.now());
+        self.fast_batches.handle_timeout(ctx, &mut self.proposer);
         self.sources.handle_timeout(ctx, &self.proposer);
         let (consumers, mut consumer_ctx) = ctx.consumers();
         for id in consumers.handle_timeout(&mut consumer_ctx) {

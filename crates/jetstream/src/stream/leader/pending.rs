@@ -30,6 +30,8 @@ pub(super) enum PendingCommand {
     ConsumerPause(Token, api::Time),
     /// A command that requests need not wait for: a consumer's progress, or the initial configuration.
     Background,
+    /// The progress of a fast batch, with the length of its command.
+    BatchProgress(usize),
     /// Not a command, but a request that must see the commands before it.
     Request(Token, Box<Request>),
     /// Not a command, but the answer to an update that must reflect the commands before it.
@@ -231,7 +233,7 @@ impl PendingCommands {
             PendingCommand::ConsumerChange(_) | PendingCommand::ConsumerPause(..) => {
                 self.consumer_changes += 1
             }
-            PendingCommand::Background => self.background += 1,
+            PendingCommand::Background | PendingCommand::BatchProgress(_) => self.background += 1,
             PendingCommand::Request(..) | PendingCommand::UpdateReply(_) => self.requests += 1,
         }
         self.queue.push_back(command);
@@ -247,7 +249,7 @@ impl PendingCommands {
             PendingCommand::ConsumerChange(_) | PendingCommand::ConsumerPause(..) => {
                 self.consumer_changes -= 1
             }
-            PendingCommand::Background => self.background -= 1,
+            PendingCommand::Background | PendingCommand::BatchProgress(_) => self.background -= 1,
             PendingCommand::Request(..) | PendingCommand::UpdateReply(_) => self.requests -= 1,
         }
         if self.queue.is_empty() {
@@ -255,6 +257,14 @@ impl PendingCommands {
             release_if_small(&mut self.queue);
         }
         Some(command)
+    }
+
+    /// Removes the newest entry if it is the progress of a fast batch, and returns the length of its command.
+    pub(super) fn retract_batch_progress(&mut self) -> Option<usize> {
+        let &PendingCommand::BatchProgress(length) = self.queue.back()? else { return None };
+        self.queue.pop_back();
+        self.background -= 1;
+        Some(length)
     }
 
     #[inline]

@@ -21,7 +21,7 @@ use crate::outside::Outside;
 use crate::request::Token;
 use crate::stream::context::Context;
 use crate::stream::health::Health;
-use crate::stream::state::ReplicatedState;
+use crate::stream::state::{LoggedBatch, LoggedBatches, ReplicatedState};
 
 /// Most answers that may wait for another publisher's message. Further publishes are refused.
 const HELD_ANSWERS_MAX: usize = 10_000;
@@ -120,6 +120,26 @@ impl Proposer {
         }
         let proposed = || self.pending.push(PendingCommand::Background);
         ctx.effects.awaited |= consumers.take_commands(&mut ctx.effects.proposal, proposed);
+    }
+
+    /// Proposes the progress of a fast batch, or its end.
+    pub(super) fn propose_batch_progress(
+        &mut self,
+        ctx: &mut Context<'_>,
+        id: &[u8],
+        batch: Option<LoggedBatch>,
+    ) {
+        let proposal = &mut ctx.env.effects.proposal;
+        let start = proposal.len();
+        LoggedBatches::encode(id, batch, proposal);
+        self.pending.push(PendingCommand::BatchProgress(proposal.len() - start));
+    }
+
+    /// Takes back the last command if it is the progress of a fast batch, and the driver has not taken its entry yet.
+    pub(super) fn retract_batch_progress(&mut self, ctx: &mut Context<'_>) -> bool {
+        let proposal = &mut ctx.env.effects.proposal;
+        let length = if proposal.is_empty() { None } else { self.pending.retract_batch_progress() };
+        length.inspect(|length| proposal.truncate(proposal.len() - length)).is_some()
     }
 
     /// Proposes a change of the set of consumers, after their earlier deliveries and acks.

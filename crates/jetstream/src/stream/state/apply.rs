@@ -8,7 +8,7 @@ use store::stream::{Append, Error as StoreError, Filter};
 use super::rules::{Rules, compression};
 use super::schedules::Advance;
 use super::source_scan::SourceScan;
-use super::{Env, ReplicatedState, Unsaved};
+use super::{Env, ReplicatedState, Unsaved, fast_batches};
 use crate::command::{Command, CommandError, Rollup, Store};
 use crate::consumer::RemoveReason;
 use crate::headers;
@@ -47,6 +47,8 @@ pub(crate) enum Outcome {
     ConsumerDeleted,
     /// A consumer's deliveries and acks were recorded.
     ConsumerAdvanced,
+    /// The progress of a fast batch was recorded.
+    BatchAdvanced,
 }
 
 /// Why a committed command could not be applied. The state is undefined afterwards.
@@ -105,6 +107,10 @@ impl ReplicatedState {
             Command::ResetConsumer { id, sequence } => self.reset_consumer(env, id, sequence)?,
             Command::ForgetConsumer { id } => self.forget_consumer(env, id)?,
             Command::DeleteConsumer { id } => self.delete_consumer(env, id)?,
+            Command::Consumer { id: fast_batches::LOG_ID, bytes } => {
+                self.fast_batches.apply(bytes);
+                Outcome::BatchAdvanced
+            }
             Command::Consumer { id, bytes } => self.advance_consumer(env, id, bytes)?,
         })
     }

@@ -11,6 +11,7 @@ mod consumers;
 mod dead_letters;
 mod dedupe;
 mod digest;
+mod fast_batches;
 mod history;
 mod import;
 mod latest;
@@ -34,6 +35,7 @@ pub(super) use consumers::Consumers;
 use dead_letters::DeadLetters;
 use dedupe::Dedupe;
 pub(super) use dedupe::IdDigest;
+pub(super) use fast_batches::{LoggedBatch, LoggedBatches};
 use history::{FirstSequence, History};
 use latest::Latest;
 use rules::Rules;
@@ -65,6 +67,7 @@ pub(super) struct ReplicatedState {
     /// The newest stored message of each source.
     pub(super) positions: Positions,
     pub(super) latest: Latest,
+    pub(super) fast_batches: LoggedBatches,
     /// Messages up to this sequence may have a TTL that the store does not know. Earlier releases do not record it,
     /// so only the leader reads it and no digest covers it.
     pub(super) unindexed_ttls: u64,
@@ -94,6 +97,7 @@ impl ReplicatedState {
             dead_letters: DeadLetters::default(),
             positions: Positions::default(),
             latest: Latest::default(),
+            fast_batches: LoggedBatches::default(),
             unindexed_ttls: 0,
             config_version: 0,
             applied: 0,

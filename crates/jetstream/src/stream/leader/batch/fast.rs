@@ -2,6 +2,8 @@
 //!
 //! A reply subject ends with `<id>.<flow>.<gap>.<sequence>.<operation>.$FI`. A group is acknowledged when its last
 //! message is applied. Groups shrink as more batches are open, which is the publishers' flow control.
+//!
+//! A replicated stream logs the progress of each batch, so that the next leader continues it or reports the gap.
 
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
@@ -17,6 +19,7 @@ use crate::stream::leader::message::{Publish, PublishRequest, parse_number};
 use crate::stream::leader::proposer::{Answer, Proposer, acks_early};
 use crate::stream::leader::pub_ack::{Ack, DetailedAck, FastAck, quoted};
 use crate::stream::leader::validate::{self, Accepted, Rejection, View};
+use crate::stream::state::LoggedBatch;
 
 const REPLY_SUFFIX: &[u8] = b".$FI";
 /// Group size if the publisher requests none.
@@ -31,6 +34,8 @@ const FLOW_SHARED: u64 = 500;
 pub(crate) struct FastBatches {
     open: HashMap<Bytes, Batch>,
     timer: Option<Timestamp>,
+    /// The batch whose progress was proposed last.
+    last_logged: Bytes,
 }
 
 #[derive(Debug)]
@@ -132,6 +137,11 @@ pub(crate) fn is_fast_reply(reply: &[u8]) -> bool {
     reply.ends_with(REPLY_SUFFIX)
 }
 
+/// Whether progress is logged. A stream that has lost its peers keeps its logged batches exact until they end.
+fn is_logged(ctx: &Context<'_>) -> bool {
+    ctx.state.facts.replicated || !ctx.state.fast_batches.is_empty()
+}
+
 impl FastBatches {
     /// Handles a message whose publisher used the reply subject `fast_reply`. Returns it if it must wait.
     pub(in crate::stream::leader) fn handle(
@@ -143,62 +153,94 @@ impl FastBatches {
     ) -> Option<Publish> {
         let headers = publish.headers.clone();
         let known = Known::parse(&headers);
-        let control = match self.check(&proposer.view(ctx), &publish, &known, fast_reply) {
+        let control = match self.check(&proposer.view(ctx), &publish, fast_reply) {
             Ok(control) => control,
             Err(error) => {
                 proposer.refuse(ctx, publish.reply, &error);
                 return None;
             }
         };
+        // One command covers a run of messages from the same publisher.
+        let is_retracted = self.last_logged == control.id && proposer.retract_batch_progress(ctx);
+        let is_logged = is_logged(ctx);
+        let before = if is_logged && !is_retracted { self.progress(&control.id) } else { None };
+        let waiting = self.advance(ctx, proposer, publish, &known, &control);
+        if is_logged || is_retracted {
+            let after = self.progress(&control.id);
+            if is_retracted || after != before {
+                self.log(ctx, proposer, control.id, after);
+            }
+        }
+        waiting
+    }
+
+    fn progress(&self, id: &[u8]) -> Option<LoggedBatch> {
+        let &Batch { received, stored, flow, fails_on_gap, .. } = self.open.get(id)?;
+        Some(LoggedBatch { received, stored, flow: u16::try_from(flow).unwrap_or(u16::MAX), fails_on_gap })
+    }
+
+    fn log(&mut self, ctx: &mut Context<'_>, proposer: &mut Proposer, id: Bytes, batch: Option<LoggedBatch>) {
+        proposer.propose_batch_progress(ctx, &id, batch);
+        self.last_logged = id;
+    }
+
+    /// Starts, continues or ends a batch with this message. Returns it if it must wait.
+    fn advance(
+        &mut self,
+        ctx: &mut Context<'_>,
+        proposer: &mut Proposer,
+        publish: Publish,
+        known: &Known<'_>,
+        control: &Control,
+    ) -> Option<Publish> {
+        if !supports_level(known) {
+            self.open.remove(&control.id);
+            proposer.refuse(ctx, publish.reply, &ErrorCode::REQUIRED_API_LEVEL.into());
+            return None;
+        }
         let batch = self.open.get(&control.id);
         let (expected, fails_on_gap) =
             batch.map_or((1, false), |batch| (batch.received + 1, batch.fails_on_gap));
         if control.operation == Operation::Ping {
-            self.ping(ctx, proposer, &control);
+            self.ping(ctx, proposer, control);
             return None;
         }
         if control.sequence < expected || (control.sequence > expected && fails_on_gap) {
             control.send_gap(ctx, expected, control.sequence);
-            self.finish(ctx, proposer, &control, expected - 1);
+            self.finish(ctx, proposer, control, expected - 1);
             return None;
         }
         let mut publish = if known.api_level.is_some() { without_level(publish) } else { publish };
         let transformed = ctx.state.rules.transformed(&publish.subject);
-        let request = PublishRequest::new(&publish, transformed.as_ref(), &known);
+        let request = PublishRequest::new(&publish, transformed.as_ref(), known);
         let verdict =
             (control.operation != Operation::End).then(|| validate::batched(&proposer.view(ctx), &request));
         if matches!(verdict, Some(Err(Rejection::Wait))) {
             return Some(publish);
         }
-        if expected == 1 && !self.start(ctx, &control) {
+        if expected == 1 && !self.start(ctx, control) {
             proposer.refuse(ctx, publish.reply, &ErrorCode::BATCH_PUBLISH_TOO_MANY_INFLIGHT.into());
             return None;
         }
         if control.sequence > expected {
             control.send_gap(ctx, expected, control.sequence);
         }
-        self.note_received(ctx, &control);
+        self.note_received(ctx, control);
         publish.subject = transformed.unwrap_or(publish.subject);
         match verdict {
-            Some(Ok(accepted)) => self.store(ctx, proposer, &control, publish, accepted),
+            Some(Ok(accepted)) => self.store(ctx, proposer, control, publish, accepted),
             Some(Err(Rejection::Duplicate(original))) => {
-                self.skip_duplicate(ctx, proposer, &control, original)
+                self.skip_duplicate(ctx, proposer, control, original)
             }
-            Some(Err(Rejection::Error(error))) => self.refuse(ctx, proposer, &control, &error),
+            Some(Err(Rejection::Error(error))) => self.refuse(ctx, proposer, control, &error),
             Some(Err(Rejection::Wait)) => {}
-            None => self.finish(ctx, proposer, &control, control.sequence - 1),
+            None => self.finish(ctx, proposer, control, control.sequence - 1),
         }
         None
     }
 
     /// Checks that a message belongs to an open batch, or starts one.
-    fn check(
-        &mut self,
-        view: &View<'_>,
-        publish: &Publish,
-        known: &Known<'_>,
-        fast_reply: &[u8],
-    ) -> Result<Control, ApiError> {
+    fn check(&self, view: &View<'_>, publish: &Publish, fast_reply: &[u8]) -> Result<Control, ApiError> {
         validate::check_writable(view, publish)?;
         // Storing it as a single message would leave the publisher waiting for a group's ack.
         if !view.config().allow_batched {
@@ -208,10 +250,6 @@ impl FastBatches {
         let is_first = control.sequence == 1 && control.operation != Operation::Ping;
         if !is_first && !self.open.contains_key(&control.id) {
             return Err(ErrorCode::BATCH_PUBLISH_UNKNOWN_BATCH_ID.into());
-        }
-        if !supports_level(known) {
-            self.open.remove(&control.id);
-            return Err(ErrorCode::REQUIRED_API_LEVEL.into());
         }
         Ok(control)
     }
@@ -387,8 +425,28 @@ impl FastBatches {
         }
     }
 
-    /// Writes the open batches for the next leader. One with uncommitted messages ends here, because its count could
-    /// include messages that the leader change loses.
+    /// Continues the batches that earlier leaders have logged, and ends those that the limits do not allow.
+    pub(in crate::stream::leader) fn resume(&mut self, ctx: &mut Context<'_>, proposer: &mut Proposer) {
+        let logged = Vec::from_iter(ctx.state.fast_batches.iter().map(|(id, batch)| (id.clone(), *batch)));
+        let share = (FLOW_SHARED / logged.len().max(1) as u64).max(1);
+        for (id, LoggedBatch { received, stored, flow, fails_on_gap }) in logged {
+            let flow = u64::from(flow).max(1);
+            let progress = BatchProgress {
+                received,
+                acknowledged: received,
+                stored,
+                fails_on_gap,
+                flow,
+                group: flow.min(share),
+            };
+            if !self.adopt(ctx, id.clone(), progress) {
+                self.log(ctx, proposer, id, None);
+            }
+        }
+    }
+
+    /// Writes the open batches for a next leader that lacks their log entries, as after a move. One with uncommitted
+    /// messages is left out, because its count could include messages that the leader change loses.
     pub(in crate::stream::leader) fn export(&self, ctx: &Context<'_>, writer: &mut HandoverWriter) {
         let applied = ctx.state.store.state().last_sequence;
         let mut committed = Vec::from_iter(self.open.iter().filter(|(_, batch)| batch.awaited <= applied));
@@ -406,23 +464,30 @@ impl FastBatches {
         ctx: &Context<'_>,
         batches: Vec<(Bytes, BatchProgress)>,
     ) {
-        let deadline = ctx.now().saturating_add(ctx.limits().server.batch.timeout);
-        for (id, BatchProgress { received, acknowledged, stored, fails_on_gap, flow, group }) in batches {
-            let Some(_permit) = self.permit(ctx) else { return };
-            let batch = Batch {
-                received,
-                acknowledged,
-                stored,
-                awaited: stored,
-                fails_on_gap,
-                flow,
-                group,
-                deadline,
-                _permit,
-            };
-            self.open.entry(id).or_insert(batch);
-            arm(&mut self.timer, deadline);
+        for (id, progress) in batches {
+            self.adopt(ctx, id, progress);
         }
+    }
+
+    /// Opens a batch of an earlier leader, unless it is open already. Returns false if there are too many.
+    fn adopt(&mut self, ctx: &Context<'_>, id: Bytes, progress: BatchProgress) -> bool {
+        let Some(_permit) = self.permit(ctx) else { return false };
+        let BatchProgress { received, acknowledged, stored, fails_on_gap, flow, group } = progress;
+        let deadline = ctx.now().saturating_add(ctx.limits().server.batch.timeout);
+        let batch = Batch {
+            received,
+            acknowledged,
+            stored,
+            awaited: stored,
+            fails_on_gap,
+            flow,
+            group,
+            deadline,
+            _permit,
+        };
+        self.open.entry(id).or_insert(batch);
+        arm(&mut self.timer, deadline);
+        true
     }
 
     pub(in crate::stream::leader) fn poll_timeout(&self) -> Option<Timestamp> {
@@ -430,10 +495,21 @@ impl FastBatches {
     }
 
     /// Drops the batches that have been idle for too long.
-    pub(in crate::stream::leader) fn handle_timeout(&mut self, now: Timestamp) {
-        if self.timer.is_some_and(|due| due <= now) {
-            self.open.retain(|_, batch| batch.deadline > now);
-            self.timer = self.open.values().map(|batch| batch.deadline).min();
+    pub(in crate::stream::leader) fn handle_timeout(
+        &mut self,
+        ctx: &mut Context<'_>,
+        proposer: &mut Proposer,
+    ) {
+        let now = ctx.now();
+        if self.timer.is_none_or(|due| due > now) {
+            return;
+        }
+        let mut idle =
+            Vec::from_iter(self.open.extract_if(|_, batch| batch.deadline <= now).map(|(id, _)| id));
+        self.timer = self.open.values().map(|batch| batch.deadline).min();
+        if is_logged(ctx) {
+            idle.sort_unstable();
+            idle.into_iter().for_each(|id| self.log(ctx, proposer, id, None));
         }
     }
 }
