@@ -16,7 +16,7 @@ use api::jetstream::stream::{Storage, StreamConfig};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use hashbrown::HashMap;
-use jetstream::limits::{AccountLimits, AccountUsage, Limits, TierLimits};
+use jetstream::limits::{AccountLimits, AccountUsage, Limits, REPLICAS_MAX, TierLimits};
 use multiraft::{GroupId, NodeId};
 use parking_lot::{Mutex, RwLock};
 
@@ -32,6 +32,14 @@ pub struct ConsumerEntry {
     pub config: Arc<ConsumerConfig>,
 }
 
+/// Numbers of consumers, indexed by their replicas minus one.
+pub(crate) type ConsumersByTier = [i64; REPLICAS_MAX];
+
+/// The index of a tier in [`ConsumersByTier`].
+pub(crate) fn tier_index(replicas: i64) -> usize {
+    usize::try_from(replicas).unwrap_or(1).clamp(1, REPLICAS_MAX) - 1
+}
+
 /// A stream of the cluster, with or without a replica on this server.
 #[derive(Debug)]
 pub struct StreamEntry {
@@ -41,6 +49,8 @@ pub struct StreamEntry {
     pub group: GroupId,
     /// Its consumers. Without a local replica, only those that send dead letters.
     pub consumers: RwLock<HashMap<Box<str>, ConsumerEntry>>,
+    /// Its consumers by tier as its leader reported them. It counts only without a local replica.
+    pub(crate) reported_consumers: Mutex<ConsumersByTier>,
     pub(crate) asset: ArcSwap<Asset>,
     /// The leader as the local replica knows it; zero for none.
     leader: AtomicU32,
@@ -90,6 +100,18 @@ impl StreamEntry {
     fn uncount(&self, removed: impl IntoIterator<Item = ConsumerEntry>) {
         let writers = removed.into_iter().filter(|entry| dead_letter_subject(&entry.config).is_some());
         self.dead_letter_writers.fetch_sub(writers.count(), AcqRel);
+    }
+
+    /// Counts each consumer in the tier of its own replicas. A cluster of nats-server omits direct consumers.
+    pub(crate) fn consumers_by_tier(&self, is_clustered: bool) -> ConsumersByTier {
+        if !self.is_local() {
+            return *self.reported_consumers.lock();
+        }
+        let (stream, mut counts) = (self.config(), ConsumersByTier::default());
+        for consumer in self.consumers.read().values().filter(|own| !(is_clustered && own.config.direct)) {
+            counts[tier_index(consumer.config.replicas(&stream))] += 1;
+        }
+        counts
     }
 
     /// The consumers' configurations, oldest first.
@@ -180,6 +202,7 @@ impl AccountEntry {
             name: name.into(),
             group: asset.group,
             consumers: RwLock::default(),
+            reported_consumers: Mutex::default(),
             asset: ArcSwap::new(Arc::clone(asset)),
             leader: AtomicU32::new(0),
             is_local: is_local.into(),
@@ -284,17 +307,22 @@ impl AccountEntry {
         }
     }
 
-    /// Usage and limits of each tier that has limits or streams. Empty if the limits are not tiered.
+    /// Usage and limits of each tier that has limits, streams or consumers. Empty if the limits are not tiered.
     fn tier_stats(&self) -> BTreeMap<String, account::Tier> {
-        let limits = &self.limits.load().account;
-        let AccountLimits::Tiered(configured) = limits else { return BTreeMap::new() };
+        let limits = self.limits.load();
+        let AccountLimits::Tiered(configured) = &limits.account else { return BTreeMap::new() };
         let mut tiers: BTreeMap<i64, account::Tier> = BTreeMap::new();
         for (limits, replicas) in configured.iter().zip(1..) {
             if let Some(limits) = limits {
                 tiers.entry(replicas).or_default().limits = api_limits(limits);
             }
         }
-        for config in self.streams.read().values().map(|stream| stream.config()) {
+        for stream in self.streams.read().values() {
+            let consumers = (1..).zip(stream.consumers_by_tier(limits.server.clustered));
+            for (replicas, count) in consumers.filter(|(_, count)| *count > 0) {
+                tiers.entry(replicas).or_default().consumers += count;
+            }
+            let config = stream.config();
             let replicas = config.num_replicas.max(1);
             let tier = tiers.entry(replicas).or_default();
             tier.streams += 1;
@@ -307,7 +335,7 @@ impl AccountEntry {
         let with_usage = |(replicas, tier): (i64, account::Tier)| {
             let usage = self.usage.tier(usize::try_from(replicas).unwrap_or(usize::MAX));
             let (memory, storage) = (usage.bytes(Storage::Memory), usage.bytes(Storage::File));
-            (tier_name(replicas), account::Tier { memory, storage, consumers: usage.all_consumers(), ..tier })
+            (tier_name(replicas), account::Tier { memory, storage, ..tier })
         };
         tiers.into_iter().map(with_usage).collect()
     }

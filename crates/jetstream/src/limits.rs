@@ -356,7 +356,7 @@ impl TierUsage {
     }
 
     /// Consumers in the whole cluster.
-    pub fn all_consumers(&self) -> i64 {
+    fn all_consumers(&self) -> i64 {
         self.consumers.load(Relaxed).saturating_add(self.remote_consumers.load(Relaxed))
     }
 }

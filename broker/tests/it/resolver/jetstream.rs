@@ -304,3 +304,32 @@ async fn a_tier_limits_the_consumers_with_its_replicas() {
     }
     assert_eq!(errors, [None, None, None, Some(10026), Some(10026)]);
 }
+
+#[tokio::test]
+async fn a_consumer_counts_in_the_tier_of_its_own_replicas() {
+    let (issuer, key) = (Issuer::new(), Key::account());
+    let tiers = json!({"R1": {"disk_storage": -1, "consumer": 2}, "R2": {"disk_storage": -1, "consumer": 1}});
+    let token = issuer.account(&key, json!({"limits": {"tiered_limits": tiers}}));
+    let config = |_| format!("{CONFIG}{}", issuer.config("MEMORY", &[&token]));
+    let cluster = JetStreamCluster::start_with(&target(), 3, config).await;
+    let mut client = requester(&cluster[0], &key).await;
+    client.stream(json!({"name": "S", "num_replicas": 2})).await;
+    for (name, replicas) in [("A", 0), ("B", 1), ("C", 1)] {
+        client.consumer("S", json!({"durable_name": name, "num_replicas": replicas})).await;
+    }
+    // One of the servers has no replica, and learns the numbers from the stream's leader.
+    for at in 0..3 {
+        let in_tiers =
+            |info: &Value| info["tiers"]["R1"]["consumers"] == 2 && info["tiers"]["R2"]["consumers"] == 1;
+        let stepdown = json!({"placement": {"preferred": format!("n{at}")}});
+        let mut system = requester(&cluster[at], &issuer.operator.system).await;
+        recovers("the server answers for the account", async || {
+            if cluster.meta_leader(at).await == at {
+                return Ok(());
+            }
+            Err(system.api("META.LEADER.STEPDOWN", &stepdown).await.to_string())
+        })
+        .await;
+        requester(&cluster[at], &key).await.until("INFO", "the consumers of both tiers", in_tiers).await;
+    }
+}

@@ -7,6 +7,7 @@ use multiraft::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 
 use crate::catalogue::{Amnesia, Boot, Fork, Lineage, Profile, ReplicaId, Sighting};
+use crate::directory::ConsumersByTier;
 use crate::disk_state::DiskState;
 
 /// The periodic heartbeat between two servers. It also carries discovery and admission.
@@ -149,5 +150,8 @@ pub(crate) struct StreamUsage {
     pub(crate) group: GroupId,
     pub(crate) bytes: u64,
     pub(crate) consumers: i64,
+    /// Absent from earlier releases, and if all consumers are in the stream's tier.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) consumers_by_tier: Option<ConsumersByTier>,
     pub(crate) dead_letter_writers: Vec<Arc<ConsumerConfig>>,
 }

@@ -16,7 +16,7 @@ use super::own_identity::OwnIdentity;
 use super::raft::MetaGroup;
 use crate::accounts;
 use crate::catalogue::{Asset, Catalogue};
-use crate::directory::{AccountEntry, ConsumerEntry, StreamEntry};
+use crate::directory::{AccountEntry, ConsumerEntry, StreamEntry, tier_index};
 use crate::draft::Draft;
 use crate::frame::StreamUsage;
 use crate::health::Progress;
@@ -294,9 +294,12 @@ impl Streams {
     }
 
     pub(super) fn receive_usage(&mut self, usage: Vec<StreamUsage>) {
-        for StreamUsage { group, bytes, consumers, dead_letter_writers } in usage {
+        for StreamUsage { group, bytes, consumers, consumers_by_tier, dead_letter_writers } in usage {
             let Some(known) = self.known.get_mut(&group).filter(|known| !known.is_hosted) else { continue };
             known.remote_usage = (bytes, consumers);
+            let own_tier = tier_index(known.entry.config().num_replicas);
+            *known.entry.reported_consumers.lock() = consumers_by_tier
+                .unwrap_or_else(|| std::array::from_fn(|tier| if tier == own_tier { consumers } else { 0 }));
             known.entry.clear_consumers();
             for (number, config) in (0..).zip(dead_letter_writers) {
                 let name = if config.effective_name().is_empty() {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use multiraft::NodeId;
 
 use super::replicas::Replicas;
-use crate::directory::dead_letter_subject;
+use crate::directory::{dead_letter_subject, tier_index};
 use crate::frame::{Body, MetaFrame, StreamUsage};
 use crate::host::Lane;
 
@@ -38,10 +38,14 @@ pub(super) fn send_usage(replicas: &mut Replicas) {
             |node: &&NodeId| view.is_online(**node) && replica.asset.assignment.replica_on(**node).is_none();
         for node in view.servers.keys().filter(is_remote) {
             let configs = || replica.stream.consumers().map(|consumer| consumer.config());
+            let by_tier = replica.entry.consumers_by_tier(true);
+            let (consumers, own_tier) =
+                (by_tier.iter().sum(), tier_index(replica.entry.config().num_replicas));
             frames.entry(*node).or_default().push(StreamUsage {
                 group,
                 bytes: replica.stream.account_bytes(),
-                consumers: configs().filter(|config| !config.direct).count() as i64,
+                consumers,
+                consumers_by_tier: (by_tier[own_tier] != consumers).then_some(by_tier),
                 dead_letter_writers: configs()
                     .filter(|own| dead_letter_subject(own).is_some())
                     .cloned()
