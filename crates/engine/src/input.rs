@@ -112,7 +112,7 @@ pub(crate) enum StreamInput {
     Request(Box<Request>, Respond),
     /// A read of the local replica's current state, for monitoring.
     Glance(Box<Request>, Respond),
-    StepDown(Option<Box<Placement>>, Respond<()>),
+    StepDown(Box<StepDown>, Respond<()>),
     Task(Box<dyn Task>),
     /// The catalogue has a new configuration.
     Reconfigure,
@@ -332,4 +332,11 @@ impl Join {
             respond.into_inner()(outgoing, Ok(()));
         }
     }
+}
+
+/// A request that a stream's leader hands over.
+pub(crate) struct StepDown {
+    pub(crate) placement: Option<Placement>,
+    /// The consumer that the request names. Its waiting pull requests end instead of moving with the stream.
+    pub(crate) consumer: Option<Box<str>>,
 }

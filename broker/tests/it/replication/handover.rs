@@ -179,3 +179,19 @@ async fn a_stream_that_gains_peers_announces_its_leader() {
     let elected: Value = serde_json::from_str(&listener.message().await.payload).unwrap();
     assert_eq!(elected["leader"], format!("n{leader}"));
 }
+
+#[tokio::test]
+async fn a_consumer_stepdown_ends_only_the_pulls_of_that_consumer() {
+    let cluster = JetStreamCluster::start(&myelin(), 3).await;
+    create(&cluster, "S").await;
+    let mut js = pull(&cluster, &["S"], 10).await;
+    cluster.api(0, "CONSUMER.LEADER.STEPDOWN.S.durable", &Value::Null).await;
+    let status = js.client.message().await;
+    assert!(status.headers.contains("409 Leadership Change"), "{status:?}");
+    recovers("only the other consumer has a waiting pull request", async || {
+        let infos = [info(&cluster, "S", "ordered").await, info(&cluster, "S", "durable").await];
+        let waiting = infos.map(|mut info| info["num_waiting"].take());
+        if waiting == [1, 0] { Ok(()) } else { Err(format!("{waiting:?}")) }
+    })
+    .await;
+}

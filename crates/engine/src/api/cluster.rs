@@ -15,7 +15,7 @@ use super::{refusal, rescue};
 use crate::advisory;
 use crate::cluster::{consumer_replicas, peer_id};
 use crate::host::{Now, Outgoing};
-use crate::input::{Change, Join, ShardInput, StreamChange, StreamInput, Task};
+use crate::input::{Change, Join, ShardInput, StepDown, StreamChange, StreamInput, Task};
 use crate::request::{Stage, UpdateKind};
 
 /// Sends a change to the meta leader, and answers with `done` once it has committed.
@@ -122,7 +122,8 @@ fn step_down<T: Body + Send + 'static>(
         _ => {
             let shared = Arc::clone(&ctx.shared);
             let respond = ctx.then(|ctx, outgoing, result| ctx.answer(outgoing, result.map(|()| done)));
-            shared.post(stream.group, StreamInput::StepDown(body.placement.map(Box::new), respond));
+            let request = StepDown { placement: body.placement, consumer: consumer.map(Box::from) };
+            shared.post(stream.group, StreamInput::StepDown(Box::new(request), respond));
         }
     }
 }

@@ -207,6 +207,11 @@ pub fn cancel_handover(effects: &mut Effects, bytes: &[u8]) -> Result<(), Handov
 }
 
 impl Consumer {
+    /// Makes [`Self::export`] leave the pull requests with this leader, which ends them when it steps down.
+    pub fn exclude_pulls(&mut self) {
+        self.leader.iter_mut().for_each(|leader| leader.hands_over_pulls = false);
+    }
+
     /// Moves the clients into a handover, and logs the position.
     pub fn export(&mut self, ctx: &mut Context<'_>, id: u64, out: &mut HandoverWriter) {
         if self.ends_with_leader(ctx) {
@@ -228,7 +233,9 @@ impl Consumer {
                 out.put_number(push.flow.as_ref().map_or(0, |flow| flow.window_bytes()));
             });
         }
-        leader.pulls.remove_while(|pull| out.record(PULL, |out| put_pull(out, pull)));
+        if leader.hands_over_pulls {
+            leader.pulls.remove_while(|pull| out.record(PULL, |out| put_pull(out, pull)));
+        }
         for sequence in leader.queue.iter().take(REDELIVERIES_MAX) {
             out.record(REDELIVERY, |out| out.put_number(sequence));
         }

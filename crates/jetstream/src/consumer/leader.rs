@@ -68,6 +68,8 @@ pub(super) struct Leader {
     /// Size of the deliveries and status messages that wait for a commit.
     pub(super) held_bytes: usize,
     pub(super) pulls: Pulls,
+    /// A handover carries the pull requests.
+    pub(super) hands_over_pulls: bool,
     pub(super) push: Option<Box<Push>>,
     pub(super) pace: Pace,
     pub(super) pin: Option<Box<Pin>>,
@@ -172,6 +174,7 @@ impl Consumer {
             inactive_at: None,
             active_at: now,
             wants_deletion: false,
+            hands_over_pulls: true,
             refiltering: false,
             paused_until: None,
             ack_prefix,

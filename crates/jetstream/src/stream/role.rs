@@ -61,6 +61,13 @@ impl Stream {
             .unwrap_or_default()
     }
 
+    /// Leaves a consumer's waiting pull requests out of the next handover, so that they end with this leadership.
+    pub fn exclude_pulls(&mut self, outside: &mut dyn Outside, effects: &mut Effects, consumer: &str) {
+        if let Some(id) = self.state.consumers.find(consumer) {
+            self.context(outside, effects).call_consumer(id, |consumer, _| consumer.exclude_pulls());
+        }
+    }
+
     /// Takes over the result of [`Self::export_handover`]. A follower ends the pull requests.
     pub fn import_handover(
         &mut self,

@@ -63,8 +63,13 @@ impl Replica {
             StreamInput::DirectGet(message) => self.direct_get(cx, message),
             StreamInput::Request(request, respond) => self.request(cx, request, respond),
             StreamInput::Glance(request, respond) => self.glance(cx, *request, respond),
-            StreamInput::StepDown(wanted, respond) => {
-                let result = self.step_down(cx, Succession::Requested(wanted.as_deref()));
+            StreamInput::StepDown(request, respond) => {
+                let result = self.step_down(cx, Succession::Requested(request.placement.as_ref()));
+                if let (Some(name), Stage::Draining { .. }, Ok(())) =
+                    (&request.consumer, self.stage(), &result)
+                {
+                    self.call(cx, |stream, outside, effects| stream.exclude_pulls(outside, effects, name));
+                }
                 respond(&mut *cx.outgoing, result);
             }
             StreamInput::Reconfigure => self.reconfigure(cx),
