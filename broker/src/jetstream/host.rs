@@ -1,6 +1,7 @@
 //! Connects the engine to the message bus.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use api::event::ClientInfo;
 use bytes::Bytes;
@@ -246,6 +247,13 @@ impl engine::Publisher for BusPublisher {
         };
         self.inner.send_frame(server_id, route_lane, parts)
             || self.tunnel.as_ref().is_some_and(|tunnel| tunnel.send(&mut self.inner, server_id, lane, parts))
+    }
+
+    fn count_replication(&mut self, account: &str, messages: u64, bytes: u64) {
+        self.in_account(account, |_, account| {
+            account.traffic.route_sent_messages.fetch_add(messages, Relaxed);
+            account.traffic.route_sent_bytes.fetch_add(bytes, Relaxed);
+        });
     }
 
     fn random(&mut self) -> u64 {

@@ -102,6 +102,8 @@ pub trait Publisher {
     /// duplicated or reordered, except on [`Lane::Account`], where they may only be lost. Returns false if the
     /// frame was certainly not sent.
     fn send_frame(&mut self, server_id: &str, lane: Lane<'_>, parts: &[&[u8]]) -> bool;
+    /// Adds messages that were replicated to other servers to the account's statistics.
+    fn count_replication(&mut self, _account: &str, _messages: u64, _bytes: u64) {}
     /// A random number for names and jitter.
     fn random(&mut self) -> u64;
     /// Writes buffered output.

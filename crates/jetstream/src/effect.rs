@@ -137,6 +137,17 @@ pub struct Effects {
     /// A queued answer depends on the leader's state without following a commit of its own. The driver holds the
     /// queue until a quorum has confirmed the leadership, and clears this flag.
     pub needs_barrier: bool,
+    /// The messages that this replica has committed as the leader of a replicated stream. The driver takes the count.
+    pub replicated: Traffic,
+}
+
+/// A number of messages and their size.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Traffic {
+    /// Messages.
+    pub messages: u64,
+    /// Their bytes.
+    pub bytes: u64,
 }
 
 impl Effects {

@@ -97,3 +97,21 @@ async fn the_copy_of_a_request_crosses_no_link_as_a_message() {
         }
     }
 }
+
+#[tokio::test]
+async fn replicated_messages_count_as_sent_by_their_account() {
+    let cluster = JetStreamCluster::start(&myelin(), 3).await;
+    cluster.api(0, "STREAM.CREATE.S", &json!({"name": "S", "num_replicas": 3})).await;
+    let leader = cluster.stream_leader(0, "S").await;
+    let mut js = testkit::jetstream::JetStream::connect(&cluster[leader]).await;
+    for _ in 0..5 {
+        js.publish("S", &"x".repeat(100_000)).await;
+    }
+    let is_counted = |accstatz: &Value| {
+        let own = accstatz["account_statz"].as_array().unwrap().iter().find(|stat| stat["acc"] == ACCOUNT);
+        let routes = &own.unwrap()["sent"]["routes"];
+        routes["msgs"].as_u64() >= Some(10)
+            && (1_000_000..1_100_000).contains(&routes["bytes"].as_u64().unwrap())
+    };
+    cluster[leader].await_json("/accstatz", "two copies of each message", is_counted).await;
+}

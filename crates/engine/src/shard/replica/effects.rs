@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use jetstream::Stream;
 use jetstream::consumer::Budget;
-use jetstream::effect::{Effect, release_if_small};
+use jetstream::effect::{Effect, Traffic, release_if_small};
 
 use super::read_barriers::is_output;
 use super::{Replica, Stage};
@@ -34,10 +34,20 @@ impl Replica {
         }
         self.propose(cx);
         self.run_effects(cx);
+        self.count_replication(cx);
         release_if_small(&mut self.effects.queue);
         let deadline = self.stream.poll_timeout().filter(|_| self.is_readable());
         if deadline != self.deadline {
             cx.agenda.move_deadline(self.group, std::mem::replace(&mut self.deadline, deadline), deadline);
+        }
+    }
+
+    /// Counts each committed message as sent once to every other replica.
+    fn count_replication(&mut self, cx: &mut Context) {
+        let Traffic { messages, bytes } = std::mem::take(&mut self.effects.replicated);
+        if messages > 0 {
+            let others = self.asset.assignment.replicas.len().saturating_sub(1) as u64;
+            cx.outgoing.count_replication(&self.account.name, messages * others, bytes * others);
         }
     }
 

@@ -89,6 +89,10 @@ impl Leader {
     #[inline]
     fn acknowledge(&mut self, ctx: &mut Context<'_>, sequence: u64, pending: PendingMessage) {
         assert!(pending.sequence == sequence, "{} is pending, but {sequence} was applied", pending.sequence);
+        if ctx.state.facts.replicated {
+            ctx.env.effects.replicated.messages += 1;
+            ctx.env.effects.replicated.bytes += pending.size;
+        }
         match pending.ack {
             Ack::Fast(ack) => self.fast_batches.acknowledge(ctx, &ack),
             ack => self.proposer.acknowledge(ctx, ack, sequence),
