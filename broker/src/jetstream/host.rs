@@ -60,7 +60,8 @@ impl Host for BrokerHost {
     }
 
     fn has_leafnodes(&self, account: &str) -> bool {
-        self.bus.accounts.for_peer(account).is_some_and(|account| account.leafnodes() > 0)
+        let account = self.bus.accounts.for_peer(account);
+        account.is_some_and(|account| account.leafnodes() > 0 || account.interest.has_leafnodes())
     }
 
     fn write_wal(&self, batch: Batch) {

@@ -55,7 +55,7 @@ pub trait Host: Send + Sync {
     fn client(&self, id: u64) -> ClientInfo;
     /// The current state of the connections to other servers.
     fn routes(&self) -> Routes;
-    /// Whether a leafnode connection of this server is bound to the account.
+    /// Whether a leafnode connection of this server or of a linked one is bound to the account.
     fn has_leafnodes(&self, _account: &str) -> bool {
         false
     }

@@ -118,3 +118,27 @@ async fn a_leafnode_without_a_name_behind_a_route_is_a_last_resort() {
         assert_eq!(publisher.drain().await.len(), 20);
     }
 }
+
+#[tokio::test]
+async fn no_hub_refuses_jetstream_requests_of_an_account_that_has_a_leafnode() {
+    let config = |at| {
+        let listener = if at == 0 { "leafnodes { listen: \"127.0.0.1:%LEAFNODE_PORT%\" }" } else { "" };
+        format!("{}{}{listener}", testkit::jetstream_cluster::CONFIG, super::ACCOUNTS)
+    };
+    let hubs = testkit::jetstream_cluster::JetStreamCluster::start_with(&target(), 2, config).await;
+    let mut leaf = spoke(&target(), "", super::remote(&hubs[0], "a:a@", "")).await;
+    let mut client = Client::user(&hubs[1], "a", "a").await;
+    settle(&mut client, &mut Client::ready(&leaf).await).await;
+    // The API answers in order, so a later refusal in another account shows that the first request got none.
+    let mut other = testkit::jetstream::JetStream::user(&hubs[1], "b", "b").await;
+    let mut is_refused = async || {
+        client.send("SUB reply 9\r\nPUB $JS.API.INFO reply 0\r\n\r\n").await;
+        let mut frames = client.drain().await;
+        assert_eq!(other.api("INFO", &json!(null)).await["error"]["err_code"], 10039);
+        frames.extend(client.drain().await);
+        frames.iter().any(|frame| frame.line().starts_with("MSG reply "))
+    };
+    assert!(!is_refused().await);
+    leaf.stop().await;
+    testkit::eventually("the request is refused", async || is_refused().await.then_some(())).await;
+}

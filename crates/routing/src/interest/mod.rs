@@ -164,6 +164,10 @@ impl<S> Subscription<S> {
         self.weight.load(Ordering::Relaxed)
     }
 
+    fn is_loop_subject(&self) -> bool {
+        matches!(self.side, Side::Leaf | Side::Route | Side::Gateway) && self.subject.starts_with(LOOP_PREFIX)
+    }
+
     /// Messages delivered so far.
     pub fn delivered(&self) -> u64 {
         self.delivered.load(Ordering::Relaxed)
@@ -247,6 +251,8 @@ struct Inner<S> {
     observers: Vec<Arc<dyn InterestObserver>>,
     deferred: Option<Deferred<S>>,
     has_deferred: bool,
+    /// The subscriptions that are the loop subject of a leafnode.
+    loop_subjects: usize,
     /// The number of plans that were made.
     lookups: AtomicU64,
 }
@@ -266,6 +272,7 @@ impl<S> Default for Interest<S> {
             observers: Vec::new(),
             deferred: None,
             has_deferred: false,
+            loop_subjects: 0,
             lookups: AtomicU64::new(0),
         };
         // Generation 0 is left to mean "no plan made yet".
@@ -313,6 +320,7 @@ impl<S: Clone + PartialEq> Interest<S> {
         let mut inner = self.inner.write();
         let queue = subscription.queue.as_deref();
         inner.subscriptions.insert(&subscription.subject, queue, Arc::clone(subscription))?;
+        inner.loop_subjects += usize::from(subscription.is_loop_subject());
         // Before anybody is told: who hears of it and looks must not take an old plan for a new one.
         self.generation.fetch_add(1, Ordering::Release);
         if subscription.side != Side::Gateway {
@@ -339,6 +347,7 @@ impl<S: Clone + PartialEq> Interest<S> {
         let same = |other: &Arc<Subscription<S>>| Arc::ptr_eq(other, subscription);
         let removed = inner.subscriptions.remove(&subscription.subject, queue, same).is_some();
         if removed {
+            inner.loop_subjects -= usize::from(subscription.is_loop_subject());
             self.generation.fetch_add(1, Ordering::Release);
             inner.announce(account, subscription, -i64::from(subscription.weight()));
             inner.notify(subscription);
@@ -556,6 +565,11 @@ impl<S: Clone + PartialEq> Interest<S> {
     /// Creates the deferred subscriptions, so that [`Self::for_each`] visits them.
     pub fn complete(&self) {
         drop(self.create_deferred());
+    }
+
+    /// Whether this server or a linked one has a leafnode in the account. Each leafnode announces a loop subject.
+    pub fn has_leafnodes(&self) -> bool {
+        self.inner.read().loop_subjects > 0
     }
 
     /// Visits every subscription, in the trie's order. The lock is held meanwhile: copy out, act later.
