@@ -46,7 +46,7 @@ fn of_account(account: &str, spec: &AccountSpec) -> AccountSettings {
     AccountSettings {
         name: account.to_owned(),
         limits: spec.jetstream.clone(),
-        imports_api: spec.imports_jetstream_api(),
+        is_silent: spec.imports_jetstream_api() || spec.is_jetstream_refused,
     }
 }
 
@@ -151,7 +151,7 @@ mod tests {
     #[test]
     fn an_account_that_imports_the_api_leaves_the_answers_to_the_other() {
         let mut options = options(&[("A", true), ("B", false)]);
-        assert!(!settings(&options, "B").imports_api);
+        assert!(!settings(&options, "B").is_silent);
         options.accounts[1].imports.push(config::options::Import {
             allow_trace: false,
             kind: ImportKind::Service { share: false },
@@ -159,6 +159,6 @@ mod tests {
             subject: "$JS.API.STREAM.INFO.S".to_owned(),
             local: "$JS.API.STREAM.INFO.S".to_owned(),
         });
-        assert!(settings(&options, "B").imports_api);
+        assert!(settings(&options, "B").is_silent);
     }
 }

@@ -167,7 +167,7 @@ fn subscribe(
     let mut subjects = Vec::new();
     let is_on_hub =
         !entry.is_system && shared.settings.load().hub_accounts.iter().any(|name| **name == *entry.name);
-    if entry.is_enabled() || !is_on_hub && account.is_some_and(|account| !account.imports_api) {
+    if entry.is_enabled() || !is_on_hub && account.is_some_and(|account| !account.is_silent) {
         let paths: &[&str] = if clustered && !entry.is_system { &FORWARDED } else { &[">"] };
         for prefix in api_prefixes(shared) {
             subjects.extend(paths.iter().map(|path| format!("{prefix}{path}")));

@@ -155,6 +155,7 @@ pub struct AccountSettings {
     pub name: String,
     /// Its limits, or `None` if JetStream is disabled for it.
     pub limits: Option<AccountLimits>,
-    /// Whether it imports the API from another account, which then answers.
-    pub imports_api: bool,
+    /// Without JetStream, its requests get no error either: it imports the API from another account, or the server
+    /// has refused its limits.
+    pub is_silent: bool,
 }

@@ -25,6 +25,7 @@ pub(super) fn keep_limits_that_fit(
                 "Account {key} keeps its JetStream limits: the pushed limit of {after} bytes exceeds {option} of {max} \
                  bytes; lower the limit or raise {option}"
             );
+            new.is_jetstream_refused = old.jetstream.is_none();
             return new.jetstream.clone_from(&old.jetstream);
         }
     }

@@ -20,6 +20,8 @@ pub struct AccountSpec {
     pub limits: Limits,
     /// JetStream limits, or `None` if the account has no JetStream.
     pub jetstream: Option<AccountLimits>,
+    /// The account has no JetStream because the server cannot provide its limits.
+    pub is_jetstream_refused: bool,
     /// Exports.
     pub exports: Box<[Export]>,
     /// Imports.

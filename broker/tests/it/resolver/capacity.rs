@@ -29,9 +29,8 @@ async fn a_push_that_exceeds_the_server_does_not_enable_jetstream() {
     issuer.push(&server, &issuer.account(&key, json!({}))).await;
     let mut client = requester(&server, &key).await;
     issuer.push(&server, &issuer.account(&key, json!({"limits": {"disk_storage": 8193}}))).await;
-    // Myelin answers "not enabled", and nats-server "no responders".
     let refusal = client.request("$JS.API.INFO", "", "").await;
-    assert!(refusal.payload.contains("10039") || refusal.headers.contains("503"), "{refusal:?}");
+    assert!(refusal.headers.contains("503"), "{refusal:?}");
     issuer.push(&server, &issuer.account(&key, json!({"limits": {"disk_storage": 8192}}))).await;
     assert_eq!(client.ok("INFO", Value::Null).await["limits"]["max_storage"], 8192);
 }

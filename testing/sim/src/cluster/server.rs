@@ -107,7 +107,7 @@ impl Server {
 
     fn accounts(&self) -> Vec<AccountSettings> {
         let account =
-            |name: &str, limits| AccountSettings { name: name.to_owned(), limits, imports_api: false };
+            |name: &str, limits| AccountSettings { name: name.to_owned(), limits, is_silent: false };
         vec![
             account(ACCOUNT, Some(AccountLimits::Flat(self.account_limits.clone()))),
             account(SYSTEM_ACCOUNT, None),
