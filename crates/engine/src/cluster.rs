@@ -18,6 +18,9 @@ use crate::disk_state::DiskState;
 use crate::frame::FLOW_CONTROL_VERSION;
 use crate::placement;
 
+/// How long a meta leader that has lost its quorum waits for it, and a server's removal with it.
+pub(crate) const META_QUORUM_WAIT: Duration = Duration::from_secs(10);
+
 /// The id by which the API knows a server: a hash of its name.
 pub fn peer_id(server_name: &str) -> String {
     jetstream::source::short_hash(server_name)
@@ -149,6 +152,8 @@ pub struct ClusterView {
     pub is_fenced: bool,
     /// The servers whose votes count in the meta group.
     pub(crate) meta_voters: Vec<NodeId>,
+    /// This server led the meta group until it lost its quorum a moment ago, and no leader is known.
+    pub(crate) awaits_meta_quorum: bool,
     /// This server's disk is stalled, so it takes no part in Raft.
     pub(crate) is_stalled: bool,
     /// Whether this run is recorded on disk, so that peers may witness it.
@@ -211,6 +216,12 @@ impl<'a> GroupView<'a> {
 impl ClusterView {
     pub(crate) fn is_online(&self, node: NodeId) -> bool {
         self.servers.get(&node).is_some_and(|server| server.is_online)
+    }
+
+    /// Whether too few of the meta group's voters are online.
+    pub(crate) fn lacks_meta_quorum(&self) -> bool {
+        let is_online_voter = |node: &&NodeId| self.meta_voters.contains(node) && self.is_online(**node);
+        self.servers.keys().filter(is_online_voter).count() < self.quorum
     }
 
     /// Whether the server is heard, and understands the frames of a peer protocol version.

@@ -35,6 +35,8 @@ pub(crate) enum Stage {
     Restored { name: String },
     /// The catalogue has deleted the stream. These servers must drop it before the client hears so.
     Deleted { name: String, group: GroupId, remaining: Vec<NodeId> },
+    /// The meta leader has proposed to remove this server, and has then stopped leading. The request stays with it.
+    RemovalProposed(NodeId),
     /// The catalogue has removed this server. The client hears so once its vote no longer counts.
     ServerRemoved(NodeId),
     /// Another server has answered a `META.RESCUE`, and this one adds its refusal. Needs protocol version 3.

@@ -9,6 +9,7 @@ use api::jetstream::advisory::ServerRemoved;
 use api::jetstream::request::{self, EvacuatePeer, LeaderStepdown, RemovePeer, ServerEvacuate, ServerRemove};
 use api::jetstream::response::{self, Body};
 use jetstream::Stream;
+use multiraft::NodeId;
 
 use super::context::Ctx;
 use super::{refusal, rescue};
@@ -184,22 +185,34 @@ fn remove_server(ctx: Ctx, name: String) {
         let view = ctx.shared.cluster.load();
         let found =
             view.servers.iter().rfind(|(_, server)| server.name == name || peer_id(&server.name) == name);
-        if let Some((node, server)) = found.filter(|_| result.is_ok()) {
-            tracing::info!("JetStream removed server {:?} from the cluster", server.name);
-            let own_id = (*node == view.node).then_some(ctx.shared.config.server_id.as_str());
-            let server_id =
-                server.contact.as_ref().map(|contact| &*contact.server_id).or(own_id).unwrap_or_default();
-            let body = ServerRemoved {
-                server: server.name.clone(),
-                server_id: server_id.to_owned(),
-                cluster: server.cluster.clone(),
-                domain: ctx.shared.domain(),
-            };
-            advisory::publish_system(&ctx.shared, outgoing, "ADVISORY.SERVER.REMOVED", body);
-            return ctx.advance(Stage::ServerRemoved(*node));
+        match (found.map(|(node, _)| *node), result) {
+            (Some(node), Ok(_)) => announce_removal(ctx, outgoing, node),
+            // The next leader may still commit it.
+            (Some(node), Err(error)) if ErrorCode::CLUSTER_NOT_AVAIL.is(&error) => {
+                ctx.advance(Stage::RemovalProposed(node))
+            }
+            (_, result) => ctx.answer(outgoing, result.map(|_| response::MetaServerRemove::done())),
         }
-        ctx.answer(outgoing, result.map(|_| response::MetaServerRemove::done()));
     });
+}
+
+/// Logs and publishes a removal that has committed.
+pub(super) fn announce_removal(ctx: Ctx, outgoing: &mut Outgoing, node: NodeId) {
+    let view = ctx.shared.cluster.load();
+    if let Some(server) = view.servers.get(&node) {
+        tracing::info!("JetStream removed server {:?} from the cluster", server.name);
+        let own_id = (node == view.node).then_some(ctx.shared.config.server_id.as_str());
+        let server_id =
+            server.contact.as_ref().map(|contact| &*contact.server_id).or(own_id).unwrap_or_default();
+        let body = ServerRemoved {
+            server: server.name.clone(),
+            server_id: server_id.to_owned(),
+            cluster: server.cluster.clone(),
+            domain: ctx.shared.domain(),
+        };
+        advisory::publish_system(&ctx.shared, outgoing, "ADVISORY.SERVER.REMOVED", body);
+    }
+    ctx.advance(Stage::ServerRemoved(node));
 }
 
 fn move_stream(

@@ -165,6 +165,7 @@ impl Api {
             Stage::Deleted { name, group, remaining } => {
                 return stream::finish_delete(ctx, name, group, remaining);
             }
+            Stage::RemovalProposed(node) => return cluster::announce_removal(ctx, outgoing, node),
             Stage::ServerRemoved(_) => return ctx.answer(outgoing, Ok(MetaServerRemove::done())),
             Stage::RescueRefused(error) => return rescue::refuse(ctx, outgoing, error),
             Stage::ListItem { name, .. } => return list::item(ctx, outgoing, &name),

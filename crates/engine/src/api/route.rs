@@ -8,7 +8,7 @@ use api::error::jetstream::ErrorCode;
 use multiraft::NodeId;
 
 use super::context::find_stream;
-use crate::cluster::ClusterView;
+use crate::cluster::{ClusterView, META_QUORUM_WAIT};
 use crate::directory::{AccountEntry, StreamEntry};
 use crate::frame::{ApiFrame, Body};
 use crate::host::{Lane, Outgoing};
@@ -44,6 +44,12 @@ pub(super) fn patience(shared: &Shared, request: &ApiRequest, code: ErrorCode) -
         Stage::ListItem { .. } if code == ErrorCode::STREAM_OFFLINE => Duration::ZERO,
         _ if code == ErrorCode::STREAM_OFFLINE || code == ErrorCode::CONSUMER_OFFLINE => {
             Duration::from_millis(500)
+        }
+        Stage::RemovalProposed(_) => META_QUORUM_WAIT,
+        Stage::New
+            if request.itinerary.path == "SERVER.REMOVE" && shared.cluster.load().awaits_meta_quorum =>
+        {
+            META_QUORUM_WAIT
         }
         Stage::Restored { .. } => Duration::from_secs(3600),
         Stage::Created { .. } | Stage::Updated { .. } => shared.stretch(Duration::from_secs(10)),
@@ -91,10 +97,9 @@ pub(super) fn route(shared: &Shared, request: &mut ApiRequest) -> Route {
             return to_stream(name);
         }
         Stage::Deleted { remaining, .. } => return to_remaining(&view, remaining),
-        Stage::ServerRemoved(node) if view.meta_voters.contains(node) => {
-            return Route::Wait(ErrorCode::CLUSTER_SERVER_MEMBER_CHANGE_INFLIGHT);
-        }
-        Stage::ServerRemoved(_) | Stage::RescueRefused(_) => return Route::Here,
+        Stage::RemovalProposed(node) => return for_removal(&view, *node, false),
+        Stage::ServerRemoved(node) => return for_removal(&view, *node, true),
+        Stage::RescueRefused(_) => return Route::Here,
         _ => {}
     }
     match *itinerary.path.split('.').collect::<Vec<_>>() {
@@ -114,6 +119,7 @@ pub(super) fn route(shared: &Shared, request: &mut ApiRequest) -> Route {
             request.itinerary.hops = 0;
             to_meta(Route::Here)
         }
+        ["STREAM", "CREATE", _] if view.awaits_meta_quorum => Route::Here,
         ["STREAM", "CREATE" | "UPDATE" | "DELETE" | "RESTORE" | "CANCEL_MOVE" | "RESCUE", _]
         | ["STREAM", "PEER", _, _] => to_meta(Route::Here),
         ["STREAM", "MSG" | "LEADER", _, name] | ["CONSUMER", "DURABLE" | "LEADER" | "PEER", _, name, _] => {
@@ -123,6 +129,17 @@ pub(super) fn route(shared: &Shared, request: &mut ApiRequest) -> Route {
         ["CONSUMER", "INFO", name, _] => for_consumer(to_stream(name)),
         ["STREAM", _, name] | ["CONSUMER", _, name, ..] => to_stream(name),
         _ => Route::Here,
+    }
+}
+
+/// A server's removal waits until it has committed, and then until the server's vote no longer counts.
+fn for_removal(view: &ClusterView, node: NodeId, is_announced: bool) -> Route {
+    if !is_announced && view.servers.get(&node).is_some_and(|server| !server.is_removed) {
+        UNAVAILABLE
+    } else if is_announced && view.meta_voters.contains(&node) {
+        Route::Wait(ErrorCode::CLUSTER_SERVER_MEMBER_CHANGE_INFLIGHT)
+    } else {
+        Route::Here
     }
 }
 

@@ -9,6 +9,7 @@
 //! | [`Peers`], [`WitnessFile`], [`Liveness`] | The other servers' heartbeats, WAL positions and reported state |
 //! | [`ClusterTime`], [`Watchdog`] | The agreed time, and the progress of this server's WAL and shards |
 //! | [`ChangeQueue`] | The changes that wait for a decision |
+//! | [`QuorumLoss`] | The wait of a former leader for its quorum |
 
 mod admission;
 mod clock_agreement;
@@ -28,6 +29,7 @@ mod peers;
 mod placing;
 mod presence;
 mod queue;
+mod quorum_loss;
 mod raft;
 mod reconcile;
 mod stepdown;
@@ -67,6 +69,7 @@ use liveness::Liveness;
 use member::Member;
 use peers::Peers;
 use queue::{ChangeQueue, Queued};
+use quorum_loss::QuorumLoss;
 use reconcile::Streams;
 use view::ViewBuilder;
 use watchdog::Watchdog;
@@ -81,6 +84,7 @@ pub(crate) struct Meta {
     time: ClusterTime,
     watchdog: Watchdog,
     queue: ChangeQueue,
+    quorum_loss: QuorumLoss,
     /// The number of the last heartbeat.
     heartbeats: u64,
     next_tick: Duration,
@@ -98,6 +102,7 @@ impl Meta {
             time: ClusterTime::load(&shared),
             watchdog: Watchdog::new(&shared),
             queue: ChangeQueue::default(),
+            quorum_loss: QuorumLoss::default(),
             heartbeats: 0,
             next_tick: Duration::ZERO,
             is_finished: false,
@@ -320,7 +325,8 @@ impl Meta {
     fn publish_view(&mut self) {
         let (own, is_stalled) = (self.hello(), self.watchdog.is_wal_stalled());
         let Self { cx, member, peers, time, .. } = self;
-        let (view, states) = ViewBuilder { cx, member, peers, time, own, is_stalled }.build();
+        let (mut view, states) = ViewBuilder { cx, member, peers, time, own, is_stalled }.build();
+        view.awaits_meta_quorum = self.quorum_loss.advance(cx, &view, &mut member.group);
         if let Some(leader) = &mut member.leader {
             leader.presence.observe(&view, cx.now.monotonic);
         }
@@ -346,6 +352,11 @@ impl Meta {
     fn decide_queued(&mut self) {
         while let Some((change, respond)) = self.next_change() {
             let (cx, Member { leader, group, streams, .. }) = (&mut self.cx, &mut self.member);
+            let catalogue = leader.as_ref().map_or(&group.catalogue, Leader::overlay);
+            if let Some(error) = quorum_loss::refuse_placement(cx, catalogue, &change) {
+                respond(&mut *cx.outgoing, Err(error));
+                continue;
+            }
             match (leader, *change) {
                 (None, _) if cx.shared.config.clustered => {
                     respond(&mut *cx.outgoing, Err(ErrorCode::CLUSTER_NOT_LEADER.into()));

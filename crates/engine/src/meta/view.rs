@@ -126,6 +126,7 @@ impl ViewBuilder<'_> {
                 .flat_map(|members| members.voters.iter().chain(&members.outgoing))
                 .map(|peer| peer.node())
                 .collect(),
+            awaits_meta_quorum: false,
             is_stalled: self.is_stalled,
             is_recorded: self.member.identity.is_recorded(),
             is_registered: self.member.is_registered(),

@@ -94,6 +94,43 @@ fn a_removal_is_refused_at_once_while_an_earlier_one_waits_for_a_quorum() {
 }
 
 #[test]
+fn a_removal_succeeds_under_the_same_leader_if_its_quorum_returns() {
+    // An idle leader steps down at once, and a busy one after it has proposed the removal.
+    for (is_idle, outage) in [(false, 4 * SECOND), (true, 4 * SECOND), (true, SECOND / 5)] {
+        let mut bed = Testbed::new(5);
+        bed.run_for(5 * SECOND);
+        let leader = bed.meta_leader(0).unwrap();
+        if !is_idle {
+            bed.api(leader, ACCOUNT, "STREAM.NAMES", "");
+        }
+        let lost = [1, 2, 3].map(|offset| (leader + offset) % 5);
+        lost.into_iter().for_each(|server| bed.kill(server));
+        bed.run_for(SECOND / 5);
+        let removal = bed.send_api(leader, SYSTEM_ACCOUNT, "SERVER.REMOVE", peer(lost[0]));
+        bed.run_for(outage);
+        assert!(bed.answers(removal).is_empty() && bed.meta_leader(leader).is_none());
+        bed.start(lost[1]);
+        assert_eq!(bed.wait(removal)["success"], true);
+        assert_eq!(bed.meta_leader(leader), Some(leader));
+    }
+}
+
+#[test]
+fn a_leader_that_has_just_lost_its_quorum_names_the_offline_peers() {
+    let mut bed = Testbed::new(3);
+    let leader = bed.meta_leader(0).unwrap();
+    [1, 2].into_iter().for_each(|offset| bed.kill((leader + offset) % 3));
+    let create = |bed: &mut Testbed, replicas: u8| {
+        let config = json!({"name": "S", "num_replicas": replicas});
+        bed.api(leader, ACCOUNT, "STREAM.CREATE.S", config)["error"].take()
+    };
+    assert_eq!(create(&mut bed, 3)["description"], "no suitable peers for placement, peer offline");
+    assert_eq!(create(&mut bed, 1)["err_code"], 10008);
+    bed.run_for(12 * SECOND);
+    assert_eq!(create(&mut bed, 3)["err_code"], 10008);
+}
+
+#[test]
 fn a_rescue_starts_no_epoch_while_a_quorum_can_elect() {
     let mut bed = Testbed::new(5);
     bed.create_stream("S", 3, json!({}));
