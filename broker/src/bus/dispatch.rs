@@ -212,7 +212,11 @@ impl Deliver<Sink> for Dispatch<'_> {
                 match subscription.count() {
                     Count::Deliver => {}
                     Count::Last => self.finished.push(Arc::clone(subscription)),
-                    Count::Over => return false,
+                    // An UNSUB that races with the last message may have left it in place.
+                    Count::Over => {
+                        self.finished.push(Arc::clone(subscription));
+                        return false;
+                    }
                 }
                 // Only stored messages wait for a client of another server.
                 if self.origin.link().is_some()

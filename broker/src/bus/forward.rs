@@ -38,7 +38,10 @@ impl<'a> Dispatch<'a> {
                 link.write(&Outgoing { reply_prefix, ..outgoing }, queues)
             }
         };
-        if appended == Appended::Stall || link.is_paused(self.account.name(), self.routed_by) {
+        // Two servers that pass queue messages on to each other must not keep each other paused.
+        if (appended == Appended::Stall || link.is_paused(self.account.name(), self.routed_by))
+            && !matches!((self.origin, &link.kind), (Origin::Route(_), Kind::Route))
+        {
             self.wait_for(Sink::Link(Arc::clone(link)), self.routed_by);
         }
         let sent = matches!(appended, Appended::Ok | Appended::Stall);

@@ -2,6 +2,7 @@
 
 use testkit::{Client, Cluster};
 
+use super::peer::{Peer, alone};
 use super::settle;
 use crate::target;
 
@@ -161,4 +162,38 @@ async fn no_member_is_skipped_when_a_server_dies() {
         })
         .await;
     spread(&mut publisher, &mut members, 500).await;
+}
+
+#[tokio::test]
+async fn members_that_take_one_message_each_lose_none() {
+    let cluster = Cluster::of(2, &target()).await;
+    let mut members = Vec::new();
+    for (own, other) in [(0, 1), (1, 0)] {
+        let mut client = Client::ready(&cluster[own]).await;
+        for sid in 0..100 {
+            client.send(format!("SUB job workers {sid}\r\nUNSUB {sid} 1\r\n")).await;
+        }
+        settle(&mut Client::ready(&cluster[other]).await, &mut client).await;
+        members.push(client);
+    }
+    spread(&mut Client::ready(&cluster[0]).await, &mut members, 200).await;
+}
+
+#[tokio::test]
+async fn a_routed_message_goes_on_when_the_last_member_has_left() {
+    let server = alone("", "").await;
+    let mut peer = Peer::connected(&server).await;
+    let mut member = Client::ready(&server).await;
+    member.send("SUB job workers 1\r\nUNSUB 1 1\r\n").await;
+    member.flush().await;
+    peer.lines_of("$G").await;
+    peer.wire.send("RS+ $G job workers 1\r\n").await;
+    peer.wire.send("RMSG $G job | workers 1\r\na\r\nRMSG $G job + reply workers 1\r\nb\r\n").await;
+    assert_eq!(member.message().await.payload, "a");
+    assert_eq!(peer.lines_of("$G").await, ["RS- $G job workers", "RMSG $G job + reply workers 1"]);
+    // nats-server also returns this one, which the peer's plain subscribers then get twice.
+    if target().is_myelin() {
+        peer.wire.send("RS+ $G job\r\nRMSG $G job | workers 1\r\nc\r\n").await;
+        assert_eq!(peer.lines_of("$G").await, [""; 0]);
+    }
 }

@@ -126,6 +126,27 @@ fn leaf_members_are_drawn_by_weight_and_never_in_the_cluster_of_the_publisher() 
 }
 
 #[test]
+fn a_routed_message_takes_another_route_only_if_this_server_withdraws_from_its_group() {
+    let member = || Subscription::local(CLIENT, b">", Some(b"q"), b"1");
+    let spent = member();
+    spent.limit(1);
+    spent.count();
+    let queue = Some((&b"q"[..], 1));
+    for (subject, other, expected) in [
+        ("a", spent, vec![ROUTE]),
+        ("a", leaf(UP, b">", queue), vec![ROUTE]),
+        ("a", member(), vec![]),
+        ("a", leaf(DOWN, b">", queue), vec![]),
+        ("a", Subscription::route(ROUTE, b">", None), vec![]),
+        ("$NRG.MY.x", member(), vec![]),
+    ] {
+        let case = format!("{subject} {other:?}");
+        let plan = plan(subject.as_bytes(), [Subscription::route(ROUTE, b">", queue), other]);
+        assert_eq!(receivers(&plan, Source::Route(b""), &[CLIENT, DOWN]).0, expected, "{case}");
+    }
+}
+
+#[test]
 fn each_of_many_leafnodes_gets_one_copy() {
     let plan = plan(b"a", (100..200).flat_map(|link| [leaf(link, b"a", None), leaf(link, b">", None)]));
     assert_eq!(receivers(&plan, Source::Local, &[]), ((100..200).collect(), 100));

@@ -3,7 +3,8 @@
 //! A `Plan` is made once per subject and generation and then used for every message. [`Source`] says which links a
 //! message may take. The only choice per message is the member of each queue group: first among the members in the
 //! cluster, then among those on leafnodes, both uniformly, then the nearest other cluster, and last a server that has
-//! stopped answering. A message from a peer serves only the groups that the peer named, so each group is served once.
+//! stopped answering. A message from a peer serves only the groups that the peer named, so each group is served once. If
+//! the last member has left while a routed message was on its way, the message goes on to a server that has one.
 
 mod cache;
 mod plan;
@@ -20,7 +21,7 @@ use std::time::Duration;
 
 use smallvec::SmallVec;
 
-use crate::interest::Subscription;
+use crate::interest::{Reach, Subscription};
 use crate::random::Random;
 
 /// Takes the message to one receiver. Implemented by the shell for the duration of one message.
@@ -158,7 +159,36 @@ fn pick<S>(
             return Some(Picked::Local);
         }
     }
-    pick_remote(source, plan, group, random, deliver).map(Picked::Route)
+    pick_remote(source, plan, group, random, deliver)
+        .or_else(|| reroute(source, plan, group, random, deliver))
+        .map(Picked::Route)
+}
+
+/// The route for a routed message whose group has no members left on this server.
+///
+/// This cannot loop, because the server has withdrawn its interest in the group or is about to. Routes with plain
+/// interest are left out: their subscribers and streams would get the message twice.
+#[cold]
+fn reroute<S>(
+    source: Source<'_>,
+    plan: &Plan<S>,
+    group: &Group<S>,
+    random: &mut Random,
+    deliver: &impl Deliver<S>,
+) -> Option<usize> {
+    let is_announced = group.has_excluded
+        || group.local.iter().any(|member| !member.is_spent())
+        || group.leafs.iter().any(|members| members.origin.reach == Reach::Downstream);
+    if is_announced || !matches!(source, Source::Route(_)) {
+        return None;
+    }
+    let is_usable = |(index, _): &(usize, u32)| {
+        let RouteTarget { sink, plain, hop } = &plan.routes[*index];
+        matches!(hop, Hop::Route) && !plain && deliver.accepts(sink, &group.name) && !deliver.is_silent(sink)
+    };
+    let leafs = group.leafs.iter().filter(|members| !source.came_from(&members.origin));
+    draw(group.routes.iter().copied().filter(is_usable), random)
+        .or_else(|| draw(leafs.map(|members| (members.route, members.weight)).filter(is_usable), random))
 }
 
 /// The link that serves a group when no local member does: a route, else a leafnode, else a gateway. A silent

@@ -79,6 +79,8 @@ pub struct Group<S> {
     pub leafs: Vec<LeafMembers>,
     /// Index into `Plan::routes` of each other cluster with members, as the last resort.
     pub gateways: Vec<usize>,
+    /// Whether it has members that must not receive this subject. Peers know of them all the same.
+    pub has_excluded: bool,
 }
 
 impl<S> Default for Plan<S> {
@@ -205,6 +207,7 @@ impl<S: Clone + PartialEq> PlanBuilder<'_, S> {
             route_weight: 0,
             leafs: Vec::new(),
             gateways: Vec::new(),
+            has_excluded: false,
         });
         groups.len() - 1
     }
@@ -229,7 +232,7 @@ impl<'a, S: Clone + PartialEq> Visitor<'a, Arc<Subscription<S>>> for PlanBuilder
         let group = self.group(name);
         for subscription in values {
             match subscription.side {
-                _ if !self.admits(subscription) => {}
+                _ if !self.admits(subscription) => self.plan.groups[group].has_excluded = true,
                 Side::Local | Side::Import | Side::Service => {
                     let group = &mut self.plan.groups[group];
                     if subscription.local_first {

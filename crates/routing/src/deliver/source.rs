@@ -10,7 +10,8 @@
 //! | Routed reply | no | yes | yes | yes |
 //!
 //! Each server of a leaf cluster has its own connection to the hub. That is why traffic from upstream stays off
-//! routes, and routed traffic does not go upstream.
+//! routes, and routed traffic does not go upstream. The one exception to the table is a routed message whose queue
+//! group has no members left here.
 
 use super::plan::Hop;
 use crate::interest::{LeafOrigin, Reach};

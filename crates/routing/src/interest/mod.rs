@@ -184,6 +184,11 @@ impl<S> Subscription<S> {
         self.delivered() < max
     }
 
+    /// Whether it has had its last message, and is about to be removed.
+    pub fn is_spent(&self) -> bool {
+        (1..=self.delivered()).contains(&self.max())
+    }
+
     /// Counts one message in and says what its number means.
     #[inline]
     pub fn count(&self) -> Count {
