@@ -38,7 +38,7 @@ impl Accounts {
         let mut accounts = self.by_address.lock();
         let state = accounts.entry(Arc::as_ptr(account).addr()).or_insert_with(|| {
             let store = Store::new(bus, account);
-            let registry = Registry::start(bus, account, store.domain());
+            let registry = Registry::start(bus, account, &store.server, store.domain());
             Arc::new(AccountState {
                 store,
                 registry,

@@ -32,7 +32,11 @@ pub(super) enum Conflict {
 #[derive(Debug)]
 pub(super) struct Registry {
     id: u64,
-    domain: String,
+    /// The hash of this server's name.
+    server: String,
+    /// The JetStream domain that stores the sessions, or empty. Mappings may lead to another than the configured one,
+    /// so it follows the replies to this server's claims.
+    domain: Mutex<String>,
     slots: Mutex<HashMap<Box<str>, Slot>>,
 }
 
@@ -72,10 +76,10 @@ impl Slot {
 }
 
 impl Registry {
-    /// Subscribes to the claims in a JetStream domain, which may be empty.
-    pub(super) fn start(bus: &Bus, account: &Account, domain: &str) -> Arc<Self> {
-        let registry =
-            Arc::new(Self { id: bus.next_id(), domain: domain.to_owned(), slots: Mutex::default() });
+    /// Subscribes to the claims of all servers.
+    pub(super) fn start(bus: &Bus, account: &Account, server: &str, domain: &str) -> Arc<Self> {
+        let (server, domain) = (server.to_owned(), Mutex::new(domain.to_owned()));
+        let registry = Arc::new(Self { id: bus.next_id(), server, domain, slots: Mutex::default() });
         let subscribed = bus.subscribe(account, b"$MQTT.JSA.*.SP.*.*", None, Arc::clone(&registry) as _);
         assert!(subscribed.is_ok(), "the subject is valid");
         registry
@@ -121,7 +125,12 @@ impl Handler for Registry {
         let mut slots = self.slots.lock();
         let Some(slot) = slots.get_mut(hash) else { return true };
         let ack = serde_json::from_slice::<PubAck>(&delivery.message.payload[delivery.message.header_len..]);
-        if let Some(ack) = ack.ok().filter(|ack| ack.error.is_none() && ack.domain == self.domain) {
+        let Some(ack) = ack.ok().filter(|ack| ack.error.is_none()) else { return true };
+        let mut domain = self.domain.lock();
+        if subject::tokens(delivery.routed_by).nth(2) == Some(self.server.as_bytes()) {
+            domain.clone_from(&ack.domain);
+        }
+        if ack.domain == *domain {
             slot.newest = slot.newest.max(ack.seq);
             if slot.is_outdated() {
                 slot.evict();

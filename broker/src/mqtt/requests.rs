@@ -1,5 +1,6 @@
 //! Requests to JetStream over the bus, and their replies.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
@@ -9,6 +10,8 @@ use api::error::jetstream::ErrorCode;
 use futures::{StreamExt, TryStreamExt};
 use hashbrown::HashMap;
 use parking_lot::Mutex;
+use routing::account::Mapped;
+use routing::random::Random;
 use serde::de::DeserializeOwned;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep, timeout_at};
@@ -128,8 +131,19 @@ impl Requests {
         futures::stream::iter(calls).buffered(self.concurrency()).try_collect().await
     }
 
+    /// Applies the account's mappings, which may lead to another domain. `None` if they drop the message.
+    pub(super) fn map<'a>(&self, subject: &'a [u8]) -> Option<Cow<'a, [u8]>> {
+        let mappings = self.account.has_mappings().then(|| self.account.mappings()).flatten();
+        match mappings.map(|all| all.select_internal(subject, &mut Random::new(rand::random()))) {
+            None | Some(Mapped::Unchanged) => Some(subject.into()),
+            Some(Mapped::To(mapped)) => Some(mapped.into()),
+            Some(Mapped::Lost) => None,
+        }
+    }
+
     /// Sends a message that needs no reply.
     pub(super) fn notify(&self, publisher: &mut Publisher, subject: &[u8], payload: &[u8]) {
+        let Some(subject) = &self.map(subject) else { return };
         publisher.send(&self.account, &Envelope { to: subject, subject, reply: None, headers: b"", payload });
     }
 
@@ -141,17 +155,17 @@ impl Requests {
         kind: &str,
         wake: Option<&Arc<Notify>>,
     ) -> Option<Pending> {
+        let subject = &self.map(request.subject())?;
         let token = self.replies.next.fetch_add(1, Relaxed);
         let (sender, receiver) = oneshot::channel();
         self.replies.waiting.lock().insert(token, (sender, wake.cloned()));
         let pending = Pending { token, receiver, replies: Arc::clone(&self.replies) };
         let reply = format!("{}{kind}.{token:x}", self.reply_prefix);
-        let (subject, headers) = (request.subject(), request.message().headers());
         let envelope = Envelope {
             to: subject,
             subject,
             reply: Some(reply.as_bytes()),
-            headers,
+            headers: request.message().headers(),
             payload: request.body(),
         };
         (publisher.send(&self.account, &envelope) > 0).then_some(pending)

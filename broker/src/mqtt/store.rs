@@ -113,8 +113,15 @@ impl Store {
         &self.domain
     }
 
-    /// The subject of a session's record.
-    pub(super) fn session_subject(&self, hash: &str) -> String {
+    /// The subject under which a session's record is stored, after the account's mappings.
+    pub(super) fn stored_session_subject(&self, hash: &str) -> String {
+        let subject = self.session_subject(hash);
+        let mapped = self.requests.map(subject.as_bytes());
+        mapped.map(|mapped| String::from_utf8_lossy(&mapped).into_owned()).unwrap_or(subject)
+    }
+
+    /// The subject to which a session's record is published.
+    fn session_subject(&self, hash: &str) -> String {
         let separator = if self.domain.is_empty() { "" } else { "." };
         format!("$MQTT.sess.{}{separator}{hash}", self.domain)
     }
@@ -134,11 +141,12 @@ impl Store {
         }
         let latest = json!({"max_msgs_per_subject": 1});
         let first = json!({"max_msgs_per_subject": 1, "discard": "new", "discard_new_per_subject": true});
+        let below = |prefix: &str| format!("{prefix}>");
         let (_, _, retained, _) = tokio::try_join!(
-            self.ensure_stream(SESSIONS, self.session_subject(""), latest.clone()),
-            self.ensure_stream(MESSAGES, message::MESSAGES.to_owned(), json!({"retention": "interest"})),
-            self.ensure_stream(RETAINED, message::RETAINED.to_owned(), latest),
-            self.ensure_stream(UNRELEASED, message::UNRELEASED.to_owned(), first),
+            self.ensure_stream(SESSIONS, self.stored_session_subject(">"), latest.clone()),
+            self.ensure_stream(MESSAGES, below(message::MESSAGES), json!({"retention": "interest"})),
+            self.ensure_stream(RETAINED, below(message::RETAINED), latest),
+            self.ensure_stream(UNRELEASED, below(message::UNRELEASED), first),
         )?;
         self.is_ready.store(true, Relaxed);
         Ok(retained.has_sources())
@@ -152,7 +160,7 @@ impl Store {
     async fn ensure_stream(
         &self,
         name: &str,
-        prefix: String,
+        subject: String,
         mut config: Value,
     ) -> Result<Summary, StoreError> {
         if let Some(summary) = optional(self.summary(name).await, &[ErrorCode::STREAM_NOT_FOUND])? {
@@ -160,7 +168,7 @@ impl Store {
         }
         let replicas = self.replicas();
         config["name"] = name.into();
-        config["subjects"] = json!([format!("{prefix}>")]);
+        config["subjects"] = json!([subject]);
         config["storage"] = "file".into();
         config["num_replicas"] = replicas.into();
         let created = self.api(format_args!("STREAM.CREATE.{name}"), &config);

@@ -103,7 +103,8 @@ impl Session {
     /// The stored record and its sequence, which is zero for none. A clean session replaces an invalid record.
     async fn load(&self) -> Result<(u64, Option<Record>), Close> {
         let (store, hash) = (&self.account.store, &self.seat.hash);
-        let Some(stored) = store.get(store::SESSIONS, Query::Last(&store.session_subject(hash))).await?
+        let Some(stored) =
+            store.get(store::SESSIONS, Query::Last(&store.stored_session_subject(hash))).await?
         else {
             return Ok((0, None));
         };

@@ -22,12 +22,13 @@ async fn share_sessions(near: &Server, far: &Server) {
     first.expect_closed().await;
 }
 
-async fn leaf_uses_the_domain_of(hub: &Target) {
+/// `edge` has the top-level lines of the leafnode's configuration.
+async fn leaf_uses_the_domain_of(hub: &Target, edge: &str) {
     let accounts = "accounts { A { jetstream: true, users: [{user: a, password: a}] } }, no_auth_user: a\n";
     let jetstream = "jetstream { store_dir: \"%DIR%/js\", domain: hub }\n";
     let network = Network::start(vec![
         Site::new("hub", [hub]).top(&format!("{jetstream}{accounts}{}", block(""))).hub(""),
-        Site::new("edge", [&target()]).top(&block("js_domain: hub")).leaf_of("hub", "a:a@", ""),
+        Site::new("edge", [&target()]).top(edge).leaf_of("hub", "a:a@", ""),
     ])
     .await;
     share_sessions(&network["edge"][0], &network["hub"][0]).await;
@@ -35,13 +36,28 @@ async fn leaf_uses_the_domain_of(hub: &Target) {
 
 #[tokio::test]
 async fn a_leaf_without_jetstream_uses_the_domain_of_its_hub() {
-    leaf_uses_the_domain_of(&target()).await;
+    leaf_uses_the_domain_of(&target(), &block("js_domain: hub")).await;
+}
+
+/// nats-server looks for a session under the subject before the mapping, and so does not resume it.
+#[tokio::test]
+async fn mappings_lead_a_leaf_to_the_domain_of_its_hub() {
+    if target().is_myelin() {
+        let mappings = r#"mappings { "$JS.API.>": "$JS.hub.API.>", "$MQTT.sess.>": "$MQTT.sess.hub.>" }"#;
+        leaf_uses_the_domain_of(&target(), &format!("{mappings}\n{}", block(""))).await;
+    }
+}
+
+#[tokio::test]
+async fn a_mapping_that_starts_with_a_wildcard_does_not_divert_storage() {
+    let server = super::myelin("", r#"mappings { "*.*.*": elsewhere }"#).await;
+    share_sessions(&server, &server).await;
 }
 
 #[tokio::test]
 async fn a_leaf_shares_sessions_with_nats_server_as_its_hub() {
     if let Some(reference) = reference() {
-        leaf_uses_the_domain_of(&reference).await;
+        leaf_uses_the_domain_of(&reference, &block("js_domain: hub")).await;
     }
 }
 

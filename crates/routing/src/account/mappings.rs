@@ -58,10 +58,23 @@ impl Mappings {
 
     /// Where a message published to `subject` goes: the first mapping that is about it decides.
     pub fn select(&self, subject: &[u8], random: &mut Random) -> Mapped {
-        let Some(mapping) = self.0.iter().find(|mapping| subject::is_subset(subject, &mapping.source)) else {
-            return Mapped::Unchanged;
-        };
-        let chosen = match &mapping.destinations[..] {
+        let found = self.0.iter().find(|mapping| subject::is_subset(subject, &mapping.source));
+        found.map_or(Mapped::Unchanged, |mapping| mapping.select(subject, random))
+    }
+
+    /// The same for a subject that the server publishes to. A source that starts with a wildcard is meant for the
+    /// subjects of applications, and does not apply.
+    pub fn select_internal(&self, subject: &[u8], random: &mut Random) -> Mapped {
+        let mut named = self.0.iter().filter(|mapping| mapping.source.starts_with(b"$"));
+        let found = named.find(|mapping| subject::is_subset(subject, &mapping.source));
+        found.map_or(Mapped::Unchanged, |mapping| mapping.select(subject, random))
+    }
+}
+
+impl Mapping {
+    #[inline]
+    fn select(&self, subject: &[u8], random: &mut Random) -> Mapped {
+        let chosen = match &self.destinations[..] {
             [(WEIGHT_MAX, only)] => Some(only),
             destinations => {
                 let drawn = random.below(u32::from(WEIGHT_MAX));
@@ -73,9 +86,7 @@ impl Mappings {
             None => Mapped::Lost,
         }
     }
-}
 
-impl Mapping {
     fn new(source: &[u8], destinations: &[(&[u8], u8)]) -> Result<Self, TransformError> {
         let mut weighted = destinations
             .iter()
