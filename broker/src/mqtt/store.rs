@@ -49,6 +49,7 @@ pub(super) struct Position {
 #[serde(default)]
 pub(super) struct Summary {
     pub(super) state: Contents,
+    config: Value,
     sources: Option<Vec<IgnoredAny>>,
     cluster: Value,
 }
@@ -83,6 +84,7 @@ pub(super) struct Store {
     /// The hash of this server's name.
     pub(super) server: String,
     bus: Arc<Bus>,
+    account: String,
     api_prefix: String,
     /// The JetStream domain, or empty.
     domain: String,
@@ -102,6 +104,7 @@ impl Store {
             requests: Requests::new(bus, account, &server),
             server,
             bus: Arc::clone(bus),
+            account: account.name().to_owned(),
             api_prefix: named.map_or_else(|| "$JS.API.".to_owned(), |domain| format!("$JS.{domain}.API.")),
             domain: named.or(of_account).or(options.jetstream.domain.as_ref()).cloned().unwrap_or_default(),
             is_ready: AtomicBool::new(false),
@@ -164,6 +167,7 @@ impl Store {
         mut config: Value,
     ) -> Result<Summary, StoreError> {
         if let Some(summary) = optional(self.summary(name).await, &[ErrorCode::STREAM_NOT_FOUND])? {
+            self.check_replicas(name, &summary);
             return Ok(summary);
         }
         let replicas = self.replicas();
@@ -176,6 +180,20 @@ impl Store {
             tracing::info!("Created the MQTT stream {name:?} with {replicas} replicas");
         }
         Ok(Summary::default())
+    }
+
+    /// Warns if `stream_replicas` has no effect, because the stream exists with another number.
+    fn check_replicas(&self, name: &str, summary: &Summary) {
+        let configured = super::settings(&self.bus.options()).stream_replicas;
+        if let Some((current, configured)) = summary.config["num_replicas"].as_u64().zip(configured)
+            && current != u64::from(configured)
+        {
+            tracing::warn!(
+                "MQTT stream replicas mismatch: current is {current} but configuration is {configured} for \
+                 '{} > {name}'; change the stream with `nats stream edit`",
+                self.account
+            );
+        }
     }
 
     /// `stream_replicas`, or the cluster's JetStream servers. A configured route that is down counts as one, so

@@ -316,3 +316,14 @@ async fn finish_exchanges(new: &Server, id: u16) {
     publisher.subscribe("a", 0).await;
     publisher.expect(RETAIN, "a", "queued").await;
 }
+
+#[tokio::test]
+async fn existing_streams_with_other_replicas_than_configured_are_reported() {
+    let mut server = super::server("", "").await;
+    Connect::clean("c").to(&server).await;
+    server.stop().await;
+    server.write_config(&super::config("stream_replicas: 3", ""));
+    server.restart().await;
+    Connect::clean("c").to(&server).await;
+    server.await_log("current is 1 but configuration is 3 for '$G > $MQTT_msgs'").await;
+}
