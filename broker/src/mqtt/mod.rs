@@ -18,6 +18,7 @@ mod registry;
 mod requests;
 mod scan;
 mod session;
+mod session_streams;
 mod store;
 mod sweeper;
 

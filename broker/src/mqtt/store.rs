@@ -129,9 +129,13 @@ impl Store {
         format!("$MQTT.sess.{}{separator}{hash}", self.domain)
     }
 
-    /// Creates the streams that are missing. Existing ones keep their configuration. Returns true if this call has
-    /// found that the stream of retained messages has sources.
-    pub(super) async fn prepare(&self) -> Result<bool, StoreError> {
+    /// Creates the streams that are missing. Existing ones keep their configuration. `convert` runs if the stream of
+    /// sessions was missing, before any client uses it. Returns true if this call has found that the stream of
+    /// retained messages has sources.
+    pub(super) async fn prepare(
+        &self,
+        convert: impl Future<Output = Result<(), StoreError>>,
+    ) -> Result<bool, StoreError> {
         if self.is_ready.load(Relaxed) {
             return Ok(false);
         }
@@ -145,14 +149,23 @@ impl Store {
         let latest = json!({"max_msgs_per_subject": 1});
         let first = json!({"max_msgs_per_subject": 1, "discard": "new", "discard_new_per_subject": true});
         let below = |prefix: &str| format!("{prefix}>");
-        let (_, _, retained, _) = tokio::try_join!(
+        let (sessions, _, retained, _) = tokio::try_join!(
             self.ensure_stream(SESSIONS, self.stored_session_subject(">"), latest.clone()),
             self.ensure_stream(MESSAGES, below(message::MESSAGES), json!({"retention": "interest"})),
             self.ensure_stream(RETAINED, below(message::RETAINED), latest),
             self.ensure_stream(UNRELEASED, below(message::UNRELEASED), first),
         )?;
+        // Most accounts have nothing to convert, and may not be allowed to list their streams.
+        if sessions.is_none()
+            && let Err(error) = convert.await
+        {
+            tracing::warn!(
+                "Cannot move MQTT sessions of account {:?} out of $MQTT_sess_* streams: {error}",
+                self.account
+            );
+        }
         self.is_ready.store(true, Relaxed);
-        Ok(retained.has_sources())
+        Ok(retained.is_some_and(|retained| retained.has_sources()))
     }
 
     /// Makes the next connection look for missing streams.
@@ -160,15 +173,16 @@ impl Store {
         self.is_ready.store(false, Relaxed);
     }
 
+    /// Returns `None` if the stream was missing.
     async fn ensure_stream(
         &self,
         name: &str,
         subject: String,
         mut config: Value,
-    ) -> Result<Summary, StoreError> {
+    ) -> Result<Option<Summary>, StoreError> {
         if let Some(summary) = optional(self.summary(name).await, &[ErrorCode::STREAM_NOT_FOUND])? {
             self.check_replicas(name, &summary);
-            return Ok(summary);
+            return Ok(Some(summary));
         }
         let replicas = self.replicas();
         config["name"] = name.into();
@@ -179,7 +193,7 @@ impl Store {
         if optional::<IgnoredAny>(created.await, &[ErrorCode::STREAM_NAME_EXIST])?.is_some() {
             tracing::info!("Created the MQTT stream {name:?} with {replicas} replicas");
         }
-        Ok(Summary::default())
+        Ok(None)
     }
 
     /// Warns if `stream_replicas` has no effect, because the stream exists with another number.
@@ -240,6 +254,33 @@ impl Store {
             return Err(StoreError::Unavailable(format!("\"{}STREAM.INFO.{stream}\"", self.api_prefix)));
         }
         Ok(info)
+    }
+
+    /// The names of the account's streams that start with `prefix`.
+    pub(super) async fn stream_names(&self, prefix: &str) -> Result<Vec<String>, StoreError> {
+        #[derive(Deserialize)]
+        struct Page {
+            total: usize,
+            streams: Option<Vec<String>>,
+        }
+        let (mut names, mut offset) = (Vec::new(), 0);
+        loop {
+            let page = self.api(format_args!("STREAM.NAMES"), &json!({"offset": offset}));
+            let Page { total, streams } = page.await?;
+            let streams = streams.unwrap_or_default();
+            offset += streams.len();
+            let is_last = streams.is_empty() || offset >= total;
+            let is_wanted = |name: &String| name.starts_with(prefix) && subject::is_literal(name.as_bytes());
+            names.extend(streams.into_iter().filter(is_wanted));
+            if is_last {
+                return Ok(names);
+            }
+        }
+    }
+
+    pub(super) async fn delete_stream(&self, name: &str) -> Result<(), StoreError> {
+        let deleted = self.api(format_args!("STREAM.DELETE.{name}"), &Value::Null);
+        optional::<IgnoredAny>(deleted.await, &[ErrorCode::STREAM_NOT_FOUND]).map(|_| ())
     }
 
     pub(super) async fn get(

@@ -20,7 +20,7 @@ use crate::mqtt::record::{Exchange, Record, Unacknowledged, sids};
 use crate::mqtt::requests::StoreError;
 use crate::mqtt::scan::Cursor;
 use crate::mqtt::store::{self, Progress, Query};
-use crate::mqtt::{settings, sweeper};
+use crate::mqtt::{session_streams, settings, sweeper};
 
 /// Attempts to write a record that other connections keep changing.
 const ATTEMPTS_MAX: usize = 16;
@@ -31,7 +31,8 @@ impl Session {
         if self.client.out.is_closing() {
             return Err(CloseReason::ClientClosed.into());
         }
-        if self.account.store.prepare().await? {
+        let store = &self.account.store;
+        if store.prepare(Box::pin(session_streams::convert(store))).await? {
             sweeper::start(&self.account);
         }
         let resumed = self.claim().await?;

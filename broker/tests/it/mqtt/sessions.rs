@@ -319,11 +319,30 @@ async fn finish_exchanges(new: &Server, id: u16) {
 
 #[tokio::test]
 async fn existing_streams_with_other_replicas_than_configured_are_reported() {
-    let mut server = super::server("", "").await;
+    let mut server = server("", "").await;
     Connect::clean("c").to(&server).await;
     server.stop().await;
-    server.write_config(&super::config("stream_replicas: 3", ""));
+    server.write_config(&config("stream_replicas: 3", ""));
     server.restart().await;
     Connect::clean("c").to(&server).await;
     server.await_log("current is 1 but configuration is 3 for '$G > $MQTT_msgs'").await;
+}
+
+#[tokio::test]
+async fn a_session_in_a_stream_of_its_own_is_moved_and_resumed() {
+    let server = server("", "").await;
+    let own = format!("$MQTT_sess_{}", jetstream::source::short_hash("c"));
+    let mut wire = Wire::login(server.client_addr(), None).await.unwrap();
+    for (name, record) in [(&*own, r#"{"id": "c", "subs": {"a": 0}}"#), ("$MQTT_sess_other", "text")] {
+        let config = serde_json::json!({"name": name, "subjects": [name]}).to_string();
+        api(&server, &format!("STREAM.CREATE.{name}"), &config).await;
+        assert_eq!(wire.ask(name, "ack", "", record).await.unwrap()["seq"], 1);
+    }
+    let mut client = Connect::persistent("c").to(&server).await;
+    assert!(client.session_present);
+    Connect::clean("p").to(&server).await.publish(0, "a", "x").await;
+    client.expect(0, "a", "x").await;
+    let mut names = api(&server, "STREAM.NAMES", "").await["streams"].as_array().unwrap().clone();
+    names.retain(|name| name.as_str().unwrap().starts_with("$MQTT_sess_"));
+    assert_eq!(names, ["$MQTT_sess_other"]);
 }
