@@ -9,6 +9,7 @@ pub mod client_snapshot;
 mod clients;
 mod closed;
 mod congestion;
+pub mod content_encoding;
 pub mod credentials;
 mod dead_letter_guard;
 mod dispatch;

@@ -1,12 +1,11 @@
 //! Completes, compresses and publishes a trace.
 
-use std::io::{self, Write};
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use api::event::{ServerInfo, capability};
-use routing::trace::Encoding;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 
@@ -14,6 +13,7 @@ use super::document::{Egress, Event, Step};
 use super::trace::Trace;
 use crate::base::COMPATIBLE_VERSION;
 use crate::base::convert::{count, now};
+use crate::bus::content_encoding::encode;
 use crate::bus::{Bus, Envelope, Publisher};
 
 /// Total size of the traces that wait for streams.
@@ -76,25 +76,6 @@ fn publish(bus: &Bus, publisher: &mut Publisher, trace: &mut Trace) {
         }
         Err(error) => tracing::error!("Cannot encode a trace in account {:?}: {error}", trace.account.name()),
     }
-}
-
-/// Returns the header block and the body.
-fn encode(json: Vec<u8>, encoding: Option<Encoding>) -> io::Result<(&'static [u8], Vec<u8>)> {
-    Ok(match encoding {
-        None => (b"", json),
-        Some(Encoding::Identity) => (b"NATS/1.0\r\nContent-Encoding: identity\r\n\r\n", json),
-        Some(Encoding::Gzip) => {
-            let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
-            encoder.write_all(&json)?;
-            (b"NATS/1.0\r\nContent-Encoding: gzip\r\n\r\n", encoder.finish()?)
-        }
-        Some(Encoding::Snappy) => {
-            let mut encoder = snap::write::FrameEncoder::new(Vec::new());
-            encoder.write_all(&json)?;
-            let body = encoder.into_inner().map_err(|error| error.into_error())?;
-            (b"NATS/1.0\r\nContent-Encoding: snappy\r\n\r\n", body)
-        }
-    })
 }
 
 fn server_info(bus: &Bus) -> ServerInfo {
