@@ -5,13 +5,13 @@ use api::monitor::{
     AccstatzOptions, ConnzOptions, DemandzOptions, Empty, JszOptions, LeafzOptions, SubszOptions,
 };
 
-use super::requests::{encode, page};
+use super::requests::{Answer, page, plain};
 use super::{demand, server_info};
 use crate::report::{accounts, connz, jsz, leafz, subsz};
 use crate::system::SystemService;
 
 /// Builds a response from the account name and request body. `None` sends no response.
-pub(super) type AccountHandler = fn(&SystemService, &str, &[u8]) -> Option<Vec<u8>>;
+pub(super) type AccountHandler = fn(&SystemService, &str, &[u8]) -> Option<Answer>;
 
 /// Requests about an account.
 pub(super) const PAGES: [(&str, AccountHandler); 8] = [
@@ -40,7 +40,7 @@ pub(super) const PAGES: [(&str, AccountHandler); 8] = [
 /// Stands for all accounts: the body may name some.
 const ALL: &str = "PING";
 
-fn connections(service: &SystemService, name: &str, body: &[u8]) -> Option<Vec<u8>> {
+fn connections(service: &SystemService, name: &str, body: &[u8]) -> Option<Answer> {
     page(service, body, |options: &ConnzOptions| {
         let mut options = options.clone();
         if name != ALL {
@@ -51,7 +51,7 @@ fn connections(service: &SystemService, name: &str, body: &[u8]) -> Option<Vec<u
 }
 
 /// Account SUBSZ always lists the subscriptions.
-fn subscriptions(service: &SystemService, name: &str, body: &[u8]) -> Option<Vec<u8>> {
+fn subscriptions(service: &SystemService, name: &str, body: &[u8]) -> Option<Answer> {
     page(service, body, |options: &SubszOptions| {
         let options = SubszOptions { account: name.to_owned(), subscriptions: true, ..options.clone() };
         subsz::subsz(&service.reporter, &options)
@@ -59,7 +59,7 @@ fn subscriptions(service: &SystemService, name: &str, body: &[u8]) -> Option<Vec
 }
 
 /// Silent where none of the accounts has a connection, unless those are asked for.
-fn counters(service: &SystemService, name: &str, body: &[u8]) -> Option<Vec<u8>> {
+fn counters(service: &SystemService, name: &str, body: &[u8]) -> Option<Answer> {
     let mut is_empty = false;
     let answer = page(service, body, |options: &AccstatzOptions| {
         let mut options = options.clone();
@@ -74,9 +74,9 @@ fn counters(service: &SystemService, name: &str, body: &[u8]) -> Option<Vec<u8>>
 }
 
 /// Asked by other servers that add up the connections of an account; those without any need not answer.
-fn connection_count(service: &SystemService, name: &str, _: &[u8]) -> Option<Vec<u8>> {
+fn connection_count(service: &SystemService, name: &str, _: &[u8]) -> Option<Answer> {
     let account = service.bus.accounts.get(name).filter(|account| accounts::is_used(account))?;
     let info = server_info(service);
     let id = service.bus.event_id();
-    encode(&AccountConnections::new(id, info.time, info, accounts::stat(&account)))
+    plain(&AccountConnections::new(id, info.time, info, accounts::stat(&account)))
 }

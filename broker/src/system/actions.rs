@@ -9,13 +9,13 @@ use protocol::client::encode;
 use protocol::error::CloseReason;
 use serde::de::DeserializeOwned;
 
-use super::requests::encode as document;
+use super::requests::{Answer, encode as document, plain};
 use super::server_info;
 
 use crate::system::SystemService;
 
 /// Reads the configuration again.
-pub(super) async fn reload(service: &Arc<SystemService>, body: &[u8]) -> Option<Vec<u8>> {
+pub(super) async fn reload(service: &Arc<SystemService>, body: &[u8]) -> Option<Answer> {
     match asked::<Empty>(service, body) {
         Asked::OfOthers => None,
         Asked::Unreadable(answer) => answer,
@@ -28,7 +28,7 @@ pub(super) async fn reload(service: &Arc<SystemService>, body: &[u8]) -> Option<
 }
 
 /// Closes one client or leafnode.
-pub(super) fn kick(service: &SystemService, body: &[u8]) -> Option<Vec<u8>> {
+pub(super) fn kick(service: &SystemService, body: &[u8]) -> Option<Answer> {
     to_connection(service, body, "no such client or leafnode id", |id| {
         let client = service.bus.clients.get(id).map(|client| Arc::clone(&client.out));
         let out = client.or_else(|| Some(Arc::clone(&service.bus.leafnodes.get(id)?.link.out)))?;
@@ -38,7 +38,7 @@ pub(super) fn kick(service: &SystemService, body: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// Sends a lame duck INFO to one client.
-pub(super) fn lame_duck(service: &SystemService, body: &[u8]) -> Option<Vec<u8>> {
+pub(super) fn lame_duck(service: &SystemService, body: &[u8]) -> Option<Answer> {
     to_connection(service, body, "no such client id", |id| {
         let client = service.bus.clients.get(id)?;
         // MQTT has no such notice.
@@ -59,7 +59,7 @@ fn to_connection(
     body: &[u8],
     unknown: &str,
     act: impl FnOnce(u64) -> Option<()>,
-) -> Option<Vec<u8>> {
+) -> Option<Answer> {
     match asked::<ClientRequest>(service, body) {
         Asked::OfOthers => None,
         Asked::Unreadable(answer) => answer,
@@ -72,7 +72,7 @@ enum Asked<O> {
     OfUs(O),
     OfOthers,
     /// The request is malformed. Holds the error response.
-    Unreadable(Option<Vec<u8>>),
+    Unreadable(Option<Answer>),
 }
 
 fn asked<O: DeserializeOwned>(service: &SystemService, body: &[u8]) -> Asked<O> {
@@ -80,10 +80,11 @@ fn asked<O: DeserializeOwned>(service: &SystemService, body: &[u8]) -> Asked<O> 
     match decode_request::<O>(body) {
         Ok((filter, options)) if filter.selects(&info) => Asked::OfUs(options),
         Ok(_) => Asked::OfOthers,
-        Err(error) => Asked::Unreadable(document(&ServerApiResponse::<Empty>::unreadable(info, &error))),
+        Err(error) => Asked::Unreadable(plain(&ServerApiResponse::<Empty>::unreadable(info, &error))),
     }
 }
 
-fn outcome_of(service: &SystemService, outcome: Result<(), String>) -> Option<Vec<u8>> {
-    document(&ServerApiResponse::action(server_info(service), outcome.map_err(ApiError::internal)))
+fn outcome_of(service: &SystemService, outcome: Result<(), String>) -> Option<Answer> {
+    let kind = if outcome.is_ok() { Answer::Data } else { Answer::Plain };
+    document(&ServerApiResponse::action(server_info(service), outcome.map_err(ApiError::internal))).map(kind)
 }

@@ -8,6 +8,7 @@ use std::time::Instant;
 
 use api::json::OPTIONS_BYTES_MAX;
 use parking_lot::Mutex;
+use routing::trace::Encoding;
 use tokio::sync::Notify;
 
 use crate::base::clock;
@@ -23,6 +24,8 @@ pub(super) struct Delivered {
     pub(super) reply: Option<Vec<u8>>,
     /// The body, truncated to one byte more than the request limit.
     pub(super) body: Vec<u8>,
+    /// Its `Accept-Encoding`.
+    pub(super) encoding: Option<Encoding>,
     /// The client that published it, if it is one of this server's.
     pub(super) publisher: Option<u64>,
 }
@@ -73,6 +76,7 @@ impl Queue {
             subject: message.subject.to_vec(),
             reply: message.reply.map(<[u8]>::to_vec),
             body: body[..body.len().min(OPTIONS_BYTES_MAX + 1)].to_vec(),
+            encoding: Encoding::accepted(message.headers()),
             publisher,
         };
         messages.push_back((now, delivered));

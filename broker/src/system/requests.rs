@@ -15,6 +15,7 @@ use serde::de::DeserializeOwned;
 use super::account_requests::{self, AccountHandler};
 use super::queue::{Delivered, Queue};
 use super::{actions, demand, events, server_info, subscribers, user};
+use crate::bus::{Envelope, Publisher, content_encoding};
 use crate::report::{
     PageError, accounts, connz, gatewayz, health, jsz, leafz, raftz, routez, runtime, statsz, subsz, varz,
 };
@@ -27,8 +28,17 @@ const RELOAD: &str = "RELOAD";
 const USER_INFO: &str = "$SYS.REQ.USER.INFO";
 const COUNT_EVERYWHERE: &str = "$SYS.DEBUG.SUBSCRIBERS";
 
+/// The body of a response.
+#[derive(Debug)]
+pub(super) enum Answer {
+    /// A result in the response envelope. It is compressed if the request has `Accept-Encoding`.
+    Data(Vec<u8>),
+    /// An error, or a document with a format of its own.
+    Plain(Vec<u8>),
+}
+
 /// Builds a response from the request body. `None` sends no response.
-type Handler = fn(&SystemService, &[u8]) -> Option<Vec<u8>>;
+type Handler = fn(&SystemService, &[u8]) -> Option<Answer>;
 
 /// Requests to one server by its id, or to all by `PING`.
 const PAGES: [(&str, Handler); 16] = [
@@ -168,27 +178,36 @@ pub(super) async fn serve(service: Arc<SystemService>, queue: Arc<Queue>) {
     }
 }
 
-fn answer(service: &SystemService, request: &Request, message: &Delivered) -> Option<Vec<u8>> {
+fn answer(service: &SystemService, request: &Request, message: &Delivered) -> Option<Answer> {
     match request {
         Request::Server(handler) => handler(service, &message.body),
         Request::Account(name, handler) => handler(service, name, &message.body),
-        Request::UserInfo => user::info(service, message),
-        Request::CountHere => subscribers::count_here(service, &message.body),
+        Request::UserInfo => user::info(service, message).map(Answer::Plain),
+        Request::CountHere => subscribers::count_here(service, &message.body).map(Answer::Plain),
         Request::Reload | Request::CountEverywhere => unreachable!("not a page"),
     }
 }
 
 /// Sends a response. Statistics requested without a reply subject go to the periodic subject.
-fn reply(service: &SystemService, message: &Delivered, answer: Option<Vec<u8>>) {
+fn reply(service: &SystemService, message: &Delivered, answer: Option<Answer>) {
     let (Some(answer), Some(account)) = (answer, service.bus.accounts.system()) else { return };
     let statistics = message.subject.ends_with(b".STATSZ") || message.subject.ends_with(b".PING");
-    match &message.reply {
-        Some(reply) => service.bus.publish(&account, reply, None, &answer),
-        None if statistics => {
-            service.bus.publish(&account, events::statistics_subject(service).as_bytes(), None, &answer)
-        }
-        None => 0,
+    let periodic = || statistics.then(|| events::statistics_subject(service).into_bytes());
+    let Some(to) = &message.reply.clone().or_else(periodic).filter(|to| subject::is_literal(to)) else {
+        return;
     };
+    let encoded = match answer {
+        Answer::Data(json) => content_encoding::encode(json, message.encoding),
+        Answer::Plain(json) => content_encoding::encode(json, None),
+    };
+    match &encoded {
+        Ok((headers, payload)) => {
+            let mut publisher = Publisher::new(Arc::clone(&service.bus));
+            publisher.send(&account, &Envelope { to, subject: to, reply: None, headers, payload });
+            publisher.flush();
+        }
+        Err(error) => tracing::error!("error compressing a system response: {error}"),
+    }
 }
 
 /// Wraps a document or error in the response envelope. `None` if the filter excludes this server.
@@ -196,7 +215,7 @@ pub(super) fn page<O, T>(
     service: &SystemService,
     body: &[u8],
     build: impl FnOnce(&O) -> Result<T, PageError>,
-) -> Option<Vec<u8>>
+) -> Option<Answer>
 where
     O: DeserializeOwned,
     T: Serialize,
@@ -204,17 +223,15 @@ where
     let info = server_info(service);
     let (filter, options) = match decode_request::<O>(body) {
         Ok(decoded) => decoded,
-        Err(error) => return encode(&ServerApiResponse::<Empty>::unreadable(info, &error)),
+        Err(error) => return plain(&ServerApiResponse::<Empty>::unreadable(info, &error)),
     };
     if !filter.selects(&info) {
         return None;
     }
     match build(&options) {
         Err(PageError::NotLeader) => None,
-        Ok(data) => encode(&ServerApiResponse::data(info, data)),
-        Err(error) => {
-            encode(&ServerApiResponse::<Empty>::failed(info, ApiError::internal(error.to_string())))
-        }
+        Ok(data) => encode(&ServerApiResponse::data(info, data)).map(Answer::Data),
+        Err(error) => plain(&ServerApiResponse::<Empty>::failed(info, ApiError::internal(error.to_string()))),
     }
 }
 
@@ -223,23 +240,28 @@ pub(super) fn encode<T: Serialize>(document: &T) -> Option<Vec<u8>> {
     to_vec(document).inspect_err(|e| tracing::error!("error encoding a system message: {e}")).ok()
 }
 
+/// A document that is never compressed.
+pub(super) fn plain<T: Serialize>(document: &T) -> Option<Answer> {
+    encode(document).map(Answer::Plain)
+}
+
 /// Name and id, the only answer without an envelope.
-fn identity(service: &SystemService, body: &[u8]) -> Option<Vec<u8>> {
+fn identity(service: &SystemService, body: &[u8]) -> Option<Answer> {
     let info = server_info(service);
     match decode_request::<Empty>(body) {
         Ok((filter, _)) if !filter.selects(&info) => None,
-        Ok(_) => encode(&ServerId { name: info.name, host: info.host, id: info.id }),
-        Err(error) => encode(&ServerApiResponse::<Empty>::unreadable(info, &error)),
+        Ok(_) => plain(&ServerId { name: info.name, host: info.host, id: info.id }),
+        Err(error) => plain(&ServerApiResponse::<Empty>::unreadable(info, &error)),
     }
 }
 
 /// Responds with the server's statistics.
-fn statistics(service: &SystemService, body: &[u8]) -> Option<Vec<u8>> {
+fn statistics(service: &SystemService, body: &[u8]) -> Option<Answer> {
     let info = server_info(service);
     match decode_request::<Empty>(body) {
         Ok((filter, _)) if !filter.selects(&info) => None,
-        Ok(_) => encode(&StatszMessage { server: info, statsz: statsz::statsz(&service.reporter) }),
-        Err(error) => encode(&ServerApiResponse::<Empty>::unreadable(info, &error)),
+        Ok(_) => plain(&StatszMessage { server: info, statsz: statsz::statsz(&service.reporter) }),
+        Err(error) => plain(&ServerApiResponse::<Empty>::unreadable(info, &error)),
     }
 }
 

@@ -195,3 +195,41 @@ async fn subscribers_are_counted_over_all_servers() {
         first.op("UNSUB n").await;
     }
 }
+
+/// The header block and the body of the response to a request that has `Accept-Encoding`.
+async fn ask_encoded(client: &mut Client, subject: &str, accepted: &str, body: &str) -> (String, Vec<u8>) {
+    let headers = format!("NATS/1.0\r\nAccept-Encoding: {accepted}\r\n\r\n");
+    let (header_len, total) = (headers.len(), headers.len() + body.len());
+    client.send(format!("HPUB {subject} _INBOX.e {header_len} {total}\r\n{headers}{body}\r\n")).await;
+    let frame = client.next().await;
+    let line = frame.line();
+    let header_len =
+        if frame.verb() == "HMSG" { line.rsplit(' ').nth(1).unwrap().parse().unwrap() } else { 0 };
+    let (headers, body) = frame.payload().split_at(header_len);
+    (String::from_utf8(headers.to_vec()).unwrap(), body.to_vec())
+}
+
+#[tokio::test]
+async fn results_are_compressed_on_request_and_errors_are_not() {
+    use std::io::Read;
+    let server = server(CONFIG).await;
+    for (user, subject) in [("s", "$SYS.REQ.SERVER.PING.VARZ"), ("a", "$SYS.REQ.ACCOUNT.PING.CONNZ")] {
+        let mut client = Client::user(&server, user, user).await;
+        client.subscribe("_INBOX.e", "1").await;
+        for (accepted, used) in
+            [("gzip", "gzip"), ("gzip, S2", "snappy"), ("snappy", "snappy"), ("br", "identity")]
+        {
+            let (headers, body) = ask_encoded(&mut client, subject, accepted, "").await;
+            assert_eq!(headers, format!("NATS/1.0\r\nContent-Encoding: {used}\r\n\r\n"));
+            let reader: Box<dyn Read> = match used {
+                "gzip" => Box::new(flate2::read::GzDecoder::new(&body[..])),
+                "snappy" => Box::new(snap::read::FrameDecoder::new(&body[..])),
+                _ => Box::new(&body[..]),
+            };
+            assert_eq!(serde_json::from_reader::<_, Value>(reader).unwrap()["server"]["name"], "alpha");
+        }
+        let (headers, body) = ask_encoded(&mut client, subject, "gzip", "{").await;
+        assert_eq!(headers, "");
+        assert_eq!(serde_json::from_slice::<Value>(&body).unwrap()["error"]["code"], 400);
+    }
+}

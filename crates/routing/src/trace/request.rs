@@ -14,7 +14,7 @@ const ONLY: &[u8] = b"Nats-Trace-Only";
 const ORIGIN_ACCOUNT: &[u8] = b"Nats-Trace-Origin-Account";
 const ACCEPT_ENCODING: &[u8] = b"Accept-Encoding";
 
-/// The compression that the sender accepts for the trace.
+/// The compression that the sender accepts for a trace or a response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Encoding {
     /// Only unknown ones.
@@ -23,6 +23,13 @@ pub enum Encoding {
     Gzip,
     /// Framed Snappy, which S2 readers accept too.
     Snappy,
+}
+
+impl Encoding {
+    /// Reads the `Accept-Encoding` of a header block.
+    pub fn accepted(block: &[u8]) -> Option<Self> {
+        fields(block).find(|field| field.name == ACCEPT_ENCODING).map(|field| encoding(field.value))
+    }
 }
 
 /// A message's request for a trace.
@@ -56,7 +63,7 @@ impl<'a> Request<'a> {
             destination,
             is_only: destination.is_some() && first(ONLY).is_some_and(is_true),
             hop: first(HOP),
-            encoding: first(ACCEPT_ENCODING).map(encoding),
+            encoding: Encoding::accepted(block),
             names_account: first(ORIGIN_ACCOUNT).is_some(),
         })
     }
