@@ -7,9 +7,10 @@ use api::monitor::{OptionsError, SubDetail, SublistStats, Subsz, SubszOptions};
 use routing::interest::Side;
 
 use super::accounts::sublist_stats;
-use super::{PageError, count, now, signed};
+use super::{PageError, count, now, signed, text};
+use crate::bus::accounts::deliver::Import;
 use crate::bus::client_snapshot::describe_subscription;
-use crate::bus::{Account, Subscription};
+use crate::bus::{Account, Sink, Subscription};
 use crate::report::Reporter;
 
 /// `/subsz`.
@@ -40,7 +41,7 @@ pub fn subsz(reporter: &Reporter, options: &SubszOptions) -> Result<Subsz, PageE
     Ok(document)
 }
 
-/// Counts the local subscriptions and service imports that match, and describes those on the page.
+/// Counts the local subscriptions and imports that match, and describes those on the page.
 fn list(accounts: &[Arc<Account>], test: &[u8], page: Range<usize>) -> (usize, Vec<SubDetail>) {
     let mut total = 0;
     let mut found = Vec::new();
@@ -48,7 +49,7 @@ fn list(accounts: &[Arc<Account>], test: &[u8], page: Range<usize>) -> (usize, V
         account.interest.complete();
         account.interest.for_each(|subscription| {
             let matches = test.is_empty() || subject::matches(test, &subscription.subject);
-            if !matches!(subscription.side, Side::Local | Side::Service) || !matches {
+            if !matches!(subscription.side, Side::Local | Side::Service | Side::Import) || !matches {
                 return;
             }
             if page.contains(&total) {
@@ -58,12 +59,22 @@ fn list(accounts: &[Arc<Account>], test: &[u8], page: Range<usize>) -> (usize, V
         });
     }
     // Formatted outside the interest lock, which publishers need.
-    let describe = |(account, subscription): (&Arc<Account>, Arc<Subscription>)| SubDetail {
+    (total, found.iter().map(|(account, subscription)| describe(account, subscription)).collect())
+}
+
+/// The shadow of a stream import shows the importer's subscription and account, under the exporter's subject.
+fn describe(account: &Account, subscription: &Subscription) -> SubDetail {
+    if let Sink::Import(import) = &subscription.sink
+        && let Import::Shadow(shadow) = &**import
+        && let Some(importer) = shadow.importer()
+    {
+        return SubDetail { subject: text(&subscription.subject), ..describe(&importer, &shadow.original()) };
+    }
+    SubDetail {
         account: account.name().to_owned(),
         account_tag: account.name_tag(),
-        ..describe_subscription(&subscription)
-    };
-    (total, found.into_iter().map(describe).collect())
+        ..describe_subscription(subscription)
+    }
 }
 
 fn total_stats(accounts: &[Arc<Account>]) -> SublistStats {
@@ -90,7 +101,7 @@ mod tests {
     use routing::account::Limits;
 
     use super::*;
-    use crate::bus::{Delivery, Handler, Sink};
+    use crate::bus::{Delivery, Handler};
 
     #[derive(Debug)]
     struct Discard;

@@ -74,3 +74,19 @@ async fn subscriptions_are_paged() {
     }
     assert_eq!(listed, total);
 }
+
+#[tokio::test]
+async fn a_subscription_to_an_imported_stream_is_listed_in_the_exporting_account() {
+    let server = monitored(
+        "accounts { A { exports: [{stream: news.>}] }
+            B { users: [{user: b, password: b}], imports: [{stream: {account: A, subject: news.>}, prefix: a}] } }",
+    )
+    .await;
+    let mut b = Client::user(&server, "b", "b").await;
+    b.subscribe("a.news.*", "7").await;
+    let subsz = server.get_json("/subsz?subs=1&acc=A&test=news.x").await;
+    assert_eq!(subjects(&subsz), ["news.*"]);
+    let shown = &subsz["subscriptions_list"][0];
+    assert_eq!((&shown["account"], &shown["sid"]), (&"B".into(), &"7".into()));
+    assert_eq!(shown["cid"], b.infos[0]["client_id"]);
+}
