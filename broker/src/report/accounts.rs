@@ -59,6 +59,9 @@ pub fn detail(reporter: &Reporter, name: &str) -> Result<AccountDetail, PageErro
         sublist_stats: Some(sublist_stats(&account)),
         ..AccountDetail::default()
     };
+    if let Some(system) = reporter.bus.accounts.system().filter(|_| !account.is_system()) {
+        detail.imports.extend(links::system_imports(name, system.name()));
+    }
     if let Some(jwt) = &spec.jwt {
         add_claims(&mut detail, jwt);
     }

@@ -10,7 +10,7 @@ pub mod deliver;
 mod imports;
 pub(super) mod request_info;
 mod spec;
-mod system_imports;
+pub mod system_imports;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};

@@ -30,6 +30,11 @@ pub(super) fn add(importer: &Arc<Account>, system: &Arc<Account>) {
     importer.interest.defer(Deferred { prefix: PREFIX, count: SERVICES.len(), create: Box::new(create) });
 }
 
+/// The subject of each service in the importing account, and in the system account.
+pub fn subjects(importer: &str) -> impl Iterator<Item = (&'static str, String)> {
+    SERVICES.iter().map(move |(local, remote, _)| (*local, remote.replace('*', importer)))
+}
+
 fn subscriptions(importer: &Arc<Account>, system: &Arc<Account>) -> Vec<Subscription> {
     let import = |((local, remote, response), export): (&(&str, &str, Response), u64)| {
         let subject = remote.replace('*', importer.name());

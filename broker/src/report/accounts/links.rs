@@ -7,7 +7,7 @@ use api::monitor::{AccountExport, AccountImport, AccountMapping};
 use config::options::{Destination, Export, ExportKind, Import, ImportKind, Mapping, ResponseType, Sampling};
 use serde_json::json;
 
-use crate::bus::accounts::AccountSpec;
+use crate::bus::accounts::{AccountSpec, system_imports};
 
 const STREAM: &str = "stream";
 const SERVICE: &str = "service";
@@ -55,6 +55,19 @@ pub(super) fn imports(imports: &[Import], is_invalid: impl Fn(usize) -> bool) ->
     let mut shown: Vec<_> = imports.iter().enumerate().map(describe).collect();
     shown.sort_by_key(|import| import.kind == SERVICE);
     shown
+}
+
+/// The services that an account imports from the system account without any configuration.
+pub(super) fn system_imports(account: &str, system: &str) -> impl Iterator<Item = AccountImport> {
+    system_imports::subjects(account).map(move |(local, subject)| AccountImport {
+        subject,
+        account: system.to_owned(),
+        local_subject: local.to_owned(),
+        to: local.to_owned(),
+        kind: SERVICE.to_owned(),
+        share: true,
+        ..AccountImport::default()
+    })
 }
 
 fn import(import: &Import) -> AccountImport {

@@ -34,7 +34,7 @@ accounts {
 }
 "#;
 
-/// Entries that are configured, in a fixed order: the reference shows what it adds itself too, in any order.
+/// Entries that are configured, in a fixed order: the reference shows them in any order.
 fn configured(list: &Value) -> Vec<Value> {
     let mut entries = list.as_array().cloned().unwrap_or_default();
     entries.retain(|entry| entry["account"] != "$SYS");
@@ -76,4 +76,15 @@ async fn exports_imports_and_mappings_are_shown() {
         "z.*.*": [{"subject": "x.$2.$1", "weight": 40}, {"subject": "w.$1.$2", "weight": 100}],
     });
     assert_eq!(b["mappings"], expected);
+}
+
+#[tokio::test]
+async fn the_services_of_the_system_account_are_shown_as_imports() {
+    let server = monitored(CONFIG).await;
+    let accountz = server.get_json("/accountz?acc=A").await;
+    let imports = accountz["account_detail"]["imports"].as_array().unwrap();
+    assert_eq!(imports.len(), 4, "{imports:?}");
+    let statz =
+        imports.iter().find(|import| import["local_subject"] == "$SYS.REQ.ACCOUNT.PING.STATZ").unwrap();
+    assert_eq!((&statz["account"], &statz["subject"]), (&json!("$SYS"), &json!("$SYS.REQ.ACCOUNT.A.STATZ")));
 }
