@@ -150,11 +150,12 @@ impl Snapshot {
         Self { stop: Some(now), reason, ..Self::open(client) }
     }
 
-    /// Converts to a `/connz` entry. User and account are included only with `auth`.
+    /// Converts to a `/connz` entry. User and account are included only with `auth`, and so is the JWT of an open
+    /// connection.
     pub(crate) fn describe(&self, auth: bool, now: Time) -> ConnInfo {
         let end = self.stop.unwrap_or(now);
         let secret = |text: &str| if auth { text.to_owned() } else { String::new() };
-        let profile = self.profile.as_deref().filter(|_| auth);
+        let profile = self.profile.as_deref().filter(|_| auth || self.stop.is_some());
         ConnInfo {
             cid: self.cid,
             kind: self.kind.to_owned(),

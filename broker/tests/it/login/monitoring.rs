@@ -45,6 +45,12 @@ async fn connz_events_and_user_info_describe_the_jwt() {
             expected
         );
     }
+    let has_closed = |connz: &Value| connz["num_connections"] == 1;
+    let closed = tenant.server.await_json(&format!("{path}&state=closed"), "it has closed", has_closed).await;
+    assert_eq!(
+        pick(&closed["connections"][0], &["authorized_user", "jwt", "issuer_key", "tags"]),
+        json!([null, user.jwt, signer.public(), ["team:a"]])
+    );
 }
 
 #[tokio::test]
