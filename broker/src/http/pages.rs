@@ -64,7 +64,8 @@ const PAGES: [(&str, Handler); 17] = [
         document(&runtime::ipqueuesz(reporter, &IpqueueszOptions::from_query(query)?))
     }),
     ("/debug/vars", |_, _| document(&runtime::expvarz())),
-    ("/stacksz", |_, _| Ok(Page::ok(TEXT, runtime::stacksz().into_bytes()))),
+    // nats-server labels this text as JSON too.
+    ("/stacksz", |_, _| Ok(Page::ok(JSON, runtime::stacksz().into_bytes()))),
     ("/metrics", |reporter, query| {
         let detail = metrics::Detail::from_query(query)?;
         Ok(Page::ok(
