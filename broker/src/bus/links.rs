@@ -314,6 +314,11 @@ impl Links {
         (connected, ids().filter(|id| **id == self.own_id).count(), configured.len())
     }
 
+    /// Whether a configured route leads to this server, whichever side has dialled the connections in use.
+    pub fn is_configured(&self, server_id: &str) -> bool {
+        self.configured.lock().values().flatten().any(|id| id == server_id)
+    }
+
     /// Replaces the set of configured routes after a reload.
     pub fn set_configured(&self, addresses: impl Iterator<Item = String>) {
         let mut configured = self.configured.lock();

@@ -24,7 +24,9 @@ pub fn routez(reporter: &Reporter, options: &RoutezOptions) -> Routez {
             let [import, export] = links
                 .permissions(&route.agreement.peer_id)
                 .map(|announced| announced.map(|own| SubjectPermission { allow: own.allow, deny: own.deny }));
-            RouteInfo { import, export, ..describe(route, *options, now) }
+            let is_configured = route.configured || links.is_configured(&route.agreement.peer_id);
+            let did_solicit = route.solicited || is_configured;
+            RouteInfo { import, export, is_configured, did_solicit, ..describe(route, *options, now) }
         };
         routes.iter().map(with_permissions).collect()
     };
@@ -49,8 +51,6 @@ fn describe(route: &Link, options: RoutezOptions, now: Time) -> RouteInfo {
         rid: route.id,
         remote_id: route.agreement.peer_id.clone(),
         remote_name: route.agreement.peer_name.clone(),
-        did_solicit: route.solicited,
-        is_configured: route.configured,
         ip: route.peer.ip().to_canonical().to_string(),
         port: i32::from(route.peer.port()),
         start,

@@ -112,3 +112,23 @@ async fn lame_duck_on_one_server_leaves_the_others_connected() {
     publisher.publish("foo", "x").await;
     subscriber.expect("MSG foo 1 1\r\nx\r\n").await;
 }
+
+#[tokio::test]
+async fn a_route_that_both_sides_configure_is_shown_as_configured_on_both() {
+    let config = |name: &str, peer: Option<&testkit::Server>| {
+        let route = peer.map(|peer| format!("\"nats-route://{}\"", peer.cluster_addr())).unwrap_or_default();
+        format!("server_name: {name}\ncluster {{ name: c1, listen: \"127.0.0.1:-1\", routes: [{route}] }}")
+    };
+    let mut first = crate::monitored(&config("n0", None)).await;
+    let second = crate::monitored(&config("n1", Some(&first))).await;
+    first.await_json("/routez", "all routes", |routez| routez["num_routes"] == 4).await;
+    first.reload(&config("n0", Some(&second))).await.unwrap();
+    let is_own = |route: &serde_json::Value| route["did_solicit"] == true && route["is_configured"] == true;
+    for server in [&first, &second] {
+        server
+            .await_json("/routez", "all routes are configured", |routez| {
+                routez["num_routes"] == 4 && routez["routes"].as_array().unwrap().iter().all(is_own)
+            })
+            .await;
+    }
+}
