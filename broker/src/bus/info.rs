@@ -158,6 +158,17 @@ impl Bus {
         self.announce(false);
     }
 
+    /// Sends INFO to clients after a peer has joined, left or changed its URLs, unless those are not advertised.
+    pub fn announce_peers(&self) {
+        if self.advertises_peers() {
+            self.announce_info();
+        }
+    }
+
+    fn advertises_peers(&self) -> bool {
+        self.options().cluster.as_ref().is_some_and(|cluster| !cluster.no_advertise)
+    }
+
     /// Tells clients to reconnect elsewhere. No later INFO repeats that, because clients report each one.
     pub fn announce_lame_duck(&self) {
         self.announce(true);
@@ -205,8 +216,7 @@ impl Bus {
     }
 
     fn cluster_urls(&self, own: fn(&Self) -> Vec<String>, of_peer: fn(&Info) -> &[String]) -> Vec<String> {
-        let advertises = self.options().cluster.as_ref().is_some_and(|cluster| !cluster.no_advertise);
-        if !advertises || !self.links.had_peers() {
+        if !self.advertises_peers() || !self.links.had_peers() {
             return Vec::new();
         }
         let mut urls = if self.life() == Life::LameDuck { Vec::new() } else { own(self) };

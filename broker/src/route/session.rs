@@ -29,7 +29,7 @@ pub(super) fn start(service: &Arc<RouteService>, route: Arc<Link>, input: Input,
     service.bus.links.notify_peer_changed(&route.agreement.peer_id);
     if let Some(info) = news {
         gossip(service, &route, &info);
-        service.bus.announce_info();
+        service.bus.announce_peers();
     }
     let driver = Route { service: Arc::clone(service) };
     Session::new(Arc::clone(&service.bus), route, driver).spawn(input);
@@ -81,7 +81,7 @@ impl Route {
             info.ip = super::info::route_address(&info, link.peer);
         }
         if bus.links.update_peer(&link.agreement.peer_id, info) {
-            bus.announce_info();
+            bus.announce_peers();
         }
     }
 }
@@ -143,7 +143,7 @@ impl Driver for Route {
         let was_last = bus.links.remove(link);
         bus.links.notify_peer_changed(&link.agreement.peer_id);
         if was_last {
-            bus.announce_info();
+            bus.announce_peers();
         }
     }
 }

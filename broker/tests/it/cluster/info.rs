@@ -68,6 +68,17 @@ async fn without_advertising_no_addresses_are_told() {
 }
 
 #[tokio::test]
+async fn without_advertising_clients_get_no_info_when_a_peer_joins() {
+    let server = super::peer::alone("", "no_advertise: true").await;
+    let mut client = Client::ready_with(&server, serde_json::json!({"protocol": 1})).await;
+    client.flush().await;
+    let before = client.infos.len();
+    super::peer::Peer::connected(&server).await;
+    client.flush().await;
+    assert_eq!(client.infos.len(), before);
+}
+
+#[tokio::test]
 async fn the_advertised_client_address_travels_through_the_cluster() {
     let members = vec![
         Member::new(&target()),
