@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use crate::server::Server;
 
-/// Files written at the start and removed at the end.
+/// The ports file, which is removed when this is dropped. The PID file stays, as with nats-server.
 #[derive(Debug, Default)]
-pub struct Written(Vec<PathBuf>);
+pub struct Written(Option<PathBuf>);
 
 /// A file cannot be written.
 #[derive(Debug, thiserror::Error)]
@@ -23,27 +23,23 @@ impl Written {
     /// Writes the configured files. Call it once all listeners are open.
     pub fn write(server: &Arc<Server>) -> Result<Self, FileError> {
         let options = server.bus.options();
-        let mut written = Self::default();
         if let Some(path) = &options.pid_file {
-            written.put(Path::new(path), std::process::id().to_string())?;
+            put(Path::new(path), std::process::id().to_string())?;
         }
-        if let Some(folder) = &options.ports_file_dir {
-            let name = format!("{}_{}.ports", program(), std::process::id());
-            written.put(&Path::new(folder).join(name), ports(server))?;
-        }
-        Ok(written)
+        let Some(folder) = &options.ports_file_dir else { return Ok(Self(None)) };
+        let path = Path::new(folder).join(format!("{}_{}.ports", program(), std::process::id()));
+        put(&path, ports(server))?;
+        Ok(Self(Some(path)))
     }
+}
 
-    fn put(&mut self, path: &Path, text: String) -> Result<(), FileError> {
-        fs::write(path, text).map_err(|source| FileError { path: path.to_owned(), source })?;
-        self.0.push(path.to_owned());
-        Ok(())
-    }
+fn put(path: &Path, text: String) -> Result<(), FileError> {
+    fs::write(path, text).map_err(|source| FileError { path: path.to_owned(), source })
 }
 
 impl Drop for Written {
     fn drop(&mut self) {
-        for path in &self.0 {
+        if let Some(path) = &self.0 {
             // The file may already be deleted.
             let _ = fs::remove_file(path);
         }

@@ -66,7 +66,7 @@ pub enum StartError {
 /// A running server.
 #[derive(Debug)]
 pub struct Server {
-    /// The PID and ports files. They are removed when dropped.
+    /// The ports file. It is removed when dropped.
     pub files: Mutex<files::Written>,
     bus: Arc<Bus>,
     client_service: Arc<ClientService>,

@@ -231,7 +231,7 @@ fn rewrite_files(server: &Arc<Server>, old: &Options, new: &Options) {
         return;
     }
     let mut files = server.files.lock();
-    // The old ones go first: some may be written again under the same name.
+    // The old ports file goes first: it may be written again under the same name.
     drop(std::mem::take(&mut *files));
     match Written::write(server) {
         Ok(written) => *files = written,

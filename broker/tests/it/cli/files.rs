@@ -22,6 +22,17 @@ async fn the_pid_file_holds_the_process_id() {
 }
 
 #[tokio::test]
+async fn a_pid_file_stays_after_a_reload_and_after_the_exit() {
+    let mut server = Builder::new(&target()).config("pid_file: \"%DIR%/old\"").start().await;
+    server.reload("pid_file: \"%DIR%/new\"").await.unwrap();
+    let pid = server.pid().to_string();
+    server.stop().await;
+    for name in ["old", "new"] {
+        assert_eq!(std::fs::read_to_string(server.dir().join(name)).unwrap().trim(), pid);
+    }
+}
+
+#[tokio::test]
 async fn the_ports_file_lists_every_listener_and_goes_with_the_server() {
     let mut server = Builder::new(&target())
         .config("cluster { name: c1, listen: \"127.0.0.1:-1\" }\nhttp: \"127.0.0.1:-1\"")
