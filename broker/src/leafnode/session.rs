@@ -93,8 +93,14 @@ impl LeafDriver {
 
     /// A later INFO. It is trusted only from a hub that this server dialled.
     fn info(&self, context: &Context, json: &[u8]) -> Flow {
+        let info = serde_json::from_slice::<Info>(json);
+        if let Ok(info) = &info
+            && let Err((text, _)) = checks::check_cluster_name(&info.cluster)
+        {
+            return context.violation(&text, &text);
+        }
         let Some(remote) = &self.remote else { return Flow::Continue };
-        match serde_json::from_slice::<Info>(json) {
+        match info {
             Ok(info) => remote.update(&context.bus, &self.leaf, &info),
             Err(error) => {
                 return context.violation(format_args!("malformed INFO: {error}"), error::UNKNOWN_OPERATION);

@@ -44,6 +44,14 @@ async fn connect_is_checked() {
 }
 
 #[tokio::test]
+async fn an_invalid_cluster_name_in_a_later_info_is_refused() {
+    let hub = hub(&target(), "", "", "").await;
+    let mut leaf = raw_leaf(&hub, json!({})).await;
+    leaf.send("INFO {\"cluster\":\"a b\"}\r\n").await;
+    expect_end(&mut leaf, "cluster name cannot contain spaces").await;
+}
+
+#[tokio::test]
 async fn nothing_but_connect_admits_a_leafnode() {
     let hub = hub(&target(), &format!("{ACCOUNTS}no_auth_user: a"), "", "compression: off").await;
     let mut observer = Client::ready(&hub).await;
