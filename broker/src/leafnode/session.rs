@@ -16,7 +16,7 @@ use super::{LeafService, checks, label, limits};
 use crate::auth::Expiry;
 use crate::bus::leafnodes::Leaf;
 use crate::bus::rate_limit::Throttle;
-use crate::bus::{Congestion, Publisher, Rejected, Remote as Interest, Role};
+use crate::bus::{Congestion, DeniedSubject, Publisher, Rejected, Remote as Interest, Role};
 use crate::peer::{Context, Driver};
 use crate::transport::Flow;
 
@@ -77,7 +77,24 @@ impl LeafDriver {
         Flow::Continue
     }
 
-    /// Whether a denial closes the connection. Only the user's permissions do, because the peer was told them. Deny
+    #[cold]
+    fn refuse_publish(&self, context: &mut Context, denied: &DeniedSubject) -> Flow {
+        let (DeniedSubject::Message(subject) | DeniedSubject::Trace(subject)) = denied;
+        if !self.violates(|user| !user.can_publish(subject)) {
+            return Flow::Continue;
+        }
+        let (problem, text) = (describe_violation("Publish", subject), error::publish_violation(subject));
+        if matches!(denied, DeniedSubject::Message(_)) {
+            return context.violation(problem, &text);
+        }
+        // The leafnode does not filter by a trace's destination, so any of its clients could close the link.
+        tracing::error!("{} - {problem}", context.label);
+        context.link.out.append(&encode::err(&text));
+        context.publisher.mark_dirty(&context.link.out);
+        Flow::Continue
+    }
+
+    /// Whether a denial is a violation. Only the user's permissions make it one, because the peer was told them. Deny
     /// lists and JetStream boundaries just drop traffic, and so does a spoke, because a nats-server hub announces
     /// its mappings and imports without checking them.
     fn violates(&self, is_denied: impl FnOnce(&Permissions) -> bool) -> bool {
@@ -146,9 +163,8 @@ impl Driver for LeafDriver {
     #[inline]
     fn message(&mut self, context: &mut Context, message: &Message<'_>) -> Flow {
         match context.publisher.send_from_leaf(&context.link, message) {
-            Err(denied) if self.violates(|user| !user.can_publish(&denied.0)) => context
-                .violation(describe_violation("Publish", &denied.0), &error::publish_violation(&denied.0)),
-            _ => Flow::Continue,
+            Ok(()) => Flow::Continue,
+            Err(denied) => self.refuse_publish(context, &denied),
         }
     }
 

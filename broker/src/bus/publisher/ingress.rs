@@ -19,7 +19,12 @@ use crate::bus::{Account, Leafnode, Link, Message, Origin, latency};
 
 /// A subject that a leafnode may not publish to. Its message was dropped.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct DeniedSubject(pub Vec<u8>);
+pub enum DeniedSubject {
+    /// The subject of the message.
+    Message(Vec<u8>),
+    /// The destination of its trace.
+    Trace(Vec<u8>),
+}
 
 /// A peer's message, with the prefixes and the stored subject taken out of its subjects.
 #[derive(Clone, Copy)]
@@ -96,7 +101,7 @@ impl Publisher {
         let account = &leaf.account;
         let arrival = self.receive(account, received, peer::Link::Leaf);
         if !leaf.may_receive(arrival.routed_by) {
-            return Err(DeniedSubject(arrival.routed_by.to_vec()));
+            return Err(DeniedSubject::Message(arrival.routed_by.to_vec()));
         }
         if is_forbidden(account, arrival.routed_by) {
             return Ok(());
@@ -160,7 +165,7 @@ impl Publisher {
             && (is_reserved_subject(destination, account.is_system())
                 || !leaf.permits(|permissions| permissions.may_publish(destination)))
         {
-            return Err(DeniedSubject(destination.to_vec()));
+            return Err(DeniedSubject::Trace(destination.to_vec()));
         }
         let mapped = match account.mappings().map(|all| all.select(arrival.routed_by, &mut self.random)) {
             None | Some(Mapped::Unchanged) => None,

@@ -68,6 +68,26 @@ async fn a_leafnode_that_ignores_its_permissions_is_closed() {
 }
 
 #[tokio::test]
+async fn a_forbidden_trace_destination_drops_the_message_and_keeps_the_link() {
+    let hub = hub(&target(), USERS, "", "").await;
+    let mut observer = Client::user(&hub, "a", "a").await;
+    observer.subscribe("up.*", "1").await;
+    let mut leaf = raw_leaf(&hub, json!({"user": "leaf", "pass": "p"})).await;
+    for destination in ["up.secret", "up.traces"] {
+        let headers = format!("NATS/1.0\r\nNats-Trace-Dest: {destination}\r\n\r\n");
+        leaf.send(format!("HMSG up.a {0} {0}\r\n{headers}\r\n", headers.len())).await;
+    }
+    let lines: Vec<_> = leaf.drain().await.iter().map(Frame::line).collect();
+    assert!(
+        lines.contains(&"-ERR 'Permissions Violation for Publish to \"up.secret\"'".to_owned()),
+        "{lines:?}"
+    );
+    assert!(observer.message().await.headers.contains("up.traces"));
+    assert_eq!(observer.message().await.subject, "up.traces");
+    observer.expect_silence().await;
+}
+
+#[tokio::test]
 async fn the_length_of_a_deny_list_adds_no_work_per_message() {
     let hub = hub(&target(), "max_control_line: 65536", "", "").await;
     let mut publisher = Client::ready(&hub).await;
