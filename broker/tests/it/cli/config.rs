@@ -174,3 +174,18 @@ async fn startup_errors_have_the_words_that_client_suites_look_for() {
         assert!(finished.stderr.contains(words), "{finished:?}");
     }
 }
+
+#[tokio::test]
+async fn a_malformed_advertised_address_stops_the_start() {
+    for block in [
+        "client_advertise: \"a:::1\"",
+        "cluster { listen: \"127.0.0.1:-1\", advertise: \"a:::1\" }",
+        "gateway { name: g, listen: \"127.0.0.1:-1\", advertise: \"a:::1\" }",
+        "leafnodes { listen: \"127.0.0.1:-1\", advertise: \"a:::1\" }",
+        "websocket { listen: \"127.0.0.1:-1\", no_tls: true, advertise: \"a:::1\" }",
+    ] {
+        let finished = testkit::Builder::new(&target()).config(block).run().await;
+        assert_eq!(finished.code, Some(1), "{block}");
+        assert!(finished.stderr.contains("a:::1"), "{}", finished.stderr);
+    }
+}

@@ -1,5 +1,7 @@
 //! Addresses and URLs.
 
+use std::net::Ipv6Addr;
+
 use super::Report;
 use super::field::Field;
 use crate::Secret;
@@ -77,8 +79,10 @@ fn split_port(text: &str) -> Option<(&str, &str)> {
 
 /// What is wrong with an advertised `host` or `host:port`.
 pub(crate) fn check_advertise(name: &str, text: &str) -> Result<(), String> {
-    // A host alone, or an IPv6 address without brackets.
-    if text.is_empty() || !text.contains(':') || (!text.starts_with('[') && text.matches(':').count() > 1) {
+    let without_zone = text.split('%').next().unwrap_or(text);
+    // A URL gets a warning instead, so that configurations that have one still load.
+    let is_url = text.contains("://") && text.matches(':').count() > 1;
+    if !text.contains(':') || without_zone.parse::<Ipv6Addr>().is_ok() || is_url {
         return Ok(());
     }
     match split_port(text) {
@@ -184,10 +188,10 @@ mod tests {
 
     #[test]
     fn advertised_addresses_are_checked() {
-        for text in ["", "a", "a:1", "[::1]:5", "::1", "10.0.0.1:4222", "a:0"] {
+        for text in ["", "a", "a:1", "[::1]:5", "::1", "fe80::1%eth0", "nats://a:1", "10.0.0.1:4222", "a:0"] {
             assert_eq!(check_advertise("advertise", text), Ok(()), "{text}");
         }
-        for text in ["a:b", "a:65536", ":1", "[::1", "[::1]:x"] {
+        for text in ["a:b", "a:65536", ":1", "[::1", "[::1]:x", "a:::1", "a:b:c"] {
             assert!(check_advertise("advertise", text).is_err(), "{text}");
         }
     }
