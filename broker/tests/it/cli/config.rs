@@ -184,8 +184,16 @@ async fn a_malformed_advertised_address_stops_the_start() {
         "leafnodes { listen: \"127.0.0.1:-1\", advertise: \"a:::1\" }",
         "websocket { listen: \"127.0.0.1:-1\", no_tls: true, advertise: \"a:::1\" }",
     ] {
-        let finished = testkit::Builder::new(&target()).config(block).run().await;
+        let finished = Builder::new(&target()).config(block).run().await;
         assert_eq!(finished.code, Some(1), "{block}");
         assert!(finished.stderr.contains("a:::1"), "{}", finished.stderr);
     }
+}
+
+/// Templates leave port 0 in the route of a server that runs alone.
+#[tokio::test]
+async fn a_route_to_port_0_is_accepted() {
+    let server =
+        crate::server("cluster { listen: \"127.0.0.1:0\", routes: [\"nats-route://127.0.0.1:0\"] }").await;
+    Client::ready(&server).await.flush().await;
 }

@@ -116,7 +116,7 @@ pub(super) fn parse_url(text: &str, default_port: Option<u16>) -> Option<(RouteU
         None if !host_port.contains(':') => (host_port, default_port?),
         None => {
             let (host, port) = split_port(host_port)?;
-            (host, port.parse::<u16>().ok().filter(|port| *port > 0)?)
+            (host, port.parse::<u16>().ok()?)
         }
     };
     if !is_scheme || host.is_empty() {
@@ -175,7 +175,6 @@ mod tests {
             "nats://a:b",
             "nats://:1",
             "nats://a b:1",
-            "nats://a:0",
             "nats://a:65536",
             "nats://u:%4@a:1",
             "://a:1",
