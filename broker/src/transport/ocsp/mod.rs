@@ -3,7 +3,8 @@
 //! [`Ocsp::prepare`] attaches staples and checks to new acceptors before they serve a handshake. The refresh tasks
 //! belong to those acceptors, so they end when a reload replaces them or is rejected.
 //!
-//! Without an `ocsp` option, stapling is best effort: no start, reload, handshake or route depends on a responder.
+//! Without an `ocsp` option, stapling is best effort: no start, reload, handshake or route fails for lack of an
+//! answer from a responder.
 
 mod cache;
 mod cache_file;
@@ -102,9 +103,12 @@ impl Ocsp {
                 tracing::info!("OCSP Stapling enabled for {} connections", listener.name);
             }
             match (listener.connector, &listener.options.ocsp_peer) {
-                (Some(connector), _) if is_stapled && options.ocsp.is_configured => {
-                    let check = Arc::new(RouteCheck::new(&options.ocsp.urls, Arc::clone(&self.route_cache)));
-                    connector.require_staple(Arc::clone(&check) as _);
+                (Some(connector), _) if is_stapled => {
+                    let (cache, is_required) = (Arc::clone(&self.route_cache), options.ocsp.is_configured);
+                    let check = Arc::new(RouteCheck::new(&options.ocsp.urls, cache, is_required));
+                    if is_required {
+                        connector.require_staple(Arc::clone(&check) as _);
+                    }
                     listener.acceptor.set_peer_check(check);
                 }
                 (None, Some(peer)) if listener.acceptor.verifies_peers() => {

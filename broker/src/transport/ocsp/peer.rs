@@ -21,6 +21,8 @@ use crate::transport::tls::{Checking, PeerCheck, Session, TlsError, subject_and_
 
 /// Time for a request about a route peer.
 const ROUTE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The same if the peer is admitted without an answer, so that a responder that hangs delays routes only a little.
+const ROUTE_TIMEOUT_OPTIONAL: Duration = Duration::from_secs(1);
 
 /// A peer that `ocsp_peer` rejected.
 #[derive(Debug)]
@@ -50,6 +52,10 @@ enum Failure {
 }
 
 impl Failure {
+    fn is_revocation(&self) -> bool {
+        matches!(self, Self::Status(Status::Revoked) | Self::Unreachable { was_revoked: true, .. })
+    }
+
     fn reason(&self, subject: &str) -> String {
         match self {
             Self::Unreachable { .. } => "Failed OCSP response fetch".into(),
@@ -167,24 +173,34 @@ impl PeerCheck for ChainCheck {
     }
 }
 
-/// Requires a good status of route peers that dial this server.
+/// Checks the status of route peers that dial this server.
 ///
 /// nats-server expects them to staple their client certificate, which rustls does not support. The status comes
 /// instead from the staple that the peer showed when it was dialled, or else from its responder.
 #[derive(Debug)]
-pub(super) struct RouteCheck(Resolver);
+pub(super) struct RouteCheck {
+    resolver: Resolver,
+    /// Whether the status must be good. Otherwise only a known revocation is refused.
+    is_required: bool,
+}
 
 impl RouteCheck {
-    pub(super) fn new(urls: &[String], cache: Arc<Cache>) -> Self {
-        let responders = Responders::new(urls, Method::Post, ROUTE_TIMEOUT);
-        Self(Resolver { responders, freshness: Freshness::ROUTE, cache: Some(cache) })
+    pub(super) fn new(urls: &[String], cache: Arc<Cache>, is_required: bool) -> Self {
+        let timeout = if is_required { ROUTE_TIMEOUT } else { ROUTE_TIMEOUT_OPTIONAL };
+        let responders = Responders::new(urls, Method::Post, timeout);
+        Self {
+            resolver: Resolver { responders, freshness: Freshness::ROUTE, cache: Some(cache) },
+            is_required,
+        }
     }
 
     async fn run(&self, session: &Session) -> Result<(), TlsError> {
-        let failure = match queries(session)?.first() {
-            Some(query) => self.0.require_good(query).await.err(),
+        let queries = if self.is_required { queries(session)? } else { queries(session).unwrap_or_default() };
+        let failure = match queries.first() {
+            Some(query) => self.resolver.require_good(query).await.err(),
             None => Some(pki::ocsp::Error::NoIssuer.into()),
         };
+        let failure = failure.filter(|failure| self.is_required || failure.is_revocation());
         failure.map_or(Ok(()), |failure| Err(TlsError::Ocsp(format!("route peer not OCSP valid: {failure}"))))
     }
 }
@@ -198,7 +214,7 @@ impl PeerCheck for RouteCheck {
 impl StapleObserver for RouteCheck {
     fn verified(&self, certificate: &[u8], answer: Answer, staple: &[u8]) {
         // A peer may still staple a response from before its revocation.
-        if let Some(cache) = self.0.cache.as_ref().filter(|cache| !cache.is_revoked(certificate)) {
+        if let Some(cache) = self.resolver.cache.as_ref().filter(|cache| !cache.is_revoked(certificate)) {
             cache.store(certificate, String::new(), answer, Bytes::copy_from_slice(staple));
         }
     }

@@ -94,3 +94,35 @@ async fn without_an_ocsp_option_a_peer_that_staples_its_revocation_is_refused() 
     let a = start(&target(), config(&authority, "a", None, "")).await;
     await_refusal(&start(&target(), config(&authority, "b", Some(&a), "")).await, "revoked").await;
 }
+
+/// The revoked peer does not staple, so only the server that it dials can notice.
+#[tokio::test]
+async fn without_an_ocsp_option_a_revoked_peer_that_dials_in_is_refused() {
+    let authority = authority().await;
+    authority.state().revoked.push("b");
+    let myelin = Target::myelin(env!("CARGO_BIN_EXE_myelin"));
+    let a = start(&myelin, config(&authority, "a", None, "")).await;
+    let mut b = start(&myelin, config(&authority, "b", Some(&a), "ocsp: false")).await;
+    // The peer is admitted if the responder is slow, so each attempt needs a new connection.
+    testkit::eventually("the peer is refused", async || {
+        if a.get_json("/routez").await["num_routes"] != 0 {
+            b.stop().await;
+            b.restart().await;
+        }
+        a.log().contains("route peer not OCSP valid: the OCSP status is revoked").then_some(())
+    })
+    .await;
+}
+
+/// nats-server needs no responder here, because it requires a staple.
+#[tokio::test]
+async fn without_an_ocsp_option_a_peer_that_dials_in_needs_no_responder() {
+    let authority = authority().await;
+    let myelin = Target::myelin(env!("CARGO_BIN_EXE_myelin"));
+    for service in [Service::Down, Service::Hanging] {
+        authority.state().service = Service::Up;
+        let a = start(&myelin, config(&authority, "a", None, "")).await;
+        authority.state().service = service;
+        await_route(&start(&myelin, config(&authority, "b", Some(&a), "ocsp: false")).await).await;
+    }
+}
