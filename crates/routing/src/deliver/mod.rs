@@ -182,13 +182,17 @@ fn reroute<S>(
     if is_announced || !matches!(source, Source::Route(_)) {
         return None;
     }
-    let is_usable = |(index, _): &(usize, u32)| {
+    let is_open = |(index, _): &(usize, u32)| {
         let RouteTarget { sink, plain, hop } = &plan.routes[*index];
-        matches!(hop, Hop::Route) && !plain && deliver.accepts(sink, &group.name) && !deliver.is_silent(sink)
+        matches!(hop, Hop::Route) && !plain && deliver.accepts(sink, &group.name)
     };
+    let answers = |(index, _): &(usize, u32)| !deliver.is_silent(&plan.routes[*index].sink);
+    let routes = group.routes.iter().copied().filter(is_open);
     let leafs = group.leafs.iter().filter(|members| !source.came_from(&members.origin));
-    draw(group.routes.iter().copied().filter(is_usable), random)
-        .or_else(|| draw(leafs.map(|members| (members.route, members.weight)).filter(is_usable), random))
+    let leafs = leafs.map(|members| (members.route, members.weight)).filter(is_open);
+    draw(routes.clone().filter(answers), random)
+        .or_else(|| draw(leafs.clone().filter(answers), random))
+        .or_else(|| draw(routes.chain(leafs), random))
 }
 
 /// The link that serves a group when no local member does: a route, else a leafnode, else a gateway. A silent
