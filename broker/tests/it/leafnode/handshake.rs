@@ -47,7 +47,8 @@ async fn connect_is_checked() {
 async fn an_invalid_cluster_name_in_a_later_info_is_refused() {
     let hub = hub(&target(), "", "", "").await;
     let mut leaf = raw_leaf(&hub, json!({})).await;
-    leaf.send("INFO {\"cluster\":\"a b\"}\r\n").await;
+    // nats-server skips the first one.
+    leaf.send("INFO {}\r\nINFO {\"cluster\":\"a b\"}\r\n").await;
     expect_end(&mut leaf, "cluster name cannot contain spaces").await;
 }
 
