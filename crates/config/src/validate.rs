@@ -139,7 +139,12 @@ impl Checker<'_> {
             Credentials::Single { .. } if has_account_users => {
                 self.error("accounts", "Can not have a single user/pass and accounts");
             }
-            Credentials::Token(_) if has_account_users => {
+            // The token logs in to the global account, so users of the system account do not compete with it.
+            Credentials::Token(_)
+                if options.accounts.iter().any(|account| {
+                    !account.users.is_empty() && Some(account.name.as_str()) != options.system_account_name()
+                }) =>
+            {
                 self.error("accounts", "Can not have a token and accounts");
             }
             _ => {}

@@ -21,6 +21,24 @@ async fn a_token_lets_in_who_knows_it() {
 }
 
 #[tokio::test]
+async fn a_token_works_beside_users_of_the_system_account() {
+    let config = "authorization { token: t0k3n }, system_account: SYS, accounts { SYS { users: [{user: s, password: p}] } }";
+    let server = testkit::Server::start(&super::myelin(), config).await;
+    for (login, account) in
+        [(json!({"auth_token": "t0k3n"}), "$G"), (json!({"user": "s", "pass": "p"}), "SYS")]
+    {
+        let mut client = let_in(&server, login).await;
+        client.subscribe("reply", "1").await;
+        client.request("$SYS.REQ.USER.INFO", "reply", "").await;
+        let info: serde_json::Value = serde_json::from_slice(client.next().await.payload()).unwrap();
+        assert_eq!(info["data"]["account"], account);
+    }
+    refused(&server, json!({"user": "s", "pass": "t0k3n"})).await;
+    refused(&server, json!({"auth_token": "p"})).await;
+    refused(&server, json!({})).await;
+}
+
+#[tokio::test]
 async fn a_token_may_be_stored_as_bcrypt() {
     let server = server(&format!("authorization {{ token: \"{HASHED_TOKEN}\" }}")).await;
     let_in(&server, json!({"auth_token": "t0k3n"})).await;
