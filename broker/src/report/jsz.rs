@@ -11,9 +11,10 @@ use api::jetstream::account::ApiStats;
 use api::jetstream::stream::{PersistMode, Storage};
 use api::monitor::{
     JetStreamAccount, JetStreamConfig, JetStreamLimits, JetStreamStats, JetStreamVarz, Jsz, JszOptions,
+    ServerFaults,
 };
 use config::options::{Options, SyncMode};
-use engine::{AccountEntry, Engine, StreamEntry};
+use engine::{AccountEntry, Engine, Fault, StreamEntry};
 use jetstream::limits::AccountLimits;
 
 use super::{PageError, cluster, now};
@@ -21,6 +22,8 @@ use crate::report::Reporter;
 
 /// `default_max_consumers` without a limit, as documents write it.
 const UNLIMITED: i64 = -1;
+/// The most quarantined replicas that are listed.
+const QUARANTINED_MAX: usize = 100;
 
 /// `/jsz`. Asks all shards, so it must not run where connections are served.
 pub fn jsz(reporter: &Reporter, options: &JszOptions) -> Result<Jsz, PageError> {
@@ -41,6 +44,7 @@ pub fn jsz(reporter: &Reporter, options: &JszOptions) -> Result<Jsz, PageError> 
     page.limits = Some(limits(&reporter.bus.options()));
     page.working_memory = Some(engine.working_memory());
     (page.volume_low, page.volume_full) = (engine.is_volume_low(), engine.is_volume_full());
+    page.faults = options.faults.then(|| faults(engine));
     page.streams = entries.iter().map(|entry| streams(entry)).sum();
     page.consumers = entries.iter().map(|entry| consumers(entry)).sum();
     if options.raft {
@@ -66,6 +70,19 @@ pub fn jsz(reporter: &Reporter, options: &JszOptions) -> Result<Jsz, PageError> 
         page.account_details.push(account(reporter, engine, entry, &options)?);
     }
     Ok(page)
+}
+
+fn faults(engine: &Engine) -> ServerFaults {
+    let reports = engine.health().faults();
+    let quarantined = reports.iter().filter(|report| matches!(report.fault, Fault::Quarantined(_)));
+    ServerFaults {
+        quarantined: quarantined
+            .take(QUARANTINED_MAX)
+            .map(|it| format!("{}/{}", it.account, it.stream))
+            .collect(),
+        clock_skew_millis: (engine.cluster().clock_skew_seconds * 1e3) as i64,
+        slow_disk: engine.is_disk_slow(),
+    }
 }
 
 /// The response to an account JSZ request. Unlike in `/jsz`, `consumer` does not imply `streams`.

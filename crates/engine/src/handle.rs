@@ -223,6 +223,11 @@ impl Engine {
         self.shared.api.backlog().0
     }
 
+    /// Whether WAL syncs have repeatedly been slow of late.
+    pub fn is_disk_slow(&self) -> bool {
+        self.shared.wal.slow.is_repeating(self.shared.host.now().monotonic)
+    }
+
     /// Whether the store's file system is nearly full.
     pub fn is_volume_low(&self) -> bool {
         self.shared.usage.is_disk_low.load(Relaxed)

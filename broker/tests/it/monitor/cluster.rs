@@ -112,6 +112,8 @@ async fn health_and_metrics_follow_the_loss_and_return_of_a_quorum() {
     await_metrics(&cluster[leader], &[("has_meta_leader", 1), ("leaderships", 1), ("lagging_replicas", 0)])
         .await;
     await_metrics(&cluster[leader], &[("clock_skew_seconds", 0)]).await;
+    assert_eq!(cluster[leader].get_json("/jsz?faults=true").await["faults"]["quarantined"], json!([]));
+    assert_eq!(cluster[leader].get_json("/jsz").await.get("faults"), None);
     let follower = cluster[first].get("/metrics").await.body;
     assert!(
         follower.contains(&format!(r#"stream_name="S",stream_leader="n{leader}",is_stream_leader="false""#))

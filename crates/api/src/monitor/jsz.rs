@@ -64,6 +64,21 @@ pub struct Jsz {
     /// The store's file system is full, so file streams refuse messages. Myelin only.
     #[serde(skip_serializing_if = "is_zero")]
     pub volume_full: bool,
+    /// The server's faults, when they were asked for. Myelin only.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub faults: Option<ServerFaults>,
+}
+
+/// Faults with which a server keeps running.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ServerFaults {
+    /// Up to 100 quarantined replicas, as `account/stream`.
+    pub quarantined: Vec<String>,
+    /// How far the system clock is ahead of the cluster's time.
+    pub clock_skew_millis: i64,
+    /// More than five WAL syncs of the last ten minutes took over a second.
+    pub slow_disk: bool,
 }
 
 /// Memory for caches and for what waits for clients, in bytes.
@@ -330,6 +345,9 @@ pub struct JszOptions {
     /// Show configurations.
     #[serde(skip_serializing_if = "is_zero")]
     pub config: bool,
+    /// Report the server's faults. Myelin only.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub faults: bool,
     /// Answer only if this server leads the catalogue.
     #[serde(skip_serializing_if = "is_zero")]
     pub leader_only: bool,
@@ -361,6 +379,7 @@ impl JszOptions {
             config: query.boolean("config")?,
             offset: query.signed("offset")?,
             limit: query.signed("limit")?,
+            faults: query.boolean("faults")?,
             leader_only: query.boolean("leader-only")?,
             raft: query.boolean("raft")?,
             stream_leader_only: query.boolean("stream-leader-only")?,

@@ -30,7 +30,7 @@ pub use gatewayz::{
 pub use health::{HealthError, HealthErrorKind, HealthStatus, HealthzOptions, JetStreamFault};
 pub use jsz::{
     JetStreamAccount, JetStreamConfig, JetStreamLimits, JetStreamStats, JetStreamVarz, Jsz, JszOptions,
-    MetaClusterInfo, MetaSnapshotStats, RaftGroupDetail, StreamDetail, WorkingMemory,
+    MetaClusterInfo, MetaSnapshotStats, RaftGroupDetail, ServerFaults, StreamDetail, WorkingMemory,
 };
 pub use leafz::{LeafInfo, Leafz, LeafzOptions};
 pub use links::{RouteInfo, Routez, RoutezOptions, SubjectPermission};
